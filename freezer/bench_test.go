@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"golang.org/x/sys/unix"
 )
 
@@ -39,7 +40,7 @@ func BenchmarkFreeze(b *testing.B) {
 	// again. A process that has not run since the last thaw is cheaper to freeze and to thaw,
 	// and would distort the result.
 	asleep := func() {
-		await(b, "5,000 processes to sleep", func() bool {
+		testwait.Until(b, "5,000 processes to sleep", func() bool {
 			return !slices.ContainsFunc(cgroupPIDs(dir), func(pid int32) bool {
 				s, err := procfs.Read(int(pid))
 				return err == nil && s.State == 'R'

@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // newCgroup makes a cgroup, and moves the given processes into it.
@@ -27,7 +29,7 @@ func newCgroup(tb testing.TB, pids ...int) string {
 	}
 	tb.Cleanup(func() {
 		_ = os.WriteFile(dir+"/cgroup.kill", []byte("1"), 0) // this also kills processes that keep forking
-		await(tb, "the end of a cgroup", func() bool {
+		testwait.Until(tb, "the end of a cgroup", func() bool {
 			err := os.Remove(dir)
 			return err == nil || errors.Is(err, os.ErrNotExist)
 		})
@@ -111,7 +113,7 @@ func TestCgroupMembersNoticeNothing(t *testing.T) {
 	// would prove nothing.
 	g, _ := mustFreeze(t, Order{Targets: []Target{Processes(child)}, Timeout: time.Minute})
 	mustThaw(t, g)
-	await(t, "a parent to notice", func() bool { n, _ := ask(); return n > 0 })
+	testwait.Until(t, "a parent to notice", func() bool { n, _ := ask(); return n > 0 })
 }
 
 // Processes that keep forking are frozen together with all their children.
@@ -139,7 +141,7 @@ func TestForksInACgroupAreFrozenToo(t *testing.T) {
 		mustThaw(t, g)
 		fmt.Fprintln(h.stdin)
 		first := must(strconv.Atoi(h.line(t)))
-		await(t, "the fork of a child", func() bool {
+		testwait.Until(t, "the fork of a child", func() bool {
 			fmt.Fprintln(h.stdin)
 			return must(strconv.Atoi(h.line(t))) > first
 		})
@@ -154,7 +156,7 @@ func TestCgroupFrozenBeforeStaysFrozen(t *testing.T) {
 	if err := os.WriteFile(dir+"/cgroup.freeze", []byte("1"), 0); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the freeze", func() bool { return cgroupFrozen(t, dir) })
+	testwait.Until(t, "the freeze", func() bool { return cgroupFrozen(t, dir) })
 	g, r := mustFreeze(t, Order{Targets: []Target{Cgroup(dir)}})
 	if len(r.Cgroups) != 0 {
 		t.Errorf("the report is %+v, want no cgroups", r)
@@ -168,7 +170,7 @@ func TestCgroupFrozenBeforeStaysFrozen(t *testing.T) {
 	if err := os.WriteFile(dir+"/cgroup.freeze", []byte("0"), 0); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "all stopped processes to run", func() bool { return countStopped(t) == 0 })
+	testwait.Until(t, "all stopped processes to run", func() bool { return countStopped(t) == 0 })
 }
 
 func TestOwnCgroupIsRefused(t *testing.T) {
@@ -212,13 +214,13 @@ func TestCgroupThawByOthersEndsTheFreeze(t *testing.T) {
 		p, _ := prepareAndFreeze(t, x, ActionFreeze, fmt.Sprintf(`{"targets":[{"kind":"cgroup","path":%q}]}`, dir), -1)
 		a.kill()
 		moveToCgroup(t, dir, b.pid())
-		await(t, "the freeze of the whole cgroup", func() bool { return cgroupFrozen(t, dir) })
+		testwait.Until(t, "the freeze of the whole cgroup", func() bool { return cgroupFrozen(t, dir) })
 		// The question to the guard gives it a moment to notice these changes.
 		if _, err := p.guard.State(); err != nil || p.Err() != nil {
 			t.Fatalf("%s: the freeze ended without a thaw: %v, %v", c.name, err, p.Err())
 		}
 		set("0")
-		await(t, "the end of the freeze", func() bool { return p.Err() != nil })
+		testwait.Until(t, "the end of the freeze", func() bool { return p.Err() != nil })
 		if p.Cause() != CauseLocal || !errors.Is(p.Err(), ErrBroken) || !strings.Contains(p.Err().Error(), dir) {
 			t.Errorf("%s: got %q, %v; want %q, %v with the path %s", c.name, p.Cause(), p.Err(), CauseLocal, ErrBroken, dir)
 		}
@@ -261,10 +263,10 @@ func TestRemovedCgroupIsNotPolled(t *testing.T) {
 		t.Fatal(err)
 	}
 	a.kill()
-	await(t, "the removal of the cgroup", func() bool { return os.Remove(dir) == nil })
+	testwait.Until(t, "the removal of the cgroup", func() bool { return os.Remove(dir) == nil })
 	ended := make(chan string, 1)
 	go func() { ended <- c.await() }()
-	await(t, "the end of the polls", func() bool { return len(ended) == 1 })
+	testwait.Until(t, "the end of the polls", func() bool { return len(ended) == 1 })
 	if what := <-ended; what != "" {
 		t.Errorf("await reports a thaw of %q, want none", what)
 	}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"golang.org/x/sys/unix"
 )
 
@@ -147,7 +148,7 @@ func TestExecutorRefusesBeforeFreezing(t *testing.T) {
 		} else if strings.Contains(err.Error(), "\n") {
 			t.Errorf("%s %.60s: the error is %q, want one line", c.action, c.spec, err)
 		}
-		await(t, "the end of the guard", func() bool { return len(guardPIDs(t)) == others })
+		testwait.Until(t, "the end of the guard", func() bool { return len(guardPIDs(t)) == others })
 	}
 	if frozenFS(t, point) {
 		t.Error("a refused order has frozen the file system")
@@ -275,7 +276,7 @@ func TestExecutorRetriesAFailedThaw(t *testing.T) {
 		t.Fatal(err)
 	}
 	_ = syscall.Kill(must(p.guard.State()).Guard, syscall.SIGKILL)
-	await(t, "a line in the log", func() bool { return l.has("something is still frozen") })
+	testwait.Until(t, "a line in the log", func() bool { return l.has("something is still frozen") })
 	if err := p.Thaw(); !errors.Is(err, ErrGuardLost) || countStopped(t) != 4 {
 		t.Errorf("got %v with %d stopped processes, want %v with 4", err, countStopped(t), ErrGuardLost)
 	}
@@ -304,7 +305,7 @@ func TestCloseReportsAFailedThaw(t *testing.T) {
 		t.Fatal(err)
 	}
 	_ = syscall.Kill(must(p.guard.State()).Guard, syscall.SIGKILL)
-	await(t, "a line in the log", func() bool { return l.has("something is still frozen") })
+	testwait.Until(t, "a line in the log", func() bool { return l.has("something is still frozen") })
 	if err := x.Close(); !errors.Is(err, ErrNotThawed) || !strings.HasPrefix(err.Error(), "order 7 ") || countStopped(t) != 4 {
 		t.Errorf("Close: got %v with %d stopped processes, want %v and the name of order 7 with 4", err, countStopped(t), ErrNotThawed)
 	}
@@ -333,7 +334,7 @@ func TestExecutorDoesNotWaitForAHungGuard(t *testing.T) {
 		}
 	}
 	set("1")
-	await(t, "the guard to hang", func() bool { return cgroupFrozen(t, dir) })
+	testwait.Until(t, "the guard to hang", func() bool { return cgroupFrozen(t, dir) })
 	closed := make(chan error, 1)
 	go func() { closed <- x.Close() }()
 	select {
@@ -357,7 +358,7 @@ func TestExecutorDoesNotWaitForAHungGuard(t *testing.T) {
 	newExecutor(t, withHooks)
 	set("0")
 	awaitThaw(t)
-	await(t, "the thaw hook", func() bool { return hookCalls(t, calls) == "1 freeze, 1 thaw" })
+	testwait.Until(t, "the thaw hook", func() bool { return hookCalls(t, calls) == "1 freeze, 1 thaw" })
 	awaitNoLeftovers(t)
 	if err := x.Close(); err != nil {
 		t.Error(err)
@@ -422,7 +423,7 @@ func TestPreparedOrderIsNotFrozenYet(t *testing.T) {
 			t.Errorf("Prepare with a cancelled context: got %v", err)
 		}
 	}
-	await(t, "the end of all guards", func() bool { return len(guardPIDs(t)) == 0 })
+	testwait.Until(t, "the end of all guards", func() bool { return len(guardPIDs(t)) == 0 })
 	awaitNoLeftovers(t)
 }
 
@@ -437,7 +438,7 @@ func TestExecutorSparesAReusedPID(t *testing.T) {
 	}
 	v.kill()
 	var successor *roleProcess
-	await(t, "a process with the same pid", func() bool {
+	testwait.Until(t, "a process with the same pid", func() bool {
 		if err := os.WriteFile("/proc/sys/kernel/ns_last_pid", []byte(strconv.Itoa(v.pid()-1)), 0); err != nil {
 			t.Fatal(err)
 		}

@@ -8,6 +8,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // orderKillCount returns how often TestOrderKills kills processes, for each kind of target.
@@ -34,7 +36,7 @@ func TestOrderKills(t *testing.T) {
 	}
 	cgroup := func(t *testing.T) (action, spec string, frozen func() bool) {
 		startTreeOfFour(t)
-		await(t, "all processes", func() bool { return len(runningPIDs(t)) == 4 })
+		testwait.Until(t, "all processes", func() bool { return len(runningPIDs(t)) == 4 })
 		dir := newCgroup(t, runningPIDs(t)...)
 		return ActionFreeze, `{"targets":[{"kind":"cgroup","path":"` + dir + `"}]}`, func() bool { return cgroupFrozen(t, dir) }
 	}
@@ -117,7 +119,7 @@ func (k *orderKiller) round(cause string, kill func(), afterFreeze bool) {
 	awaitNoLeftovers(k) // the executor may still be removing files
 	k.executor.kill()
 	// The executor may have just started a guard that does not have its name yet.
-	await(k, "the end of all that was started", func() bool {
+	testwait.Until(k, "the end of all that was started", func() bool {
 		return !slices.ContainsFunc(allPIDs(k), func(pid int) bool { return !k.bystanders[pid] && stateOf(pid) != "Z" })
 	})
 	awaitNoLeftovers(k)
@@ -155,7 +157,7 @@ func (k *orderKiller) killBoth() {
 	}
 	x, err := NewExecutor(ExecutorConfig{Procs: true, FS: true})
 	if err == nil {
-		await(k, "the thaw", k.over)
+		testwait.Until(k, "the thaw", k.over)
 		err = x.Close()
 	}
 	if err != nil {

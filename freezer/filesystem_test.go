@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"golang.org/x/sys/unix"
 )
 
@@ -70,7 +71,7 @@ func TestWriterWaitsForTheThaw(t *testing.T) {
 				t.Errorf("the report is %q, want file system %s", r.String(), point)
 			}
 			write("second")
-			await(t, "the writer to block", func() bool { return isBlocked(w.pid()) })
+			testwait.Until(t, "the writer to block", func() bool { return isBlocked(w.pid()) })
 			text, err := os.ReadFile(point + "/file")
 			if err != nil || string(text) != "first\n" {
 				t.Errorf("the file has %q (%v), want only the first line", text, err)
@@ -84,7 +85,7 @@ func TestWriterWaitsForTheThaw(t *testing.T) {
 			if !frozenFS(t, point) {
 				t.Error("the kernel has not frozen the file system")
 			}
-			await(t, "the writer to be blocked still", func() bool { return isBlocked(w.pid()) })
+			testwait.Until(t, "the writer to be blocked still", func() bool { return isBlocked(w.pid()) })
 			mustThaw(t, g)
 			if line := w.line(t); line != "written" {
 				t.Errorf("after the thaw the writer printed %q, want written", line)
@@ -610,7 +611,7 @@ func (k *fsKiller) killGuards() {
 	for _, pid := range k.guards {
 		_ = syscall.Kill(pid, syscall.SIGKILL)
 	}
-	await(k, "the guard's end", func() bool { return len(guardPIDs(k)) == 0 })
+	testwait.Until(k, "the guard's end", func() bool { return len(guardPIDs(k)) == 0 })
 }
 
 func (k *fsKiller) checkCoverage() {
@@ -636,7 +637,7 @@ func TestUnmountedFSIsRecovered(t *testing.T) {
 			_ = syscall.Kill(guard, syscall.SIGSTOP)
 			r.kill()
 			_ = syscall.Kill(guard, syscall.SIGKILL)
-			await(t, "the guard's end", func() bool { return len(guardPIDs(t)) == 0 })
+			testwait.Until(t, "the guard's end", func() bool { return len(guardPIDs(t)) == 0 })
 			if s := query(t, point); !s.Frozen || !s.Lost || s.By == nil || s.By.Guard != guard {
 				t.Errorf("after the guard's death: got %+v, want a lost freeze by guard %d", s, guard)
 			}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // freezeByHand freezes a file system without a guard, as another program might. The returned
@@ -28,7 +29,7 @@ func freezeByHand(t *testing.T, point string) (stillFrozen func() bool) {
 // awaitEnd waits for a freeze to end without a thaw by its requester.
 func awaitEnd(t *testing.T, g *Guard) {
 	t.Helper()
-	await(t, "the end of the freeze", func() bool { return g.Err() != nil })
+	testwait.Until(t, "the end of the freeze", func() bool { return g.Err() != nil })
 }
 
 // If another program thaws a file system, its guard notices, and the freeze ends. If the other
@@ -53,7 +54,7 @@ func TestFSThawByOthersEndsTheFreeze(t *testing.T) {
 		}
 		stillFrozen = append(stillFrozen, freezeByHand(t, points[i]))
 	}
-	await(t, "the guards' end", func() bool { return len(guardPIDs(t)) == 0 })
+	testwait.Until(t, "the guards' end", func() bool { return len(guardPIDs(t)) == 0 })
 	awaitNoLeftovers(t)
 	for i, point := range points {
 		if s := query(t, point); !s.Frozen || s.By != nil {
@@ -130,7 +131,7 @@ func TestFSThawByOthersEndsTheOrder(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustRun(t, "fsfreeze", "-u", point)
-	await(t, "the end of the order", func() bool { return p.Err() != nil })
+	testwait.Until(t, "the end of the order", func() bool { return p.Err() != nil })
 	if p.Cause() != CauseLocal || !errors.Is(p.Err(), ErrBroken) || !strings.Contains(p.Err().Error(), point) {
 		t.Errorf("got %q, %v; want %q, %v with the path %s", p.Cause(), p.Err(), CauseLocal, ErrBroken, point)
 	}

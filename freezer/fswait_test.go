@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"golang.org/x/sys/unix"
 )
 
@@ -74,7 +75,7 @@ func TestFrozenFSBlocksAllChanges(t *testing.T) {
 		g, _ := mustFreeze(t, Order{Targets: []Target{FileSystem(point)}, Timeout: time.Minute})
 		for change, a := range waiting {
 			fmt.Fprintln(a.stdin)
-			await(t, fstype+": the process to block: "+change, func() bool { return isBlocked(a.pid()) })
+			testwait.Until(t, fstype+": the process to block: "+change, func() bool { return isBlocked(a.pid()) })
 		}
 		for change, a := range waiting {
 			path := point + "/" + change
@@ -83,7 +84,7 @@ func TestFrozenFSBlocksAllChanges(t *testing.T) {
 			if err != nil || serr != nil || string(text) != "before" || st.Mode() != 0o600 {
 				t.Errorf("%s, %s: the file has changed, or cannot be read: %q, %v, %v, %v", fstype, change, text, err, st, serr)
 			}
-			await(t, fstype+": the process to be blocked still: "+change, func() bool { return isBlocked(a.pid()) })
+			testwait.Until(t, fstype+": the process to be blocked still: "+change, func() bool { return isBlocked(a.pid()) })
 		}
 		if names, err := os.ReadDir(point); err != nil || len(names) < len(fileChanges) {
 			t.Errorf("%s: the directory has %v (%v), want at least %d files", fstype, names, err, len(fileChanges))

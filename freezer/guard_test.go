@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // killCount returns how often the tests kill a requester. Tests that kill a guard do so a fifth
@@ -58,7 +59,7 @@ func startTreeOfFour(tb testing.TB) *roleProcess {
 
 func awaitThaw(tb testing.TB) {
 	tb.Helper()
-	await(tb, "the thaw", func() bool { return countStopped(tb) == 0 && len(guardPIDs(tb)) == 0 })
+	testwait.Until(tb, "the thaw", func() bool { return countStopped(tb) == 0 && len(guardPIDs(tb)) == 0 })
 }
 
 func TestThawAfterRequesterKilled(t *testing.T) {
@@ -134,7 +135,7 @@ func TestThawAfterGuardKilledWhileFreezing(t *testing.T) {
 		}()
 		time.Sleep(time.Duration(rand.Int64N(int64(freezeTime)))) // a random moment
 		_ = syscall.Kill(pid, syscall.SIGSTOP)
-		await(t, "the guard to stop", func() bool { return stateOf(pid) == "T" })
+		testwait.Until(t, "the guard to stop", func() bool { return stateOf(pid) == "T" })
 		begun := countStopped(t) > 1 // the guard itself is stopped, and counts as one
 		_ = syscall.Kill(pid, syscall.SIGKILL)
 		switch r := <-done; {
@@ -174,7 +175,7 @@ func TestRecoverAfterGuardAndRequesterKilled(t *testing.T) {
 		_ = syscall.Kill(guard, syscall.SIGSTOP)
 		r.kill()
 		_ = syscall.Kill(guard, syscall.SIGKILL)
-		await(t, "the guard's end", func() bool { return len(guardPIDs(t)) == 0 })
+		testwait.Until(t, "the guard's end", func() bool { return len(guardPIDs(t)) == 0 })
 		if n := countStopped(t); n != 4 {
 			t.Fatalf("%d processes are stopped, want 4", n)
 		}
@@ -197,7 +198,7 @@ func TestRecoverSparesReusedPIDs(t *testing.T) {
 	needIsolation(t)
 	a := startRole(t, "sleepers 0")
 	_ = syscall.Kill(a.pid(), syscall.SIGSTOP)
-	await(t, "the stop", func() bool { return stateOf(a.pid()) == "T" })
+	testwait.Until(t, "the stop", func() bool { return stateOf(a.pid()) == "T" })
 	s, err := procfs.Read(a.pid())
 	if err != nil {
 		t.Fatal(err)
@@ -304,7 +305,7 @@ func TestDetachAndAdopt(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.kill()
-	await(t, "the detached freeze", func() bool {
+	testwait.Until(t, "the detached freeze", func() bool {
 		s, err := List("")
 		return err == nil && len(s) == 1 && s[0].Detached
 	})
@@ -393,7 +394,7 @@ func TestCancelledDetachedFreezeIsThawed(t *testing.T) {
 		_, err := g.Freeze(ctx, Order{Targets: []Target{Tree(v.pid())}, Detach: true, Timeout: time.Hour})
 		ended <- err
 	}()
-	await(t, "the guard to have frozen", func() bool {
+	testwait.Until(t, "the guard to have frozen", func() bool {
 		states, err := List("")
 		if err != nil || len(states) != 1 {
 			return false
@@ -407,7 +408,7 @@ func TestCancelledDetachedFreezeIsThawed(t *testing.T) {
 		return err == nil
 	})
 	cancel()
-	await(t, "the end of Freeze", func() bool { return len(ended) == 1 })
+	testwait.Until(t, "the end of Freeze", func() bool { return len(ended) == 1 })
 	if err := <-ended; !errors.Is(err, context.Canceled) || errors.Is(err, ErrNotThawed) || countStopped(t) != 0 {
 		t.Errorf("got %v with %d stopped processes, want %v with none", err, countStopped(t), context.Canceled)
 	}
@@ -511,7 +512,7 @@ func TestFreezeThaw(t *testing.T) {
 	retryWithLongerTimeout(t, 200*time.Millisecond, func(timeout time.Duration) error {
 		o.Timeout = timeout
 		err := FreezeThaw(t.Context(), o, func() error {
-			await(t, "the deadline", func() bool { return countStopped(t) == 0 })
+			testwait.Until(t, "the deadline", func() bool { return countStopped(t) == 0 })
 			return broken
 		})
 		if errors.Is(err, ErrDeadline) && errors.Is(err, broken) {
@@ -523,7 +524,7 @@ func TestFreezeThaw(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	err := FreezeThaw(ctx, o, func() error {
 		cancel()
-		await(t, "the thaw", func() bool { return countStopped(t) == 0 })
+		testwait.Until(t, "the thaw", func() bool { return countStopped(t) == 0 })
 		return nil
 	})
 	if !errors.Is(err, context.Canceled) {
@@ -550,7 +551,7 @@ func TestFreezeThawReportsASignalDuringTheThaw(t *testing.T) {
 		}
 	}
 	set("1")
-	await(t, "the guard to hang", func() bool { return cgroupFrozen(t, dir) })
+	testwait.Until(t, "the guard to hang", func() bool { return cgroupFrozen(t, dir) })
 	_ = a.stdin.Close()
 	time.Sleep(200 * time.Millisecond) // the thaw begins
 	_ = a.cmd.Process.Signal(syscall.SIGTERM)
@@ -571,7 +572,7 @@ func TestFreezeThawEndsAtASignal(t *testing.T) {
 			t.Fatalf("the process printed %q, want frozen", line)
 		}
 		_ = a.cmd.Process.Signal(s)
-		await(t, "the thaw", func() bool { return countStopped(t) == 0 })
+		testwait.Until(t, "the thaw", func() bool { return countStopped(t) == 0 })
 		_ = a.stdin.Close()
 		if line := a.line(t); line != "over: "+(&Interrupt{s}).Error() {
 			t.Errorf("%v: the process printed %q, want the word over and the signal", s, line)

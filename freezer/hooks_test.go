@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // newHooksDir makes a directory of shell scripts. Each script first writes its name and its
@@ -245,7 +247,7 @@ func TestThawHooksRunAfterKilledExecutor(t *testing.T) {
 				t.Fatalf("the executor printed %q, want frozen", line)
 			}
 		} else {
-			await(t, "the second hook", func() bool { return strings.HasSuffix(hookCalls(t, calls), "2 freeze") })
+			testwait.Until(t, "the second hook", func() bool { return strings.HasSuffix(hookCalls(t, calls), "2 freeze") })
 		}
 		// While the first executor lives, another executor does not call thaw hooks for it.
 		x, _ := newExecutor(t, func(c *ExecutorConfig) { c.HooksDir = dir })
@@ -257,7 +259,7 @@ func TestThawHooksRunAfterKilledExecutor(t *testing.T) {
 		}
 		e.kill()
 		x, _ = newExecutor(t, func(c *ExecutorConfig) { c.HooksDir = dir })
-		await(t, "the last thaw hook", func() bool { return strings.HasSuffix(hookCalls(t, calls), "1 thaw") })
+		testwait.Until(t, "the last thaw hook", func() bool { return strings.HasSuffix(hookCalls(t, calls), "1 thaw") })
 		if err := x.Close(); err != nil {
 			t.Error(err)
 		}
@@ -281,21 +283,21 @@ func TestHookEndsWithItsKilledExecutor(t *testing.T) {
 		dir, calls := newHooksDir(t, map[string]string{"1": "[ $1 = thaw ] || { " + fmt.Sprintf(c.freeze, file) + "; }"})
 		e := startRole(t, "executor freeze "+treeSpec(v.pid())+" "+dir)
 		pid := 0
-		await(t, "the hook", func() bool {
+		testwait.Until(t, "the hook", func() bool {
 			text, _ := os.ReadFile(file)
 			n, _ := fmt.Sscanf(string(text), "%d\n", &pid)
 			return n == 1
 		})
 		// Kill the executor only when its .hooks file in /run/freezer has the hook's process
 		// group, because the next executor reads the group there.
-		await(t, "the hook's group", func() bool {
+		testwait.Until(t, "the hook's group", func() bool {
 			found, _ := filepath.Glob("/run/freezer/*" + hooksSuffix)
 			text, _ := os.ReadFile(strings.Join(found, ""))
 			return strings.Contains(string(text), "group ")
 		})
 		e.kill()
 		x, _ := newExecutor(t, func(c *ExecutorConfig) { c.HooksDir = dir })
-		await(t, "the thaw hook", func() bool { return strings.HasSuffix(hookCalls(t, calls), "thaw") })
+		testwait.Until(t, "the thaw hook", func() bool { return strings.HasSuffix(hookCalls(t, calls), "thaw") })
 		if s := stateOf(pid); s != "" && s != "Z" {
 			t.Errorf("%s: the process is in state %s, and the thaw hook runs already", c.name, s)
 		}

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // A stopped requester keeps its socket open, so only the lease can end its freeze.
@@ -25,7 +27,7 @@ func TestLeaseEndsForAStoppedRequester(t *testing.T) {
 	if err := syscall.Kill(r.pid(), syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the thaw", func() bool { return countStopped(t) == 1 && stateOf(r.pid()) == "T" })
+	testwait.Until(t, "the thaw", func() bool { return countStopped(t) == 1 && stateOf(r.pid()) == "T" })
 	if err := syscall.Kill(r.pid(), syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}

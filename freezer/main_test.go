@@ -21,6 +21,7 @@ import (
 	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/internal/testsig"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"golang.org/x/sys/unix"
 )
 
@@ -154,7 +155,7 @@ func killAll(tb testing.TB) {
 	if !isolated {
 		panic("killAll called outside of the tests' pid namespace")
 	}
-	await(tb, "the end of all processes", func() bool {
+	testwait.Until(tb, "the end of all processes", func() bool {
 		left := 0
 		for _, pid := range allPIDs(tb) {
 			if pid != 1 && pid != os.Getpid() && stateOf(pid) != "Z" {
@@ -244,7 +245,7 @@ func runningPIDs(tb testing.TB) (pids []int) {
 // smaller than the parent's, since pids wrap around.
 func awaitChild(tb testing.TB, parent int) (child int) {
 	tb.Helper()
-	await(tb, "a child", func() bool {
+	testwait.Until(tb, "a child", func() bool {
 		for _, pid := range allPIDs(tb) {
 			if s, err := procfs.Read(pid); err == nil && int(s.Parent) == parent {
 				child = pid
@@ -264,16 +265,6 @@ func countStopped(tb testing.TB) (n int) {
 		}
 	}
 	return n
-}
-
-// await waits until a condition holds. It allows a minute, since the machine may be busy.
-func await(tb testing.TB, what string, is func() bool) {
-	tb.Helper()
-	for until := time.Now().Add(time.Minute); !is(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(until) {
-			tb.Fatalf("timeout after a minute of waiting for %s", what)
-		}
-	}
 }
 
 // roleProcess is a process of this program that plays one of the roles.

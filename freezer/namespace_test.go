@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"golang.org/x/sys/unix"
 )
 
@@ -86,7 +87,7 @@ func TestThawAfterAContainerEnds(t *testing.T) {
 		case "Start":
 			mustStart(t).Close()
 		case "Executor":
-			await(t, "the thaw", func() bool { return !frozenFS(t, point) })
+			testwait.Until(t, "the thaw", func() bool { return !frozenFS(t, point) })
 			if err := x.Close(); err != nil {
 				t.Errorf("%s: %v", by, err)
 			}
@@ -94,7 +95,7 @@ func TestThawAfterAContainerEnds(t *testing.T) {
 		if frozenFS(t, point) {
 			t.Errorf("%s: still frozen", by)
 		}
-		await(t, "the guards' end", func() bool { return len(guardPIDs(t)) == 0 })
+		testwait.Until(t, "the guards' end", func() bool { return len(guardPIDs(t)) == 0 })
 		awaitNoLeftovers(t)
 	}
 }
@@ -114,7 +115,7 @@ func TestContainerGuardIsRespected(t *testing.T) {
 	if err := ThawFS(t.Context(), point); err != nil || frozenFS(t, point) {
 		t.Errorf("ThawFS failed, or has not thawed: %v", err)
 	}
-	await(t, "the guard's end", func() bool { return len(guardPIDs(t)) == 0 })
+	testwait.Until(t, "the guard's end", func() bool { return len(guardPIDs(t)) == 0 })
 	awaitNoLeftovers(t)
 }
 
@@ -162,7 +163,7 @@ func TestContainerGuardIsNeverStopped(t *testing.T) {
 		if _, err := Recover(dir); err != nil || frozenFS(t, point) {
 			t.Errorf("still frozen after Recover: %v", err)
 		}
-		await(t, "the guards' end", func() bool { return len(guardPIDs(t)) == 0 })
+		testwait.Until(t, "the guards' end", func() bool { return len(guardPIDs(t)) == 0 })
 	}
 }
 
@@ -191,7 +192,7 @@ func TestRecoverLeavesOtherPIDNamespaces(t *testing.T) {
 	defer f.close()
 	victim := startRole(t, "sleepers 0")
 	_ = syscall.Kill(victim.pid(), syscall.SIGSTOP)
-	await(t, "a stopped process", func() bool { return stateOf(victim.pid()) == "T" })
+	testwait.Until(t, "a stopped process", func() bool { return stateOf(victim.pid()) == "T" })
 	s := must(procfs.Read(victim.pid()))
 	dir := must(ensureDir(Dir()))
 	j := must(createJournal(dir, record{Boot: bootID(), PIDNS: 1, Guard: process{1, 1}, Requester: process{1, 1}}))
@@ -232,7 +233,7 @@ func TestRecoverKeepsJournalOfUnseenMounts(t *testing.T) {
 			t.Fatal(err)
 		}
 		_ = syscall.Kill(s.Guard, syscall.SIGKILL)
-		await(t, "the guard's end", func() bool { return len(guardPIDs(t)) == 0 })
+		testwait.Until(t, "the guard's end", func() bool { return len(guardPIDs(t)) == 0 })
 		cmd := exec.Command("/proc/self/exe")
 		cmd.Env = append(os.Environ(), roleVariable+"=hidden "+point)
 		cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNS}
@@ -282,8 +283,8 @@ func TestGuardWorksAcrossPIDNamespaces(t *testing.T) {
 		} else if line := a.line(t); line != "<nil>" {
 			t.Errorf("ThawFS returned %s", line)
 		}
-		await(t, "the thaw from inside", func() bool { return !frozenFS(t, point) })
-		await(t, "the guard's end", func() bool { return len(guardPIDs(t)) == 0 })
+		testwait.Until(t, "the thaw from inside", func() bool { return !frozenFS(t, point) })
+		testwait.Until(t, "the guard's end", func() bool { return len(guardPIDs(t)) == 0 })
 		awaitNoLeftovers(t)
 		a.kill()
 	}

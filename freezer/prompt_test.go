@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // These limits apply to each group of thaws with the same cause. At least half of the thaws must
@@ -28,7 +30,7 @@ func (p thawDelays) measure(tb testing.TB, cause, what string, is func() bool) {
 // event as began. Call measureStalls at that time, and pass its result as stalled.
 func (p thawDelays) measureFrom(tb testing.TB, cause, what string, began time.Time, stalled func() time.Duration, is func() bool) {
 	tb.Helper()
-	await(tb, what, is)
+	testwait.Until(tb, what, is)
 	p[cause] = append(p[cause], time.Since(began)-stalled())
 }
 

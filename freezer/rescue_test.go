@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"golang.org/x/sys/unix"
 )
 
@@ -189,7 +190,7 @@ func newFS(tb testing.TB, fstype string, options ...string) (point string) {
 	tellRescuer(tb, "+"+point)
 	tb.Cleanup(func() {
 		thawByHand(tb, point)
-		await(tb, "the end of a mount", func() bool { return unix.Unmount(point, 0) == nil })
+		testwait.Until(tb, "the end of a mount", func() bool { return unix.Unmount(point, 0) == nil })
 		tellRescuer(tb, "-"+point)
 		_ = os.Remove(image)
 		_ = os.Remove(point)
@@ -203,7 +204,7 @@ func thawByHand(tb testing.TB, point string) {
 	for _, pid := range guardPIDs(tb) {
 		_ = syscall.Kill(pid, syscall.SIGTERM)
 	}
-	await(tb, "the end of the guards", func() bool { return len(guardPIDs(tb)) == 0 })
+	testwait.Until(tb, "the end of the guards", func() bool { return len(guardPIDs(tb)) == 0 })
 	if _, err := Recover(""); err != nil {
 		tb.Error(err)
 	}
@@ -236,7 +237,7 @@ func awaitNoLeftovers(tb testing.TB) {
 			tb.Logf("a guard has left %s behind: %s", l, text)
 		}
 	}()
-	await(tb, "an empty directory of the guards", func() bool {
+	testwait.Until(tb, "an empty directory of the guards", func() bool {
 		left, _ = filepath.Glob("/run/freezer/*")
 		return len(left) == 0
 	})

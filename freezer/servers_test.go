@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // playServer makes this process look like a lock server: it takes a server's process name, and
@@ -61,12 +63,12 @@ func TestFSOfALockServerIsRefused(t *testing.T) {
 				t.Errorf("%s, which the server only reads: Freeze returned %v, and SurveyFS %v", fstype, err, serr)
 			}
 			g.Close()
-			await(t, "the guards' end", func() bool { return len(guardPIDs(t)) == 0 })
+			testwait.Until(t, "the guards' end", func() bool { return len(guardPIDs(t)) == 0 })
 			// A server that was killed no longer counts, even while it is a zombie.
 			if err := syscall.Kill(a.pid(), syscall.SIGKILL); err != nil {
 				t.Fatal(err)
 			}
-			await(t, "the server's end", func() bool { return stateOf(a.pid()) == "Z" })
+			testwait.Until(t, "the server's end", func() bool { return stateOf(a.pid()) == "Z" })
 			if _, err := SurveyFS(o); err != nil {
 				t.Errorf("%s, whose server is dead: SurveyFS returned %v", fstype, err)
 			}

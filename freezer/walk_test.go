@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // processCount returns how many processes the big tests start. The number is smaller under the
@@ -41,7 +42,7 @@ func TestMachine(t *testing.T) {
 	startRole(t, "oddname")
 	startBusyShell(t)
 	leaderless := startRole(t, "leaderless")
-	await(t, "all processes", func() bool { return len(runningPIDs(t)) >= processCount()+5*11+4 })
+	testwait.Until(t, "all processes", func() bool { return len(runningPIDs(t)) >= processCount()+5*11+4 })
 	ask := func(a *roleProcess) int {
 		fmt.Fprintln(a.stdin)
 		return must(strconv.Atoi(a.line(t)))
@@ -61,7 +62,7 @@ func TestMachine(t *testing.T) {
 	if seen := ask(parents); seen > 0 {
 		t.Errorf("parents saw a stopped child %d times, want 0", seen)
 	}
-	await(t, "the process without its first thread to run again", func() bool { return ask(leaderless) > counted })
+	testwait.Until(t, "the process without its first thread to run again", func() bool { return ask(leaderless) > counted })
 	t.Logf("%d processes frozen in %v, %d passes", r.Processes, r.Took, r.Rounds)
 }
 
@@ -100,7 +101,7 @@ func TestRepeatedlyForkingProcessIsStopped(t *testing.T) {
 		mustThaw(t, g)
 		fmt.Fprintln(h.stdin)
 		first, _ := strconv.Atoi(h.line(t))
-		await(t, "more forks after the thaw", func() bool {
+		testwait.Until(t, "more forks after the thaw", func() bool {
 			fmt.Fprintln(h.stdin)
 			n, _ := strconv.Atoi(h.line(t))
 			return n > first
@@ -113,7 +114,7 @@ func TestProcessStoppedBeforeStaysStopped(t *testing.T) {
 	needIsolation(t)
 	a := startRole(t, "sleepers 0")
 	_ = syscall.Kill(a.pid(), syscall.SIGSTOP)
-	await(t, "the stop", func() bool { return stateOf(a.pid()) == "T" })
+	testwait.Until(t, "the stop", func() bool { return stateOf(a.pid()) == "T" })
 	b := startRole(t, "sleepers 0")
 	g, r := mustFreeze(t, machineOrder())
 	if r.Processes != 1 {
@@ -153,7 +154,7 @@ func TestProcessWithoutFirstThreadIsFrozen(t *testing.T) {
 		return n
 	}
 	ask()
-	await(t, "the end of the first thread only", func() bool {
+	testwait.Until(t, "the end of the first thread only", func() bool {
 		s, err := procfs.Read(a.pid())
 		return err == nil && s.State == 'Z' && s.Threads > 1
 	})
@@ -192,7 +193,7 @@ func TestParentRoleNoticesAStop(t *testing.T) {
 	needIsolation(t)
 	a := startRole(t, "parent 1 0")
 	_ = syscall.Kill(awaitChild(t, a.pid()), syscall.SIGSTOP)
-	await(t, "the parent to see that its child stopped", func() bool {
+	testwait.Until(t, "the parent to see that its child stopped", func() bool {
 		fmt.Fprintln(a.stdin)
 		return a.line(t) != "0"
 	})
@@ -268,7 +269,7 @@ func TestUnstoppableProcessIsReported(t *testing.T) {
 	needIsolation(t)
 	v := startRole(t, "vfork")
 	child := awaitChild(t, v.pid())
-	await(t, "uninterruptible sleep", func() bool { return isBlocked(v.pid()) })
+	testwait.Until(t, "uninterruptible sleep", func() bool { return isBlocked(v.pid()) })
 	other := startRole(t, "sleepers 1")
 	o := Order{Targets: []Target{Processes(v.pid(), other.pid())}, Patience: 50 * time.Millisecond}
 	r, err := mustStart(t).Freeze(context.Background(), o)
@@ -369,9 +370,9 @@ func TestThreadThatCannotStopIsReported(t *testing.T) {
 	needIsolation(t)
 	a := startRole(t, "vfork thread")
 	awaitChild(t, a.pid())
-	await(t, "uninterruptible sleep", func() bool { return isBlocked(a.pid()) })
+	testwait.Until(t, "uninterruptible sleep", func() bool { return isBlocked(a.pid()) })
 	_ = syscall.Kill(a.pid(), syscall.SIGSTOP)
-	await(t, "the stop of the first thread", func() bool {
+	testwait.Until(t, "the stop of the first thread", func() bool {
 		s, err := procfs.Read(a.pid())
 		return err == nil && s.State == 'T'
 	})
@@ -415,7 +416,7 @@ func TestProcessContinuedByOthersIsReported(t *testing.T) {
 	w := newTestHolding(t, &Order{Targets: []Target{Processes(a.pid())}, Within: 200 * time.Millisecond})
 	err := w.stopAll(t.Context())
 	if err == nil { // it was continued only after the last pass
-		await(t, "the process to be continued", func() bool {
+		testwait.Until(t, "the process to be continued", func() bool {
 			w.countContinued()
 			return w.continued > 0
 		})
@@ -442,7 +443,7 @@ func TestThawReachesChildAfterCancelledFreeze(t *testing.T) {
 	}
 	_, _ = syscall.Kill(a.pid(), syscall.SIGCONT), syscall.Kill(child, syscall.SIGCONT)
 	var again []*member
-	await(t, "both processes to be continued", func() bool {
+	testwait.Until(t, "both processes to be continued", func() bool {
 		again = slices.DeleteFunc(slices.Collect(maps.Values(w.alive)), func(m *member) bool {
 			stopped, _ := m.hasStopped()
 			return stopped
@@ -459,11 +460,11 @@ func TestThawReachesChildAfterCancelledFreeze(t *testing.T) {
 		return err == nil && s.State == 'T'
 	}
 	_ = syscall.Kill(child, syscall.SIGSTOP) // so that the thaw has a visible effect
-	await(t, "the child to stop", childIsStopped)
+	testwait.Until(t, "the child to stop", childIsStopped)
 	if err := w.thaw(); err != nil {
 		t.Error(err)
 	}
-	await(t, "the child to continue", func() bool { return !childIsStopped() })
+	testwait.Until(t, "the child to continue", func() bool { return !childIsStopped() })
 }
 
 // The freeze gives up if a new process starts each time a batch is about to be stopped.
@@ -502,7 +503,7 @@ func TestTracedProcessIsReported(t *testing.T) {
 	if err := syscall.PtraceAttach(victim); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the stop", func() bool { return stateOf(victim) == "t" })
+	testwait.Until(t, "the stop", func() bool { return stateOf(victim) == "t" })
 	_, err := mustStart(t).Freeze(context.Background(), machineOrder())
 	if !errors.Is(err, ErrUnstoppable) || !strings.Contains(err.Error(), "tracer") {
 		t.Errorf("got %v, want %v and the word tracer", err, ErrUnstoppable)

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // When the guard of a detached freeze is killed, an executor thaws at once. It makes no
@@ -51,14 +53,14 @@ func TestExecutorThawsForDeadGuards(t *testing.T) {
 		if c.before {
 			x, l = newExecutor(t, nil)
 		}
-		await(t, "the freeze to be detached", func() bool { return len(must(x.Detached())) == 1 })
+		testwait.Until(t, "the freeze to be detached", func() bool { return len(must(x.Detached())) == 1 })
 		if !frozenFS(t, point) && countStopped(t) != 4 {
 			t.Errorf("%s: nothing is frozen", c.name)
 		}
 		_ = syscall.Kill(guard, syscall.SIGKILL)
-		await(t, "the thaw", func() bool { return !frozenFS(t, point) && countStopped(t) == 0 })
+		testwait.Until(t, "the thaw", func() bool { return !frozenFS(t, point) && countStopped(t) == 0 })
 		awaitNoLeftovers(t)
-		await(t, "a line in the log", func() bool { return l.has("thawed what a killed guard had left frozen") })
+		testwait.Until(t, "a line in the log", func() bool { return l.has("thawed what a killed guard had left frozen") })
 		if c.before && !l.has("watching a detached freeze") {
 			t.Errorf("%s: the log does not name the freeze that was there before: %q", c.name, l.lines)
 		}
@@ -92,7 +94,7 @@ func TestOrderOfAKilledGuardDoesNotWaitForAnotherJournal(t *testing.T) {
 	p, _ := prepareAndFreeze(t, x, ActionFreeze, treeSpec(startTreeOfFour(t).pid()), -1)
 	dir, device := writeStuckJournal(t)
 	_ = syscall.Kill(must(p.guard.State()).Guard, syscall.SIGKILL)
-	await(t, "the end of the order", func() bool { return p.Cause() == CauseGuard })
+	testwait.Until(t, "the end of the order", func() bool { return p.Cause() == CauseGuard })
 	if n := countStopped(t); n > 0 || !hasJournal(dir, "lost") {
 		t.Errorf("got %d stopped processes, other journal exists: %v; want 0, true", n, hasJournal(dir, "lost"))
 	}
@@ -129,7 +131,7 @@ func TestGuardDirectoryIsMadeAgain(t *testing.T) {
 	if err := os.RemoveAll(Dir()); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the directory", func() bool {
+	testwait.Until(t, "the directory", func() bool {
 		_, err := os.Stat(Dir())
 		return err == nil
 	})
@@ -180,7 +182,7 @@ func TestStoppedGuardStillThaws(t *testing.T) {
 			return err
 		}
 		_ = syscall.Kill(s.Guard, syscall.SIGSTOP)
-		await(t, "the guard to stop", func() bool { return g.Err() != nil || stateOf(s.Guard) == "T" })
+		testwait.Until(t, "the guard to stop", func() bool { return g.Err() != nil || stateOf(s.Guard) == "T" })
 		return g.Err()
 	}
 	tree := Order{Targets: []Target{Tree(v.pid())}, Timeout: time.Minute}
@@ -204,7 +206,7 @@ func TestStoppedGuardStillThaws(t *testing.T) {
 		}
 		return stop(g)
 	})
-	await(t, "the freeze to be overdue", func() bool {
+	testwait.Until(t, "the freeze to be overdue", func() bool {
 		s, err := List("")
 		return err == nil && len(s) == 1 && s[0].Overdue > 0
 	})

@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // fakeCRIU writes a script, and returns its path. No other test may fork meanwhile: the child
@@ -66,7 +68,7 @@ func TestAbortedCRIULeavesNothing(t *testing.T) {
 				t.Fatal(err)
 			}
 			group := k.cmd.Process.Pid
-			await(t, "the fake CRIU to begin", func() bool { return fileExists(begun) })
+			testwait.Until(t, "the fake CRIU to begin", func() bool { return fileExists(begun) })
 			k.patience = time.Minute
 			if c.stubborn != "" {
 				k.patience = 100 * time.Millisecond
@@ -153,7 +155,7 @@ func TestFilesOfAKilledPreflightAreRemoved(t *testing.T) {
 	}
 	defer kill()
 	probe := 0
-	await(t, "the probe process of the preflight", func() bool {
+	testwait.Until(t, "the probe process of the preflight", func() bool {
 		for _, pid := range tree(cmd.Process.Pid) {
 			if text, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cmdline"); strings.HasPrefix(string(text), probeName) {
 				probe = pid
@@ -165,12 +167,12 @@ func TestFilesOfAKilledPreflightAreRemoved(t *testing.T) {
 		t.Fatal(err)
 	}
 	kill()
-	await(t, "the probe to end", func() bool {
+	testwait.Until(t, "the probe to end", func() bool {
 		p, err := readProcess(probe)
 		return err != nil || !p.lives()
 	})
 	// CRIU may still be running for a moment.
-	await(t, "an empty directory", func() bool {
+	testwait.Until(t, "an empty directory", func() bool {
 		Sweep(dir)
 		left, err := os.ReadDir(dir)
 		return err == nil && len(left) == 0

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"golang.org/x/sys/unix"
 )
 
@@ -145,7 +146,7 @@ func TestCancelledRestartNeverRunsTheJob(t *testing.T) {
 				if after, err := os.ReadFile(j.path("spun")); err != nil || string(after) != string(before) {
 					t.Fatalf("the job ran: its file has %s, want %s (%v)", after, before, err)
 				}
-				await(t, "the replacement of the session leader to end", func() bool { return !exists(j.pid()) })
+				testwait.Until(t, "the replacement of the session leader to end", func() bool { return !exists(j.pid()) })
 				checkNoPrivateDirs(t, j.dir)
 			}
 		})
@@ -159,15 +160,15 @@ func TestCancelledRestartLeavesNoTemporaryProcess(t *testing.T) {
 	t.Run("zombie", func(t *testing.T) {
 		j := startJob(t, exec.Command("/bin/sh", "-c", `sleep 600 & echo 1 pid $!; exec sleep 600`))
 		zombie := j.field("pid")
-		await(t, "the parent to run a program that reaps nothing", func() bool { return procfs.Of(j.pid()).Name() == "sleep" })
+		testwait.Until(t, "the parent to run a program that reaps nothing", func() bool { return procfs.Of(j.pid()).Name() == "sleep" })
 		_ = syscall.Kill(zombie, syscall.SIGKILL)
-		await(t, "the child to end", func() bool { return onlyEnded(zombie) })
+		testwait.Until(t, "the child to end", func() bool { return onlyEnded(zombie) })
 		cancelRestartsWhileItLives(t, j, zombie)
 	})
 	t.Run("missing leader of a group", func(t *testing.T) {
 		j := startJob(t, exec.Command("bash", "-c", `set -m; true | sleep 600 & echo 1 pid $(jobs -p); wait`))
 		leader := j.field("pid")
-		await(t, "the leader to be reaped", func() bool { return !exists(leader) })
+		testwait.Until(t, "the leader to be reaped", func() bool { return !exists(leader) })
 		cancelRestartsWhileItLives(t, j, leader)
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"golang.org/x/sys/unix"
 )
 
@@ -142,7 +143,7 @@ func killOnce(t *testing.T, j *job, signal syscall.Signal, victim string, s *kil
 	}
 	_ = cmd.Wait()
 	// The requester's descendants may still be running. They remove the directory at their end.
-	await(t, "an empty directory", func() bool {
+	testwait.Until(t, "an empty directory", func() bool {
 		left, _ := os.ReadDir(j.dir)
 		for _, e := range left {
 			if strings.HasPrefix(e.Name(), strings.TrimSuffix(privateDirPattern, "*")) {
@@ -164,7 +165,7 @@ func killOnce(t *testing.T, j *job, signal syscall.Signal, victim string, s *kil
 	// The job must have ended, or count further. It must not stay stopped.
 	n := j.number()
 	over := false
-	await(t, "the job to end or to count further", func() bool {
+	testwait.Until(t, "the job to end or to count further", func() bool {
 		st, err := readProcess(j.pid())
 		over = err != nil || st.state == 'Z'
 		return over || j.number() > n+1
@@ -181,7 +182,7 @@ func killOnce(t *testing.T, j *job, signal syscall.Signal, victim string, s *kil
 		j.kill()
 		at := j.number()
 		var r *Job
-		await(t, "the job's pids to be free", func() (is bool) {
+		testwait.Until(t, "the job's pids to be free", func() (is bool) {
 			var err error
 			r, err = Restart(context.Background(), Plan{File: file, CRIU: needCRIU(t)})
 			var e *Error

@@ -26,6 +26,7 @@ import (
 
 	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/internal/testns"
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // If this variable is set, the test program runs the role that it names. The tests checkpoint
@@ -203,21 +204,7 @@ func (j *job) number() int {
 // job's output.
 func (j *job) await(tb testing.TB, what string, condition func() bool) {
 	tb.Helper()
-	await(tb, what, condition, func() string { return strings.Join(j.lines(), "\n") })
-}
-
-// await waits until the condition is true. If that takes more than 30 s, it logs the result of
-// each show function, and fails the test.
-func await(tb testing.TB, what string, condition func() bool, show ...func() string) {
-	tb.Helper()
-	for until := time.Now().Add(30 * time.Second); !condition(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(until) {
-			for _, s := range show {
-				tb.Log(s())
-			}
-			tb.Fatalf("waited 30s for %s", what)
-		}
-	}
+	testwait.Until(tb, what, condition, func() string { return strings.Join(j.lines(), "\n") })
 }
 
 // awaitProgress waits until the job has counted further.

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // If a pipe connects a job with a process outside the job, the checkpoint is refused, and the
@@ -41,7 +42,7 @@ func TestPipesToOtherProcessesAreRefused(t *testing.T) {
 			if want != "" {
 				program = "cat"
 			}
-			await(t, "the job to execute "+program, func() bool {
+			testwait.Until(t, "the job to execute "+program, func() bool {
 				for _, pid := range tree(cmd.Process.Pid) {
 					if procfs.Of(pid).Name() == program {
 						found = pid
@@ -225,7 +226,7 @@ func TestPipesAtOtherDescriptors(t *testing.T) {
 			// The outside processes may still be opening and closing their descriptors.
 			var broken []int
 			var err error
-			await(t, "the expected result", func() bool {
+			testwait.Until(t, "the expected result", func() bool {
 				j.mustLive(t)
 				all, e := readTable()
 				if e != nil {

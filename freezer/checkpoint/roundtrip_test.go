@@ -10,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 func TestRestartedJobContinuesWhereItWas(t *testing.T) {
@@ -134,7 +136,7 @@ func TestEndedJobLeavesNoDescriptorOpen(t *testing.T) {
 			t.Fatalf("got the status %#x, error %v; want SIGKILL", status, err)
 		}
 		if newPIDs {
-			await(t, "the stage's socket to be closed", func() bool {
+			testwait.Until(t, "the stage's socket to be closed", func() bool {
 				_, err := job.stage.socket.Stat()
 				return errors.Is(err, os.ErrClosed)
 			})

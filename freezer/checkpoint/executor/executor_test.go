@@ -171,7 +171,7 @@ func startShell(t *testing.T, name string) (pid, child int) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = syscall.Kill(child, syscall.SIGKILL) })
-	await(t, "the child to execute sleep", func() bool { return procfs.Of(child).Argv0() == "sleep" })
+	patiently.Until(t, "the child to execute sleep", func() bool { return procfs.Of(child).Argv0() == "sleep" })
 	return c.Process.Pid, child
 }
 
@@ -369,13 +369,13 @@ func TestJobStateTellsRunningFromStopped(t *testing.T) {
 		if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
 			t.Fatal(err)
 		}
-		await(t, "the process to stop", func() bool { return stateOf(pid) == 'T' })
+		patiently.Until(t, "the process to stop", func() bool { return stateOf(pid) == 'T' })
 	}
 	want("stopped process", p.Pid, start, true, false)
 	want("stage of a stopped job", stage, 0, true, false)
 	want("parent of a stopped process", plain, 0, true, true)
 	_ = p.Kill()
-	await(t, "the process to end", func() bool { return stateOf(p.Pid) == 'Z' })
+	patiently.Until(t, "the process to end", func() bool { return stateOf(p.Pid) == 'Z' })
 	want("zombie", p.Pid, start, false, false)
 	_, _ = p.Wait()
 	want("reaped process", p.Pid, start, false, false)

@@ -38,7 +38,7 @@ func startLeaderless(t *testing.T) int {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
-	await(t, "the end of the first thread", func() bool { return stateOf(cmd.Process.Pid) == 'Z' })
+	patiently.Until(t, "the end of the first thread", func() bool { return stateOf(cmd.Process.Pid) == 'Z' })
 	return cmd.Process.Pid
 }
 
@@ -57,7 +57,7 @@ func TestRecoverReportsAJobWithoutItsFirstThread(t *testing.T) {
 	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the job to count as stopped", func() bool {
+	patiently.Until(t, "the job to count as stopped", func() bool {
 		exists, running := jobState(pid, 0)
 		return exists && !running
 	})

@@ -73,7 +73,7 @@ func TestJobOfLockershIsItsCommand(t *testing.T) {
 					_, _ = syscall.Wait4(pid, nil, 0, nil)
 				}
 			})
-			await(t, "the processes "+tt.below, func() bool {
+			patiently.Until(t, "the processes "+tt.below, func() bool {
 				var names []string
 				for _, pid := range tree(root) {
 					if pid != root {

@@ -25,6 +25,7 @@ import (
 	"github.com/lockerd/lockerd/freezer/checkpoint/fencefile"
 	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // If fileVariable is set, the test program begins to carry out one order, and then hangs.
@@ -141,15 +142,7 @@ func (l *suspendedLock) Runs(_ context.Context, fence uint64, pid int) error {
 	return nil
 }
 
-// await waits until the condition is true.
-func await(t *testing.T, what string, condition func() bool) {
-	t.Helper()
-	for end := time.Now().Add(3 * time.Minute); !condition(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("waited 3m for ", what)
-		}
-	}
-}
+var patiently = testwait.Pace{Limit: 3 * time.Minute, Every: 5 * time.Millisecond}
 
 // counting is a job that appends to the file "out" all the time. The file's size shows whether
 // it runs.
@@ -196,7 +189,7 @@ func startCounting(t *testing.T, sig syscall.Signal, environ ...string) *countin
 	}
 	j.pids = []int{c.Process.Pid}
 	t.Cleanup(j.kill)
-	await(t, "the job to begin", func() bool { return j.size() > 0 })
+	patiently.Until(t, "the job to begin", func() bool { return j.size() > 0 })
 	r, err := checkpoint.Checkpoint(t.Context(), checkpoint.Order{
 		Target: checkpoint.Tree(c.Process.Pid), File: j.file, Signal: sig, Locks: []checkpoint.Lock{{Name: lockName, Fence: 3}},
 	})
@@ -228,14 +221,14 @@ func (j *counting) size() int64 {
 func (j *counting) awaitProgress() {
 	j.t.Helper()
 	from := j.size()
-	await(j.t, "the job to write more output", func() bool { return j.size() > from })
+	patiently.Until(j.t, "the job to write more output", func() bool { return j.size() > from })
 }
 
 // awaitEnd waits until all processes of the job have ended, so that their pids are free.
 func (j *counting) awaitEnd(after string) {
 	j.t.Helper()
 	for _, pid := range append([]int{-j.pids[0]}, j.pids...) { // the group first
-		await(j.t, fmt.Sprintf("process %d to end after %s", pid, after), func() bool {
+		patiently.Until(j.t, fmt.Sprintf("process %d to end after %s", pid, after), func() bool {
 			_, _ = syscall.Wait4(pid, nil, syscall.WNOHANG, nil) // it may have become our child
 			return syscall.Kill(pid, 0) == syscall.ESRCH
 		})
@@ -252,7 +245,7 @@ func (j *counting) kill() {
 		_ = syscall.Kill(j.pids[0], syscall.SIGKILL)
 		j.awaitEnd("a kill")
 	}
-	await(j.t, "the parents of restarted jobs to end", func() bool {
+	patiently.Until(j.t, "the parents of restarted jobs to end", func() bool {
 		ours := procfs.Self.Children() // orphans are our children
 		return !slices.ContainsFunc(ours, func(pid int) bool { return procfs.Of(pid).Argv0() == parentName })
 	})
@@ -435,7 +428,7 @@ func TestRecoverReportsARestartedJob(t *testing.T) {
 	if err := syscall.Kill(parent, syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the job's parent to stop", func() bool { return stateOf(parent) == 'T' })
+	patiently.Until(t, "the job's parent to stop", func() bool { return stateOf(parent) == 'T' })
 	// Send the last message that an executor sends before it is killed.
 	if err := json.NewEncoder(p.socket).Encode(verdict{Run: true, Fence: 8}); err != nil {
 		t.Fatal(err)
@@ -535,7 +528,7 @@ func TestRecoverRemovesFilesOfAKilledCheckpoint(t *testing.T) {
 	_ = syscall.Kill(-shells[0], syscall.SIGKILL) // kill the shell first, or it removes the directory
 	_ = c.Process.Kill()
 	_ = c.Wait()
-	await(t, "the shell and CRIU to end", func() bool {
+	patiently.Until(t, "the shell and CRIU to end", func() bool {
 		_, _ = syscall.Wait4(-shells[0], nil, syscall.WNOHANG, nil) // orphans are our children
 		return syscall.Kill(-shells[0], 0) == syscall.ESRCH
 	})
@@ -615,7 +608,7 @@ func TestFenceFileIsFoundIfTheParentHasTheJobsPID(t *testing.T) {
 		stdin.Close() // ends cat, and then the shell
 		_ = parent.Wait()
 	}()
-	await(t, "the job to begin", func() bool {
+	patiently.Until(t, "the job to begin", func() bool {
 		all := procfs.Of(parent.Process.Pid).Children()
 		if len(all) == 0 {
 			return false
@@ -752,7 +745,7 @@ func TestStatusOfARestartedJobIsInAFile(t *testing.T) {
 	if err := syscall.Kill(j.pids[0], syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the status 143 in the file", func() bool {
+	patiently.Until(t, "the status 143 in the file", func() bool {
 		text, err := os.ReadFile(j.file + ".status")
 		return err == nil && string(text) == "143\n"
 	})

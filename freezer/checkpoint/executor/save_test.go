@@ -32,7 +32,7 @@ func startWriter(t *testing.T, piped bool) (pid int, wait func() error) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = c.Process.Kill(); _ = c.Wait() })
-	await(t, "the job to sleep", func() bool { return stateOf(c.Process.Pid) == 'S' })
+	patiently.Until(t, "the job to sleep", func() bool { return stateOf(c.Process.Pid) == 'S' })
 	return c.Process.Pid, c.Wait
 }
 

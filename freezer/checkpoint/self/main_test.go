@@ -22,6 +22,7 @@ import (
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/freezer/internal/selfwire"
 	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // If this variable is set, the test program runs the role that it names. Such processes ask for
@@ -293,11 +294,7 @@ func (j *job) kill() {
 // await waits until the condition is true.
 func (j *job) await(t *testing.T, what string, condition func() bool) {
 	t.Helper()
-	for until := time.Now().Add(30 * time.Second); !condition(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(until) {
-			t.Fatalf("waited 30s for %s; the job's output is\n%s", what, j.out())
-		}
-	}
+	testwait.Until(t, what, condition, j.out)
 }
 
 // awaitLine waits for a line with a word in it, and returns the line's words.
