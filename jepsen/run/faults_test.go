@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/jepsen/disk"
 	"github.com/lockerd/lockerd/jepsen/netns"
 	"github.com/lockerd/lockerd/jepsen/proc"
@@ -441,11 +442,7 @@ func TestStoppedProcessDoesNothing(t *testing.T) {
 	if err := p.Continue(); err != nil {
 		t.Fatal(err)
 	}
-	for end := time.Now().Add(patience); size() == was; time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("the process does not continue after SIGCONT")
-		}
-	}
+	testwait.Until(t, "the process to continue after SIGCONT", func() bool { return size() != was })
 	if p.Kill(); len(p.EndedAlone()) > 0 {
 		t.Errorf("EndedAlone is %v after we killed the process, want none", p.EndedAlone())
 	}

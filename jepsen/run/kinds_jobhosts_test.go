@@ -33,14 +33,14 @@ func silencesHosts(kind string) faultTest {
 			named = did
 			for _, h := range g.c.JobHosts {
 				if !strings.Contains(did, h.Name) {
-					await(t, h.Name+" to reach a server", func() bool { return reaches(h) })
+					patiently.Until(t, h.Name+" to reach a server", func() bool { return reaches(h) })
 				} else if reaches(h) || h.Up() != nil {
 					t.Errorf("%s is not cut off", h.Name)
 				}
 			}
 		})
 		for h, before := range boots {
-			await(t, h.Name+" to return", func() bool { return reaches(h) })
+			patiently.Until(t, h.Name+" to return", func() bool { return reaches(h) })
 			if got, want := bootID(t, h) != before, kind == "hostpower" && named == h.Name; got != want {
 				t.Errorf("%s has a new boot id: %v, want %v", h.Name, got, want)
 			}

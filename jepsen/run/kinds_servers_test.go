@@ -111,7 +111,7 @@ func transfersLeadership(t *testing.T, g *testbed) {
 	g.inject(t, "transfer", 1, func(did string) {
 		was, is, _ := strings.Cut(did, " to ")
 		now := uint64(0)
-		await(t, "a leader", func() bool { _, now = g.c.Leader(t.Context()); return now > 0 })
+		patiently.Until(t, "a leader", func() bool { _, now = g.c.Leader(t.Context()); return now > 0 })
 		if was == is || is == "" || now <= term {
 			t.Errorf("%q, term %d before and %d after; want another leader in a later term", did, term, now)
 		}
@@ -151,7 +151,7 @@ func replacesMember(t *testing.T, g *testbed) {
 			t.Fatal(err)
 		}
 	}
-	await(t, "two of three to have a leader", func() bool {
+	patiently.Until(t, "two of three to have a leader", func() bool {
 		voters, err := g.c.Voters(t.Context())
 		return err == nil && slices.ContainsFunc(voters, func(s db.Server) bool { return s.Addr == last.Peer() && s.Name == last.Name })
 	})
@@ -187,7 +187,7 @@ func (g *testbed) voters(t *testing.T) map[string]bool {
 	t.Helper()
 	g.recover(t)
 	ids := map[string]bool{}
-	await(t, "the voters to be known", func() bool {
+	patiently.Until(t, "the voters to be known", func() bool {
 		servers, err := g.c.Voters(t.Context())
 		for _, s := range servers {
 			ids[s.ID] = true
@@ -212,7 +212,7 @@ func restartsAll(t *testing.T, g *testbed) {
 			if n.Pid() == pids[n.Name] || !n.Running() {
 				t.Errorf("%q: %s was process %d, is process %d, running: %v; want another process that runs", did, n.Name, pids[n.Name], n.Pid(), n.Running())
 			}
-			await(t, "the clock of "+n.Name+" to show the restart", func() bool { return clockOf(t, n).Began > began[n.Name] })
+			patiently.Until(t, "the clock of "+n.Name+" to show the restart", func() bool { return clockOf(t, n).Began > began[n.Name] })
 		}
 	})
 	g.recover(t)
@@ -239,7 +239,7 @@ func mutesPidstatd(t *testing.T, g *testbed) {
 		}
 		return err == nil
 	}
-	await(t, "pidstatd to answer", ask)
+	patiently.Until(t, "pidstatd to answer", ask)
 	ways := map[string]bool{}
 	for seed := uint64(0); len(ways) < 4; seed++ {
 		g.inject(t, "mute", seed, func(did string) {
@@ -248,7 +248,7 @@ func mutesPidstatd(t *testing.T, g *testbed) {
 				t.Errorf("%q: pidstatd has answered in time, want no answer", did)
 			}
 		})
-		await(t, "pidstatd to answer", ask)
+		patiently.Until(t, "pidstatd to answer", ask)
 	}
 }
 
@@ -287,7 +287,7 @@ func setsClocks(kind string) faultTest {
 func awaitClock(t *testing.T, n *db.Node, rate float64, offset time.Duration) {
 	t.Helper()
 	last := clockOf(t, n)
-	await(t, fmt.Sprintf("the clock of %s to have rate %v, offset %v", n.Name, rate, offset), func() bool {
+	patiently.Until(t, fmt.Sprintf("the clock of %s to have rate %v, offset %v", n.Name, rate, offset), func() bool {
 		now := clockOf(t, n)
 		if now == last {
 			return false
@@ -302,7 +302,7 @@ func awaitClock(t *testing.T, n *db.Node, rate float64, offset time.Duration) {
 
 func clockOf(t *testing.T, n *db.Node) (c db.Clock) {
 	t.Helper()
-	await(t, "the clock of "+n.Name, func() (ok bool) {
+	patiently.Until(t, "the clock of "+n.Name, func() (ok bool) {
 		var err error
 		c, err = n.Clock()
 		return err == nil
@@ -323,7 +323,7 @@ func strobesClock(t *testing.T, g *testbed) {
 		for _, n := range some {
 			for range 3 {
 				for _, at := range []time.Duration{far, 0} {
-					await(t, fmt.Sprintf("the clock of %s to be at %v", n.Name, at), func() bool {
+					patiently.Until(t, fmt.Sprintf("the clock of %s to be at %v", n.Name, at), func() bool {
 						return (clockOf(t, n).Offset() - at).Abs() < far/4
 					})
 				}

@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/jepsen/db"
 	"github.com/lockerd/lockerd/jepsen/disk"
 	"github.com/lockerd/lockerd/jepsen/gen"
@@ -159,7 +160,7 @@ func (g *testbed) inject(t *testing.T, kind string, seed uint64, look func(did s
 	done := make(chan error, 1)
 	go func() { done <- nemesis.Run(ctx, e, []gen.Fault{{Kind: kind, For: time.Hour, Seed: seed}}) }()
 	did, ended := "", false
-	await(t, kind+" to be injected", func() bool {
+	patiently.Until(t, kind+" to be injected", func() bool {
 		select {
 		case err := <-done:
 			ended = true
@@ -182,15 +183,7 @@ func (g *testbed) inject(t *testing.T, kind string, seed uint64, look func(did s
 	}
 }
 
-// await waits until check returns true.
-func await(t *testing.T, what string, check func() bool) {
-	t.Helper()
-	for end := time.Now().Add(4 * patience); !check(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("wait for %s: it took longer than %v", what, 4*patience)
-		}
-	}
-}
+var patiently = testwait.Pace{Limit: 4 * patience, Every: 5 * time.Millisecond}
 
 var nodeName = regexp.MustCompile(`\bn[0-9]\b`)
 
@@ -252,7 +245,7 @@ func stopsProcesses(kind string) faultTest {
 			}
 		})
 		for _, n := range g.c.Nodes {
-			await(t, n.Name+" to continue", func() bool { return stateOf(n.Pid()) != 'T' })
+			patiently.Until(t, n.Name+" to continue", func() bool { return stateOf(n.Pid()) != 'T' })
 		}
 	}
 }
@@ -346,7 +339,7 @@ func slowsDisks(t *testing.T, g *testbed) {
 			t.Fatal(err)
 		}
 		for _, n := range some {
-			await(t, "a write to wait", func() bool {
+			patiently.Until(t, "a write to wait", func() bool {
 				at := time.Now()
 				if err := put(filepath.Join(n.Disk.Dir, "f"), "x", true); err != nil {
 					t.Fatal(err)

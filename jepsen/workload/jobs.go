@@ -12,6 +12,7 @@ import (
 
 	"github.com/lockerd/lockerd/internal/testhost"
 	"github.com/lockerd/lockerd/internal/testjob"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/jepsen/gen"
 	"github.com/lockerd/lockerd/jepsen/history"
 )
@@ -182,12 +183,7 @@ func workersGone(j *testjob.Job) bool {
 
 // happens waits for a condition, and says whether it became true in time.
 func happens(within time.Duration, condition func() bool) bool {
-	for until := time.Now().Add(within); !condition(); time.Sleep(jobPoll) {
-		if time.Now().After(until) {
-			return false
-		}
-	}
-	return true
+	return testwait.Pace{Limit: within, Every: jobPoll}.Wait("a job", condition) == nil
 }
 
 func (s *Jobs) start(spec testjob.Spec) (*testjob.Job, error) {

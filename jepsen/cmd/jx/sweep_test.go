@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/jepsen/disk"
 	"github.com/lockerd/lockerd/jepsen/run"
 )
@@ -45,11 +46,7 @@ func TestSweepThawsAbandonedFileSystem(t *testing.T) {
 	if code := dispatch(context.Background(), []string{"sweep"}, &out, &errs); code != exitPass || !strings.Contains(out.String(), d.Dir) {
 		t.Errorf("status %d, want 0 and %s thawed: %s%s", code, d.Dir, out.String(), errs.String())
 	}
-	for end := time.Now().Add(30 * time.Second); loopDevice(d.Dir) != ""; time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("the file system still has its loop device; sweep printed %s", out.String())
-		}
-	}
+	testwait.Until(t, "the removal of the loop device", func() bool { return loopDevice(d.Dir) == "" }, out.String)
 }
 
 // loopDevice returns the loop device of the disk that was made for dir, or "" if it has none.
@@ -121,9 +118,6 @@ func TestSlowParentThawsTheDiskOfADeadSandbox(t *testing.T) {
 	must(parent.Process.Signal(unix.SIGCONT))
 	must(parent.Wait())
 
-	for end := time.Now().Add(30 * time.Second); loopDevice(dir) != ""; time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("the disk still has its loop device; a thaw now returns %v", thaw(loopDevice(dir)))
-		}
-	}
+	testwait.Until(t, "the removal of the loop device", func() bool { return loopDevice(dir) == "" },
+		func() string { return fmt.Sprint("a thaw now returns ", thaw(loopDevice(dir))) })
 }
