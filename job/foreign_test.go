@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // startWatched runs a script like startGuarded, but without a job and a guard, and watches it
@@ -123,7 +125,7 @@ func TestAllEndedWaitsForTheLastProcess(t *testing.T) {
 		if err := syscall.Kill(g.pids[name], syscall.SIGKILL); err != nil {
 			t.Fatal(err)
 		}
-		await(t, "the end of "+name, func() bool { return !slices.Contains(g.living(), name) })
+		testwait.Until(t, "the end of "+name, func() bool { return !slices.Contains(g.living(), name) })
 	}
 	// Kill the child first: it can be found only while the command lives.
 	kill("child")
@@ -207,7 +209,7 @@ func TestNestedJobsKeepAllMarks(t *testing.T) {
 		_ = c.Process.Kill()
 		_ = c.Wait()
 	}()
-	await(t, "the command's environment to have the mark", func() bool { return (&descendantFinder{mark: "a"}).hasMark(c.Process.Pid) })
+	testwait.Until(t, "the command's environment to have the mark", func() bool { return (&descendantFinder{mark: "a"}).hasMark(c.Process.Pid) })
 	for mark, want := range map[string]bool{"outer": true, "inner": true, "a": true, "oute": false, "outer,inner": false, "": false} {
 		if got := (&descendantFinder{mark: mark}).hasMark(c.Process.Pid); got != want {
 			t.Errorf("marked with %q: got %v, want %v", mark, got, want)

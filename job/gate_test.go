@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // prepareScript prepares a job that runs a script. It also returns a function that reads the
@@ -89,7 +91,7 @@ func TestCommandKilledBeforeStartNeverRuns(t *testing.T) {
 // it, but Open continues it. The command gets all later signals.
 func TestSignalsBeforeStartSpareTheCommand(t *testing.T) {
 	j, out := prepareScript(t, "echo ran; exec sleep 1000")
-	await(t, "the process to wait at the gate", func() bool { return waitsAtGate(t, j.PID()) })
+	testwait.Until(t, "the process to wait at the gate", func() bool { return waitsAtGate(t, j.PID()) })
 	for _, s := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGTSTP} {
 		if err := syscall.Kill(j.PID(), s); err != nil {
 			t.Fatal(err)
@@ -98,7 +100,7 @@ func TestSignalsBeforeStartSpareTheCommand(t *testing.T) {
 	if err := j.Open(nil, nil); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the command's output", func() bool { return out() == "ran\n" })
+	testwait.Until(t, "the command's output", func() bool { return out() == "ran\n" })
 	if err := syscall.Kill(j.PID(), syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
@@ -145,17 +147,6 @@ func waitsAtGate(t *testing.T, pid int) bool {
 	return false
 }
 
-// await waits until the function done returns true. The parameter what describes the awaited
-// event for the error message.
-func await(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(testTimeout); !done(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("waited %v for %s", testTimeout, what)
-		}
-	}
-}
-
 func TestProcessAtTheGateEndsWithItsParent(t *testing.T) {
 	cmd := exec.Command(os.Args[0], "prepare", "sleep", "1000")
 	out, err := cmd.StdoutPipe()
@@ -174,7 +165,7 @@ func TestProcessAtTheGateEndsWithItsParent(t *testing.T) {
 	}
 	_ = cmd.Process.Kill()
 	_ = cmd.Wait()
-	await(t, "the end of the process at the gate", func() bool { return !running(pid) })
+	testwait.Until(t, "the end of the process at the gate", func() bool { return !running(pid) })
 }
 
 // prepare is the main function of a program that prepares a command, and never runs it.
@@ -224,7 +215,7 @@ func openSlowly(t *testing.T, j *Job, meanwhile func(*witness)) {
 // awaitReaped waits until the Job has reaped a child.
 func awaitReaped(t *testing.T, pid int) {
 	t.Helper()
-	await(t, "the Job to reap a child", func() bool { return syscall.Kill(pid, 0) == syscall.ESRCH })
+	testwait.Until(t, "the Job to reap a child", func() bool { return syscall.Kill(pid, 0) == syscall.ESRCH })
 }
 
 func TestWaitAllPassesSignalsOnAfterAShortCommand(t *testing.T) {
@@ -235,7 +226,7 @@ func TestWaitAllPassesSignalsOnAfterAShortCommand(t *testing.T) {
 	}
 	openSlowly(t, j, func(*witness) {
 		awaitReaped(t, j.PID())
-		await(t, "the supervisor to handle the command's end", func() bool {
+		testwait.Until(t, "the supervisor to handle the command's end", func() bool {
 			select {
 			case j.opened <- struct{}{}: // the supervisor is still idle
 				return false

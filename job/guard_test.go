@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"golang.org/x/sys/unix"
 )
 
@@ -250,7 +251,7 @@ func TestGuardKillsAllProcessesOfTheCommand(t *testing.T) {
 			if err := tc.fault(t, g); err != nil {
 				t.Fatal(err)
 			}
-			await(t, "the end of all processes", func() bool { return len(g.living()) == 0 })
+			testwait.Until(t, "the end of all processes", func() bool { return len(g.living()) == 0 })
 			if tc.name == "program stopped" {
 				_ = g.Process.Kill() // it has a copy of the command's socket open
 			}
@@ -281,7 +282,7 @@ exec "$1" member command`, 2)
 	if err := g.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the end of all processes", func() bool { return len(g.living()) == 0 })
+	testwait.Until(t, "the end of all processes", func() bool { return len(g.living()) == 0 })
 }
 
 func TestExtendMovesTheDeadline(t *testing.T) {
@@ -293,7 +294,7 @@ func TestExtendMovesTheDeadline(t *testing.T) {
 	if err := g.Process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the end of the command", func() bool { return !running(g.pids["command"]) })
+	testwait.Until(t, "the end of the command", func() bool { return !running(g.pids["command"]) })
 	if at := bootTime(t); at < last || at > last+testTimeout {
 		t.Errorf("the guard killed the command %v after the deadline, want 0 to %v", at-last, testTimeout)
 	}
@@ -302,7 +303,7 @@ func TestExtendMovesTheDeadline(t *testing.T) {
 func TestGuardKillsAtOnceIfTheDeadlineHasPassed(t *testing.T) {
 	g := startGuarded(t, `exec "$1" member command`, 1)
 	g.tell(t, "extend -1s")
-	await(t, "the end of the command", func() bool { return !running(g.pids["command"]) })
+	testwait.Until(t, "the end of the command", func() bool { return !running(g.pids["command"]) })
 	g.tell(t, "gone")
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/job/internal/herd"
 )
 
@@ -37,7 +38,7 @@ func startPausable(t *testing.T, script string) *pausable {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { KillBelow(); p.Wait(); p.Close() })
-	await(t, "the first step", func() bool { return p.count() > 0 })
+	testwait.Until(t, "the first step", func() bool { return p.count() > 0 })
 	return p
 }
 
@@ -57,7 +58,7 @@ func (p *pausable) move(t *testing.T, by time.Duration) {
 func (p *pausable) pause(t *testing.T) int {
 	t.Helper()
 	p.move(t, 0)
-	await(t, "the pause", func() bool { return len(p.changes) > 0 && <-p.changes })
+	testwait.Until(t, "the pause", func() bool { return len(p.changes) > 0 && <-p.changes })
 	time.Sleep(2 * herd.CheckInterval) // a write may still be in the kernel
 	return p.count()
 }
@@ -78,7 +79,7 @@ func TestPausedJobTakesNoStepAndGoesOnLater(t *testing.T) {
 				t.Errorf("the paused job took %d steps", got-before)
 			}
 			p.move(t, time.Hour)
-			await(t, "the next step", func() bool { return p.count() > before })
+			testwait.Until(t, "the next step", func() bool { return p.count() > before })
 			if err := os.WriteFile(p.file+".end", nil, 0o600); err != nil {
 				t.Fatal(err)
 			}
@@ -116,12 +117,12 @@ func TestWrapperPausesTheJobOfAKilledShepherd(t *testing.T) {
 		t.Errorf("the paused job took %d steps", got-before)
 	}
 	p.move(t, time.Hour)
-	await(t, "the next step", func() bool { return p.count() > before })
+	testwait.Until(t, "the next step", func() bool { return p.count() > before })
 }
 
 func TestStoppedShepherdKeepsTheDeadline(t *testing.T) {
 	p := startPausable(t, `(`+steps+`) & wait`)
-	await(t, "the command to stop", func() bool {
+	testwait.Until(t, "the command to stop", func() bool {
 		_ = syscall.Kill(p.PID(), syscall.SIGSTOP)
 		return isStopped(p.CommandPID())
 	})
@@ -131,10 +132,10 @@ func TestStoppedShepherdKeepsTheDeadline(t *testing.T) {
 		t.Errorf("the paused job took %d steps", got-before)
 	}
 	p.move(t, time.Hour)
-	await(t, "the next step", func() bool { return p.count() > before })
-	await(t, "the command to be stopped as before", func() bool { return isStopped(p.CommandPID()) })
+	testwait.Until(t, "the next step", func() bool { return p.count() > before })
+	testwait.Until(t, "the command to be stopped as before", func() bool { return isStopped(p.CommandPID()) })
 	_ = syscall.Kill(p.PID(), syscall.SIGCONT)
-	await(t, "the command to continue", func() bool { return !isStopped(p.CommandPID()) })
+	testwait.Until(t, "the command to continue", func() bool { return !isStopped(p.CommandPID()) })
 }
 
 func TestJobWithADebuggerIsPausedAndGoesOn(t *testing.T) {
@@ -147,6 +148,6 @@ func TestJobWithADebuggerIsPausedAndGoesOn(t *testing.T) {
 			t.Errorf("the paused job took %d steps", got-before)
 		}
 		p.move(t, time.Hour)
-		await(t, "further steps", func() bool { return p.count() > before+2 })
+		testwait.Until(t, "further steps", func() bool { return p.count() > before+2 })
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/internal/testsig"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/job/internal/herd"
 )
 
@@ -124,7 +125,7 @@ func TestRuleForTheEndOfAJob(t *testing.T) {
 	for i, c := range cases {
 		c.end(jobs[i])
 	}
-	await(t, "the end of all commands", func() bool { return !slices.ContainsFunc(commands, running) })
+	testwait.Until(t, "the end of all commands", func() bool { return !slices.ContainsFunc(commands, running) })
 	time.Sleep(3 * dyingTime) // a job that ends too early does so in this time
 	for i, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
@@ -134,7 +135,7 @@ func TestRuleForTheEndOfAJob(t *testing.T) {
 				}
 				_ = syscall.Kill(workers[i], syscall.SIGKILL)
 			}
-			await(t, "the end of the job", jobs[i].isOver)
+			testwait.Until(t, "the end of the job", jobs[i].isOver)
 			if got := running(workers[i]); got != (c.want == leaves) {
 				t.Errorf("after the job, the worker runs: %v; want that the job %s it", got, c.want)
 			}
@@ -173,9 +174,9 @@ func TestCommandStopsAndContinuesWithItsShepherd(t *testing.T) {
 	j.out.next()
 	for _, stop := range []syscall.Signal{syscall.SIGSTOP, syscall.SIGTSTP} {
 		_ = syscall.Kill(j.shepherd, stop)
-		await(t, "the command to stop", func() bool { return isStopped(command) })
+		testwait.Until(t, "the command to stop", func() bool { return isStopped(command) })
 		_ = syscall.Kill(j.shepherd, syscall.SIGCONT)
-		await(t, "the command to continue", func() bool { return !isStopped(command) })
+		testwait.Until(t, "the command to continue", func() bool { return !isStopped(command) })
 	}
 }
 
@@ -205,7 +206,7 @@ func TestDeadlineKillsTheJobButNotACommandAside(t *testing.T) {
 	go func() {
 		aside <- RunAside(fmt.Sprintf("while kill -0 %d 2>&-; do sleep 0.01; done; exit 3", j.CommandPID()), nil)
 	}()
-	await(t, "both processes", func() bool { return strings.Count(fmt.Sprint(j.Running()), "sleep") == 2 })
+	testwait.Until(t, "both processes", func() bool { return strings.Count(fmt.Sprint(j.Running()), "sleep") == 2 })
 	j.deadline.set(bootTime(t))
 	if exit, left := j.Wait(), j.Running(); !exit.Lost || !exit.Expired || len(left) > 0 {
 		t.Errorf("got %+v and the processes %q, want an expired job without processes", exit, left)
@@ -221,7 +222,7 @@ func TestTreeIsFoundWithoutListsOfChildren(t *testing.T) {
 	slices.Sort(want)
 	defer func(old func() bool) { procfs.ListsChildren = old }(procfs.ListsChildren)
 	procfs.ListsChildren = func() bool { return false }
-	await(t, "both processes to be found", func() bool {
+	testwait.Until(t, "both processes to be found", func() bool {
 		var got []int
 		for _, p := range below(j.shepherd, func(int) bool { return false }) {
 			got = append(got, p.pid)
