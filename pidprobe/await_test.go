@@ -12,6 +12,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // relay passes datagrams between clients and a server. It may change or lose them, as a network
@@ -167,7 +169,7 @@ func startAwaitDeath(t *testing.T, c *child, r *relay) <-chan error {
 		cancel()
 		<-ended
 	})
-	eventually(t, "a question", func() bool { return len(r.datagrams()) > 0 })
+	testwait.Until(t, "a question", func() bool { return len(r.datagrams()) > 0 })
 	return done
 }
 
@@ -186,7 +188,7 @@ func awaitResult(t *testing.T, done <-chan error) {
 // awaitSubscribed waits until the server has accepted the client's subscription.
 func awaitSubscribed(t *testing.T, s *Server, r *relay) {
 	t.Helper()
-	eventually(t, "the answer to a subscription", func() bool {
+	testwait.Until(t, "the answer to a subscription", func() bool {
 		return slices.ContainsFunc(r.datagrams(), func(l string) bool { return strings.HasPrefix(l, ">EXIS") }) && len(r.datagrams()) > 1
 	})
 	wantSubscriptions(t, s, 1, 1)
@@ -235,11 +237,11 @@ func TestAwaitDeathRenews(t *testing.T) {
 	r := newRelay(t, s, unaltered)
 	c := start(t, "cat")
 	done := startAwaitDeath(t, c, r)
-	eventually(t, "a renewal", func() bool { return len(r.datagrams()) >= 6 })
+	testwait.Until(t, "a renewal", func() bool { return len(r.datagrams()) >= 6 })
 	wantSubscriptions(t, s, 1, 1)
 	c.becomeZombie()
 	awaitResult(t, done)
-	eventually(t, "the count of the notice", func() bool { return s.Stats().Pushed == 1 })
+	testwait.Until(t, "the count of the notice", func() bool { return s.Stats().Pushed == 1 })
 }
 
 // If another server takes over, the next question makes a subscription there.
@@ -250,10 +252,10 @@ func TestAwaitDeathSubscribesAtAnotherServer(t *testing.T) {
 	done := startAwaitDeath(t, c, r)
 	awaitSubscribed(t, first, r)
 	r.switchServer(second)
-	eventually(t, "a subscription at the second server", func() bool { n, _ := countSubscriptions(second); return n == 1 })
+	testwait.Until(t, "a subscription at the second server", func() bool { n, _ := countSubscriptions(second); return n == 1 })
 	c.becomeZombie()
 	awaitResult(t, done)
-	eventually(t, "the count of the notice", func() bool { return second.Stats().Pushed == 1 })
+	testwait.Until(t, "the count of the notice", func() bool { return second.Stats().Pushed == 1 })
 }
 
 // The client asks once a second, so it learns of the death even without a death notice.
@@ -271,7 +273,7 @@ func TestAwaitDeathPollsWithoutNotices(t *testing.T) {
 			r := newRelay(t, s, alter)
 			c := start(t, "cat")
 			done := startAwaitDeath(t, c, r)
-			eventually(t, "a second question", func() bool {
+			testwait.Until(t, "a second question", func() bool {
 				n := 0
 				for _, l := range r.datagrams() {
 					if strings.HasPrefix(l, "PIDR") {
@@ -327,7 +329,7 @@ func TestForgedNoticesCauseNoExtraQuestions(t *testing.T) {
 	})
 	began := time.Now()
 	done := startAwaitDeath(t, c, r)
-	eventually(t, "three questions", func() bool { return len(r.datagrams()) >= 6 })
+	testwait.Until(t, "three questions", func() bool { return len(r.datagrams()) >= 6 })
 	select {
 	case err := <-done:
 		t.Fatalf("AwaitDeath returned %v, and the process lives", err)

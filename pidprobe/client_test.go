@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // clientOf returns a client that asks servers at the given port.
@@ -179,7 +181,7 @@ func TestAwaitDeath(t *testing.T) {
 		done := make(chan error, 1)
 		go func() { done <- c.AwaitDeath(t.Context(), host, x.pid()) }()
 		if host == "127.0.0.1" {
-			eventually(t, "a question", func() bool { return s.Stats().Asked > 0 })
+			testwait.Until(t, "a question", func() bool { return s.Stats().Asked > 0 })
 		}
 		select {
 		case err := <-done:

@@ -11,11 +11,11 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/pidfd"
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // TestMain runs the tests, or one of the other programs that tests start.
@@ -229,7 +229,7 @@ func TestIdentify(t *testing.T) {
 func TestProcessWithoutFirstThreadLives(t *testing.T) {
 	c := startSelf(t, "leaderless")
 	c.line()
-	eventually(t, "the first thread's end", func() bool {
+	testwait.Until(t, "the first thread's end", func() bool {
 		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", c.pid()))
 		return err == nil && strings.Contains(string(text), ") Z ")
 	})
@@ -325,17 +325,5 @@ func testSignal(t *testing.T) {
 	}
 	if err := Signal(p, syscall.SIGUSR1); !errors.Is(err, ErrDead) {
 		t.Errorf("signal to a reaped process: got %v, want %v", err, ErrDead)
-	}
-}
-
-// eventually waits up to 20 seconds until a condition holds.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	deadline := time.Now().Add(20 * time.Second)
-	for !ok() {
-		if time.Now().After(deadline) {
-			t.Fatalf("timeout after 20s of waiting for %s", what)
-		}
-		time.Sleep(time.Millisecond)
 	}
 }

@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // serve runs a server on loopback until the test ends.
@@ -117,7 +119,7 @@ func TestServerAnswers(t *testing.T) {
 			}
 		}
 	}
-	eventually(t, "the count of the last answer", func() bool { return s.Stats().Answered == 3*10 })
+	testwait.Until(t, "the count of the last answer", func() bool { return s.Stats().Answered == 3*10 })
 	st := s.Stats()
 	if st.Answered != 3*10 || st.Refused != 3*9 || st.Asked != 3*23 || st.Limited != 0 {
 		t.Errorf("the counts are %+v, want 69 asked, 30 answered, 27 refused, 0 limited", st)
@@ -185,7 +187,7 @@ func TestFloodDoesNotStarveOtherClients(t *testing.T) {
 	if got := receive(t, other); got != "EXIS 1 1 h" {
 		t.Fatalf("the other client got %q, want an answer", got)
 	}
-	eventually(t, "the count of the last answer", func() bool { st := s.Stats(); return st.Answered+st.Limited == 101 })
+	testwait.Until(t, "the count of the last answer", func() bool { st := s.Stats(); return st.Answered+st.Limited == 101 })
 	if st := s.Stats(); st.Limited < 30 || st.Answered < 65 {
 		t.Errorf("after 100 questions from one address and 1 from another, the counts are %+v", st)
 	}

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // birthOf returns the birth of a child (see birth.go), as the server sends it.
@@ -90,7 +92,7 @@ func TestServerSendsDeathNotices(t *testing.T) {
 				return
 			}
 		}
-		eventually(t, "the count of the last notice", func() bool { return s.Stats().Pushed == uint64(2*len(hosts)) })
+		testwait.Until(t, "the count of the last notice", func() bool { return s.Stats().Pushed == uint64(2*len(hosts)) })
 	}
 }
 
@@ -152,7 +154,7 @@ func TestSubscriptionExpires(t *testing.T) {
 	s.subs.mu.Unlock()
 	send(t, other, fmt.Sprintf("PIDR %d h 8 %s", c.pid(), birthOf(c)))
 	receive(t, other)
-	eventually(t, "the end of the others", func() bool { n, _ := countSubscriptions(s); return n == 1 })
+	testwait.Until(t, "the end of the others", func() bool { n, _ := countSubscriptions(s); return n == 1 })
 	wantSubscriptions(t, s, 1, 1)
 	c.becomeZombie()
 	d.becomeZombie()
@@ -190,7 +192,7 @@ func TestSubscriptionLimits(t *testing.T) {
 	own := int32(os.Getpid())
 	for i := range maxSourceSubscriptions {
 		// Above the rate limit, the server accepts the subscription only at a later question.
-		eventually(t, "an accepted subscription", func() bool { return subscribe(t, conn, own, fmt.Sprint("h", i)) })
+		testwait.Until(t, "an accepted subscription", func() bool { return subscribe(t, conn, own, fmt.Sprint("h", i)) })
 	}
 	time.Sleep(time.Second / 10) // so that the rate limit allows new ones
 	if subscribe(t, conn, own, "more") {

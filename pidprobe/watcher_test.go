@@ -14,6 +14,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 func noescape(b *[1]byte) unsafe.Pointer { return unsafe.Pointer(b) }
@@ -318,7 +320,7 @@ func TestWatcherPollsWithoutFreeDescriptors(t *testing.T) {
 	for _, p := range all[:20] {
 		fmt.Fprintln(x.stdin, "unwatch", p.PID)
 	}
-	eventually(t, "the return to pidfds", func() bool {
+	testwait.Until(t, "the return to pidfds", func() bool {
 		fmt.Fprintln(x.stdin, "len")
 		return x.line() == "len 40 10"
 	})
