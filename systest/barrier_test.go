@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/testhost"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -45,11 +46,7 @@ func (s barrierSite) must(err error) {
 
 func (s barrierSite) until(what string, done func() bool) {
 	s.Helper()
-	for deadline := time.Now().Add(90 * time.Second); !done(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			s.Fatal("waited in vain for", what)
-		}
-	}
+	testwait.Pace{Limit: 90 * time.Second, Every: 10 * time.Millisecond}.Until(s, what, done)
 }
 
 // barrierScript is a script that runs in the background.

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -124,7 +125,7 @@ func (s *batchSite) journal() (all []record) {
 // last returns the last record. It waits for one if the journal is empty.
 func (s *batchSite) last() (r record) {
 	s.t.Helper()
-	await(s.t, takeOverTime, "a step", func() error {
+	testwait.Within(s.t, takeOverTime, "a step", func() error {
 		all := s.journal()
 		if len(all) == 0 {
 			return errors.New("the journal is empty")
@@ -139,7 +140,7 @@ func (s *batchSite) last() (r record) {
 // has made a checkpoint in that hold. It returns the last record and the job's host.
 func (s *batchSite) awaitRunning(fence int) (r record, on *farm.Node) {
 	s.t.Helper()
-	await(s.t, takeOverTime, "the job to continue", func() error {
+	testwait.Within(s.t, takeOverTime, "the job to continue", func() error {
 		r = s.last()
 		if r.fence <= fence {
 			return fmt.Errorf("the last record is %+v", r)
@@ -189,7 +190,7 @@ func (s *batchSite) killHost(n *farm.Node) {
 // The job must have had at least the given number of holds, one after the other.
 func (s *batchSite) finish(holds int) {
 	s.t.Helper()
-	await(s.t, time.Duration(s.steps)*time.Second+takeOverTime, "the job to end on both hosts", func() error {
+	testwait.Within(s.t, time.Duration(s.steps)*time.Second+takeOverTime, "the job to end on both hosts", func() error {
 		for _, n := range s.hosts {
 			if _, err := os.Stat(s.path(n.Name + ".ended")); err != nil {
 				return err

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -97,7 +98,7 @@ func (j *jobs) running() (list []proc) {
 func (j *jobs) settled(by *farm.Node, file string) (suspended bool) {
 	j.t.Helper()
 	kept := -1 // the job's progress when its lock was first seen suspended
-	await(j.t, 90*time.Second, "the job to run or be on disk", func() error {
+	testwait.Within(j.t, 90*time.Second, "the job to run or be on disk", func() error {
 		there := j.running()
 		if len(there) > 1 {
 			j.t.Fatalf("the job runs more than once: %+v", there)
@@ -140,7 +141,7 @@ func (j *jobs) settled(by *farm.Node, file string) (suspended bool) {
 // awaitExecutor waits until a node accepts checkpoint orders.
 func (j *jobs) awaitExecutor(n, by *farm.Node) {
 	j.t.Helper()
-	await(j.t, time.Minute, n.Name+" to carry out orders", func() error {
+	testwait.Within(j.t, time.Minute, n.Name+" to carry out orders", func() error {
 		out, _ := j.runOnce(by, lockctl, "checkpoint", "--node", n.Name, "--pid", "4194000", "--file", j.file("none"))
 		if !strings.Contains(out, "there is no process") {
 			return errors.New(out)
@@ -257,7 +258,7 @@ func TestCheckpointsKilled(t *testing.T) {
 
 	must(t, os.WriteFile(j.file("stop"), nil, 0o644))
 	j.awaitFree(at)
-	await(t, 30*time.Second, "nothing to be left beside the files", func() error {
+	testwait.Within(t, 30*time.Second, "nothing to be left beside the files", func() error {
 		left, err := os.ReadDir(j.dir)
 		must(t, err)
 		for _, e := range left {

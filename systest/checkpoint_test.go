@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -75,7 +76,7 @@ func (j *jobs) file(name string) string { return filepath.Join(j.dir, name) }
 // retries while nodes are not connected to the leader yet.
 func (j *jobs) run(n *farm.Node, argv ...string) (out string, code int) {
 	j.t.Helper()
-	await(j.t, time.Minute, "the nodes to be connected", func() error {
+	testwait.Within(j.t, time.Minute, "the nodes to be connected", func() error {
 		if out, code = j.runOnce(n, argv...); strings.Contains(out, "disconnected") || strings.Contains(out, "not in the cluster") {
 			return errors.New(out)
 		}
@@ -149,7 +150,7 @@ func (j *jobs) count() int {
 func (j *jobs) awaitProgress() {
 	j.t.Helper()
 	from := j.count()
-	await(j.t, 30*time.Second, "the job to count on", func() error {
+	testwait.Within(j.t, 30*time.Second, "the job to count on", func() error {
 		if n := j.count(); n <= from {
 			return fmt.Errorf("it is still at %d", n)
 		}
@@ -185,7 +186,7 @@ func (j *jobs) hold(n *farm.Node) *heldLock {
 // awaitFree waits until the lock is free.
 func (j *jobs) awaitFree(n *farm.Node) {
 	j.t.Helper()
-	await(j.t, 20*time.Second, "the lock to be free", func() error {
+	testwait.Within(j.t, 20*time.Second, "the lock to be free", func() error {
 		if h := j.hold(n); h != nil {
 			return fmt.Errorf("it is held with fence %d", h.Fence)
 		}

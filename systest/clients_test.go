@@ -14,6 +14,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -191,7 +192,7 @@ func (a *arena) queue(role string) callers {
 func (a *arena) awaitTable(what string, ok func(client.Table) bool) {
 	a.t.Helper()
 	l := must1(client.New(client.Options{Hosts: []string{a.witness.Client()}}))(a.t)
-	await(a.t, 20*time.Second, what, func() error {
+	testwait.Within(a.t, 20*time.Second, what, func() error {
 		table, err := l.Table(a.t.Context())
 		if err == nil && !ok(table) {
 			return fmt.Errorf("the table has %+v", table)

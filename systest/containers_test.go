@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/testjob"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -34,7 +35,7 @@ func (e containerEngine) newFarm(t *testing.T, locks ...string) *jobFarm {
 // startJob returns when the job has its lock, and is about to ask for its container.
 func (e containerEngine) startJob(f *jobFarm, lock string) *testjob.Job {
 	j := f.startFirst(testjob.Spec{Lock: lock, Options: e.options, Shape: testjob.Shape{Workers: 1, Command: e.command}})
-	await(f.t, time.Minute, "the job of "+lock, isTrue(j.Started))
+	testwait.Within(f.t, time.Minute, "the job of "+lock, isTrue(j.Started))
 	return j
 }
 
@@ -107,7 +108,7 @@ func (e containerEngine) timeStart(f *jobFarm, lock string) time.Duration {
 	awaitWorkers(f.t, j)
 	span := time.Since(since)
 	must(f.t, j.Finish())
-	await(f.t, time.Minute, "the end of "+lock, isTrue(func() bool { return j.Exit() != nil }))
+	testwait.Within(f.t, time.Minute, "the end of "+lock, isTrue(func() bool { return j.Exit() != nil }))
 	return span
 }
 
@@ -178,7 +179,7 @@ func (c engineTrouble) run(t *testing.T) {
 	must(t, first[1].Signal(syscall.SIGKILL, testjob.Lockersh))
 	line := regexp.MustCompile(`lockersh: the lock \w+ lasts until the end of container \w+; the engine does not answer`)
 	for _, j := range first {
-		await(t, time.Minute, "the reason for "+j.Lock, isTrue(func() bool { return line.MatchString(j.Output()) }))
+		testwait.Within(t, time.Minute, "the reason for "+j.Lock, isTrue(func() bool { return line.MatchString(j.Output()) }))
 	}
 	time.Sleep(failoverTime) // also longer than the grace
 	for _, j := range next {

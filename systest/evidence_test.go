@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -174,7 +175,7 @@ func stayWithTheAgent(t *testing.T) {
 	}
 	must(t, s.agent.Start())
 	s.soon("cat for", "^taken")
-	await(t, time.Minute, "the return of all jobs", s.noneAtServer)
+	testwait.Within(t, time.Minute, "the return of all jobs", s.noneAtServer)
 	if after := queue(); !slices.Equal(after, before) {
 		t.Errorf("the queue was %v, and is now %v", before, after)
 	}

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -94,9 +95,9 @@ func TestQueueKeepsItsOrderWhenTheLeaderDies(t *testing.T) {
 			return nil
 		}
 	}
-	await(t, 2*time.Minute, "the queue to move", served(waiters/4))
+	testwait.Within(t, 2*time.Minute, "the queue to move", served(waiters/4))
 	lead.Kill()
-	await(t, 2*time.Minute, "the queue to end", served(waiters))
+	testwait.Within(t, 2*time.Minute, "the queue to end", served(waiters))
 	for i, user := range h.order {
 		if want := fmt.Sprint("w", i); user != want {
 			t.Fatalf("grant %d went to %s, want %s", i, user, want)
@@ -286,7 +287,7 @@ func awaitGrants(t *testing.T, crowd []*contender, n int) {
 	for i, c := range crowd {
 		from[i] = look(c)
 	}
-	await(t, time.Minute, "each client to get the lock", func() error {
+	testwait.Within(t, time.Minute, "each client to get the lock", func() error {
 		for i, c := range crowd {
 			if got := look(c) - from[i]; got < n {
 				return fmt.Errorf("%s at %s has had the lock %d of %d times", c.user, c.addr, got, n)

@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -117,7 +118,7 @@ func (s *site) attempt(e ending, rng *rand.Rand, early bool) outcome {
 	if early {
 		time.Sleep(time.Duration(rng.IntN(150)) * time.Millisecond)
 	} else {
-		await(s.t, 40*time.Second, "the freeze", func() error {
+		testwait.Within(s.t, 40*time.Second, "the freeze", func() error {
 			if !f.frozen() && !f.over() {
 				return errors.New("the freeze is not complete")
 			}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -94,7 +95,7 @@ func (s *site) stoppedNode() {
 	must(s.t, victim.Signal(syscall.SIGCONT))
 
 	for _, id := range ids {
-		await(s.t, 30*time.Second, "order "+id+" to be closed", func() error {
+		testwait.Within(s.t, 30*time.Second, "order "+id+" to be closed", func() error {
 			_, out, errs := s.run(lead.Name, "orders", "--all", "--json")
 			var list api.OrderList
 			if err := json.Unmarshal([]byte(out), &list); err != nil {

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -285,7 +286,7 @@ func (s *site) snapshots() {
 	rounds := number(cutsEnv, 3)
 	for round := range rounds {
 		from := w.last.Load()
-		await(s.t, 20*time.Second, "records", func() error {
+		testwait.Within(s.t, 20*time.Second, "records", func() error {
 			if w.last.Load() < from+20 {
 				return errors.New("fewer than 20 new records")
 			}
@@ -335,7 +336,7 @@ func (s *site) sleeper() (parent, child string) {
 		_ = c.Wait()
 	})
 	pid := c.Process.Pid
-	await(s.t, 10*time.Second, "a child", func() error {
+	testwait.Within(s.t, 10*time.Second, "a child", func() error {
 		b, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", pid, pid))
 		if child = strings.TrimSpace(string(b)); err != nil || child == "" {
 			return fmt.Errorf("the process has no child yet (error: %v)", err)
@@ -370,7 +371,7 @@ func (s *site) processes() {
 		{"--pid", child + "," + other, "S\nT\nT\n"},
 	} {
 		// A process that was just started or thawed may still wait for a processor.
-		await(s.t, grantTime, "the processes to sleep", func() error {
+		testwait.Within(s.t, grantTime, "the processes to sleep", func() error {
 			if states := state(parent) + state(child) + state(other); states != "SSS" {
 				return fmt.Errorf("their states are %s", states)
 			}
@@ -565,7 +566,7 @@ func (s *site) reports() {
 	}()
 	// lockctl watch does not say when it has connected. So repeat an order until its events
 	// show up.
-	await(s.t, 20*time.Second, "the watch", func() error {
+	testwait.Within(s.t, 20*time.Second, "the watch", func() error {
 		s.run("n1", "freeze", "--node", "n1", "--pid", "999999999", "--", "true")
 		if !strings.Contains(out.String(), "(node n1: ") && !strings.Contains(out.String(), "order-") {
 			return errors.New(out.String())
@@ -576,7 +577,7 @@ func (s *site) reports() {
 	s.expect(0, "", "n1", "fsfreeze", "--node", all, s.data, "--", "true")
 	want := slices.Concat(slices.Repeat([]string{"freeze fsfreeze " + s.data}, 3), slices.Repeat([]string{"thaw fsfreeze " + s.data}, 3))
 	// lockctl ends when everything is thawed. The hooks run after that.
-	await(s.t, 20*time.Second, "the hooks", func() error {
+	testwait.Within(s.t, 20*time.Second, "the hooks", func() error {
 		hooks, err := os.ReadFile(s.hooked())
 		if err != nil {
 			return err
@@ -588,7 +589,7 @@ func (s *site) reports() {
 		}
 		return nil
 	})
-	await(s.t, 20*time.Second, "events", func() error {
+	testwait.Within(s.t, 20*time.Second, "events", func() error {
 		for _, p := range []string{`order-opened .* fsfreeze on n1 n2 n3  by root@n1\.test\n`, `order-frozen .* fsfreeze on`, `order-ended .* fsfreeze on .*\(.*root@n1\.test.*\)`, `order-closed .* fsfreeze on`} {
 			if !regexp.MustCompile(p).MatchString(out.String()) {
 				return fmt.Errorf("no event matches %q in:\n%s", p, out.String())

@@ -12,6 +12,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -63,7 +64,7 @@ func TestWaitersSurviveANetworkGap(t *testing.T) {
 		t.Fatalf("lockersh has run its command before its turn:\n%s", out)
 	}
 	must(t, first.Unlock(t.Context()))
-	await(t, turnTime, "lockersh to run its command", func() error { return matches(sh.output(), "has-run") })
+	testwait.Within(t, turnTime, "lockersh to run its command", func() error { return matches(sh.output(), "has-run") })
 	sh.want(0, "has-run\n")
 	third.awaitGrant(t)
 	must(t, third.Unlock(t.Context()))
@@ -151,7 +152,7 @@ func (w *goWaiter) awaitGrant(t *testing.T) {
 // awaitWaiterList lists the waiters at a node until ok accepts the list, and returns that list.
 func awaitWaiterList(t *testing.T, at *farm.Node, what string, ok func([]api.Waiter) bool) (list []api.Waiter) {
 	t.Helper()
-	await(t, turnTime, what, func() error {
+	testwait.Within(t, turnTime, what, func() error {
 		text, err := ask(at.Client(), "proto 2\nHOLDS", grantTime)
 		if err != nil {
 			return err

@@ -11,6 +11,7 @@ import (
 
 	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/internal/testjob"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -73,7 +74,7 @@ func TestKillDuringTheStartOfAGuest(t *testing.T) {
 		spec.Lock = lock
 		spec.Holder = fmt.Sprintf("(sleep %.3f; kill %s) & %s", 2*span.Seconds()*random.Float64(), kill, overSSH)
 		first := f.startFirst(spec)
-		await(t, time.Minute, "the kill under "+lock, isTrue(func() bool { return first.Exit() != nil }))
+		testwait.Within(t, time.Minute, "the kill under "+lock, isTrue(func() bool { return first.Exit() != nil }))
 		if first.Started() {
 			span -= span / 5
 		} else {
@@ -82,9 +83,9 @@ func TestKillDuringTheStartOfAGuest(t *testing.T) {
 		firsts, nexts = append(firsts, first), append(nexts, f.queueNext(lock, testjob.Probe))
 	}
 	for _, next := range nexts {
-		await(t, time.Minute, "the job after "+next.Lock, isTrue(next.Started))
+		testwait.Within(t, time.Minute, "the job after "+next.Lock, isTrue(next.Started))
 	}
-	await(t, time.Minute, "the end of all guests", func() error {
+	testwait.Within(t, time.Minute, "the end of all guests", func() error {
 		return f.servers[0].Machine.Run(timed.Shell(`! grep -qa -e '--ticke[t]' /proc/[0-9]*/cmdline`))
 	})
 	started := 0
@@ -126,7 +127,7 @@ END
 	} {
 		recipe := regexp.MustCompile("## " + c.title + "\n\n((?:    .*\n)+)").FindStringSubmatch(page)
 		j := f.startFirst(testjob.Spec{Lock: c.lock, Holder: train + recipe[1]})
-		await(t, time.Minute, c.title, isTrue(func() bool { return j.Exit() != nil }))
+		testwait.Within(t, time.Minute, c.title, isTrue(func() bool { return j.Exit() != nil }))
 		must(t, matches(j.Output(), c.want))
 	}
 }

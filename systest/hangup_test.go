@@ -12,6 +12,7 @@ import (
 	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/internal/testhost"
 	"github.com/lockerd/lockerd/internal/testjob"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -93,6 +94,6 @@ func TestOnlyItsEndFreesTheLockOfAProgramOnADesk(t *testing.T) {
 		killHolder(f, j)
 	}
 	for _, j := range jobs {
-		await(t, time.Minute, j.Lock+" to be free", isTrue(func() bool { return !held(j) }))
+		testwait.Within(t, time.Minute, j.Lock+" to be free", isTrue(func() bool { return !held(j) }))
 	}
 }

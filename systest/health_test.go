@@ -14,6 +14,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/keys/keystest"
 	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -118,7 +119,7 @@ func TestServerShortensItsLogBeforeItRefusesLocks(t *testing.T) {
 	}
 	// Another program leaves less than the 64 MiB that a leader needs. The log has 64 MiB.
 	d.expect(0, "", "fallocate -l 80M /mnt/other")
-	await(t, time.Minute, "a short log", func() error {
+	testwait.Within(t, time.Minute, "a short log", func() error {
 		if lock(); segments() > 2 {
 			return fmt.Errorf("it has %d segments", segments())
 		}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/testhost"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/systest/farm"
 )
@@ -56,7 +57,7 @@ func (s hostScene) now(script, pattern string) {
 
 func (s hostScene) soon(script, pattern string) {
 	s.Helper()
-	await(s.T, time.Minute, pattern, func() error { return s.try("sleep 0.2; "+script, pattern) })
+	testwait.Within(s.T, time.Minute, pattern, func() error { return s.try("sleep 0.2; "+script, pattern) })
 }
 
 func TestHostsThatDie(t *testing.T) {
@@ -192,7 +193,7 @@ func TestHoldersLearnOfAReleaseElsewhere(t *testing.T) {
 	must(t, second.lock("ann", "db", grantTime))
 	must(t, connect(t, addr).unlock("ann", "db", grantTime))
 	for _, w := range []*wire{second, first} {
-		await(t, grantTime, "the line lost", func() error {
+		testwait.Within(t, grantTime, "the line lost", func() error {
 			must(t, w.send("PING\n"))
 			if got := must1(w.lines(1, grantTime))(t); got[0] != "lost 1 owner" {
 				return fmt.Errorf("got %q", got)

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // serves matches the status of a node that is ready. On a busy machine, it may warn of its slow disk.
@@ -44,7 +46,7 @@ func onHost(host, script string) string {
 // eventually runs a script until its output matches.
 func (d *desk) eventually(pattern, script string) {
 	d.t.Helper()
-	await(d.t, time.Minute, script+" to print "+pattern, func() error {
+	testwait.Within(d.t, time.Minute, script+" to print "+pattern, func() error {
 		if out, _ := d.command(script).CombinedOutput(); !regexp.MustCompile(pattern).Match(out) {
 			time.Sleep(200 * time.Millisecond)
 			return fmt.Errorf("got %s", out)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/lockerd/lockerd/internal/testhost"
 	"github.com/lockerd/lockerd/internal/testjob"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -201,9 +202,9 @@ func (c jobCase) run(t *testing.T) {
 		}
 		must(t, s.first.Finish())
 	}
-	await(t, 30*time.Second, "the workers to end", isTrue(func() bool { _, alive := s.first.Workers(); return alive == 0 }))
-	await(t, jobFree, "the next job to start", isTrue(s.next.Started))
-	await(t, time.Minute, "both lockersh to exit", isTrue(func() bool { return s.first.Exit() != nil && s.next.Exit() != nil }))
+	testwait.Within(t, 30*time.Second, "the workers to end", isTrue(func() bool { _, alive := s.first.Workers(); return alive == 0 }))
+	testwait.Within(t, jobFree, "the next job to start", isTrue(s.next.Started))
+	testwait.Within(t, time.Minute, "both lockersh to exit", isTrue(func() bool { return s.first.Exit() != nil && s.next.Exit() != nil }))
 	if !s.next.Exit().Success() || c.end.harmless && !s.first.Exit().Success() {
 		t.Error("a job has failed that nothing had disturbed")
 	}
@@ -260,18 +261,18 @@ func startLogged(t *testing.T, site *testjob.Site, spec testjob.Spec) *testjob.J
 }
 
 func awaitWorkers(t *testing.T, j *testjob.Job) {
-	await(t, time.Minute, "the workers of "+j.Lock+" to begin", isTrue(func() bool { begun, _ := j.Workers(); return begun == j.Shape.Workers }))
+	testwait.Within(t, time.Minute, "the workers of "+j.Lock+" to begin", isTrue(func() bool { begun, _ := j.Workers(); return begun == j.Shape.Workers }))
 }
 
 // awaitQueued waits until a job waits for its lock, or has started.
 func awaitQueued(t *testing.T, server *farm.Node, j *testjob.Job) {
-	await(t, time.Minute, "the next job to ask for "+j.Lock, isTrue(func() bool {
+	testwait.Within(t, time.Minute, "the next job to ask for "+j.Lock, isTrue(func() bool {
 		why, err := server.API().Why(t.Context(), j.Lock, "")
 		return err == nil && why.Queue > 0 || j.Started()
 	}))
 }
 
-// isTrue turns a condition into a check for await.
+// isTrue turns a condition into a check for testwait.Within.
 func isTrue(condition func() bool) func() error {
 	return func() error {
 		if !condition() {

@@ -25,6 +25,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -83,7 +84,7 @@ func hangUpOn(t *testing.T, n *farm.Node) {
 	t.Helper()
 	before := strings.Count(n.Log(), "SIGHUP")
 	must(t, n.Signal(syscall.SIGHUP))
-	await(t, grantTime, n.Name+" to handle SIGHUP", func() error {
+	testwait.Within(t, grantTime, n.Name+" to handle SIGHUP", func() error {
 		if strings.Count(n.Log(), "SIGHUP") == before {
 			return errors.New("its log has no new line")
 		}
@@ -152,7 +153,7 @@ func startTraffic(t *testing.T, f *farm.Farm, keyFile string) *traffic {
 func (tr *traffic) goesOn() {
 	tr.t.Helper()
 	before := tr.grants.Load()
-	await(tr.t, time.Minute, "further grants", func() error {
+	testwait.Within(tr.t, time.Minute, "further grants", func() error {
 		if now := tr.grants.Load(); now < before+20 {
 			return fmt.Errorf("%d grants", now-before)
 		}
@@ -177,7 +178,7 @@ func (tr *traffic) finish() {
 func awaitMembers(t *testing.T, f *farm.Farm, ok func(api.Member) bool) {
 	t.Helper()
 	for _, n := range f.Nodes {
-		await(t, 2*time.Minute, "the members at "+n.Name, func() error {
+		testwait.Within(t, 2*time.Minute, "the members at "+n.Name, func() error {
 			if list, err := n.API().Members(t.Context()); err != nil || len(list) != len(f.Nodes) || slices.ContainsFunc(list, func(m api.Member) bool { return !ok(m) }) {
 				return fmt.Errorf("got %+v, %v", list, err)
 			}
@@ -214,7 +215,7 @@ func TestKeyRotationFailsNoRequest(t *testing.T) {
 			hangUpOn(t, n)
 			load.goesOn()
 			if i == 0 && step.keys == 2 {
-				await(t, time.Minute, "lockctl members to show the rotation", func() error {
+				testwait.Within(t, time.Minute, "lockctl members to show the rotation", func() error {
 					if out := d.expect(0, "KEYS", "lockctl members"); !strings.Contains(out, ": 1 of 4 nodes have it") {
 						return errors.New(out)
 					}
@@ -260,7 +261,7 @@ func TestRunningClusterGetsItsFirstKey(t *testing.T) {
 	must1(n.Terminate(load.ctx))(t)
 	n.SetAccess()
 	must(t, n.Start())
-	await(t, time.Minute, "the refusal of a node without a key", func() error {
+	testwait.Within(t, time.Minute, "the refusal of a node without a key", func() error {
 		if log := n.Log(); refusals(t, f.Nodes[0], "gossip") == 0 || !strings.Contains(log, "have another key") || n.Ready(load.ctx) == nil {
 			return errors.New(log)
 		}
@@ -355,7 +356,7 @@ func TestTrafficShowsNoLockNameAndReplayChangesNothing(t *testing.T) {
 	// a moment later.
 	for _, n := range f.Nodes {
 		counted, conn := refusals(t, n, "gossip"), must1(net.Dial("udp", n.Gossip()))(t)
-		await(t, time.Minute, "the end of the replay", func() error {
+		testwait.Within(t, time.Minute, "the end of the replay", func() error {
 			if _, err := conn.Write([]byte("end")); err != nil || refusals(t, n, "gossip") == counted {
 				return fmt.Errorf("nothing is refused: %v", err)
 			}
@@ -372,7 +373,7 @@ func TestTrafficShowsNoLockNameAndReplayChangesNothing(t *testing.T) {
 	// Check that the capture can find a lock name at all. A client without a key sends the name
 	// unencrypted.
 	d.expect(0, "", "IPCLOCKER_KEY_FILE= lockersh --lock public-name true")
-	await(t, time.Minute, "the capture to have a name", func() error {
+	testwait.Within(t, time.Minute, "the capture to have a name", func() error {
 		if !wire.has("public-name") {
 			return errors.New("it has none")
 		}

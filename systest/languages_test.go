@@ -21,6 +21,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -268,7 +269,7 @@ func TestScriptsOnOneNode(t *testing.T) {
 			r.start(t, n, lock, "IPCLOCKER_HOST="+n.Host+":1").do("lock 3", "failed 69") // nothing listens there
 			// On a busy machine, the timeout of 1 s can pass before the server answers. The status
 			// is then 69, so try again.
-			await(t, scriptTime, "a timeout in the queue", func() error {
+			testwait.Within(t, scriptTime, "a timeout in the queue", func() error {
 				began := time.Now()
 				other.send("lock 1")
 				status := other.expect("failed ")

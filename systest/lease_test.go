@@ -19,6 +19,7 @@ import (
 
 	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -144,7 +145,7 @@ func TestNoCommandOutlivesAKilledLockersh(t *testing.T) {
 				var n *next
 				kill := func(sh *command, from time.Duration) {
 					if i == 0 {
-						await(t, grantTime, "the command to start", func() error {
+						testwait.Within(t, grantTime, "the command to start", func() error {
 							_, err := os.Stat(filepath.Join(dir, "command"))
 							return err
 						})
@@ -251,7 +252,7 @@ func startFamily(t *testing.T, c leaseTest, lock string) *holder {
 		}, args...)
 	}
 	h.command = startProgram(t, c.on, args...)
-	await(t, grantTime, "the command and its processes to start", func() error {
+	testwait.Within(t, grantTime, "the command and its processes to start", func() error {
 		for name := range c.of {
 			if _, err := os.Stat(filepath.Join(h.dir, name)); err != nil {
 				return fmt.Errorf("%w: lockersh says %q", err, h.log.String())
@@ -338,7 +339,7 @@ func startNext(t *testing.T, at *farm.Node, lock, dir string) *next {
 
 func awaitWaiters(t *testing.T, at *farm.Node, lock string, many int) {
 	t.Helper()
-	await(t, grantTime, fmt.Sprintf("%d waiters for %s", many, lock), func() error {
+	testwait.Within(t, grantTime, fmt.Sprintf("%d waiters for %s", many, lock), func() error {
 		text, err := ask(at.Client(), "proto 2\nHOLDS", grantTime)
 		if err != nil {
 			return err

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -227,7 +228,7 @@ func TestHolderDeathsAreNoticedWhileLeadersDie(t *testing.T) {
 		heldBy(t, f.Nodes[(i+1)%len(f.Nodes)].Client(), fmt.Sprint("survivor", i), fmt.Sprint("survivor", i))
 		p.kill()
 	}
-	await(t, grantTime, "the last locks to be free", func() error {
+	testwait.Within(t, grantTime, "the last locks to be free", func() error {
 		text, err := ask(f.Nodes[0].Client(), "LOCK_LIST", grantTime)
 		if text = strings.TrimSpace(text); err == nil && text != "" {
 			err = fmt.Errorf("still held: %q", text)

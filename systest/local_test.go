@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -122,7 +123,7 @@ func TestIdleLocalServerEndsAndKeepsItsData(t *testing.T) {
 	u := newUser(t, nil)
 	var server *shellRun
 	// The server may exit for idleness before the first call reaches it. That call then starts a new server.
-	await(t, 2*time.Minute, "a hold at the server with the short idle time", func() error {
+	testwait.Within(t, 2*time.Minute, "a hold at the server with the short idle time", func() error {
 		u.killLocalServers()
 		server = u.start(nil, "exec lockerd --local --idle-exit 2s")
 		server.shows(" serving: ")

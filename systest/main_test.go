@@ -86,13 +86,6 @@ func ready(t *testing.T, f *farm.Farm) {
 	}
 }
 
-func await(t *testing.T, most time.Duration, what string, check func() error) {
-	t.Helper()
-	if err := farm.Await(limited(t, most), what, check); err != nil {
-		t.Fatal(err)
-	}
-}
-
 func must(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -60,7 +61,7 @@ func TestLeadershipTransfer(t *testing.T) {
 	must(t, waiter.grant("waiter", grantTime))
 
 	others[0].Kill()
-	await(t, grantTime, "a dead server to be refused", func() error {
+	testwait.Within(t, grantTime, "a dead server to be refused", func() error {
 		err := transfer(agent, others[0].Name)
 		if !isConflict(err, "not connected") {
 			return fmt.Errorf("%s leads, %v", got.Leader, err)
@@ -152,7 +153,7 @@ func TestServerRemoval(t *testing.T) {
 
 	// This server is dead when it is removed. It learns of the removal when it starts again.
 	dead.Kill()
-	await(t, grantTime, "a dead server to be removed", func() error {
+	testwait.Within(t, grantTime, "a dead server to be removed", func() error {
 		return remove(agent, dead.Name)
 	})
 	must(t, dead.Start())
@@ -168,7 +169,7 @@ func TestServerRemoval(t *testing.T) {
 	must(t, wiped.Start())
 	var old string
 	for _, by := range []*farm.Node{stays, agent} {
-		await(t, time.Minute, "a note from "+by.Name+" about the server that has lost its data", func() error {
+		testwait.Within(t, time.Minute, "a note from "+by.Name+" about the server that has lost its data", func() error {
 			list, err := by.API().Members(t.Context())
 			if err != nil {
 				return err
@@ -182,7 +183,7 @@ func TestServerRemoval(t *testing.T) {
 			return fmt.Errorf("%+v", list)
 		})
 	}
-	await(t, grantTime, "the note in the leader's log", func() error {
+	testwait.Within(t, grantTime, "the note in the leader's log", func() error {
 		var s string
 		for _, n := range []*farm.Node{stays, third} {
 			s += n.Log()
@@ -196,7 +197,7 @@ func TestServerRemoval(t *testing.T) {
 		t.Errorf("removal by a name that two servers have: got %v, want status 409 and the id %s", err, old)
 	}
 	must(t, remove(agent, old))
-	await(t, time.Minute, "both new servers to become voters", func() error {
+	testwait.Within(t, time.Minute, "both new servers to become voters", func() error {
 		s, err := stays.Status(t.Context())
 		if err != nil {
 			return err

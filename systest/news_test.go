@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -61,7 +62,7 @@ func TestWaitersOpenNoConnections(t *testing.T) {
 		must(t, c.Start())
 		t.Cleanup(func() { _ = c.Wait() })
 	}
-	await(t, time.Minute, "two waiters without new connections", func() error { // on a busy machine, news can be late
+	testwait.Within(t, time.Minute, "two waiters without new connections", func() error { // on a busy machine, news can be late
 		why, err := holder.Why(t.Context(), "x")
 		if err != nil || why.Queue != 2 {
 			return errors.Join(err, fmt.Errorf("%d waiters", why.Queue))
@@ -78,7 +79,7 @@ func TestWaitersOpenNoConnections(t *testing.T) {
 	second := must1(client.New(client.Options{Hosts: []string{agent}, Locks: []string{"x"}, Request: [16]byte{1}}))(t)
 	defer second.Close()
 	go func() { _ = second.Lock(context.Background()) }() // Close ends it
-	await(t, time.Minute, "news of the own hold", func() error {
+	testwait.Within(t, time.Minute, "news of the own hold", func() error {
 		holds, _ := second.Obstacles()
 		if len(holds) != 1 || holds[0].Fence != holder.Fence() {
 			return fmt.Errorf("got %+v", holds)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -54,7 +55,7 @@ func wantErrorIs(t *testing.T, err, want error) {
 
 func awaitLatestFormat(t *testing.T, f *farm.Farm) {
 	t.Helper()
-	await(t, time.Minute, "the latest format", func() error {
+	testwait.Within(t, time.Minute, "the latest format", func() error {
 		if s, err := f.Nodes[0].Status(t.Context()); err != nil || s.Format != fsm.LatestFormat {
 			return fmt.Errorf("format %d, %v", s.Format, err)
 		}

@@ -16,6 +16,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -153,7 +154,7 @@ func TestNodesAnswerAsOpenAPIDescribes(t *testing.T) {
 	}
 	f := start(t, farm.Options{Servers: 3, Agents: 1})
 	server, agent := f.Nodes[0], f.Nodes[3]
-	await(t, grantTime, "the latest format", func() error {
+	testwait.Within(t, grantTime, "the latest format", func() error {
 		if s, err := server.Status(t.Context()); err != nil || s.Format < 6 {
 			return fmt.Errorf("format %d, %v", s.Format, err)
 		}

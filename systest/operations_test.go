@@ -16,13 +16,14 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
 // awaitOutput runs a script until its output matches, whatever its exit status is.
 func (d *desk) awaitOutput(pattern, script string) {
 	d.t.Helper()
-	await(d.t, 2*time.Minute, script, func() error {
+	testwait.Within(d.t, 2*time.Minute, script, func() error {
 		if out, _ := d.command(script).CombinedOutput(); !regexp.MustCompile(pattern).Match(out) {
 			time.Sleep(100 * time.Millisecond) // each look starts programs
 			return fmt.Errorf("got %s, want %q", out, pattern)
@@ -120,7 +121,7 @@ func (o *operator) awaitServers() {
 	ready(o.t, o.farm)
 	running := o.farm.Running()
 	for _, n := range running {
-		await(o.t, 2*time.Minute, "the servers at "+n.Name, func() error {
+		testwait.Within(o.t, 2*time.Minute, "the servers at "+n.Name, func() error {
 			s, err := n.Status(o.t.Context())
 			if err != nil || !s.Ready || len(s.Servers) != len(running)-1 || slices.ContainsFunc(s.Servers, func(v api.ServerStatus) bool { return !v.Voter || !v.Reachable }) {
 				return fmt.Errorf("got %+v, %v", s.Servers, err)
@@ -274,7 +275,7 @@ func (o *operator) replaceCluster() {
 	})
 	goesOn := func() {
 		o.t.Helper()
-		await(o.t, 2*time.Minute, "a grant of the new cluster", func() error {
+		testwait.Within(o.t, 2*time.Minute, "a grant of the new cluster", func() error {
 			if s, err := n1.Status(ctx); err != nil || s.Counts.Floor == 0 || load.fence.Load() <= s.Counts.Floor {
 				return fmt.Errorf("the last fence is %d: %v", load.fence.Load(), err)
 			}

@@ -18,6 +18,7 @@ import (
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/internal/keys/keystest"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -83,7 +84,7 @@ func TestOnlyAdministratorsAdminister(t *testing.T) {
 	d.expect(1, "executors", "lockctl --token-file admin.token freeze --node n1 --tree 4194303") // the order has reached the node
 	d.expect(0, "^Broken: x", "lockctl --token-file operator.token break x")
 
-	await(t, time.Minute, "the revocation", func() error { return d.command("lockctl token revoke admin.token").Run() })
+	testwait.Within(t, time.Minute, "the revocation", func() error { return d.command("lockctl token revoke admin.token").Run() })
 	for _, n := range f.Nodes[:2] {
 		must1(n.Terminate(t.Context()))(t)
 		must(t, n.Start())

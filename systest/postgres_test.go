@@ -11,6 +11,7 @@ import (
 
 	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/internal/testjob"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -39,26 +40,26 @@ func TestDatabaseBelowSgSurvivesAnOutageAndStopsBeforeTheNextJob(t *testing.T) {
 		Env:   []string{"POSTGRES=/run/usr" + strings.TrimPrefix(filepath.Dir(found[0]), usr)},
 	})
 	commits := isTrue(func() bool { return takesSteps(first) })
-	await(t, 2*time.Minute, "the database to commit", commits)
+	testwait.Within(t, 2*time.Minute, "the database to commit", commits)
 	const checksums = `find ../first/data -type f -exec cksum {} + | sort`
 	next := f.queueNext(jobLock, testjob.Shape{Command: []string{"sh", "-c", checksums + " >checksums"}})
 
 	f.killServers()
 	time.Sleep(failoverTime)
-	await(t, time.Minute, "the database to pause", isTrue(func() bool { return !takesSteps(first) }))
+	testwait.Within(t, time.Minute, "the database to pause", isTrue(func() bool { return !takesSteps(first) }))
 	f.startServers()
-	await(t, time.Minute, "the database to commit again", commits)
+	testwait.Within(t, time.Minute, "the database to commit again", commits)
 	if next.Started() {
 		t.Fatal("the outage has moved the lock")
 	}
 
 	f.cutHost()
-	await(t, time.Minute, "the next job to run", isTrue(func() bool { return next.Started() && next.Exit() != nil }))
+	testwait.Within(t, time.Minute, "the next job to run", isTrue(func() bool { return next.Started() && next.Exit() != nil }))
 	if takesSteps(first) {
 		t.Error("the database commits beside the next job")
 	}
 	f.healHost()
-	await(t, time.Minute, "the first job to end", isTrue(func() bool { return first.Exit() != nil }))
+	testwait.Within(t, time.Minute, "the first job to end", isTrue(func() bool { return first.Exit() != nil }))
 	if first.Exit().ExitCode() != 76 {
 		t.Errorf("the first job has ended with %v, want status 76", first.Exit())
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/systest/farm"
 )
@@ -166,7 +167,7 @@ func startLockersh(t *testing.T, at *farm.Node, lock string, args ...string) *co
 // holder.
 func (c *command) awaitLock(t *testing.T, at *farm.Node, lock string) (owner string, pid int) {
 	t.Helper()
-	await(t, grantTime, "lockersh to get its lock", func() error {
+	testwait.Within(t, grantTime, "lockersh to get its lock", func() error {
 		text, err := ask(at.Client(), "LOCK_LIST", grantTime)
 		if err != nil {
 			return err

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -58,7 +59,7 @@ func TestServerWithoutAQuorumTurnsClientsAway(t *testing.T) {
 	// These clients are already connected, and request locks while there is no quorum.
 	must(t, late.send("user late\nlocks two\nblock 1\nLOCK\n\n"))
 	must(t, late2.send("user late2\nlocks three\nblock 1\nLOCK\n\n"))
-	await(t, grantTime, "new connections to be refused", func() error {
+	testwait.Within(t, grantTime, "new connections to be refused", func() error {
 		w, err := dial(survivor.Client())
 		if err != nil {
 			return nil
@@ -82,7 +83,7 @@ func TestServerWithoutAQuorumTurnsClientsAway(t *testing.T) {
 
 	must(t, dead[0].Start())
 	ready(t, f)
-	await(t, grantTime, "new connections", func() error {
+	testwait.Within(t, grantTime, "new connections", func() error {
 		w, err := dial(survivor.Client())
 		if err == nil {
 			err = w.Close()

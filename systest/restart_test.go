@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -60,7 +61,7 @@ func TestPowerFailureLosesNoAcknowledgedLock(t *testing.T) {
 			}
 		})
 	}
-	await(t, time.Minute, "locks to be taken", func() error {
+	testwait.Within(t, time.Minute, "locks to be taken", func() error {
 		mu.Lock()
 		defer mu.Unlock()
 		if len(acknowledged) < 200 {

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -55,7 +56,7 @@ func TestReusedPIDIsAnotherProcess(t *testing.T) {
 			sh.kill()
 			if first != sh.Process.Pid {
 				// The command is our child now, so reap it.
-				await(t, grantTime, "the command to end", func() error {
+				testwait.Within(t, grantTime, "the command to end", func() error {
 					got, err := syscall.Wait4(first, nil, syscall.WNOHANG, nil)
 					if err == syscall.ECHILD {
 						return nil // lockersh has reaped it

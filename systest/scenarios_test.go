@@ -20,6 +20,7 @@ import (
 	"github.com/creack/pty"
 
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -210,7 +211,7 @@ func (p *subject) run(t *testing.T, c *scenario, wrap []string) {
 	}
 	must(t, p.cmd.Start())
 	if c.act != nil {
-		await(t, grantTime, "the job to be ready", func() error {
+		testwait.Within(t, grantTime, "the job to be ready", func() error {
 			_, err := os.Stat(p.dir + "/up")
 			return err
 		})
@@ -231,7 +232,7 @@ func (p *subject) run(t *testing.T, c *scenario, wrap []string) {
 	if got := farm.ExitCode(p.cmd.ProcessState); got != c.status {
 		t.Errorf("exit status %d, want %d", got, c.status)
 	}
-	await(t, grantTime, "the remaining processes to be "+strconv.Quote(c.alive), func() error {
+	testwait.Within(t, grantTime, "the remaining processes to be "+strconv.Quote(c.alive), func() error {
 		if left := p.left(t); left != c.alive {
 			return fmt.Errorf("the remaining processes are %q", left)
 		}
@@ -263,7 +264,7 @@ func (p *subject) output(t *testing.T, c *scenario) {
 	nice, err := unix.Getpriority(unix.PRIO_PROCESS, 0) // the system call returns 20-nice
 	must(t, err)
 	want := strings.NewReplacer("%d", p.dir, "%p", strconv.Itoa(20-nice+3), "%i", fmt.Sprintf("%016x", ignored(t)|1<<(syscall.SIGUSR2-1))).Replace(c.out)
-	await(t, grantTime, "the output", func() error {
+	testwait.Within(t, grantTime, "the output", func() error {
 		b, err := os.ReadFile(p.dir + "/out")
 		if err != nil {
 			return err
@@ -295,7 +296,7 @@ func (p *subject) lock(t *testing.T, c *scenario, free []string) {
 		}
 		return
 	}
-	await(t, grantTime, "the lock to be free", try)
+	testwait.Within(t, grantTime, "the lock to be free", try)
 }
 
 // descendant is the caller or one of its descendants. The test recognizes it by the variable
@@ -404,14 +405,14 @@ func stopAndContinue(t *testing.T, p *subject) {
 		}
 		return info.Size()
 	}
-	await(t, grantTime, "the job to work", func() error {
+	testwait.Within(t, grantTime, "the job to work", func() error {
 		if steps() == 0 {
 			return errors.New("the job has made no step yet")
 		}
 		return nil
 	})
 	signalGroup(syscall.SIGSTOP)(t, p)
-	await(t, grantTime, "all processes to stop", func() error {
+	testwait.Within(t, grantTime, "all processes to stop", func() error {
 		for _, q := range p.processes(t) {
 			if pgid, err := unix.Getpgid(q.pid); err != nil || pgid != p.cmd.Process.Pid {
 				continue

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -71,7 +72,7 @@ func TestExamplesOfTheManuals(t *testing.T) {
 			t.Log(log.String())
 		}
 	}()
-	await(t, grantTime, "the client port", func() error {
+	testwait.Within(t, grantTime, "the client port", func() error {
 		w, err := dial(a.Client())
 		if err == nil {
 			err = w.Close()
@@ -125,7 +126,7 @@ func TestExamplesOfTheManuals(t *testing.T) {
 	began := time.Now()
 	sleeps := shell("--lock", "one_sleep_runs", "sleep", "10")
 	must(t, sleeps.Start())
-	await(t, grantTime, "the lock of the command sleep", func() error {
+	testwait.Within(t, grantTime, "the lock of the command sleep", func() error {
 		out, err := shell("--locklist").Output()
 		if err == nil && !strings.HasPrefix(string(out), "one_sleep_runs ") {
 			err = fmt.Errorf("lockersh --locklist prints %q, want one_sleep_runs", out)

@@ -21,6 +21,7 @@ import (
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/internal/testhost"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -81,7 +82,7 @@ func loseJobHosts(t *testing.T) {
 	y.cut("a2", "b2")
 	y.wantTakeover(next...)
 
-	await(t, time.Minute, "an overdue hold", func() error {
+	testwait.Within(t, time.Minute, "an overdue hold", func() error {
 		out, _ := exec.Command(lockctl, "--admin", y.Nodes[0].Admin(), "why", "tried").CombinedOutput()
 		return matches(string(out), "the hold is overdue")
 	})
@@ -216,7 +217,7 @@ func pinAndStandIn(t *testing.T) {
 	o.Failover, o.Hooks = 24*time.Hour, client.Hooks{Pinned: pinned.Load, PinnedBy: func() string { reported.Store(true); return "sudo" }}
 	holdWith(t, o)
 	pinned.Store(true)
-	await(t, time.Minute, "the report of the pin", isTrue(reported.Load))
+	testwait.Within(t, time.Minute, "the report of the pin", isTrue(reported.Load))
 
 	o = options("next", "lock")
 	o.HoldLimit, o.Locks = time.Second, []string{"limited"}
@@ -368,7 +369,7 @@ func (j *yardJob) steps() (numbers []string) {
 func (j *yardJob) awaitSteps(n int) { j.awaitStep(len(j.steps()) + n) }
 
 func (j *yardJob) awaitStep(n int) {
-	await(j.y.t, time.Minute, fmt.Sprintf("step %d of %s on %s", n, j.lock, j.host), func() error {
+	testwait.Within(j.y.t, time.Minute, fmt.Sprintf("step %d of %s on %s", n, j.lock, j.host), func() error {
 		if len(j.steps()) < n {
 			return fmt.Errorf("lockersh says %q", j.output())
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -97,7 +98,7 @@ func TestRollingUpgradeLosesNothing(t *testing.T) {
 				t.Errorf("waiter %d: %v", i, err)
 			}
 		})
-		await(t, grantTime, "a waiter in the queue", func() error {
+		testwait.Within(t, grantTime, "a waiter in the queue", func() error {
 			if table, err := keeper.Table(ctx); err != nil || len(table.Waiters) != i+1 {
 				return fmt.Errorf("%d waiters, %v", len(table.Waiters), err)
 			}
@@ -132,7 +133,7 @@ func TestRollingUpgradeLosesNothing(t *testing.T) {
 		must(t, n.Start())
 		ready(t, f)
 		done := load.grants.Load()
-		await(t, grantTime, "grants after the restart of "+n.Name, func() error {
+		testwait.Within(t, grantTime, "grants after the restart of "+n.Name, func() error {
 			if now := load.grants.Load(); now < done+20 {
 				return fmt.Errorf("%d grants", now-done)
 			}
@@ -156,7 +157,7 @@ func TestRollingUpgradeLosesNothing(t *testing.T) {
 		}
 	}
 	stop()
-	await(t, grantTime, "the new format", func() error {
+	testwait.Within(t, grantTime, "the new format", func() error {
 		s, err := f.Nodes[0].Status(ctx)
 		if err != nil || s.Format != fsm.LatestFormat || len(s.Outdated) > 0 {
 			return fmt.Errorf("format %d, outdated %q, %v", s.Format, s.Outdated, err)
@@ -170,7 +171,7 @@ func TestRollingUpgradeLosesNothing(t *testing.T) {
 		n.SetBinary(filepath.Join(old, "lockerd"))
 		must(t, n.Start())
 		want := [...]string{"upgrade this node", "your release is too old"}[i]
-		await(t, grantTime, "the refusal of a released lockerd", func() error {
+		testwait.Within(t, grantTime, "the refusal of a released lockerd", func() error {
 			if log := n.Log(); !strings.Contains(log, want) {
 				return fmt.Errorf("its log has no %q:\n%s", want, log)
 			}
@@ -234,7 +235,7 @@ func TestUpgradeKeepsSavedJobsAndEndsFreezesCleanly(t *testing.T) {
 	// agree waits until the table and the kernel say the same about the freeze. An election may
 	// end the freeze early, but the process must never stay frozen without an order.
 	agree := func(n *farm.Node) (frozen bool) {
-		await(t, time.Minute, "the table and the kernel to agree", func() error {
+		testwait.Within(t, time.Minute, "the table and the kernel to agree", func() error {
 			list, err := n.API().Orders(t.Context(), false)
 			frozen = strings.Contains(string(must1(os.ReadFile(fmt.Sprintf("/proc/%d/stat", victim)))(t)), ") T ")
 			if err != nil || frozen != (len(list) > 0) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -90,13 +91,13 @@ func (s *shellRun) want(status int, pattern string) {
 // shows waits until a part of the output matches.
 func (s *shellRun) shows(pattern string) {
 	s.t.Helper()
-	await(s.t, time.Minute, s.Args[2], func() error { return matches(s.output(), pattern) })
+	testwait.Within(s.t, time.Minute, s.Args[2], func() error { return matches(s.output(), pattern) })
 }
 
 // until repeats a script until a part of its output matches.
 func (u *user) until(at *farm.Node, text, pattern string) {
 	u.t.Helper()
-	await(u.t, time.Minute, text, func() error {
+	testwait.Within(u.t, time.Minute, text, func() error {
 		s := u.start(at, text)
 		_ = s.Wait() // only the output counts
 		err := matches(s.output(), pattern)

@@ -18,6 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/systest/farm"
 )
@@ -47,7 +48,7 @@ func TestTenThousandHolders(t *testing.T) {
 		must(t, err)
 		took := holdAll(t, node, pids, unwatched)
 		if !unwatched {
-			await(t, grantTime, "a pidfd for each process", func() error {
+			testwait.Within(t, grantTime, "a pidfd for each process", func() error {
 				if fds := pidfds(t, node); fds < n {
 					return fmt.Errorf("%d pidfds, want %d", fds, n)
 				}
@@ -73,7 +74,7 @@ func TestTenThousandHolders(t *testing.T) {
 
 	began := time.Now()
 	end()
-	await(t, takeTime, "the locks of the dead processes to be free", func() error {
+	testwait.Within(t, takeTime, "the locks of the dead processes to be free", func() error {
 		s, err := node.Status(t.Context())
 		if err == nil && (s.Counts == nil || s.Counts.Holds > 0) {
 			err = fmt.Errorf("the node still has %+v", s.Counts)

@@ -13,6 +13,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/internal/testjob"
+	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -84,7 +85,7 @@ func killHolder(f *jobFarm, j *testjob.Job) { must(f.t, j.Signal(syscall.SIGKILL
 // breakHold returns when the break has arrived. A late break could hit the next job.
 func breakHold(f *jobFarm, j *testjob.Job) {
 	must(f.t, f.servers[0].Machine.Run(j.Shell(inBackground(`lockctl break $LOCK`))))
-	await(f.t, time.Minute, "the break of "+j.Lock, isTrue(func() bool {
+	testwait.Within(f.t, time.Minute, "the break of "+j.Lock, isTrue(func() bool {
 		why, err := f.servers[0].API().Why(f.t.Context(), j.Lock, "")
 		ending := slices.ContainsFunc(why.Holders, func(h api.Holder) bool { return h.Ending != nil })
 		return err == nil && (ending || why.Queue == 0)
@@ -157,7 +158,7 @@ func (c columnCase) run(t *testing.T) {
 	f, all := c.setUp(t)
 	var cells []*jobCell
 	for _, cell := range all {
-		await(t, time.Minute, cell.row+" to start", isTrue(func() bool { return cell.first.Started() || cell.first.Exit() != nil }))
+		testwait.Within(t, time.Minute, cell.row+" to start", isTrue(func() bool { return cell.first.Started() || cell.first.Exit() != nil }))
 		if !cell.first.Started() {
 			cell.compare(fateRefused)
 			continue
@@ -313,9 +314,9 @@ func (c *jobCell) finish(unharmed bool) {
 		return
 	}
 	must(t, c.first.Finish())
-	await(t, time.Minute, c.row+" to finish", isTrue(func() bool { return c.first.Exit() != nil }))
+	testwait.Within(t, time.Minute, c.row+" to finish", isTrue(func() bool { return c.first.Exit() != nil }))
 	c.runScript(c.finally)
-	await(t, time.Minute, "the job after "+c.row, isTrue(c.next.Started))
+	testwait.Within(t, time.Minute, "the job after "+c.row, isTrue(c.next.Started))
 	if c.overlapped(false) {
 		t.Errorf("%s: the next job has started before the end of the work", c.row)
 	}

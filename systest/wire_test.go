@@ -11,6 +11,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // wire is a connection on which the test writes the protocol itself, byte by byte.
@@ -246,7 +248,7 @@ func (k *worker) soFar() (pairs int, worst time.Duration, err error) {
 func (k *worker) awaitPairs(t *testing.T, n int, within time.Duration) {
 	t.Helper()
 	from, _, _ := k.soFar()
-	await(t, within, k.user+" to lock and unlock", func() error {
+	testwait.Within(t, within, k.user+" to lock and unlock", func() error {
 		pairs, _, err := k.soFar()
 		if err != nil {
 			t.Fatalf("%s: %v", k.user, err)
