@@ -87,6 +87,11 @@ type violation struct {
 // order does not matter.
 var orderFree = map[string]string{
 	"Origins":      "it sorts the result",
+	"partQueues":   "it sorts the result",
+	"queuesUnder":  "it sorts the result",
+	"mayReturn":    "it only says whether a search can be skipped, and in any order the same",
+	"mayHaveCycle": "like mayReturn",
+	"subtract":     "sums do not depend on the order",
 	"FindOrigins":  "it sorts the result",
 	"sortedCycles": "it sorts the result",
 	"suspects":     "it sorts the result",

@@ -28,12 +28,14 @@ func (m *Machine) markDirty(l *lock) {
 // granted, in the order of the queues. A grant may change the heads of other queues, so their locks
 // are checked again.
 func (m *Machine) grantWaiters() {
+	var tried *claim // a waiter may head many queues, and a second try in a row would fail like the first
 	for len(m.dirty) > 0 {
 		next := m.dirty.remove(0)
 		l := next.lock
 		if next.passes {
 			if c := m.waits.byKey[uint64(next.rank.ticket)]; c != nil {
 				m.tryGrant(c)
+				tried = c
 			}
 			m.markDirty(l)
 			continue
@@ -44,7 +46,10 @@ func (m *Machine) grantWaiters() {
 		case head.claim.wait.Ticket != next.rank.ticket:
 			m.markDirty(l) // the head has changed: queue the lock again, under the new head's rank
 		default:
-			m.tryGrant(head.claim)
+			if head.claim != tried {
+				m.tryGrant(head.claim)
+				tried = head.claim
+			}
 			if l.queue.head == head {
 				m.findPasser(l)
 			}
