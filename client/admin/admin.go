@@ -66,6 +66,9 @@ type Options struct {
 	CertFile, CertKeyFile, CAFile string // PEM, for a site with its own authority
 	Token                         string // from lockctl token
 
+	// User is the name that the client states with KeyFile. The default is the login name.
+	User string
+
 	// Timeout limits the wait for an answer, for the start of a stream, and for each part of a backup.
 	// 0 means [DefaultTimeout].
 	Timeout time.Duration
@@ -111,7 +114,7 @@ func New(o Options) (*Client, error) {
 	switch files := (keys.Files{Keys: o.KeyFile, Cert: o.CertFile, CertKey: o.CertKeyFile, CA: o.CAFile}); {
 	case err != nil:
 	case files != keys.Files{}:
-		c.creds, err = keys.Load(files, keys.Identity{Name: account.Name()})
+		c.creds, err = keys.Load(files, keys.Identity{Name: cmp.Or(o.User, account.Login())})
 	case o.Token != "":
 		c.creds, err = token.Credentials()
 	case https:

@@ -66,6 +66,7 @@ that is down, use lockctl forget. On a terminal, break asks before it ends sever
 				return errors.New("--fence 0: fences begin at 1")
 			}
 			b.Locks, b.By = transport.ListToUTF8(locks), transport.ToUTF8(b.By)
+			p.actAsOwner()
 			p.findAdminSocket(cmd, sameCluster)
 			a, err := b.run(cmd)
 			switch {

@@ -32,6 +32,7 @@ status 81, says who has cancelled it, and does not queue again. cancel needs the
 			for _, text := range []*string{&req.Prefix, &req.User, &req.Host, &req.By} {
 				*text = transport.ToUTF8(*text)
 			}
+			p.actAsOwner()
 			p.findAdminSocket(cmd, sameCluster)
 			a, err := show(cmd, p, with((*admin.Client).Cancel, req), func(a api.CancelAnswer) { p.printCancelled(a, req.DryRun) })
 			if err == nil && len(a.Waiters) == 0 {

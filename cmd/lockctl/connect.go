@@ -15,6 +15,7 @@ import (
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/account"
 	"github.com/lockerd/lockerd/internal/keys"
 )
 
@@ -76,7 +77,7 @@ func (p *program) clientAt(socket string) (*admin.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	o.Socket = socket
+	o.Socket, o.User = socket, p.user
 	c, err := admin.New(o)
 	switch {
 	case errors.Is(err, admin.ErrNoTLS):
@@ -130,6 +131,10 @@ const (
 	sameNode    scope = false
 	sameCluster scope = true
 )
+
+// actAsOwner makes lockctl state the user that the caller's holds name, which --break owner compares.
+// After su or sudo -E, that is not the login name.
+func (p *program) actAsOwner() { p.user = account.Name() }
 
 // findAdminSocket makes lockctl use an admin socket on this host instead of --addr, if the user may
 // use that socket. It tries the path that the node at --addr reports, and then the default path.

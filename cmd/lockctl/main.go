@@ -127,6 +127,7 @@ type program struct {
 	clients sync.Map  // *admin.Client by socket: see clientAt
 	admin   string    // value of --admin; a command that uses it copies it to socket
 	socket  string    // if set, used instead of addr
+	user    string    // see actAsOwner
 	timeout time.Duration
 	json    bool
 	wide    bool
@@ -203,12 +204,11 @@ func (p *program) useLocalServer(cmd *cobra.Command) (err error) {
 func userAtHost() string {
 	host, err := os.Hostname()
 	if err != nil {
-		return userName()
+		return account.Name()
 	}
-	return userName() + "@" + host
+	return account.Name() + "@" + host
 }
 
-// userName must agree with the user in the owner of a hold, or --break owner would refuse that user.
 func userName() string {
-	return account.Name()
+	return account.Login()
 }

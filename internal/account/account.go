@@ -32,6 +32,14 @@ func Name() string {
 	return entry().Username
 }
 
+// Login returns the user's name in passwd(5), or else [Name].
+func Login() string {
+	if entry().Uid == "" {
+		return Name()
+	}
+	return entry().Username
+}
+
 // Word returns [Name] as one word of the protocol.
 func Word() string { return AsWord(Name()) }
 
