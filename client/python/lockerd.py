@@ -692,6 +692,8 @@ class _Connection:
             return status
         elif word in ("pong", "anchored", "deadlock", "process"):
             return _Reply(word, _printable(text))
+        elif word == "alive" and re.fullmatch(r"[0-9]{1,2}(\.[0-9]{1,9})?", text):
+            return _Reply(word, text)
         elif word == "print_waiting":
             self.waits_for = _printable(text)
             return _Reply(word)
@@ -1712,25 +1714,33 @@ class _Request:
         inside = [f"{o.fence}:{o.request}" for o in self._outers] + [f"{r.fence}:{r.id}" for r in reversed(self._inside)]
         if inside:
             text += f"deadlock warn\ninside {' '.join(inside[:_MAX_INSIDE])}\n"
+        if not self._has_one_server():
+            text += "news 1\n"
         text += self.tie.setting(conn)
         self._turn += 1
         self._in_cluster = True
         return f"{self._settings}{self._process}{text}request {self.id} {self._turn}\nLOCK\n"
 
+    def _has_one_server(self) -> bool:
+        return sum(len(name.addresses) for name in self.servers.names) < 2
+
     def _await_grant(self, conn: _Connection) -> _Reply | None:
         """Returns the answer to a queued LOCK, or None if the LOCK must be repeated.
 
-        A server answers no pings on a connection whose LOCK is queued. So a second connection, the
-        probe, finds out whether the server hangs or has lost the leader. conn then stays open, to keep the
-        place in the queue. Probes get rarer as the wait lasts, so that a long queue causes little load.
+        A server answers no pings on a connection whose LOCK is queued, but sends "alive". If that is late, a
+        second connection, the probe, finds out whether the server hangs or has lost the leader. conn then stays
+        open, to keep the place in the queue. Probes get rarer as the wait lasts.
         """
         probe, pinged, began = None, False, time.monotonic()
-        alone = sum(len(name.addresses) for name in self.servers.names) < 2
-        due = math.inf if alone else began + _PROBE_TIME
+        due = math.inf if self._has_one_server() else began + _PROBE_TIME
         try:
             while True:
                 self._check()
                 while reply := conn.read():
+                    if reply.kind == "alive":
+                        if probe:
+                            probe.close()
+                        probe, pinged, due = None, False, time.monotonic() + float(reply.text)
                     if reply.kind == "deadlock":
                         self._on_cycle(reply.text)
                     if reply.kind == "status":

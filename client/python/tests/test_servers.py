@@ -89,6 +89,15 @@ class Servers(Case):
             relay.running.clear()
         self.assertLess(early.result(PATIENCE), late.result(PATIENCE))
 
+    def test_waiter_needs_no_second_connection(self) -> None:
+        relay = self.relay()
+        with Lock(self.name), tuned(_STAGGER=PATIENCE):
+            job = in_thread(Lock(self.name, servers=[relay.address, NODE])(self.table))
+            self.await_table("hold", "waiter")
+            time.sleep(1)  # without news, a probe would be open from now on
+            wait_for(lambda: relay.accepted - relay.finished == 1)
+        job.result(PATIENCE)
+
     def test_waiter_leaves_a_server_without_a_leader(self):
         answers = {"VERSION": "proto 2 cut\nversion 1", "LOCK": "print_waiting ann", "PING": "pong"}
         answers["STATUS"] = "locked 0\nerror no_leader\n"

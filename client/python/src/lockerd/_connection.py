@@ -202,6 +202,8 @@ class _Connection:
             return status
         elif word in ("pong", "anchored", "deadlock", "process"):
             return _Reply(word, _printable(text))
+        elif word == "alive" and re.fullmatch(r"[0-9]{1,2}(\.[0-9]{1,9})?", text):
+            return _Reply(word, text)
         elif word == "print_waiting":
             self.waits_for = _printable(text)
             return _Reply(word)
