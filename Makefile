@@ -9,7 +9,7 @@
 # make pgo    renews the profile with which lockerd is optimized; PGO=off builds sooner without it
 # make vulncheck fails if the code reaches a known vulnerability
 # make sbom   writes the dependencies to bin/sbom.json, and prints them
-# make install, make deb, make rpm, make dist and make distcheck: see docs/install.md
+# make install, make deb, make rpm, make dist and make distcheck: see docs/guides/install.md
 
 # The programs take their version from Go's build information, unless you give VERSION or build
 # packages or archives, whose names have it. The programs of packages and archives are stripped.

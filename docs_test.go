@@ -65,7 +65,7 @@ func TestLinksInDocsAreValid(t *testing.T) {
 // The pages of lockersh and lockerd must mention all options of their program.
 func TestOptionsAreDocumented(t *testing.T) {
 	option := regexp.MustCompile(`\bfs\.\w+\([^"\n]*"([a-z][a-z0-9-]+)"|\bact\.\w+\("([a-z][a-z0-9-]+)"`)
-	for program, page := range map[string]string{"lockersh": "docs/lockersh.md", "lockerd": "docs/lockerd.md"} {
+	for program, page := range map[string]string{"lockersh": "docs/reference/lockersh.md", "lockerd": "docs/reference/lockerd.md"} {
 		source, err := os.ReadFile("cmd/" + program + "/flags.go")
 		if err != nil {
 			t.Fatal(err)
@@ -99,11 +99,11 @@ func TestTestsNamedInDocsExist(t *testing.T) {
 			}
 		}
 	}
-	pages, err := filepath.Glob("docs/*.md")
+	pages, err := filepath.Glob("docs/*/*.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, page := range append(pages, "README.md", "CONTRIBUTING.md", "jepsen/README.md", "Makefile") {
+	for _, page := range append(pages, "docs/testing.md", "README.md", "CONTRIBUTING.md", "jepsen/README.md", "Makefile") {
 		for _, m := range regexp.MustCompile(`go test[^\n|]* -run '?([^' \n\x60]+)`).FindAllStringSubmatch(readText(t, page), -1) {
 			pattern := strings.ReplaceAll(m[1], "$$", "$")
 			if strings.Trim(pattern, "^$-") == "" {

@@ -11,7 +11,7 @@ import (
 // Each exit status in a program's help must be on the page of exit statuses: in the table for all
 // programs, or in a row that names this program.
 func TestPageOfExitStatusesIsComplete(t *testing.T) {
-	page, err := os.ReadFile("docs/exit-statuses.md")
+	page, err := os.ReadFile("docs/reference/exit-statuses.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,7 +35,7 @@ func TestPageOfExitStatusesIsComplete(t *testing.T) {
 			found++
 			row := regexp.MustCompile(`(?m)^\| (?:[^|]*\b` + program + `\b[^|]*\| )?(?:\d+, )*` + m[1] + `\b`)
 			if !row.Match(page) {
-				t.Errorf("docs/exit-statuses.md lacks status %s of %s", m[1], program)
+				t.Errorf("docs/reference/exit-statuses.md lacks status %s of %s", m[1], program)
 			}
 		}
 	}

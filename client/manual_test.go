@@ -33,9 +33,9 @@ func TestManualExamplesRunInAnotherModule(t *testing.T) {
 	write("go.sum", read("go.sum"))
 	write("client.toml", fmt.Sprintf("servers = [%q]\n", lockertest.Start(t).Addr()))
 
-	examples := regexp.MustCompile("(?s)```go\n(package .*?)```").FindAllStringSubmatch(read("docs/clients.md"), -1)
+	examples := regexp.MustCompile("(?s)```go\n(package .*?)```").FindAllStringSubmatch(read("docs/guides/clients.md"), -1)
 	if len(examples) < 3 {
-		t.Fatalf("docs/clients.md has %d Go examples, want at least 3", len(examples))
+		t.Fatalf("docs/guides/clients.md has %d Go examples, want at least 3", len(examples))
 	}
 	for _, example := range examples {
 		args, want := []string{"run", "main.go"}, `^(\w+ with fence [1-9]\d*\n)+$`

@@ -1,4 +1,4 @@
-# Alert rules for Prometheus: add this file to rule_files. See docs/monitoring.md.
+# Alert rules for Prometheus: add this file to rule_files. See docs/guides/monitoring.md.
 groups:
   - name: lockerd
     rules:

@@ -236,7 +236,7 @@ func (s *batchSite) finish(holds int) {
 	s.t.Logf("%d steps in %d holds, restored %d times", len(all), len(fences), strings.Count(log, "continues from its checkpoint"))
 }
 
-// TestBatchJobOutlivesItsHosts runs the example of docs/batch.md, while hosts die. killsEnv
+// TestBatchJobOutlivesItsHosts runs the example of docs/guides/batch.md, while hosts die. killsEnv
 // makes the test longer.
 func TestBatchJobOutlivesItsHosts(t *testing.T) {
 	t.Parallel()

@@ -202,7 +202,7 @@ func TestLockershInsideAContainer(t *testing.T) {
 	if !inside(t, syscall.CLONE_NEWNET) {
 		return
 	}
-	_, section, _ := strings.Cut(string(must1(os.ReadFile("../docs/containers.md"))(t)), "## lockersh inside a container")
+	_, section, _ := strings.Cut(string(must1(os.ReadFile("../docs/guides/containers.md"))(t)), "## lockersh inside a container")
 	recipe := regexp.MustCompile(`(?s)docker run (.*?)\n\n`).FindStringSubmatch(section)
 	if recipe == nil {
 		t.Fatal("the manual lacks the recipe")

@@ -19,7 +19,7 @@ import (
 func TestExamplesInDocsPrintWhatTheyShow(t *testing.T) {
 	t.Parallel()
 	f := start(t, farm.Options{})
-	for page, at := range map[string]*farm.Node{"getting-started": nil, "once": f.Nodes[0], "lockersh": f.Nodes[0], "recipes": f.Nodes[0], "guests": f.Nodes[0], "pools": f.Nodes[0]} {
+	for page, at := range map[string]*farm.Node{"guides/getting-started": nil, "guides/once": f.Nodes[0], "reference/lockersh": f.Nodes[0], "guides/recipes": f.Nodes[0], "guides/guests": f.Nodes[0], "guides/pools": f.Nodes[0]} {
 		t.Run(page, func(t *testing.T) {
 			sh := newUser(t, f).prepare(at, "exec sh")
 			in, err := sh.StdinPipe()

@@ -120,7 +120,7 @@ until [ $(wc -l <runs) -ge 4 ]; do sleep 0.05; done
 rmdir gpu$CUDA_VISIBLE_DEVICES && echo $1 on $CUDA_VISIBLE_DEVICES
 END
 `
-	page := string(must1(os.ReadFile("../docs/recipes.md"))(t))
+	page := string(must1(os.ReadFile("../docs/guides/recipes.md"))(t))
 	for _, c := range []struct{ lock, title, want string }{
 		{"ssh", "ssh to several hosts", `^(upgraded deploy\n){2}$`},
 		{"sweep", "A sweep over reserved GPUs", `^.*reserved.*\n(0\.\d+ on [0-3]\n){6}$`},

@@ -76,7 +76,7 @@ func TestClusterOfTheREADMEWorksAndIsSecure(t *testing.T) {
 	d.expect(0, "valid for server lock3, which other nodes reach at lock3", onHost("desk", steps[0]))
 	d.eventually(serves, onHost("lock1", "lockctl status"))
 	d.expect(0, "it works", onHost("desk", strings.Join(steps[1:], "")))
-	d.expect(0, "valid for agent host17, which other nodes reach at 10.83.0.4", onHost("desk", commandsBelow(t, "../docs/getting-started.md", "Agents on all other hosts")[0]))
+	d.expect(0, "valid for agent host17, which other nodes reach at 10.83.0.4", onHost("desk", commandsBelow(t, "../docs/guides/getting-started.md", "Agents on all other hosts")[0]))
 	d.eventually(serves, onHost("host17", "lockctl status --addr localhost"))
 
 	const asUser = "setpriv --reuid 4711 --regid 4711 --clear-groups "

@@ -427,7 +427,7 @@ func TestScriptsOnOneNode(t *testing.T) {
 	})
 
 	t.Run("RecipesInDocsWork", func(t *testing.T) {
-		page, err := os.ReadFile("../docs/clients.md")
+		page, err := os.ReadFile("../docs/guides/clients.md")
 		must(t, err)
 		for _, r := range scriptRunners(t) {
 			kind := "sh"
@@ -436,7 +436,7 @@ func TestScriptsOnOneNode(t *testing.T) {
 			}
 			recipe := regexp.MustCompile("(?s)```" + kind + "\n(.*?)```").FindSubmatch(page)
 			if recipe == nil {
-				t.Fatalf("docs/clients.md has no recipe for %s", kind)
+				t.Fatalf("docs/guides/clients.md has no recipe for %s", kind)
 			}
 			c := exec.CommandContext(limited(t, scriptTime), r.program, "-c", string(recipe[1]))
 			c.Dir, c.Env = "../client/shell", slices.Concat(r.env, []string{"IPCLOCKER_HOST=" + n.Client()})

@@ -163,7 +163,7 @@ func TestPythonExamplesRunFromTheInstalledPackage(t *testing.T) {
 			test -f $dir/lockerd/py.typed
 		done`)
 
-	page := string(must1(os.ReadFile("../docs/clients.md"))(t))
+	page := string(must1(os.ReadFile("../docs/guides/clients.md"))(t))
 	examples := regexp.MustCompile("(?s)```python\n(.*?)```").FindAllStringSubmatch(page, -1)
 	outputs := []string{
 		`^(export \w+ with fence [1-9]\d*\n){2}$`,
@@ -172,7 +172,7 @@ func TestPythonExamplesRunFromTheInstalledPackage(t *testing.T) {
 		`^\[1, 2, 6\]\n$`,
 	}
 	if len(examples) != len(outputs) {
-		t.Fatalf("docs/clients.md has %d examples in Python, and this test knows the output of %d", len(examples), len(outputs))
+		t.Fatalf("docs/guides/clients.md has %d examples in Python, and this test knows the output of %d", len(examples), len(outputs))
 	}
 	d.env = append(d.env, "OLD="+os.Getenv(oldPythonEnv), "NEW="+os.Getenv(newPythonEnv))
 	for i, example := range examples {

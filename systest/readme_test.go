@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestFreezeExampleInDocs runs the commands of the example in docs/freezing.md.
+// TestFreezeExampleInDocs runs the commands of the example in docs/guides/freezing.md.
 func TestFreezeExampleInDocs(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("freezing needs root")
@@ -32,11 +32,11 @@ func TestFreezeExampleInDocs(t *testing.T) {
 			_ = f.Close()
 		}
 	})
-	text, err := os.ReadFile("../docs/freezing.md")
+	text, err := os.ReadFile("../docs/guides/freezing.md")
 	must(t, err)
 	_, rest, ok := strings.Cut(string(text), "To try it on one host, as root, with `bin` in `PATH`:\n\n")
 	if !ok {
-		t.Fatal("docs/freezing.md has no example to try on one host")
+		t.Fatal("docs/guides/freezing.md has no example to try on one host")
 	}
 	var script strings.Builder
 	for line := range strings.Lines(rest) {

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-const fatesPage = "../docs/what-happens.md"
+const fatesPage = "../docs/reference/what-happens.md"
 
 // The words of the page.
 const (

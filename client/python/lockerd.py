@@ -5,7 +5,7 @@
         write_report(lock.fence)
 
 A lock has no time limit, and ends with the process that took it. The servers come from
-IPCLOCKER_HOST or client.toml. See docs/clients.md.
+IPCLOCKER_HOST or client.toml. See docs/guides/clients.md.
 """
 
 from __future__ import annotations
@@ -507,7 +507,7 @@ def _read_config(path: str) -> tuple[list[str], dict[str, str]]:
     return servers, files
 
 
-# ---- _connection.py: The wire protocol of docs/protocol.md, on one connection.
+# ---- _connection.py: The wire protocol of docs/reference/protocol.md, on one connection.
 
 _MAX_LINE = 1 << 19  # a line of HOLDS has all names of a hold, in JSON
 _MAX_NAMES = 64
@@ -1373,7 +1373,7 @@ def _part_of(hold: _Hold, name: str, terms: _Terms) -> list[int] | None:
     return numbers[:take] if take else numbers
 
 
-# ---- _tie.py: The evidence that a program on a host without a node has ended: see "tied" in docs/protocol.md.
+# ---- _tie.py: The evidence that a program on a host without a node has ended: see "tied" in docs/reference/protocol.md.
 
 class _Tie:
     """Ties one hold to its connection, which the kernel closes in order when the program ends.
@@ -2088,7 +2088,7 @@ class _Barrier:
         self._any, self._deadline = any, time.monotonic() + (math.inf if timeout is None else timeout)
         here = ("localhost", socket.gethostname().lower(), _hostname().lower())
         self._local = {key: _start_time(key[1]) for key in self.left if key[0] in here}
-        self._births = {key: "-" for key in self.left if key not in self._local}  # see WATCH in docs/protocol.md
+        self._births = {key: "-" for key in self.left if key not in self._local}  # see WATCH in docs/reference/protocol.md
         self._doubts: dict[tuple[str, int], tuple[float, str]] = {}  # when to warn, and why
         self._warned: set[str] = set()
         self._next_look = 0.0

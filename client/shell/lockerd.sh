@@ -1,5 +1,5 @@
 # shellcheck shell=sh
-# A client of lockerd for POSIX shells on Linux. See docs/clients.md.
+# A client of lockerd for POSIX shells on Linux. See docs/guides/clients.md.
 #
 #   . ./lockerd.sh
 #   lockerd_lock [-n | -w SECONDS] [-s SIGNAL] [--] NAME
@@ -9,7 +9,7 @@
 #   lockerd_unlock    Releases the lock. Fails with 76 if the hold was lost before.
 #
 # A lock is exclusive, has no time limit, and ends with the shell or subshell that took it.
-# A failure prints one line, and returns a status listed in docs/exit-statuses.md.
+# A failure prints one line, and returns a status listed in docs/reference/exit-statuses.md.
 # All names that begin with lockerd_ or ld_ belong to this file.
 
 # Times in seconds.

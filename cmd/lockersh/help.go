@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// optionGroups has the options in the order of the help. docs/lockersh.md has the same groups, and
+// optionGroups has the options in the order of the help. docs/reference/lockersh.md has the same groups, and
 // scripts/manpages knows the form of the titles.
 var optionGroups = []struct{ title, names string }{
 	{"Common options", "lock try timeout once shared reason local verbose quiet"},

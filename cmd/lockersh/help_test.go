@@ -30,7 +30,7 @@ func TestHelpNamesEveryOption(t *testing.T) {
 }
 
 func TestManualHasTheGroupsOfTheHelp(t *testing.T) {
-	page, err := os.ReadFile("../../docs/lockersh.md")
+	page, err := os.ReadFile("../../docs/reference/lockersh.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -123,7 +123,7 @@ func TestStatusZeroMeansTheLockIsHeld(t *testing.T) {
 
 // The manual's script locks itself. If it is killed, its child keeps the lock.
 func TestScriptOfTheManualLocksItself(t *testing.T) {
-	page, err := os.ReadFile("../../docs/recipes.md")
+	page, err := os.ReadFile("../../docs/guides/recipes.md")
 	if err != nil {
 		t.Fatal(err)
 	}

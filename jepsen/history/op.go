@@ -98,7 +98,7 @@ type Op struct {
 	Failover time.Duration `json:"failover,omitempty"` // --failover of a real job
 
 	// An Acquire with a Window asks to run the lock's job, like lockersh --once. The Acquire is
-	// skipped if another run of the job began within about Window before the call (docs/once.md). A "firing"
+	// skipped if another run of the job began within about Window before the call (docs/guides/once.md). A "firing"
 	// is one round of such requests, in which every client asks once, as cron does on every host.
 	Window time.Duration `json:"window,omitempty"`
 	Retry  bool          `json:"retry,omitempty"`  // with Window: only a run that ends with Status 0 counts

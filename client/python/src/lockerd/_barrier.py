@@ -67,7 +67,7 @@ class _Barrier:
         self._any, self._deadline = any, time.monotonic() + (math.inf if timeout is None else timeout)
         here = ("localhost", socket.gethostname().lower(), _hostname().lower())
         self._local = {key: _start_time(key[1]) for key in self.left if key[0] in here}
-        self._births = {key: "-" for key in self.left if key not in self._local}  # see WATCH in docs/protocol.md
+        self._births = {key: "-" for key in self.left if key not in self._local}  # see WATCH in docs/reference/protocol.md
         self._doubts: dict[tuple[str, int], tuple[float, str]] = {}  # when to warn, and why
         self._warned: set[str] = set()
         self._next_look = 0.0

@@ -1,4 +1,4 @@
-"""The evidence that a program on a host without a node has ended: see "tied" in docs/protocol.md."""
+"""The evidence that a program on a host without a node has ended: see "tied" in docs/reference/protocol.md."""
 
 from __future__ import annotations
 
