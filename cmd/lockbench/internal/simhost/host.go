@@ -154,9 +154,11 @@ func (f *Farm) Close() {
 	f.steps.Lock()
 	defer f.steps.Unlock()
 	f.waits.Wait()
+	var closing sync.WaitGroup // all at once, because the remaining agents would keep an overloaded machine busy
+	defer closing.Wait()
 	for _, h := range f.hosts {
 		if h != nil && h.agent != nil {
-			_ = h.agent.Close(context.Background()) // an agent has no data to lose
+			closing.Go(func() { _ = h.agent.Close(context.Background()) }) // an agent has no data to lose
 		}
 	}
 }
