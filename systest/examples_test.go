@@ -3,6 +3,7 @@ package systest
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -19,9 +20,14 @@ import (
 func TestExamplesInDocsPrintWhatTheyShow(t *testing.T) {
 	t.Parallel()
 	f := start(t, farm.Options{})
-	for page, at := range map[string]*farm.Node{"guides/getting-started": nil, "guides/once": f.Nodes[0], "reference/lockersh": f.Nodes[0], "guides/recipes": f.Nodes[0], "guides/guests": f.Nodes[0], "guides/pools": f.Nodes[0]} {
+	defaults := filepath.Join(t.TempDir(), "client.toml") // the pages assume the defaults of lockctl init
+	must(t, os.WriteFile(defaults, []byte("[lockersh]\nfailover = \"5m\"\n"), 0o644))
+	for page, at := range map[string]*farm.Node{"guides/getting-started": nil, "guides/jobs": f.Nodes[0], "guides/once": f.Nodes[0], "reference/lockersh": f.Nodes[0], "guides/recipes": f.Nodes[0], "guides/guests": f.Nodes[0], "guides/pools": f.Nodes[0]} {
 		t.Run(page, func(t *testing.T) {
 			sh := newUser(t, f).prepare(at, "exec sh")
+			if at != nil {
+				sh.Env = append(sh.Env, "LOCKERD_CLIENT_CONFIG="+defaults)
+			}
 			in, err := sh.StdinPipe()
 			must(t, err)
 			sh.startAt(at)
