@@ -3,8 +3,6 @@ package systest
 import (
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"regexp"
 	"syscall"
 	"testing"
 	"time"
@@ -120,13 +118,12 @@ until [ $(wc -l <runs) -ge 4 ]; do sleep 0.05; done
 rmdir gpu$CUDA_VISIBLE_DEVICES && echo $1 on $CUDA_VISIBLE_DEVICES
 END
 `
-	page := string(must1(os.ReadFile("../docs/guides/recipes.md"))(t))
 	for _, c := range []struct{ lock, title, want string }{
 		{"ssh", "ssh to several hosts", `^(upgraded deploy\n){2}$`},
 		{"sweep", "A sweep over reserved GPUs", `^.*reserved.*\n(0\.\d+ on [0-3]\n){6}$`},
 	} {
-		recipe := regexp.MustCompile("## " + c.title + "\n\n((?:    .*\n)+)").FindStringSubmatch(page)
-		j := f.startFirst(testjob.Spec{Lock: c.lock, Holder: train + recipe[1]})
+		recipe := commandsBelow(t, "../docs/guides/recipes.md", c.title)[0]
+		j := f.startFirst(testjob.Spec{Lock: c.lock, Holder: train + recipe})
 		testwait.Within(t, time.Minute, c.title, isTrue(func() bool { return j.Exit() != nil }))
 		must(t, matches(j.Output(), c.want))
 	}
