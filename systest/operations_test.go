@@ -42,7 +42,7 @@ func inMemory(t *testing.T) string {
 	return dir
 }
 
-// operator carries out the tasks of docs/guides/operations.md in a cluster of three servers and an agent.
+// operator carries out the tasks of docs/reference/operations.md in a cluster of three servers and an agent.
 type operator struct {
 	*desk
 	farm   *farm.Farm
@@ -55,7 +55,7 @@ const newAddress = "10.83.0.77"
 
 func newOperator(t *testing.T) *operator {
 	o := &operator{desk: newDesk(t), tasks: make(map[string][]string), extra: make(map[*farm.Node][]string)}
-	for line := range strings.Lines(string(must1(os.ReadFile("../docs/guides/operations.md"))(t))) {
+	for line := range strings.Lines(string(must1(os.ReadFile("../docs/reference/operations.md"))(t))) {
 		if cells := strings.Split(line, " | "); len(cells) == 3 {
 			for _, m := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(cells[1], -1) {
 				o.tasks[cells[0][2:]] = append(o.tasks[cells[0][2:]], m[1])
@@ -160,7 +160,7 @@ func TestAgentShowsTimePassingInAnIdleCluster(t *testing.T) {
 	d.awaitOutput(`"ms_ago": [0-9]{4}`, "lockctl pauses --json")
 }
 
-// TestDocumentedTasksWorkUnderLoad runs every command of the table in docs/guides/operations.md.
+// TestDocumentedTasksWorkUnderLoad runs every command of the table in docs/reference/operations.md.
 func TestDocumentedTasksWorkUnderLoad(t *testing.T) {
 	t.Parallel()
 	if !inside(t, syscall.CLONE_NEWNET|syscall.CLONE_NEWNS) {

@@ -18,7 +18,7 @@ func TestAlertsAndDashboardUseMetricsThatExist(t *testing.T) {
 	_, s := fakeWeb(t)
 	_, metrics := nodetest.Get(t, s.URL+"/metrics")
 	series, label := regexp.MustCompile(`(lockerd_\w+)(\{[^}]*\})?`), regexp.MustCompile(`\w+="[\w-]+"`)
-	for _, file := range []string{"deploy/prometheus-alerts.yml", "deploy/grafana-dashboard.json", "docs/guides/monitoring.md"} {
+	for _, file := range []string{"deploy/prometheus-alerts.yml", "deploy/grafana-dashboard.json", "docs/reference/monitoring.md"} {
 		b, err := os.ReadFile("../../../" + file)
 		if err != nil {
 			t.Fatal(err)
