@@ -185,7 +185,7 @@ func reportRefusedKey(t *testing.T) {
 	s := newInitScene(t)
 	asRoot := func(script string) { must(t, s.agent.Machine.Run(farm.AsRoot(t.Context(), script))) }
 	asRoot("install -o nobody -m 600 /etc/lockerd/client.key /run/copy.key")
-	s.user("job", "IPCLOCKER_KEY_FILE=/run/copy.key lockersh --lock db --failover 8s 'echo runs; sleep 170'")
+	s.user("job", "IPCLOCKER_KEY_FILE=/run/copy.key lockersh --dhost localhost,"+s.server.Client()+" --lock db --failover 8s 'echo runs; sleep 170'")
 	s.soon("cat job", "runs")
 	asRoot("umask 077; lockctl keygen >/run/copy.key")
 	s.agent.Kill()
