@@ -92,26 +92,30 @@ func (srv *server) sharedFormat() (format uint64, behind []string) {
 	format = fsm.LatestFormat
 	srv.peers.mu.Lock()
 	defer srv.peers.mu.Unlock()
-	connected := make(map[string]bool)
+	connected, connectedNames := make(map[string]bool), map[string]bool{srv.cfg.Name: true}
 	for p := range srv.peers.all {
-		connected[p.hello.ID] = true
+		connected[p.hello.ID], connectedNames[p.hello.Name] = true, true
 		if known := max(p.hello.Format, 1); known < fsm.LatestFormat {
 			format = min(format, known)
 			behind = append(behind, fmt.Sprintf("%s (%s)", p.hello.Name, p.hello.Version))
 		}
 	}
-	missing := func(name string) {
+	missing := func(name, why string) {
 		format = present
-		behind = append(behind, name+" (not connected)")
+		behind = append(behind, name+" ("+why+")")
 	}
 	for _, s := range servers {
 		if id := string(s.ID); id != srv.self.id && !connected[id] {
-			missing(cmp.Or(names[id], id))
+			missing(cmp.Or(names[id], id), "not connected")
 		}
 	}
 	for _, node := range nodes {
-		if node.Incarnation != own && srv.peers.byIncarnation[node.Incarnation] == nil {
-			missing(node.Name)
+		switch {
+		case node.Incarnation == own || srv.peers.byIncarnation[node.Incarnation] != nil:
+		case connectedNames[node.Name]: // its former incarnation has not ended yet
+			missing(node.Name, "just restarted: wait a moment")
+		default:
+			missing(node.Name, "not connected")
 		}
 	}
 	slices.Sort(behind)

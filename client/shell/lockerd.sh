@@ -192,7 +192,7 @@ ld_read_config() {
 			if (table && known) fail(key " is not an option of lockersh: move it above [lockersh]")
 			if (table || key ~ /^lockersh(\.|$)/) { take("[^\n]+"); continue }
 			if (!known) fail("unknown key \"" key "\"")
-			if (key ~ /-/) fail(key " is set, but this client has no TLS; use lockersh")
+			if (key ~ /-/) fail(key " is set, but this client has no TLS; use lockersh, or LOCKERD_CLIENT_CONFIG=off on a host with a node")
 			if (seen[key]++) fail(key " is given twice")
 			if (!take("\\[")) address()
 			else while (gap() && !take("\\]")) {

@@ -34,7 +34,7 @@ ends with status 79. The cluster can keep only one hold for a job, so it refuses
 several holds. One hold may cover several locks (lockersh --all).
 
 If the checkpoint is refused or fails, the job keeps running. The node must run with --executors
-checkpoint, and needs CRIU. docs/guides/checkpoint.md says what can be saved. To save the command of a
+checkpoint, and needs CRIU. docs/reference/checkpoint.md says what can be saved. To save the command of a
 lockersh, start that lockersh with --checkpointable.`,
 		Example: `  lockctl checkpoint --node n1 --pid 4711 --file /var/jobs/render.ckpt
   lockctl checkpoint --lock render --suspend --file /shared/render.ckpt

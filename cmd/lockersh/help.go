@@ -70,7 +70,7 @@ short for --wait-all, and -E for --exec.
 
 The command gets these environment variables:
   LOCKER_LOCK     the name of its lock; several names have colons between them
-  LOCKER_FENCE    the fencing token, a number that is larger for each new hold
+  LOCKER_FENCE    the fence, a number that is larger for each new hold
   LOCKER_SLOTS    the numbers of its slots, from 0, with commas between them
   LOCKER_SLOTS_NAME
                   the same for the pool NAME alone
@@ -92,7 +92,7 @@ that waits for the lock ends with the same status. --checkpoint needs:
   - a lease (30 s if you give neither --lease nor --failover)
   - output to files
   - a command that can safely repeat the work since the last checkpoint. It
-    must read the current fencing token from the file that the variable
+    must read the current fence from the file that the variable
     LOCKERSH_FENCE_FILE names. While the command locks this file (flock),
     lockersh makes no checkpoint.
 
