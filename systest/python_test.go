@@ -91,7 +91,7 @@ func TestPythonWorkersKeepTheLockBesideAnAgent(t *testing.T) {
 	c := d.command(unittest + "-k killed_holder test_lock")
 	c.Stdout, c.Stderr = &out, &out
 	must(t, f.Nodes[2].Within(c.Start))
-	if err := c.Wait(); err != nil || !strings.Contains(out.String(), "Ran 3 tests") {
+	if err := c.Wait(); err != nil || !strings.Contains(out.String(), "Ran 4 tests") {
 		t.Errorf("%v\n%s", err, &out)
 	}
 }
@@ -116,7 +116,7 @@ func TestPythonWithTLS(t *testing.T) {
 	// The nodes are in the middle of a rotation, and the certificate is from their second key.
 	d.expect(0, "", "lockctl keygen --cert client.key >client.pem; lockctl keygen >both; cat server.key >>both; mv both server.key")
 	d.use(d.start(farm.Options{}).Nodes[0])
-	d.expect(0, "Ran 4 tests", useCertificate+unittest+"-k killed_holder -k loss_is_raised test_lock")
+	d.expect(0, "Ran 5 tests", useCertificate+unittest+"-k killed_holder -k loss_is_raised test_lock")
 
 	d.use(d.start(farm.Options{Args: []string{"--plaintext", "off"}}).Nodes[0])
 	const lock = `"$PYTHON" -c 'import lockerd; print(lockerd.Lock("a").acquire())'`

@@ -1405,6 +1405,11 @@ class _Tie:
                 self._copy = os.open(os.devnull, os.O_RDONLY)
             return self._copy
 
+    def outlast_exec(self) -> None:
+        """Only for the child of a fork, in which the mutex may be locked for ever."""
+        if self._copy is not None:
+            os.set_inheritable(self._copy, True)
+
     def cut(self, keep: _Connection | None = None) -> None:
         """Unties all connections but one, at once and for good."""
         with self._mutex:
@@ -1928,6 +1933,12 @@ class _Request:
             self._next_anchor = time.monotonic() + _PATIENCE
             return [tie]
 
+    def inherit(self) -> None:
+        """Lets the child of a fork keep the descriptors of bequeath after an exec."""
+        self.tie.outlast_exec()
+        if self._anchor and self._anchor.socket.fileno() >= 0:
+            self._anchor.socket.set_inheritable(True)
+
     def descriptor(self) -> int:
         """Like bequeath, for a child that gets only one descriptor."""
         with self.bequeathing:
@@ -1989,10 +2000,13 @@ def _before_fork() -> None:
 
 
 def _after_fork_in_child() -> None:
-    _inherited.extend(_requests)
+    requests = list(_requests)
+    _inherited.extend(requests)
     _requests.clear()
     while _connections:
         _connections.pop().socket.close()
+    for request in requests:
+        request.inherit()
 
 
 class _Bequest:

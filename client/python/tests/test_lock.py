@@ -336,6 +336,13 @@ class Processes(Case):
             print("working", flush=True)
             sys.stdin.read()""")
 
+    def test_child_keeps_the_lock_of_a_killed_holder_after_its_exec(self) -> None:
+        self.check_child_keeps_lock("""
+            with lockerd.Lock(name):
+                if os.fork() == 0:
+                    os.execlp("sh", "sh", "-c", "echo working; read x")
+                os.wait()""")
+
     def test_subprocess_with_fileno_keeps_the_lock_of_a_killed_holder(self):
         self.check_child_keeps_lock("""
             import subprocess

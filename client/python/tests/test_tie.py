@@ -62,7 +62,7 @@ class Tie(Case):
         self.assertEqual(conn.recv(1), b"")
 
     def test_connection_ends_with_the_last_child(self) -> None:
-        for work in (FORK, "child = subprocess.Popen('cat', pass_fds=[lock.fileno()])"):
+        for work in (FORK, "os.fork() or os.execlp('cat', 'cat')", "child = subprocess.Popen('cat', pass_fds=[lock.fileno()])"):
             holder, conn = self.holder(work, has_child=True)
             holder.kill()
             holder.wait()

@@ -26,10 +26,13 @@ def _before_fork() -> None:
 
 
 def _after_fork_in_child() -> None:
-    _inherited.extend(_requests)
+    requests = list(_requests)
+    _inherited.extend(requests)
     _requests.clear()
     while _connections:
         _connections.pop().socket.close()
+    for request in requests:
+        request.inherit()
 
 
 class _Bequest:

@@ -540,6 +540,12 @@ class _Request:
             self._next_anchor = time.monotonic() + _PATIENCE
             return [tie]
 
+    def inherit(self) -> None:
+        """Lets the child of a fork keep the descriptors of bequeath after an exec."""
+        self.tie.outlast_exec()
+        if self._anchor and self._anchor.socket.fileno() >= 0:
+            self._anchor.socket.set_inheritable(True)
+
     def descriptor(self) -> int:
         """Like bequeath, for a child that gets only one descriptor."""
         with self.bequeathing:

@@ -38,6 +38,11 @@ class _Tie:
                 self._copy = os.open(os.devnull, os.O_RDONLY)
             return self._copy
 
+    def outlast_exec(self) -> None:
+        """Only for the child of a fork, in which the mutex may be locked for ever."""
+        if self._copy is not None:
+            os.set_inheritable(self._copy, True)
+
     def cut(self, keep: _Connection | None = None) -> None:
         """Unties all connections but one, at once and for good."""
         with self._mutex:
