@@ -45,6 +45,7 @@ type conn struct {
 	out                []byte      // buffer for encoding requests
 	overdue            overdue
 	tie                transport.Tie // zero unless nc is a tiedConn, or a stream of one
+	holding            bool          // see setHolding
 }
 
 // dial opens an unshared connection. To take, renew or release a hold, use connect instead: it lets
@@ -94,7 +95,7 @@ func dialNet(ctx context.Context, at endpoint, o *Options) (net.Conn, error) {
 		return nil, err
 	}
 	if o.tied {
-		nc = tiedConn{nc}
+		nc = &tiedConn{Conn: nc}
 	}
 	if o.creds != nil {
 		return o.secure(ctx, nc, at)
@@ -138,6 +139,7 @@ func (r *countingReader) Read(b []byte) (int, error) {
 func (c *conn) close() {
 	c.alarm.timer.Stop()
 	c.nc.Close()
+	c.setHolding(false)
 	for range c.replies { // until the reader has ended
 	}
 	if c.release != nil {
@@ -157,6 +159,9 @@ func (c *conn) send(b []byte) error {
 func (c *conn) request(q *transport.Request) error {
 	if q.Verb == transport.VerbLock || q.Verb == transport.VerbRenew {
 		q.Tie = c.tie
+	}
+	if q.Verb == transport.VerbLock && q.Block && c.tie != (transport.Tie{}) {
+		q.Probe = true // the connection can outlast the waiter: see tiedConn
 	}
 	if c.proto == 2 {
 		c.out = q.AppendAgain(c.out[:0])

@@ -13,9 +13,10 @@ import (
 // unlockTime is how long [Hold.Unlock] waits for the cluster. It allows for a restart and an election.
 const unlockTime = 10 * time.Second
 
-// A Hold is one grant of a lock. It ends at the latest with this process; on a host without a node, the
-// cluster takes 30 s more. If the host dies or is cut off, the hold stays unless it has a [Lease] or a
-// [HoldLimit]. Goroutines may share a Hold.
+// A Hold is one grant of a lock. It outlasts an exec, and ends with this process. On a host without a
+// node, the cluster also waits for the children that were started during a hold, and then 30 s more.
+// If the host dies or is cut off, the hold stays unless it has a [Lease] or a [HoldLimit].
+// Goroutines may share a Hold.
 type Hold struct {
 	client *Client
 	locker *Locker // nil if the hold is borrowed: see Reentrant

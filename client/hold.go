@@ -93,6 +93,9 @@ type hold struct {
 
 // start starts the monitor.
 func (h *hold) start() *hold {
+	if h.conn != nil {
+		h.conn.setHolding(true)
+	}
 	h.renewed = max(h.renewed, h.Since)
 	h.lost, h.done = make(chan Loss, 1), make(chan struct{})
 	if loss := h.loss.Swap(nil); loss != nil {
@@ -263,6 +266,7 @@ func (h *hold) attach(ctx context.Context, first endpoint, limit time.Duration) 
 	err := h.l.tryEachFrom(ctx, first, open, func(c *conn) error {
 		ctx, cancel := context.WithTimeout(ctx, pingAnswer)
 		defer cancel()
+		c.setHolding(true)
 		asked := bootTime()
 		st, err := c.exchange(ctx, h.renewal(), func(r transport.Reply) {
 			if h.noteEnding(r); r.Kind == transport.ReplyLost && r.Fence == h.Fence {

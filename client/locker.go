@@ -358,6 +358,7 @@ const idleTime = time.Second
 
 // keepIdle keeps a connection for the next Lock, but only for idleTime.
 func (l *Locker) keepIdle(c *conn) {
+	c.setHolding(false)
 	if c.idle == nil {
 		c.idle = time.AfterFunc(idleTime, func() {
 			if l.idle.CompareAndSwap(c, nil) {
