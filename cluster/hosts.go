@@ -36,7 +36,7 @@ type PowerOff = hosts.PowerOff
 
 func (lead *leaderTerm) newHostWatch() *hosts.Watch {
 	return hosts.New(hosts.Config{
-		Log: lead.log, View: lead.replica.View, Do: lead.do, Holders: lead.askHolders, Signs: lead.askSigns, PowerOff: lead.cfg.PowerOff,
+		Log: lead.log, View: lead.replica.View, Do: lead.do, Holders: lead.askHolders, Ties: lead.askTies, Signs: lead.askSigns, PowerOff: lead.cfg.PowerOff,
 		Confirm: func(ctx context.Context) error { _, err := lead.readIndex(ctx); return err },
 		Nodes: func() []hosts.Node {
 			return append(lead.peers.hostNodes(), hosts.Node{
@@ -91,34 +91,48 @@ func (ps *peers) hostNodes() []hosts.Node {
 // holderAges says how long ago each holder last spoke to its node.
 type holderAges = map[fsm.Fence]time.Duration
 
-// askHolders implements hosts.Config.Holders. It asks the node of each hold's latest request.
-func (lead *leaderTerm) askHolders(ctx context.Context, holds []*fsm.Hold) (_ holderAges, failure error) {
+// askHolders implements hosts.Config.Holders.
+func (lead *leaderTerm) askHolders(ctx context.Context, holds []*fsm.Hold) (holderAges, error) {
+	return askAboutHolds(ctx, lead, holds, peerwire.FrameHolderQuery, fsm.FormatHosts, lead.server.holders.Ages)
+}
+
+// askTies implements hosts.Config.Ties.
+func (lead *leaderTerm) askTies(ctx context.Context, holds []*fsm.Hold) map[fsm.Fence]bool {
+	// A node that does not answer would report no hangup either.
+	tied, _ := askAboutHolds(ctx, lead, holds, peerwire.FrameTieQuery, fsm.FormatHangups, lead.server.holders.Ties)
+	return tied
+}
+
+// askAboutHolds sends a query to the node of each hold's latest request, if that node knows the format.
+// own answers for this node.
+func askAboutHolds[T any](ctx context.Context, lead *leaderTerm, holds []*fsm.Hold, frame byte, format uint64, own func([]fsm.Fence) map[fsm.Fence]T) (_ map[fsm.Fence]T, failure error) {
 	fences := make(map[*peer][]fsm.Fence) // nil stands for this node, and for those that cannot be asked
 	lead.peers.mu.Lock()
 	for _, h := range holds {
 		p := lead.peers.byIncarnation[h.Ask.Node]
-		if p != nil && p.hello.Format < fsm.FormatHosts {
+		if p != nil && p.hello.Format < format {
 			p = nil
 		}
 		fences[p] = append(fences[p], h.Fence)
 	}
 	lead.peers.mu.Unlock()
-	ages := lead.server.holders.Ages(fences[nil])
+	answers := own(fences[nil])
 	delete(fences, nil)
 	var mu sync.Mutex
 	var asked sync.WaitGroup
 	for p, list := range fences {
 		asked.Go(func() {
-			got, err := decoded[holderAges](p.query(ctx, peerwire.FrameHolderQuery, list, hostQueryWait))
+			got, err := decoded[map[fsm.Fence]T](p.query(ctx, frame, list, hostQueryWait))
 			mu.Lock()
 			defer mu.Unlock()
-			if maps.Copy(ages, got); err != nil {
+			maps.Copy(answers, got)
+			if err != nil {
 				failure = fmt.Errorf("node %s does not say which holders are connected: %v", p.hello.Name, err)
 			}
 		})
 	}
 	asked.Wait()
-	return ages, failure
+	return answers, failure
 }
 
 // forgetQuery is the question of peerwire.AskForget.

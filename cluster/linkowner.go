@@ -105,6 +105,10 @@ func (n nodeForLinks) handle(l *link, kind byte, b []byte) error {
 		send, err := answerQuery(l, b, n.holders.Ages)
 		send()
 		return err
+	case peerwire.FrameTieQuery:
+		send, err := answerQuery(l, b, n.holders.Ties)
+		send()
+		return err
 	case peerwire.FrameCommandQuery:
 		send, err := answerQuery(l, b, n.ownCommands)
 		n.life.run(send)

@@ -66,6 +66,7 @@ const (
 	kindCancel byte = iota + 96
 	kindExtend
 	kindHangUp
+	kindNoteTies
 )
 
 // Flags of requests and of holds.
@@ -164,7 +165,7 @@ func (r *reader) proposal() Proposal {
 	r.version()
 	kind := r.byte()
 	if kind > kindForget && (kind < kindOrderOpen || kind > kindOrderEnd) && (kind < kindSetSlots || kind > kindNote) &&
-		(kind < kindAcquireTagged || kind > kindReclaim) && (kind < kindCancel || kind > kindHangUp) {
+		(kind < kindAcquireTagged || kind > kindReclaim) && (kind < kindCancel || kind > kindNoteTies) {
 		r.failNewer("command kind %d is not known here", kind)
 	}
 	body := r.sub(MaxCommand, "command")
@@ -250,6 +251,8 @@ func kindOf(c Command) byte {
 		return kindExtend
 	case HangUp:
 		return kindHangUp
+	case NoteTies:
+		return kindNoteTies
 	case Tick:
 		return kindTick
 	case NodeJoin:
@@ -299,6 +302,8 @@ func appendCommand(b []byte, c Command) []byte {
 		b = appendUvarints(appendPass(b, c.Pass), c.For)
 	case HangUp:
 		b = appendUvarints(appendAsk(b, c.Ask), c.Grace)
+	case NoteTies:
+		b = appendBool(appendNumbers(b, c.Fences), c.Tied)
 	case Release:
 		b = appendString(b, c.Owner)
 		b = appendID(b, c.ID)
@@ -397,6 +402,8 @@ func (r *reader) command(kind byte) Command {
 		return Cancel{Tickets: readNumbers[Ticket](r), By: r.text(MaxOwner, "user name")}
 	case kindExtend:
 		return Extend{Pass: r.pass(), For: r.millis()}
+	case kindNoteTies:
+		return NoteTies{Fences: readNumbers[Fence](r), Tied: r.bool()}
 	case kindHangUp:
 		return HangUp{Ask: r.ask(), Grace: r.millis()}
 	case kindNodeReturned:

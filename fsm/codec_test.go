@@ -97,6 +97,7 @@ func fullCommands() []Command {
 		Extend{Pass{300, Seal(id)}, 5000},
 		Acquire{Locks: []string{"a"}, Guests: true},
 		HangUp{Ask{3, 300}, 30000},
+		NoteTies{[]Fence{3, 300}, true},
 	}
 }
 

@@ -23,7 +23,7 @@ import (
 // It also adds Renew.PinnedBy, Forget.Wait, Acquire.Returned, [NodeReturned] and [Reclaim]. Its snapshots
 // include Wait.Returned and Node.Returned.
 // And it adds tagged fields, Acquire.Amounts, [Cancel] and [Extend].
-// Finally, it adds Acquire.Guests, parts of holds, and [HangUp].
+// Finally, it adds Acquire.Guests, parts of holds, [HangUp] and [NoteTies].
 const LatestFormat = 7
 
 // FormatTags is the first format in which optional fields have tags.
@@ -82,7 +82,7 @@ func FormatOf(c Command) uint64 {
 		return FormatTags
 	case kindCancel, kindExtend:
 		return FormatAmounts
-	case kindHangUp:
+	case kindHangUp, kindNoteTies:
 		return FormatHangups
 	case kindNodeReturned, kindRenewPinnedBy, kindForgetWait, kindReclaim:
 		return FormatOutages

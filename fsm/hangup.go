@@ -1,6 +1,9 @@
 package fsm
 
-import "errors"
+import (
+	"errors"
+	"fmt"
+)
 
 // HangUp says that the holder's side has closed the connection of the request Ask, although the holder
 // had promised to keep it open for life. The hold ends after Grace, with CauseProcessGone, unless the
@@ -48,3 +51,35 @@ func (h *Hold) setReturnBy(at Millis) {
 		h.Detail = d.orNil()
 	}
 }
+
+// NoteTies records whether some holds have a connection whose close would cause a [HangUp]. That only
+// decides whether they count as unwatched. NoteTies needs [FormatHangups].
+type NoteTies struct {
+	Fences []Fence
+	Tied   bool
+}
+
+func (NoteTies) isCommand() {}
+
+func (c NoteTies) validate() error {
+	if len(c.Fences) > MaxNamed {
+		return fmt.Errorf("more than %d fences", MaxNamed)
+	}
+	return nil
+}
+
+func (m *Machine) noteTies(c NoteTies) {
+	for _, f := range c.Fences {
+		cl := m.holds.byKey[uint64(f)]
+		if cl == nil || !cl.hold.NeedsWatcher() {
+			continue
+		}
+		h, d := *cl.hold, cl.hold.Details()
+		d.Tied = c.Tied
+		h.Detail = d.orNil()
+		m.replaceHold(cl, &h)
+	}
+}
+
+// Tied returns what the latest [NoteTies] has said about the hold.
+func (h *Hold) Tied() bool { return h.Detail != nil && h.Detail.Tied }

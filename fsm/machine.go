@@ -253,6 +253,8 @@ func (m *Machine) execute(ask Ask, c Command) Result {
 		return m.extend(c)
 	case HangUp:
 		m.hangUp(c)
+	case NoteTies:
+		m.noteTies(c)
 	case Reserve:
 		return m.reserve(c.Pass, nil)
 	case Unreserve:

@@ -40,7 +40,7 @@ func MeansHost(typed, host string) bool {
 type Tally struct {
 	Origin
 	Holds, Waits int
-	Bound        int // the holds that end with their process, and do not end by silence
+	Bound        int // the holds that need a watcher, and are not tied
 	Attended     int // see [Hold.Attended]
 	SelfFreeing  int // see [Hold.EndsBySilence]
 	Overdue      int // the holds that are unwanted or beyond: see [Contact]
@@ -52,7 +52,10 @@ func (h *Hold) Attended() bool { return h.Notice != 0 || h.Failover != 0 }
 // EndsBySilence reports whether the hold's locks come free by themselves if its host dies.
 func (h *Hold) EndsBySilence() bool { return h.Lease != 0 || h.Failover != 0 && !h.Pin.Pinned }
 
-func (h *Hold) bound() bool { return h.Autounlock && !h.EndsBySilence() }
+// NeedsWatcher reports whether the hold should end with its process, and would stay without a report of that end.
+func (h *Hold) NeedsWatcher() bool { return h.Autounlock && !h.EndsBySilence() && h.ReturnBy() == 0 }
+
+func (h *Hold) bound() bool { return h.NeedsWatcher() && !h.Tied() }
 
 // count adds n claims like c.
 func (u *Tally) count(c *claim, n int) {

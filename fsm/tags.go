@@ -19,6 +19,7 @@ func (d *Detail) tagged(t *tags) {
 	t.flag(10, &d.Awaited)
 	t.exit(11, &d.Exit)
 	t.number(12, (*uint64)(&d.ReturnBy))
+	t.flag(13, &d.Tied)
 }
 
 func (r *Result) tagged(t *tags) {

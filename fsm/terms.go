@@ -45,6 +45,7 @@ type Detail struct {
 	Exit    Exit `json:",omitempty"` // of the job, while its hold lingers
 
 	ReturnBy Millis `json:",omitempty"` // see [Hold.ReturnBy]; needs [FormatHangups]
+	Tied     bool   `json:",omitempty"` // see [NoteTies]
 }
 
 // Details returns the hold's Detail, or the zero value.

@@ -105,6 +105,8 @@ func Validate(c Command) error {
 		return c.validate()
 	case Cancel:
 		return c.validate()
+	case NoteTies:
+		return c.validate()
 	case HangUp:
 		return c.validate()
 	case Extend:

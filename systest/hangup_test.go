@@ -97,3 +97,29 @@ func TestOnlyItsEndFreesTheLockOfAProgramOnADesk(t *testing.T) {
 		testwait.Within(t, time.Minute, j.Lock+" to be free", isTrue(func() bool { return !held(j) }))
 	}
 }
+
+// There is one holder for each server, so the leader has to ask the others.
+const connectedHolders = `
+import lockerd, os, subprocess, sys, time
+def run(line): return subprocess.run(line, shell=True, stdout=subprocess.PIPE, text=True).stdout
+locks = [lockerd.Lock(f"tied{i}", servers=server) for i, server in enumerate(sys.argv[1:])]
+for lock in locks: lock.acquire()
+run(f"lockersh --lock loose --for {os.getpid()} --hold 1h")
+while "unwatched" not in run("lockctl why loose") or "unwatched holds: 1)" not in run("lockctl status"): time.sleep(0.5)
+`
+
+func TestAConnectedProgramOnADeskIsNotUnwatched(t *testing.T) {
+	testenv.NeedRoot(t, "creating hosts needs root")
+	t.Parallel()
+	if !inside(t, syscall.CLONE_NEWNET) {
+		return
+	}
+	f := start(t, farm.Options{Servers: 3, Bare: 1, Init: true})
+	script := "cat >lockerd.py; exec python3 -c '" + connectedHolders + "' 2>&1"
+	for _, n := range f.Nodes {
+		script += " " + n.Client()
+	}
+	c := farm.AsUser(limited(t, time.Minute), `cd "$(mktemp -d)"; `+script)
+	c.Stdin = strings.NewReader(string(must1(os.ReadFile("../client/python/lockerd.py"))(t)))
+	must(t, f.Bare[0].Run(c))
+}

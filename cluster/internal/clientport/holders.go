@@ -14,9 +14,28 @@ import (
 // for use, by any goroutine.
 type Holders struct {
 	mu       sync.Mutex
-	sessions map[fsm.Fence]*session
+	sessions map[fsm.Fence]holder
 	standIns sessionsBy[fsm.Fence]
 	waiters  sessionsBy[fsm.Origin]
+}
+
+// holder is the connection of a hold.
+type holder struct {
+	*session
+	tied bool
+}
+
+// Ties returns the set of those holds that have a tied connection here.
+func (hs *Holders) Ties(fences []fsm.Fence) map[fsm.Fence]bool {
+	hs.mu.Lock()
+	defer hs.mu.Unlock()
+	tied := make(map[fsm.Fence]bool)
+	for _, f := range fences {
+		if hs.sessions[f].tied {
+			tied[f] = true
+		}
+	}
+	return tied
 }
 
 // Ages returns how long ago each holder sent its last request. It leaves out those that are not connected.
@@ -25,7 +44,7 @@ func (hs *Holders) Ages(fences []fsm.Fence) map[fsm.Fence]time.Duration {
 	defer hs.mu.Unlock()
 	ages := make(map[fsm.Fence]time.Duration)
 	for _, f := range fences {
-		if s := hs.sessions[f]; s != nil {
+		if s := hs.sessions[f].session; s != nil {
 			ages[f] = s.quiet()
 		}
 		for s := range hs.standIns[f] {
@@ -37,16 +56,16 @@ func (hs *Holders) Ages(fences []fsm.Fence) map[fsm.Fence]time.Duration {
 	return ages
 }
 
-func (hs *Holders) add(f fsm.Fence, s *session) {
+func (hs *Holders) add(f fsm.Fence, h holder) {
 	if hs == nil {
 		return
 	}
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
 	if hs.sessions == nil {
-		hs.sessions = make(map[fsm.Fence]*session)
+		hs.sessions = make(map[fsm.Fence]holder)
 	}
-	hs.sessions[f] = s
+	hs.sessions[f] = h
 }
 
 func (hs *Holders) drop(f fsm.Fence, s *session) {
@@ -55,7 +74,7 @@ func (hs *Holders) drop(f fsm.Fence, s *session) {
 	}
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
-	if hs.sessions[f] == s {
+	if hs.sessions[f].session == s {
 		delete(hs.sessions, f)
 	}
 }

@@ -458,7 +458,7 @@ func (s *session) addHold(h *sessionHold) {
 		old.claim.Forget()
 	}
 	s.held[h.fence] = h
-	s.cfg.Holders.add(h.fence, s)
+	s.cfg.Holders.add(h.fence, holder{s, h.tied})
 	s.detached = slices.DeleteFunc(s.detached, func(f fsm.Fence) bool { return f == h.fence })
 }
 

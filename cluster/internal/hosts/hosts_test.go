@@ -32,6 +32,7 @@ type site struct {
 	speaking   map[string]bool // the boots whose holders ping
 	pidstatd   map[string]bool // by host: whether it answers
 	off        []string        // the calls of the power-off command
+	ties       map[fsm.Fence]bool
 	offError   error
 	offBusy    bool
 	deposed    error
@@ -100,6 +101,7 @@ func (s *site) elect() {
 			}
 			return ages, s.askError
 		},
+		Ties: func(context.Context, []*fsm.Hold) map[fsm.Fence]bool { defer s.lock()(); return s.ties },
 		Signs: func(_ context.Context, sought []Sought) (signs []Sign, _ error) {
 			defer s.lock()()
 			for i, h := range sought {
@@ -186,6 +188,26 @@ func (s *site) forget(req api.ForgetRequest, want string) {
 }
 
 func TestHoldsInDoubtAreMarked(t *testing.T) {
+	scene(t, "tied", func(s *site) {
+		s.ties = map[fsm.Fence]bool{1: true}
+		s.take("a", "desk", "1")
+		for range 20 {
+			s.pass(1)
+			s.want("a")
+		}
+		s.take("b", "desk", "1")
+		s.pass(2)
+		before := s.entries
+		s.elect()
+		s.pass(20)
+		s.want("a b:unwatched")
+		if s.entries != before {
+			s.Error("a steady tie has written to the log")
+		}
+		s.ties = nil
+		s.pass(2)
+		s.want("a:unwatched b:unwatched")
+	})
 	scene(t, "with a node", func(s *site) {
 		s.boot("n", "1", fsm.Computer{})
 		s.take("a", "n", "1")

@@ -58,6 +58,8 @@ type Config struct {
 	// Holders returns how long ago each connected holder last spoke to its node. The error says that a
 	// node has not answered.
 	Holders func(context.Context, []*fsm.Hold) (map[fsm.Fence]time.Duration, error)
+	// Ties returns the set of those holds whose connection would report the end of their program.
+	Ties func(context.Context, []*fsm.Hold) map[fsm.Fence]bool
 	// Signs asks all servers about some hosts. The error says that a connected server has not answered.
 	Signs    func(context.Context, []Sought) ([]Sign, error)
 	PowerOff PowerOff
@@ -164,11 +166,14 @@ func (w *Watch) round(ctx context.Context) error {
 	next := make(map[fsm.Origin]*fsm.Host, len(w.hosts))
 	for _, h := range w.hosts {
 		w.judge(h)
+	}
+	tieErr := w.checkTies(ctx, absent)
+	for _, h := range w.hosts {
 		w.addRecords(next, h, boots)
 	}
 	w.records = sorted(next)
 	w.noteDepartures(boots)
-	return errors.Join(w.endReboots(ctx, absent, boots), w.store(ctx))
+	return errors.Join(tieErr, w.endReboots(ctx, absent, boots), w.store(ctx))
 }
 
 func sorted(records map[fsm.Origin]*fsm.Host) fsm.Hosts {

@@ -44,6 +44,7 @@ const (
 	FrameAnchorQuery  = 'q' // id, []fsm.Fence as JSON: which of them are anchored at the agent?
 	FrameCommandQuery = 'c' // id, []fsm.Process as JSON: what are their command lines?
 	FrameHolderQuery  = 'H' // id, []fsm.Fence as JSON: how long ago did their clients speak?
+	FrameTieQuery     = 'T' // id, []fsm.Fence as JSON: which of them have a tied connection?
 	FrameReportQuery  = 's' // id, {}: what is the node's api.Status?
 )
 
