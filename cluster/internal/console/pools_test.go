@@ -32,6 +32,8 @@ func TestPoolShowsSlotsQueueAndUsage(t *testing.T) {
 	s.Apply(take("carol", 3, "gpu"))
 	s.Take("eve", "farm1", 1, "gpu")
 	s.await(pools, "", "<b>2</b> holds")
+	s.await(pools, "", "2 still waiting")
+	s.check(pools, "", "longest wait", "!had to wait", "!median wait")
 	s.check(pools, "", "1 of 3 free", "slot 0", "alice", "no time limit", "slot 1", "reserved", "bob", "&lt;demo&gt;", "until", "in 2 h 0 min",
 		"slot 2", ">free<", "Queue", "carol", "needs 3 slots", "eve", "needs the whole pool", "idle", "slots 0-16777215", "jobs", "2 of 2 free")
 	s.check("/console/lock?name=gpu", "", "bob", "reserved", "in 2 h 0 min", "guest", "uses the reservation of bob", "!exclusive")
