@@ -18,6 +18,16 @@ refused() { "$@" 2>&1 | grep -e '--break owner'; }
 ann lockersh --lock db --for $$ --hold 1h
 refused bob lockctl break db
 refused bob lockctl break db --by 'ann lee@corp@desk'
+refused bob lockctl break db --dry-run | grep 'ann_lee@corp.*ask an operator'
+ann lockctl break db --dry-run | grep '^Would break: db'
+
+bob lockersh --lock da --for $$ --hold 1h
+refused bob lockctl break da db | grep -e '--fence [0-9]'
+test "$(bob lockctl break --prefix d --dry-run | cut -d, -f1)" = 'Would break: da'
+ann lockersh --lock da true & bob lockersh --lock da true &
+until refused bob lockctl cancel da --dry-run | grep -e '--user bob'; do sleep 0.1; done
+bob lockctl break da; wait
+
 ann lockctl break db --by cleanup
 until lockctl history db | grep 'ann_lee@corp.*as cleanup'; do sleep 0.1; done
 

@@ -5,6 +5,8 @@ type BreakRequest struct {
 	Locks []string `json:"locks"`
 	By    string   `json:"by"`              // the user who breaks the locks; logs and the owners see this name
 	Fence uint64   `json:"fence,omitempty"` // if set, break only the hold with this fence
+
+	DryRun bool `json:"dry_run,omitempty"` // only check the permission; the lists of the answer are empty
 }
 
 // BreakAnswer lists the locks and owners of the holds that were broken. Both lists are empty

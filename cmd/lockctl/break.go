@@ -93,10 +93,43 @@ that is down, use lockctl forget. On a terminal, break asks before it ends sever
 // searches reports whether lockctl has to find the holds, because a node knows only names and fences.
 func (b *breaker) searches() bool { return b.host != "" || b.prefix != "" }
 
-// preview prints the holds of --dry-run, and returns the answer that their break would get.
-func (b *breaker) preview(holds []api.Hold) (api.BreakAnswer, error) {
+// mayBreak returns the error with which the node would refuse a break. An older node cannot tell.
+func (b *breaker) mayBreak(ctx context.Context, r api.BreakRequest) error {
+	r.DryRun = true
+	_, err := ask(ctx, b.program, b.request(r))
+	e, ok := errors.AsType[*admin.StatusError](err)
+	if ok && e.Code == http.StatusBadRequest && strings.Contains(e.Error(), "dry_run") {
+		return nil
+	}
+	return err
+}
+
+// requestFor returns the request that breaks only this hold.
+func (b *breaker) requestFor(h api.Hold) api.BreakRequest {
+	return api.BreakRequest{Locks: []string{h.Lock}, By: b.By, Fence: h.Fence}
+}
+
+// preview prints the holds of --dry-run, and returns the answer that their break would get. With
+// oneByOne, a refusal spares only its hold, as in breakEach.
+func (b *breaker) preview(ctx context.Context, holds []api.Hold, oneByOne bool) (_ api.BreakAnswer, refusal error) {
+	if !oneByOne {
+		err := b.mayBreak(ctx, b.BreakRequest)
+		if err != nil {
+			return api.BreakAnswer{}, err
+		}
+	}
 	var answers []api.BreakAnswer
 	for _, h := range holds {
+		if oneByOne {
+			err := b.mayBreak(ctx, b.requestFor(h))
+			if errors.Is(err, admin.ErrRefused) {
+				refusal = cmp.Or(refusal, err)
+				continue
+			}
+			if err != nil {
+				return api.BreakAnswer{}, err
+			}
+		}
 		answers = append(answers, api.BreakAnswer{Locks: h.Locks, Owners: []string{h.Owner}})
 		if !b.json {
 			fmt.Fprintf(b.out, "Would break: %s, held by %s with fence %d\n", names(h.Locks), plain(h.Owner), h.Fence)
@@ -104,9 +137,9 @@ func (b *breaker) preview(holds []api.Hold) (api.BreakAnswer, error) {
 	}
 	all := joinAnswers(answers)
 	if b.json {
-		return all, b.printJSON(all)
+		return all, cmp.Or(refusal, b.printJSON(all))
 	}
-	return all, nil
+	return all, refusal
 }
 
 func (b *breaker) run(cmd *cobra.Command) (a api.BreakAnswer, err error) {
@@ -117,9 +150,12 @@ func (b *breaker) run(cmd *cobra.Command) (a api.BreakAnswer, err error) {
 		if holds, err = b.holds(ctx); err != nil {
 			return a, err
 		}
+	} else if len(b.Locks) > 1 && !b.json && !slices.Contains(b.Locks, "") {
+		holds, _ = b.holds(ctx) // only for print, which can do without them
 	}
+	oneByOne := b.searches() || asks && len(holds) > 1
 	if b.dryRun {
-		return b.preview(holds)
+		return b.preview(ctx, holds, oneByOne)
 	}
 	if asks && len(holds) > 1 {
 		if err := b.confirm(ctx, holds); err != nil {
@@ -132,13 +168,13 @@ func (b *breaker) run(cmd *cobra.Command) (a api.BreakAnswer, err error) {
 			fmt.Fprintf(b.errs, "lockctl: %s never answered the break, so the job may still run: check its host\n", names(owners))
 		}
 	}()
-	if !b.searches() && len(holds) < 2 {
-		return show(cmd, b.program, b.request(b.BreakRequest), b.print)
+	if !oneByOne {
+		return show(cmd, b.program, b.request(b.BreakRequest), func(a api.BreakAnswer) { b.print(a, holds) })
 	}
 	if a, err = b.breakEach(ctx, holds); b.json {
 		return a, cmp.Or(err, b.printJSON(a))
 	}
-	b.print(a)
+	b.print(a, holds)
 	return a, err
 }
 
@@ -198,9 +234,28 @@ func (b *breaker) request(r api.BreakRequest) question[api.BreakAnswer] {
 	return with((*admin.Client).Break, r)
 }
 
-func (b *breaker) print(a api.BreakAnswer) {
-	if len(a.Locks) > 0 {
-		fmt.Fprintf(b.out, "Broken: %s, held by %s\n", names(a.Locks), names(a.Owners))
+// print reports a break. The answer does not say who had which lock, so that comes from the holds
+// that were listed before, if they agree with it.
+func (b *breaker) print(a api.BreakAnswer, before []api.Hold) {
+	if len(a.Locks) == 0 {
+		return
+	}
+	lines := []api.BreakAnswer{a}
+	if len(a.Locks) > 1 && len(a.Owners) > 1 {
+		lines = nil
+		for _, h := range before {
+			if slices.Contains(a.Owners, h.Owner) && slices.Contains(a.Locks, h.Lock) {
+				lines = append(lines, api.BreakAnswer{Locks: h.Locks, Owners: []string{h.Owner}})
+			}
+		}
+		known := joinAnswers(lines)
+		if len(known.Locks) != len(a.Locks) || len(known.Owners) != len(a.Owners) {
+			fmt.Fprintf(b.out, "Broken: %s, held by %s (in any order)\n", names(a.Locks), names(a.Owners))
+			return
+		}
+	}
+	for _, l := range lines {
+		fmt.Fprintf(b.out, "Broken: %s, held by %s\n", names(l.Locks), names(l.Owners))
 	}
 }
 
@@ -264,7 +319,7 @@ func (b *breaker) breakEach(ctx context.Context, holds []api.Hold) (api.BreakAns
 		slots <- struct{}{}
 		requests.Go(func() {
 			defer func() { <-slots }()
-			answers[i], errs[i] = ask(ctx, b.program, b.request(api.BreakRequest{Locks: []string{h.Lock}, By: b.By, Fence: h.Fence}))
+			answers[i], errs[i] = ask(ctx, b.program, b.request(b.requestFor(h)))
 			if e, ok := errors.AsType[*admin.StatusError](errs[i]); ok && e.Code == http.StatusConflict {
 				errs[i] = nil // the hold has ended by itself
 			}

@@ -33,3 +33,12 @@ func TestBreakNamesHoldersThatNeverAnswered(t *testing.T) {
 		t.Errorf("got status %d and %q, want 0 and a line about ann alone", code, errs)
 	}
 }
+
+func TestBreakSaysWhoHadWhichLock(t *testing.T) {
+	addr := serve(t, &fake{code: 200, body: `{"locks":["a","b"],"owners":["ann","bob"],"holds":[
+		{"lock":"a","locks":["a"],"owner":"bob","fence":1},{"lock":"b","locks":["b"],"owner":"ann","fence":2}]}`})
+	_, out, errs := lockctl(t, addr, "break a b")
+	if out != "Broken: a, held by bob\nBroken: b, held by ann\n" {
+		t.Errorf("got %q and %q", out, errs)
+	}
+}

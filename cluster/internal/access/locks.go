@@ -2,11 +2,13 @@ package access
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/account"
 	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -161,36 +163,57 @@ func (a *Control) MayReportDeath(c Caller) error {
 // Break breaks locks. If the caller may not break them all, the error is a [Denied], and nothing
 // is broken.
 func (a *Control) Break(ctx context.Context, c Caller, b fsm.Break) (fsm.Result, error) {
-	what := "break " + transport.ExcerptList(b.Locks)
-	err := a.mayBreakAny(c, what)
-	if err != nil {
+	holds, limited, err := a.checkBreak(ctx, c, b)
+	switch {
+	case err != nil:
 		return fsm.Result{}, err
+	case limited:
+		return a.breakEach(ctx, b, holds)
 	}
-	if !a.limitsBreaks(c) {
-		return a.cluster.Submit(ctx, b)
-	}
-	if err := a.mayBreak(c, b.Locks); err != nil {
-		return fsm.Result{}, err
-	}
-	holds, err := a.cluster.Holds(ctx, HoldQuery{Locks: transport.ListToUTF8(b.Locks), Fence: b.Fence})
-	if err != nil {
-		return fsm.Result{}, err
-	}
-	for _, h := range holds {
-		err := a.mayEnd(c, what, "hold", transport.FromUTF8(h.Owner), transport.ListFromUTF8(h.Locks)) // the hold may cover more than b.Locks
-		if err != nil {
-			return fsm.Result{}, err
-		}
-	}
-	return a.breakEach(ctx, b, holds)
+	return a.cluster.Submit(ctx, b)
 }
+
+// MayBreak makes the checks of [Control.Break], and breaks nothing.
+func (a *Control) MayBreak(ctx context.Context, c Caller, b fsm.Break) error {
+	_, _, err := a.checkBreak(ctx, c, b)
+	return err
+}
+
+// checkBreak returns the holds that it has checked, if the caller's right to break is limited.
+func (a *Control) checkBreak(ctx context.Context, c Caller, b fsm.Break) (holds []Hold, limited bool, err error) {
+	what := "break " + transport.ExcerptList(b.Locks)
+	err = a.mayBreakAny(c, what)
+	if err != nil || !a.limitsBreaks(c) {
+		return nil, false, err
+	}
+	err = a.mayBreak(c, b.Locks)
+	if err != nil {
+		return nil, true, err
+	}
+	holds, err = a.cluster.Holds(ctx, HoldQuery{Locks: transport.ListToUTF8(b.Locks), Fence: b.Fence})
+	advice := askOperator
+	own := slices.IndexFunc(holds, func(h Hold) bool { return c.owns(transport.FromUTF8(h.Owner)) })
+	if own >= 0 {
+		advice = fmt.Sprintf("add --fence %d to break only your own hold", holds[own].Fence)
+	}
+	for i := 0; i < len(holds) && err == nil; i++ {
+		err = a.mayEnd(c, what, advice, transport.FromUTF8(holds[i].Owner), transport.ListFromUTF8(holds[i].Locks)) // the hold may cover more than b.Locks
+	}
+	return holds, true, err
+}
+
+const askOperator = "ask an operator"
 
 // MayCancel returns an error unless the caller could break each of the waiters if it were a hold.
 func (a *Control) MayCancel(c Caller, waits []*fsm.Wait) error {
 	const what = "cancel waiters"
 	err := a.mayBreakAny(c, what)
+	advice := askOperator
+	if slices.ContainsFunc(waits, func(w *fsm.Wait) bool { return c.owns(w.Request.Owner) }) {
+		advice = fmt.Sprintf("add --user %s to cancel only your own requests", transport.Excerpt(account.AsWord(c.User)))
+	}
 	for i := 0; i < len(waits) && err == nil && a.limitsBreaks(c); i++ {
-		err = a.mayEnd(c, what, "waiter", waits[i].Request.Owner, waits[i].Request.Locks)
+		err = a.mayEnd(c, what, advice, waits[i].Request.Owner, waits[i].Request.Locks)
 	}
 	return err
 }
@@ -207,12 +230,20 @@ func (a *Control) mayBreakAny(c Caller, what string) error {
 }
 
 // mayEnd makes the checks of a break for one hold or waiter.
-func (a *Control) mayEnd(c Caller, what, kind, owner string, locks []string) error {
+func (a *Control) mayEnd(c Caller, what, advice, owner string, locks []string) error {
 	err := a.mayBreak(c, locks)
 	if err == nil && a.cfg.Break == "owner" && !c.isOperator() && !c.owns(owner) {
-		return a.Refuse(c, Permission, what, "this node runs with --break owner, and the %s's owner does not name the user %q: ask an operator", kind, transport.Excerpt(c.User))
+		return a.Refuse(c, Permission, what, "this node runs with --break owner, and %s is not the user %q: %s", a.shownOwner(c, owner, locks), transport.Excerpt(c.User), advice)
 	}
 	return err
+}
+
+// shownOwner names an owner, unless a lock rule hides its locks from the caller.
+func (a *Control) shownOwner(c Caller, owner string, locks []string) string {
+	if !a.Sees(c, locks) {
+		return "the owner"
+	}
+	return fmt.Sprintf("the owner %q", transport.Excerpt(owner))
 }
 
 // AwaitBroken waits until the holds that b has broken have ended, or until ctx ends. res is the

@@ -234,6 +234,10 @@ func (p *webPort) breakLocks(w http.ResponseWriter, r *http.Request) {
 	defer cancel()
 	who = who.Claiming(access.UserOfActor(req.By))
 	b := fsm.Break{Locks: req.Locks, By: req.By, Fence: fsm.Fence(req.Fence), Now: now}
+	if req.DryRun {
+		answerDryBreak(w, p.access.MayBreak(ctx, who, b))
+		return
+	}
 	res, err := p.access.Break(ctx, who, b)
 	if failDenied(w, err) {
 		return
@@ -257,6 +261,19 @@ func (p *webPort) breakLocks(w http.ResponseWriter, r *http.Request) {
 			Owners: transport.ListToUTF8(orEmpty(res.Broken)),
 			Ending: p.access.AwaitBroken(waiting, b, res),
 		})
+	}
+}
+
+// answerDryBreak answers a break with DryRun. That option is in the body, so an older node refuses
+// the request and breaks nothing.
+func answerDryBreak(w http.ResponseWriter, err error) {
+	switch {
+	case access.IsDenied(err):
+		failDenied(w, err)
+	case err != nil:
+		failNode(w, err)
+	default:
+		answer(w, http.StatusOK, api.BreakAnswer{Locks: []string{}, Owners: []string{}})
 	}
 }
 
