@@ -137,7 +137,11 @@ func (p *program) forget(req api.ForgetRequest) question[api.Locks] {
 		if longest > 0 {
 			fmt.Fprintf(p.errs, "lockctl: waiting up to %s, until the jobs with --failover must have paused; if %s is certainly down, use --now\n", duration(longest), plain(req.Host))
 		}
-		return t, c.AwaitForgotten(ctx, t)
+		err = c.AwaitForgotten(ctx, t)
+		if err != nil {
+			err = fmt.Errorf("%w; they end by themselves within %s", err, duration(longest))
+		}
+		return t, err
 	}
 }
 

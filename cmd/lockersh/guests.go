@@ -71,5 +71,8 @@ func lossText(loss client.Loss) string {
 	if loss.Cause == client.CauseUnreserved && loss.By == "" {
 		return "the job that this command belongs to has ended"
 	}
+	if loss.Cause == client.CauseUnknown {
+		return loss.Cause + " to the cluster, as after a restore or a long time without contact"
+	}
 	return fmt.Sprint(loss)
 }

@@ -120,6 +120,8 @@ func (s *settings) ended(code int, err error) int {
 		return 0
 	case err == nil, s.quiet && errors.As(err, new(busy)):
 		return code
+	case errors.As(err, new(*job.StartError)) && errors.Is(err, syscall.ENOENT) && len(s.job.Argv) == 1 && strings.Contains(s.job.Argv[0], " "):
+		err = fmt.Errorf("%w; to run this text with a shell, leave out --", err)
 	case errors.Is(err, client.ErrNoServer):
 		err = fmt.Errorf("%w%s", err, s.localHint())
 	}
