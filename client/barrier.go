@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// MaxBarrier is the largest number of processes in a [Barrier].
-	MaxBarrier = transport.MaxWatches
+	// maxBarrier is the largest number of processes in a [Barrier].
+	maxBarrier = transport.MaxWatches
 	// doubtAfter is how long nobody must have answered for a process before Barrier.Doubt is called. It
 	// is longer than an election, and than the restart of a node.
 	doubtAfter = 5 * time.Second
@@ -122,8 +122,8 @@ func (b Barrier) begin(ctx context.Context) (*barrierWait, error) {
 		w.left[p], w.unsure[p] = new(awaited), time.Now()
 	}
 	switch {
-	case len(w.left) > MaxBarrier:
-		return nil, fmt.Errorf("%d processes are too many: a barrier can have at most %d", len(w.left), MaxBarrier)
+	case len(w.left) > maxBarrier:
+		return nil, fmt.Errorf("%d processes are too many: a barrier can have at most %d", len(w.left), maxBarrier)
 	case len(w.left) == 0 && b.Any:
 		return nil, errors.New("a barrier with Any needs at least one process")
 	}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/request"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -394,7 +395,7 @@ func (a *attempt) checkGrant(c *conn, st transport.Status) error {
 		ok = ok && len(st.Locks) == 1 && len(st.Slots) == take
 	}
 	for name, amount := range a.opts.Amounts {
-		ok = ok && len(transport.NumbersOf(st.Slots, st.Takes, st.Locks, name)) == int(max(1, amount.Take))
+		ok = ok && len(request.NumbersOf(st.Slots, st.Takes, st.Locks, name)) == int(max(1, amount.Take))
 	}
 	if !ok {
 		return fmt.Errorf("%w: %v sent a wrong grant: locks %q, owner %q, fence %d; the request was for %q and %q",

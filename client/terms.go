@@ -29,7 +29,7 @@ func TakeFrom(pool string, amount Amount) Option {
 
 // SlotsOf returns the numbers of the grant's slots in one of its locks.
 func (g Grant) SlotsOf(lock string) []uint32 {
-	return slices.Clone(transport.NumbersOf(g.Slots, g.Takes, g.Locks, lock))
+	return slices.Clone(request.NumbersOf(g.Slots, g.Takes, g.Locks, lock))
 }
 
 // SlotsOf returns the numbers of the reservation's slots in one of its locks.

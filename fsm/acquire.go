@@ -84,7 +84,7 @@ func (m *Machine) acquire(ask Ask, a Acquire) Result {
 	}
 	m.grantWaiters() // a parent may have lost inner guests
 	r := Result{Code: Busy, Owner: m.obstacle(a), Checks: m.checks(a, "")}
-	r.Behind = !a.Block && m.format >= FormatAmounts && m.onlyQueued(a.Locks) && r.Owner == m.blocker(a.Locks)
+	r.Behind = !a.Block && m.format >= formatAmounts && m.onlyQueued(a.Locks) && r.Owner == m.blocker(a.Locks)
 	m.respiteUnwanted(&next)
 	m.want(&a)
 	if a.Block {

@@ -7,7 +7,7 @@ import (
 
 // Cancel ends waiters with CauseCancelled, in one step. It skips tickets that no longer wait, and
 // Result.Tickets has the others. The table remembers the cancellation with the claimant's turn, so a
-// client that has missed it cannot queue again: see [Cancelled]. Cancel needs [FormatAmounts].
+// client that has missed it cannot queue again: see [Cancelled]. Cancel needs format 7.
 type Cancel struct {
 	Tickets []Ticket
 	By      string

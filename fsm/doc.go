@@ -106,7 +106,7 @@
 //
 // A parent that is ending admits no more guests, and gives notice to those that have a Notice. It never
 // ends before them, not even by a failover: it loses its holder instead, and lingers. A Break also breaks
-// the guests. From [FormatGuests] on, guests are awaited: their notice runs out only when their own
+// the guests. From format 7 on, guests are awaited: their notice runs out only when their own
 // Failover or Limit has stopped them. After [Machine.Recover], older tickets admit no guests.
 //
 // A guest with a Take is a part. It gets slots of its parent that no other part has, or whole locks if

@@ -3,7 +3,7 @@ package fsm
 import "errors"
 
 // Extend is a [Reserve] that also sets a new end: the reservation lasts for this time from now on. The
-// new end may be earlier than the old one. Extend needs [FormatAmounts].
+// new end may be earlier than the old one. Extend needs format 7.
 type Extend struct {
 	Pass Pass
 	For  Millis

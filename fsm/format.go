@@ -26,17 +26,17 @@ import (
 // Finally, it adds Acquire.Guests, parts of holds, [HangUp] and [NoteTies].
 const LatestFormat = 7
 
-// FormatTags is the first format in which optional fields have tags.
-const FormatTags = 7
+// formatTags is the first format in which optional fields have tags.
+const formatTags = 7
 
-// FormatAmounts is the first format with amounts by name, requests that pass waiters, [Cancel] and [Extend].
-const FormatAmounts = 7
+// formatAmounts is the first format with amounts by name, requests that pass waiters, [Cancel] and [Extend].
+const formatAmounts = 7
 
 // FormatHangups is the first format with [HangUp].
 const FormatHangups = 7
 
-// FormatPeriods is the first format in which Schedule.Period outlasts the remembered runs.
-const FormatPeriods = 7
+// formatPeriods is the first format in which Schedule.Period outlasts the remembered runs.
+const formatPeriods = 7
 
 // FormatTokens is the first format in which tokens can be revoked.
 const FormatTokens = 3
@@ -72,16 +72,16 @@ var ErrFormat = errors.New("this request needs all nodes upgraded and connected:
 // [ForFormat], because the leader may be unable to read it.
 func FormatOf(c Command) uint64 {
 	if a, ok := c.(Acquire); ok && a.divides() {
-		return FormatGuests
+		return formatGuests
 	}
 	if a, ok := c.(Acquire); ok && strings.HasSuffix(a.Process.Boot, ByName) && tagsOf(&a) == nil {
 		return FormatHosts
 	}
 	switch kindOf(c) {
 	case kindAcquireTagged:
-		return FormatTags
+		return formatTags
 	case kindCancel, kindExtend:
-		return FormatAmounts
+		return formatAmounts
 	case kindHangUp, kindNoteTies:
 		return FormatHangups
 	case kindNodeReturned, kindRenewPinnedBy, kindForgetWait, kindReclaim:
@@ -168,7 +168,7 @@ func (m *Machine) useFormat(c UseFormat) Result {
 	}
 	m.format = max(m.format, c.Format)
 	m.syncClock()
-	if c.Format >= FormatAmounts {
+	if c.Format >= formatAmounts {
 		m.grantPassers()
 	}
 	return Result{}

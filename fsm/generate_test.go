@@ -15,7 +15,7 @@ type script struct {
 	failover bool     // like extras, for Failover
 	guests   bool     // many commands are about parents, guests and parts
 	outages  bool     // with failover: many commands use FormatOutages
-	amounts  bool     // with pools: many commands use FormatAmounts
+	amounts  bool     // with pools: many commands use formatAmounts
 	pools    bool     // like extras, for Terms; the table soon moves to FormatPools
 }
 

@@ -155,7 +155,7 @@ func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, from *Hold)
 	}
 	t := a.Wants()
 	d := Detail{Reason: t.Reason, Pass: t.Pass, Replace: t.Replace, Amounts: a.Amounts, Guests: a.Guests, Part: a.divides()}
-	d.Awaited = a.parent() != 0 && !t.Pass.inner() && m.format >= FormatGuests
+	d.Awaited = a.parent() != 0 && !t.Pass.inner() && m.format >= formatGuests
 	if from != nil {
 		h.Resumed, d.Numbers, d.Reason = from.Suspended, from.Details().Numbers, cmp.Or(d.Reason, from.Details().Reason)
 		d.Amounts, d.Takes = from.Details().Amounts, from.Details().Takes

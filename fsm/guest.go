@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// FormatGuests is the first format with Acquire.Guests, with parts, and with guests that are awaited.
-const FormatGuests = 7
+// formatGuests is the first format with Acquire.Guests, with parts, and with guests that are awaited.
+const formatGuests = 7
 
 // inner reports whether a guest with this Pass runs inside its parent's job, and shows no ticket.
 func (p Pass) inner() bool { return p.Fence != 0 && p.Seal == Seal{} }
@@ -238,7 +238,7 @@ func (m *Machine) checkGuests() error {
 			return fmt.Errorf("I27: the reservation %d is ending, but has no guests", h.Fence)
 		case h.Lingers() && h.Ending == nil, !h.Lingers() && h.Ending != nil && h.Ending.Cause != guestCause(h.Ending.Cause):
 			return fmt.Errorf("I27: the ending of fence %d does not fit the state of its job", h.Fence)
-		case (d.Guests || d.Part || d.Awaited) && m.format < FormatGuests, (d.Part || d.Awaited) && h.Under() == 0:
+		case (d.Guests || d.Part || d.Awaited) && m.format < formatGuests, (d.Part || d.Awaited) && h.Under() == 0:
 			return fmt.Errorf("I27: fence %d has details of guests without a parent, or in format %d", h.Fence, m.format)
 		case h.Under() == 0:
 		case parent == nil || parent.Fence >= h.Fence || parent.hasSuspension() || !subset(h.Locks, parent.Locks):

@@ -10,7 +10,7 @@ import (
 // holder renews it, moves it or asks for it again.
 //
 // HangUp does nothing if a later request has taken the hold over, or if the hold does not simply end with
-// its process. A repeat does not change the time. HangUp needs [FormatHangups].
+// its process. A repeat does not change the time. HangUp needs format 7.
 type HangUp struct {
 	Ask   Ask
 	Grace Millis
@@ -53,7 +53,7 @@ func (h *Hold) setReturnBy(at Millis) {
 }
 
 // NoteTies records whether some holds have a connection whose close would cause a [HangUp]. That only
-// decides whether they count as unwatched. NoteTies needs [FormatHangups].
+// decides whether they count as unwatched. NoteTies needs format 7.
 type NoteTies struct {
 	Fences []Fence
 	Tied   bool

@@ -50,7 +50,7 @@ type Result struct {
 	Reason string      // Refused, NotHeld: why. Queued, Deadlocked: the cycle, if there is a deadlock. Busy: see ReasonHeadStart
 	Ending *Ending     // Renew, and a repeated answer to a granted request: the hold is ending
 
-	// These fields are zero below [FormatAmounts].
+	// These fields are zero below format 7.
 	Takes   []uint32 `json:",omitempty"` // with Slots: see Detail.Takes
 	Behind  bool     `json:",omitempty"` // Busy: Owner is a waiter
 	Tickets []Ticket `json:",omitempty"` // Cancel: the waiters that have ended

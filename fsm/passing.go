@@ -6,7 +6,7 @@ const maxPassed = 256
 // mayPass reports whether the pool l has room for a request of this rank, beside all holders and all
 // waiters ahead of it. These waiters then find their slots free whenever their other locks are.
 func (m *Machine) mayPass(l *lock, a *Acquire, place rank) bool {
-	if m.format < FormatAmounts || l.pool == nil {
+	if m.format < formatAmounts || l.pool == nil {
 		return false
 	}
 	d := m.demand(a, l.name)
@@ -26,7 +26,7 @@ func (m *Machine) mayPass(l *lock, a *Acquire, place rank) bool {
 
 // findPasser makes grantWaiters try the first waiter behind the head of l's queue that can be granted.
 func (m *Machine) findPasser(l *lock) {
-	if m.format < FormatAmounts || l.pool == nil {
+	if m.format < formatAmounts || l.pool == nil {
 		return
 	}
 	ends := make(map[*lock]*seat) // so that each queue is summed up only once
@@ -67,7 +67,7 @@ func (m *Machine) firstWithoutRoom(l *lock) *seat {
 // mayBePassing reports whether a waiter's seat could be granted while an earlier waiter stays in the queue.
 // That takes a waiter for several locks: any other one is granted as soon as it has room.
 func (m *Machine) mayBePassing(s *seat) bool {
-	return m.format >= FormatAmounts && !s.claim.aside && s.share().Mode == Slots && s.lock.pool.joint > 0
+	return m.format >= formatAmounts && !s.claim.aside && s.share().Mode == Slots && s.lock.pool.joint > 0
 }
 
 // onlyQueued reports whether the result of blocker is a waiter.
@@ -80,7 +80,7 @@ func (m *Machine) onlyQueued(names []string) bool {
 	return false
 }
 
-// grantPassers applies the queue rule of FormatAmounts to the waiters of an earlier format.
+// grantPassers applies the queue rule of formatAmounts to the waiters of an earlier format.
 func (m *Machine) grantPassers() {
 	for _, c := range m.waits.claims {
 		m.markAllDirty(c)

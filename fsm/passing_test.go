@@ -38,7 +38,7 @@ func TestLaterRequestsDelayNoEarlierOne(t *testing.T) {
 
 func grantTimes(t *testing.T, requests []Acquire) map[string]Millis {
 	m, times := New(), map[string]Millis{}
-	e := Entry{Proposals: []Proposal{{Command: UseFormat{FormatAmounts}}}}
+	e := Entry{Proposals: []Proposal{{Command: UseFormat{formatAmounts}}}}
 	for _, a := range requests {
 		e.Proposals = append(e.Proposals, Proposal{Command: a})
 	}
@@ -58,7 +58,7 @@ func grantTimes(t *testing.T, requests []Acquire) map[string]Millis {
 func BenchmarkPassing(b *testing.B) {
 	m := New()
 	apply := func(c Command) Result { return m.Apply(Entry{Proposals: []Proposal{{Command: c}}}).Results[0] }
-	apply(UseFormat{FormatAmounts})
+	apply(UseFormat{formatAmounts})
 	for i := range 1 + maxPassed {
 		apply(Acquire{Owner: fmt.Sprint(i), Locks: []string{"pool", "dir"}, Choice: All, Block: true, Amounts: []Amount{{Take: 1, Count: 1000}, {}}})
 	}

@@ -5,7 +5,7 @@ import "testing"
 func TestPeriodCoversWeekendsUntilTheJobHasNone(t *testing.T) {
 	const hour, day, weekend = Millis(3_600_000), 24, 62
 	m := New()
-	apply(m, UseFormat{Format: FormatPeriods})
+	apply(m, UseFormat{Format: formatPeriods})
 	for h := range Millis(10 * 7 * day) {
 		officeOnly := h < 7*7*day
 		if officeOnly && (h%day < 8 || h%day > 18 || h/day%7 > 4) {

@@ -38,7 +38,7 @@ func TestSkippedSearchWouldFindNoDeadlock(t *testing.T) {
 
 func TestNewestSparesWaitersThatOnlyShareAPool(t *testing.T) {
 	m := New()
-	apply(m, UseFormat{FormatAmounts}, SetSlots{Lock: "gpu", Count: 1}, Acquire{Owner: "holder", Locks: []string{"gpu"}})
+	apply(m, UseFormat{formatAmounts}, SetSlots{Lock: "gpu", Count: 1}, Acquire{Owner: "holder", Locks: []string{"gpu"}})
 	for _, step := range []struct {
 		owner, branch, drops string
 		age                  Millis

@@ -218,7 +218,7 @@ func (r *reader) turns(m *Machine) {
 	last := Millis(0)
 	for range r.count(maxTurns, leastTurn, "turns") {
 		v := turn{who: claimant{r.text(MaxOwner, "owner"), r.id()}, last: r.uvarint(), released: r.bool(), at: r.millis()}
-		if m.format >= FormatTags {
+		if m.format >= formatTags {
 			r.tags(v.tagged)
 		}
 		if _, ok := m.turns.get(v.who); r.err == nil && (ok || v.at < last || v.at > m.now || m.now-v.at >= turnSpan) {

@@ -139,7 +139,7 @@ type history struct {
 	// last is the latest run with Once, and good is the latest run with Once that succeeded. They
 	// have fields of their own, because later runs may push them out of the list, which keeps MaxRuns.
 	last, good *Run
-	periods    periods // zero before FormatPeriods
+	periods    periods // zero before formatPeriods
 
 	established bool // other names cannot push this schedule out; last is not nil
 }
@@ -324,7 +324,7 @@ func (m *Machine) record(h *Hold, cause Cause, by string, exit Exit) {
 	for _, name := range h.Locks {
 		hist := m.histories.get(name)
 		hist.runs = slices.Concat(hist.runs[max(0, len(hist.runs)-MaxRuns+1):], []*Run{run})
-		if run.Once && hist.last != nil && m.format >= FormatPeriods {
+		if run.Once && hist.last != nil && m.format >= formatPeriods {
 			hist.periods.note(hist.last.At.Until(run.At))
 		}
 		m.noteRun(hist, run)

@@ -78,7 +78,7 @@ func (s *Snapshot) appendHistory(b []byte, h *history) []byte {
 	if s.format >= FormatQueues && h.last != nil {
 		b = appendBool(b, h.established)
 	}
-	if s.format >= FormatPeriods && h.last != nil {
+	if s.format >= formatPeriods && h.last != nil {
 		b = appendUvarints(b, h.periods.present, h.periods.previous, h.periods.age)
 	}
 	b = binary.AppendUvarint(b, uint64(len(h.runs)))
@@ -101,7 +101,7 @@ func (r *reader) histories(m *Machine) {
 			}
 		}
 		h.established = m.format >= FormatQueues && h.last != nil && r.bool()
-		if m.format >= FormatPeriods && h.last != nil {
+		if m.format >= formatPeriods && h.last != nil {
 			h.periods = periods{present: r.millis(), previous: r.millis(), age: r.millis()}
 		}
 		for range r.count(MaxRuns, leastRun, "runs") {

@@ -294,7 +294,7 @@ func (s *Snapshot) appendTurn(b []byte, v turn) []byte {
 	b = binary.AppendUvarint(b, v.last)
 	b = appendBool(b, v.released)
 	b = appendUvarints(b, v.at)
-	if s.format >= FormatTags {
+	if s.format >= formatTags {
 		b = appendTags(b, tagsOf(&v))
 	}
 	return b

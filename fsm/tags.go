@@ -2,7 +2,7 @@ package fsm
 
 import "math"
 
-// The methods named tagged list the optional fields of [FormatTags], by rising tag. One line both writes
+// The methods named tagged list the optional fields of format 7, by rising tag. One line both writes
 // and reads a field. A tag is never reused.
 
 func (a *Acquire) tagged(t *tags) {

@@ -34,17 +34,17 @@ type Detail struct {
 	Replace  bool
 	Reserved bool // the hold is a reservation or lingers, and no longer depends on its requester
 
-	// These fields need [FormatAmounts].
+	// These fields need format 7.
 	Amounts []Amount `json:",omitempty"` // as in the request
 	Takes   []uint32 `json:",omitempty"` // how many of Numbers each lock has; nil in slots mode, where all have the same amount
 
-	// These fields need [FormatGuests].
+	// These fields need format 7.
 	Guests  bool `json:",omitempty"` // as in the request
 	Part    bool `json:",omitempty"` // the guest has slots or locks that no other part has
 	Awaited bool `json:",omitempty"` // the guest's notice does not run out while it may work
 	Exit    Exit `json:",omitempty"` // of the job, while its hold lingers
 
-	ReturnBy Millis `json:",omitempty"` // see [Hold.ReturnBy]; needs [FormatHangups]
+	ReturnBy Millis `json:",omitempty"` // see [Hold.ReturnBy]; needs format 7
 	Tied     bool   `json:",omitempty"` // see [NoteTies]
 }
 

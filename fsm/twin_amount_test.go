@@ -4,7 +4,7 @@ import (
 	"slices"
 )
 
-// addAmounts gives many requests amounts by name, and makes the commands of FormatAmounts.
+// addAmounts gives many requests amounts by name, and makes the commands of formatAmounts.
 func (s *script) addAmounts(c Command) Command {
 	if !s.amounts {
 		return c

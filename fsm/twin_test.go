@@ -917,7 +917,7 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 		}
 		if seed >= 600 {
 			s.failover, s.outages, s.pools, s.amounts = seed%2 == 0, seed%4 == 0, seed%3 != 0, seed%3 == 1
-			s.guests, m.format, simple.format = true, FormatGuests, FormatGuests
+			s.guests, m.format, simple.format = true, formatGuests, formatGuests
 		}
 		for i := 0; !s.done(); i++ {
 			e := s.entry()

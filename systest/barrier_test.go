@@ -26,7 +26,7 @@ type barrierSite struct {
 
 func newBarrierSite(t testing.TB, f *farm.Farm) barrierSite {
 	s := barrierSite{t, f}
-	s.must(f.Nodes[0].Machine.Run(farm.AsRoot(t.Context(), `cd "$1"; install -m 755 pidwatch pidstat "$2" /run/bin`,
+	s.must(f.Nodes[0].Machine.Run(testhost.AsRoot(t.Context(), `cd "$1"; install -m 755 pidwatch pidstat "$2" /run/bin`,
 		filepath.Dir(lockerd), s.pythonClient())))
 	return s
 }
@@ -60,7 +60,7 @@ func (s barrierSite) begin(h *testhost.Host, script string, args ...string) *bar
 	log, err := os.CreateTemp(s.TempDir(), "")
 	s.must(err)
 	defer log.Close()
-	b := &barrierScript{farm.AsUser(s.Context(), script, args...), log.Name(), make(chan struct{})}
+	b := &barrierScript{testhost.AsUser(s.Context(), script, args...), log.Name(), make(chan struct{})}
 	b.Stdout, b.Stderr = log, log
 	s.must(h.Within(b.Start))
 	go func() { _ = b.Wait(); close(b.done) }()
@@ -160,7 +160,7 @@ func TestBarrierOpensOnlyAfterItsLastProcess(t *testing.T) {
 	kill(0, 20)
 	kill(1, 20)
 	_, reused, _ := strings.Cut(killed[60], ":")
-	s.must(agents[0].Machine.Run(farm.AsRoot(t.Context(), `while [ -e /proc/$1 ]; do sleep 0.1; done
+	s.must(agents[0].Machine.Run(testhost.AsRoot(t.Context(), `while [ -e /proc/$1 ]; do sleep 0.1; done
 		echo $(($1 - 1)) >/proc/sys/kernel/ns_last_pid; sleep 999 >/dev/null 2>&1 & [ -e /proc/$1 ]`, reused)))
 	s.must(agents[0].Start())
 	check(100)
@@ -218,7 +218,7 @@ func TestProcessesEndWithTheirForgottenHost(t *testing.T) {
 		}
 	}
 	s.finish(s.begin(desk, `pidstat exists $1`, list...), 2, "lockctl forget a1")
-	s.must(s.Nodes[0].Machine.Run(farm.AsRoot(t.Context(), "lockctl forget a1")))
+	s.must(s.Nodes[0].Machine.Run(testhost.AsRoot(t.Context(), "lockctl forget a1")))
 	for b, status := range waits {
 		s.finish(b, status, "")
 	}
@@ -244,7 +244,7 @@ func BenchmarkBarrier(b *testing.B) {
 func benchmarkOpening(b *testing.B, s barrierSite) {
 	var took []time.Duration
 	for range 100 * b.N {
-		last := farm.AsUser(b.Context(), "echo a1:$$; exec sleep 999")
+		last := testhost.AsUser(b.Context(), "echo a1:$$; exec sleep 999")
 		out, err := last.StdoutPipe()
 		s.must(err)
 		s.must(s.Nodes[3].Machine.Within(last.Start))

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/testhost"
 	"github.com/lockerd/lockerd/internal/testjob"
 	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
@@ -43,7 +44,7 @@ func (e containerEngine) startJob(f *jobFarm, lock string) *testjob.Job {
 func (f *jobFarm) awaitTurn(next *testjob.Job) {
 	err := farm.Await(limited(f.t, time.Minute), "the next job of "+next.Lock, isTrue(next.Started))
 	if err != nil {
-		f.t.Fatal(err, "\n", f.host.Run(farm.AsRoot(f.t.Context(), "ps -eHo pid,sid,stat,args | cut -c -150; false")))
+		f.t.Fatal(err, "\n", f.host.Run(testhost.AsRoot(f.t.Context(), "ps -eHo pid,sid,stat,args | cut -c -150; false")))
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/testenv"
-	"github.com/lockerd/lockerd/systest/farm"
+	"github.com/lockerd/lockerd/internal/testhost"
 )
 
 // These commands run one worker in a container. They need startDocker or setUpPodman.
@@ -81,7 +81,7 @@ func (f *jobFarm) startDocker() {
 func (f *jobFarm) setUpPodman() {
 	f.asRoot(f.host, imageScript)
 	f.asRoot(f.host, podmanScript)
-	must(f.t, f.host.Run(farm.AsUser(limited(f.t, 2*time.Minute), podmanEnv+"podman import /run/image.tar job")))
+	must(f.t, f.host.Run(testhost.AsUser(limited(f.t, 2*time.Minute), podmanEnv+"podman import /run/image.tar job")))
 }
 
 // newCgroup makes a cgroup below our own, for processes of the jobs' host.

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/testhost"
 	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
@@ -130,7 +131,7 @@ func newInitScene(t *testing.T) initScene {
 func (s initScene) user(name, script string) {
 	out := must1(os.Create(filepath.Join(s.dir, name)))(s.T)
 	defer out.Close()
-	cmd := farm.AsUser(s.Context(), script)
+	cmd := testhost.AsUser(s.Context(), script)
 	cmd.Dir, cmd.Stdout, cmd.Stderr = "/", out, out
 	must(s.T, s.agent.Machine.Within(cmd.Start))
 	go func() { _ = cmd.Wait() }() // ends with the host
@@ -144,7 +145,7 @@ func (s initScene) soonSays(script, pattern string) {
 
 // noneAtServer returns an error if a client on the agent's host is connected to the server.
 func (s initScene) noneAtServer() error {
-	return s.agent.Machine.Run(farm.AsRoot(s.Context(), `sleep 0.2; ! ss -Htn state established dst "$1" | grep .`, s.server.Client()))
+	return s.agent.Machine.Run(testhost.AsRoot(s.Context(), `sleep 0.2; ! ss -Htn state established dst "$1" | grep .`, s.server.Client()))
 }
 
 func stayWithTheAgent(t *testing.T) {
@@ -183,7 +184,7 @@ func stayWithTheAgent(t *testing.T) {
 
 func reportRefusedKey(t *testing.T) {
 	s := newInitScene(t)
-	asRoot := func(script string) { must(t, s.agent.Machine.Run(farm.AsRoot(t.Context(), script))) }
+	asRoot := func(script string) { must(t, s.agent.Machine.Run(testhost.AsRoot(t.Context(), script))) }
 	asRoot("install -o nobody -m 600 /etc/lockerd/client.key /run/copy.key")
 	s.user("job", "IPCLOCKER_KEY_FILE=/run/copy.key lockersh --dhost localhost,"+s.server.Client()+" --lock db --failover 8s 'echo runs; sleep 170'")
 	s.soon("cat job", "runs")

@@ -71,7 +71,7 @@ func TestOnlyItsEndFreesTheLockOfAProgramOnADesk(t *testing.T) {
 
 	var deaf []byte
 	must(t, f.Bare[1].Within(func() (err error) {
-		deaf, err = farm.AsRoot(t.Context(), "hostname -I").Output()
+		deaf, err = testhost.AsRoot(t.Context(), "hostname -I").Output()
 		return err
 	}))
 	set := func(signal syscall.Signal, route string, link func(*testhost.Host) error) {
@@ -119,7 +119,7 @@ func TestAConnectedProgramOnADeskIsNotUnwatched(t *testing.T) {
 	for _, n := range f.Nodes {
 		script += " " + n.Client()
 	}
-	c := farm.AsUser(limited(t, time.Minute), `cd "$(mktemp -d)"; `+script)
+	c := testhost.AsUser(limited(t, time.Minute), `cd "$(mktemp -d)"; `+script)
 	c.Stdin = strings.NewReader(string(must1(os.ReadFile("../client/python/lockerd.py"))(t)))
 	must(t, f.Bare[0].Run(c))
 }

@@ -42,7 +42,7 @@ func newJobFarm(t *testing.T, o farm.Options, locks ...string) *jobFarm {
 
 func (f *jobFarm) asRoot(host *testhost.Host, script string, args ...string) {
 	f.t.Helper()
-	must(f.t, host.Run(farm.AsRoot(limited(f.t, time.Minute), script, args...)))
+	must(f.t, host.Run(testhost.AsRoot(limited(f.t, time.Minute), script, args...)))
 }
 
 // install puts files into the PATH of the jobs.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/testhost"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -45,5 +46,5 @@ func TestUsersOfADeskEndOnlyTheirOwnHolds(t *testing.T) {
 		return
 	}
 	f := start(t, farm.Options{Servers: 1, Bare: 1, Init: true})
-	must(t, f.Bare[0].Run(farm.AsUser(limited(t, 2*time.Minute), twoUsers)))
+	must(t, f.Bare[0].Run(testhost.AsUser(limited(t, 2*time.Minute), twoUsers)))
 }

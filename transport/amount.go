@@ -56,11 +56,6 @@ func JoinNumbers(numbers, takes []uint32, locks int) string {
 	return strings.Join(parts, ":")
 }
 
-// NumbersOf is [SlotsOf] for such a hold.
-func NumbersOf(numbers, takes []uint32, locks []string, name string) []uint32 {
-	return request.Part(numbers, takes, len(locks), slices.Index(locks, name))
-}
-
 // parseNumbers is the inverse of JoinNumbers.
 func parseNumbers(text string) (numbers, takes []uint32, err error) {
 	for part := range strings.SplitSeq(text, ":") {

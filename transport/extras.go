@@ -21,7 +21,7 @@ const (
 	FeatureGuests   = "guests"   // the settings guests and divide, and take with a ticket
 	FeaturePools    = "pools"    // the settings take, newest, replace, reason, command, reserve and ticket; the verbs RESERVE and UNRESERVE
 	FeatureAmounts  = "amounts"  // the setting amount, and the verb EXTEND
-	FeatureTied     = "tied"     // the setting tied
+	featureTied     = "tied"     // the setting tied
 )
 
 // Limits of Extras.

@@ -3,6 +3,8 @@ package transport
 import (
 	"strconv"
 	"strings"
+
+	"github.com/lockerd/lockerd/internal/request"
 )
 
 // JoinSlots formats the slot numbers of a hold that has so many locks: commas between the numbers of
@@ -23,7 +25,7 @@ func JoinSlots(numbers []uint32, locks int) string {
 
 // SlotsOf returns the part of a hold's slot numbers that belongs to one of its locks.
 func SlotsOf(numbers []uint32, locks []string, name string) []uint32 {
-	return NumbersOf(numbers, nil, locks, name)
+	return request.NumbersOf(numbers, nil, locks, name)
 }
 
 // parseSlots is the inverse of JoinSlots.

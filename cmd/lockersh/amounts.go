@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/request"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -102,7 +103,7 @@ func (s *settings) partOf(h client.HoldInfo, name string) (numbers []uint32, cov
 	if i < len(h.Modes) {
 		mode = h.Modes[i]
 	}
-	numbers = transport.NumbersOf(h.Numbers, h.Takes, h.Locks, name)
+	numbers = request.NumbersOf(h.Numbers, h.Takes, h.Locks, name)
 	if take == 0 {
 		return numbers, mode == exclusive || mode == "shared" && s.locker.Shared
 	}
@@ -118,7 +119,7 @@ func (s *settings) partOf(h client.HoldInfo, name string) (numbers []uint32, cov
 func (s *settings) checkWholeRelease(h client.HoldInfo) error {
 	for _, name := range h.Locks {
 		named := cmp.Or(s.locker.Amounts[name].Take, s.locker.Take)
-		held := len(transport.NumbersOf(h.Numbers, h.Takes, h.Locks, name))
+		held := len(request.NumbersOf(h.Numbers, h.Takes, h.Locks, name))
 		if len(h.Numbers) == 0 && len(s.locker.Locks) > 1 {
 			held = len(h.Locks) // --take has counted names
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/request"
 	"github.com/lockerd/lockerd/internal/seek"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/pidprobe"
@@ -295,7 +296,7 @@ func (s *settings) blockedBy(holds []shellHold) (blocked []string) {
 			if !slices.Contains(h.Locks, name) {
 				continue
 			}
-			taken += uint32(max(1, len(transport.NumbersOf(h.Numbers, h.Takes, h.Locks, name))))
+			taken += uint32(max(1, len(request.NumbersOf(h.Numbers, h.Takes, h.Locks, name))))
 			if take := s.takeOf(name); take == 0 || taken+take > h.Slots {
 				blocked = append(blocked, name)
 				break

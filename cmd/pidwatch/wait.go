@@ -192,8 +192,8 @@ func (l *processList) addOne(word, host string) error {
 		return fmt.Errorf("%s has no host before the colon; is a variable empty?", getopt.Quote(word))
 	case l.typed[p] != "":
 		return nil
-	case len(l.order) == client.MaxBarrier:
-		return fmt.Errorf("a barrier can have at most %d processes: divide the list", client.MaxBarrier)
+	case len(l.order) == transport.MaxWatches:
+		return fmt.Errorf("a barrier can have at most %d processes: divide the list", transport.MaxWatches)
 	}
 	name, _, _ := strings.Cut(p.Host, "%") // an IPv6 address may have a zone
 	if (transport.Watched{Host: name, PID: p.PID}).Validate() != nil || transport.Printable(p.Host) != p.Host {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/creack/pty"
 
-	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/transport"
 )
 
 var typedLists = map[string]string{
@@ -34,7 +34,7 @@ func TestListsAsPeopleWriteThem(t *testing.T) {
 		check(text, want)
 	}
 	var many []byte
-	for pid := range client.MaxBarrier + 1 {
+	for pid := range transport.MaxWatches + 1 {
 		many = fmt.Appendln(many, pid+1)
 	}
 	check(string(many), "at most")

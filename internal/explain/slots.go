@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/request"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -48,7 +49,7 @@ func Parts(numbers, takes []uint32, locks []string) string {
 	parts := make([]string, len(locks))
 	for i, lock := range locks {
 		parts[i] = transport.Printable(lock)
-		if own := transport.NumbersOf(numbers, takes, locks, lock); len(own) > 0 {
+		if own := request.NumbersOf(numbers, takes, locks, lock); len(own) > 0 {
 			parts[i] = Slots(own, nil, 1) + " of " + parts[i]
 		}
 	}

@@ -1,5 +1,7 @@
 package request
 
+import "slices"
+
 // Part returns the slot numbers that a hold of so many locks has in lock i. numbers has those of all its
 // locks, in order. takes says how many belong to each lock; without it, all have the same amount. Part
 // returns nil if the lists do not fit together.
@@ -19,4 +21,9 @@ func Part(numbers, takes []uint32, locks, i int) []uint32 {
 		return nil
 	}
 	return numbers[from : from+n : from+n]
+}
+
+// NumbersOf is [Part] for the lock with this name.
+func NumbersOf(numbers, takes []uint32, locks []string, name string) []uint32 {
+	return Part(numbers, takes, len(locks), slices.Index(locks, name))
 }

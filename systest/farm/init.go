@@ -6,14 +6,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"syscall"
-)
 
-const (
-	// programs is where the hosts of Options.Init have lockerd, lockctl and lockersh.
-	programs = "/run/bin"
-	hostPath = "PATH=" + programs + ":/usr/sbin:/usr/bin:/sbin:/bin"
-	nobody   = 65534
+	"github.com/lockerd/lockerd/internal/testhost"
 )
 
 // initScript runs once, in the farm's directory. Its arguments are the path of lockerd, and those of
@@ -38,7 +32,7 @@ bind() {
 	mkdir -p "$1" "$2"
 	mount -n --no-canonicalize --bind "$1" "$2"
 }
-bind bin ` + programs + `
+bind bin ` + testhost.Programs + `
 bind /run/config /etc/lockerd
 echo 127.0.0.1 localhost >/run/config/hosts
 mv /run/config/hosts /etc/hosts
@@ -71,7 +65,7 @@ func (f *Farm) install(ctx context.Context, o Options, binary string) error {
 		case i < len(f.Nodes):
 			role, name = "agent", f.Nodes[i].Name
 		}
-		err := h.machine.Run(AsRoot(ctx, installScript, f.dir, role, name))
+		err := h.machine.Run(testhost.AsRoot(ctx, installScript, f.dir, role, name))
 		if err != nil {
 			return err
 		}
@@ -82,22 +76,7 @@ func (f *Farm) install(ctx context.Context, o Options, binary string) error {
 // useInstalled makes the node start as its systemd unit would start it.
 func (n *Node) useInstalled() {
 	n.installed = true
-	n.command = []string{"setpriv", "--reuid", "lockerd", "--regid", "lockerd", "--clear-groups", "--no-new-privs", filepath.Join(programs, "lockerd")}
+	n.command = []string{"setpriv", "--reuid", "lockerd", "--regid", "lockerd", "--clear-groups", "--no-new-privs", filepath.Join(testhost.Programs, "lockerd")}
 	n.args, n.access = []string{"--config", "/etc/lockerd.toml", "--name", n.Name}, nil
 	n.env = append(n.env, "RUNTIME_DIRECTORY=/run/lockerd")
-}
-
-// AsRoot returns a command that runs a script with sh -e. Start it on a host of a farm with
-// [Options].Init, where it finds the programs and the host's configuration.
-func AsRoot(ctx context.Context, script string, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, "/bin/sh", append([]string{"-ec", script, "sh"}, args...)...)
-	cmd.Env = []string{hostPath, "HOME=/run"}
-	return cmd
-}
-
-// AsUser is like [AsRoot], for the user nobody.
-func AsUser(ctx context.Context, script string, args ...string) *exec.Cmd {
-	cmd := AsRoot(ctx, script, args...)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
-	return cmd
 }

@@ -36,7 +36,7 @@ func TestOnlyAnOrderlyCloseOfATiedConnectionEndsAHold(t *testing.T) {
 			t.Run(fmt.Sprint(c.name, "/stream=", carried), func(t *testing.T) {
 				t.Parallel()
 				node := nodetest.New(t)
-				node.Apply(fsm.UseFormat{Format: fsm.FormatHangups}, nil)
+				node.Apply(fsm.UseFormat{Format: fsm.LatestFormat}, nil)
 				s, addr := startTestServer(t, node, "tcp", func(cfg *Config) {
 					if !c.off {
 						cfg.HangupGrace = time.Second

@@ -11,7 +11,7 @@ func TestNodeThatMissedACancelDoesNotQueueAgain(t *testing.T) {
 	apply := func(ask fsm.Ask, c fsm.Command) fsm.Result {
 		return m.Apply(fsm.Entry{Proposals: []fsm.Proposal{{Ask: ask, Command: c}}}).Results[0]
 	}
-	apply(fsm.Ask{}, fsm.UseFormat{Format: fsm.FormatAmounts})
+	apply(fsm.Ask{}, fsm.UseFormat{Format: fsm.LatestFormat})
 	for i := range byte(7) {
 		apply(fsm.Ask{}, fsm.NodeJoin{Name: "n", Nonce: [16]byte{1, i}})
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/request"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -70,7 +71,7 @@ func (l *Lock) Why(now time.Time, commands func([]fsm.Process) []string) api.Why
 	}
 	for i, command := range commands(processes) {
 		h := api.Holder{Hold: list.Holds[i], Command: hideTickets(command)}
-		h.Used, h.Slots, h.Numbers = l.used, l.slots, transport.NumbersOf(h.Numbers, h.Takes, h.Locks, name)
+		h.Used, h.Slots, h.Numbers = l.used, l.slots, request.NumbersOf(h.Numbers, h.Takes, h.Locks, name)
 		h.Mode, h.Modes, h.Takes = l.table.Holds[i].ShareOf(l.name).Mode.String(), nil, nil
 		h.Lock, h.Locks, h.Waiters = name, []string{name}, l.queue
 		if run := l.table.Holds[i].Run; run != nil {
