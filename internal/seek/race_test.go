@@ -101,14 +101,14 @@ func TestRoundEndsWithoutWaitingForAHungServer(t *testing.T) {
 }
 
 func TestRaceIsPatientOnlyWithALocalServerAtTheFront(t *testing.T) {
-	const patience = 4 * time.Second
-	for names, want := range map[string]time.Duration{"localhost:1 /up": patience, "/hung /up": Stagger, "/off localhost:1 /up": Stagger} {
+	const patience, up = 4 * time.Second, "192.0.2.2:1"
+	for names, want := range map[string]time.Duration{"localhost:1": patience, "/hung": patience, "192.0.2.1:1": Stagger, "192.0.2.1:1 /hung": 2 * Stagger} {
 		synctest.Test(t, func(t *testing.T) {
-			race, began := raceOf(names, new(atomic.Int32)), time.Now()
+			race, began := raceOf(names+" "+up, new(atomic.Int32)), time.Now()
 			race.Patience = patience
 			got, _, err := race.Run(t.Context())
-			if got != "/up" || time.Since(began) != want {
-				t.Errorf("%s: got %q and %v after %v, want /up after %v", names, got, err, time.Since(began), want)
+			if got != up || time.Since(began) != want {
+				t.Errorf("%s: got %q and %v after %v, want the last server after %v", names, got, err, time.Since(began), want)
 			}
 		})
 	}

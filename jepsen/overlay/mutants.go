@@ -147,10 +147,10 @@ func (s *Snapshot) held() uint64 {
 	{
 		Name: "last-come", About: "the newest waiter gets the lock first",
 		Check: "first come, first served",
-		Patches: []Patch{{
-			"fsm/lock.go", "		r.insert(s, nil)\n",
-			"		if r.head != nil {\n			s.prev, s.next = nil, r.head\n			r.head.prev, r.head = s, s\n			r.n++\n		} else {\n			r.push(s)\n		}\n",
-		}},
+		Patches: []Patch{
+			{"fsm/line.go", "q.tail == nil || q.tail.claim.wait.rank().before(r)", "q.tail == nil"},
+			{"fsm/line.go", "q.insert(s, q.tree.after(r))", "q.insert(s, q.head)"},
+		},
 		Workload: "fifo", Nodes: 3,
 	},
 	{
