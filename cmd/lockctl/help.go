@@ -13,9 +13,14 @@ const helpExamples = `  lockctl status                             is the cluste
   lockctl why build                          who holds it, and who waits?
   lockctl history nightly --since yesterday  did the job run?
   lockctl break build                        end the job that holds it
+  lockctl break gpu --fence 4711             end only one job of a pool
   lockctl drain n7 --wait                    empty a host for maintenance
   lockctl forget n7                          free the locks of a dead host
-  lockctl init lock1 lock2 lock3             set up three servers`
+  lockctl init lock1 lock2 lock3             set up three servers
+
+With executors, lockctl also freezes a job, or saves it to a file:
+  lockctl freeze --node n3 --tree 4711 -- ssh n3 gcore 4711
+  lockctl checkpoint --lock render --suspend --file /shared/render.ckpt`
 
 const helpEnd = `
 lockctl uses the HTTP port of any live node. The addresses come from --addr, $LOCKERD_HTTP, or http
