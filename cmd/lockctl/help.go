@@ -15,7 +15,8 @@ const helpExamples = `  lockctl status                             is the cluste
   lockctl break build                        end the job that holds it
   lockctl break gpu --fence 4711             end only one job of a pool
   lockctl drain n7 --wait                    empty a host for maintenance
-  lockctl forget n7                          free the locks of a dead host
+  lockctl forget n7 --dry-run                which locks has this dead host left?
+  lockctl forget n7                          free them
   lockctl init lock1 lock2 lock3             set up three servers
 
 With executors, lockctl also freezes a job, or saves it to a file:
