@@ -275,6 +275,7 @@ func TestFullDiskLeaderQueuesLockRequests(t *testing.T) {
 		if err != nil || res.Code != fsm.Granted {
 			t.Errorf("got %+v, %v; want granted", res, err)
 		}
+		synctest.Wait() // the new leader may answer before the former one has noticed the change; no time passes
 		if s.leader() == full {
 			t.Errorf("%s still leads, although its disk is full", full.Name())
 		}
