@@ -26,7 +26,7 @@ func isDirect(claimed, seen transport.Tie) bool {
 	return claimed.Client == seen.Client || claimed.Server == seen.Server && !seen.Server.Addr().IsLoopback()
 }
 
-// closedByClient reports whether the client was the first to send a FIN. io.EOF is no proof of
+// closedByClient reports whether the client was the first to send a FIN. io.EOF does not prove
 // that: a read also returns it after a TLS alert, or after a reset or timeout that a write has reported.
 // Call it only once for a socket, because it clears the socket's error.
 func closedByClient(conn net.Conn) (closed bool) {
