@@ -24,7 +24,11 @@ import (
 // include Wait.Returned and Node.Returned.
 // And it adds tagged fields, Acquire.Amounts, [Cancel] and [Extend].
 // Finally, it adds Acquire.Guests, parts of holds, [HangUp] and [NoteTies].
-const LatestFormat = 7
+// Format 8 adds the tagged fields from tag 16 on.
+const LatestFormat = 8
+
+// formatLateTags is the first format with the tags from firstLateTag on.
+const formatLateTags = 8
 
 // formatTags is the first format in which optional fields have tags.
 const formatTags = 7
@@ -63,7 +67,7 @@ const FormatQueues = 6
 // FormatOutages is the first format that knows which waiters were out of contact.
 const FormatOutages = 7
 
-// ErrFormat is the error of [ForFormat] for a command that cannot do without format 6 or 7. Its text
+// ErrFormat is the error of [ForFormat] for a command that cannot do without a later format. Its text
 // is the Reason with which the table refuses the command.
 var ErrFormat = errors.New("this request needs all nodes upgraded and connected: lockctl status shows which nodes are not")
 
@@ -71,6 +75,9 @@ var ErrFormat = errors.New("this request needs all nodes upgraded and connected:
 // commands. While the cluster uses an earlier format, a node must pass the command through
 // [ForFormat], because the leader may be unable to read it.
 func FormatOf(c Command) uint64 {
+	if a, ok := c.(Acquire); ok && formatOfTags(&a) == formatLateTags {
+		return formatLateTags
+	}
 	if a, ok := c.(Acquire); ok && a.divides() {
 		return formatGuests
 	}
@@ -103,6 +110,9 @@ func FormatOf(c Command) uint64 {
 // ForFormat converts c for a cluster that uses the given format. It drops the fields that such a
 // cluster can do without, and returns an error if c needs more than that.
 func ForFormat(c Command, format uint64) (Command, error) {
+	if format < formatLateTags && FormatOf(c) == formatLateTags {
+		return nil, ErrFormat
+	}
 	if format < FormatOutages && FormatOf(c) == FormatOutages {
 		switch v := c.(type) {
 		case Acquire:

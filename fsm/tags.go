@@ -2,8 +2,11 @@ package fsm
 
 import "math"
 
-// The methods named tagged list the optional fields of format 7, by rising tag. One line both writes
-// and reads a field. A tag is never reused.
+// The methods named tagged list the optional fields, by rising tag. One line both writes and reads a field.
+// A tag is never reused.
+
+// firstLateTag is the first tag of format 8. All lower tags belong to format 7.
+const firstLateTag = 16
 
 func (a *Acquire) tagged(t *tags) {
 	t.flag(1, &a.Returned)
@@ -42,13 +45,31 @@ func (v *turn) tagged(t *tags) {
 // ends the list. Values have no length, because a replica must not skip a field: an unknown tag is [ErrNewer].
 type tags struct {
 	written []byte
+	last    byte // the highest tag that was written
 	reads   bool
 	r       reader
 }
 
-// tagsOf encodes the optional fields of v, without the end of the list. A call through an interface would
-// move every request and result to the heap.
-func tagsOf[T Acquire | Detail | Result | Event | turn](v *T) []byte {
+type hasTags interface {
+	Acquire | Detail | Result | Event | turn
+}
+
+// tagsOf encodes the optional fields of v, without the end of the list.
+func tagsOf[T hasTags](v *T) []byte { return writeTags(v).written }
+
+// formatOfTags returns the first format that can store the optional fields of v.
+func formatOfTags[T hasTags](v *T) uint64 {
+	switch last := writeTags(v).last; {
+	case last >= firstLateTag:
+		return formatLateTags
+	case last > 0:
+		return formatTags
+	}
+	return 0
+}
+
+// writeTags uses a type switch, because a call through an interface would move every request and result to the heap.
+func writeTags[T hasTags](v *T) tags {
 	var t tags
 	switch v := any(v).(type) {
 	case *Acquire:
@@ -62,7 +83,7 @@ func tagsOf[T Acquire | Detail | Result | Event | turn](v *T) []byte {
 	case *turn:
 		v.tagged(&t)
 	}
-	return t.written
+	return t
 }
 
 func appendTags(b, fields []byte) []byte { return append(append(b, fields...), 0) }
@@ -90,7 +111,7 @@ func (r *reader) someTags(tagged func(*tags)) {
 func (t *tags) begin(tag byte, set bool) (write, read bool) {
 	switch {
 	case !t.reads && set:
-		t.written = append(t.written, tag)
+		t.written, t.last = append(t.written, tag), tag
 		return true, false
 	case !t.reads || len(t.r.b) == 0 || t.r.b[0] != tag:
 		return false, false
