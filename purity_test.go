@@ -17,13 +17,14 @@ import (
 var pure = []string{
 	"bytes", "cmp", "container/heap", "encoding/binary", "errors", "fmt", "hash/crc32", "hash/fnv",
 	"iter", "maps", "math", "math/bits", "slices", "sort", "strconv", "strings", "unicode/utf8",
-	module + "/internal/request",
+	module + "/internal/ident", module + "/internal/request",
 }
 
 // The lock table must depend only on the log's entries. Map order, goroutines, channels and
 // package variables could make the table depend on something else.
 func TestFSMIsDeterministic(t *testing.T) {
 	checkDeterministic(t, "fsm")
+	checkDeterministic(t, "internal/ident")
 	checkDeterministic(t, "internal/request")
 }
 
@@ -55,7 +56,9 @@ func checkDeterministic(t *testing.T, dir string) {
 
 func TestNondeterminismIsFound(t *testing.T) {
 	const src = `package p
-import "errors"
+import (
+	"errors"
+)
 var ErrFine = errors.New("fine")
 var counter int
 func f(m map[int]int, c chan int) { for range m { counter++ }; go f(m, c) }`

@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -96,9 +96,9 @@ func (srv *server) anchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fenc
 // neighbours returns the connected servers that also watch the processes of this host. If this
 // host has only one node, there are none.
 func (n *Node) neighbours() (list []*link) {
-	own, _, _ := strings.Cut(n.liveness.Place().Boot, "/")
+	own := ident.ParseBoot(n.liveness.Place().Boot)
 	for _, l := range n.router.allLinks() {
-		if boot, _, _ := strings.Cut(l.watchedBoot(), "/"); own != "" && boot == own && l.up() {
+		if own.SameKernel(ident.ParseBoot(l.watchedBoot())) && l.up() {
 			list = append(list, l)
 		}
 	}

@@ -4,14 +4,13 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
-	"github.com/lockerd/lockerd/cluster/internal/polls"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -23,15 +22,14 @@ import (
 // is a server, Dead forwards the report to it. An agent cannot be asked, so Dead returns an error;
 // the agent reports the death by itself.
 func (n *Node) Dead(ctx context.Context, p fsm.Process) error {
-	own := polls.SameHost(n.self.host, p.Host) || p.Host == n.cfg.Host && p.Host != ""
+	own := ident.SameHost(n.self.host, p.Host) || p.Host == n.cfg.Host && p.Host != ""
 	if own {
-		boot, _, _ := strings.Cut(p.Boot, "/")
-		if pidprobe.Check(pidprobe.Process{PID: p.PID, Start: p.Start, Boot: boot}) != pidprobe.Dead {
+		if pidprobe.Check(liveness.Probed(p)) != pidprobe.Dead {
 			return nil
 		}
 	} else {
 		for _, m := range n.roster.all() {
-			if m.ID != n.self.id && polls.SameHost(m.Host, p.Host) {
+			if m.ID != n.self.id && ident.SameHost(m.Host, p.Host) {
 				return n.router.forwardDeath(ctx, m, p)
 			}
 		}

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/polls"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/pidprobe"
 )
@@ -67,7 +67,7 @@ func TestPidstatdReportsDeathsWithoutANode(t *testing.T) {
 		p.Host, p.Start, p.Boot = "far.example", 0, ""
 		cmds, procs = append(cmds, cmd.Process), append(procs, p)
 	}
-	procs[1].Start, procs[1].Boot = 7, "4a1d9b60-0000-4000-8000-000000000000/"+liveness.InitialNamespace
+	procs[1].Start, procs[1].Boot = 7, "4a1d9b60-0000-4000-8000-000000000000/"+ident.HostNamespace
 	lock := func(owner, name string, p fsm.Process) *simWaiter {
 		t.Helper()
 		w := &simWaiter{owner: owner, node: n, told: make(chan struct{})}

@@ -10,8 +10,8 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/internal/testenv"
 
-	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ident"
 )
 
 // TestRebootEndsHoldsOfTheOldBoot restarts a node under other boot ids of its machine. The
@@ -57,7 +57,7 @@ func TestRebootEndsHoldsOfTheOldBoot(t *testing.T) {
 	hold("own", "b1", true)
 	hold("container", "b1/4026532999", true)
 	hold("unbound", "b1", false)
-	hold("other", "b9/"+liveness.InitialNamespace, true)
+	hold("other", "b9/"+ident.HostNamespace, true)
 	hold("old", "", true)
 	n.mustAcquire(t, fsm.Acquire{Owner: "waiter", Locks: []string{"other"}, Block: true, Process: fsm.Process{Host: "h", PID: pid, Boot: "b1"}, Autounlock: true}, func(fsm.Event) {})
 	all := []string{"container", "old", "other", "own", "unbound", "wait of waiter"}

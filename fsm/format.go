@@ -3,7 +3,8 @@ package fsm
 import (
 	"errors"
 	"fmt"
-	"strings"
+
+	"github.com/lockerd/lockerd/internal/ident"
 )
 
 // LatestFormat is the highest format that this release knows; it knows all lower ones too. A format
@@ -81,7 +82,7 @@ func FormatOf(c Command) uint64 {
 	if a, ok := c.(Acquire); ok && a.divides() {
 		return formatGuests
 	}
-	if a, ok := c.(Acquire); ok && strings.HasSuffix(a.Process.Boot, ByName) && tagsOf(&a) == nil {
+	if a, ok := c.(Acquire); ok && ident.ParseBoot(a.Process.Boot).ByName() && tagsOf(&a) == nil {
 		return FormatHosts
 	}
 	switch kindOf(c) {
@@ -136,7 +137,7 @@ func ForFormat(c Command, format uint64) (Command, error) {
 		if v.Failover != 0 || v.Terms != nil {
 			return nil, ErrFormat
 		}
-		if strings.HasSuffix(v.Process.Boot, ByName) {
+		if ident.ParseBoot(v.Process.Boot).ByName() {
 			v.Process.Boot = ""
 		}
 		v.Notice, v.Command = 0, ""

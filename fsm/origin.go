@@ -5,7 +5,8 @@ import (
 	"errors"
 	"iter"
 	"slices"
-	"strings"
+
+	"github.com/lockerd/lockerd/internal/ident"
 )
 
 // Origin says where a request comes from: the fields Host and Boot of its [Process].
@@ -13,16 +14,13 @@ type Origin struct{ Host, Boot string }
 
 // ByName ends a Process.Boot in place of the pid namespace, if a node has added the boot for a client
 // that sends only its host's name. It needs [FormatHosts].
-const ByName = "/name"
+const ByName = ident.ByName
 
 // Origin returns where the process runs.
 func (p Process) Origin() Origin { return Origin{p.Host, p.Boot} }
 
 // BootID returns the kernel's boot id without the pid namespace, or "".
-func (o Origin) BootID() string {
-	id, _, _ := strings.Cut(o.Boot, "/")
-	return id
-}
+func (o Origin) BootID() string { return ident.ParseBoot(o.Boot).ID() }
 
 // Compare orders origins by host, and then by boot.
 func (o Origin) Compare(p Origin) int {
@@ -31,10 +29,7 @@ func (o Origin) Compare(p Origin) int {
 
 // MeansHost reports whether a name that a user has typed means this host. The rules are those of
 // [Pauses.Covering].
-func MeansHost(typed, host string) bool {
-	name := LowerHost(strings.TrimSuffix(typed, "."))
-	return name != "" && Pauses{{Pause: Pause{Scope: ScopeHost, Name: name}}}.drains(host)
-}
+func MeansHost(typed, host string) bool { return ident.MeansHost(typed, host) }
 
 // Tally counts the claims of an origin. A suspended hold has no origin, because its job is on disk.
 type Tally struct {

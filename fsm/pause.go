@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/lockerd/lockerd/internal/ident"
 )
 
 const (
@@ -90,18 +92,8 @@ func (c Unpause) validate() error {
 	return checkText("host name", c.Name, MaxHost)
 }
 
-// LowerHost returns a host's name in lower case. It changes only ASCII letters, as DNS does (RFC
-// 4343). It avoids strings.ToLower, whose result depends on the Unicode version. That version may
-// differ between replicas.
-func LowerHost(host string) string {
-	b := []byte(host)
-	for i, c := range b {
-		if 'A' <= c && c <= 'Z' {
-			b[i] = c - 'A' + 'a'
-		}
-	}
-	return string(b)
-}
+// LowerHost returns a host's name in lower case. It changes only ASCII letters, as DNS does (RFC 4343).
+func LowerHost(host string) string { return ident.LowerHost(host) }
 
 // Pauses is a list of pauses, sorted by scope and then by name. A list is never changed, so
 // snapshots share it with the table.

@@ -1,6 +1,10 @@
 package fsm
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/lockerd/lockerd/internal/ident"
+)
 
 // intern makes p use the table's own copies of its host name and boot, if there are any. Without
 // intern, a million claims of one host would keep a million copies.
@@ -15,9 +19,7 @@ func (m *Machine) intern(p Process) Process {
 // both the claim and p have them.
 func (c *claim) endsWith(p Process) bool {
 	q, ok := c.process()
-	return ok && q.Host == p.Host && q.PID == p.PID &&
-		(q.Start == p.Start || q.Start == 0 || p.Start == 0) &&
-		(q.Boot == p.Boot || q.Boot == "" || p.Boot == "")
+	return ok && ident.Parse(q).MayBe(ident.Parse(p))
 }
 
 // ByProcess returns the autounlock holds of a process, sorted by fence, and its autounlock

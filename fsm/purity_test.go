@@ -5,6 +5,7 @@ import (
 	"go/parser"
 	"go/token"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -36,6 +37,7 @@ func TestPackageIsDeterministic(t *testing.T) {
 			continue
 		}
 		files++
+		pure := []string{"github.com/lockerd/lockerd/internal/ident", "github.com/lockerd/lockerd/internal/request"}
 		set := token.NewFileSet()
 		file, err := parser.ParseFile(set, path, nil, 0)
 		if err != nil {
@@ -43,7 +45,7 @@ func TestPackageIsDeterministic(t *testing.T) {
 		}
 		for _, imp := range file.Imports {
 			name, _ := strconv.Unquote(imp.Path.Value)
-			if first, _, _ := strings.Cut(name, "/"); forbidden[name] || forbidden[first] || strings.Contains(first, ".") && name != "github.com/lockerd/lockerd/internal/request" {
+			if first, _, _ := strings.Cut(name, "/"); forbidden[name] || forbidden[first] || strings.Contains(first, ".") && !slices.Contains(pure, name) {
 				t.Errorf("%s imports %s, which this package must not", path, name)
 			}
 		}

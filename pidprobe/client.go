@@ -12,6 +12,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/ident"
 )
 
 var (
@@ -57,7 +59,7 @@ func (c *Client) Local(host string) bool {
 	if strings.EqualFold(host, "localhost") {
 		return true
 	}
-	own := func(name string) bool { return name != "" && strings.EqualFold(host, name) }
+	own := func(name string) bool { return name != "" && ident.LowerHost(host) == ident.LowerHost(name) }
 	return own(hostname()) || slices.ContainsFunc(c.Names, own)
 }
 

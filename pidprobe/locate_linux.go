@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
@@ -59,7 +60,7 @@ func Locate(p Process, namespace string) (Process, error) {
 			found.Start = st.start
 		}
 		// The pid counts as reused only if both start times are known.
-		reused := p.Start != 0 && found.Start != 0 && found.Start != p.Start
+		reused := ident.StartsDiffer(p.Start, found.Start)
 		switch {
 		case numbers == "":
 			// Linux before 4.1 has no NSpid, and no time namespaces. So only the start time tells

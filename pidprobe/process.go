@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+
+	"github.com/lockerd/lockerd/internal/ident"
 )
 
 var (
@@ -101,7 +103,7 @@ func Identify(p Process) (Process, error) {
 // Stopped reports whether a process of this host is certainly stopped by a signal now.
 func Stopped(p Process) bool {
 	st, ok := readStat(p.PID)
-	return ok && st.stopped && !p.ofAnotherBoot() && (p.Start == 0 || p.Start == st.start)
+	return ok && st.stopped && !p.ofAnotherBoot() && !ident.StartsDiffer(p.Start, st.start)
 }
 
 func (p Process) ofAnotherBoot() bool {

@@ -4,6 +4,7 @@ import (
 	"strconv"
 	"sync"
 
+	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
@@ -101,7 +102,7 @@ var bootID = sync.OnceValue(func() string {
 func Here() string {
 	id := bootID()
 	if inode, err := procfs.Self.Namespace("pid"); id != "" && err == nil {
-		id += "/" + strconv.FormatUint(inode, 10)
+		return ident.ParseBoot(id).In(strconv.FormatUint(inode, 10)).String()
 	}
 	return id
 }

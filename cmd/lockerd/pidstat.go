@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"strings"
 	"syscall"
 
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -28,11 +28,6 @@ func (o *options) pidstatPort(ctx context.Context) (uint16, error) {
 	return port, nil
 }
 
-// hostNamespace is how the result of pidprobe.Here ends outside a container. The number is the inode
-// of the initial pid namespace, and is the same on every host (PROC_PID_INIT_INO in
-// include/linux/proc_ns.h).
-const hostNamespace = "/4026531836"
-
 // listenPidstat opens the port on which the node answers pidstat's questions. If --pidstat-port
 // is not given and the port cannot be opened, most likely a pidstatd uses the port. listenPidstat
 // then only warns, and returns nil. The argument "here" is the result of pidprobe.Here.
@@ -42,7 +37,7 @@ const hostNamespace = "/4026531836"
 // report live processes of the host as dead.
 func (o *options) listenPidstat(ctx context.Context, port uint16, here string, log hclog.Logger) (*net.UDPConn, error) {
 	given := o.set["pidstat-port"]
-	if given == "" && !strings.HasSuffix(here, hostNamespace) {
+	if given == "" && !ident.ParseBoot(here).OnHost() {
 		log.Warn("this node does not answer pidstat's questions, because it may run in a container, where process ids differ from those of the host; if they are the same, give --pidstat-port")
 		return nil, nil
 	}

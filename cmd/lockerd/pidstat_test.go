@@ -17,6 +17,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/pidprobe"
 )
@@ -109,7 +110,7 @@ func without(cmd *exec.Cmd, option string) *exec.Cmd {
 // --pidstat-port is given.
 func TestPidstatPortInUseIsAnErrorOnlyIfGiven(t *testing.T) {
 	testenv.NeedRoot(t, "only root can create a network namespace, in which the default port is free")
-	if !strings.HasSuffix(pidprobe.Here(), hostNamespace) {
+	if !ident.ParseBoot(pidprobe.Here()).OnHost() {
 		t.Skip("in a container, lockerd answers pidstat only with --pidstat-port")
 	}
 	// The first node has the port, the second finds it taken.
@@ -190,7 +191,7 @@ func TestBadPidstatPortsAreExplained(t *testing.T) {
 			t.Errorf("%q %q: the node asks other hosts on port %d, want a negative port only if it is off", c.args, c.env, asked)
 		}
 		if err == nil && port != 0 {
-			conn, err = o.listenPidstat(t.Context(), port, "boot"+hostNamespace, hclog.New(&hclog.LoggerOptions{Output: io.Writer(&logged)}))
+			conn, err = o.listenPidstat(t.Context(), port, "boot/"+ident.HostNamespace, hclog.New(&hclog.LoggerOptions{Output: io.Writer(&logged)}))
 		}
 		switch {
 		case conn != nil:
@@ -217,7 +218,7 @@ func TestContainerAnswersPidstatOnlyIfAsked(t *testing.T) {
 		{nil, "boot", false},
 		{nil, "", false},
 		{[]string{"--pidstat-port", free}, "boot/4026532000", true},
-		{[]string{"--pidstat-port", free}, "boot" + hostNamespace, true},
+		{[]string{"--pidstat-port", free}, "boot/" + ident.HostNamespace, true},
 	} {
 		o, _, err := parse(c.args, env())
 		if err != nil {

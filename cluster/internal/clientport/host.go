@@ -5,7 +5,7 @@ import (
 	"net"
 	"regexp"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -36,7 +36,7 @@ type bootFinder interface {
 func (s *session) addBoot(q *transport.Request) {
 	if node, ok := s.node.(bootFinder); ok && s.proto < 2 && q.Verb == transport.VerbLock && q.Autounlock && q.Boot == "" {
 		if boot := node.BootAt(s.ctx, q.Host, s.clientIP()); boot != "" {
-			q.Boot = boot + fsm.ByName
+			q.Boot = ident.ParseBoot(boot).Named().String()
 		}
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lockerd/lockerd/cluster/internal/liveness"
+	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -70,7 +70,7 @@ func TestPastBootsAreRemembered(t *testing.T) {
 func TestThisMachineHasTheBootID(t *testing.T) {
 	m := ThisMachine("h")
 	boot, namespace, _ := strings.Cut(pidprobe.Here(), "/")
-	if _, err := os.Stat(machineIDFile); err != nil || namespace != liveness.InitialNamespace {
+	if _, err := os.Stat(machineIDFile); err != nil || namespace != ident.HostNamespace {
 		if m != (Machine{}) {
 			t.Errorf("in a container, or without a machine id: got %+v, want it empty", m)
 		}

@@ -5,9 +5,8 @@ import (
 	"net"
 	"os"
 	"slices"
-	"strings"
 
-	"github.com/lockerd/lockerd/cluster/internal/liveness"
+	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -32,14 +31,14 @@ type Machine struct {
 // A container may move to another computer between two starts, and take along its data directory and
 // everything that could identify the machine.
 func ThisMachine(host string) Machine {
-	boot, namespace, _ := strings.Cut(pidprobe.Here(), "/")
+	boot := ident.ParseBoot(pidprobe.Here())
 	id, err := os.ReadFile(machineIDFile)
 	id = bytes.TrimSpace(id)
-	if boot == "" || namespace != liveness.InitialNamespace || err != nil || len(id) == 0 || host == "" {
+	if !boot.OnHost() || err != nil || len(id) == 0 || host == "" {
 		return Machine{}
 	}
 	links, _ := net.Interfaces() // without them, the cards are not known
-	return Machine{Name: string(id) + " " + host, Boot: boot, Cards: cardsOf(links, os.DirFS("/sys/class/net"))}
+	return Machine{Name: string(id) + " " + host, Boot: boot.ID(), Cards: cardsOf(links, os.DirFS("/sys/class/net"))}
 }
 
 // NoteBoot saves the machine and its boot id, and returns the ids of earlier boots of the same machine.

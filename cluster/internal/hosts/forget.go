@@ -6,11 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -135,7 +135,7 @@ func chooseDown(named []*host, name string, asked time.Time) ([]*host, error) {
 		if boot := h.shortBoot(); boot != "" {
 			boots[boot] = true
 		}
-		if _, domain, ok := strings.Cut(fsm.LowerHost(h.fullName()), "."); ok {
+		if _, domain := ident.SplitHost(h.fullName()); domain != "" {
 			domains[domain] = true
 		}
 	}

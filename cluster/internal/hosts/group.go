@@ -18,11 +18,11 @@ package hosts
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -121,13 +121,7 @@ func (g *Group) total() (sum fsm.Tally) {
 
 // shortBoot names the boot for people. The whole id stays hidden, because it proves that a request
 // comes from the host: see Watch.blocks.
-func (g *Group) shortBoot() string {
-	id, namespace, _ := strings.Cut(g.Record.Boot, "/")
-	if id = id[:min(len(id), 8)]; namespace != "" && namespace != liveness.InitialNamespace && "/"+namespace != fsm.ByName {
-		id += "/" + namespace
-	}
-	return transport.ToUTF8(id)
-}
+func (g *Group) shortBoot() string { return transport.ToUTF8(ident.ParseBoot(g.Record.Boot).Short()) }
 
 // Describe converts the group for the HTTP API.
 func (g *Group) Describe(records fsm.Hosts) api.Host {

@@ -7,13 +7,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -121,9 +121,8 @@ func (l *Watch) Start(past []string, open func(dead func(pidprobe.Process), warn
 		procs = &lingering{Watcher: w}
 	}
 	l.procs = procs
-	_, namespace, _ := strings.Cut(l.place.Boot, "/")
 	_, locates := l.procs.(locator)
-	l.place.Below = locates && namespace == InitialNamespace
+	l.place.Below = locates && l.place.boot().OnHost()
 	return nil
 }
 
@@ -295,8 +294,7 @@ func (w *watchedProcess) matches(p fsm.Process) bool {
 	if w.inner.PID != 0 {
 		return p == w.inner
 	}
-	own, _, _ := strings.Cut(p.Boot, "/")
-	return p.Host == w.process.Host && p.PID == w.key.PID && own == w.key.Boot && (p.Start == 0 || p.Start == w.key.Start)
+	return p.Host == w.process.Host && p.PID == w.key.PID && p.Origin().BootID() == w.key.Boot && (p.Start == 0 || p.Start == w.key.Start)
 }
 
 // find looks up which process has p's pid now, and returns its watchedProcess. If the process is
@@ -348,7 +346,7 @@ func (l *Watch) identify(p fsm.Process) (key pidprobe.Process, inner fsm.Process
 		key, err = l.procs.Identify(Probed(p))
 		return key, fsm.Process{}, err
 	}
-	_, namespace, _ := strings.Cut(p.Boot, "/")
+	namespace := ident.ParseBoot(p.Boot).Namespace()
 	key, err = l.procs.(locator).Locate(Probed(p), namespace)
 	// A process in a container has two pids: one in its own namespace, and one in this node's.
 	// Requests may use either, but a report can match only one. So each pid gets its own key.

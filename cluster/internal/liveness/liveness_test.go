@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -163,7 +164,7 @@ func TestAProcessInAContainerIsLookedUpAgain(t *testing.T) {
 						return nil
 					},
 				}, "here")
-				w.place.Boot = "boot/" + InitialNamespace
+				w.place.Boot = "boot/" + ident.HostNamespace
 				err := w.Start(nil, func(dead func(pidprobe.Process), _ func(error)) (Processes, error) {
 					c.died = dead
 					return c, nil

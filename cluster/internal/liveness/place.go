@@ -2,15 +2,11 @@ package liveness
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/pidprobe"
 )
-
-// InitialNamespace is the pid namespace of a host's own processes: its inode number
-// is PROC_PID_INIT_INO, the same everywhere (include/linux/proc_ns.h).
-const InitialNamespace = "4026531836"
 
 // Place says which processes this node watches. A client's request names the boot id and the
 // pid namespace of its process. The node watches the process if both are the node's own. The
@@ -34,12 +30,13 @@ func ThisPlace(hosts ...string) Place {
 	return Place{Hosts: hosts, Boot: pidprobe.Here()}
 }
 
+func (p Place) boot() ident.Boot { return ident.ParseBoot(p.Boot) }
+
 // Has reports whether a node at this place watches the process q. If a process names the boot but
 // no pid namespace, it counts as a process of this node's pid namespace.
 func (p Place) Has(q fsm.Process) bool {
-	own, _, _ := strings.Cut(p.Boot, "/")
-	boot, _, _ := strings.Cut(q.Boot, "/")
-	return p.Counts(q) || q.PID > 0 && p.Below && boot == own && !strings.HasSuffix(q.Boot, fsm.ByName)
+	boot := ident.ParseBoot(q.Boot)
+	return p.Counts(q) || q.PID > 0 && p.Below && boot.SameKernel(p.boot()) && !boot.ByName()
 }
 
 // Counts reports whether q.PID is a pid of this node's pid namespace, in the current boot. If q
@@ -48,16 +45,16 @@ func (p Place) Counts(q fsm.Process) bool {
 	if q.PID < 1 || q.Boot == "" {
 		return q.PID > 0 && slices.Contains(p.Hosts, q.Host)
 	}
-	own, _, _ := strings.Cut(p.Boot, "/")
-	if boot, ok := strings.CutSuffix(q.Boot, fsm.ByName); ok {
-		return boot == own && slices.Contains(p.Hosts, q.Host)
+	own, boot := p.boot(), ident.ParseBoot(q.Boot)
+	if boot.ByName() {
+		return boot.SameKernel(own) && slices.Contains(p.Hosts, q.Host)
 	}
-	return q.Boot == p.Boot || q.Boot == own
+	return boot == own || boot == own.Kernel()
 }
 
 // Outlived reports whether a process belongs to an earlier boot of this machine.
 func (p Place) Outlived(q fsm.Process) bool {
-	boot, _, _ := strings.Cut(q.Boot, "/")
+	boot := q.Origin().BootID()
 	return q.PID > 0 && boot != "" && slices.Contains(p.Past, boot)
 }
 
@@ -65,7 +62,7 @@ func (p Place) Outlived(q fsm.Process) bool {
 // keys to find the nodes that watch a process, for example to send events to these nodes.
 func (p Place) Keys() []string {
 	keys := slices.Clone(p.Hosts)
-	if own, _, _ := strings.Cut(p.Boot, "/"); own != "" {
+	if own := p.boot().ID(); own != "" {
 		keys = append(keys, "/"+own)
 	}
 	slices.Sort(keys)
@@ -78,14 +75,12 @@ func KeyOf(p fsm.Process) string {
 	if p.Boot == "" {
 		return p.Host
 	}
-	own, _, _ := strings.Cut(p.Boot, "/")
-	return "/" + own
+	return "/" + p.Origin().BootID()
 }
 
 // Probed converts a process to the type of package pidprobe.
 func Probed(p fsm.Process) pidprobe.Process {
-	boot, _, _ := strings.Cut(p.Boot, "/")
-	return pidprobe.Process{Host: p.Host, PID: p.PID, Start: p.Start, Boot: boot}
+	return pidprobe.Process{Host: p.Host, PID: p.PID, Start: p.Start, Boot: p.Origin().BootID()}
 }
 
 // Lost reports whether q is dead. The caller must know that q ran on this host. If q is in

@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -62,7 +62,7 @@ func keyOf(host string) string {
 	if err == nil {
 		return ip.Unmap().String()
 	}
-	short, _, _ := strings.Cut(fsm.LowerHost(host), ".")
+	short, _ := ident.SplitHost(host)
 	return short
 }
 
@@ -121,7 +121,7 @@ func (b *boot) isCalled(name string) bool {
 	if err == nil {
 		return !ip.Unmap().IsLoopback() && keyOf(name) == keyOf(b.IP) // a loopback address means the client's own host
 	}
-	return strings.EqualFold(name, b.Host) || fsm.MeansHost(name, cmp.Or(b.Alias, b.Host))
+	return ident.LowerHost(name) == ident.LowerHost(b.Host) || fsm.MeansHost(name, cmp.Or(b.Alias, b.Host))
 }
 
 // rank is higher for the boot that a shared name more likely means.
@@ -149,6 +149,6 @@ func (b *boot) isRival(other *boot) bool {
 }
 
 func (b *boot) domain() string {
-	_, domain, _ := strings.Cut(fsm.LowerHost(cmp.Or(b.Alias, b.Host)), ".")
+	_, domain := ident.SplitHost(cmp.Or(b.Alias, b.Host))
 	return domain
 }

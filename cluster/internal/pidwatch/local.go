@@ -3,11 +3,11 @@ package pidwatch
 import (
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"syscall"
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
+	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -37,7 +37,7 @@ func NewLocal(node, boot string, open func(dead func(pidprobe.Process)) (livenes
 	}
 }
 
-func inContainer(boot string) bool { return !strings.HasSuffix(boot, "/"+liveness.InitialNamespace) }
+func inContainer(boot string) bool { return !ident.ParseBoot(boot).OnHost() }
 
 // fileShare returns how many descriptors the watches may use. The rest is for locks.
 func fileShare() int {
@@ -70,7 +70,7 @@ func (l *Local) add(p transport.Watched, w *localWatch) (key pidprobe.Process, _
 	switch missing := errors.Is(err, pidprobe.ErrDead); {
 	case missing && tag == "" && l.container:
 		return key, Unknown("node %s runs in a container, and finds no such process there: run a node on the host itself", l.node)
-	case missing, start != 0 && key.Start != 0 && key.Start != start:
+	case missing, ident.StartsDiffer(start, key.Start):
 		return key, ended
 	case key.Start == 0: // /proc hides the process, so an older watch of this pid may be for another one
 		key.Host = fmt.Sprintf("%p", w)

@@ -10,11 +10,12 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
 )
 
-const onHost = "/" + liveness.InitialNamespace
+const onHost = "/" + ident.HostNamespace
 
 // starts is a host's process table: the start time for each pid. 0 means that /proc hides the process.
 type starts map[int32]uint64

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"net"
 	"net/netip"
-	"strings"
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ident"
 )
 
 const (
@@ -54,7 +54,7 @@ func (p *Polls) host(q fsm.Process) *remoteHost {
 		p.hosts[q.Host] = h
 	}
 	h.processes++
-	if boot, _, _ := strings.Cut(q.Boot, "/"); boot != "" {
+	if boot := q.Origin().BootID(); boot != "" {
 		h.boots[boot]++
 	}
 	return h
@@ -64,7 +64,7 @@ func (p *Polls) host(q fsm.Process) *remoteHost {
 // processes.
 func (p *Polls) leaveHost(t *polled) {
 	h := t.host
-	if boot, _, _ := strings.Cut(t.process.Boot, "/"); boot != "" {
+	if boot := t.process.Origin().BootID(); boot != "" {
 		if h.boots[boot]--; h.boots[boot] == 0 {
 			delete(h.boots, boot)
 		}
@@ -164,7 +164,7 @@ type nodeHosts struct {
 // hasNode reports whether a process is on a host that has a node of this cluster. The leader must
 // not ask a pidstatd about such a process. A node counts while it is connected to the leader or alive
 // in gossip. The node reports the end of the process itself, and only the node knows whether an anchor
-// keeps the hold. Names are compared loosely (see SameHost): if in doubt, it is safer not to ask a pidstatd.
+// keeps the hold. Names are compared loosely (see ident.SameHost): if in doubt, it is safer not to ask a pidstatd.
 func (m *nodeHosts) hasNode(q fsm.Process) bool {
 	if m.Watched(q) {
 		return true
@@ -173,8 +173,9 @@ func (m *nodeHosts) hasNode(q fsm.Process) bool {
 		m.at = now
 		m.refresh()
 	}
-	for _, name := range m.byLabel[firstLabel(q.Host)] {
-		if SameHost(name, q.Host) {
+	label, _ := ident.SplitHost(q.Host)
+	for _, name := range m.byLabel[label] {
+		if ident.SameHost(name, q.Host) {
 			return true
 		}
 	}
@@ -184,24 +185,7 @@ func (m *nodeHosts) hasNode(q fsm.Process) bool {
 func (m *nodeHosts) refresh() {
 	m.byLabel = make(map[string][]string)
 	for _, name := range m.Hosts() {
-		key := firstLabel(name)
+		key, _ := ident.SplitHost(name)
 		m.byLabel[key] = append(m.byLabel[key], name)
 	}
-}
-
-func firstLabel(name string) string {
-	label, _, _ := strings.Cut(name, ".")
-	return label
-}
-
-// SameHost reports whether two host names mean the same host. Clients send the fully qualified
-// name only if they know it. So if either name has no dot, only the first labels are compared.
-func SameHost(own, name string) bool {
-	if own == "" || name == "" {
-		return false
-	}
-	if strings.Contains(own, ".") && strings.Contains(name, ".") {
-		return own == name
-	}
-	return firstLabel(own) == firstLabel(name)
 }

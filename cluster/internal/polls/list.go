@@ -3,11 +3,11 @@ package polls
 import (
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ident"
 )
 
 // scan reads the whole table when the leader's term begins. It does so again after nodes have
@@ -61,7 +61,7 @@ func (p *Polls) fill(list []liveness.Hold) {
 	// has known them for less than pollFresh. Without this exception, each new leader would wait for
 	// pollFresh again. If leaders changed faster than that, the holds would never end.
 	for _, t := range p.ring {
-		if boot := t.process.Boot; boot != "" && !strings.HasSuffix(boot, fsm.ByName) {
+		if boot := ident.ParseBoot(t.process.Boot); !boot.IsZero() && !boot.ByName() {
 			// The exception does not apply to a process with a boot id. Its hold may have an anchor at
 			// a node that has not connected to the new leader yet. Waiting for pollFresh gives that
 			// node more time to connect.
@@ -121,14 +121,8 @@ func (p *Polls) follow(events []fsm.Event) {
 
 // askable reports whether a pidstatd on another host may know a process by this pid.
 func (p *Polls) askable(q fsm.Process) bool {
-	if strings.HasSuffix(q.Boot, fsm.ByName) {
-		q.Boot = ""
-	}
-	own, namespace, _ := strings.Cut(q.Boot, "/")
-	here, _, _ := strings.Cut(p.Liveness.Place().Boot, "/")
-	return q.PID > 0 && q.Host != "" &&
-		(namespace == "" || namespace == liveness.InitialNamespace) &&
-		(own == "" || own != here)
+	boot, here := ident.ParseBoot(q.Boot), ident.ParseBoot(p.Liveness.Place().Boot)
+	return q.PID > 0 && q.Host != "" && (boot.ByName() || !boot.InContainer() && !boot.SameKernel(here))
 }
 
 // shouldPoll reports whether a process belongs in the list.
