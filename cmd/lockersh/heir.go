@@ -8,9 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/docker"
-	"github.com/lockerd/lockerd/internal/clientconfig"
-	"github.com/lockerd/lockerd/internal/keys"
-	"github.com/lockerd/lockerd/internal/local"
+	"github.com/lockerd/lockerd/cmd/internal/holdref"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -25,16 +23,8 @@ const (
 // keptLock describes a hold to the process that keeps it after lockersh: the shepherd, or the keeper
 // of --exec. Names may contain any bytes, so they are in the form of transport.ToUTF8.
 type keptLock struct {
+	holdref.Ref
 	PID     int
-	User    string
-	Hosts   []string
-	Port    string
-	Family  client.Family
-	Local   bool
-	Servers []string  // from the configuration, as lockersh has read it
-	Keys    [4]string // likewise: the fields of keys.Files
-	Locks   []string
-	Fence   uint64
 	Common  uint64 // see settings.jobFence
 	Slots   []uint32
 	Takes   []uint32
@@ -58,12 +48,9 @@ type keptLock struct {
 // describe describes the hold l, which is tied to the process pid.
 func (s *settings) describe(l *client.Locker, pid int) *keptLock {
 	g, o := l.Grant(), &s.locker
-	files := s.config.Keys
 	return &keptLock{
-		PID: pid, User: transport.ToUTF8(l.User()),
-		Hosts: transport.ListToUTF8(o.Hosts), Port: transport.ToUTF8(o.Port), Family: o.Family, Local: s.local,
-		Servers: transport.ListToUTF8(s.config.Servers), Keys: [4]string(transport.ListToUTF8([]string{files.Keys, files.Cert, files.CertKey, files.CA})),
-		Locks: transport.ListToUTF8(g.Locks), Fence: g.Fence, Common: s.commonFence, Request: g.ID, Slots: g.Slots, Takes: g.Takes,
+		Ref: holdref.Of(l, o, s.config, s.local),
+		PID: pid, Common: s.commonFence, Request: g.ID, Slots: g.Slots, Takes: g.Takes,
 		Since: g.Since, Limit: o.HoldLimit, Once: o.Once, Lease: o.Lease, Failover: o.Failover, Notice: o.Notice,
 		OnLostRun:  transport.ToUTF8(s.onLostRun),
 		LostSignal: s.job.LostSignal, Grace: s.job.Grace, WaitAll: s.job.WaitAll,
@@ -83,25 +70,17 @@ func (k *keptLock) decode(text []byte) error {
 	if k.Docker != nil {
 		k.containers = &containers{Setup: *k.Docker}
 	}
-	files := transport.ListFromUTF8(k.Keys[:])
-	clientconfig.Pin(clientconfig.Config{
-		Servers: transport.ListFromUTF8(k.Servers),
-		Keys:    keys.Files{Keys: files[0], Cert: files[1], CertKey: files[2], CA: files[3]},
-	})
+	k.PinConfig()
 	return nil
 }
 
 // hold returns the hold in the form that package client needs. The job may be nil.
 func (k *keptLock) hold(j *job.Job) (client.Options, client.Grant) {
-	o := client.Options{
-		PID: k.PID, User: transport.FromUTF8(k.User), Hosts: transport.ListFromUTF8(k.Hosts), Port: transport.FromUTF8(k.Port), Family: k.Family,
-		Locks: transport.ListFromUTF8(k.Locks), All: len(k.Locks) > 1, HoldLimit: k.Limit, Once: k.Once,
-		Lease: k.Lease, Failover: k.Failover, Notice: k.Notice,
-		Autounlock: true, KeepOnClose: true, ConnectTries: int(longReleaseTime / heirDelay), ConnectDelay: heirDelay,
-	}
-	if k.Local {
-		o.Dial = local.Dial
-	}
+	o := k.Options()
+	o.PID, o.HoldLimit, o.Once = k.PID, k.Limit, k.Once
+	o.Lease, o.Failover, o.Notice = k.Lease, k.Failover, k.Notice
+	o.Autounlock, o.KeepOnClose = true, true
+	o.ConnectTries, o.ConnectDelay = int(longReleaseTime/heirDelay), heirDelay
 	if j != nil && k.Failover > 0 {
 		setDeadlineHooks(&o, j, k.containers)
 	}

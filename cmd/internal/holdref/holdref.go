@@ -1,0 +1,55 @@
+// Package holdref describes a hold to another process of this host, which can then act for it.
+package holdref
+
+import (
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/clientconfig"
+	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/local"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// Ref names a hold, and the way to its cluster. It travels as JSON. Names may contain any bytes, so
+// they are in the form of transport.ToUTF8.
+type Ref struct {
+	User    string
+	Hosts   []string
+	Port    string
+	Family  client.Family
+	Local   bool
+	Servers []string  // from the configuration, as lockersh has read it
+	Keys    [4]string // likewise: the fields of keys.Files
+	Locks   []string
+	Fence   uint64
+}
+
+// Of describes the hold of l, which was made with the options o. isLocal stands for --local.
+func Of(l *client.Locker, o *client.Options, config clientconfig.Config, isLocal bool) Ref {
+	g, files := l.Grant(), config.Keys
+	return Ref{
+		User: transport.ToUTF8(l.User()), Hosts: transport.ListToUTF8(o.Hosts), Port: transport.ToUTF8(o.Port), Family: o.Family, Local: isLocal,
+		Servers: transport.ListToUTF8(config.Servers), Keys: [4]string(transport.ListToUTF8([]string{files.Keys, files.Cert, files.CertKey, files.CA})),
+		Locks: transport.ListToUTF8(g.Locks), Fence: g.Fence,
+	}
+}
+
+// PinConfig makes this process use the configuration of the process that took the hold.
+func (r *Ref) PinConfig() {
+	files := transport.ListFromUTF8(r.Keys[:])
+	clientconfig.Pin(clientconfig.Config{
+		Servers: transport.ListFromUTF8(r.Servers),
+		Keys:    keys.Files{Keys: files[0], Cert: files[1], CertKey: files[2], CA: files[3]},
+	})
+}
+
+// Options returns the options that reach the hold's cluster as its owner.
+func (r *Ref) Options() client.Options {
+	o := client.Options{
+		User: transport.FromUTF8(r.User), Hosts: transport.ListFromUTF8(r.Hosts), Port: transport.FromUTF8(r.Port), Family: r.Family,
+		Locks: transport.ListFromUTF8(r.Locks), All: len(r.Locks) > 1,
+	}
+	if r.Local {
+		o.Dial = local.Dial
+	}
+	return o
+}
