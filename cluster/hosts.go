@@ -96,13 +96,6 @@ func (lead *leaderTerm) askHolders(ctx context.Context, holds []*fsm.Hold) (hold
 	return askAboutHolds(ctx, lead, holds, peerwire.FrameHolderQuery, fsm.FormatHosts, lead.server.holders.Ages)
 }
 
-// askTies implements hosts.Config.Ties.
-func (lead *leaderTerm) askTies(ctx context.Context, holds []*fsm.Hold) map[fsm.Fence]bool {
-	// A node that does not answer would report no hangup either.
-	tied, _ := askAboutHolds(ctx, lead, holds, peerwire.FrameTieQuery, fsm.FormatHangups, lead.server.holders.Ties)
-	return tied
-}
-
 // askAboutHolds sends a query to the node of each hold's latest request, if that node knows the format.
 // own answers for this node.
 func askAboutHolds[T any](ctx context.Context, lead *leaderTerm, holds []*fsm.Hold, frame byte, format uint64, own func([]fsm.Fence) map[fsm.Fence]T) (_ map[fsm.Fence]T, failure error) {

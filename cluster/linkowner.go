@@ -109,6 +109,10 @@ func (n nodeForLinks) handle(l *link, kind byte, b []byte) error {
 		send, err := answerQuery(l, b, n.holders.Ties)
 		send()
 		return err
+	case peerwire.FrameSightQuery:
+		send, err := answerQuery(l, b, n.ties.Sights)
+		send()
+		return err
 	case peerwire.FrameCommandQuery:
 		send, err := answerQuery(l, b, n.ownCommands)
 		n.life.run(send)

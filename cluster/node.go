@@ -73,6 +73,7 @@ type Node struct {
 	mux          *transport.Mux
 	clients      *clientport.Server
 	holders      clientport.Holders
+	ties         clientport.Ties
 	backups      autobackup.Schedule
 	commandLines liveness.CommandReader
 

@@ -38,6 +38,7 @@ type server struct {
 	events   *feed.Feed
 	watches  *pidWatches
 	holders  *clientport.Holders
+	ties     *clientport.Ties
 	access   *access.Control
 	submit   func(context.Context, fsm.Command) (fsm.Result, error)
 	commands func(context.Context, []fsm.Process) []string
@@ -73,6 +74,7 @@ func newServer(n *Node) *server {
 		env: n.env, pending: n.pending, router: n.router, roster: n.roster,
 		liveness: n.liveness, orders: n.orders, events: n.events, submit: n.Submit, commands: n.Commands,
 		holders:   &n.holders,
+		ties:      &n.ties,
 		watches:   n.watches,
 		peers:     newPeers(),
 		applied:   make(chan struct{}, 1),

@@ -78,7 +78,8 @@ type Extras struct {
 
 	Amounts []Amount // for a LOCK: at most one for each lock
 
-	Tie Tie // for a LOCK or a RENEW
+	Tie       Tie    // for a LOCK, a RENEW, or with TieSecret
+	TieSecret string // for a VERSION: the connection is to show the end of the client's program
 }
 
 // Pin says whether a job has a process that cannot be paused. A pinned hold does not fail over.
@@ -183,6 +184,9 @@ func (x *Extras) appendTo(dst []byte) []byte {
 	if x.Tie != (Tie{}) {
 		dst = appendLine(dst, "tied", x.Tie.Client.String(), x.Tie.Server.String())
 	}
+	if x.TieSecret != "" {
+		dst = appendLine(dst, "tie", x.TieSecret)
+	}
 	dst = x.appendPools(dst)
 	switch {
 	case x.Exit.Known:
@@ -269,6 +273,8 @@ func (x *Extras) take(key string, rest []byte) (fault *Fault) {
 		x.Returned = isTrue(rest)
 	case "tied":
 		x.Tie, fault = parseTie(rest)
+	case "tie":
+		x.TieSecret, fault = name("secret", firstWord(rest))
 	case "stand_in":
 		x.StandIn = isTrue(rest)
 	case "probe":

@@ -13,6 +13,9 @@ import (
 // WithCommand begins the KeptBy of a hold whose command still runs.
 const WithCommand = "its command and "
 
+// Heirs is the KeptBy of a hold whose program has left it, while its ties do not show that all its processes have ended.
+const Heirs = "a child or daemon of its program"
+
 // Name takes a name as the HTTP API sends it, and returns it in a form that is safe to print.
 func Name(s string) string { return transport.Printable(transport.FromUTF8(s)) }
 
@@ -43,6 +46,8 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 		switch {
 		case h.Suspended != nil:
 			say("  its job is saved in %s, and waits for lockctl restart", Name(h.Suspended.Context))
+		case h.KeptBy == Heirs:
+			say("  its program no longer answers; unless it is stopped, it has ended, and the lock is kept for a child or daemon that it has started")
 		case h.KeptBy != "" && !strings.HasPrefix(h.KeptBy, WithCommand):
 			say("  its command has ended, but the lock is kept by %s", Name(h.KeptBy))
 		case h.Command != "":

@@ -36,9 +36,11 @@ type Config struct {
 	// connection.
 	WriteTimeout time.Duration
 
-	// HangupGrace is how long a tied hold outlasts its connection: see [transport.Tie]. If it is not above 0,
-	// the server ignores ties.
+	// HangupGrace is how long a hold outlasts the ties of its program: see package tie. If it is not above 0,
+	// the server takes no ties.
 	HangupGrace time.Duration
+	// Ties, if not nil, learns of ties.
+	Ties *Ties
 
 	// Reachable reports whether this node can answer requests. It returns false once the node
 	// has had no connection to a leader for a while. In that case, the server closes its TCP

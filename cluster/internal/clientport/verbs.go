@@ -38,6 +38,10 @@ func (s *session) execute(q *transport.Request) bool {
 		s.out = transport.AppendFeatures(s.out)
 		return s.flushIfFull()
 	case transport.VerbVersion:
+		if q.TieSecret != "" {
+			s.keepTie(q)
+			return false
+		}
 		if q.Streams && s.admit != nil && len(s.held) == 0 {
 			return s.carryStreams()
 		}

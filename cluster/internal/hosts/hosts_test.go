@@ -32,7 +32,7 @@ type site struct {
 	speaking   map[string]bool // the boots whose holders ping
 	pidstatd   map[string]bool // by host: whether it answers
 	off        []string        // the calls of the power-off command
-	ties       map[fsm.Fence]bool
+	ties       map[fsm.Fence]TieReport
 	offError   error
 	offBusy    bool
 	deposed    error
@@ -101,7 +101,7 @@ func (s *site) elect() {
 			}
 			return ages, s.askError
 		},
-		Ties: func(context.Context, []*fsm.Hold) map[fsm.Fence]bool { defer s.lock()(); return s.ties },
+		Ties: func(context.Context, []*fsm.Hold) map[fsm.Fence]TieReport { defer s.lock()(); return s.ties },
 		Signs: func(_ context.Context, sought []Sought) (signs []Sign, _ error) {
 			defer s.lock()()
 			for i, h := range sought {
@@ -189,7 +189,7 @@ func (s *site) forget(req api.ForgetRequest, want string) {
 
 func TestHoldsInDoubtAreMarked(t *testing.T) {
 	scene(t, "tied", func(s *site) {
-		s.ties = map[fsm.Fence]bool{1: true}
+		s.ties = map[fsm.Fence]TieReport{1: {Promised: true}}
 		s.take("a", "desk", "1")
 		for range 20 {
 			s.pass(1)

@@ -58,8 +58,8 @@ type Config struct {
 	// Holders returns how long ago each connected holder last spoke to its node. The error says that a
 	// node has not answered.
 	Holders func(context.Context, []*fsm.Hold) (map[fsm.Fence]time.Duration, error)
-	// Ties returns the set of those holds whose connection would report the end of their program.
-	Ties func(context.Context, []*fsm.Hold) map[fsm.Fence]bool
+	// Ties returns what the nodes know of the programs of some holds.
+	Ties func(context.Context, []*fsm.Hold) map[fsm.Fence]TieReport
 	// Signs asks all servers about some hosts. The error says that a connected server has not answered.
 	Signs    func(context.Context, []Sought) ([]Sign, error)
 	PowerOff PowerOff
@@ -75,6 +75,7 @@ type Watch struct {
 	nodes   []Node
 
 	departed map[fsm.Origin]*departure
+	ties     tieWatch
 }
 
 // host is a group, with what this leader has heard of it.

@@ -45,6 +45,7 @@ const (
 	FrameCommandQuery = 'c' // id, []fsm.Process as JSON: what are their command lines?
 	FrameHolderQuery  = 'H' // id, []fsm.Fence as JSON: how long ago did their clients speak?
 	FrameTieQuery     = 'T' // id, []fsm.Fence as JSON: which of them have a tied connection?
+	FrameSightQuery   = 'K' // id, []tie.Key as JSON: what has the node seen of these ties?
 	FrameReportQuery  = 's' // id, {}: what is the node's api.Status?
 )
 

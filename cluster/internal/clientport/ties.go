@@ -1,0 +1,145 @@
+package clientport
+
+import (
+	"errors"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/lockerd/lockerd/internal/tie"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// maxClosed is how many closes of ties a node remembers. The leader usually asks within a second.
+const maxClosed = 1 << 16
+
+// Ties knows what this node has seen of ties. The zero value is ready for use, by any goroutine.
+type Ties struct {
+	mu      sync.Mutex
+	records map[tie.Key]tieRecord
+	closes  []tie.Key // oldest first
+}
+
+// tieRecord describes the ties with one key.
+type tieRecord struct {
+	open     [tie.Whole + 1]int32 // how many, by their cover
+	closed   tie.Cover
+	closedAt time.Time
+	grace    time.Duration
+}
+
+// Sights returns what is known of some keys, and leaves out the unknown ones.
+func (ts *Ties) Sights(keys []tie.Key) map[tie.Key]tie.Sight {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	sights := make(map[tie.Key]tie.Sight)
+	for _, key := range keys {
+		r, known := ts.records[key]
+		if !known {
+			continue
+		}
+		s := tie.Sight{Closed: r.closed}
+		for cover, n := range r.open {
+			if n > 0 {
+				s.Open = tie.Cover(cover)
+			}
+		}
+		if r.closed != tie.None {
+			s.ClosedAgo, s.Grace = time.Since(r.closedAt), r.grace
+		}
+		sights[key] = s
+	}
+	return sights
+}
+
+// change edits the record of a key. The caller holds ts.mu.
+func (ts *Ties) change(key tie.Key, edit func(*tieRecord)) {
+	r := ts.records[key]
+	edit(&r)
+	switch {
+	case r.closed == tie.None && r.open == tieRecord{}.open:
+		delete(ts.records, key)
+	case ts.records == nil:
+		ts.records = map[tie.Key]tieRecord{key: r}
+	default:
+		ts.records[key] = r
+	}
+}
+
+// note records that a tie has opened, or has changed its cover. So the program lives, and earlier closes are void.
+func (ts *Ties) note(key tie.Key, from, to tie.Cover) {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	ts.change(key, func(r *tieRecord) {
+		if from != tie.None {
+			r.open[from]--
+		}
+		r.open[to]++
+		r.closed = tie.None
+	})
+}
+
+// noteEnd records the end of a tie. Only an orderly close leaves a trace.
+func (ts *Ties) noteEnd(key tie.Key, cover tie.Cover, orderly bool, grace time.Duration) {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	ts.change(key, func(r *tieRecord) {
+		r.open[cover]--
+		if orderly {
+			r.closed, r.closedAt, r.grace = max(r.closed, cover), time.Now(), grace
+		}
+	})
+	if orderly {
+		ts.closes = append(ts.closes, key)
+	}
+	if len(ts.closes) > maxClosed {
+		ts.change(ts.closes[0], func(r *tieRecord) { r.closed = tie.None })
+		ts.closes = ts.closes[1:]
+	}
+}
+
+// answerTie decides whether this connection can be a tie.
+func (s *session) answerTie(q *transport.Request) tie.Answer {
+	switch {
+	case s.cfg.Ties == nil || s.cfg.HangupGrace <= 0:
+		return tie.Off
+	case len(s.node.Watchers(s.ctx, processOf(q))) > 0:
+		return tie.Watched
+	case s.admit == nil || !tie.IsDirect(s.conn, q.Tie): // a stream has no close of its own
+		return tie.Indirect
+	}
+	return tie.Accepted
+}
+
+// keepTie answers the setting "tie". It returns when the session is over.
+func (s *session) keepTie(q *transport.Request) {
+	secret, valid := tie.ParseSecret(q.TieSecret)
+	if !valid || len(s.held) > 0 || !s.in.Empty() {
+		s.sendFinalError(transport.Faultf(transport.WordBadRequest, "tie needs 32 random hexadecimal digits, and a connection of its own"))
+		return
+	}
+	answer := s.answerTie(q)
+	s.out = append(append(s.out, answer...), '\n')
+	if answer != tie.Accepted {
+		s.closeGracefully()
+		return
+	}
+	if s.flush() != nil {
+		return
+	}
+	s.out = nil
+	s.in.Release()
+	s.mu.Lock()
+	if !s.stopping { // stop ends the read by a deadline
+		_ = s.conn.SetReadDeadline(time.Time{}) // if it fails, the connection has ended
+	}
+	s.mu.Unlock()
+	key, cover := secret.Key(), tie.Partial
+	s.cfg.Ties.note(key, tie.None, cover)
+	err := tie.Follow(s.conn, func(now tie.Cover) {
+		s.cfg.Ties.note(key, cover, now)
+		cover = now
+	})
+	_, simulated := transport.Find[tie.Simulated](s.conn)
+	s.cfg.Ties.noteEnd(key, cover, errors.Is(err, io.EOF) && (simulated || closedByClient(s.conn)), s.cfg.HangupGrace)
+}

@@ -1,0 +1,94 @@
+package clientport
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/internal/nodetest"
+	"github.com/lockerd/lockerd/internal/tie"
+	"github.com/lockerd/lockerd/transport"
+)
+
+func TestOnlyAnOrderlyCloseOfADirectTieLeavesATrace(t *testing.T) {
+	secret := tie.Secret{1}
+	// pasta copies the segment size of the connection that it carries.
+	pasta := net.Dialer{Control: func(_, _ string, c syscall.RawConn) error {
+		return c.Control(func(fd uintptr) { _ = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_MAXSEG, 1111) })
+	}}
+	for _, c := range []struct {
+		name, settings, lines string
+		dialer                *net.Dialer // instead of tie.Dial
+		off, reset, stops     bool
+		answer                tie.Answer
+		closed                tie.Cover
+	}{
+		{name: "whole", lines: "whole\n", answer: tie.Accepted, closed: tie.Whole},
+		{name: "new", answer: tie.Accepted, closed: tie.Partial},
+		{name: "no longer whole", lines: "whole\r\npartial\r\n", answer: tie.Accepted, closed: tie.Partial},
+		{name: "other input", lines: "whole\nPING\n", answer: tie.Accepted},
+		{name: "reset", lines: "whole\n", reset: true, answer: tie.Accepted},
+		{name: "the server stops", lines: "whole\n", stops: true, answer: tie.Accepted},
+		{name: "equal ends", dialer: new(net.Dialer), settings: "tied ENDS\n", answer: tie.Accepted, closed: tie.Partial},
+		{name: "no mark", dialer: new(net.Dialer), answer: tie.Indirect},
+		{name: "half a mark", dialer: &pasta, answer: tie.Indirect},
+		{name: "watched", settings: "hostname h3\n", answer: tie.Watched},
+		{name: "turned off", off: true, answer: tie.Off},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			var ties Ties
+			s, addr := startTestServer(t, nodetest.New(t), "tcp", func(cfg *Config) {
+				if cfg.Ties = &ties; !c.off {
+					cfg.HangupGrace = time.Second
+				}
+			})
+			dial := tie.Dial
+			if c.dialer != nil {
+				dial = c.dialer.DialContext
+			}
+			conn, err := dial(t.Context(), "tcp", addr.String())
+			nodetest.Must(t, err)
+			defer conn.Close()
+			settings := strings.ReplaceAll(c.settings, "ENDS", fmt.Sprint(conn.LocalAddr(), " ", addr))
+			fmt.Fprintf(conn, "proto 2\npid 7\nhostname desk\n%stie %x\nVERSION\n", settings, secret)
+			replies := bufio.NewScanner(conn)
+			if !replies.Scan() || !replies.Scan() || replies.Text() != string(c.answer) {
+				t.Fatalf("got the answer %q, want %q", replies.Text(), c.answer)
+			}
+			io.WriteString(conn, c.lines)
+			if c.stops {
+				s.Move(t.Context(), nil)
+				if replies.Scan() {
+					t.Errorf("the server has written %q to a tie", replies.Text())
+				}
+			}
+			if c.reset {
+				conn.Close()
+			}
+			socket, _ := transport.Find[*net.TCPConn](conn)
+			socket.Close()
+			nodetest.Must(t, nodetest.WaitUntil("the end of the session", func() bool { return s.clients() == 0 }))
+			if got := ties.Sights([]tie.Key{secret.Key()})[secret.Key()]; got.Open != tie.None || got.Closed != c.closed {
+				t.Errorf("got %+v, want a close with the cover %d", got, c.closed)
+			}
+		})
+	}
+}
+
+func TestANodeForgetsOldClosesOfTies(t *testing.T) {
+	var ties Ties
+	for i := range maxClosed + 10 {
+		key := tie.Key{byte(i), byte(i >> 8), byte(i >> 16)}
+		ties.note(key, tie.None, tie.Whole)
+		ties.noteEnd(key, tie.Whole, true, time.Second)
+	}
+	if len(ties.records) != maxClosed || len(ties.Sights([]tie.Key{{9}, {10}})) != 1 {
+		t.Errorf("the node remembers %d closes, and of these %v", len(ties.records), ties.Sights([]tie.Key{{9}, {10}}))
+	}
+}

@@ -1,0 +1,112 @@
+package tie
+
+import (
+	"context"
+	"net"
+	"sync"
+	"time"
+)
+
+// Config connects a Keeper to its program and its servers.
+type Config struct {
+	// Names lists the servers. Resolve returns the addresses of one, and Dial connects to an address. The
+	// Close of that connection must be a reset.
+	Names   func() []string
+	Resolve func(ctx context.Context, name string) []string
+	Dial    func(ctx context.Context, name, addr string) (net.Conn, error)
+	// Home is the name of this host's node, if the list begins with one. It is asked first.
+	Home string
+	// Process has the settings that describe the process, each with its newline.
+	Process string
+	// NewEstate is nil if no child can outlive the program.
+	NewEstate func() Estate
+	// Unsettled reports whether the cluster may still have a request that has called [Use.End].
+	Unsettled func() bool
+}
+
+// Keeper keeps the ties of a program while it uses locks. Any goroutine may call it.
+//
+// Requests share one family of ties. Children that start while the family has a hold inherit the ties, and
+// keep all its holds. If such a child outlasts the last hold, later requests get a new family.
+type Keeper struct {
+	Config
+
+	mu      sync.Mutex
+	current *family
+}
+
+// Use is the part of one request in a family. The methods of a nil Use do nothing. One goroutine at a time
+// may call them.
+type Use struct {
+	ID [16]byte // for the request
+
+	family  *family // nil after End
+	holding bool
+}
+
+// firstWait bounds the time for which a request waits for the first ties.
+const firstWait = time.Second
+
+// Begin comes before a request is sent. It returns nil if a node watches the program. If no tie opens
+// soon, the request goes ahead, and later ties cover it.
+func (k *Keeper) Begin(ctx context.Context) *Use {
+	u := k.join()
+	select {
+	case <-u.family.ready:
+	default:
+		patience := firstWait
+		if end, ok := ctx.Deadline(); ok {
+			patience = min(patience, time.Until(end)/2)
+		}
+		select {
+		case <-u.family.ready:
+		case <-time.After(patience):
+		case <-ctx.Done():
+		}
+	}
+	if u.family.watched.Load() {
+		u.End()
+		return nil
+	}
+	return u
+}
+
+func (k *Keeper) join() *Use {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for {
+		if k.current == nil {
+			k.current = newFamily(&k.Config)
+		}
+		u := k.current.join()
+		if u != nil {
+			return u
+		}
+		k.current = nil
+	}
+}
+
+// Close resets the ties. While the cluster may have a request of the program, that happens later.
+func (k *Keeper) Close() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.current != nil {
+		k.current.retire()
+	}
+}
+
+// Hold says that the request has been granted. Call it before the program learns of the grant.
+func (u *Use) Hold() {
+	if u != nil && u.family != nil && !u.holding {
+		u.holding = true
+		u.family.addHold()
+	}
+}
+
+// End says that the request has failed, or that its release has been sent. It may be repeated.
+func (u *Use) End() {
+	if u != nil && u.family != nil {
+		u.family.leave(u.holding)
+		u.family = nil
+	}
+}

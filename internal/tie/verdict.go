@@ -1,0 +1,65 @@
+package tie
+
+import "time"
+
+// Sight is what servers have seen of the ties with one key.
+type Sight struct {
+	Open   Cover `json:"open,omitempty"`   // the best of the open ties
+	Closed Cover `json:"closed,omitempty"` // the best of those that the program's host has closed in order
+
+	ClosedAgo time.Duration `json:"closed_ago,omitempty"` // since the latest such close
+	Grace     time.Duration `json:"grace,omitempty"`      // how long a hold outlasts that close
+}
+
+// Cover says which processes have a copy of a tie.
+type Cover uint8
+
+const (
+	None    Cover = iota // there is no such tie
+	Partial              // the program has it, but a child may lack it
+	Whole                // the program has it, and so does each child that keeps its locks
+)
+
+// And combines two sights.
+func (s Sight) And(t Sight) Sight {
+	if s.Closed == None || t.Closed != None && t.ClosedAgo < s.ClosedAgo {
+		s.ClosedAgo = t.ClosedAgo
+	}
+	return Sight{max(s.Open, t.Open), max(s.Closed, t.Closed), s.ClosedAgo, max(s.Grace, t.Grace)}
+}
+
+// Holder describes the connection on which a program follows its hold.
+type Holder struct {
+	Connected bool
+	// Quiet is the time since its last request. Without a connection, it is the time for which there has been none.
+	Quiet time.Duration
+}
+
+// patience is longer than a running program needs to move its hold to another server.
+const patience = 7 * time.Second
+
+// Verdict says what is known of a program.
+type Verdict uint8
+
+const (
+	Unknown  Verdict = iota // nothing would show its end
+	Tied                    // it has not ended, and a tie would show its end
+	Deserted                // it has left its hold, but it may be stopped, or a child may live
+	Ended                   // it has ended, and so have the children that kept its locks
+)
+
+// Judge decides whether a program has ended.
+func Judge(s Sight, h Holder) Verdict {
+	if h.Connected && h.Quiet < s.ClosedAgo {
+		s.Closed = None // it lives, and has closed descriptors that were not its own
+	}
+	switch {
+	case s.Open == None && s.Closed == Whole: // a child may have closed only some of its copies
+		return Ended
+	case !h.Connected && h.Quiet >= patience && max(s.Open, s.Closed) != None:
+		return Deserted
+	case s.Open == Whole:
+		return Tied
+	}
+	return Unknown
+}
