@@ -295,10 +295,12 @@ func TestScriptsOnOneNode(t *testing.T) {
 			s := r.start(t, n, lock)
 			fence := s.lock(0)
 			s.do("held", "yes")
-			breakWithLockctl(t, n, lock)
+			awaitBreak := startBreak(t, n, lock)
 			s.do("await-loss", "lost")
 			s.do("held", "no")
+			r.start(t, n, lock).refuses("75", "is held by")
 			s.do("unlock", "failed 76")
+			awaitBreak()
 			if got := s.messages(); !strings.Contains(got, "broken") {
 				t.Errorf("the message is %q, want the cause in it", got)
 			}
@@ -448,12 +450,19 @@ func TestScriptsOnOneNode(t *testing.T) {
 	})
 }
 
-func breakWithLockctl(t *testing.T, n *farm.Node, lock string) {
+// startBreak starts lockctl break, which ends only after the holder's release or notice.
+func startBreak(t *testing.T, n *farm.Node, lock string) (await func()) {
 	t.Helper()
+	var out strings.Builder
 	c := exec.CommandContext(limited(t, scriptTime), lockctl, "break", "--addr", n.HTTP(), lock)
-	c.Env = farm.Environ()
-	if out, err := c.CombinedOutput(); err != nil {
-		t.Fatalf("lockctl break: %v\n%s", err, out)
+	c.Env, c.Stdout, c.Stderr = farm.Environ(), &out, &out
+	must(t, c.Start())
+	return func() {
+		t.Helper()
+		err := c.Wait()
+		if err != nil {
+			t.Fatalf("lockctl break: %v\n%s", err, &out)
+		}
 	}
 }
 
@@ -507,8 +516,10 @@ func TestScriptsKeepHoldAndPlaceWhenTheirServerEnds(t *testing.T) {
 					heldBy(t, n.Client(), lock, owner)
 					holder.do("held", "yes")
 					// Check that the holder has reconnected to another server: it must notice a broken lock.
-					breakWithLockctl(t, n, lock)
+					awaitBreak := startBreak(t, n, lock)
 					holder.do("await-loss", "lost")
+					holder.do("unlock", "failed 76")
+					awaitBreak()
 					waiter.granted(fence)
 					later.silent(t, "the later waiter")
 					waiter.do("unlock", "unlocked")

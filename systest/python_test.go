@@ -68,6 +68,21 @@ func TestPythonLibrary(t *testing.T) {
 	}
 }
 
+func TestPythonWithGreenlets(t *testing.T) {
+	t.Parallel()
+	for _, library := range []string{"gevent", "eventlet"} {
+		t.Run(library, func(t *testing.T) {
+			t.Parallel()
+			d := pythonDesk(t, "ssl, "+library)
+			d.expect(0, "", `lockctl keygen --cert client.key >client.pem; cp "$SOURCE/lockerd.py" "$SOURCE"/tests/*.py .`)
+			d.use(d.start(farm.Options{}).Nodes[0])
+			run := `"$PYTHON" green.py ` + library
+			d.expect(0, `Ran [1-9]\d+ tests`, useCertificate+run+" early __main__ test_lock.Notice")
+			d.expect(0, `Ran [1-9]\d* tests`, run+" late __main__")
+		})
+	}
+}
+
 func TestPythonSingleFileIsCurrent(t *testing.T) {
 	t.Parallel()
 	d := pythonDesk(t, "ast")
@@ -151,7 +166,7 @@ func TestPythonExamplesRunFromTheInstalledPackage(t *testing.T) {
 	d.expect(0, "", `export HOME=$PWD GIT_CONFIG_NOSYSTEM=1 PIP_CONFIG_FILE=/dev/null
 		pip() { "$PYTHON" -m pip --isolated --disable-pip-version-check "$@" --no-index --no-build-isolation; }
 		mkdir -p checkout/client/python
-		cp -RP "$SOURCE/lockerd.py" "$SOURCE/pyproject.toml" "$SOURCE/src" checkout/client/python
+		cp -RP "$SOURCE/lockerd.py" "$SOURCE/pyproject.toml" "$SOURCE/README.md" "$SOURCE/src" checkout/client/python
 		(cd checkout; git init -q; git add .; git -c user.name=test -c user.email=test@example.org commit -qm test)
 		pip install --target from-git "git+file://$PWD/checkout#subdirectory=client/python"
 		pip wheel checkout/client/python
@@ -161,6 +176,7 @@ func TestPythonExamplesRunFromTheInstalledPackage(t *testing.T) {
 		for dir in from-git from-wheel; do
 			diff -r -x __pycache__ "$SOURCE/src/lockerd" $dir/lockerd
 			test -f $dir/lockerd/py.typed
+			grep -q '^# lockerd for Python' $dir/lockerd-*.dist-info/METADATA
 		done`)
 
 	page := string(must1(os.ReadFile("../docs/guides/clients.md"))(t))

@@ -23,9 +23,11 @@ from typing import Tuple
 from typing import TypeVar
 from typing import Union
 from typing import cast
+import _socket
 import _thread
 import atexit
 import contextlib
+import contextvars
 import copy
 import errno
 import functools
@@ -61,7 +63,7 @@ class Error(Exception):
     """A request has failed. The other exceptions of this module derive from this one."""
 
 
-class Busy(Error):
+class Busy(Error, TimeoutError):
     """The lock was not granted within the timeout."""
 
 
@@ -110,6 +112,8 @@ _LOCAL_POLL = 0.02  # the time between two looks at the processes of this host
 _LENDER_POLL = 10  # the time between two checks of the hold of an outer lockersh
 _TICK = 1  # the longest sleep of any thread
 _CONFIRM_TIME = 1  # with once: after this time, a RENEW confirms that the work has begun
+_NOTICE = 20  # how long the next holder waits for a holder that has been told to stop
+_MAX_NOTICE = 3600
 _MIN_LEASE = 2  # leaves time for an election between two renewals
 _RESERVE_LEASE = 30  # ends a reservation whose requester has died before it could pass the ticket on
 
@@ -130,6 +134,14 @@ def _check_timeout(timeout: float | None) -> None:
         raise ValueError(f"the timeout must be None or at least 0, not {timeout!r}")
 
 
+def _wait_limit(timeout: float | None) -> float | None:
+    """As in filelock and threading, -1 means no limit. Other negative numbers are mistakes, such as a deadline in the past."""
+    if timeout == -1:
+        return None
+    _check_timeout(timeout)
+    return timeout
+
+
 def _duration(what: str, seconds: float | None) -> float:
     """Returns 0 for None. It rounds up to milliseconds, so that a tiny time does not become "none"."""
     if seconds is not None and (isinstance(seconds, bool) or not 0 < seconds <= 1e9):
@@ -138,6 +150,11 @@ def _duration(what: str, seconds: float | None) -> float:
 
 
 # ---- _host.py: Facts about this host, its processes and the user.
+
+def _is_green() -> bool:
+    """Reports whether gevent or eventlet has turned threads into greenlets. Unlike threads, these go on in a forked child."""
+    return _thread.start_new_thread.__module__.startswith(("gevent", "eventlet"))
+
 
 def _account() -> tuple[str, str]:
     """Returns the name and the home directory of this user in passwd(5)."""
@@ -377,7 +394,7 @@ class _Tls(NamedTuple):
 
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.minimum_version = ssl.TLSVersion.TLSv1_3
-        context.check_hostname = False  # see _Connection._transfer_tls
+        context.check_hostname = False  # see _Session._shake_hands
         context.load_cert_chain(self.cert, self.key, no_password)
         context.load_verify_locations(self.ca)
         # During a rotation, a node has several keys. ALPN tells it which ones we can verify.
@@ -581,10 +598,11 @@ class _Connection:
         self.ending = ""  # the cause in the line "ending"
         self.asked = 0.0  # the time of the last request, by _lease_clock
         self.events = selectors.EVENT_WRITE
-        self._tls = None if isinstance(address, str) or not cluster.tls else cluster.tls.context()
+        self._tls = None if isinstance(address, str) or not cluster.tls else _Session(cluster.tls.context())
         self._input, self._output = b"", b"proto 2\nFEATURES\nVERSION\n"
+        self._unsent = b""  # the output as it goes over the wire
         self._status = _Reply()
-        self._connected = self._secured = self._is_lockerd = self._greeted = False
+        self._connected = self._is_lockerd = self._greeted = False
         self._tied = False
         self._sought: Sequence[int] = ()  # see ask_holds
         self._closing = threading.RLock()
@@ -595,10 +613,19 @@ class _Connection:
         locked = self._closing.acquire(timeout=_TICK)  # an exception from a signal handler can leave it locked
         if self._tied:
             self.reset_at_close()
-        self.socket.close()  # this sends no close_notify, which would end an anchor for all processes
+        self.socket.close()
         if locked:
             self._closing.release()
         _connections.discard(self)
+
+    def disown(self) -> None:
+        """Drops the copy of the connection that the child of a fork has got."""
+        if not _is_green():
+            self.socket.close()
+        elif self.socket.fileno() >= 0:
+            # A greenlet still polls the descriptor, and libev aborts if that is closed. The greenlet closes it when it wakes.
+            with socket.socket(socket.AF_UNIX) as unconnected:
+                os.dup2(unconnected.fileno(), self.socket.fileno(), inheritable=False)
 
     def tie(self) -> str:
         """Returns the setting "tied". From now on, close() resets the connection."""
@@ -628,7 +655,7 @@ class _Connection:
         """SHUT_RD wakes the thread that polls this connection, and tells the server nothing."""
         with self._closing:
             try:
-                socket.socket.shutdown(self.socket, how)
+                self.socket.shutdown(how)
             except OSError as e:
                 if e.errno is None:  # it comes from a signal handler
                     raise
@@ -733,55 +760,100 @@ class _Connection:
             if code := self.socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
                 raise OSError(code, os.strerror(code))
             self._connected = True
-            if self._tls:
-                self.socket = self._tls.wrap_socket(self.socket, do_handshake_on_connect=False)
         try:
-            return self._transfer_tls() if self._tls else self._transfer_bytes()
+            self._flush()
+            data = self.socket.recv(4096)
+            if not data:
+                raise OSError("the server closed the connection")
+            self._input += self._tls.decrypt(data) if self._tls else data
+            return True
         except BlockingIOError:
-            self.events = selectors.EVENT_WRITE if self._output else selectors.EVENT_READ
+            self.events = selectors.EVENT_WRITE if self._unsent else selectors.EVENT_READ
             return False
 
-    def _transfer_tls(self) -> bool:
+    def _flush(self) -> None:
+        if self._tls:
+            self._output, records = self._tls.encrypt(self._output)
+            self._unsent += records
+        else:
+            self._output, self._unsent = b"", self._unsent + self._output
+        while self._unsent:
+            sent = self.socket.send(self._unsent, getattr(socket, "MSG_NOSIGNAL", 0))
+            if not sent:  # gevent's answer if the socket is full
+                raise BlockingIOError
+            self._unsent = self._unsent[sent:]
+
+
+class _Session:
+    """The TLS of one connection. It works on buffers, because gevent and eventlet each have their own kind of SSLSocket.
+
+    It never sends close_notify, which would end an anchor for all processes.
+    """
+
+    def __init__(self, context: ssl.SSLContext) -> None:
         import ssl
 
-        tls = cast(ssl.SSLSocket, self.socket)
-        try:
-            if not self._secured:
-                tls.do_handshake()
-                # The role replaces the check of the host name. A client's certificate may have the same authority.
-                if not {"lockerd-server", "lockerd-agent"} & set(_subject(tls.getpeercert(), "organizationalUnitName")):
-                    raise _Refusal("TLS: its certificate has neither OU=lockerd-server nor OU=lockerd-agent")
-                self._secured = True
-            return self._transfer_bytes()
-        except ssl.SSLWantReadError:
-            self.events = selectors.EVENT_READ
-        except ssl.SSLWantWriteError:
-            self.events = selectors.EVENT_WRITE
-        except ssl.SSLError as e:
-            reason = getattr(e, "reason", None) or ""
-            if re.search("ALERT|VERIFY|VERSION", reason):
-                raise _Refusal(f"TLS: {reason}; does the node have the key or the authority of our certificate?") from None
-            raise
-        return False
+        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._tls = context.wrap_bio(self._incoming, self._outgoing)
+        self._secured = False
+        self._failure: OSError | None = None  # waits until the caller has got the text that came before it
 
-    def _transfer_bytes(self) -> bool:
-        while self._output:
-            sent = self.socket.send(self._output, 0 if self._tls else getattr(socket, "MSG_NOSIGNAL", 0))
-            self._output = self._output[sent:]
-        data = self.socket.recv(4096)
-        if not data:
-            raise OSError("the server closed the connection")
-        self._input += data
-        return True
+    def encrypt(self, text: bytes) -> tuple[bytes, bytes]:
+        """Returns the text that must wait for the handshake, and the bytes to send."""
+        if self._failure:
+            raise self._failure
+        with _tls_errors():
+            self._shake_hands()
+            while text:
+                text = text[self._tls.write(text) :]
+        return text, self._outgoing.read()
+
+    def decrypt(self, data: bytes) -> bytes:
+        text = b""
+        self._incoming.write(data)
+        try:
+            with _tls_errors():
+                self._shake_hands()
+                while part := self._tls.read():
+                    text += part
+                raise OSError("the server closed the connection")
+        except OSError as e:
+            self._failure = e
+        return text
+
+    def _shake_hands(self) -> None:
+        if not self._secured:
+            self._tls.do_handshake()
+            # The role replaces the check of the host name. A client's certificate may have the same authority.
+            if not {"lockerd-server", "lockerd-agent"} & set(_subject(self._tls.getpeercert(), "organizationalUnitName")):
+                raise _Refusal("TLS: its certificate has neither OU=lockerd-server nor OU=lockerd-agent")
+            self._secured = True
+
+
+@contextlib.contextmanager
+def _tls_errors() -> Iterator[None]:
+    """Ends the block if TLS needs more input, and explains the errors of a wrong set-up."""
+    import ssl
+
+    try:
+        yield
+    except ssl.SSLWantReadError:
+        pass
+    except ssl.SSLError as e:
+        reason = getattr(e, "reason", None) or ""
+        if re.search("ALERT|VERIFY|VERSION", reason):
+            raise _Refusal(f"TLS: {reason}; does the node have the key or the authority of our certificate?") from None
+        raise
 
 
 def _connect(address: _Address) -> socket.socket:
     """Starts to connect to a path or a numeric address."""
+    family: int
     target: Any
     if isinstance(address, str):
         family, target = socket.AF_UNIX, address
     else:
-        family, _, _, _, target = socket.getaddrinfo(address[0].encode(), address[1], flags=socket.AI_NUMERICHOST)[0]
+        family, _, _, _, target = _socket.getaddrinfo(address[0].encode(), address[1], 0, 0, 0, socket.AI_NUMERICHOST)[0]
     sock = socket.socket(family)
     try:
         sock.setblocking(False)
@@ -904,11 +976,12 @@ class _Name:
     def _resolve(self) -> None:
         host, port = cast(Tuple[str, int], self.server)
         try:
-            found = socket.getaddrinfo(host.encode(), port, type=socket.SOCK_STREAM)
+            # Bytes avoid the import of a codec. eventlet takes only a str, and has other names for the arguments.
+            found = socket.getaddrinfo(host if _is_green() else host.encode(), port, 0, socket.SOCK_STREAM)
             numeric = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV  # keeps the zone of an IPv6 address
             families: dict[int, list[_Address]] = {}
             for family, _, _, _, address in found:
-                families.setdefault(family, []).append((socket.getnameinfo(cast(Any, address), numeric)[0], port))
+                families.setdefault(family, []).append((_socket.getnameinfo(cast(Any, address), numeric)[0], port))
             # The families alternate, so that a broken one costs a single step (RFC 8305).
             self.addresses = [a for row in itertools.zip_longest(*families.values()) for a in row if a]
         except OSError as e:
@@ -1216,6 +1289,7 @@ class _Terms(NamedTuple):
     once: float = 0
     retry: bool = False
     amounts: tuple[_Amount, ...] = ()
+    notice: float = 0
 
     def check(self, choice: Choice) -> None:
         """Applies the rules of internal/request that concern several options."""
@@ -1257,6 +1331,8 @@ class _Terms(NamedTuple):
         if self.once:
             conn.require("runs")
             text += f"once {self.once}\nretry {self.retry:d}\n"
+        if self.notice or self.replace:
+            text += f"notice {self.notice or self.replace}\n"
         if self.lease:
             text += f"lease {self.lease}\n"
         if self.priority:
@@ -1270,7 +1346,6 @@ class _Terms(NamedTuple):
             "take": self.take,
             "newest": int(self.newest),
             "replace": int(self.replace > 0),
-            "notice": self.replace,
             "reason": self.reason,
             "ticket": self.ticket,
             "reserve": self.secret,
@@ -1461,6 +1536,7 @@ class _Request:
         self.slots: dict[str, list[int]] = {}  # by lock
         self.numbers: dict[str, list[int]] = {}  # instead of slots, for amounts by name and whole pools
         self.reserved = False  # the hold has become a reservation, and must stay
+        self.unreserving = False  # the program itself ends the reservation, and wants to finish its work
         self.error: Exception | None = None  # why the lock was not granted
         self.cause = ""  # why the hold was lost
         self.lost = threading.Event()
@@ -1491,9 +1567,13 @@ class _Request:
             own = "slots"
         return own == "exclusive" or (own == mode and held >= take)
 
+    def _is_copy(self) -> bool:
+        """Reports whether this is the child of a fork, which must leave the parent's hold alone: see _is_green."""
+        return self._call.pid != os.getpid()
+
     def is_wanted(self) -> bool:
         uses = None
-        while uses is not self.uses:
+        while uses is not self.uses and not self._is_copy():
             uses = self.uses
             if any(map(operator.methodcaller("is_open"), uses)):
                 return True
@@ -1504,10 +1584,10 @@ class _Request:
         return not self.running or self.lender is not None or self.is_wanted()
 
     def holds(self) -> bool:
-        return bool(self.fence) and not self.cause and self._call.pid == os.getpid() and self._lease_left() > 0
+        return bool(self.fence) and not self.cause and not self._is_copy() and self._lease_left() > 0
 
     def keeps_others_out(self) -> bool:
-        """Unlike holds, this is also true while a replaced holder ends its work."""
+        """Unlike holds, this is also true while a holder with notice ends its work."""
         return bool(self.fence) and self._in_cluster and self.is_wanted()
 
     def interrupt(self) -> None:
@@ -1518,7 +1598,19 @@ class _Request:
         self.running = True  # before the first check of is_wanted: see is_settled
         _requests.add(self)
         try:
-            self._obtain()
+            self._serve()
+            self._finish()
+        except (KeyboardInterrupt, SystemExit):
+            # A greenlet can get the exception of a signal handler. The hub passes it on, and a new greenlet continues here.
+            self._switch(None)
+            _thread.start_new_thread(self.run, ())
+            raise
+
+    def _serve(self) -> None:
+        try:
+            if not self.fence:
+                self._check()
+                self._obtain()
             self._wake()
             self._lose(self._watch_lender(self.lender) if self.lender else self._keep())
         except _Unwanted:
@@ -1531,18 +1623,21 @@ class _Request:
             else:
                 self.error = e
                 self._wake()
+
+    def _finish(self) -> None:
         if not self.fence:
             self._switch(None)
-        if self._in_cluster and not self.reserved:
+        if self._in_cluster and not self.reserved and not self._is_copy():
             self.give_back(math.inf)  # the tie stays until then, because the program may end first
             if self._conn:
                 self._conn.shutdown(socket.SHUT_RDWR)  # children may still have it open
         self._switch(None)
         _requests.discard(self)
-        with self.bequeathing:
-            self.tie.close()
-            if self._anchor:
-                self._anchor.close()
+        if not self._is_copy():  # a child keeps the hold with these descriptors
+            with self.bequeathing:
+                self.tie.close()
+                if self._anchor:
+                    self._anchor.close()
         self.running = False
         self._wake()
 
@@ -1777,6 +1872,8 @@ class _Request:
                         probe.close()
                     probe, pinged, due = None, False, now + _PING_INTERVAL
                 _poll([conn, probe] if probe else [conn], min(due, self._call.deadline) - now)
+        except Busy:  # it is an OSError too
+            raise
         except OSError:
             self._drop(conn)
             return None
@@ -1858,7 +1955,7 @@ class _Request:
                     heard, pending = _lease_clock(), False
                 if conn.cause:
                     return conn.cause
-                if conn.ending:
+                if conn.ending and not (conn.ending == "unreserved" and self.unreserving):
                     self._report(conn.ending)
                 leave = not pending and self.servers.home.seek(self.servers, conn)
                 if leave:
@@ -2004,7 +2101,7 @@ def _after_fork_in_child() -> None:
     _inherited.extend(requests)
     _requests.clear()
     while _connections:
-        _connections.pop().socket.close()
+        _connections.pop().disown()
     for request in requests:
         request.inherit()
 
@@ -2210,14 +2307,15 @@ def _host_and_pid(text: str) -> tuple[str, int]:
 
 # ---- _blocks.py: The with statements of a Lock. Only this module looks at frames.
 
-_local = threading.local()
+_local = threading.local()  # greenlets share it if they were patched in after this import
+_acts_for: contextvars.ContextVar[object] = contextvars.ContextVar("lockerd.acts_for", default=None)
 
 
 def _caller() -> object:
     """Returns the running asyncio task, or else the thread. The thread of on_lost acts for the holder."""
     running_loop = getattr(sys.modules.get("asyncio"), "_get_running_loop", None)
     task = sys.modules["asyncio"].current_task() if running_loop and running_loop() else None
-    return task or getattr(_local, "acts_for", None) or threading.current_thread()
+    return task or _acts_for.get() or threading.current_thread()
 
 
 def _calling_frame() -> FrameType:
@@ -2306,10 +2404,11 @@ class _Use:
     Its generators yield how long to sleep, so that run and run_async need no logic of their own.
     """
 
-    def __init__(self, lock: Lock, timeout: float | None, blocks_thread: bool) -> None:
-        _check_timeout(timeout)
+    def __init__(self, lock: Lock, timeout: float | None, blocks_thread: bool, blocking: bool | None = None) -> None:
         self.lock, self.choice = lock, lock._wish()
-        timeout = lock._timeout if timeout is None else timeout
+        timeout = lock._timeout if timeout is None else _wait_limit(timeout)
+        if not (lock._blocking if blocking is None else blocking):
+            timeout = 0
         if timeout == 0 and lock._terms.newest:
             raise ValueError("a request that drops older ones must wait for the lock")
         deadline = time.monotonic() + (math.inf if timeout is None else timeout)
@@ -2338,7 +2437,7 @@ class _Use:
 
     def report_loss(self, cause: str) -> None:
         """Runs in a thread of its own, which acts for the holder."""
-        _local.acts_for = self.caller
+        _acts_for.set(self.caller)
         self._turns.wake_first()
         if self.lock._on_lost:
             self.lock._on_lost(cause)
@@ -2434,6 +2533,7 @@ class _Use:
                 if self.lock._reentrant:
                     self._fail(Lost(f"the lock {self.lock.name} was lost; release it before you take it again"))
                 use.ended = True
+                use._notify()  # the cluster may be waiting for this release
         blocks = [block for block in self._turns.open_blocks() if block.caller is self.caller]
         if blocks and not (blocks[-1].use and blocks[-1].use.is_open()):
             self.block, blocks[-1].use = blocks[-1], self
@@ -2509,7 +2609,8 @@ class _Use:
         in_task = outer.caller is not outer.thread
         if in_task and outer.caller is self.caller and not self._blocks_thread:
             return True
-        if self._blocks_thread and (threading.active_count() == 1 or (in_task and outer.block)):
+        alone = threading.active_count() == 1 and not _is_green()  # the count omits most greenlets
+        if self._blocks_thread and (alone or (in_task and outer.block)):
             return True
         return outer.block is not None and (not in_task or outer.caller is self.caller) and outer.block.encloses_caller()
 
@@ -2613,7 +2714,8 @@ class Lock:
     Threads and tasks that share a Lock take turns, also with shared or slots.
 
     name: the lock's name, or the result of any_of or all_of.
-    timeout: the longest wait in seconds. None waits for ever, and 0 does not wait.
+    timeout: the longest wait in seconds. None and -1 wait for ever, and 0 does not wait.
+    blocking: False is like a timeout of 0.
     on_lost: a function that a background thread calls with the cause when the hold is lost.
     user: the owner that others see. The default is HOST_PID_USER.
     shared: any number of shared holders may have the lock together.
@@ -2622,8 +2724,9 @@ class Lock:
         take and slots may be dicts with a number for each pool. The request then takes these pools
         and name in one step: see slots_of.
     newest: drop the older waiters that gave newest or replace.
-    replace: like newest, and a holder that gave replace loses the lock. After such a loss, the next
-        holder waits for the release, but at most for so many seconds.
+    notice: the seconds that the work needs to stop; the default is 20. After a break, the hold_limit or the end of
+        the ticket's job, lost is set, and the next holder waits for the release, but at most for this time.
+    replace: like newest, and a holder that gave replace loses the lock. The value is the notice.
     reason: a text for the people who wait.
     ticket: work under this reservation: see reserve.
     lease: the cluster ends the hold if it hears nothing from this process for so many seconds.
@@ -2634,6 +2737,8 @@ class Lock:
     reentrant: if the thread, the task or an outer lockersh already holds the lock, use that hold.
     servers: addresses to use instead of IPCLOCKER_HOST and client.toml.
     """
+
+    _blocking = True  # for the pickles of earlier versions
 
     def __init__(
         self,
@@ -2656,8 +2761,10 @@ class Lock:
         hold_limit: float | None = None,
         once: float | None = None,
         once_retry: bool = False,
+        notice: float | None = None,
+        blocking: bool = True,
     ) -> None:
-        _check_timeout(timeout)
+        timeout = _wait_limit(timeout)
         amounts: tuple[_Amount, ...] = ()
         if isinstance(take, dict) or isinstance(slots, dict):
             amounts, take, slots = _amounts(take, slots), None, None
@@ -2671,8 +2778,14 @@ class Lock:
         mode = "shared" if shared else "exclusive" if slots is None else f"slots {_whole('slots', slots, 1, 2**32 - 1)}"
         self._choice = _choice(*name) if isinstance(name, Choice) else None
         self.name = " ".join(name.names) if isinstance(name, Choice) else _word("lock name", name)
-        if replace is not None and (isinstance(replace, bool) or not 0 < replace <= 3600):
-            raise ValueError(f"replace must be the seconds that the work needs to end, at most 3600, not {replace!r}")
+        if replace is not None and (isinstance(replace, bool) or not 0 < replace <= _MAX_NOTICE):
+            raise ValueError(f"replace must be the seconds that the work needs to end, at most {_MAX_NOTICE}, not {replace!r}")
+        if notice is None:
+            notice = replace or _NOTICE
+        elif replace is not None:
+            raise ValueError("notice and replace exclude each other, because the value of replace is the notice")
+        elif isinstance(notice, bool) or not 0 <= notice <= _MAX_NOTICE:
+            raise ValueError(f"notice must be the seconds that the work needs to end, at most {_MAX_NOTICE}, not {notice!r}")
         self._terms = _Terms(
             mode,
             _duration("the lease", lease),
@@ -2687,9 +2800,10 @@ class Lock:
             limit=_duration("hold_limit", hold_limit),
             once=_duration("once", once),
             retry=bool(once_retry),
+            notice=_duration("notice", notice or None),
         )
         self._terms.check(self._wish())
-        self._timeout, self._on_lost, self._reentrant = timeout, on_lost, reentrant
+        self._timeout, self._on_lost, self._reentrant, self._blocking = timeout, on_lost, reentrant, blocking
         self._cluster = _Background(lambda: _find_cluster(servers)).result()
         self._turns: _Turns = _Turns()
 
@@ -2709,6 +2823,11 @@ class Lock:
         """Whether this process got the lock, has not released it, and has seen no loss."""
         request = self._turns.grant()
         return request is not None and request.holds()
+
+    @property
+    def is_locked(self) -> bool:
+        """The same as held, under the name that filelock uses."""
+        return self.held
 
     @property
     def fence(self) -> int | None:
@@ -2742,12 +2861,12 @@ class Lock:
         request = self._turns.grant()
         return request.lost if request else self._turns.last_lost
 
-    def acquire(self, *, timeout: float | None = None) -> int:
+    def acquire(self, *, timeout: float | None = None, blocking: bool | None = None) -> int:
         """Takes the lock, and returns the fence. Raises Busy, Deadlock, Skipped, Unavailable or Error.
 
-        A timeout replaces the Lock's own. After any exception, the request is withdrawn.
+        timeout and blocking replace the Lock's own. After any exception, the request is withdrawn.
         """
-        use = _Use(self, timeout, blocks_thread=True)
+        use = _Use(self, timeout, blocks_thread=True, blocking=blocking)
         try:
             use.run(use.acquiring())
             return use.fence
@@ -2756,9 +2875,9 @@ class Lock:
             use.run(use.withdrawing(e))
             raise
 
-    async def acquire_async(self, *, timeout: float | None = None) -> int:
+    async def acquire_async(self, *, timeout: float | None = None, blocking: bool | None = None) -> int:
         """Like acquire, for asyncio. If the task is cancelled, the request is withdrawn."""
-        use = _Use(self, timeout, blocks_thread=False)
+        use = _Use(self, timeout, blocks_thread=False, blocking=blocking)
         try:
             await use.run_async(use.acquiring())
             return use.fence
@@ -2797,7 +2916,7 @@ class Lock:
             raise ValueError("a reservation can have neither a ticket nor a lease, and cannot run once")
         limit = _duration("the limit", limit) or self._terms.limit
         taker = copy.copy(self)
-        taker._terms = self._terms._replace(secret=os.urandom(16).hex(), limit=limit, lease=_RESERVE_LEASE)
+        taker._terms = self._terms._replace(secret=os.urandom(16).hex(), limit=limit, lease=_RESERVE_LEASE, notice=0)
         taker._on_lost, taker._reentrant = None, False
         with taker:
             request = cast(_Request, taker._turns.grant())
@@ -2807,9 +2926,15 @@ class Lock:
             return Reservation(taker.granted, taker.slots, request.fence)
 
     def unreserve(self) -> None:
-        """Ends the reservation of this Lock's ticket, or raises Stale. Holds under the ticket keep the lock until they end."""
+        """Ends the reservation of this Lock's ticket, or raises Stale.
+
+        Holds under the ticket keep the lock until they end. Those of other Locks are told to stop.
+        """
         if not self._terms.ticket:
             raise ValueError("unreserve needs a Lock with a ticket")
+        own = self._turns.grant()
+        if own:
+            own.unreserving = True
         request = _Request(_Use(self, None, blocks_thread=True), [])
         _Background(request.unreserve).result()
 

@@ -2,9 +2,10 @@
 # A client of lockerd for POSIX shells on Linux. See docs/guides/clients.md.
 #
 #   . ./lockerd.sh
-#   lockerd_lock [-n | -w SECONDS] [-s SIGNAL] [--] NAME
+#   lockerd_lock [-n | -w SECONDS] [-s SIGNAL] [-t SECONDS] [--] NAME
 #       Takes the lock, and sets lockerd_fence. -n does not wait, and -w limits the wait.
-#       With -s, the shell gets this signal when the hold is lost.
+#       With -s, the shell gets this signal when the hold is lost. After a break, the next holder
+#       waits for lockerd_unlock, but at most for the notice of -t (default 20).
 #   lockerd_held      Succeeds if the lock was granted, and no release or loss is known.
 #   lockerd_unlock    Releases the lock. Fails with 76 if the hold was lost before.
 #
@@ -26,12 +27,13 @@ lockerd_lock() {
 		ld_fail 64 "this shell has already taken $ld_name; call lockerd_unlock, or use a subshell"
 		return
 	fi
-	lockerd_fence='' ld_pid=$ld_stat_pid ld_start=$ld_stat_start ld_wait='' ld_signal=''
+	lockerd_fence='' ld_pid=$ld_stat_pid ld_start=$ld_stat_start ld_wait='' ld_signal='' ld_notice=20 ld_told=''
 	while [ $# -gt 1 ]; do
 		case $1 in
 		-n) ld_wait=0 ;;
 		-w) ld_wait=${2:-empty} && shift ;;
 		-s) ld_signal=${2:-empty} && shift ;;
+		-t) ld_notice=${2:-empty} && shift ;;
 		*) break ;;
 		esac
 		shift
@@ -39,7 +41,7 @@ lockerd_lock() {
 	case $#:${1-} in
 	2:--) shift ;;
 	1:[!-]* | 1:) ;;
-	*) ld_fail 64 "usage: lockerd_lock [-n | -w SECONDS] [-s SIGNAL] [--] NAME"; return ;;
+	*) ld_fail 64 "usage: lockerd_lock [-n | -w SECONDS] [-s SIGNAL] [-t SECONDS] [--] NAME"; return ;;
 	esac
 	ld_name=$1
 	ld_check || return
@@ -47,21 +49,24 @@ lockerd_lock() {
 	lockerd_fence=$ld_answer ld_monitor=$ld_worker ld_monitor_start=$ld_worker_start ld_monitor_dir=$ld_dir
 }
 
-lockerd_held() {
-	[ -n "${lockerd_fence-}" ] && [ -p "${ld_monitor_dir-}/events" ] && ld_alive "$ld_monitor" "$ld_monitor_start"
-}
+lockerd_held() { [ ! -e "${ld_monitor_dir-}/told" ] && ld_monitored; }
 
 lockerd_unlock() {
 	[ -n "${lockerd_fence-}" ] || return 0
 	ld_stat self && [ "$ld_stat_pid" = "$ld_pid" ] || return 0 # a subshell must not release its parent's lock
+	{ read -r ld_told <"$ld_monitor_dir/told"; } 2>/dev/null || :
 	# Stop the monitor first, or it would report the release as a loss.
-	if lockerd_held; then
+	if ld_monitored; then
 		{ echo stop 1<>"$ld_monitor_dir/events"; } 2>/dev/null || :
 	fi
 	ld_monitor_start=stopped
 	ld_run UNLOCK || [ "$ld_status" = 76 ] || return "$ld_status" # the caller may try again
 	lockerd_fence=''
 	return "$ld_status"
+}
+
+ld_monitored() {
+	[ -n "${lockerd_fence-}" ] && [ -p "${ld_monitor_dir-}/events" ] && ld_alive "$ld_monitor" "$ld_monitor_start"
 }
 
 # ld_fail STATUS TEXT
@@ -101,6 +106,8 @@ ld_check() {
 	fi
 	ld_is_word "$ld_name" || ld_fail 64 "a lock name needs 1 to 1024 bytes without blanks or control characters" || return
 	case $ld_wait in *[!0-9]* | ??????????*) ld_fail 64 "-w needs a whole number of seconds"; return ;; esac
+	case $ld_notice in *[!0-9]* | ?????*) false ;; *) [ "$ld_notice" -le 3600 ] ;; esac ||
+		ld_fail 64 "-t needs a whole number of seconds, at most 3600" || return
 	if [ -n "$ld_signal" ] && ! ld_is_signal "$ld_signal"; then
 		ld_fail 64 "-s needs the name of a signal, such as USR1"
 		return
@@ -303,6 +310,7 @@ ld_work() {
 	) &
 	ld_now=0 ld_turn=0 ld_relay='' ld_old='' ld_served='' ld_contact='' ld_verdict='' ld_why=''
 	ld_fence=$lockerd_fence ld_patience=$ld_long_patience ld_block=1
+	[ -z "$ld_told" ] || ld_verdict="76 the lock $ld_name was lost before its release: $ld_told"
 	if [ "$1" = LOCK ] && [ "${ld_wait:-1}" -eq 0 ]; then
 		ld_patience=$ld_short_patience ld_block=0 ld_wait=''
 	fi
@@ -333,6 +341,7 @@ ld_send() {
 request $ld_request"
 	[ "$ld_verb" != LOCK ] || ld_turn=$((ld_turn + 1)) ld_text="block $ld_block
 timeout 0
+notice $ld_notice
 autounlock 1
 pid $ld_pid
 hostname $ld_host
@@ -433,6 +442,7 @@ ld_on_line() {
 		ld_cause=${ld_rest#* }
 		[ "$ld_verb ${ld_rest%% *}" != "RENEW $ld_fence" ] || ld_on_loss
 		;;
+	ending) [ "$ld_verb ${ld_rest%% *}" != "RENEW $ld_fence" ] || ld_tell "${ld_rest#* }" ;;
 	'') [ -z "$ld_locked" ] || ld_on_status ;;
 	esac
 }
@@ -467,10 +477,17 @@ ld_on_status() {
 
 ld_on_loss() {
 	rm -f "$ld_dir/events" # before the signal, so that lockerd_held fails in the trap
+	ld_tell ''
+	ld_exit
+}
+
+# ld_tell CAUSE tells the shell, once, that it must stop its work. The cause is for lockerd_unlock.
+ld_tell() {
+	[ ! -e "$ld_dir/told" ] || return
+	printf '%s\n' "$1" >"$ld_dir/told"
 	if [ -n "$ld_signal" ] && ld_alive "$ld_pid" "$ld_start"; then
 		kill -s "$ld_signal" "$ld_pid"
 	fi
-	ld_exit
 }
 
 # ld_give_up ANSWER withdraws the request, and then sends ANSWER to the caller. A server may have

@@ -87,7 +87,9 @@ class Case(unittest.TestCase):
         wait_for(lambda: self.table() == list(kinds))
 
     def break_lock(self):
-        ask(f"locks {self.name}\nBREAK_LOCK")
+        """Returns when the break has arrived. Its answer waits for the holder's release."""
+        answer = in_thread(lambda: ask(f"locks {self.name}\nBREAK_LOCK"))
+        wait_for(lambda: answer.done() or any('"ending"' in text and self.name in text for _, text in ask("HOLDS")))
 
     def program(self, text):
         """Starts a Python program, in which lockerd and name are defined."""

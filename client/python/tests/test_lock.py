@@ -94,12 +94,27 @@ class Options(Case):
 
     def test_wrong_options_are_refused(self):
         wrong = [("slots", 0), ("slots", 1.5), ("lease", 1), ("priority", 10001), ("timeout", float("nan")), ("servers", [])]
+        wrong += [("timeout", -0.5), ("notice", -1), ("notice", 3601), ("notice", True), ("notice", float("nan"))]
         for option, value in wrong:
             self.assertRaisesRegex(ValueError, option, Lock, self.name, **{option: value})
         self.assertRaises(ValueError, Lock, self.name, shared=True, slots=2)
         self.assertRaises(ValueError, Lock(self.name, user="a\nLOCK").acquire)
+        self.assertRaises(ValueError, Lock, self.name, notice=5, replace=5)
         self.assertRaises(ValueError, any_of)
         self.assertRaises(TypeError, Lock, ["a", "b"])
+
+    def test_arguments_of_filelock(self) -> None:
+        with Lock(self.name, timeout=-1) as lock:
+            self.assertTrue(lock.is_locked)
+            self.assertRaises(TimeoutError, Lock(self.name, blocking=False).acquire)
+            self.assertRaises(Busy, Lock(self.name, PATIENCE).acquire, blocking=False)
+            self.assertRaisesRegex(Busy, "not granted within", Lock(self.name, 0.01).acquire)
+            other = Lock(self.name, timeout=0, blocking=False)
+            waiter = in_thread(lambda: other.acquire(timeout=-1, blocking=True))
+            self.await_table("hold", "waiter")
+        waiter.result(PATIENCE)
+        self.assertEqual((lock.is_locked, other.is_locked), (False, True))
+        other.release()
 
     def test_only_a_free_lock_can_be_pickled(self):
         with Lock(self.name, 0, slots=1) as lock:
@@ -152,6 +167,41 @@ class Options(Case):
         with contextlib.ExitStack() as stack:
             self.assertTrue(stack.enter_context(lock).held)
         self.assertEqual(self.table(), [])
+
+
+class Notice(Case):
+    def check_next_holder_waits(self, lock: Lock, cause: str) -> None:
+        waiter = in_thread(Lock(self.name)(self.table))
+        self.assertTrue(lock.lost.wait(PATIENCE))
+        wait_for(lambda: "waiter" in self.table())
+        self.assertRaisesRegex(Lost, cause, lock.release)
+        waiter.result(PATIENCE)
+
+    def test_break(self) -> None:
+        lock = Lock(self.name)
+        lock.acquire()
+        self.break_lock()
+        self.check_next_holder_waits(lock, "broken")
+
+    def test_hold_limit(self) -> None:
+        lock = Lock(self.name, hold_limit=0.2)
+        lock.acquire()
+        self.check_next_holder_waits(lock, "limit")
+
+    def test_end_of_the_parent(self) -> None:
+        tickets = []
+        Lock(self.name).reserve(tickets.append)
+        lock = Lock(self.name, ticket=tickets[0])
+        lock.acquire()
+        Lock(self.name, ticket=tickets[0]).unreserve()
+        self.check_next_holder_waits(lock, "unreserved")
+
+    def test_holder_that_works_on_loses_the_lock_after_its_notice(self) -> None:
+        for notice in (0, 0.2):
+            with self.assertRaises(Lost), Lock(self.name, notice=notice) as lock:
+                self.break_lock()
+                with Lock(self.name, 10):
+                    self.assertTrue(lock.lost.wait(PATIENCE))
 
 
 class Threads(Case):

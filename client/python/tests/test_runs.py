@@ -51,7 +51,7 @@ class Runs(Case):
 
     def test_holder_that_is_cut_off_learns_of_its_limit(self) -> None:
         relay = self.relay()
-        with self.assertRaisesRegex(Lost, "limit"), Lock(self.name, hold_limit=1, servers=relay.address) as lock:
+        with self.assertRaisesRegex(Lost, "limit"), Lock(self.name, hold_limit=1, notice=0.1, servers=relay.address) as lock:
             relay.running.clear()
             self.assertTrue(lock.lost.wait(PATIENCE))
             self.await_table()

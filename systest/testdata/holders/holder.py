@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Takes the lock $LOCK, and works in its own process like a worker of internal/testjob.
 
-It reports a loss, and works on.
+After a loss, it needs ten more steps to save its work.
 """
 
 import fcntl
@@ -22,6 +22,8 @@ with lockerd.Lock(os.environ["LOCK"], on_lost=report) as lock:
         fcntl.flock(judge, fcntl.LOCK_EX)
         fcntl.flock(alive, fcntl.LOCK_EX)
         print(os.getpid(), file=alive, flush=True)
-        while not os.path.exists("finish"):
+        left = 10
+        while left and not os.path.exists("finish"):
+            left -= lock.lost.is_set()
             print("first step", file=journal, flush=True)
             time.sleep(0.1)

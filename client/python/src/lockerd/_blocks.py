@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextvars
 import functools
 import sys
 import threading
@@ -13,14 +14,15 @@ if TYPE_CHECKING:
 
     from ._uses import _Use
 
-_local = threading.local()
+_local = threading.local()  # greenlets share it if they were patched in after this import
+_acts_for: contextvars.ContextVar[object] = contextvars.ContextVar("lockerd.acts_for", default=None)
 
 
 def _caller() -> object:
     """Returns the running asyncio task, or else the thread. The thread of on_lost acts for the holder."""
     running_loop = getattr(sys.modules.get("asyncio"), "_get_running_loop", None)
     task = sys.modules["asyncio"].current_task() if running_loop and running_loop() else None
-    return task or getattr(_local, "acts_for", None) or threading.current_thread()
+    return task or _acts_for.get() or threading.current_thread()
 
 
 def _calling_frame() -> FrameType:

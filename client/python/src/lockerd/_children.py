@@ -30,7 +30,7 @@ def _after_fork_in_child() -> None:
     _inherited.extend(requests)
     _requests.clear()
     while _connections:
-        _connections.pop().socket.close()
+        _connections.pop().disown()
     for request in requests:
         request.inherit()
 

@@ -57,7 +57,7 @@ class _Tls(NamedTuple):
 
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.minimum_version = ssl.TLSVersion.TLSv1_3
-        context.check_hostname = False  # see _Connection._transfer_tls
+        context.check_hostname = False  # see _Session._shake_hands
         context.load_cert_chain(self.cert, self.key, no_password)
         context.load_verify_locations(self.ca)
         # During a rotation, a node has several keys. ALPN tells it which ones we can verify.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import _socket
 import contextlib
 import errno
 import itertools
@@ -13,11 +14,15 @@ import socket
 import struct
 import threading
 import time
-from typing import Any, NamedTuple, Sequence, cast
+from typing import TYPE_CHECKING, Any, Iterator, NamedTuple, Sequence
 
 from ._config import _Address, _Cluster, _subject
 from ._errors import Cancelled, Error, Replaced, Skipped, Stale
+from ._host import _is_green
 from ._times import _TICK, _lease_clock
+
+if TYPE_CHECKING:
+    import ssl
 
 _MAX_LINE = 1 << 19  # a line of HOLDS has all names of a hold, in JSON
 _MAX_NAMES = 64
@@ -91,10 +96,11 @@ class _Connection:
         self.ending = ""  # the cause in the line "ending"
         self.asked = 0.0  # the time of the last request, by _lease_clock
         self.events = selectors.EVENT_WRITE
-        self._tls = None if isinstance(address, str) or not cluster.tls else cluster.tls.context()
+        self._tls = None if isinstance(address, str) or not cluster.tls else _Session(cluster.tls.context())
         self._input, self._output = b"", b"proto 2\nFEATURES\nVERSION\n"
+        self._unsent = b""  # the output as it goes over the wire
         self._status = _Reply()
-        self._connected = self._secured = self._is_lockerd = self._greeted = False
+        self._connected = self._is_lockerd = self._greeted = False
         self._tied = False
         self._sought: Sequence[int] = ()  # see ask_holds
         self._closing = threading.RLock()
@@ -105,10 +111,19 @@ class _Connection:
         locked = self._closing.acquire(timeout=_TICK)  # an exception from a signal handler can leave it locked
         if self._tied:
             self.reset_at_close()
-        self.socket.close()  # this sends no close_notify, which would end an anchor for all processes
+        self.socket.close()
         if locked:
             self._closing.release()
         _connections.discard(self)
+
+    def disown(self) -> None:
+        """Drops the copy of the connection that the child of a fork has got."""
+        if not _is_green():
+            self.socket.close()
+        elif self.socket.fileno() >= 0:
+            # A greenlet still polls the descriptor, and libev aborts if that is closed. The greenlet closes it when it wakes.
+            with socket.socket(socket.AF_UNIX) as unconnected:
+                os.dup2(unconnected.fileno(), self.socket.fileno(), inheritable=False)
 
     def tie(self) -> str:
         """Returns the setting "tied". From now on, close() resets the connection."""
@@ -138,7 +153,7 @@ class _Connection:
         """SHUT_RD wakes the thread that polls this connection, and tells the server nothing."""
         with self._closing:
             try:
-                socket.socket.shutdown(self.socket, how)
+                self.socket.shutdown(how)
             except OSError as e:
                 if e.errno is None:  # it comes from a signal handler
                     raise
@@ -243,55 +258,100 @@ class _Connection:
             if code := self.socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
                 raise OSError(code, os.strerror(code))
             self._connected = True
-            if self._tls:
-                self.socket = self._tls.wrap_socket(self.socket, do_handshake_on_connect=False)
         try:
-            return self._transfer_tls() if self._tls else self._transfer_bytes()
+            self._flush()
+            data = self.socket.recv(4096)
+            if not data:
+                raise OSError("the server closed the connection")
+            self._input += self._tls.decrypt(data) if self._tls else data
+            return True
         except BlockingIOError:
-            self.events = selectors.EVENT_WRITE if self._output else selectors.EVENT_READ
+            self.events = selectors.EVENT_WRITE if self._unsent else selectors.EVENT_READ
             return False
 
-    def _transfer_tls(self) -> bool:
+    def _flush(self) -> None:
+        if self._tls:
+            self._output, records = self._tls.encrypt(self._output)
+            self._unsent += records
+        else:
+            self._output, self._unsent = b"", self._unsent + self._output
+        while self._unsent:
+            sent = self.socket.send(self._unsent, getattr(socket, "MSG_NOSIGNAL", 0))
+            if not sent:  # gevent's answer if the socket is full
+                raise BlockingIOError
+            self._unsent = self._unsent[sent:]
+
+
+class _Session:
+    """The TLS of one connection. It works on buffers, because gevent and eventlet each have their own kind of SSLSocket.
+
+    It never sends close_notify, which would end an anchor for all processes.
+    """
+
+    def __init__(self, context: ssl.SSLContext) -> None:
         import ssl
 
-        tls = cast(ssl.SSLSocket, self.socket)
-        try:
-            if not self._secured:
-                tls.do_handshake()
-                # The role replaces the check of the host name. A client's certificate may have the same authority.
-                if not {"lockerd-server", "lockerd-agent"} & set(_subject(tls.getpeercert(), "organizationalUnitName")):
-                    raise _Refusal("TLS: its certificate has neither OU=lockerd-server nor OU=lockerd-agent")
-                self._secured = True
-            return self._transfer_bytes()
-        except ssl.SSLWantReadError:
-            self.events = selectors.EVENT_READ
-        except ssl.SSLWantWriteError:
-            self.events = selectors.EVENT_WRITE
-        except ssl.SSLError as e:
-            reason = getattr(e, "reason", None) or ""
-            if re.search("ALERT|VERIFY|VERSION", reason):
-                raise _Refusal(f"TLS: {reason}; does the node have the key or the authority of our certificate?") from None
-            raise
-        return False
+        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._tls = context.wrap_bio(self._incoming, self._outgoing)
+        self._secured = False
+        self._failure: OSError | None = None  # waits until the caller has got the text that came before it
 
-    def _transfer_bytes(self) -> bool:
-        while self._output:
-            sent = self.socket.send(self._output, 0 if self._tls else getattr(socket, "MSG_NOSIGNAL", 0))
-            self._output = self._output[sent:]
-        data = self.socket.recv(4096)
-        if not data:
-            raise OSError("the server closed the connection")
-        self._input += data
-        return True
+    def encrypt(self, text: bytes) -> tuple[bytes, bytes]:
+        """Returns the text that must wait for the handshake, and the bytes to send."""
+        if self._failure:
+            raise self._failure
+        with _tls_errors():
+            self._shake_hands()
+            while text:
+                text = text[self._tls.write(text) :]
+        return text, self._outgoing.read()
+
+    def decrypt(self, data: bytes) -> bytes:
+        text = b""
+        self._incoming.write(data)
+        try:
+            with _tls_errors():
+                self._shake_hands()
+                while part := self._tls.read():
+                    text += part
+                raise OSError("the server closed the connection")
+        except OSError as e:
+            self._failure = e
+        return text
+
+    def _shake_hands(self) -> None:
+        if not self._secured:
+            self._tls.do_handshake()
+            # The role replaces the check of the host name. A client's certificate may have the same authority.
+            if not {"lockerd-server", "lockerd-agent"} & set(_subject(self._tls.getpeercert(), "organizationalUnitName")):
+                raise _Refusal("TLS: its certificate has neither OU=lockerd-server nor OU=lockerd-agent")
+            self._secured = True
+
+
+@contextlib.contextmanager
+def _tls_errors() -> Iterator[None]:
+    """Ends the block if TLS needs more input, and explains the errors of a wrong set-up."""
+    import ssl
+
+    try:
+        yield
+    except ssl.SSLWantReadError:
+        pass
+    except ssl.SSLError as e:
+        reason = getattr(e, "reason", None) or ""
+        if re.search("ALERT|VERIFY|VERSION", reason):
+            raise _Refusal(f"TLS: {reason}; does the node have the key or the authority of our certificate?") from None
+        raise
 
 
 def _connect(address: _Address) -> socket.socket:
     """Starts to connect to a path or a numeric address."""
+    family: int
     target: Any
     if isinstance(address, str):
         family, target = socket.AF_UNIX, address
     else:
-        family, _, _, _, target = socket.getaddrinfo(address[0].encode(), address[1], flags=socket.AI_NUMERICHOST)[0]
+        family, _, _, _, target = _socket.getaddrinfo(address[0].encode(), address[1], 0, 0, 0, socket.AI_NUMERICHOST)[0]
     sock = socket.socket(family)
     try:
         sock.setblocking(False)

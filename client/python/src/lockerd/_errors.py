@@ -11,7 +11,7 @@ class Error(Exception):
     """A request has failed. The other exceptions of this module derive from this one."""
 
 
-class Busy(Error):
+class Busy(Error, TimeoutError):
     """The lock was not granted within the timeout."""
 
 

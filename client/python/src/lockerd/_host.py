@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+import _thread
 import os
 import re
 import socket
 
 from ._errors import Error
+
+
+def _is_green() -> bool:
+    """Reports whether gevent or eventlet has turned threads into greenlets. Unlike threads, these go on in a forked child."""
+    return _thread.start_new_thread.__module__.startswith(("gevent", "eventlet"))
 
 
 def _account() -> tuple[str, str]:

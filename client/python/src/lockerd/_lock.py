@@ -16,7 +16,7 @@ from ._errors import Error
 from ._request import _Request
 from ._search import _Background
 from ._terms import _MAX_REASON, _MAX_TAKE, Choice, _Amount, _amounts, _choice, _Terms, _ticket, _whole, _with_pools, any_of
-from ._times import _MIN_LEASE, _PATIENCE, _RESERVE_LEASE, _check_timeout, _duration
+from ._times import _MAX_NOTICE, _MIN_LEASE, _NOTICE, _PATIENCE, _RESERVE_LEASE, _duration, _wait_limit
 from ._uses import _Turns, _Use
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
@@ -37,7 +37,8 @@ class Lock:
     Threads and tasks that share a Lock take turns, also with shared or slots.
 
     name: the lock's name, or the result of any_of or all_of.
-    timeout: the longest wait in seconds. None waits for ever, and 0 does not wait.
+    timeout: the longest wait in seconds. None and -1 wait for ever, and 0 does not wait.
+    blocking: False is like a timeout of 0.
     on_lost: a function that a background thread calls with the cause when the hold is lost.
     user: the owner that others see. The default is HOST_PID_USER.
     shared: any number of shared holders may have the lock together.
@@ -46,8 +47,9 @@ class Lock:
         take and slots may be dicts with a number for each pool. The request then takes these pools
         and name in one step: see slots_of.
     newest: drop the older waiters that gave newest or replace.
-    replace: like newest, and a holder that gave replace loses the lock. After such a loss, the next
-        holder waits for the release, but at most for so many seconds.
+    notice: the seconds that the work needs to stop; the default is 20. After a break, the hold_limit or the end of
+        the ticket's job, lost is set, and the next holder waits for the release, but at most for this time.
+    replace: like newest, and a holder that gave replace loses the lock. The value is the notice.
     reason: a text for the people who wait.
     ticket: work under this reservation: see reserve.
     lease: the cluster ends the hold if it hears nothing from this process for so many seconds.
@@ -58,6 +60,8 @@ class Lock:
     reentrant: if the thread, the task or an outer lockersh already holds the lock, use that hold.
     servers: addresses to use instead of IPCLOCKER_HOST and client.toml.
     """
+
+    _blocking = True  # for the pickles of earlier versions
 
     def __init__(
         self,
@@ -80,8 +84,10 @@ class Lock:
         hold_limit: float | None = None,
         once: float | None = None,
         once_retry: bool = False,
+        notice: float | None = None,
+        blocking: bool = True,
     ) -> None:
-        _check_timeout(timeout)
+        timeout = _wait_limit(timeout)
         amounts: tuple[_Amount, ...] = ()
         if isinstance(take, dict) or isinstance(slots, dict):
             amounts, take, slots = _amounts(take, slots), None, None
@@ -95,8 +101,14 @@ class Lock:
         mode = "shared" if shared else "exclusive" if slots is None else f"slots {_whole('slots', slots, 1, 2**32 - 1)}"
         self._choice = _choice(*name) if isinstance(name, Choice) else None
         self.name = " ".join(name.names) if isinstance(name, Choice) else _word("lock name", name)
-        if replace is not None and (isinstance(replace, bool) or not 0 < replace <= 3600):
-            raise ValueError(f"replace must be the seconds that the work needs to end, at most 3600, not {replace!r}")
+        if replace is not None and (isinstance(replace, bool) or not 0 < replace <= _MAX_NOTICE):
+            raise ValueError(f"replace must be the seconds that the work needs to end, at most {_MAX_NOTICE}, not {replace!r}")
+        if notice is None:
+            notice = replace or _NOTICE
+        elif replace is not None:
+            raise ValueError("notice and replace exclude each other, because the value of replace is the notice")
+        elif isinstance(notice, bool) or not 0 <= notice <= _MAX_NOTICE:
+            raise ValueError(f"notice must be the seconds that the work needs to end, at most {_MAX_NOTICE}, not {notice!r}")
         self._terms = _Terms(
             mode,
             _duration("the lease", lease),
@@ -111,9 +123,10 @@ class Lock:
             limit=_duration("hold_limit", hold_limit),
             once=_duration("once", once),
             retry=bool(once_retry),
+            notice=_duration("notice", notice or None),
         )
         self._terms.check(self._wish())
-        self._timeout, self._on_lost, self._reentrant = timeout, on_lost, reentrant
+        self._timeout, self._on_lost, self._reentrant, self._blocking = timeout, on_lost, reentrant, blocking
         self._cluster = _Background(lambda: _find_cluster(servers)).result()
         self._turns: _Turns = _Turns()
 
@@ -133,6 +146,11 @@ class Lock:
         """Whether this process got the lock, has not released it, and has seen no loss."""
         request = self._turns.grant()
         return request is not None and request.holds()
+
+    @property
+    def is_locked(self) -> bool:
+        """The same as held, under the name that filelock uses."""
+        return self.held
 
     @property
     def fence(self) -> int | None:
@@ -166,12 +184,12 @@ class Lock:
         request = self._turns.grant()
         return request.lost if request else self._turns.last_lost
 
-    def acquire(self, *, timeout: float | None = None) -> int:
+    def acquire(self, *, timeout: float | None = None, blocking: bool | None = None) -> int:
         """Takes the lock, and returns the fence. Raises Busy, Deadlock, Skipped, Unavailable or Error.
 
-        A timeout replaces the Lock's own. After any exception, the request is withdrawn.
+        timeout and blocking replace the Lock's own. After any exception, the request is withdrawn.
         """
-        use = _Use(self, timeout, blocks_thread=True)
+        use = _Use(self, timeout, blocks_thread=True, blocking=blocking)
         try:
             use.run(use.acquiring())
             return use.fence
@@ -180,9 +198,9 @@ class Lock:
             use.run(use.withdrawing(e))
             raise
 
-    async def acquire_async(self, *, timeout: float | None = None) -> int:
+    async def acquire_async(self, *, timeout: float | None = None, blocking: bool | None = None) -> int:
         """Like acquire, for asyncio. If the task is cancelled, the request is withdrawn."""
-        use = _Use(self, timeout, blocks_thread=False)
+        use = _Use(self, timeout, blocks_thread=False, blocking=blocking)
         try:
             await use.run_async(use.acquiring())
             return use.fence
@@ -221,7 +239,7 @@ class Lock:
             raise ValueError("a reservation can have neither a ticket nor a lease, and cannot run once")
         limit = _duration("the limit", limit) or self._terms.limit
         taker = copy.copy(self)
-        taker._terms = self._terms._replace(secret=os.urandom(16).hex(), limit=limit, lease=_RESERVE_LEASE)
+        taker._terms = self._terms._replace(secret=os.urandom(16).hex(), limit=limit, lease=_RESERVE_LEASE, notice=0)
         taker._on_lost, taker._reentrant = None, False
         with taker:
             request = cast(_Request, taker._turns.grant())
@@ -231,9 +249,15 @@ class Lock:
             return Reservation(taker.granted, taker.slots, request.fence)
 
     def unreserve(self) -> None:
-        """Ends the reservation of this Lock's ticket, or raises Stale. Holds under the ticket keep the lock until they end."""
+        """Ends the reservation of this Lock's ticket, or raises Stale.
+
+        Holds under the ticket keep the lock until they end. Those of other Locks are told to stop.
+        """
         if not self._terms.ticket:
             raise ValueError("unreserve needs a Lock with a ticket")
+        own = self._turns.grant()
+        if own:
+            own.unreserving = True
         request = _Request(_Use(self, None, blocks_thread=True), [])
         _Background(request.unreserve).result()
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import _thread
 import atexit
 import contextlib
 import functools
@@ -68,6 +69,7 @@ class _Request:
         self.slots: dict[str, list[int]] = {}  # by lock
         self.numbers: dict[str, list[int]] = {}  # instead of slots, for amounts by name and whole pools
         self.reserved = False  # the hold has become a reservation, and must stay
+        self.unreserving = False  # the program itself ends the reservation, and wants to finish its work
         self.error: Exception | None = None  # why the lock was not granted
         self.cause = ""  # why the hold was lost
         self.lost = threading.Event()
@@ -98,9 +100,13 @@ class _Request:
             own = "slots"
         return own == "exclusive" or (own == mode and held >= take)
 
+    def _is_copy(self) -> bool:
+        """Reports whether this is the child of a fork, which must leave the parent's hold alone: see _is_green."""
+        return self._call.pid != os.getpid()
+
     def is_wanted(self) -> bool:
         uses = None
-        while uses is not self.uses:
+        while uses is not self.uses and not self._is_copy():
             uses = self.uses
             if any(map(operator.methodcaller("is_open"), uses)):
                 return True
@@ -111,10 +117,10 @@ class _Request:
         return not self.running or self.lender is not None or self.is_wanted()
 
     def holds(self) -> bool:
-        return bool(self.fence) and not self.cause and self._call.pid == os.getpid() and self._lease_left() > 0
+        return bool(self.fence) and not self.cause and not self._is_copy() and self._lease_left() > 0
 
     def keeps_others_out(self) -> bool:
-        """Unlike holds, this is also true while a replaced holder ends its work."""
+        """Unlike holds, this is also true while a holder with notice ends its work."""
         return bool(self.fence) and self._in_cluster and self.is_wanted()
 
     def interrupt(self) -> None:
@@ -125,7 +131,19 @@ class _Request:
         self.running = True  # before the first check of is_wanted: see is_settled
         _requests.add(self)
         try:
-            self._obtain()
+            self._serve()
+            self._finish()
+        except (KeyboardInterrupt, SystemExit):
+            # A greenlet can get the exception of a signal handler. The hub passes it on, and a new greenlet continues here.
+            self._switch(None)
+            _thread.start_new_thread(self.run, ())
+            raise
+
+    def _serve(self) -> None:
+        try:
+            if not self.fence:
+                self._check()
+                self._obtain()
             self._wake()
             self._lose(self._watch_lender(self.lender) if self.lender else self._keep())
         except _Unwanted:
@@ -138,18 +156,21 @@ class _Request:
             else:
                 self.error = e
                 self._wake()
+
+    def _finish(self) -> None:
         if not self.fence:
             self._switch(None)
-        if self._in_cluster and not self.reserved:
+        if self._in_cluster and not self.reserved and not self._is_copy():
             self.give_back(math.inf)  # the tie stays until then, because the program may end first
             if self._conn:
                 self._conn.shutdown(socket.SHUT_RDWR)  # children may still have it open
         self._switch(None)
         _requests.discard(self)
-        with self.bequeathing:
-            self.tie.close()
-            if self._anchor:
-                self._anchor.close()
+        if not self._is_copy():  # a child keeps the hold with these descriptors
+            with self.bequeathing:
+                self.tie.close()
+                if self._anchor:
+                    self._anchor.close()
         self.running = False
         self._wake()
 
@@ -384,6 +405,8 @@ class _Request:
                         probe.close()
                     probe, pinged, due = None, False, now + _PING_INTERVAL
                 _poll([conn, probe] if probe else [conn], min(due, self._call.deadline) - now)
+        except Busy:  # it is an OSError too
+            raise
         except OSError:
             self._drop(conn)
             return None
@@ -465,7 +488,7 @@ class _Request:
                     heard, pending = _lease_clock(), False
                 if conn.cause:
                     return conn.cause
-                if conn.ending:
+                if conn.ending and not (conn.ending == "unreserved" and self.unreserving):
                     self._report(conn.ending)
                 leave = not pending and self.servers.home.seek(self.servers, conn)
                 if leave:

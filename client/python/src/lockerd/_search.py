@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import _socket
 import _thread
 import itertools
 import math
@@ -15,6 +16,7 @@ from typing import Any, Callable, Generic, Sequence, Tuple, TypeVar, cast
 from ._config import _Address, _Cluster
 from ._connection import _Connection, _poll, _Refusal, _Reply, _show
 from ._errors import Error, Unavailable, _log
+from ._host import _is_green
 from ._times import _ANSWER_TIME, _CONNECT_TIME, _HOME_PATIENCE, _HOME_PAUSE, _STAGGER, _TICK
 
 _T = TypeVar("_T")
@@ -84,11 +86,12 @@ class _Name:
     def _resolve(self) -> None:
         host, port = cast(Tuple[str, int], self.server)
         try:
-            found = socket.getaddrinfo(host.encode(), port, type=socket.SOCK_STREAM)
+            # Bytes avoid the import of a codec. eventlet takes only a str, and has other names for the arguments.
+            found = socket.getaddrinfo(host if _is_green() else host.encode(), port, 0, socket.SOCK_STREAM)
             numeric = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV  # keeps the zone of an IPv6 address
             families: dict[int, list[_Address]] = {}
             for family, _, _, _, address in found:
-                families.setdefault(family, []).append((socket.getnameinfo(cast(Any, address), numeric)[0], port))
+                families.setdefault(family, []).append((_socket.getnameinfo(cast(Any, address), numeric)[0], port))
             # The families alternate, so that a broken one costs a single step (RFC 8305).
             self.addresses = [a for row in itertools.zip_longest(*families.values()) for a in row if a]
         except OSError as e:

@@ -76,6 +76,7 @@ class _Terms(NamedTuple):
     once: float = 0
     retry: bool = False
     amounts: tuple[_Amount, ...] = ()
+    notice: float = 0
 
     def check(self, choice: Choice) -> None:
         """Applies the rules of internal/request that concern several options."""
@@ -117,6 +118,8 @@ class _Terms(NamedTuple):
         if self.once:
             conn.require("runs")
             text += f"once {self.once}\nretry {self.retry:d}\n"
+        if self.notice or self.replace:
+            text += f"notice {self.notice or self.replace}\n"
         if self.lease:
             text += f"lease {self.lease}\n"
         if self.priority:
@@ -130,7 +133,6 @@ class _Terms(NamedTuple):
             "take": self.take,
             "newest": int(self.newest),
             "replace": int(self.replace > 0),
-            "notice": self.replace,
             "reason": self.reason,
             "ticket": self.ticket,
             "reserve": self.secret,

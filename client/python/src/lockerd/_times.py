@@ -21,6 +21,8 @@ _LOCAL_POLL = 0.02  # the time between two looks at the processes of this host
 _LENDER_POLL = 10  # the time between two checks of the hold of an outer lockersh
 _TICK = 1  # the longest sleep of any thread
 _CONFIRM_TIME = 1  # with once: after this time, a RENEW confirms that the work has begun
+_NOTICE = 20  # how long the next holder waits for a holder that has been told to stop
+_MAX_NOTICE = 3600
 _MIN_LEASE = 2  # leaves time for an election between two renewals
 _RESERVE_LEASE = 30  # ends a reservation whose requester has died before it could pass the ticket on
 
@@ -39,6 +41,14 @@ def _until(condition: Callable[[], object], deadline: float) -> Iterator[float]:
 def _check_timeout(timeout: float | None) -> None:
     if timeout is not None and not timeout >= 0:
         raise ValueError(f"the timeout must be None or at least 0, not {timeout!r}")
+
+
+def _wait_limit(timeout: float | None) -> float | None:
+    """As in filelock and threading, -1 means no limit. Other negative numbers are mistakes, such as a deadline in the past."""
+    if timeout == -1:
+        return None
+    _check_timeout(timeout)
+    return timeout
 
 
 def _duration(what: str, seconds: float | None) -> float:

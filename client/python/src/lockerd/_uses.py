@@ -13,12 +13,13 @@ import time
 import weakref
 from typing import TYPE_CHECKING, Callable, Iterator, NoReturn
 
-from ._blocks import _Block, _caller, _local
+from ._blocks import _acts_for, _Block, _caller
 from ._children import _watch_workers
 from ._errors import Busy, Deadlock, Error, Lost, Unavailable, _log
+from ._host import _is_green
 from ._request import _Request, _requests
 from ._terms import _MAX_INSIDE, _Call
-from ._times import _PATIENCE, _SHORT_PATIENCE, _TICK, _check_timeout, _lease_clock, _until
+from ._times import _PATIENCE, _SHORT_PATIENCE, _TICK, _lease_clock, _until, _wait_limit
 
 if TYPE_CHECKING:
     from ._lock import Lock
@@ -32,10 +33,11 @@ class _Use:
     Its generators yield how long to sleep, so that run and run_async need no logic of their own.
     """
 
-    def __init__(self, lock: Lock, timeout: float | None, blocks_thread: bool) -> None:
-        _check_timeout(timeout)
+    def __init__(self, lock: Lock, timeout: float | None, blocks_thread: bool, blocking: bool | None = None) -> None:
         self.lock, self.choice = lock, lock._wish()
-        timeout = lock._timeout if timeout is None else timeout
+        timeout = lock._timeout if timeout is None else _wait_limit(timeout)
+        if not (lock._blocking if blocking is None else blocking):
+            timeout = 0
         if timeout == 0 and lock._terms.newest:
             raise ValueError("a request that drops older ones must wait for the lock")
         deadline = time.monotonic() + (math.inf if timeout is None else timeout)
@@ -64,7 +66,7 @@ class _Use:
 
     def report_loss(self, cause: str) -> None:
         """Runs in a thread of its own, which acts for the holder."""
-        _local.acts_for = self.caller
+        _acts_for.set(self.caller)
         self._turns.wake_first()
         if self.lock._on_lost:
             self.lock._on_lost(cause)
@@ -160,6 +162,7 @@ class _Use:
                 if self.lock._reentrant:
                     self._fail(Lost(f"the lock {self.lock.name} was lost; release it before you take it again"))
                 use.ended = True
+                use._notify()  # the cluster may be waiting for this release
         blocks = [block for block in self._turns.open_blocks() if block.caller is self.caller]
         if blocks and not (blocks[-1].use and blocks[-1].use.is_open()):
             self.block, blocks[-1].use = blocks[-1], self
@@ -235,7 +238,8 @@ class _Use:
         in_task = outer.caller is not outer.thread
         if in_task and outer.caller is self.caller and not self._blocks_thread:
             return True
-        if self._blocks_thread and (threading.active_count() == 1 or (in_task and outer.block)):
+        alone = threading.active_count() == 1 and not _is_green()  # the count omits most greenlets
+        if self._blocks_thread and (alone or (in_task and outer.block)):
             return True
         return outer.block is not None and (not in_task or outer.caller is self.caller) and outer.block.encloses_caller()
 
