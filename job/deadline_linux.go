@@ -16,12 +16,15 @@ import (
 //
 // The deadline is a time on CLOCK_BOOTTIME, which keeps counting while the host sleeps. The timer may
 // lack that clock (see kernel.TimerClock), so it only wakes the shepherd. The time itself is stored as the
-// timer's interval, which both processes can read back unchanged.
+// timer's interval, which both processes can read back unchanged. Its lowest bit is pinBit.
 type deadline struct {
 	mu   sync.Mutex
 	fd   int      // -1 after close
 	file *os.File // fd, once it is watched
 }
+
+// pinBit marks a deadline of [Job.ExtendPinned].
+const pinBit time.Duration = 1
 
 func newDeadline() (*deadline, error) {
 	fd, err := unix.TimerfdCreate(kernel.TimerClock(), unix.TFD_CLOEXEC|unix.TFD_NONBLOCK)
@@ -32,15 +35,38 @@ func newDeadline() (*deadline, error) {
 }
 
 // extend moves the deadline forward. It accepts a nil deadline.
-func (d *deadline) extend(until time.Duration) {
+func (d *deadline) extend(until time.Duration, pinned bool) {
 	if d == nil {
 		return
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	until &^= pinBit
+	if pinned {
+		until |= pinBit
+	}
 	if max(until, 1) > d.get() { // the other process may have set a later time
 		d.set(until)
 	}
+}
+
+// unpin clears pinBit. If the deadline has passed, the timer rings again. It accepts a nil deadline.
+func (d *deadline) unpin() {
+	if d == nil {
+		return
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	until := d.get()
+	if until&pinBit != 0 {
+		d.set(until &^ pinBit)
+	}
+}
+
+func (d *deadline) pinned() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.get()&pinBit != 0
 }
 
 func (d *deadline) set(until time.Duration) {

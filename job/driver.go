@@ -2,6 +2,7 @@ package job
 
 import (
 	"os"
+	"slices"
 	"syscall"
 	"time"
 
@@ -68,14 +69,29 @@ func (d *driver) watchDeadline() {
 	d.job.deadline.watch(d.postTick)
 }
 
+// step changes to the tracer's thread once for all actions, because each change can cost a spare thread:
+// see threads.Reserve.
 func (d *driver) step(e herd.Event) {
-	for _, a := range d.Step(e, d) {
-		answer := d.perform(a)
-		if answer != nil {
-			d.step(answer)
+	actions := d.Step(e, d)
+	performAll := func() {
+		for _, a := range actions {
+			answer := d.perform(a)
+			if answer != nil {
+				d.step(answer)
+			}
 		}
 	}
+	if !slices.ContainsFunc(actions, needsTracer) {
+		performAll()
+		return
+	}
+	if d.tracer == nil {
+		d.tracer = newTracer()
+	}
+	d.tracer.onThread(performAll)
 }
+
+func needsTracer(a herd.Action) bool { return a.Verb == herd.Seize || a.Verb == herd.Release }
 
 func (d *driver) perform(a herd.Action) (answer herd.Event) {
 	switch a.Verb {
@@ -86,9 +102,6 @@ func (d *driver) perform(a herd.Action) (answer herd.Event) {
 			processFor(a.Process).signal(a.Signal)
 		}
 	case herd.Seize:
-		if d.tracer == nil {
-			d.tracer = newTracer()
-		}
 		seized := d.tracer.seize(a.Process)
 		if !seized {
 			return herd.Refused{PID: a.Process.PID}
@@ -96,7 +109,7 @@ func (d *driver) perform(a herd.Action) (answer herd.Event) {
 	case herd.Await:
 		awaitStop(a.Process)
 	case herd.Release:
-		released := d.tracer == nil || d.tracer.release()
+		released := d.tracer.release()
 		if released {
 			d.tracer = nil
 			return herd.Released{}
@@ -109,6 +122,8 @@ func (d *driver) perform(a herd.Action) (answer herd.Event) {
 func (d *driver) Now() time.Duration { return time.Since(d.epoch) + 1 }
 
 func (d *driver) Late() bool { return d.timed && d.job.deadline.passed() }
+
+func (d *driver) PinConfirmed() bool { return d.timed && d.job.deadline.pinned() }
 
 func (d *driver) State(p herd.Process) herd.State { return stateOf(p) }
 

@@ -39,7 +39,8 @@ type Options struct {
 	Shepherd bool
 	// If Pause is not nil, the job is paused at its deadline instead of being killed: see [Job.Extend].
 	// It goes on when the deadline is extended. The Job calls Pause after each change. A job that is
-	// [Job.Pinned] is paused only in part. SIGTERM or SIGINT kills a job that stays paused for Grace.
+	// [Job.Pinned] is paused only in part, or not at all: see [Job.ExtendPinned]. SIGTERM or SIGINT kills
+	// a job that stays paused for Grace.
 	Pause func(paused bool)
 	// AnyEnd applies Rest after any end of the command, and to daemons too.
 	AnyEnd bool
@@ -165,8 +166,8 @@ func (j *Job) after(d time.Duration, f func()) { time.AfterFunc(d, func() { j.po
 
 // spareThreads is how many threads the wrapper and the shepherd each reserve before the command starts.
 // Their death would kill the job. Two threads can block for long: for the tracer, and for messages.
-// The others serve short system calls and the network poller.
-const spareThreads = 4
+// The others serve short system calls and the network poller, or wait for a processor on a busy host.
+const spareThreads = 6
 
 // change is one result of wait4(2).
 type change struct {

@@ -26,17 +26,22 @@ func (j *Job) Running() (names []string) {
 }
 
 // Pinned reports whether a part of the job would run on after the deadline: a process that we may not
-// signal, such as one of root below sudo, or the children of a process that /proc hides. Any
-// goroutine may call Pinned.
+// signal, such as one of root below sudo, or the children of a process that /proc hides. A process also
+// pins the job if a program that watches it, such as a debugger, would see the pause. Any goroutine may
+// call Pinned.
 func (j *Job) Pinned() bool { return j.PinnedBy() != "" }
 
 // PinnedBy names a process because of which the job is [Job.Pinned], or returns "".
 func (j *Job) PinnedBy() string {
 	tree := j.tree()
-	if i := slices.IndexFunc(tree, herd.Process.Pins); i >= 0 {
-		return nameOf(tree[i])
+	i := slices.IndexFunc(tree, herd.Process.Pins)
+	switch {
+	case i < 0:
+		return ""
+	case tree[i].Watched():
+		return nameOf(tree[i]) + " under " + nameOf(herd.Process{PID: tree[i].Watcher})
 	}
-	return ""
+	return nameOf(tree[i])
 }
 
 func nameOf(p herd.Process) string {

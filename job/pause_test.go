@@ -2,6 +2,9 @@ package job
 
 import (
 	"os"
+	"os/exec"
+	"strconv"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -51,7 +54,7 @@ func (p *pausable) count() int {
 func (p *pausable) move(t *testing.T, by time.Duration) {
 	p.deadline.mu.Lock()
 	defer p.deadline.mu.Unlock()
-	p.deadline.set(bootTime(t) + by)
+	p.deadline.set((bootTime(t) + by) &^ pinBit)
 }
 
 // pause lets the deadline pass, and returns the number of steps when no process runs any more.
@@ -138,16 +141,87 @@ func TestStoppedShepherdKeepsTheDeadline(t *testing.T) {
 	testwait.Until(t, "the command to continue", func() bool { return !isStopped(p.CommandPID()) })
 }
 
-func TestJobWithADebuggerIsPausedAndGoesOn(t *testing.T) {
-	strace := testenv.NeedProgram(t, "strace")
-	p := startPausable(t, strace+` -f -o /dev/null sh -c '`+steps+`'`)
-	for range 3 {
-		before := p.pause(t)
-		time.Sleep(herd.CheckInterval)
-		if got := p.count(); got != before {
-			t.Errorf("the paused job took %d steps", got-before)
-		}
-		p.move(t, time.Hour)
-		testwait.Until(t, "further steps", func() bool { return p.count() > before+2 })
+// spins is like steps, but makes no child. So nothing but a pause makes it stop for a debugger.
+const spins = `until test -e "$STEPS.end"; do echo >>"$STEPS"; i=0; while [ $i -lt 2000 ]; do i=$((i+1)); done; done`
+
+// finish ends the steps. The job must have made them all, and must end normally.
+func (p *pausable) finish(t *testing.T) {
+	t.Helper()
+	before := p.count()
+	testwait.Until(t, "further steps", func() bool { return p.count() > before+2 })
+	err := os.WriteFile(p.file+".end", nil, 0o600)
+	if err != nil {
+		t.Fatal(err)
 	}
+	if exit := p.Wait(); exit != (Exit{}) {
+		t.Errorf("got %+v, want a normal end", exit)
+	}
+}
+
+func (p *pausable) pauseAndGoOn(t *testing.T) {
+	t.Helper()
+	before := p.pause(t)
+	time.Sleep(herd.CheckInterval)
+	if got := p.count(); got != before {
+		t.Errorf("the paused job took %d steps", got-before)
+	}
+	p.move(t, time.Hour)
+	testwait.Until(t, "further steps", func() bool { return p.count() > before+2 })
+}
+
+const underGDB = `gdb -nx -q -batch -return-child-result -ex run --args `
+
+func TestPauseHarmsNoProgramThatWatchesTheJob(t *testing.T) {
+	for _, c := range []struct{ name, program, script string }{
+		{"strace", "strace", `strace -f -o /dev/null sh -c '` + steps + `'`},
+		{"strace beside", "strace", `strace -D -e trace=none -o /dev/null sh -c '` + spins + `'`},
+		{"gdb", "gdb", underGDB + `sh -c '` + spins + `' >/dev/null`},
+		{"gdb and a handler", "gdb", underGDB + `sh -c 'trap "exit 1" WINCH; ` + spins + `' >/dev/null`},
+		{"script", "script", `SHELL=/bin/sh script -qec '` + steps + `' /dev/null </dev/null`},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			testenv.NeedProgram(t, c.program)
+			p := startPausable(t, c.script)
+			p.pauseAndGoOn(t)
+			p.pauseAndGoOn(t)
+			p.finish(t)
+		})
+	}
+}
+
+// blocksSignals executes its arguments with all signals blocked.
+const blocksSignals = `env --block-signal `
+
+func TestJobThatCannotBePausedUnseenIsPinned(t *testing.T) {
+	testenv.NeedProgram(t, "gdb")
+	p := startPausable(t, underGDB+blocksSignals+`bash -c '`+spins+`' >/dev/null`)
+	if by := p.PinnedBy(); !strings.Contains(by, "under gdb (") {
+		t.Fatalf("the job is pinned by %q, want a process under gdb", by)
+	}
+	p.deadline.mu.Lock()
+	p.deadline.set(bootTime(t) | pinBit)
+	p.deadline.mu.Unlock()
+	time.Sleep((maxNudges + 2) * herd.CheckInterval)
+	p.finish(t)
+}
+
+func TestTracerOutsideTheJobPinsItButDoesNotKeepItRunning(t *testing.T) {
+	testenv.NeedRoot(t, "Yama may forbid attaching to another process")
+	p := startPausable(t, spins)
+	if p.Pinned() {
+		t.Fatalf("a plain job is pinned by %s", p.PinnedBy())
+	}
+	strace := exec.Command(testenv.NeedProgram(t, "strace"), "-e", "trace=none", "-o", os.DevNull, "-p", strconv.Itoa(p.CommandPID()))
+	err := strace.Start()
+	if err != nil {
+		t.Fatal(err)
+	}
+	testwait.Until(t, "the pin", func() bool { return strings.Contains(p.PinnedBy(), "under strace (") })
+	p.ExtendPinned(bootTime(t) + 2*time.Hour)
+	p.Unpin()
+	if p.deadline.pinned() {
+		t.Error("the pin still counts as confirmed after Unpin")
+	}
+	p.pauseAndGoOn(t)
+	p.finish(t) // that ends strace, and the job reaps it
 }

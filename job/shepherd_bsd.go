@@ -17,8 +17,10 @@ func isShepherd(int) bool { return false }
 
 type deadline struct{}
 
-func (*deadline) extend(time.Duration) {}
-func (*deadline) isSet() bool          { return false }
-func (*deadline) close()               {}
-func (*deadline) passed() bool         { return false }
-func (*deadline) watch(func())         {}
+func (*deadline) extend(time.Duration, bool) {}
+func (*deadline) unpin()                     {}
+func (*deadline) pinned() bool               { return false }
+func (*deadline) isSet() bool                { return false }
+func (*deadline) close()                     {}
+func (*deadline) passed() bool               { return false }
+func (*deadline) watch(func())               {}

@@ -116,21 +116,19 @@ func (s *shepherd) start(o *opening) (r report) {
 	}
 	s.job = newJob(Options{Signals: s.signals})
 	s.job.pid, s.job.deadline = os.Getpid(), s.deadline
-	started := make(chan error)
-	go func() {
-		runtime.LockOSThread() // the kernel kills the command when this thread ends
-		defer runtime.UnlockOSThread()
-		var err error
-		s.job.command, err = o.fork(s.link.received)
-		if started <- err; err == nil {
-			s.job.reapChildren()
-		}
-	}()
-	if err := <-started; err != nil {
+	// The kernel kills the command when the forking thread ends. No thread of a shepherd does, because no
+	// goroutine ends while it is locked to one. So the reaping needs no locked thread: see threads.Reserve.
+	var err error
+	runtime.LockOSThread()
+	s.job.forker.Store(int32(unix.Gettid()))
+	s.job.command, err = o.fork(s.link.received)
+	runtime.UnlockOSThread()
+	if err != nil {
 		r.Errno = syscall.EIO
 		errors.As(err, &r.Errno)
 		return r
 	}
+	go s.job.reapChildren()
 	s.herd = newDriver(s.job, o.Terms)
 	s.herd.handle(herd.Started{Command: s.job.command, Session: sessionOf(0)})
 	// A kill of the job's group must spare the shepherd. A new group in the same session would not do:

@@ -71,7 +71,14 @@ func (j *Job) Bequeath(will []byte) {
 // Extend sets the job's deadline, a time on CLOCK_BOOTTIME, or moves it forward. At the deadline the
 // shepherd kills or pauses the job, even if we are stopped or hang. The first call must come before
 // Open. Any goroutine may call Extend, and it never blocks. Without Options.Shepherd, it does nothing.
-func (j *Job) Extend(until time.Duration) { j.deadline.extend(until) }
+func (j *Job) Extend(until time.Duration) { j.deadline.extend(until, false) }
+
+// ExtendPinned is [Job.Extend] after a renewal that has told the cluster that the job is [Job.Pinned]. The
+// lock then stays after the deadline. So the job runs on if a pause would harm a program that watches it.
+func (j *Job) ExtendPinned(until time.Duration) { j.deadline.extend(until, true) }
+
+// Unpin takes the promise of [Job.ExtendPinned] back. Call it before the cluster is told that the pin has ended.
+func (j *Job) Unpin() { j.deadline.unpin() }
 
 // Alone is closed if the shepherd is killed before the job is over. The command is then killed too,
 // and this process takes the shepherd's place.

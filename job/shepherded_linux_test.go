@@ -31,7 +31,7 @@ func TestOldNewsOfAStoppedShepherdLeavesTheCommandRunning(t *testing.T) {
 		defer d.close()
 		j.pid, j.command, j.deadline = sleeper(), sleeper(), d
 		if late {
-			d.extend(1)
+			d.extend(1, false)
 		}
 		s := newSupervisor(j, newDriver(j, herd.Terms{}))
 		s.phase = phaseRunning

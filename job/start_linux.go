@@ -27,6 +27,7 @@ func (j *Job) wait(path string, sock int, started chan<- error) {
 		j.pid, err = forkGate(sock, path, j.opts.Argv)
 	}
 	_ = unix.Close(sock)
+	j.forker.Store(int32(unix.Gettid()))
 	if started <- err; err == nil {
 		j.reapChildren()
 	}
@@ -35,11 +36,17 @@ func (j *Job) wait(path string, sock int, started chan<- error) {
 // reapChildren delivers every result of wait4(2), until no child is left or no more are wanted.
 func (j *Job) reapChildren() {
 	defer close(j.changes)
-	j.forker.Store(int32(unix.Gettid()))
 	for {
 		var status syscall.WaitStatus
 		pid, err := syscall.Wait4(-1, &status, syscall.WUNTRACED|syscall.WCONTINUED, nil)
-		if err != syscall.EINTR && (err != nil || !j.deliver(change{pid, status})) {
+		if err == syscall.EINTR || err == nil && status.Stopped() && status>>16 == unix.PTRACE_EVENT_STOP {
+			continue // a pause causes such a stop for each thread of the job
+		}
+		if err != nil {
+			return
+		}
+		more := j.deliver(change{pid, status})
+		if !more {
 			return
 		}
 	}

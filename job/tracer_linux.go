@@ -2,6 +2,7 @@ package job
 
 import (
 	"net"
+	"os"
 	"path"
 	"runtime"
 	"strconv"
@@ -20,11 +21,12 @@ import (
 // kills the seized threads.
 //
 // The kernel accepts requests for a tracee only from the thread that has seized it. So a tracer has a
-// thread of its own, until nothing is seized any more.
+// thread of its own, until nothing is seized any more. Call seize and release through onThread.
 type tracer struct {
 	calls     chan func()
 	allowed   bool                  // we may call ptrace
 	seized    map[int]bool          // by thread id
+	nudges    map[int]int           // by thread id: see nudge
 	inner     map[int]*net.UnixConn // by pid: the shepherds of inner jobs, which pause their own trees
 	delegated map[int]bool          // by pid, for each process of the pause: whether such a shepherd covers it
 }
@@ -32,7 +34,8 @@ type tracer struct {
 func newTracer() *tracer {
 	p := &tracer{
 		calls: make(chan func()), allowed: kernel.CheckTrace() == nil,
-		seized: make(map[int]bool), inner: make(map[int]*net.UnixConn), delegated: make(map[int]bool),
+		seized: make(map[int]bool), nudges: make(map[int]int),
+		inner: make(map[int]*net.UnixConn), delegated: make(map[int]bool),
 	}
 	go func() {
 		runtime.LockOSThread()
@@ -62,15 +65,13 @@ func (p *tracer) seize(process herd.Process) (seized bool) {
 	case process.Start == 0: // /proc does not show its threads
 		return false
 	}
-	p.onThread(func() {
-		for before := -1; before != len(p.seized); { // a thread may start another one meanwhile
-			threads, err := procfs.Of(pid).Threads()
-			before, seized = len(p.seized), err == nil
-			for _, thread := range threads {
-				seized = p.seizeThread(thread) && seized
-			}
+	for before := -1; before != len(p.seized); { // a thread may start another one meanwhile
+		threads, err := procfs.Of(pid).Threads()
+		before, seized = len(p.seized), err == nil
+		for _, thread := range threads {
+			seized = p.seizeThread(pid, thread) && seized
 		}
-	})
+	}
 	return seized
 }
 
@@ -86,7 +87,7 @@ func (p *tracer) delegate(pid int) bool {
 }
 
 // seizeThread reports whether the thread can no longer execute its program.
-func (p *tracer) seizeThread(thread procfs.Dir) bool {
+func (p *tracer) seizeThread(pid int, thread procfs.Dir) bool {
 	tid, _ := strconv.Atoi(path.Base(string(thread)))
 	if p.seized[tid] {
 		return true
@@ -97,7 +98,7 @@ func (p *tracer) seizeThread(thread procfs.Dir) bool {
 		_ = unix.PtraceInterrupt(tid) // fails only if the thread has ended
 		return true
 	}
-	other := tracerOf(thread)
+	other := processOfThread(tracerOf(thread))
 	s, err := thread.Stat()
 	const exiting = 0x4 // PF_EXITING
 	switch {
@@ -105,33 +106,45 @@ func (p *tracer) seizeThread(thread procfs.Dir) bool {
 		return procfs.Gone(err) && probe(tid) == unix.ESRCH // otherwise it has just become hidden
 	case s.Flags&exiting != 0:
 		return true
+	case other == 0 || !descends(other, os.Getpid()):
+		return false
+	case s.State == 't': // its tracer is paused too, and cannot continue it
+		return true
 	}
-	// A paused tracer cannot continue its stopped tracee. CRIU runs only its own code in a tracee.
-	_, inJob := p.delegated[other]
-	return p.seized[other] && s.State == 't' || inJob && procfs.Of(other).Name() == "criu"
+	return isCRIU(other) || p.nudge(pid, thread, s) // CRIU runs only its own code in a tracee
 }
 
-func tracerOf(thread procfs.Dir) int {
-	text, _ := thread.Status("TracerPid")
-	tid, _ := strconv.Atoi(text)
-	return tid
+// maxNudges is how many signals may fail to stop a thread. The first may come before its tracer is paused.
+const maxNudges = 3
+
+// nudge stops a thread whose tracer is part of the job: see nudgeFor. The herd repeats the call at each
+// check while the thread runs. nudge reports false if the thread keeps blocking the signal, or takes it
+// by sigwait(3).
+func (p *tracer) nudge(pid int, thread procfs.Dir, s procfs.Stat) bool {
+	tid := int(s.PID)
+	sig, blocked := nudgeFor(thread)
+	pending, _ := thread.Signals("SigPnd")
+	if inMask(pending, sig) && (!blocked || s.State == 'D') { // it lacks a processor, or waits in vfork(2)
+		return true
+	}
+	p.nudges[tid]++
+	return p.nudges[tid] <= maxNudges && unix.Tgkill(pid, tid, sig) == nil
 }
 
 // release lets the threads go on. A thread that is still in a system call cannot be let go yet, so the
 // caller repeats release until it returns true. That ends the tracer.
 func (p *tracer) release() (done bool) {
 	clear(p.delegated)
+	clear(p.nudges)
 	for pid, c := range p.inner {
 		endPause(c)
 		delete(p.inner, pid)
 	}
-	p.onThread(func() {
-		for tid := range p.seized {
-			if detach(tid) || tracerOf(procfs.Of(tid)) != unix.Gettid() {
-				delete(p.seized, tid)
-			}
+	for tid := range p.seized {
+		if detach(tid) || tracerOf(procfs.Of(tid)) != unix.Gettid() {
+			delete(p.seized, tid)
 		}
-	})
+	}
 	if done = len(p.seized) == 0; done {
 		close(p.calls)
 	}

@@ -29,6 +29,7 @@ func stateOf(p herd.Process) herd.State {
 type tracer struct{}
 
 func newTracer() *tracer                { return nil }
+func (*tracer) onThread(f func())       { f() }
 func (*tracer) seize(herd.Process) bool { return false }
 func (*tracer) release() bool           { return true }
 func awaitStop(herd.Process)            {}

@@ -22,6 +22,7 @@ func treeOf(root int, job *herd.Progress) (tree []herd.Process) {
 			Hidden: p.hidden, Barred: probe(p.pid) == syscall.EPERM,
 		})
 	}
+	findWatchers(root, tree)
 	if !complete || kernel.CheckTree() != nil {
 		tree = append(tree, herd.Process{PID: unknownChild, Barred: true})
 	}

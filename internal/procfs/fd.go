@@ -4,6 +4,7 @@ import (
 	"iter"
 	"os"
 	"strconv"
+	"syscall"
 )
 
 // FDs lists the open descriptors in ascending order. For [Self], the list includes the descriptor
@@ -30,6 +31,27 @@ func (d Dir) OpenFiles() (iter.Seq2[int, string], error) {
 func (d Dir) FDInfo(fd int) (flags uint64, mount int, ok bool) {
 	text, _ := d.read("fdinfo/"+strconv.Itoa(fd), maxFile)
 	return parseFDInfo(text)
+}
+
+// ReadsSignal reports whether the process receives a signal through a signalfd(2).
+func (d Dir) ReadsSignal(sig syscall.Signal) bool {
+	bit := uint64(1) << (sig - 1)
+	blocked, _ := d.Signals("SigBlk")
+	if blocked&bit == 0 {
+		return false
+	}
+	files, _ := d.OpenFiles()
+	for fd, name := range files {
+		if name != "anon_inode:[signalfd]" {
+			continue
+		}
+		text, _ := d.read("fdinfo/"+strconv.Itoa(fd), maxFile)
+		mask, _ := strconv.ParseUint(field(text, "sigmask"), 16, 64)
+		if mask&bit != 0 {
+			return true
+		}
+	}
+	return false
 }
 
 func parseFDInfo(text string) (flags uint64, mount int, ok bool) {

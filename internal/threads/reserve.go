@@ -12,6 +12,10 @@ import (
 
 // Reserve starts threads until n are idle. With one processor (see [Limit]), a program needs a
 // thread for each goroutine that is in a system call, and one for the network poller.
+//
+// A change to or from a goroutine that is locked to its thread needs an idle thread too. On a busy host,
+// the thread of the previous change may still wait for a processor, and is not idle until then. So a
+// quick series of such changes uses up any reserve, and a program must avoid it.
 func Reserve(n int) {
 	var locked, ended sync.WaitGroup
 	locked.Add(n)

@@ -13,6 +13,7 @@
 //   - No process is ended unless the job was asked to end, has lost its lock, or its [Terms] say so.
 //   - After the deadline, a process runs only if the job is over, or a process pins it ([Process.Pins]).
 //   - After a pause, all processes run as before. A process that somebody else had stopped stays stopped.
+//   - A process with a Watcher gets SIGSTOP only if the lock could move, or for an outer job.
 //   - A job that is ended during a pause takes no further step.
 //   - A job that has lost its lock is over only when all its processes have ended, daemons too.
 package herd

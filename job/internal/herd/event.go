@@ -12,6 +12,8 @@ type View interface {
 	Now() time.Duration
 	// Late reports whether the job has a deadline, and that deadline has passed.
 	Late() bool
+	// PinConfirmed reports whether the cluster knows that the job is pinned, so that its lock stays.
+	PinConfirmed() bool
 	// Children lists the subreaper's children, with the zombies.
 	Children() []Child
 	// Adopted is a cheaper Children for the census, which runs all the time. It may leave out
@@ -29,10 +31,15 @@ type Process struct {
 	Start                uint64
 	Hidden               bool // its children cannot be listed
 	Barred               bool // it cannot be signalled
+	Traced               bool // it has a tracer other than the herd
+	Watcher              int  // only SIGSTOP can pause it, and this process would see that; 0 for none
 }
 
 // Pins reports whether the process, or one below it, would run on after the deadline.
-func (p Process) Pins() bool { return p.Hidden || p.Barred }
+func (p Process) Pins() bool { return p.Hidden || p.Barred || p.Watched() }
+
+// Watched reports whether a pause of the process may harm its Watcher.
+func (p Process) Watched() bool { return p.Watcher != 0 }
 
 // Child is an entry of [View.Children]. Only [View.Adopted] sets Leaderless, Shepherd and Attached.
 type Child struct {

@@ -18,6 +18,7 @@ const (
 type simProcess struct {
 	Process
 	untraceable                 bool
+	watched                     bool // its parent would see a SIGSTOP
 	stubborn                    bool // it ignores all signals that it can
 	shepherd, monitor, attached bool
 	busy                        bool // it is in a system call, so it neither stops nor can be released
@@ -32,14 +33,15 @@ func (p *simProcess) runs() bool { return !p.seized && !p.stopped }
 
 // host is a model of the kernel, with a herd on it.
 type host struct {
-	herd    Herd
-	now     time.Duration
-	late    bool
-	all     []*simProcess // parents first
-	zombies []zombie
-	lastPID int
-	looks   int          // calls of Tree and State
-	acted   func(Action) // called before each action
+	herd      Herd
+	now       time.Duration
+	late      bool
+	confirmed bool          // the cluster knows of a pin
+	all       []*simProcess // parents first
+	zombies   []zombie
+	lastPID   int
+	looks     int          // calls of Tree and State
+	acted     func(Action) // called before each action
 }
 
 type zombie struct {
@@ -69,6 +71,9 @@ func (h *host) fork(parent int, p simProcess, setsid bool) {
 	} else if parent != reaper {
 		p.Session = h.find(parent).Session
 	}
+	if p.watched {
+		p.Watcher, p.untraceable = parent, true
+	}
 	h.all = append(h.all, &p)
 }
 
@@ -93,7 +98,7 @@ func (h *host) signal(p *simProcess, sig syscall.Signal) {
 		p.stopping, p.stopped = p.stopping || p.runs(), true
 	case sig == syscall.SIGCONT:
 		p.stopped = false
-	case !p.stubborn:
+	case !p.stubborn && sig != syscall.SIGCHLD:
 		p.pending = sig
 	}
 	h.deliver(p)
@@ -188,6 +193,8 @@ func (h *host) killShepherd() {
 
 func (h *host) Now() time.Duration { return h.now }
 func (h *host) Late() bool         { return h.late }
+
+func (h *host) PinConfirmed() bool { return h.confirmed }
 
 func (h *host) Children() (children []Child) {
 	for _, p := range h.all {

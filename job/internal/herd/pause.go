@@ -15,6 +15,8 @@ const (
 	// passInterval is how often a paused herd lists all its processes without a reason. Only a
 	// process that pins the job can have added any.
 	passInterval = 15 * time.Second
+	// sparedInterval is how often a herd looks whether a late job must still be spared.
+	sparedInterval = time.Second
 )
 
 // pause is the state of a paused job.
@@ -36,9 +38,9 @@ type member struct {
 	awaited bool // a child's SIGSTOP has waited for it since it began to run
 }
 
-// loose reports whether the member may run: SIGCONT can continue it, or it is still in a system
-// call, which may be a fork.
-func (m *member) loose() bool { return m.refused || !m.still }
+// loose reports whether the member may run: SIGCONT or its tracer can continue it, or it is still in a
+// system call, which may be a fork.
+func (m *member) loose() bool { return m.refused || m.Traced || !m.still }
 
 func (e OuterPause) apply(s *step) {
 	if e.Begins {
@@ -59,6 +61,8 @@ func (Released) apply(s *step) { s.Releasing = false }
 // keepDeadline brings the job in line with its deadline, and with the pauses of outer jobs.
 func (s *step) keepDeadline() {
 	wanted := !s.finished() && (s.late || s.pause.outer > 0)
+	spared := wanted && s.spares()
+	wanted = wanted && !spared
 	switch {
 	case wanted && s.late && !s.Pause:
 		s.Expired = true
@@ -74,10 +78,19 @@ func (s *step) keepDeadline() {
 		s.resume()
 	}
 	s.pause = pause{outer: s.pause.outer}
+	if spared {
+		s.pause.passAt = s.now + sparedInterval
+	}
 	if s.Releasing && !wanted {
 		s.do(Release, Process{})
 		s.pause.checkAt = s.now + CheckInterval
 	}
+}
+
+// spares reports whether a late job runs on. Its lock cannot move, and a pause could harm it.
+func (s *step) spares() bool {
+	return s.Pause && !s.Held && s.pause.outer == 0 && !s.doomed() &&
+		s.view.PinConfirmed() && slices.ContainsFunc(s.view.Tree(), Process.Watched)
 }
 
 // hold begins or keeps a pause.
@@ -151,6 +164,10 @@ func (e Refused) apply(s *step) {
 	if parent := s.pause.byPID[m.Parent]; parent != nil && !parent.awaited {
 		parent.awaited = true
 		s.do(Await, parent.Process)
+	}
+	// A process has at most one SIGCHLD pending. This one has no cause, and hides that of the stop.
+	if parent := s.pause.byPID[m.Parent]; parent != nil && m.Watcher == m.Parent {
+		s.send(syscall.SIGCHLD, parent.Process)
 	}
 	m.ours = true
 	s.send(syscall.SIGSTOP, m.Process)

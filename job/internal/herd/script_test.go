@@ -24,9 +24,11 @@ import (
 //
 //	fork PARENT [setsid] [TRAIT]...   a parent of 1 makes an orphan
 //	setsid PID, return PID            the latter ends the system call of a busy process
+//	continue PID                      its tracer lets it run
 //	exit PID [CODE], kill PID SIGNAL  the signal comes from outside
 //	cancel SIGNAL, pass SIGNAL, lose  orders of the wrapper
 //	late, renew                       the deadline passes, or is extended
+//	pin, unpin                        the cluster has confirmed a pin, or is about to learn of its end
 //	outer begins|ends|killed
 //	killed wrapper|shepherd [reaping] the shepherd has reaped the command, and not said so
 //	reuse PID                         the next process gets this pid
@@ -34,8 +36,8 @@ import (
 //	looks                             how often the herd has read the tree or a state since the last "looks"
 //
 // After a line that ends with "unnoticed", the herd gets no event. The traits are untraceable, hidden,
-// barred, stubborn, shepherd, monitor, attached, busy and forks: see simProcess. The output has the events that cause
-// actions or change the progress.
+// barred, traced, watched, stubborn, shepherd, monitor, attached, busy and forks: see simProcess. The output has the
+// events that cause actions or change the progress.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
@@ -77,9 +79,9 @@ func termsOf(has func(string) bool) Terms {
 
 func traitsOf(has func(string) bool) simProcess {
 	return simProcess{
-		Process:     Process{Hidden: has("hidden"), Barred: has("barred")},
+		Process:     Process{Hidden: has("hidden"), Barred: has("barred"), Traced: has("traced")},
 		untraceable: has("untraceable"), stubborn: has("stubborn"), shepherd: has("shepherd"), busy: has("busy"), forksOnStop: has("forks"),
-		monitor: has("monitor"), attached: has("attached"),
+		monitor: has("monitor"), attached: has("attached"), watched: has("watched"),
 	}
 }
 
@@ -116,6 +118,10 @@ func (h *host) play(t *testing.T, words []string) {
 		h.late, event = true, Tick{}
 	case "renew":
 		h.late, span = false, CheckInterval
+	case "pin", "unpin":
+		h.confirmed, event = words[0] == "pin", Tick{}
+	case "continue":
+		p.seized = false
 	case "outer":
 		event = OuterPause{Begins: has("begins"), Killed: has("killed")}
 	case "reuse":

@@ -38,7 +38,11 @@ func TestRandomJobsKeepTheInvariants(t *testing.T) {
 		s.script = []string{fmt.Sprint("# seed ", seed), first}
 		s.host = newHost(termsOf(has), traitsOf(has), s.checkAction)
 		for len(s.script) < 80 && !s.herd.Over() {
+			spared := s.late && s.maySpare()
 			s.run(s.choose())
+			if spared { // the lock stays, so the herd may take its time to notice that the watcher has left
+				s.run(fmt.Sprint("wait ", sparedInterval))
+			}
 			s.run("wait 200ms")
 			s.checkProcesses()
 		}
@@ -67,7 +71,12 @@ func (s *simulation) require(ok bool, format string, args ...any) {
 	}
 }
 
-func (s *simulation) mustPause() bool { return s.late || s.outer }
+func (s *simulation) mustPause() bool { return s.late && !s.maySpare() || s.outer }
+
+// maySpare reports whether the lock stays, and a pause that has not begun would harm the job.
+func (s *simulation) maySpare() bool {
+	return s.confirmed && s.herd.Pause && !s.herd.Held && slices.ContainsFunc(s.Tree(), Process.Watched)
+}
 
 func (s *simulation) endWithin(d time.Duration) {
 	s.mayKill = true
@@ -83,7 +92,7 @@ func (s *simulation) choose() string {
 	switch n := s.random.IntN(100); {
 	case n < 35 && p.runs() && !s.mustPause() && len(s.all) < 12 && !s.herd.Stuck:
 		return fmt.Sprint("fork ", s.oneOf("1", fmt.Sprint(p.PID), fmt.Sprint(p.PID)), s.oneOf("", " setsid"), s.oneOf("", " untraceable"),
-			s.some("stubborn", "forks", s.oneOf("hidden", "barred")))
+			s.some("stubborn", "forks", s.oneOf("hidden", "barred", "watched")))
 	case n < 35:
 	case n < 42 && p.runs() && !s.mustPause():
 		return fmt.Sprint("exit ", p.PID)
@@ -101,6 +110,8 @@ func (s *simulation) choose() string {
 	case n < 72 && s.deadBy == 0:
 		return "renew"
 	case n < 72:
+	case n > 94 && !s.herd.Held:
+		return s.oneOf("pin", "pin", "unpin")
 	case n < 76 && s.deadBy == 0:
 		s.outer = !s.outer
 		return map[bool]string{true: "outer begins", false: "outer ends"}[s.outer]
@@ -115,7 +126,7 @@ func (s *simulation) choose() string {
 		return "cancel " + s.oneOf("TERM", "INT")
 	case n < 83 && s.deadBy == 0:
 		s.cutShort = true
-		if s.mustPause() {
+		if s.late || s.outer {
 			s.endWithin(0)
 		}
 		return "killed " + s.oneOf("wrapper", "shepherd")
@@ -128,7 +139,7 @@ func (s *simulation) checkAction(a Action) {
 	switch {
 	case a.Verb == Release || a.Signal == syscall.SIGCONT:
 		s.require(!s.mustPause() || len(s.all) == 0, "%s lets the job run during a pause", describe(a))
-	case a.Verb != Send || p == nil:
+	case a.Verb != Send || p == nil || a.Signal == syscall.SIGCHLD:
 	case a.Signal == syscall.SIGSTOP:
 		parent := s.find(p.Parent)
 		s.require(parent == nil || parent.Barred || p.stopped || !parent.runs() && !parent.stopping, "the parent can see %s", describe(a))
