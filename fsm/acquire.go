@@ -22,7 +22,7 @@ func (m *Machine) acquire(ask Ask, a Acquire) Result {
 	returned := a.Returned
 	a.Returned = false // a waiter keeps the time instead
 	if a.Wants().Pass.Fence != 0 {
-		return m.admitGuest(ask, a)
+		return m.admitGuest(ask, a, returned)
 	}
 
 	// First look for the claimant's hold and waiters on all the named locks. Suppose it asked for a
@@ -147,7 +147,7 @@ func (m *Machine) reenter(ask Ask, a Acquire, c *claim) Result {
 	}
 	t, d := a.Wants(), h.Details()
 	otherAmount := !h.hasAmountsOf(&a) || h.Mode != Slots && t.Take > 0 && len(h.Locks) != int(t.Take)
-	if d.Pass != t.Pass || d.Guests != a.Guests || d.Part != a.divides() || otherAmount && h.Under() == 0 {
+	if d.Pass != t.Pass || d.OwnSeal != t.OwnSeal || d.Guests != a.Guests || d.Part != a.divides() || otherAmount && h.Under() == 0 {
 		return refused(fmt.Sprintf("this owner already holds %[1]s, and now takes another amount or has another ticket: release %[1]s first", brief(h.Locks[0])))
 	}
 	m.supersede(c, ask)
@@ -251,6 +251,7 @@ func sameRequest(a, b Acquire) bool {
 func (m *Machine) Repeats(a Acquire) bool {
 	ask, ok := m.Heir(0, a.Owner, a.ID, a.Locks)
 	hold, wait := m.Claim(ask)
+	m.resolveTicket(&a)
 	m.resolveTake(&a, m.asks[ask])
 	return ok && (hold != nil || wait != nil && a.Block && sameRequest(wait.Request, a))
 }

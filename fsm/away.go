@@ -15,6 +15,7 @@ func (m *Machine) nodesAway(c NodesAway) Result {
 		}
 	}
 	slices.SortFunc(claims, byAge)
+	m.passOverParts(claims...)
 	m.passOver(slices.DeleteFunc(claims, func(c *claim) bool { return c.aside })...)
 	for _, n := range lost {
 		m.nodeLost(n, OrderNodeAway)
@@ -33,9 +34,11 @@ func (m *Machine) nodesBack(nodes ...Incarnation) Result {
 		}
 	}
 	slices.SortFunc(claims, byAge)
+	parts := m.returningParts(claims...)
 	claims = slices.DeleteFunc(claims, func(c *claim) bool { return m.belongsAside(c.wait) })
-	m.noteMissedFailovers(claims...)
+	m.noteMissedFailovers(slices.Concat(claims, parts)...)
 	m.requeue(claims...)
+	m.requeueParts(parts)
 	m.grantWaiters()
 	return Result{}
 }
@@ -46,7 +49,6 @@ func (m *Machine) belongsAside(w *Wait) bool { return w.Request.parent() != 0 ||
 // passOver sets waiters aside, with an event for each. The caller must call grantWaiters, since
 // the waiters behind them may be granted now.
 func (m *Machine) passOver(claims ...*claim) {
-	m.partsDirty = true
 	for _, c := range claims {
 		c.setAside()
 		m.events = append(m.events, m.waitEvent(EventAway, c.wait))
@@ -70,7 +72,6 @@ func (c *claim) setAside() {
 // requeue puts waiters that were set aside back into their queues. The caller must
 // pass them sorted by ticket, because requeue makes their events in the order of the arguments.
 func (m *Machine) requeue(claims ...*claim) {
-	m.partsDirty = true
 	for _, c := range slices.SortedFunc(slices.Values(claims), byRank) {
 		m.want(&c.wait.Request)
 		for i := range c.seats() {

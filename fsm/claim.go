@@ -21,6 +21,8 @@ type claim struct {
 	timer int  // position in Machine.deadlines, or noTimer
 	aside bool // the waiter is set aside: see Machine.belongsAside
 
+	absent bool // the waiter is for a part, and is passed over
+
 	sole    [1]seat // its seat, if it has only one lock
 	several *[]seat // otherwise its seats; never reallocated, since lists point into them
 
@@ -92,8 +94,8 @@ func (m *Machine) addHold(h *Hold) *claim {
 	c := &claim{hold: h, timer: noTimer}
 	m.holds.add(uint64(h.Fence), h, c)
 	m.index(c)
-	m.addGuest(c)
 	m.addSeats(c, h.Locks)
+	m.countGuest(c, 1)
 	m.countNesting(m.nesting, c, 1)
 	return c
 }
@@ -103,7 +105,7 @@ func (m *Machine) addWait(w *Wait) *claim {
 	m.waits.add(uint64(w.Ticket), w, c)
 	m.index(c)
 	m.addSeats(c, w.Request.Locks)
-	m.addGuest(c)
+	m.countGuest(c, 1)
 	m.countNesting(m.nesting, c, 1)
 	m.byTicket.count(rank{ticket: w.Ticket}, &c.seats()[0], 1)
 	return c
@@ -120,6 +122,9 @@ func (m *Machine) replaceHold(c *claim, h *Hold) {
 			s.lock.countContact(s, n)
 			s.lock.pool.countLoad(s, n)
 		}
+		if old.Contact != h.Contact && h.isPart() {
+			m.countPartContact(c, n)
+		}
 	}
 	count(-1)
 	m.unindex(c)
@@ -127,6 +132,9 @@ func (m *Machine) replaceHold(c *claim, h *Hold) {
 	m.holds.set(c.pos, h)
 	m.index(c)
 	count(1)
+	if !h.givesParts() {
+		m.markPartsDirty(h.Fence)
+	}
 }
 
 func (m *Machine) replaceWait(c *claim, w *Wait) {
@@ -137,6 +145,9 @@ func (m *Machine) replaceWait(c *claim, w *Wait) {
 		}
 		for i := 0; old.Returned != w.Returned && i < len(c.seats()); i++ {
 			c.seats()[i].lock.line(c).returns.count(c.wait.Returned, n)
+		}
+		if old.Returned != w.Returned && w.Request.parent() != 0 {
+			m.countPartWaiter(c, n)
 		}
 	}
 	count(-1)
@@ -151,10 +162,11 @@ func (m *Machine) replaceWait(c *claim, w *Wait) {
 // be granted now. The caller must call grantWaiters.
 func (m *Machine) remove(c *claim) {
 	m.countNesting(m.nesting, c, -1)
-	m.removeGuest(c)
+	m.countGuest(c, -1)
 	m.unindex(c)
 	if c.hold != nil {
 		m.holds.remove(uint64(c.hold.Fence), c)
+		m.markPartsDirty(c.hold.Fence)
 	} else {
 		m.waits.remove(uint64(c.wait.Ticket), c)
 		m.byTicket.count(rank{ticket: c.wait.Ticket}, nil, -1)

@@ -69,6 +69,8 @@ const (
 	kindNoteTies
 )
 
+const kindSettle byte = 116
+
 // Flags of requests and of holds.
 const (
 	flagBlock = 1 << iota
@@ -165,7 +167,7 @@ func (r *reader) proposal() Proposal {
 	r.version()
 	kind := r.byte()
 	if kind > kindForget && (kind < kindOrderOpen || kind > kindOrderEnd) && (kind < kindSetSlots || kind > kindNote) &&
-		(kind < kindAcquireTagged || kind > kindReclaim) && (kind < kindCancel || kind > kindNoteTies) {
+		(kind < kindAcquireTagged || kind > kindReclaim) && (kind < kindCancel || kind > kindNoteTies) && kind != kindSettle {
 		r.failNewer("command kind %d is not known here", kind)
 	}
 	body := r.sub(MaxCommand, "command")
@@ -253,6 +255,8 @@ func kindOf(c Command) byte {
 		return kindHangUp
 	case NoteTies:
 		return kindNoteTies
+	case Settle:
+		return kindSettle
 	case Tick:
 		return kindTick
 	case NodeJoin:
@@ -304,6 +308,8 @@ func appendCommand(b []byte, c Command) []byte {
 		b = appendUvarints(appendAsk(b, c.Ask), c.Grace)
 	case NoteTies:
 		b = appendBool(appendNumbers(b, c.Fences), c.Tied)
+	case Settle:
+		b = appendUvarints(b, c.Fence)
 	case Release:
 		b = appendString(b, c.Owner)
 		b = appendID(b, c.ID)
@@ -404,6 +410,8 @@ func (r *reader) command(kind byte) Command {
 		return Extend{Pass: r.pass(), For: r.millis()}
 	case kindNoteTies:
 		return NoteTies{Fences: readNumbers[Fence](r), Tied: r.bool()}
+	case kindSettle:
+		return Settle{Fence(r.uvarint())}
 	case kindHangUp:
 		return HangUp{Ask: r.ask(), Grace: r.millis()}
 	case kindNodeReturned:

@@ -98,6 +98,8 @@ func fullCommands() []Command {
 		Acquire{Locks: []string{"a"}, Guests: true},
 		HangUp{Ask{3, 300}, 30000},
 		NoteTies{[]Fence{3, 300}, true},
+		Settle{300},
+		Acquire{Locks: []string{"a"}, Guests: true, Extras: Extras{Terms: &Terms{Take: 1, Pass: Pass{3, Seal{1}}, OwnSeal: Seal{2}}}},
 	}
 }
 

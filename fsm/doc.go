@@ -114,6 +114,11 @@
 // An inner guest is a part that names its parent in Extras.Inside, and has no Seal. It runs among the
 // processes of the parent's job, so it ends with the parent, and may itself be divided.
 //
+// From format 8 on, a part fails over like any hold, but to the waiters for parts of the same slots: these
+// are its queue, and the waiters for the lock itself are not. A part with Acquire.Guests has a ticket of its
+// own ([Terms].OwnSeal), and is the parent of the guests that show it. Every ticket has the fence of the
+// outermost hold.
+//
 // # Priorities
 //
 // A waiter with priority N is queued as if it had come N minutes earlier. In effect, every waiter
@@ -315,7 +320,7 @@
 // for Any may get another of its locks. A paused host is called drained. Its waiters are set aside
 // like those of a disconnected node, so the waiters of other hosts pass them. [Resume] is refused
 // for paused locks and on drained hosts. After [Machine.Recover], all locks are paused for a fixed
-// time, which is called settling. A pause itself has no event.
+// time, which is called settling. So they are in a new table after a [Settle]. A pause itself has no event.
 //
 // # Hosts
 //
@@ -403,7 +408,7 @@
 //	I29  A numbered request whose waiter a [Cancel] has ended gets no claim again, as long as the
 //	     table remembers its turn.
 //	I30  Two parts overlap only if one is cut from the other. Only a guest that is a part waits,
-//	     and only while its parent is not ending.
+//	     and only while its parent is not ending. Only a part can be a guest and have a ticket too.
 //
 // # Cost
 //
@@ -425,9 +430,10 @@
 // the locks that waiters connect. A search takes at most 8,192 steps, and a FindDeadlocks 65,536.
 //
 // The first late hold of a lock scans the queue. A request that begins a head start may scan the holders.
-// So does the end of a reservation. A grant of parts visits the first waiter of each divided hold. A grant
-// of slots scans at most one bit for each held slot. SetSlots scans the queue only if a waiter may no longer
-// fit. It copies a list with one pointer for each stored count, and a request with Newest a similar one.
+// So does the end of a reservation. The end of a part visits the first waiter of each parent that shares its
+// slots, and below format 8 of each parent in the table. A grant of slots scans at most one bit for each held slot.
+// SetSlots scans the queue only if a waiter may no longer fit, or if parts are waited for. It copies a
+// list with one pointer for each stored count, and a request with Newest a similar one.
 //
 // The table remembers the runs of 2,048 ordinary locks. When there are more such locks, the table
 // sorts them by their latest run, and forgets the oldest quarter. It also remembers 16,384 locks that

@@ -23,7 +23,7 @@ func (m *Machine) extend(c Extend) Result {
 	if r.Code != Done {
 		return r
 	}
-	cl := m.holds.byKey[uint64(c.Pass.Fence)]
+	cl := m.ticketHolder(c.Pass)
 	h := *cl.hold
 	if !h.reserved() {
 		return refused("only a reservation can be extended")

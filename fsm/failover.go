@@ -123,14 +123,13 @@ func (m *Machine) setContact(c *claim, to Contact, span Millis) {
 // loseContact takes the next step for a hold whose contactDeadline has come. The caller must call
 // grantWaiters.
 func (m *Machine) loseContact(c *claim) {
-	hasQueue := func(s seat) bool { return s.lock.queue.head != nil }
 	switch h := *c.hold; {
 	case h.Contact == ContactFresh:
 		m.markLate(c)
-	case h.Contact == ContactLate && !slices.ContainsFunc(c.seats(), hasQueue):
+	case h.Contact == ContactLate && !m.isWanted(&h):
 		m.setContact(c, ContactUnwanted, 0)
-	case m.deservesRespite(&h, c.firstReturn()):
-		m.respite(c, c.firstReturn())
+	case m.deservesRespite(&h, m.firstReturn(&h)):
+		m.respite(c, m.firstReturn(&h))
 	default:
 		// The end of this hold would count as a run. Requests that it would skip must not end it.
 		h.Contact, h.Run = ContactForfeit, m.confirm(h.Run)
@@ -146,10 +145,10 @@ func (m *Machine) loseContact(c *claim) {
 // markLate makes a hold late, and calls the roll of its queues. All late holds of a lock share one roll call.
 func (m *Machine) markLate(c *claim) {
 	m.events = append(m.events, m.holdEvent(EventLate, c.hold))
-	for i := range c.seats() {
-		if l := c.seats()[i].lock; l.contacts[ContactLate] == 0 {
-			for s := l.queue.head; s != nil; s = s.next {
-				m.call(s.claim, c.hold)
+	for _, contest := range m.contestsOf(c.hold) {
+		if !contest.has(ContactLate) {
+			for _, waiter := range contest.waiters() {
+				m.call(waiter, c.hold)
 			}
 		}
 	}
@@ -174,18 +173,19 @@ func (m *Machine) call(c *claim, h *Hold) {
 // want begins the head start of the silent holders of a request's locks. Call it before the request
 // joins the queues. A lock that has a queue needs none: its waiters show that there was no outage.
 func (m *Machine) want(a *Acquire) {
-	if len(m.unrenewed) == 0 || m.drained(a.Process) {
+	if len(m.unrenewed) == 0 || m.heldBackByDrain(a) {
 		return
 	}
-	for _, name := range a.Locks {
-		l := m.locks[name]
-		if l == nil || l.queue.head != nil {
+	for _, contest := range m.contests(a.parent(), a.Locks) {
+		if contest.hasQueue() {
 			continue
 		}
-		for s := l.holders.head; l.contacts[ContactUnwanted] > 0 || a.Block && l.contacts[ContactLate] > 0; s = s.next {
-			if h := s.claim.hold; h.Contact == ContactUnwanted || a.Block && h.Contact == ContactLate {
-				m.setContact(s.claim, ContactWanted, h.headStart())
-			}
+		silent := contest.holdersWith(ContactUnwanted)
+		if a.Block {
+			silent = append(silent, contest.holdersWith(ContactLate)...)
+		}
+		for _, c := range silent {
+			m.setContact(c, ContactWanted, c.hold.headStart())
 		}
 	}
 }
@@ -299,7 +299,7 @@ func (m *Machine) checkFailover() error {
 			return fmt.Errorf("I23: fence %d names the cause of a pin, but has no pin or is of format %d", h.Fence, m.format)
 		case h.Contact >= ContactLate && (!timed || h.Due() != 0) && !h.Overdue(max(m.now, h.Due())):
 			return fmt.Errorf("I23: fence %d could fail over too early", h.Fence)
-		case h.Contact == ContactUnwanted && slices.ContainsFunc(c.seats(), func(s seat) bool { return s.lock.queue.head != nil }):
+		case h.Contact == ContactUnwanted && m.isWanted(h):
 			return fmt.Errorf("I23: fence %d is unwanted, but has waiters", h.Fence)
 		}
 	}

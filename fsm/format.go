@@ -26,6 +26,7 @@ import (
 // And it adds tagged fields, Acquire.Amounts, [Cancel] and [Extend].
 // Finally, it adds Acquire.Guests, parts of holds, [HangUp] and [NoteTies].
 // Format 8 adds the tagged fields from tag 16 on.
+// It also adds the failover of parts, Terms.OwnSeal and [Settle].
 const LatestFormat = 8
 
 // formatLateTags is the first format with the tags from firstLateTag on.
@@ -86,6 +87,8 @@ func FormatOf(c Command) uint64 {
 		return FormatHosts
 	}
 	switch kindOf(c) {
+	case kindSettle:
+		return formatSettle
 	case kindAcquireTagged:
 		return formatTags
 	case kindCancel, kindExtend:
@@ -177,8 +180,12 @@ func (m *Machine) useFormat(c UseFormat) Result {
 	if m.format < FormatPools && c.Format >= FormatPools {
 		m.numberHolders()
 	}
+	before := m.format
 	m.format = max(m.format, c.Format)
 	m.syncClock()
+	if before < formatParts && m.format >= formatParts {
+		m.beginPartFailovers()
+	}
 	if c.Format >= formatAmounts {
 		m.grantPassers()
 	}

@@ -14,6 +14,7 @@ type script struct {
 	extras   bool     // if true, many commands (not just a few) use FormatRuns; table must then be set
 	failover bool     // like extras, for Failover
 	guests   bool     // many commands are about parents, guests and parts
+	parts    bool     // with guests: parts fall silent, and have guests of their own
 	outages  bool     // with failover: many commands use FormatOutages
 	amounts  bool     // with pools: many commands use formatAmounts
 	pools    bool     // like extras, for Terms; the table soon moves to FormatPools
@@ -47,7 +48,7 @@ func (s *script) entry() Entry {
 }
 
 func (s *script) proposal() Proposal {
-	p := Proposal{Command: s.addGuests(s.addAmounts(s.addTerms(s.addOutages(s.addFailover(s.command())))))}
+	p := Proposal{Command: s.addParts(s.addGuests(s.addAmounts(s.addTerms(s.addOutages(s.addFailover(s.command()))))))}
 	if s.next(3) == 0 {
 		return p
 	}

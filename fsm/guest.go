@@ -25,6 +25,8 @@ func (h *Hold) Lingers() bool { return h.reserved() && h.Detail.Guests }
 // IsReservation reports whether the hold is a reservation, or is about to become one.
 func (h *Hold) IsReservation() bool { return h.Details().Pass.Reserves() && !h.Detail.Guests }
 
+func (h *Hold) hasOwnTicket() bool { return h.Detail != nil && h.Detail.OwnSeal != Seal{} }
+
 func (h *Hold) awaited() bool { return h.Detail != nil && h.Detail.Awaited }
 
 // awaitedTime is EndingTime for an awaited guest. Only the guest's own clock stops it without
@@ -41,12 +43,16 @@ func (h *Hold) awaitedTime() (span Millis) {
 }
 
 // admitGuest answers a request under another hold.
-func (m *Machine) admitGuest(ask Ask, a Acquire) Result {
+func (m *Machine) admitGuest(ask Ask, a Acquire, returned bool) Result {
 	r := m.checkPass(&a)
 	if r.Code != Done {
 		return r
 	}
+	m.resolveTicket(&a)
 	parent := m.Hold(a.parent())
+	if len(m.lineage(parent)) > MaxInside {
+		return refused(fmt.Sprintf("a hold can be divided only %d levels deep", MaxInside))
+	}
 	if a.divides() {
 		m.resolvePart(&a, parent)
 	} else {
@@ -55,16 +61,48 @@ func (m *Machine) admitGuest(ask Ask, a Acquire) Result {
 	switch held, waits := m.claimsOf(claimant{a.Owner, a.ID}, a.Locks); {
 	case held != nil:
 		return m.reenter(ask, a.inModeOf(parent), held)
-	case m.drained(a.Process) && !a.Terms.Pass.inner():
+	case m.heldBackByDrain(&a):
 		return refused(fmt.Sprintf("the host %s is drained: see lockctl pauses", brief(a.Process.Host)))
 	case len(waits) == 1 && a.Block && sameRequest(waits[0].wait.Request, a):
-		return m.rejoinPart(ask, a, waits[0])
+		return m.rejoinPart(ask, a, waits[0], returned)
 	case len(waits) > 0:
 		return refused(fmt.Sprintf("this owner already waits for %s with another request", brief(a.Locks[0])))
 	case a.divides():
-		return m.acquirePart(ask, a)
+		return m.acquirePart(ask, a, returned)
 	}
 	return m.grant(ask, a.inModeOf(parent), a.Locks, nil, parent).granted(m.blocker(a.Locks), nil)
+}
+
+// heldBackByDrain reports whether a drain applies to a request. A drain lets running jobs finish, so it
+// spares inner guests.
+func (m *Machine) heldBackByDrain(a *Acquire) bool {
+	return m.drained(a.Process) && !a.Wants().Pass.inner()
+}
+
+// resolveTicket makes a request with the ticket of a part name that part as its parent.
+func (m *Machine) resolveTicket(a *Acquire) {
+	if c := m.ticketHolder(a.Wants().Pass); c != nil && c.hold.Fence != a.parent() {
+		t := *a.Terms
+		t.Pass.Fence, a.Terms = c.hold.Fence, &t
+	}
+}
+
+// ticketHolder returns the hold that has given out a ticket, or nil.
+func (m *Machine) ticketHolder(p Pass) *claim {
+	if c := m.holds.byKey[uint64(p.Fence)]; c != nil && c.hold.Details().Pass == (Pass{Seal: p.Seal}) {
+		return c
+	}
+	if parts := m.tickets[p]; len(parts) > 0 {
+		return parts[0]
+	}
+	return nil
+}
+
+// ticketOf returns the ticket of a part with guests. It has the fence of the outermost hold, which all
+// guests show to stores.
+func (m *Machine) ticketOf(part *Hold) Pass {
+	above := m.lineage(part)
+	return Pass{above[len(above)-1].Fence, part.Detail.OwnSeal}
 }
 
 // inModeOf gives a guest's request the mode of its hold. A part has its slots as Detail.Amounts.
@@ -87,8 +125,6 @@ func (m *Machine) checkPass(a *Acquire) Result {
 		return Result{Code: NotHeld, Reason: "the outer job has lost its lock"}
 	case !subset(a.Locks, h.Locks):
 		return refused("the outer job does not hold all these locks")
-	case len(m.lineage(h)) > MaxInside:
-		return refused(fmt.Sprintf("a hold can be divided only %d levels deep", MaxInside))
 	}
 	return Result{}
 }
@@ -99,7 +135,7 @@ func subset[T comparable](some, all []T) bool {
 
 // lineage returns a hold, its parent, and so on.
 func (m *Machine) lineage(h *Hold) (list []*Hold) {
-	for ; h != nil; h = m.Hold(h.Under()) {
+	for ; h != nil; h = m.parentOf(h) {
 		list = append(list, h)
 	}
 	return list
@@ -108,6 +144,16 @@ func (m *Machine) lineage(h *Hold) (list []*Hold) {
 // ticketGuests returns the guests that have shown the hold's ticket, by fence.
 func (m *Machine) ticketGuests(c *claim) []*claim {
 	return slices.DeleteFunc(slices.Clone(m.guests[c.hold.Fence]), func(g *claim) bool { return g.hold.Detail.Pass.inner() })
+}
+
+// withTicketGuests returns a hold, the guests that have shown its ticket, their guests, and so on, by fence.
+func (m *Machine) withTicketGuests(c *claim) []*claim {
+	list := []*claim{c}
+	for i := 0; i < len(list); i++ {
+		list = append(list, m.ticketGuests(list[i])...)
+	}
+	slices.SortFunc(list, byAge)
+	return list
 }
 
 // guestCause returns the cause that guests get when their parent ends.
@@ -120,7 +166,6 @@ func guestCause(cause Cause) Cause {
 
 // noticeGuests passes on the notice that a hold has just got.
 func (m *Machine) noticeGuests(c *claim) {
-	m.partsDirty = true
 	for _, g := range m.ticketGuests(c) {
 		if g.hold.Notice != 0 {
 			m.giveNotice(g, guestCause(c.hold.Ending.Cause), c.hold.Ending.By)
@@ -187,52 +232,79 @@ func (m *Machine) forfeitParent(a *Acquire, locks []string) *claim {
 		if l == nil || l.admits(m.demand(a, name)) {
 			continue
 		}
-		for s := l.forfeit.parents.first(); s != nil; s = l.forfeit.parents.after(s.claim.hold.rank()) {
-			if len(m.ticketGuests(s.claim)) > 0 {
-				return s.claim
-			}
+		if c := m.firstWithGuests(&l.forfeit.parents); c != nil {
+			return c
 		}
 	}
 	return nil
 }
 
-// addGuest enters a new claim in Machine.guests or Machine.parts, if it has a parent.
-func (m *Machine) addGuest(c *claim) {
-	if c.hold != nil && c.hold.Under() != 0 {
-		m.guests[c.hold.Under()] = append(m.guests[c.hold.Under()], c)
-	} else if c.wait != nil && c.wait.Request.parent() != 0 {
-		m.countPart(c, 1)
+// firstWithGuests returns the first of some holds whose ticket a guest has shown, or nil.
+func (m *Machine) firstWithGuests(holds *rankTree) *claim {
+	for s := holds.first(); s != nil; s = holds.after(s.claim.hold.rank()) {
+		if len(m.ticketGuests(s.claim)) > 0 {
+			return s.claim
+		}
+	}
+	return nil
+}
+
+// countGuest enters a claim that has a parent in the indexes of guests and parts if n is 1, and removes it
+// if n is -1. The claim must have its seats.
+func (m *Machine) countGuest(c *claim, n int) {
+	h := c.hold
+	if h == nil && c.wait.Request.parent() != 0 {
+		m.countPartWaiter(c, n)
+	}
+	if h == nil || h.Under() == 0 {
+		return
+	}
+	countByAge(m.guests, h.Under(), c, n)
+	if h.hasOwnTicket() {
+		countByAge(m.tickets, m.ticketOf(h), c, n)
+	}
+	switch {
+	case !h.isPart():
+	case n > 0:
+		m.countPart(c, n)
+		m.countPartContact(c, n)
+	default:
+		m.countPartContact(c, n)
+		m.countPart(c, n)
 	}
 }
 
-func (m *Machine) removeGuest(c *claim) {
-	if c.hold != nil && c.hold.Under() != 0 {
-		f := c.hold.Under()
-		i, _ := slices.BinarySearchFunc(m.guests[f], c, byAge)
-		m.guests[f] = slices.Delete(m.guests[f], i, i+1)
-		if len(m.guests[f]) == 0 {
-			delete(m.guests, f)
-		}
-	} else if c.wait != nil && c.wait.Request.parent() != 0 {
-		m.countPart(c, -1)
+// countByAge adds a hold, which must be the youngest, to a list in an index if n is 1. It removes it if n is -1.
+func countByAge[K comparable](index map[K][]*claim, key K, c *claim, n int) {
+	if n > 0 {
+		index[key] = append(index[key], c)
+		return
+	}
+	i, _ := slices.BinarySearchFunc(index[key], c, byAge)
+	index[key] = slices.Delete(index[key], i, i+1)
+	if len(index[key]) == 0 {
+		delete(index, key)
 	}
 }
 
 func (m *Machine) checkGuests() error {
-	indexed := 0
+	indexed, tickets := 0, make(map[Pass]bool)
 	for _, c := range m.holds.claims {
 		h := c.hold
 		if h.Detail == nil && h.Ending == nil && len(m.guests) == 0 {
 			continue
 		}
 		indexed += len(m.guests[h.Fence])
+		if h.hasOwnTicket() {
+			tickets[m.ticketOf(h)] = true
+		}
 		if h.Under() != 0 {
 			indexed--
 		}
 		switch d, parent := h.Details(), m.Hold(h.Under()); {
 		case d.Pass != Pass{} && h.hasSuspension():
 			return fmt.Errorf("I27: fence %d has a ticket, and is suspended", h.Fence)
-		case d.Reserved && (!d.Pass.Reserves() || h.Ask != Ask{} || h.Process != Process{} && !d.Guests || h.Lease != 0 || h.Attended()):
+		case d.Reserved && (!d.Pass.Reserves() && !h.hasOwnTicket() || d.Awaited || h.Ask != Ask{} || h.Process != Process{} && !d.Guests || h.Lease != 0 || h.Attended()):
 			return fmt.Errorf("I27: the reservation %d has no seal, or depends on a holder", h.Fence)
 		case d.Reserved && h.Ending != nil && len(m.ticketGuests(c)) == 0:
 			return fmt.Errorf("I27: the reservation %d is ending, but has no guests", h.Fence)
@@ -240,6 +312,10 @@ func (m *Machine) checkGuests() error {
 			return fmt.Errorf("I27: the ending of fence %d does not fit the state of its job", h.Fence)
 		case (d.Guests || d.Part || d.Awaited) && m.format < formatGuests, (d.Part || d.Awaited) && h.Under() == 0:
 			return fmt.Errorf("I27: fence %d has details of guests without a parent, or in format %d", h.Fence, m.format)
+		case h.hasOwnTicket() != (d.Guests && h.Under() != 0), h.hasOwnTicket() && (!d.Part || d.Pass.inner()):
+			return fmt.Errorf("I27: fence %d has a ticket of its own, but is no part with guests, or the reverse", h.Fence)
+		case h.hasOwnTicket() && !slices.Contains(m.tickets[m.ticketOf(h)], c):
+			return fmt.Errorf("I8: the part %d is not found by its ticket", h.Fence)
 		case h.Under() == 0:
 		case parent == nil || parent.Fence >= h.Fence || parent.hasSuspension() || !subset(h.Locks, parent.Locks):
 			return fmt.Errorf("I27: the guest %d has no parent with its locks", h.Fence)
@@ -252,8 +328,8 @@ func (m *Machine) checkGuests() error {
 			return fmt.Errorf("I27: the guest %d has not been given notice", h.Fence)
 		}
 	}
-	if indexed != 0 {
-		return fmt.Errorf("I8: the index of guests is wrong by %d", indexed)
+	if indexed != 0 || len(tickets) != len(m.tickets) {
+		return fmt.Errorf("I8: the index of guests is wrong by %d, and that of tickets by %d", indexed, len(m.tickets)-len(tickets))
 	}
-	return m.checkDivision()
+	return m.checkDivided()
 }

@@ -18,6 +18,7 @@ type crowd struct {
 
 	contacts [contacts]int32 // the number of holders with each Contact, except ContactFresh
 	guests   [contacts]int32 // the number of guests with each Contact
+	parts    [contacts]int32 // the number of parts among these guests
 	forfeit  *forfeits       // nil until a holder is forfeit
 
 	newest *claim    // the waiter that a request with Newest would drop
@@ -29,7 +30,7 @@ type crowd struct {
 
 func (c *crowd) unused() bool {
 	return c.queue.row == row{} && c.aside.row == row{} && c.index == nil && c.pool == nil && c.contacts == [contacts]int32{} &&
-		c.guests == [contacts]int32{} && c.forfeit == nil && c.newest == nil && c.once == nil && !c.dirty && !c.own
+		c.guests == [contacts]int32{} && c.parts == [contacts]int32{} && c.forfeit == nil && c.newest == nil && c.once == nil && !c.dirty && !c.own
 }
 
 func (l *lock) ownCrowd() *crowd {
@@ -42,7 +43,7 @@ func (l *lock) ownCrowd() *crowd {
 // forfeits has the forfeit holders of a lock, by fence.
 type forfeits struct {
 	holders rankTree // without guests
-	parents rankTree // the holders that admit guests
+	parents rankTree // those of them that admit guests
 }
 
 // countContact adds a holder to the indexes by Contact if n is 1, and removes it if n is -1.
@@ -54,6 +55,9 @@ func (l *lock) countContact(s *seat, n int) {
 	if h.Under() != 0 {
 		l.ownCrowd().guests[h.Contact] += int32(n)
 	}
+	if h.isPart() {
+		l.ownCrowd().parts[h.Contact] += int32(n)
+	}
 	if h.Contact != ContactForfeit {
 		return
 	}
@@ -63,7 +67,7 @@ func (l *lock) countContact(s *seat, n int) {
 	if h.Under() == 0 {
 		l.forfeit.holders.count(h.rank(), s, n)
 	}
-	if h.Details().Guests {
+	if h.Under() == 0 && h.Details().Guests {
 		l.forfeit.parents.count(h.rank(), s, n)
 	}
 }

@@ -104,11 +104,13 @@ type Machine struct {
 	nesting   nesting
 	byTicket  rankTree // a seat of each waiter
 
-	guests     map[Fence][]*claim      // the holds under each parent, by fence
-	parts      map[partQueue]*rankTree // the waiters for parts of holds, by rank
-	partsDirty bool                    // grantParts may find work
+	guests       map[Fence][]*claim      // the holds under each parent, by fence
+	tickets      map[Pass][]*claim       // the parts that have given out each ticket, by fence; normally one
+	parts        map[partQueue]*partLine // the waiters for parts of holds
+	divisions    map[divisionKey]*division
+	dirtyParents []Fence // grantParts may find work under these holds
 
-	// Recover sets these fields.
+	// Recover and Settle set these fields.
 	floor   uint64 // new fences, tickets and incarnations are above this number
 	settled Millis // nothing is granted before this time; reset to 0 when it has come
 
@@ -132,7 +134,9 @@ func New() *Machine {
 		guests: make(map[Fence][]*claim),
 		cycles: make(map[Ticket]*Cycle),
 
-		parts:     make(map[partQueue]*rankTree),
+		parts:     make(map[partQueue]*partLine),
+		divisions: make(map[divisionKey]*division),
+		tickets:   make(map[Pass][]*claim),
 		nesting:   newNesting(),
 		noCrowd:   new(crowd),
 		unrenewed: make(map[Fence]*claim),
@@ -255,6 +259,8 @@ func (m *Machine) execute(ask Ask, c Command) Result {
 		m.hangUp(c)
 	case NoteTies:
 		m.noteTies(c)
+	case Settle:
+		m.settle(c)
 	case Reserve:
 		return m.reserve(c.Pass, nil)
 	case Unreserve:

@@ -44,7 +44,7 @@ func (m *Machine) noteMissedFailovers(claims ...*claim) {
 		return
 	}
 	for _, c := range claims {
-		if slices.ContainsFunc(c.seats(), func(s seat) bool { return s.lock.contacts[ContactUnwanted] > 0 }) {
+		if slices.ContainsFunc(m.contests(c.wait.Request.parent(), c.locks()), func(v contest) bool { return v.has(ContactUnwanted) }) {
 			m.markReturned(c)
 		}
 	}
@@ -55,11 +55,11 @@ func (m *Machine) noteMissedFailovers(claims ...*claim) {
 
 // firstReturn returns since when some waiter for a hold has been in contact. It is 0 if there is no
 // waiter, or if one has been in contact since the last renewal.
-func (c *claim) firstReturn() (first Millis) {
-	for _, held := range c.seats() {
-		switch at := held.lock.queue.firstReturn(); {
-		case held.lock.queue.n == 0:
-		case at <= c.hold.Renewed:
+func (m *Machine) firstReturn(h *Hold) (first Millis) {
+	for _, contest := range m.contestsOf(h) {
+		switch at := contest.firstReturn(); {
+		case !contest.hasQueue():
+		case at <= h.Renewed:
 			return 0
 		case first == 0 || at < first:
 			first = at
@@ -88,17 +88,13 @@ func (m *Machine) respite(c *claim, returned Millis) {
 // respiteUnwanted gives respite to the unwanted holders of a request's locks. It cannot wait for the
 // end of their head start, because the request may be gone by then.
 func (m *Machine) respiteUnwanted(w *Wait) {
-	if w.Returned == 0 || m.drained(w.Request.Process) {
+	if w.Returned == 0 || len(m.unrenewed) == 0 || m.heldBackByDrain(&w.Request) {
 		return
 	}
-	for _, name := range w.Request.Locks {
-		l := m.locks[name]
-		if l == nil {
-			continue
-		}
-		for s := l.holders.head; s != nil && l.contacts[ContactUnwanted] > 0; s = s.next {
-			if h := s.claim.hold; h.Contact == ContactUnwanted && m.deservesRespite(h, w.Returned) {
-				m.respite(s.claim, w.Returned)
+	for _, contest := range m.contests(w.Request.parent(), w.Request.Locks) {
+		for _, c := range contest.holdersWith(ContactUnwanted) {
+			if m.deservesRespite(c.hold, w.Returned) {
+				m.respite(c, w.Returned)
 			}
 		}
 	}

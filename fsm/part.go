@@ -6,6 +6,9 @@ import (
 	"slices"
 )
 
+// formatParts is the first format in which parts fail over, and may have tickets of their own.
+const formatParts = 8
+
 // divides reports whether the request is for a part of another hold.
 func (a *Acquire) divides() bool { return a.parent() != 0 && (a.Terms.Take > 0 || len(a.Amounts) > 0) }
 
@@ -17,19 +20,22 @@ func (m *Machine) resolvePart(a *Acquire, parent *Hold) {
 	}
 }
 
-func (h *Hold) slotsIn(name string) []uint32 { return h.SlotsOf(slices.Index(h.Locks, name)) }
+// slotsIn returns the hold's slots in one lock. h may be nil.
+func (h *Hold) slotsIn(name string) []uint32 {
+	if h == nil || !slices.Contains(h.Locks, name) {
+		return nil
+	}
+	return h.SlotsOf(slices.Index(h.Locks, name))
+}
 
-// stock returns the slots of one lock that a request's parent can give out. A parent without numbers
-// has the whole pool.
-func (m *Machine) stock(a *Acquire, name string) []uint32 {
-	numbers := m.Hold(a.parent()).slotsIn(name)
-	if len(numbers) > 0 {
-		return numbers
-	}
-	for n := range min(m.demand(a, name).count, MaxTake) {
-		numbers = append(numbers, n)
-	}
-	return numbers
+// givesParts reports whether requests may wait for parts of the hold. h may be nil.
+func (h *Hold) givesParts() bool { return h != nil && h.Ending == nil && !h.hasSuspension() }
+
+// stock returns the slots of one lock that a request's parent can give out, and how many these are. A
+// parent without numbers has the whole pool: the numbers below size.
+func (m *Machine) stock(a *Acquire, name string) (numbers []uint32, size int) {
+	numbers = m.Hold(a.parent()).slotsIn(name)
+	return numbers, cmp.Or(len(numbers), int(min(m.demand(a, name).count, MaxTake)))
 }
 
 // unfitPart is unfit for a part.
@@ -47,7 +53,8 @@ func (m *Machine) unfitPart(a *Acquire) string {
 	}
 	total := 0
 	for _, name := range a.Locks {
-		take, has := int(a.ShareOf(name).Take), len(m.stock(a, name))
+		take := int(a.ShareOf(name).Take)
+		_, has := m.stock(a, name)
 		total += cmp.Or(take, has)
 		if a.Choice == All && total > MaxTake {
 			return fmt.Sprintf("a request can take at most %d slots", MaxTake)
@@ -59,63 +66,81 @@ func (m *Machine) unfitPart(a *Acquire) string {
 	return ""
 }
 
-// rivals returns the parts of one lock that a new part under parent must not overlap. These are all
-// parts of the same outermost hold, except those that it would be cut from.
-func (m *Machine) rivals(parent *Hold, name string) (list []*Hold) {
-	above := m.lineage(parent)
-	family := slices.Clone(m.guests[above[len(above)-1].Fence])
-	for i := 0; i < len(family); i++ {
-		h := family[i].hold
-		family = append(family, m.guests[h.Fence]...)
-		if h.Detail.Part && slices.Contains(h.Locks, name) && !slices.Contains(above, h) {
-			list = append(list, h)
-		}
+// partFits reports whether a request can have its part of one lock. Parts whose Contact is from or higher
+// count as ended.
+func (m *Machine) partFits(a *Acquire, name string, from Contact) bool {
+	take := int(a.ShareOf(name).Take)
+	if take == 0 && m.format < formatParts && m.hasDistantRival(a.parent(), name) {
+		return false
 	}
-	return list
+	stock, size := m.stock(a, name)
+	return m.division(a.parent(), name).fits(take, size, stock, from)
 }
 
-// freePart reports whether a request can have its part of one lock now, and with which slots.
-func (m *Machine) freePart(a *Acquire, name string) (numbers []uint32, ok bool) {
-	taken, take := make(map[uint32]bool), int(a.ShareOf(name).Take)
-	for _, h := range m.rivals(m.Hold(a.parent()), name) {
-		if take == 0 || len(h.slotsIn(name)) == 0 {
-			return nil, false
-		}
-		for _, n := range h.slotsIn(name) {
-			taken[n] = true
-		}
-	}
-	if take == 0 { // all that the parent has
-		return m.stock(a, name), true
-	}
-	for _, n := range m.stock(a, name) {
-		if !taken[n] && len(numbers) < take {
-			numbers = append(numbers, n)
-		}
-	}
-	return numbers, len(numbers) == take
+// hasDistantRival reports whether a part above the request shares its lock with other parts. Below
+// formatParts, these delay a request for all that its parent has.
+func (m *Machine) hasDistantRival(parent Fence, name string) bool {
+	return slices.ContainsFunc(m.lineage(m.Hold(parent)), func(h *Hold) bool { return h.isPart() && m.division(h.Under(), name).parts > 1 })
 }
 
-// readyPart returns the locks that a waiter can be granted now. Call it in the order of ranks, with the
-// same map: a waiter that gets nothing blocks its queues.
-func (m *Machine) readyPart(w *Wait, blocked map[partQueue]bool) []string {
-	if m.PassedOver(w) {
-		return nil
+// freePart returns the slots of one lock for a request that fits.
+func (m *Machine) freePart(a *Acquire, name string) []uint32 {
+	stock, size := m.stock(a, name)
+	numbers := m.division(a.parent(), name).taken.appendFree(nil, cmp.Or(int(a.ShareOf(name).Take), size))
+	for i := 0; i < len(numbers) && len(stock) > 0; i++ {
+		numbers[i] = stock[numbers[i]]
 	}
-	a := &w.Request
-	locks := a.choose(func(i int) bool {
-		if blocked[partQueue{a.parent(), a.Locks[i]}] {
-			return false
+	return numbers
+}
+
+// choosePart is chooseLocks for a part. The request gets nothing from the blocked queues.
+func (m *Machine) choosePart(a *Acquire, blocked map[partQueue]bool, from Contact) []string {
+	without := func(from Contact) []string {
+		return a.choose(func(i int) bool {
+			return !blocked[partQueue{a.parent(), a.Locks[i]}] && m.partFits(a, a.Locks[i], from)
+		})
+	}
+	if locks := without(contacts); locks != nil || len(m.unrenewed) == 0 || m.format < formatParts {
+		return locks
+	}
+	return without(from)
+}
+
+// block notes that a request stays in its queues, so that the waiters behind it must wait too.
+func (a *Acquire) block(blocked map[partQueue]bool) {
+	for _, name := range a.Locks {
+		blocked[partQueue{a.parent(), name}] = true
+	}
+}
+
+// clearPart returns the locks that a request gets now, or nil. It ends the forfeit parts in its way, as
+// withoutParents and makeRoom do for holds, and reports whether there were any.
+func (m *Machine) clearPart(a *Acquire, blocked map[partQueue]bool) (locks []string, ended bool) {
+	for {
+		locks = m.choosePart(a, blocked, ContactForfeit)
+		parent := m.forfeitPartWithGuests(a, locks)
+		if parent == nil {
+			break
 		}
-		_, ok := m.freePart(a, a.Locks[i])
-		return ok
-	})
-	if locks == nil {
-		for _, name := range a.Locks {
-			blocked[partQueue{a.parent(), name}] = true
+		m.endHold(parent, CauseFailover, "")
+		ended = true
+	}
+	for _, name := range locks {
+		for !m.partFits(a, name, contacts) {
+			m.endHold(m.division(a.parent(), name).silent[ContactForfeit].first().claim, CauseFailover, "")
+			ended = true
 		}
 	}
-	return locks
+	return locks, ended
+}
+
+func (m *Machine) forfeitPartWithGuests(a *Acquire, locks []string) *claim {
+	for _, name := range locks {
+		if c := m.firstWithGuests(&m.division(a.parent(), name).parents); c != nil && !m.partFits(a, name, contacts) {
+			return c
+		}
+	}
+	return nil
 }
 
 func (m *Machine) grantPart(ask Ask, a Acquire, locks []string, w *Wait) *Hold {
@@ -123,7 +148,7 @@ func (m *Machine) grantPart(ask Ask, a Acquire, locks []string, w *Wait) *Hold {
 	d := Detail{Reason: parent.Details().Reason}
 	amounts := make([]Amount, len(locks))
 	for i, name := range locks {
-		numbers, _ := m.freePart(&a, name)
+		numbers := m.freePart(&a, name)
 		d.Numbers, d.Takes = append(d.Numbers, numbers...), append(d.Takes, uint32(len(numbers)))
 		if share := parent.ShareOf(name); share.Mode == Slots {
 			amounts[i], d.Amounts = Amount{Take: d.Takes[i], Count: share.Count}, amounts
@@ -135,32 +160,42 @@ func (m *Machine) grantPart(ask Ask, a Acquire, locks []string, w *Wait) *Hold {
 	return m.grant(ask, a.inModeOf(parent), locks, w, &Hold{Detail: &d})
 }
 
-// acquirePart answers a new request for a part.
-func (m *Machine) acquirePart(ask Ask, a Acquire) Result {
+// acquirePart answers a new request for a part. For returned, see Acquire.Returned.
+func (m *Machine) acquirePart(ask Ask, a Acquire, returned bool) Result {
 	if reason := m.unfitPart(&a); reason != "" {
 		return refused(reason)
 	}
 	w := &Wait{Ticket: m.ticket + 1, Ask: ask, Since: m.now, Missed: m.clock.missed, Request: a, Asked: m.ago(0)}
+	if m.format >= formatParts {
+		w.Returned = m.lastReturn(ask, returned || a.Block && a.Turn > 1)
+	}
 	blocked, place := make(map[partQueue]bool), 1
 	if all := m.parts[partQueue{parent: a.parent()}]; all != nil {
 		place += all.ahead(w.rank())
 	}
-	var queues []partQueue
-	for _, name := range m.Hold(a.parent()).Locks {
-		queues = append(queues, partQueue{a.parent(), name})
-	}
-	for c := range m.partWaiters(queues, blocked) {
+	for c := range m.partWaiters(m.queuesOf(a.parent()), blocked) {
 		if w.rank().before(c.wait.rank()) {
 			break
 		}
-		m.readyPart(c.wait, blocked)
+		// A waiter can be ready here if its node has returned with this request.
+		if earlier := &c.wait.Request; m.format >= formatParts || m.choosePart(earlier, blocked, contacts) == nil {
+			earlier.block(blocked)
+		}
 	}
-	locks, owner := m.readyPart(w, blocked), m.Hold(a.parent()).Owner
-	switch {
-	case locks != nil:
+	owner := m.Hold(a.parent()).Owner
+	locks, _ := m.clearPart(&a, blocked)
+	m.grantWaiters() // grants nothing here, but empties m.dirty
+	if locks != nil {
 		return m.grantPart(ask, a, locks, nil).granted(owner, nil)
-	case !a.Block:
-		return Result{Code: Busy, Owner: owner}
+	}
+	m.respiteUnwanted(w)
+	m.want(&a)
+	if !a.Block {
+		r := Result{Code: Busy, Owner: owner}
+		if m.choosePart(&a, blocked, ContactWanted) != nil {
+			r.Reason = ReasonHeadStart
+		}
+		return r
 	}
 	m.ticket++
 	m.addWait(w)
@@ -169,66 +204,101 @@ func (m *Machine) acquirePart(ask Ask, a Acquire) Result {
 }
 
 // rejoinPart is rejoin for a part.
-func (m *Machine) rejoinPart(ask Ask, a Acquire, c *claim) Result {
+func (m *Machine) rejoinPart(ask Ask, a Acquire, c *claim, returned bool) Result {
+	if returned && m.format >= formatParts {
+		m.markReturned(c)
+	}
 	m.renewWait(ask, a, c)
-	m.partsDirty = true
+	back := m.returningParts(c)
+	m.noteMissedFailovers(back...)
+	m.requeueParts(back)
 	return Result{Code: Queued, Ticket: c.wait.Ticket, Owner: m.Hold(a.parent()).Owner}
 }
 
 // grantParts grants the waiters for parts, and ends those whose parent admits no more guests. Neither
-// changes what other waiters can get, so it runs once, after grantWaiters.
+// changes what the waiters in the locks' queues can get, so it runs after grantWaiters.
 func (m *Machine) grantParts() {
-	if !m.partsDirty || len(m.parts) == 0 {
-		return
+	for len(m.dirtyParents) > 0 {
+		slices.Sort(m.dirtyParents)
+		parents := slices.Compact(m.dirtyParents)
+		m.dirtyParents = nil
+		done := m.servePartWaiters(parents)
+		if !done {
+			m.dirtyParents = append(m.dirtyParents, parents...)
+		}
+		m.grantWaiters() // grants nothing here, but empties m.dirty
 	}
+}
+
+// servePartWaiters does the work of grantParts for some parents. It stops after a failover, which may
+// have ended one of the parents.
+func (m *Machine) servePartWaiters(parents []Fence) (done bool) {
 	blocked := make(map[partQueue]bool)
-	for c := range m.partWaiters(m.partQueues(), blocked) {
+	for c := range m.partWaiters(m.queuesOf(parents...), blocked) {
 		w := c.wait
-		if parent := m.Hold(w.Request.parent()); parent == nil || parent.Ending != nil || parent.hasSuspension() {
+		if !m.Hold(w.Request.parent()).givesParts() {
 			m.endWait(c, EventWithdrawn, CauseUnreserved)
 			continue
 		}
-		locks := m.readyPart(w, blocked)
-		if locks != nil {
+		locks, failover := m.clearPart(&w.Request, blocked)
+		if locks == nil {
+			w.Request.block(blocked)
+		} else {
 			m.remove(c)
 			h := m.grantPart(w.Ask, w.Request, locks, w)
 			m.updateAnswer(w.Ask, h.granted(h.Owner, nil))
 		}
+		if failover {
+			return false
+		}
 	}
-	m.grantWaiters() // grants nothing here, but empties m.dirty
-	m.partsDirty = false
+	return true
 }
 
-func (m *Machine) checkDivision() error {
+// beginPartFailovers is the change to formatParts. Until then, the Contact of a part has followed the queues of
+// its locks, so it says nothing about the waiters for parts.
+func (m *Machine) beginPartFailovers() {
+	silent := slices.DeleteFunc(m.unrenewedByFence(), func(h *Hold) bool { return !h.isPart() || h.Contact < ContactLate })
+	for _, h := range silent {
+		m.setContact(m.unrenewed[h.Fence], ContactWatched, 0) // so that the first markLate calls the roll
+	}
+	for _, h := range silent {
+		m.markLate(m.unrenewed[h.Fence])
+	}
+	m.markAllPartsDirty()
+}
+
+func (m *Machine) checkDivided() error {
 	for _, c := range m.holds.claims {
-		if c.hold.Details().Part && !m.standsApart(c.hold) {
-			return fmt.Errorf("I30: the part %d overlaps another one, or has slots that its parent lacks", c.hold.Fence)
+		if c.hold.isPart() && !m.liesWithinParent(c.hold) {
+			return fmt.Errorf("I30: the part %d has slots that its parent lacks", c.hold.Fence)
+		}
+	}
+	for _, c := range m.waits.claims {
+		a := &c.wait.Request
+		switch parent := m.Hold(a.parent()); {
+		case a.parent() == 0:
+		case parent == nil || parent.Ending != nil || !a.divides() || !subset(a.Locks, parent.Locks):
+			return fmt.Errorf("I30: ticket %d waits for a part of no hold", c.wait.Ticket)
+		case c.absent != m.PassedOver(c.wait):
+			return fmt.Errorf("I12: ticket %d: passed over is %v, but should not be", c.wait.Ticket, c.absent)
 		}
 	}
 	blocked := make(map[partQueue]bool)
-	for c := range m.partWaiters(m.partQueues(), nil) {
-		a := &c.wait.Request
-		if parent := m.Hold(a.parent()); parent == nil || parent.Ending != nil || !a.divides() || !subset(a.Locks, parent.Locks) {
-			return fmt.Errorf("I30: ticket %d waits for a part of no hold", c.wait.Ticket)
-		}
-		locks := m.readyPart(c.wait, blocked)
-		if locks != nil {
+	for c := range m.partWaiters(m.partQueues(), blocked) {
+		if m.choosePart(&c.wait.Request, blocked, ContactForfeit) != nil {
 			return fmt.Errorf("I4: ticket %d could be granted its part", c.wait.Ticket)
 		}
+		c.wait.Request.block(blocked)
 	}
-	return nil
+	return m.checkDivisions()
 }
 
-// standsApart reports whether a part lies within its parent, and overlaps no earlier rival.
-func (m *Machine) standsApart(h *Hold) bool {
-	parent := m.Hold(h.Under())
+func (m *Machine) liesWithinParent(h *Hold) bool {
 	for _, name := range h.Locks {
-		own, stock := h.slotsIn(name), parent.slotsIn(name)
-		overlaps := func(rival *Hold) bool {
-			other := rival.slotsIn(name)
-			return rival.Fence < h.Fence && (len(own) == 0 || len(other) == 0 || slices.ContainsFunc(own, func(n uint32) bool { return slices.Contains(other, n) }))
-		}
-		if len(stock) > 0 && !subset(own, stock) || slices.ContainsFunc(m.rivals(parent, name), overlaps) {
+		stock := m.Hold(h.Under()).slotsIn(name)
+		foreign := func(number uint32) bool { _, found := slices.BinarySearch(stock, number); return !found }
+		if len(stock) > 0 && slices.ContainsFunc(h.slotsIn(name), foreign) {
 			return false
 		}
 	}

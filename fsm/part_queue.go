@@ -6,28 +6,111 @@ import (
 	"slices"
 )
 
-// partQueue names the waiters for parts of one lock of one parent. Without a lock, it names all waiters
-// for parts of the parent.
+// partQueue names the waiters for parts of one lock of one parent, except those that are passed over.
+// Without a lock, it names all waiters for parts of the parent.
 type partQueue struct {
 	parent Fence
 	lock   string
 }
 
-// countPart enters a waiter for a part in Machine.parts if n is 1, and removes it if n is -1.
-func (m *Machine) countPart(c *claim, n int) {
-	for _, name := range append([]string{""}, c.locks()...) {
-		q := partQueue{c.wait.Request.parent(), name}
-		if m.parts[q] == nil {
-			m.parts[q] = new(rankTree)
+// partLine has the waiters of a partQueue.
+type partLine struct {
+	rankTree
+	parent   Fence
+	division *division // nil for the queue without a lock; it may outlast the parent until grantParts
+}
+
+// countPartWaiter enters a waiter for a part in its queues if n is 1, and removes it if n is -1.
+func (m *Machine) countPartWaiter(c *claim, n int) {
+	parent := c.wait.Request.parent()
+	m.countInLine(partQueue{parent: parent}, c, n)
+	for i := 0; i < len(c.locks()) && !c.absent; i++ {
+		m.countInLine(partQueue{parent, c.locks()[i]}, c, n)
+	}
+	m.markPartsDirty(parent)
+}
+
+func (m *Machine) countInLine(q partQueue, c *claim, n int) {
+	line := m.parts[q]
+	if line == nil {
+		line = &partLine{parent: q.parent}
+		if m.parts[q] = line; q.lock != "" {
+			line.division = m.division(q.parent, q.lock)
 		}
-		m.parts[q].count(c.wait.rank(), &c.seats()[0], n)
-		if m.parts[q].n == 0 {
-			delete(m.parts, q)
+	}
+	line.count(c.wait.rank(), &c.seats()[0], n)
+	if line.n == 0 {
+		delete(m.parts, q)
+	}
+	d := line.division
+	if d == nil {
+		return
+	}
+	d.queued += n
+	d.returns.count(c.wait.Returned, n)
+	i, found := slices.BinarySearchFunc(d.lines, q.parent, func(l *partLine, f Fence) int { return cmp.Compare(l.parent, f) })
+	if !found {
+		d.lines = slices.Insert(d.lines, i, line)
+	} else if line.n == 0 {
+		d.lines = slices.Delete(d.lines, i, i+1)
+	}
+	m.keepDivision(d)
+}
+
+// setAbsent takes a waiter for a part out of the queues of its locks, or puts it back.
+func (m *Machine) setAbsent(c *claim, absent bool) {
+	m.countPartWaiter(c, -1)
+	c.absent = absent
+	m.countPartWaiter(c, 1)
+}
+
+// passOverParts does the work of passOver for those claims that wait for parts, and are newly passed over.
+func (m *Machine) passOverParts(claims ...*claim) {
+	for _, c := range claims {
+		if c.wait.Request.parent() != 0 && !c.absent && m.PassedOver(c.wait) {
+			m.setAbsent(c, true)
 		}
 	}
 }
 
-// partQueues returns the queues of all parents, sorted.
+// returningParts returns those claims that wait for parts, and are no longer passed over.
+func (m *Machine) returningParts(claims ...*claim) (list []*claim) {
+	for _, c := range claims {
+		if c.absent && !m.PassedOver(c.wait) {
+			list = append(list, c)
+		}
+	}
+	return list
+}
+
+// requeueParts is requeue for the result of returningParts.
+func (m *Machine) requeueParts(claims []*claim) {
+	for _, c := range claims {
+		m.want(&c.wait.Request)
+		m.setAbsent(c, false)
+	}
+}
+
+// markPartsDirty makes grantParts check the waiters of a parent.
+func (m *Machine) markPartsDirty(parent Fence) {
+	if m.parts[partQueue{parent: parent}] != nil {
+		m.dirtyParents = append(m.dirtyParents, parent)
+	}
+}
+
+func (m *Machine) markDivisionDirty(d *division) {
+	for _, line := range d.lines {
+		m.markPartsDirty(line.parent)
+	}
+}
+
+func (m *Machine) markAllPartsDirty() {
+	for _, q := range m.partQueues() {
+		m.markPartsDirty(q.parent)
+	}
+}
+
+// partQueues returns the queues of all locks of all parents, sorted.
 func (m *Machine) partQueues() (list []partQueue) {
 	for q := range m.parts {
 		if q.lock != "" {
@@ -35,6 +118,20 @@ func (m *Machine) partQueues() (list []partQueue) {
 		}
 	}
 	slices.SortFunc(list, func(a, b partQueue) int { return cmp.Or(cmp.Compare(a.parent, b.parent), cmp.Compare(a.lock, b.lock)) })
+	return list
+}
+
+// queuesOf returns the queues that reach all waiters that can be granted or must end, under some parents.
+func (m *Machine) queuesOf(parents ...Fence) (list []partQueue) {
+	for _, f := range parents {
+		if !m.Hold(f).givesParts() {
+			list = append(list, partQueue{parent: f})
+			continue
+		}
+		for _, name := range m.Hold(f).Locks {
+			list = append(list, partQueue{f, name})
+		}
+	}
 	return list
 }
 
@@ -49,7 +146,7 @@ func (c partCursor) before(d partCursor) bool { return byRank(c.claim, d.claim) 
 func (partCursor) movedTo(int) {}
 
 // partWaiters returns the waiters of some queues by rank. It leaves a queue as soon as that is blocked:
-// see readyPart. The caller may remove the waiter that it has just got.
+// see block. The caller may remove the waiter that it has just got.
 func (m *Machine) partWaiters(queues []partQueue, blocked map[partQueue]bool) iter.Seq[*claim] {
 	return func(yield func(*claim) bool) {
 		var cursors heap[partCursor]

@@ -182,7 +182,9 @@ func (m *Machine) pause(c Pause) Result {
 		return refused(fmt.Sprintf("cannot pause: %d prefixes are paused already; resume some first", maxPrefixes))
 	}
 	m.pauses = slices.Concat(m.pauses[:i], Pauses{{Pause: c, Since: m.now}}, m.pauses[i:])
-	m.passOver(m.waitersUnder(m.pauses[i:i+1], func(c *claim) bool { return !c.aside && m.drained(c.wait.Request.Process) })...)
+	drained := m.waitersUnder(m.pauses[i:i+1], func(c *claim) bool { return m.drained(c.wait.Request.Process) })
+	m.passOverParts(drained...)
+	m.passOver(slices.DeleteFunc(drained, func(c *claim) bool { return c.aside })...)
 	m.grantWaiters()
 	return Result{}
 }
@@ -195,6 +197,7 @@ func (m *Machine) unpause(c Unpause) Result {
 	ended := m.pauses[i : i+1]
 	m.pauses = slices.Concat(m.pauses[:i], m.pauses[i+1:])
 	m.requeue(m.waitersUnder(ended, func(c *claim) bool { return c.aside && !m.belongsAside(c.wait) })...)
+	m.requeueParts(m.returningParts(m.waitersUnder(ended, func(c *claim) bool { return c.absent })...))
 	for _, l := range m.queuesUnder(c) {
 		m.markDirty(l)
 	}

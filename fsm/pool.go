@@ -176,6 +176,7 @@ func (m *Machine) setSlots(c SetSlots) Result {
 	m.pools = slices.Concat(m.pools[:i], entry, rest)
 	var owners names
 	for _, w := range m.endangered(c) {
+		m.markPartsDirty(w.Request.parent())
 		if reason := m.unfit(&w.Request); reason != "" {
 			m.dismiss(w, CauseUnfit, reason)
 			owners.add(w.Request.Owner)
@@ -188,7 +189,7 @@ func (m *Machine) setSlots(c SetSlots) Result {
 	return Result{Broken: owners.list}
 }
 
-// endangered returns at least the waiters that a new count leaves unfit.
+// endangered returns at least the waiters that a new count leaves unfit, and the waiters for parts.
 func (m *Machine) endangered(c SetSlots) []*Wait {
 	l := m.locks[c.Lock]
 	if l == nil {

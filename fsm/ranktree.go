@@ -148,3 +148,14 @@ func (t *rankTree) first() *seat {
 	}
 	return t.leaves[0].value
 }
+
+// appendClaims appends the claims of all seats, by rank.
+func (t *rankTree) appendClaims(dst []*claim) []*claim {
+	for _, kid := range t.kids {
+		dst = kid.value.appendClaims(dst)
+	}
+	for _, leaf := range t.leaves {
+		dst = append(dst, leaf.value.claim)
+	}
+	return dst
+}

@@ -1,5 +1,10 @@
 package fsm
 
+import (
+	"math"
+	"slices"
+)
+
 // fencesPerSecond is an upper bound for the number of grants that a cluster makes in a second.
 const fencesPerSecond = 1 << 20
 
@@ -28,10 +33,55 @@ func (m *Machine) Recover(unix uint32, settle Millis) {
 	}
 	m.grantWaiters() // grants nothing here, but empties m.dirty
 	m.events = nil
-	m.floor = max(uint64(unix)*fencesPerSecond, uint64(m.fence), uint64(m.ticket), uint64(m.incarnation))
-	m.fence, m.ticket, m.incarnation = Fence(m.floor), Ticket(m.floor), Incarnation(m.floor)
+	m.floor = m.liftCounters(uint64(unix) * fencesPerSecond)
 	m.orders.last = max(m.orders.last, OrderID(unix))
 	m.settled, _ = expiry(m.now, settle)
+}
+
+// liftCounters makes new fences, tickets and incarnations larger than a number, which it returns. That
+// number is at least least.
+func (m *Machine) liftCounters(least uint64) uint64 {
+	floor := max(least, uint64(m.fence), uint64(m.ticket), uint64(m.incarnation))
+	m.fence, m.ticket, m.incarnation = Fence(floor), Ticket(floor), Incarnation(floor)
+	return floor
+}
+
+// Settle says that a node or a holder of a former cluster has called. If this cluster is new, it has taken
+// that cluster's place without its data, and jobs may run under locks that it does not know. The table then
+// does what [Machine.Recover] does for such jobs: it grants nothing for a minute, and lifts its fences above
+// those of the former cluster. That happens at most once: see [Machine.MaySettle]. Settle needs format 8.
+type Settle struct {
+	Fence Fence // of the holder, or 0 for a node; a fence that this table has given out shows nothing
+}
+
+func (Settle) isCommand() {}
+
+const (
+	formatSettle = 8
+
+	settleTime = Millis(60_000)
+	newFor     = Millis(5 * 60_000) // nodes and holders call again within seconds
+
+	// liftedFence is far above the fences of a new cluster, and far below those after a Recover.
+	liftedFence = Fence(1 << 40)
+)
+
+// MaySettle reports whether a [Settle] can have an effect. The table must never have settled, and must be
+// new: younger than five minutes, or without a grant so far.
+func (m *Machine) MaySettle() bool {
+	return m.format >= formatSettle && m.floor == 0 && m.fence < liftedFence && (m.now <= newFor || m.fence == 0)
+}
+
+func (m *Machine) settle(c Settle) {
+	if !m.MaySettle() || c.Fence != 0 && c.Fence <= m.fence {
+		return
+	}
+	floor := m.liftCounters(max(uint64(min(m.unix/1000, math.MaxUint32))*fencesPerSecond, uint64(liftedFence)))
+	hasTicket := func(c *claim) bool { return c.hold.Details().Pass.Reserves() }
+	if !slices.ContainsFunc(m.holds.claims, hasTicket) { // tickets below the floor admit no guests
+		m.floor = floor
+	}
+	m.settled, _ = expiry(m.now, settleTime)
 }
 
 // Settled returns the time from which a recovered table grants locks again. It is 0 if the table

@@ -96,7 +96,7 @@ func (m *Machine) breakLocks(c Break) Result {
 		}) {
 			return Result{Code: NotHeld, Owner: m.blocker(c.Locks)}
 		}
-		broken = append(append(broken, cl), m.ticketGuests(cl)...)
+		broken = m.withTicketGuests(cl)
 	} else {
 		for _, name := range c.Locks {
 			if l := m.locks[name]; l != nil {

@@ -67,8 +67,8 @@ func (h *Hold) reservedText() string {
 
 // reservation returns the reservation of a pass, or nil and the result for the command.
 func (m *Machine) reservation(p Pass, locks []string) (*claim, Result) {
-	c := m.holds.byKey[uint64(p.Fence)]
-	if c == nil || c.hold.Details().Pass != (Pass{Seal: p.Seal}) {
+	c := m.ticketHolder(p)
+	if c == nil {
 		return nil, Result{Code: NotHeld, Reason: ReasonStale}
 	}
 	for _, name := range locks {
@@ -107,7 +107,7 @@ func (m *Machine) dropHolder(c *claim, exit Exit) {
 	m.supersede(c, Ask{})
 	h.detach()
 	d := *h.Detail
-	d.Reserved, d.Exit, h.Detail = true, exit, &d
+	d.Reserved, d.Awaited, d.Exit, h.Detail = true, false, exit, &d
 	if !d.Guests { // the record of a run names its host
 		h.Process = Process{}
 	}

@@ -90,7 +90,9 @@ func restore(b []byte) (*Machine, error) {
 		if !c.aside && m.belongsAside(c.wait) {
 			c.setAside()
 		}
+		m.passOverParts(c)
 	}
+	m.dirtyParents = nil
 	if err := m.check(false); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}

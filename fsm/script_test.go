@@ -16,7 +16,7 @@ import (
 //	acquire LOCK,... owner=O [id=N] [turn=N] [all] [shared | slots=N] [try] [limit=MS]
 //	        [lease=MS] [host=H pid=N] [start=N] [boot=B] [auto] [priority=N] [record]
 //	        [once=MS] [retry] [age=MS] [inside=FENCE,...] [nodeadlock] [notice=MS] [failover=MS]
-//	        [take=N] [newest] [replace] [reason=R] [seal=N] [fence=N] [guests] [outer=ID] [amounts=TAKE[/COUNT],...]
+//	        [take=N] [newest] [replace] [reason=R] [seal=N] [fence=N] [guests] [own=N] [outer=ID] [amounts=TAKE[/COUNT],...]
 //	cancel tickets=N,... by=B, extend fence=N seal=N for=MS
 //	slots LOCK COUNT
 //	reserve fence=N seal=N, unreserve [LOCK,...] fence=N seal=N [by=B]
@@ -29,6 +29,7 @@ import (
 //	renew owner=O fence=N [attach] [turn=N] [pinned]
 //	vouch fences=N,... [lost]
 //	reprieve
+//	settle [fence=N]
 //	find
 //	suspend FENCE by=B [context=C] [file=ID] [ended]
 //	resume FENCE owner=O [by=B] [file=ID] [id=N] [limit=MS] [lease=MS] [host=H pid=N] [auto]
@@ -234,7 +235,7 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 		for _, f := range numbers[Fence](a, "inside") {
 			c.Inside = append(c.Inside, Outer{Fence: f, ID: a.id("outer")})
 		}
-		if terms := (Terms{uint32(a.number("take")), a.has("newest") || a.has("replace"), a.has("replace"), a.values["reason"], pass}); terms != (Terms{}) {
+		if terms := (Terms{uint32(a.number("take")), a.has("newest") || a.has("replace"), a.has("replace"), a.values["reason"], pass, Seal(a.id("own"))}); terms != (Terms{}) {
 			c.Terms = &terms
 		}
 		for _, word := range strings.FieldsFunc(a.values["amounts"], func(r rune) bool { return r == ',' }) {
@@ -285,6 +286,8 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 		p.Command = Vouch{Fences: numbers[Fence](a, "fences"), Lost: a.has("lost")}
 	case "find":
 		p.Command = FindDeadlocks{}
+	case "settle":
+		p.Command = Settle{Fence(a.number("fence"))}
 	case "reprieve":
 		p.Command = Reprieve{}
 	case "suspend":

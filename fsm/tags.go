@@ -12,6 +12,9 @@ func (a *Acquire) tagged(t *tags) {
 	t.flag(1, &a.Returned)
 	t.amounts(2, &a.Amounts)
 	t.flag(8, &a.Guests)
+	if a.Terms != nil {
+		t.seal(20, &a.Terms.OwnSeal)
+	}
 }
 
 func (d *Detail) tagged(t *tags) {
@@ -23,6 +26,7 @@ func (d *Detail) tagged(t *tags) {
 	t.exit(11, &d.Exit)
 	t.number(12, (*uint64)(&d.ReturnBy))
 	t.flag(13, &d.Tied)
+	t.seal(20, &d.OwnSeal)
 }
 
 func (r *Result) tagged(t *tags) {
@@ -147,6 +151,15 @@ func (t *tags) text(tag byte, v *string, bound int) {
 		t.written = appendString(t.written, *v)
 	} else if read {
 		*v = t.r.text(bound, "optional text")
+	}
+}
+
+func (t *tags) seal(tag byte, v *Seal) {
+	write, read := t.begin(tag, *v != Seal{})
+	if write {
+		t.written = appendID(t.written, *v)
+	} else if read {
+		*v = t.r.id()
 	}
 }
 

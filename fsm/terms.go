@@ -16,6 +16,10 @@ type Terms struct {
 	// With only a Seal, the request is for a reservation. With a Fence too, it is for a guest of
 	// that reservation.
 	Pass Pass
+
+	// OwnSeal is for a part with Acquire.Guests. The part's ticket has this seal, and the Fence of Pass.
+	// It needs format 8.
+	OwnSeal Seal `json:",omitzero"`
 }
 
 // Wants returns the request's Terms, or the zero value.
@@ -46,6 +50,8 @@ type Detail struct {
 
 	ReturnBy Millis `json:",omitempty"` // see [Hold.ReturnBy]; needs format 7
 	Tied     bool   `json:",omitempty"` // see [NoteTies]
+
+	OwnSeal Seal `json:",omitzero"` // as in the request
 }
 
 // Details returns the hold's Detail, or the zero value.

@@ -90,7 +90,7 @@ func (t *twin) behind(a Acquire, owner string) bool {
 		if slices.ContainsFunc(t.holds, func(h Hold) bool { return slices.Contains(h.Locks, name) }) {
 			return false
 		}
-		if slices.Contains(t.queuedLocks(), name) {
+		if meet(t.queuedLocks(), t.contestNames(0, []string{name})) {
 			return t.format >= 7 && !a.Block && owner == t.busy(a.Locks)
 		}
 	}

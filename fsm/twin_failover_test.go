@@ -1,6 +1,9 @@
 package fsm
 
-import "slices"
+import (
+	"fmt"
+	"slices"
+)
 
 // addFailover gives many requests a Failover, and lets enough time pass for it.
 func (s *script) addFailover(c Command) Command {
@@ -31,14 +34,37 @@ func (s *script) addFailover(c Command) Command {
 
 func twinHeadStart(h Hold) Millis { return min(max(h.Failover, 10_000), 20_000) * 3 / 10 }
 
-// queuedLocks returns the locks whose queues are not empty.
+// queuedLocks returns the contests whose queues are not empty.
 func (t *twin) queuedLocks() (names []string) {
 	for _, w := range t.waits {
-		if !t.away(w) {
-			names = append(names, w.Request.Locks...)
-		}
+		names = append(names, t.waitsIn(w)...)
 	}
 	return names
+}
+
+// contestNames names the contests for some locks: those of the locks themselves if parent is 0.
+func (t *twin) contestNames(parent Fence, locks []string) (names []string) {
+	for h := t.hold(parent); h != nil && h.Under() != 0 && !h.Detail.Part; h = t.hold(parent) {
+		parent = h.Under()
+	}
+	for _, name := range locks {
+		names = append(names, fmt.Sprint(name, " ", parent))
+	}
+	return names
+}
+
+func (t *twin) holdsIn(h Hold) []string {
+	if t.format >= 8 && h.Details().Part {
+		return t.contestNames(h.Under(), h.Locks)
+	}
+	return t.contestNames(0, h.Locks)
+}
+
+func (t *twin) waitsIn(w Wait) []string {
+	if t.absent(w) || t.format < 8 && w.Request.parent() != 0 {
+		return nil
+	}
+	return t.contestNames(w.Request.parent(), w.Request.Locks)
 }
 
 func (t *twin) loseContact(h *Hold) {
@@ -48,7 +74,7 @@ func (t *twin) loseContact(h *Hold) {
 	case ok:
 		*h = spared
 		t.respites++
-	case h.Contact == ContactLate && !meet(h.Locks, t.queuedLocks()):
+	case h.Contact == ContactLate && !meet(t.holdsIn(*h), t.queuedLocks()):
 		h.Contact = ContactUnwanted
 		h.setDue(0)
 	default:
@@ -62,10 +88,10 @@ func (t *twin) loseContact(h *Hold) {
 
 func (t *twin) markLate(h *Hold) {
 	t.event(EventLate, holdEvent(*h))
-	for _, name := range h.Locks {
-		called := slices.ContainsFunc(t.holds, func(o Hold) bool { return o.Contact == ContactLate && slices.Contains(o.Locks, name) })
+	for _, name := range t.holdsIn(*h) {
+		called := slices.ContainsFunc(t.holds, func(o Hold) bool { return o.Contact == ContactLate && slices.Contains(t.holdsIn(o), name) })
 		for _, w := range t.queue() {
-			if !called && !t.away(w) && slices.Contains(w.Request.Locks, name) {
+			if !called && slices.Contains(t.waitsIn(w), name) {
 				if w.Called != 0 && t.now+t.missed-w.Called <= min(h.Failover/10, 2000+twinHeadStart(*h)) {
 					continue
 				}
@@ -83,8 +109,8 @@ func (t *twin) markLate(h *Hold) {
 // want begins head starts for a request that arrives or returns. queued is queuedLocks before that.
 func (t *twin) want(w Wait, queued []string) {
 	for i, h := range t.holds {
-		first := slices.ContainsFunc(w.Request.Locks, func(name string) bool { return slices.Contains(h.Locks, name) && !slices.Contains(queued, name) })
-		if first && !t.away(w) && (h.Contact == ContactUnwanted || h.Contact == ContactLate && w.Request.Block) {
+		first := func(name string) bool { return slices.Contains(t.holdsIn(h), name) && !slices.Contains(queued, name) }
+		if (h.Contact == ContactUnwanted || h.Contact == ContactLate && w.Request.Block) && slices.ContainsFunc(t.waitsIn(w), first) {
 			t.holds[i].Contact = ContactWanted
 			t.holds[i].setDue(max(h.Due(), t.now+twinHeadStart(h)+1))
 		}

@@ -36,6 +36,55 @@ func (s *script) addGuests(c Command) Command {
 	return a
 }
 
+// addParts lets parents last, makes their parts fall silent, and gives these tickets of their own.
+func (s *script) addParts(c Command) Command {
+	if _, joins := c.(NodeJoin); s.parts && !joins && s.next(3) == 0 {
+		c = s.ticketRequest()
+	}
+	a, ok := c.(Acquire)
+	switch {
+	case !s.parts:
+		return c
+	case s.table.format < formatParts && s.next(100) == 0:
+		return UseFormat{formatParts}
+	case len(s.b) < 1000 && s.next(200) == 0:
+		return Settle{Fence(s.next(3) * 50)}
+	case s.outages && s.next(6) == 0:
+		nodes := []Incarnation{Incarnation(1 + s.next(3))}
+		return [...]Command{NodeJoin{Name: "n", Nonce: [16]byte{9, byte(nodes[0])}}, NodesAway{nodes}, NodesAway{nodes}, NodeReturned{}, s.pause()}[s.next(5)]
+	case !ok || a.Wants().Pass == Pass{}:
+		return c
+	}
+	a.Limit, a.Returned = 0, s.outages && s.next(4) == 0
+	if a.parent() == 0 {
+		a.Failover *= Millis(s.next(4) / 3)
+		return a
+	}
+	a.Notice, a.Failover = 40, [...]Millis{0, 1, 1, 4000}[s.next(4)]
+	if h := s.table.Hold(a.parent()); h != nil && h.hasOwnTicket() && s.next(4) != 0 {
+		a.Terms.Pass = s.table.ticketOf(h)
+	}
+	if a.divides() && !a.Terms.Pass.inner() && s.next(2) == 0 {
+		a.Guests, a.Terms.OwnSeal = true, Seal{byte(2 + s.next(4))}
+	}
+	return a
+}
+
+// ticketRequest uses the ticket of a hold, or asks for a reservation.
+func (s *script) ticketRequest() Acquire {
+	a := Acquire{Owner: s.owner(), ID: RequestID{byte(1 + s.next(8))}, Choice: All, Block: s.next(4) != 0, Process: s.process()}
+	parents := slices.DeleteFunc(s.table.Snapshot().Holds(), func(h *Hold) bool {
+		return h.Ending != nil || !h.hasOwnTicket() && !h.Details().Pass.Reserves()
+	})
+	if len(parents) == 0 {
+		a.Locks, a.Mode, a.Slots, a.Terms = []string{"p", "a"}[:1+s.next(2)], Slots, 5, &Terms{Take: 3, Pass: Pass{Seal: Seal{1}}}
+		return a
+	}
+	h := parents[s.next(len(parents))]
+	a.Locks, a.Choice, a.Terms = h.Locks, Choice(s.next(2)), &Terms{Take: uint32(s.next(5)+1) / 2, Pass: Pass{h.Fence, Seal{1}}}
+	return a
+}
+
 func (t *twin) checkPass(a Acquire) Result {
 	if a.Terms.Pass.Seal != (Seal{}) {
 		return t.reserve(a.Terms.Pass, a.Locks)
@@ -47,7 +96,7 @@ func (t *twin) checkPass(a Acquire) Result {
 	return Result{}
 }
 
-func (t *twin) admitGuest(ask Ask, a Acquire) Result {
+func (t *twin) admitGuest(ask Ask, a Acquire, returned bool) Result {
 	if t.drained(a.Process) && !a.Terms.Pass.inner() {
 		return Result{Code: Refused}
 	}
@@ -69,7 +118,13 @@ func (t *twin) admitGuest(ask Ask, a Acquire) Result {
 		if w.Ask != ask {
 			t.supersede(w.Ask, waitEvent(w))
 		}
+		queued := t.queuedLocks()
 		t.waits[i].Ask, t.waits[i].Request, r.Ticket = ask, a, w.Ticket
+		if returned && t.format >= 8 {
+			t.waits[i].Returned = t.now
+		}
+		t.comeBack(func(o Wait) bool { return o.Ticket == w.Ticket })
+		t.want(t.waits[i], queued)
 		t.event(EventRenewed, waitEvent(t.waits[i]))
 		return r
 	}
@@ -79,7 +134,16 @@ func (t *twin) admitGuest(ask Ask, a Acquire) Result {
 		if t.unfit(a) {
 			return Result{Code: Refused}
 		}
-		locks, d = t.readyPart(w)
+		if node, _ := t.find(ask.Node); t.format >= 8 {
+			if w.Returned = node.Returned; returned || a.Block && a.Turn > 1 {
+				w.Returned = t.now
+			}
+		}
+		locks, d = t.takePart(w)
+	}
+	if locks == nil {
+		t.spareUnwanted(w)
+		t.want(w, t.queuedLocks())
 	}
 	switch {
 	case locks != nil:
@@ -87,6 +151,9 @@ func (t *twin) admitGuest(ask Ask, a Acquire) Result {
 		r.Code, r.Fence, r.Locks, r.Slots, r.Takes = Granted, t.fence, locks, d.Numbers, d.Takes
 	case !a.Block:
 		r.Code = Busy
+		if soon, _ := t.readyPart(w, ContactWanted, ContactForfeit); soon != nil {
+			r.Reason = ReasonHeadStart
+		}
 	default:
 		t.ticket++
 		t.waits, r.Ticket = append(t.waits, w), w.Ticket
@@ -116,29 +183,89 @@ func (t *twin) within(f, outer Fence) bool {
 	return f != 0 && (f == outer || t.within(t.hold(f).Under(), outer))
 }
 
-func (t *twin) readyPart(w Wait) (locks []string, d Detail) {
-	a := w.Request
-	absent := func(w Wait) bool {
-		node, _ := t.find(w.Ask.Node)
-		return node.Away || t.drained(w.Request.Process) && !w.Request.Terms.Pass.inner()
-	}
-	d.Reason = t.hold(a.parent()).Details().Reason
-	for _, name := range a.Locks {
-		free, ok := t.stock(a, name), !absent(w) && len(locks) < wantedNames(a)
-		for _, o := range t.waits {
-			ok = ok && (o.Request.parent() != a.parent() || queueOrder(o, w) >= 0 || absent(o) || !slices.Contains(o.Request.Locks, name))
+func (t *twin) absent(w Wait) bool {
+	node, _ := t.find(w.Ask.Node)
+	return node.Away || t.drained(w.Request.Process) && !w.Request.Wants().Pass.inner()
+}
+
+// rivals returns the parts of a lock that a request must not overlap, apart from those with the ignored contacts.
+func (t *twin) rivals(a Acquire, name string, ignored ...Contact) []Hold {
+	return slices.DeleteFunc(slices.Clone(t.holds), func(h Hold) bool {
+		if !h.Details().Part || !slices.Contains(h.Locks, name) {
+			return true
 		}
-		for _, h := range t.holds {
-			if h.Details().Part && slices.Contains(h.Locks, name) && !t.within(a.parent(), h.Fence) {
-				ok = ok && a.ShareOf(name).Take > 0 && len(h.slotsIn(name)) > 0
-				free = slices.DeleteFunc(free, func(n uint32) bool { return slices.Contains(h.slotsIn(name), n) })
+		if t.format < 8 {
+			return t.within(a.parent(), h.Fence)
+		}
+		return !meet(t.holdsIn(h), t.contestNames(a.parent(), []string{name})) || slices.Contains(ignored, h.Contact)
+	})
+}
+
+// freeSlots returns the slots of a lock that the rivals leave, and whether these suffice.
+func (t *twin) freeSlots(a Acquire, name string, ignored ...Contact) (free []uint32, ok bool) {
+	free, ok = t.stock(a, name), true
+	for _, h := range t.rivals(a, name, ignored...) {
+		ok = ok && a.ShareOf(name).Take > 0 && len(h.slotsIn(name)) > 0
+		free = slices.DeleteFunc(free, func(n uint32) bool { return slices.Contains(h.slotsIn(name), n) })
+	}
+	return free, ok && len(free) >= int(a.ShareOf(name).Take)
+}
+
+// takePart is take and makeRoom for a part.
+func (t *twin) takePart(w Wait) ([]string, Detail) {
+	if locks, d := t.readyPart(w); locks != nil {
+		return locks, d
+	}
+	locks, _ := t.readyPart(w, ContactForfeit)
+	for _, withGuests := range []bool{true, false} {
+		for _, name := range locks {
+			for _, h := range t.rivals(w.Request, name) {
+				if _, ok := t.freeSlots(w.Request, name); ok || h.Contact != ContactForfeit || withGuests && len(t.guests(h.Fence, false)) == 0 {
+					continue
+				}
+				t.partsLost++
+				t.drop(h, CauseFailover, "")
+				if withGuests {
+					return t.takePart(w)
+				}
 			}
 		}
-		parent := t.hold(a.parent())
-		if n := cmp.Or(a.ShareOf(name).Take, uint32(len(parent.slotsIn(name)))); ok && len(free) >= int(n) {
-			locks, d.Numbers, d.Takes = append(locks, name), append(d.Numbers, free[:n]...), append(d.Takes, n)
-			d.Amounts = append(d.Amounts, Amount{Take: min(n, parent.ShareOf(name).Take), Count: parent.ShareOf(name).Count})
+	}
+	if locks == nil {
+		return nil, Detail{}
+	}
+	return locks, t.partDetail(w.Request, locks)
+}
+
+// readyPart is readyWithout for a part. The Detail is valid only if no contacts are ignored.
+func (t *twin) readyPart(w Wait, ignored ...Contact) (locks []string, d Detail) {
+	a := w.Request
+	for _, name := range a.Locks {
+		_, ok := t.freeSlots(a, name, ignored...)
+		for _, o := range t.waits {
+			ok = ok && (o.Request.parent() != a.parent() || queueOrder(o, w) >= 0 || t.absent(o) || !slices.Contains(o.Request.Locks, name))
 		}
+		if ok && !t.absent(w) && len(locks) < wantedNames(a) {
+			locks = append(locks, name)
+		}
+	}
+	switch {
+	case len(locks) < wantedNames(a):
+		return nil, d
+	case ignored != nil:
+		return locks, d
+	}
+	return locks, t.partDetail(a, locks)
+}
+
+func (t *twin) partDetail(a Acquire, locks []string) Detail {
+	parent := t.hold(a.parent())
+	d := Detail{Reason: parent.Details().Reason}
+	for _, name := range locks {
+		free, _ := t.freeSlots(a, name)
+		n := cmp.Or(a.ShareOf(name).Take, uint32(len(parent.slotsIn(name))))
+		d.Numbers, d.Takes = append(d.Numbers, free[:n]...), append(d.Takes, n)
+		d.Amounts = append(d.Amounts, Amount{Take: min(n, parent.ShareOf(name).Take), Count: parent.ShareOf(name).Count})
 	}
 	if !slices.ContainsFunc(d.Amounts, func(a Amount) bool { return a.Take > 0 }) {
 		d.Amounts = nil
@@ -146,10 +273,7 @@ func (t *twin) readyPart(w Wait) (locks []string, d Detail) {
 	if d.Numbers == nil {
 		d.Takes = nil
 	}
-	if len(locks) < wantedNames(a) {
-		return nil, d
-	}
-	return locks, d
+	return d
 }
 
 func (t *twin) settleParts() {
@@ -159,11 +283,42 @@ func (t *twin) settleParts() {
 		}
 		if parent := t.hold(w.Request.parent()); parent == nil || parent.Ending != nil || parent.Suspended != nil {
 			t.leave(w, EventWithdrawn, CauseUnreserved)
-		} else if locks, d := t.readyPart(w); locks != nil {
+			continue
+		}
+		lost := t.partsLost
+		locks, d := t.takePart(w)
+		if locks != nil {
 			t.waits = slices.DeleteFunc(t.waits, func(o Wait) bool { return o.Ticket == w.Ticket })
 			t.grant(w, locks, true, d)
 		}
+		if t.partsLost > lost {
+			t.settleParts()
+			return
+		}
 	}
+}
+
+func (t *twin) beginPartFailovers() {
+	var silent []*Hold
+	for i := range t.holds {
+		if h := &t.holds[i]; h.Details().Part && h.Contact >= ContactLate {
+			h.Contact, silent = ContactWatched, append(silent, h)
+		}
+	}
+	for _, h := range silent {
+		t.markLate(h)
+	}
+}
+
+// holdBack applies a Settle.
+func (t *twin) holdBack(c Settle) Result {
+	if t.format < 8 {
+		return Result{Code: Refused}
+	}
+	if t.settled == 0 && (t.now <= 300_000 || t.fence == 0) && (c.Fence == 0 || c.Fence > t.fence) {
+		t.settled, t.fence, t.ticket, t.incarnation = t.now+60_001, 1<<40, 1<<40, 1<<40
+	}
+	return Result{}
 }
 
 func (t *twin) guests(f Fence, inner bool) []Hold {
@@ -195,7 +350,7 @@ func (t *twin) dropHolder(h *Hold, exit Exit) {
 	}
 	h.detach()
 	d.ReturnBy = 0
-	d.Reserved, d.Exit, h.Detail = true, exit, &d
+	d.Reserved, d.Awaited, d.Exit, h.Detail = true, false, exit, &d
 	if !d.Guests {
 		h.Process = Process{}
 	}
@@ -207,7 +362,7 @@ func (t *twin) take(w Wait) []string {
 	locks := t.ready(w)
 	for _, name := range locks {
 		for _, h := range t.holds {
-			if h.Contact == ContactForfeit && slices.Contains(h.Locks, name) && len(t.guests(h.Fence, false)) > 0 && !t.room(w.Request, name) {
+			if h.Contact == ContactForfeit && h.Under() == 0 && slices.Contains(h.Locks, name) && len(t.guests(h.Fence, false)) > 0 && !t.room(w.Request, name) {
 				t.drop(h, CauseFailover, "")
 				return t.take(w)
 			}

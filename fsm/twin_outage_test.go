@@ -111,7 +111,7 @@ func (t *twin) spared(h Hold, returned Millis) (Hold, bool) {
 func (t *twin) sparedByWaiters(h Hold) (Hold, bool) {
 	var returns []Millis
 	for _, w := range t.waits {
-		if !t.away(w) && meet(w.Request.Locks, h.Locks) {
+		if meet(t.waitsIn(w), t.holdsIn(h)) {
 			returns = append(returns, w.Returned)
 		}
 	}
@@ -123,7 +123,7 @@ func (t *twin) sparedByWaiters(h Hold) (Hold, bool) {
 
 func (t *twin) spareUnwanted(w Wait) {
 	for i, h := range t.holds {
-		if h.Contact == ContactUnwanted && meet(h.Locks, w.Request.Locks) && !t.drained(w.Request.Process) {
+		if h.Contact == ContactUnwanted && meet(t.holdsIn(h), t.waitsIn(w)) {
 			t.holds[i], _ = t.spared(h, w.Returned)
 		}
 	}
@@ -133,8 +133,8 @@ func (t *twin) spareUnwanted(w Wait) {
 func (t *twin) comeBack(chosen func(Wait) bool) {
 	before := slices.Clone(t.holds)
 	for i, w := range t.waits {
-		missed := func(h Hold) bool { return h.Contact == ContactUnwanted && meet(h.Locks, w.Request.Locks) }
-		if t.format >= 7 && chosen(w) && !t.away(w) && slices.ContainsFunc(before, missed) {
+		missed := func(h Hold) bool { return h.Contact == ContactUnwanted && meet(t.holdsIn(h), t.waitsIn(w)) }
+		if t.format >= 7 && chosen(w) && slices.ContainsFunc(before, missed) {
 			t.waits[i].Returned = t.now
 			t.spareUnwanted(t.waits[i])
 		}

@@ -105,7 +105,7 @@ func (t *twin) modeOf(a Acquire) Mode {
 
 func mayRepeat(h Hold, terms Terms) bool {
 	switch {
-	case h.reserved() || h.Details().Pass != terms.Pass:
+	case h.reserved() || h.Details().Pass != terms.Pass || h.Details().OwnSeal != terms.OwnSeal:
 		return false
 	case h.Under() != 0:
 		return true
@@ -199,7 +199,7 @@ func (t *twin) addDetail(h *Hold, w Wait, waited bool, from Detail) {
 	}
 	h.Detail = Detail{Numbers: from.Numbers, Takes: from.Takes, Amounts: from.Amounts, Reason: cmp.Or(terms.Reason, from.Reason), Pass: terms.Pass, Replace: terms.Replace}.orNil()
 	if terms.Pass != (Pass{}) {
-		h.Detail.Guests, h.Detail.Part = w.Request.Guests, w.Request.divides()
+		h.Detail.Guests, h.Detail.Part, h.Detail.OwnSeal = w.Request.Guests, w.Request.divides(), terms.OwnSeal
 		h.Detail.Awaited = t.format >= 7 && h.Under() != 0 && terms.Pass.Seal != Seal{}
 	}
 	if h.Began = (Moment{t.now, t.unix}); waited {
@@ -291,10 +291,16 @@ func (t *twin) poolCommand(c Command) (r Result) {
 }
 
 func (t *twin) reservation(p Pass, locks []string) *Hold {
-	if h := t.hold(p.Fence); h != nil && h.Under() == 0 && h.Details().Pass.Seal == p.Seal && len(union(h.Locks, locks)) == len(h.Locks) {
-		return h
+	if root := t.hold(p.Fence); root == nil || root.Under() != 0 {
+		return nil
 	}
-	return nil
+	i := slices.IndexFunc(t.holds, func(h Hold) bool {
+		return h.Fence == p.Fence && h.Details().Pass.Seal == p.Seal || h.Details().OwnSeal == p.Seal && t.within(h.Fence, p.Fence)
+	})
+	if i < 0 || !subset(locks, t.holds[i].Locks) {
+		return nil
+	}
+	return &t.holds[i]
 }
 
 func (t *twin) reserve(p Pass, locks []string) Result {
@@ -305,5 +311,5 @@ func (t *twin) reserve(p Pass, locks []string) Result {
 	if !h.Detail.Guests {
 		t.dropHolder(h, ExitUnknown)
 	}
-	return Result{Fence: h.Fence, Locks: h.Locks, Slots: h.Detail.Numbers, Takes: h.Detail.Takes}
+	return Result{Fence: p.Fence, Locks: h.Locks, Slots: h.Detail.Numbers, Takes: h.Detail.Takes}
 }

@@ -36,7 +36,9 @@ type twin struct {
 	unix        Millis
 	ahead       *int // of the Unix time over now, when the clocks were last compared
 	missed      Millis
-	respites    int // how often waiters that had returned have spared a hold
+	settled     Millis // 0 until a Settle has had an effect
+	partsLost   int    // how many parts have failed over
+	respites    int    // how often waiters that had returned have spared a hold
 	warned      []Ticket
 	runs        map[string][]Run
 	counts      []SetSlots // all such commands
@@ -97,6 +99,8 @@ func (t *twin) run(ask Ask, c Command) Result {
 		return t.findDeadlocks()
 	case NodeReturned, Reclaim, Forget:
 		return t.outageCommand(ask, c)
+	case Settle:
+		return t.holdBack(c)
 	case Vouch, Reprieve:
 		return t.spare(c)
 	case SetSlots, Reserve, Unreserve:
@@ -113,7 +117,7 @@ func (t *twin) run(ask Ask, c Command) Result {
 	case Cancel, Extend:
 		return t.amountCommand(c)
 	case Acquire:
-		if t.format < 7 && c.Amounts != nil || t.format < 6 && (c.Failover != 0 || c.Terms != nil) {
+		if t.format < 7 && c.Amounts != nil || t.format < 8 && c.Wants().OwnSeal != (Seal{}) || t.format < 6 && (c.Failover != 0 || c.Terms != nil) {
 			return Result{Code: Refused}
 		}
 		if t.format < 5 {
@@ -200,9 +204,13 @@ func (t *twin) run(ask Ask, c Command) Result {
 		if h := t.hold(c.Fence); h != nil && len(c.Locks) > 0 && !meet(h.Locks, c.Locks) {
 			return Result{Code: NotHeld, Owner: t.busy(c.Locks)}
 		}
+		family := map[Fence]bool{c.Fence: true}
+		for _, h := range t.holds {
+			family[h.Fence] = family[h.Fence] || h.Under() != 0 && family[h.Under()] && !h.Detail.Pass.inner()
+		}
 		for _, name := range append(slices.Clone(c.Locks), "") {
 			for _, h := range slices.Clone(t.holds) {
-				if t.hold(h.Fence) == nil || c.Fence != 0 && h.Fence != c.Fence && (h.Under() != c.Fence || h.Detail.Pass.inner()) ||
+				if t.hold(h.Fence) == nil || c.Fence != 0 && !family[h.Fence] ||
 					c.Fence == 0 && !slices.Contains(h.Locks, name) {
 					continue
 				}
@@ -314,9 +322,13 @@ func (t *twin) run(ask Ask, c Command) Result {
 		t.nameLost(c.Name, OrderNodeLeft)
 		t.settle()
 	case UseFormat:
+		before := t.format
 		t.format = max(t.format, c.Format)
 		t.numberHolders()
 		t.compareClocks()
+		if before < 8 && t.format >= 8 {
+			t.beginPartFailovers()
+		}
 		t.settle()
 	case RevokeToken:
 		known := slices.Contains(t.revoked, c.ID)
@@ -443,6 +455,8 @@ func (t *twin) mark(away bool, nodes ...Incarnation) {
 	for _, w := range t.waits {
 		if changed[w.Ask.Node] && w.Request.parent() == 0 && !t.drained(w.Request.Process) {
 			t.event(kind, waitEvent(w))
+		}
+		if changed[w.Ask.Node] {
 			t.want(w, queued)
 		}
 	}
@@ -491,7 +505,7 @@ func (t *twin) noteAway(before bool, w Wait) {
 }
 
 func (t *twin) paused(name string) bool {
-	return slices.ContainsFunc(t.pauses, func(p Unpause) bool {
+	return t.now < t.settled || slices.ContainsFunc(t.pauses, func(p Unpause) bool {
 		return p.Scope == ScopeLock && p.Name == name || p.Scope == ScopePrefix && strings.HasPrefix(name, p.Name)
 	})
 }
@@ -509,6 +523,8 @@ func (t *twin) drained(q Process) bool {
 func (t *twin) obstacle(a Acquire) string {
 	switch {
 	case slices.ContainsFunc(t.holds, func(h Hold) bool { return meet(h.Locks, a.Locks) }):
+	case t.now < t.settled:
+		return "(settling)"
 	case t.drained(a.Process):
 		return "(drained)"
 	case slices.ContainsFunc(a.Locks, t.paused):
@@ -538,6 +554,10 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 		r := t.checkPass(a)
 		if r.Code != Done {
 			return r
+		}
+		if terms.Pass.Seal != (Seal{}) {
+			terms.Pass.Fence = t.reservation(terms.Pass, nil).Fence
+			a.Terms = &terms
 		}
 		if !a.divides() {
 			a.Locks, a.Choice = t.hold(terms.Pass.Fence).Locks, All
@@ -575,7 +595,7 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 		}
 	}
 	if terms.Pass.Fence != 0 {
-		return t.admitGuest(ask, a)
+		return t.admitGuest(ask, a, returned)
 	}
 	if t.unfit(a) {
 		return Result{Code: Refused}
@@ -894,7 +914,7 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 	revoked, paused := 0, map[string]int{}
 	orders := map[OrderReason]int{} // ended orders, by reason; the zero reason counts orders that froze
 	extras := map[string]int{}
-	for seed := range int64(700) {
+	for seed := range int64(730) {
 		b := make([]byte, 6000)
 		rand.New(rand.NewSource(seed)).Read(b)
 		s, m, simple := &script{b: b}, New(), newTwin()
@@ -918,6 +938,11 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 		if seed >= 600 {
 			s.failover, s.outages, s.pools, s.amounts = seed%2 == 0, seed%4 == 0, seed%3 != 0, seed%3 == 1
 			s.guests, m.format, simple.format = true, formatGuests, formatGuests
+		}
+		if seed >= 690 {
+			s.parts, s.failover, s.outages = true, true, seed%2 == 0
+			m.format = min(formatGuests+uint64(seed%8), formatParts)
+			simple.format = m.format
 		}
 		for i := 0; !s.done(); i++ {
 			e := s.entry()
@@ -964,6 +989,9 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 				switch v.Kind {
 				case EventGranted:
 					granted++
+					if h := m.Hold(v.Fence); h != nil && h.awaited() && m.parentOf(h).isPart() {
+						extras["guest of a part"]++
+					}
 				case EventQueued:
 					queued++
 				case EventWithdrawn:
@@ -995,6 +1023,8 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 		compareTables(t, m, simple)
 		revoked += len(simple.revoked)
 		extras["respite"] += simple.respites
+		extras["failover of a part"] += simple.partsLost
+		extras["settled"] += int(min(simple.settled, 1))
 	}
 	if granted < 3_000 || queued < 3_000 || reconnected < 500 {
 		t.Errorf("got %d grants, %d waits and %d waiters that were connected again: too few for a useful test", granted, queued, reconnected)
@@ -1005,12 +1035,12 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 	if suspended < 200 || resumed < 50 || resuspended < 3 {
 		t.Errorf("got %d suspended holds, %d of them for the second time, and %d resumed: too few for a useful test", suspended, resuspended, resumed)
 	}
-	for _, what := range []string{"cycle, queued", "cycle, deadlocked", "skipped at once", "skipped after a wait", "ending, broken", "ending, limit", "move, done", "orphaned", "roll call", "released, failover", "respite"} {
+	for _, what := range []string{"cycle, queued", "cycle, deadlocked", "skipped at once", "skipped after a wait", "ending, broken", "ending, limit", "move, done", "orphaned", "roll call", "released, failover", "respite", "failover of a part", "guest of a part"} {
 		if extras[what] < 20 {
 			t.Errorf("got %v: %q is too rare for a useful test", extras, what)
 		}
 	}
-	for _, what := range []string{"withdrawn, cancelled", "ending, owner", "ending, failover", "withdrawn, unreserved", "withdrawn, unfit", "withdrawn, replaced", "ending, replaced", "ending, unreserved", "released, unreserved"} {
+	for _, what := range []string{"withdrawn, cancelled", "ending, owner", "ending, failover", "withdrawn, unreserved", "withdrawn, unfit", "withdrawn, replaced", "ending, replaced", "ending, unreserved", "released, unreserved", "settled"} {
 		if extras[what] < 5 {
 			t.Errorf("got %v: %q is too rare for a useful test", extras, what)
 		}

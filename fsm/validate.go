@@ -131,7 +131,7 @@ func Validate(c Command) error {
 		return c.validate()
 	case OrderEnd:
 		return c.validate()
-	case Withdraw, Tick, NodeGone, RevokeToken, Reprieve, FindDeadlocks:
+	case Withdraw, Tick, NodeGone, RevokeToken, Reprieve, FindDeadlocks, Settle:
 		return nil
 	}
 	return errCommand
@@ -161,6 +161,8 @@ func (a Acquire) Validate() error {
 		return errors.New("an age is allowed only in a request to run once, or to drop older ones")
 	case a.Wants().Pass.inner() && !a.divides(), a.Guests && a.Wants().Pass == Pass{}:
 		return errPass
+	case (a.Wants().OwnSeal != Seal{}) != (a.Guests && a.divides()), a.Guests && a.Wants().Pass.inner():
+		return errors.New("a part that admits guests needs a ticket and a new secret, and no other request can have both")
 	}
 	return cmp.Or(checkNames(a.Locks), checkText("owner", a.Owner, MaxOwner), checkProcess(a.Process), a.rules().Check(),
 		checkText("command", a.Command, MaxProgram), checkText("reason", a.Wants().Reason, MaxHoldReason))

@@ -148,7 +148,7 @@ func (m *Machine) Place(w *Wait, name string) int {
 // is drained.
 func (m *Machine) PassedOver(w *Wait) bool {
 	s := m.session(w.Ask.Node)
-	return s != nil && s.node.Away || m.drained(w.Request.Process) && !w.Request.Wants().Pass.inner() // a drain lets running jobs finish
+	return s != nil && s.node.Away || m.heldBackByDrain(&w.Request)
 }
 
 // QueueLen returns the number of waiters for a lock, including those that are passed over.

@@ -124,8 +124,8 @@ func (t Terms) conflict() string {
 		return "a request to replace a job must also drop older waiters, and needs a notice"
 	case t.Replace && (!whole || !t.All && t.Locks > 1 || t.Once != 0):
 		return "a request to replace a job must take all its locks in exclusive mode, and cannot run once"
-	case t.Guests && (t.Guest || t.Notice == 0):
-		return "a request that admits guests needs a notice, and cannot be a guest itself"
+	case t.Guests && (t.Guest && t.Take == 0 && !named || t.Notice == 0):
+		return "a request that admits guests needs a notice, and cannot be a guest itself unless it takes a part"
 	case (t.Reserve && !t.Guests || t.Guest) && (t.Replace || t.Once != 0 || t.Shared):
 		return "a request with a ticket cannot be shared, replace a job or run once"
 	case t.Guest && (t.Slots > 0 && t.Take == 0 || t.Newest):

@@ -83,6 +83,26 @@ func twoPools(tb testing.TB, n int) *crowd {
 	return c
 }
 
+// manyParts divides a reservation among n parts with a failover time. Each part has one guest that has
+// its slot, and one that waits for it. The holds own and part are the first such guest and its parent.
+func manyParts(tb testing.TB, n int) *crowd {
+	c := emptyCrowd(tb, 0)
+	c.do(fsm.SetSlots{Lock: "rack", Count: uint32(n + 1)})
+	c.pass.Seal = fsm.Seal{1}
+	c.pass.Fence = c.ask(want("rack"), c.guest, func(a *fsm.Acquire) { a.Terms.Take = uint32(n + 1) }).Fence
+	for i := range n {
+		ticket := fsm.Pass{Fence: c.pass.Fence, Seal: fsm.Seal{2, byte(i), byte(i >> 8)}}
+		under := func(a *fsm.Acquire) { a.Terms.Pass = ticket }
+		part := c.ask(want("rack"), c.guest, slot, failsOver, func(a *fsm.Acquire) { a.Guests, a.Notice, a.Terms.OwnSeal = true, 1000, ticket.Seal })
+		guest := c.ask(want("rack"), under, slot)
+		c.ask(want("rack"), under, slot)
+		if i == 0 {
+			c.part, c.own = part.Fence, guest.Fence
+		}
+	}
+	return c
+}
+
 // passable has n/2 waiters that have room in two pools, but wait for a third lock.
 func passable(tb testing.TB, n int) *crowd {
 	c := emptyCrowd(tb, 0)

@@ -30,6 +30,7 @@ type work struct {
 
 var tables = map[string]func(testing.TB, int) *crowd{
 	"crowd": func(tb testing.TB, n int) *crowd { return newCrowd(tb, n, 3) }, "pools": twoPools, "passable": passable,
+	"parts": manyParts,
 }
 
 func pauseOf(scope fsm.Scope, name string) func(*crowd) {
@@ -55,6 +56,13 @@ var works = []work{
 	{"Acquire as a guest", "crowd", flat, func(c *crowd) { c.ask(want("rack"), c.guest); c.ask(want("rack"), c.guest, slot) }},
 	{"Release", "crowd", flat, func(c *crowd) { c.do(fsm.Release{Fence: c.licence}); c.do(fsm.Release{Fence: c.board}) }},
 	{"Release a part", "crowd", flat, func(c *crowd) { c.do(fsm.Release{Fence: c.part}) }},
+	{"Acquire beside many parts", "parts", flat, func(c *crowd) { c.ask(want("rack"), c.guest, slot) }},
+	{"Release among many parts", "parts", flat, func(c *crowd) {
+		c.do(fsm.Release{Fence: c.own})
+		c.do(fsm.Release{Fence: c.part})
+		c.ask(want("rack"), c.guest, slot)
+	}},
+	{"Settle", "crowd", flat, func(c *crowd) { c.do(fsm.Settle{Fence: 1}) }},
 	{"Withdraw", "crowd", flat, func(c *crowd) { c.do(fsm.Withdraw{Ask: c.waiter.Ask}) }},
 	{"Cancel", "crowd", flat, func(c *crowd) {
 		c.do(fsm.Cancel{Tickets: []fsm.Ticket{c.waiter.Ticket, c.waiter.Ticket - 1}, By: "root"})
@@ -125,6 +133,13 @@ var works = []work{
 	{"a roll call", "crowd", linear, func(c *crowd) { c.runUntil(failover, fsm.EventRollCall) }},
 	{"the list of locks and pools", "pools", linear, func(c *crowd) { c.list(); Pools(c.Snapshot().Table(0)) }},
 	{"a failover of many holders", "pools", linear, (*crowd).failOver},
+	{"a failover of many parts", "parts", linear, func(c *crowd) {
+		n := c.Counts().Waits
+		for range n {
+			c.ask(want("rack"), c.guest, slot)
+		}
+		c.runUntil(3*failover, fsm.EventGranted)
+	}},
 	{"passing", "passable", linear, func(c *crowd) {
 		r := c.ask(want("cpu"), func(a *fsm.Acquire) { a.Mode, a.Slots = fsm.Slots, 1000 })
 		c.do(fsm.Release{Fence: r.Fence})
