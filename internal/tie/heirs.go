@@ -93,13 +93,13 @@ func (p pipeEnd) Lives() bool {
 
 func (p pipeEnd) Close() { unix.Close(int(p)) }
 
-// container is set by SpeakForContainer.
-var container atomic.Bool
+// sole is set by DeclareSole.
+var sole atomic.Bool
 
-// SpeakForContainer says that this process is the first of its pid namespace, and never calls exec. Its
-// end then kills all processes that could keep a lock (pid_namespaces(7)), so its ties cover all of
-// them without an Estate.
-func SpeakForContainer() { container.Store(true) }
+// DeclareSole says that the end of this process is the end of all work under its locks, and that it never calls
+// exec. That is true of the first process of a pid namespace, whose end kills all others (pid_namespaces(7)).
+// Each later Locker with Autounlock then has ties, which no child inherits.
+func DeclareSole() { sole.Store(true) }
 
-// SpeaksForContainer reports whether [SpeakForContainer] has been called.
-func SpeaksForContainer() bool { return container.Load() }
+// IsSole reports whether [DeclareSole] has been called.
+func IsSole() bool { return sole.Load() }
