@@ -56,9 +56,7 @@ func checkDeterministic(t *testing.T, dir string) {
 
 func TestNondeterminismIsFound(t *testing.T) {
 	const src = `package p
-import (
-	"errors"
-)
+import "errors"
 var ErrFine = errors.New("fine")
 var counter int
 func f(m map[int]int, c chan int) { for range m { counter++ }; go f(m, c) }`

@@ -1,13 +1,10 @@
 package pidprobe
 
 import (
-	"fmt"
 	"strconv"
 	"strings"
 
-	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/internal/procfs"
-	"golang.org/x/sys/unix"
 )
 
 // These are variables so that tests can make them fail.
@@ -31,16 +28,16 @@ func Locate(p Process, namespace string) (Process, error) {
 	case p.ofAnotherBoot():
 		return p, ErrDead
 	case !ownProc():
-		return p, fmt.Errorf("%w: /proc belongs to another pid namespace", ErrUnsure)
+		return p, unsuref("/proc belongs to another pid namespace")
 	}
 	pids, err := procfs.PIDs()
 	if err != nil {
-		return p, fmt.Errorf("%w: %w", ErrUnsure, err)
+		return p, unsuref("%v", err)
 	}
 	inner := strconv.Itoa(int(p.PID))
 	var likely []Process // these have the right inner pid and start time, but their namespace is unreadable
 	hides := procfs.HidesOthers()
-	doubt := hides
+	doubted := hides
 	unread := false // the status of a process could not be read, so that process may be p
 	for _, pid := range pids {
 		dir := procfs.Of(pid)
@@ -56,49 +53,53 @@ func Locate(p Process, namespace string) (Process, error) {
 			continue
 		}
 		found := Process{Host: p.Host, PID: int32(pid), Boot: p.Boot}
-		if st, ok := readStat(found.PID); ok {
-			found.Start = st.start
-		}
-		// The pid counts as reused only if both start times are known.
-		reused := ident.StartsDiffer(p.Start, found.Start)
+		st, _ := readStat(found.PID)
+		found.Start = st.start
+		match := compareInside(p.Start, found.PID, st)
+		certain := match == nil && p.Start != 0
 		switch {
-		case numbers == "":
-			// Linux before 4.1 has no NSpid, and no time namespaces. So only the start time tells
-			// processes apart, and a hidden process could have the same one.
-			if !reused {
-				likely = append(likely, found)
-				unread = unread || hides || p.Start == 0 || found.Start == 0
-			}
-		case nsErr == nil && reused && inOurTimeNamespace(dir):
-			return p, ErrDead
-		case nsErr == nil:
+		case nsErr == nil && numbers != "" && (match == nil || match == errHidden):
 			return found, nil
-		case p.Start != 0 && found.Start == p.Start:
+		case nsErr == nil && numbers != "":
+			return p, match
+		case match == ErrDead: // it is another process, in whichever namespace
+		case numbers == "":
+			// Linux before 4.1 has no NSpid. So only the start time tells processes apart, and a
+			// hidden process could have the same one.
+			likely = append(likely, found)
+			unread = unread || hides || !certain
+		case certain:
 			likely = append(likely, found)
 		default:
-			// The namespace is unreadable, and the start time is unknown or differs. The process
-			// may still be p: in another time namespace, the same process has another start time.
-			doubt = true
+			doubted = true
 		}
 	}
 	switch {
 	case len(likely) == 1 && !unread:
 		return likely[0], nil
-	case len(likely) > 1 || doubt || unread:
-		return p, fmt.Errorf("%w: cannot tell which process has the pid %d in its pid namespace, or whether it has ended", ErrUnsure, p.PID)
+	case hides:
+		return p, unsuref("it runs in a container, and /proc hides the processes of other users")
+	case len(likely) > 1 || doubted || unread:
+		return p, unsuref("it runs in a container, and without CAP_SYS_PTRACE it cannot be told from a process with its pid in another one")
 	}
 	return p, ErrDead
 }
 
-// inOurTimeNamespace reports whether a process is in our time namespace (time_namespaces(7)).
-// Start times that were read in different time namespaces cannot be compared.
-func inOurTimeNamespace(process procfs.Dir) bool {
-	ours, err := procfs.Self.Namespace("time")
-	if err != nil {
-		return err == unix.ENOENT // Linux before 5.6 has no time namespaces
+// compareInside is Process.compare for a start time that was read in the container of the process pid. If
+// the whole container has a shifted clock, its start times count by that clock.
+func compareInside(start uint64, pid int32, st stat) error {
+	if start != 0 && st.start == 0 {
+		return errHidden
 	}
-	its, err := process.Namespace("time")
-	return err == nil && its == ours
+	err := Process{PID: pid, Start: start}.compare(st)
+	if err != errShifted {
+		return err
+	}
+	shift, _ := procfs.Of(pid).ClockShift() // after an error, the doubt stays
+	if withinATick(procfs.Unshift(start, shift), st.start) {
+		return nil
+	}
+	return unsuref("it runs in a container, where a time namespace changes its start time")
 }
 
 // innermostPID returns the pid of a process in its own pid namespace: the last number of NSpid

@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-
-	"github.com/lockerd/lockerd/internal/ident"
 )
 
 var (
@@ -23,7 +21,7 @@ var (
 type Process struct {
 	Host  string // for the caller's use only: this package assumes that the process is on this host
 	PID   int32
-	Start uint64 // start time; on Linux in clock ticks since boot (proc_pid_stat(5), field 22)
+	Start uint64 // start time; on Linux in clock ticks since boot, as process 1 would read it (proc_pid_stat(5), field 22)
 	Boot  string // the kernel's boot id (random(4))
 }
 
@@ -56,7 +54,7 @@ func ParsePID(text string) (int32, error) {
 }
 
 // Lookup identifies the process that has a pid now. It returns [ErrDead] if no process has it,
-// and [ErrUnsure] if its start time cannot be read.
+// and [ErrUnsure] if its start time cannot be read. In a time namespace, Start may be 0 for a process outside.
 func Lookup(pid int32) (Process, error) {
 	if pid < 1 {
 		return Process{}, ErrPID
@@ -72,7 +70,10 @@ func Lookup(pid int32) (Process, error) {
 		}
 		return Process{}, fmt.Errorf("process %d: %w: its start time cannot be read", pid, ErrUnsure)
 	}
-	p.Start, p.Boot = st.start, bootID()
+	p.Boot = bootID()
+	if st.nameable(pid) {
+		p.Start = st.start
+	}
 	return p, nil
 }
 
@@ -103,7 +104,7 @@ func Identify(p Process) (Process, error) {
 // Stopped reports whether a process of this host is certainly stopped by a signal now.
 func Stopped(p Process) bool {
 	st, ok := readStat(p.PID)
-	return ok && st.stopped && !p.ofAnotherBoot() && !ident.StartsDiffer(p.Start, st.start)
+	return ok && st.stopped && !p.ofAnotherBoot() && p.compare(st) == nil
 }
 
 func (p Process) ofAnotherBoot() bool {
@@ -114,6 +115,7 @@ func (p Process) ofAnotherBoot() bool {
 // /proc/PID/stat.
 type stat struct {
 	start   uint64
+	rounded bool // start may be off by one: see procfs.Unshift
 	dead    bool
 	stopped bool
 }

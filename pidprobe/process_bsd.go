@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"github.com/lockerd/lockerd/internal/bsdproc"
+	"github.com/lockerd/lockerd/internal/ident"
 )
 
 // Check reports whether a process of this host is alive.
@@ -26,7 +27,7 @@ func Check(p Process) Verdict {
 		return Dead
 	case err != nil:
 		return Unknown
-	case now.Ended || p.Start != 0 && p.Start != now.Start:
+	case now.Ended || ident.StartsDiffer(p.Start, now.Start):
 		return Dead
 	}
 	return Alive
@@ -69,6 +70,15 @@ func readStat(pid int32) (stat, bool) {
 	p, err := bsdproc.Read(int(pid))
 	return stat{start: p.Start, dead: p.Ended, stopped: p.Stopped}, err == nil
 }
+
+func (p Process) compare(st stat) error {
+	if ident.StartsDiffer(p.Start, st.start) {
+		return ErrDead
+	}
+	return nil
+}
+
+func (stat) nameable(int32) bool { return true }
 
 var bootID = sync.OnceValue(bsdproc.Boot)
 

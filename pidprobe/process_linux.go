@@ -20,10 +20,11 @@ func Check(p Process) Verdict {
 	fd, err := unix.PidfdOpen(int(p.PID), 0)
 	if err == nil {
 		defer unix.Close(fd)
-		if p.replaced() || ended(fd) {
+		err := p.verify()
+		if ended(fd) {
 			return Dead
 		}
-		return Alive
+		return verdictOf(err)
 	}
 	if err == unix.ESRCH {
 		return Dead
@@ -40,26 +41,25 @@ func checkWithoutPidfd(p Process) Verdict {
 	}
 	st, ok := readStat(p.PID)
 	switch {
-	case ok && (st.dead || p.Start != 0 && st.start != p.Start):
+	case ok && st.dead:
 		return Dead
 	case ok:
-		return Alive
+		return verdictOf(p.compare(st))
 	case err == nil && p.Start == 0:
 		return Alive
 	}
 	return Unknown
 }
 
-// replaced reports whether another process certainly has p's pid now. It returns false if p.Start
-// is not known, or /proc/PID/stat is unreadable. A caller that needs a pidfd for p must open the pidfd
-// first, and then call replaced. If the start time still matches, the pidfd cannot refer to a
-// process that has reused the pid.
-func (p Process) replaced() bool {
-	if p.Start == 0 {
-		return false
+// verdictOf converts the result of Process.verify.
+func verdictOf(err error) Verdict {
+	switch err {
+	case nil:
+		return Alive
+	case ErrDead:
+		return Dead
 	}
-	st, ok := readStat(p.PID)
-	return ok && st.start != p.Start
+	return Unknown
 }
 
 // ended reports whether all threads of a pidfd's process have ended. The process need not have
@@ -72,17 +72,6 @@ func ended(pidfd int) bool {
 			return err == nil && n > 0
 		}
 	}
-}
-
-func readStat(pid int32) (stat, bool) {
-	if !ownProc() {
-		return stat{}, false
-	}
-	st, err := procfs.Read(int(pid))
-	if err != nil {
-		return stat{}, false
-	}
-	return stat{start: st.Start, dead: st.Ended(), stopped: st.State == 'T'}, true
 }
 
 // ownProc reports whether /proc shows our own pid namespace. In a container it may show the

@@ -41,10 +41,14 @@ func signal(p Process, sig syscall.Signal) error {
 		return ErrDead
 	case !ok:
 		return ErrUnsure
-	case st.start != p.Start || st.dead:
+	case st.dead:
 		return ErrDead
 	}
-	err := process.Signal(sig)
+	err := p.compare(st)
+	if err != nil {
+		return err
+	}
+	err = process.Signal(sig)
 	if errors.Is(err, unix.ESRCH) {
 		return ErrDead
 	}

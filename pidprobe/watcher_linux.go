@@ -51,6 +51,7 @@ type Watcher struct {
 type watch struct {
 	process    Process // as the caller gave it to Watch
 	identified Process // a copy of process; if Start was 0 and Watch got no pidfd, Watch has filled in Start
+	doubt      error   // see Watcher.Doubt
 	fd         int32   // the pidfd, or -1
 	seq        int32   // distinguishes epoll events of this watch from those of an earlier one with the same fd
 }
@@ -125,13 +126,29 @@ func (w *Watcher) Watch(p Process) error {
 			w.warning = fmt.Errorf("cannot get a pidfd for process %d, and maybe others, so they are checked every %v: %w", p.PID, pollEvery, err)
 			w.wake(time.Now())
 		}
-		w.polled[e] = struct{}{}
+		w.polled[e], e.doubt = struct{}{}, p.verify()
 		if st, ok := readStat(p.PID); ok && p.Start == 0 {
 			e.identified.Start = st.start
 		}
 	}
 	return nil
 }
+
+// Doubt returns nil unless the pid of a watched process may belong to another one. The error is then an
+// [ErrUnsure] that says why, and also an [io/fs.ErrPermission] if /proc hides the process. The end of whichever
+// process has the pid is still reported.
+func (w *Watcher) Doubt(p Process) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if e := w.watches[p]; e != nil && e.doubt != ErrDead {
+		return e.doubt
+	}
+	return nil
+}
+
+// YoungerThan reports whether an identified process has certainly started less than d ago. d may come from the
+// clock of another host.
+func (w *Watcher) YoungerThan(p Process, d time.Duration) bool { return p.youngerThan(d) }
 
 // Identify calls the function [Identify]. Identify and Locate are also methods, so that a caller
 // can use a Watcher through one interface for all access to processes.
@@ -180,14 +197,15 @@ func (w *Watcher) open(e *watch) error {
 	fd, err := unix.PidfdOpen(int(e.identified.PID), 0)
 	switch {
 	case err == nil:
-	case err == unix.ESRCH, e.identified.replaced():
+	case err == unix.ESRCH, e.identified.verify() == ErrDead:
 		// If a thread has reused the pid, pidfd_open(2) fails with another error than ESRCH. The
 		// start time then shows that the process has ended.
 		return ErrDead
 	default:
 		return err
 	}
-	if e.identified.replaced() {
+	e.doubt = e.identified.verify()
+	if e.doubt == ErrDead {
 		unix.Close(fd)
 		return ErrDead
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/internal/batch"
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/pidprobe"
 )
 
 // jobOf returns the root of the process tree to save, which is normally pid. If pid is a lockersh,
@@ -19,11 +20,11 @@ import (
 // of lockersh names the shepherd above the command. The child may be another lockersh or a
 // lockersh-checkpoint, so jobOf descends until it finds a different program.
 func jobOf(pid int, hold *Hold) (int, error) {
-	start, err := startOf(pid)
+	_, err := startOf(pid)
 	if err != nil {
 		return 0, fmt.Errorf("there is no process %d on this node", pid)
 	}
-	if hold != nil && hold.PID == pid && hold.Start != 0 && hold.Start != start {
+	if hold != nil && hold.PID == pid && pidprobe.Check(pidprobe.Process{PID: int32(pid), Start: hold.Start}) == pidprobe.Dead {
 		return 0, fmt.Errorf("process %d has ended, and another process has its number now", pid)
 	}
 	for isLockersh(pid) {
