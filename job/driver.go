@@ -60,7 +60,7 @@ func (d *driver) postTick() { d.job.post(func() { d.handle(herd.Tick{}) }) }
 
 func (d *driver) reaped(c change) {
 	delete(d.roles, c.pid)
-	d.handle(herd.Reaped{PID: c.pid, Status: c.status, BySignal: bySignal(c.status)})
+	d.handle(herd.Reaped{PID: c.pid, Status: c.status, BySignal: BySignal(c.status)})
 }
 
 // watchDeadline makes this driver the one that keeps the job's deadline.

@@ -60,7 +60,7 @@ func endedByItself(fd *pidfd.Handle) bool {
 	for until := time.Now().Add(reapTime); ; time.Sleep(searchPause) {
 		status, err := fd.Status()
 		if err != unix.EAGAIN || time.Now().After(until) {
-			return err == nil && !bySignal(status)
+			return err == nil && !BySignal(status)
 		}
 	}
 }

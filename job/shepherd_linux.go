@@ -296,7 +296,7 @@ func (s *shepherd) relay(sig syscall.Signal) {
 		return
 	}
 	order := herd.Order{Signal: sig}
-	if cancels(sig) {
+	if Cancels(sig) {
 		order.Cancel = sig
 	}
 	s.herd.handle(order)

@@ -22,7 +22,8 @@ var stops = []syscall.Signal{syscall.SIGTSTP, syscall.SIGCONT, syscall.SIGWINCH}
 // cancelling lists the signals with which terminals, CI runners and batch systems cancel a job.
 var cancelling = []syscall.Signal{syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM}
 
-func cancels(s syscall.Signal) bool { return slices.Contains(cancelling, s) }
+// Cancels reports whether a signal asks a job to end. A command that exits after it is cut short: see [Rest].
+func Cancels(s syscall.Signal) bool { return slices.Contains(cancelling, s) }
 
 // forwarded yields the signals that we pass on, apart from those in stops. These are the signals
 // that can be caught, that end a process by default, and that we do not ignore.

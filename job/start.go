@@ -90,8 +90,9 @@ func exitCode(s syscall.WaitStatus) int {
 	return s.ExitStatus()
 }
 
-// bySignal reports whether a signal has ended a process, or, as a shell reports it, its child.
-func bySignal(status syscall.WaitStatus) bool {
+// BySignal reports whether a signal has ended a process, or, as a shell reports it, its child.
+// A command with such a status is cut short: see [Rest].
+func BySignal(status syscall.WaitStatus) bool {
 	n := exitCode(status) - 128
 	return 0 < n && n <= lastSignal
 }

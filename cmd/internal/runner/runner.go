@@ -13,8 +13,9 @@
 // process whose session leader is outside its pid namespace, and it cannot restore a terminal on
 // another host.
 //
-// If the command is killed, the runner kills the command's remaining processes too. They would
-// otherwise change files that the last checkpoint relies on.
+// A command that is cut short (see job.Rest) keeps its checkpoints. If it is killed, or exits with
+// 128+n, the runner kills its remaining processes too. They would otherwise change files that the
+// last checkpoint relies on.
 package runner
 
 import (
@@ -254,9 +255,10 @@ func (r *runner) start() (code int, err error) {
 
 // end cleans up, and ends in the same way as the command.
 func (r *runner) end() int {
+	killed := r.state == saved || job.BySignal(r.status)
 	if r.series != nil {
 		r.removeFenceFile()
-		if r.state == ended && !r.toldToEnd && r.status.Exited() { // the command has finished its work
+		if !killed && !r.toldToEnd { // the command has finished its work
 			if err := r.series.finish(r.status.ExitStatus()); err != nil {
 				r.say("%v", err)
 			}
@@ -265,7 +267,7 @@ func (r *runner) end() int {
 			r.say("the last checkpoint is kept in %s; the next run of the command continues from it", r.Dir)
 		}
 	}
-	if r.state == saved || r.status.Signaled() {
+	if killed {
 		if left := job.KillBelow(); left > 0 {
 			r.say("%d processes of the command cannot be killed", left)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/lockerd/lockerd/freezer/checkpoint/fencefile"
 	"github.com/lockerd/lockerd/freezer/checkpoint/self"
 	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/job"
 )
 
 // state says what the runner does while its command runs. Three "checkpoint signals" make it save
@@ -105,12 +106,6 @@ func (r *runner) watch() {
 	r.noteLateSignals()
 }
 
-// tellsToEnd reports whether s tells the command to end. A command that exits after such a signal
-// has not finished its work, so its checkpoints are kept.
-func tellsToEnd(s os.Signal) bool {
-	return s == syscall.SIGINT || s == syscall.SIGQUIT || s == syscall.SIGTERM
-}
-
 // noteLateSignals reads the signals that are still unread when the command has ended. Suppose that
 // the lock is lost, so that the runner gets SIGTERM and the command is signalled too. The command
 // may exit before watch has read the runner's signal. Without this function, the command would then
@@ -122,7 +117,7 @@ func (r *runner) noteLateSignals() {
 	signal.Notify(unused, syscall.SIGURG)
 	signal.Stop(unused)
 	for len(r.signals) > 0 {
-		r.toldToEnd = tellsToEnd(<-r.signals) || r.toldToEnd
+		r.toldToEnd = job.Cancels((<-r.signals).(syscall.Signal)) || r.toldToEnd
 	}
 }
 
@@ -158,7 +153,7 @@ func (r *runner) handleSignal(s syscall.Signal) {
 			r.cancel()
 		}
 	default:
-		r.toldToEnd = r.toldToEnd || tellsToEnd(s)
+		r.toldToEnd = r.toldToEnd || job.Cancels(s)
 		// SIGQUIT postpones no checkpoint, because operators send it repeatedly for Java's thread dumps.
 		if s == syscall.SIGINT && r.series != nil {
 			r.postponeSaving()
