@@ -71,8 +71,8 @@
 // # The executor
 //
 // A daemon that freezes on behalf of other programs, such as lockerd, uses an [Executor]. The
-// Executor starts a separate guard for each order, and runs the host's hooks: programs that
-// prepare applications for the freeze. If any guard of the host is killed, the Executor thaws
+// Executor starts a separate guard for each order. A companion of the guard runs the host's hooks:
+// programs that prepare applications for the freeze, and let them go on afterwards. If any guard of the host is killed, the Executor thaws
 // at once what that guard had frozen.
 //
 // # Invariants

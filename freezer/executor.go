@@ -79,10 +79,10 @@ const DefaultHookTimeout = 30 * time.Second
 // takes too long, nothing is frozen. All hooks that were started, including the failed one, are
 // then run with "thaw".
 //
-// Suppose that this process is killed, or the Executor is closed, before everything is thawed.
-// Then the next Executor that uses the same directory for journals waits for the thaw, and runs
-// the hooks with "thaw". If a hook of the old Executor is still running, the new one first kills
-// that hook and its process group.
+// A companion of the guard runs the hooks, and reads their output for as long as any of their processes
+// has it open. It runs them with "thaw" even if this process has been killed. If the companion is
+// killed, the freeze ends. This Executor, or the next one with the same directory for journals, then
+// kills the running hook with its process group, and runs the hooks with "thaw".
 type Executor struct {
 	config ExecutorConfig
 	hooks  *hooks // nil for none
@@ -258,7 +258,7 @@ func (x *Executor) Prepare(ctx context.Context, order uint64, action string, spe
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(x.closing, func() { cancel(errExecutorClosed) })()
-	p := &Prepared{executor: x, number: order, order: o, done: make(chan struct{})}
+	p := &Prepared{executor: x, number: order, order: o, done: make(chan struct{}), over: make(chan struct{})}
 	if p.guard, err = Start(ctx, x.config.Dir); err != nil {
 		return nil, err
 	}
@@ -268,10 +268,7 @@ func (x *Executor) Prepare(ctx context.Context, order uint64, action string, spe
 	}
 	err = p.guard.Prepare(ctx, o)
 	if err == nil && x.hooks != nil {
-		if p.hooks, err = x.hooks.freeze(ctx, p.guard.id, order, action, o.Targets); err == nil && p.hooks != nil {
-			// Prepare again: the hooks may have written to disk or ended processes.
-			err = p.guard.Prepare(ctx, o)
-		}
+		err = x.runHooks(ctx, p, action)
 	}
 	go p.awaitEnd()
 	if err == nil {
@@ -282,6 +279,43 @@ func (x *Executor) Prepare(ctx context.Context, order uint64, action string, spe
 		return nil, err
 	}
 	return p, nil
+}
+
+// runHooks runs the hooks with "freeze".
+func (x *Executor) runHooks(ctx context.Context, p *Prepared, action string) error {
+	// A late hook with "thaw" for an earlier order would undo the preparation.
+	x.mu.Lock()
+	others := x.openOrders()
+	x.mu.Unlock()
+	for _, other := range others {
+		if other.guard.Err() == nil {
+			continue
+		}
+		select {
+		case <-other.done:
+		case <-time.After(watchPause): // something is still frozen, so its hooks do not run yet
+			continue
+		}
+		select {
+		case <-other.over:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	rec := hookRecord{Boot: bootID(), Freeze: p.guard.id, Order: p.number, Action: action}
+	for _, t := range p.order.Targets {
+		rec.Targets = append(rec.Targets, t.hookName())
+	}
+	var err error
+	p.keeper, err = x.hooks.startKeeper(p.guard, rec, p.order.Lease > 0)
+	if p.keeper == nil {
+		return err
+	}
+	err = p.keeper.awaitPrepared(ctx)
+	if err != nil {
+		return err
+	}
+	return p.guard.Prepare(ctx, p.order) // again: the hooks may have written to disk or ended processes
 }
 
 // admit registers an order. It returns false if the executor is closed.

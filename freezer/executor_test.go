@@ -319,7 +319,7 @@ func TestCloseReportsAFailedThaw(t *testing.T) {
 }
 
 // Close does not wait forever for a guard that hangs. Its error names the order that is still
-// frozen. The guard thaws when it runs again. A later executor calls the thaw hooks after that.
+// frozen. The guard thaws when it runs again. The thaw hooks run after that.
 func TestExecutorDoesNotWaitForAHungGuard(t *testing.T) {
 	needIsolation(t)
 	v := startTreeOfFour(t)

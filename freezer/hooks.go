@@ -17,6 +17,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -35,9 +36,12 @@ type hooks struct {
 	dir        string
 	journalDir string // the directory for journals; a file there lists the hooks that have begun
 	timeout    time.Duration
-	log        func(string, ...any)
-	turn       chan struct{} // a semaphore of size 1: only one goroutine runs hooks at a time
-	pending    atomic.Int32  // how many hooks have been run with "freeze", and not yet with "thaw"
+	failed     func(order uint64, err error) // reports an error that no caller waits for
+	outputs    sync.WaitGroup                // the goroutines that read the output of hooks
+
+	// These two are for the executor.
+	prepareLimit time.Duration
+	pending      atomic.Int32 // how many hooks may still have to run with "thaw"
 }
 
 const (
@@ -45,10 +49,11 @@ const (
 	maxHooks    = 100 // the largest number of hooks in the directory
 	// maxHookOutput is how many bytes of a hook's output are kept.
 	maxHookOutput = 4 << 10
-	// hookOutputWait is how long we wait for more output after a hook has ended.
+	// hookOutputWait is how long we wait for more output after a hook has failed.
 	hookOutputWait = time.Second
-	// hookPause is how long killRunningHook waits before it checks again whether the processes
-	// of the hook have ended.
+	// turnFile is the lock of takeTurn, beside the journals.
+	turnFile = "hooks.turn"
+	// hookPause is the pause between two looks at that lock, or at the processes of a killed hook.
 	hookPause = 10 * time.Millisecond
 )
 
@@ -57,7 +62,8 @@ func newHooks(c ExecutorConfig, journalDir string) (*hooks, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrHook, err)
 	}
-	h := &hooks{dir: dir, journalDir: journalDir, timeout: cmp.Or(c.HookTimeout, DefaultHookTimeout), log: c.Log, turn: make(chan struct{}, 1)}
+	h := &hooks{dir: dir, journalDir: journalDir, timeout: cmp.Or(c.HookTimeout, DefaultHookTimeout), prepareLimit: prepareLimit}
+	h.failed = func(order uint64, err error) { c.Log("a hook failed", "order", order, "error", err) }
 	if h.timeout < 0 {
 		return nil, fmt.Errorf("%w: the timeout %v is negative", ErrHook, h.timeout)
 	}
@@ -120,7 +126,7 @@ func checkTrusted(path string) error {
 
 // hookRun tracks the hooks that were run with "freeze" for one order. They must be run again
 // with "thaw" after the thaw. A file beside the journals lists them, so that another process can
-// do this if this process is killed.
+// do this if the keeper is killed.
 type hookRun struct {
 	hooks *hooks
 	file  *os.File // the file that lists the hooks; we hold its lock
@@ -142,29 +148,52 @@ type hookRecord struct {
 	Targets []string `json:"targets"`
 }
 
+// takeTurn waits until no other process or goroutine runs hooks.
+func (h *hooks) takeTurn(ctx context.Context) (release func(), err error) {
+	path := filepath.Join(h.journalDir, turnFile)
+	for ctx.Err() == nil {
+		f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|unix.O_NOFOLLOW, 0o600)
+		if err != nil {
+			return nil, fmt.Errorf("%w: %w", ErrHook, err)
+		}
+		locked := lockIfOrphaned(f)
+		if locked && !isRemoved(f) { // the last holder may have removed the file meanwhile
+			return func() {
+				_ = os.Remove(path)
+				_ = f.Close()
+			}, nil
+		}
+		_ = f.Close()
+		time.Sleep(hookPause)
+	}
+	return nil, fmt.Errorf("%w: waiting for the hooks of another order: %w", ErrHook, context.Cause(ctx))
+}
+
+func isRemoved(f *os.File) bool {
+	var st unix.Stat_t
+	err := unix.Fstat(int(f.Fd()), &st)
+	return err == nil && st.Nlink == 0
+}
+
 // freeze runs the hooks before a freeze. If the returned hookRun is not nil, the caller must
 // call its method thaw, even after an error.
-func (h *hooks) freeze(ctx context.Context, id string, order uint64, action string, targets []Target) (*hookRun, error) {
-	select {
-	case h.turn <- struct{}{}:
-		defer func() { <-h.turn }()
-	case <-ctx.Done():
-		return nil, context.Cause(ctx)
+func (h *hooks) freeze(ctx context.Context, rec hookRecord) (*hookRun, error) {
+	release, err := h.takeTurn(ctx)
+	if err != nil {
+		return nil, err
 	}
+	defer release()
 	paths, err := h.list()
 	if err != nil || len(paths) == 0 {
 		return nil, err
 	}
-	r := &hookRun{hooks: h, rec: hookRecord{Boot: bootID(), Freeze: id, Order: order, Action: action}}
-	for _, t := range targets {
-		r.rec.Targets = append(r.rec.Targets, t.hookName())
-	}
+	r := &hookRun{hooks: h, rec: rec}
 	first, err := json.Marshal(&r.rec)
 	if err != nil {
 		return nil, err
 	}
 	// The file name must be unique, because it also marks the processes of this run: see mark.
-	r.path = filepath.Join(h.journalDir, fmt.Sprintf("%d-%d%s", order, time.Now().UnixNano(), hooksSuffix))
+	r.path = filepath.Join(h.journalDir, fmt.Sprintf("%d-%d%s", rec.Order, time.Now().UnixNano(), hooksSuffix))
 	if r.file, err = createLocked(r.path, append(first, '\n')); err != nil {
 		return nil, fmt.Errorf("record which hooks have begun: %w", err)
 	}
@@ -173,7 +202,6 @@ func (h *hooks) freeze(ctx context.Context, id string, order uint64, action stri
 			return r, fmt.Errorf("record which hooks have begun: %w", err)
 		}
 		r.begun = append(r.begun, path)
-		h.pending.Add(1)
 		if err := r.run(ctx, path, "freeze"); err != nil {
 			return r, err
 		}
@@ -192,13 +220,14 @@ func (t *Target) hookName() string {
 // thaw runs the same hooks that freeze has run, now with the argument "thaw", the last one
 // first. If a hook fails, thaw still runs the others.
 func (r *hookRun) thaw() {
-	r.hooks.turn <- struct{}{}
-	defer func() { <-r.hooks.turn }()
+	release, err := r.hooks.takeTurn(context.Background())
+	if err == nil { // otherwise they run out of turn, which is better than not at all
+		defer release()
+	}
 	for _, path := range slices.Backward(r.begun) {
 		if err := r.run(context.Background(), path, "thaw"); err != nil {
-			r.hooks.log("a hook failed", "order", r.rec.Order, "error", err)
+			r.hooks.failed(r.rec.Order, err)
 		}
-		r.hooks.pending.Add(-1)
 	}
 	_ = os.Remove(r.path)
 	_ = r.file.Close()
@@ -210,7 +239,10 @@ func (r *hookRun) run(ctx context.Context, path, argument string) error {
 	tooLong := errors.New("the hook's own timeout")
 	ctx, cancel := context.WithTimeoutCause(ctx, r.hooks.timeout, tooLong)
 	defer cancel()
-	var out tail
+	out, pipe, err := r.hooks.readOutput()
+	if err != nil {
+		return fmt.Errorf("%w %s %s: %w", ErrHook, filepath.Base(path), argument, err)
+	}
 	cmd := exec.CommandContext(ctx, path, argument)
 	cmd.Env = append(
 		os.Environ(),
@@ -220,7 +252,7 @@ func (r *hookRun) run(ctx context.Context, path, argument string) error {
 		r.mark(),
 	)
 	cmd.Dir = "/"
-	cmd.Stdout, cmd.Stderr = &out, &out
+	cmd.Stdout, cmd.Stderr = pipe, pipe
 	// If this process dies, the kernel kills the hook (Pdeathsig), even before noteGroup has
 	// recorded its process group. The kernel does not kill the processes that the hook has
 	// started: recover does that.
@@ -228,15 +260,18 @@ func (r *hookRun) run(ctx context.Context, path, argument string) error {
 	runtime.LockOSThread() // Pdeathsig acts when this thread ends, not when the process does
 	defer runtime.UnlockOSThread()
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	cmd.WaitDelay = hookOutputWait
-	err := cmd.Start()
+	err = cmd.Start()
+	_ = pipe.Close()
 	if err == nil {
 		r.noteGroup(cmd.Process.Pid)
 		err = cmd.Wait()
+		if err != nil && ctx.Err() != nil {
+			r.killRunningHook()
+		}
 		r.noteGroup(0)
 	}
 	switch name := filepath.Base(path); {
-	case err == nil, errors.Is(err, exec.ErrWaitDelay): // ErrWaitDelay: a process that the hook has started still runs
+	case err == nil:
 		return nil
 	case context.Cause(ctx) == tooLong:
 		return fmt.Errorf("%w %s %s did not end within %v", ErrHook, name, argument, r.hooks.timeout)
@@ -254,12 +289,11 @@ func (r *hookRun) mark() string { return "LOCKERD_HOOK_RUN=" + filepath.Base(r.p
 // noteGroup records the process group of the running hook, or 0 after its end. If the write
 // fails and this process dies, recover cannot kill the processes that the hook has started.
 func (r *hookRun) noteGroup(group int) {
-	if _, err := fmt.Fprintf(r.file, "group %d\n", group); err != nil {
-		r.hooks.log("cannot record the process group of a hook", "order", r.rec.Order, "error", err)
-	}
+	r.group = group
+	_, _ = fmt.Fprintf(r.file, "group %d\n", group)
 }
 
-// killRunningHook kills the hook that was running when its executor was killed, with all
+// killRunningHook kills the hook that was running when its order or its keeper ended, with all
 // processes that it has started in its process group. Otherwise that hook could pause an
 // application after the "thaw" hooks have told the application to continue.
 func (r *hookRun) killRunningHook() {
@@ -272,7 +306,7 @@ func (r *hookRun) killRunningHook() {
 			return
 		}
 		if err != nil || time.Now().After(until) {
-			r.hooks.log("a hook of a killed executor may still run", "order", r.rec.Order, "processes", left, "error", err)
+			r.hooks.failed(r.rec.Order, errors.Join(fmt.Errorf("the processes %v of a killed hook may still run", left), err))
 			return
 		}
 		for _, pid := range left {
@@ -297,7 +331,7 @@ func (r *hookRun) members() (pids []int, err error) {
 	return pids, err
 }
 
-// recover finds the hooks that an earlier executor ran with "freeze", but not with "thaw". It runs the
+// recover finds the hooks that a killed keeper ran with "freeze", but not with "thaw". It runs the
 // hooks of each freeze with "thaw" as soon as everything in that freeze is thawed. It does not
 // thaw anything itself: the guards do that. recover stops waiting for the guards when its context
 // ends, which happens in Executor.Close.
@@ -326,7 +360,11 @@ func (h *hooks) recoverThawed() (all bool) {
 			continue
 		}
 		if !lockIfOrphaned(f) {
-			_ = f.Close() // its executor is alive
+			_ = f.Close() // its keeper is alive
+			continue
+		}
+		if isRemoved(f) {
+			_ = f.Close() // its keeper has just finished
 			continue
 		}
 		r, err := readHookRun(f)
@@ -340,7 +378,7 @@ func (h *hooks) recoverThawed() (all bool) {
 			err = errors.New("the host has restarted since the freeze")
 		}
 		if err != nil {
-			h.log("cannot run the thaw hooks of a killed executor", "file", path, "error", err)
+			h.failed(r.rec.Order, fmt.Errorf("cannot run the thaw hooks that %s lists: %w", path, err))
 			r.begun, r.group = nil, 0
 		}
 		_ = f.Truncate(r.size) // drop an incomplete last line, because r.thaw appends more lines
@@ -348,6 +386,7 @@ func (h *hooks) recoverThawed() (all bool) {
 		r.killRunningHook()
 		h.pending.Add(int32(len(r.begun)))
 		r.thaw()
+		h.pending.Add(-int32(len(r.begun)))
 	}
 	return all
 }
@@ -393,10 +432,32 @@ func readHookRun(f io.Reader) (*hookRun, error) {
 	}
 }
 
+// readOutput makes the pipe for the output of a hook, and reads it until the hook and all its
+// descendants have closed it. The caller closes its own copy.
+func (h *hooks) readOutput() (out *tail, pipe *os.File, err error) {
+	in, pipe, err := os.Pipe()
+	if err != nil {
+		return nil, nil, err
+	}
+	out = &tail{ended: make(chan struct{})}
+	h.outputs.Go(func() {
+		_, _ = io.Copy(out, in)
+		_ = in.Close()
+		close(out.ended)
+	})
+	return out, pipe, nil
+}
+
 // tail keeps the end of what is written to it.
-type tail struct{ text []byte }
+type tail struct {
+	mu    sync.Mutex
+	text  []byte
+	ended chan struct{}
+}
 
 func (t *tail) Write(p []byte) (int, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	t.text = append(t.text, p...)
 	if over := len(t.text) - maxHookOutput; over > 0 {
 		t.text = append(t.text[:0], t.text[over:]...)
@@ -406,6 +467,12 @@ func (t *tail) Write(p []byte) (int, error) {
 
 // lastLine returns the last line of the output, in a form that can be appended to an error.
 func (t *tail) lastLine() string {
+	select {
+	case <-t.ended:
+	case <-time.After(hookOutputWait):
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	text := bytes.TrimSpace(t.text)
 	text = text[bytes.LastIndexByte(text, '\n')+1:]
 	if len(text) == 0 {

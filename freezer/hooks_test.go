@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/internal/testwait"
 )
 
@@ -228,7 +229,128 @@ func TestHooksWritableByOthersAreRefused(t *testing.T) {
 	}
 }
 
-// If an executor is killed after it has called freeze hooks, the next executor calls their thaw
+// keeperPID returns the process that runs the hooks of the only order.
+func keeperPID(tb testing.TB) int {
+	tb.Helper()
+	for _, g := range guardsWithJournals() {
+		if procfs.Of(g.pid).Name() == keeperName {
+			return int(g.pid)
+		}
+	}
+	tb.Fatal("no process runs the hooks")
+	return 0
+}
+
+// killWithKeeper kills an executor and its keeper, as the end of their cgroup would.
+func killWithKeeper(tb testing.TB, killExecutor func()) {
+	tb.Helper()
+	keeper := keeperPID(tb)
+	_ = syscall.Kill(keeper, syscall.SIGSTOP)
+	testwait.Until(tb, "the keeper to stop", func() bool { return stateOf(keeper) == "T" })
+	killExecutor()
+	_ = syscall.Kill(keeper, syscall.SIGKILL)
+	testwait.Until(tb, "the keeper's end", func() bool {
+		s, err := procfs.Read(keeper)
+		return err != nil || s.Ended()
+	})
+}
+
+// A hook's client prints during the freeze and after the thaw, even if the executor is dead by then.
+func TestClientOfAHookLivesUntilItEndsByItself(t *testing.T) {
+	needIsolation(t)
+	v := startTreeOfFour(t)
+	for _, target := range []string{treeSpec(v.pid()), `{"targets":[{"kind":"machine"}]}`} {
+		file := filepath.Join(t.TempDir(), "client")
+		dir, calls := newHooksDir(t, map[string]string{"1": fmt.Sprintf(
+			`[ $1 = thaw ] || { until [ -e %[1]s.go ]; do sleep 0.02; done; seq 100000 && touch %[1]s.done; } &`, file)})
+		e := startRole(t, "executor freeze "+target+" "+dir)
+		if line := e.line(t); line != "frozen" {
+			t.Fatalf("the executor printed %q, want frozen", line)
+		}
+		if s := stateOf(keeperPID(t)); s == "T" {
+			t.Errorf("%s has stopped the keeper", target)
+		}
+		e.kill()
+		testwait.Until(t, "the thaw hook", func() bool { return hookCalls(t, calls) == "1 freeze, 1 thaw" })
+		awaitNoLeftovers(t)
+		if err := os.WriteFile(file+".go", nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		testwait.Until(t, "the client's output", func() bool {
+			_, err := os.Stat(file + ".done")
+			return err == nil
+		})
+	}
+}
+
+// Without any executor, the thaw hooks follow the thaw, even if the guard is killed too.
+func TestThawHooksNeedNeitherExecutorNorGuard(t *testing.T) {
+	needIsolation(t)
+	v := startTreeOfFour(t)
+	dir, calls := newHooksDir(t, map[string]string{"1": fmt.Sprintf(`grep -q stopped /proc/%d/status && echo too early >>$0.log; true`, v.pid())})
+	e := startRole(t, "executor freeze "+treeSpec(v.pid())+" "+dir)
+	if line := e.line(t); line != "frozen" {
+		t.Fatalf("the executor printed %q, want frozen", line)
+	}
+	guard := must(List(""))[0].Guard
+	_ = syscall.Kill(guard, syscall.SIGSTOP)
+	testwait.Until(t, "the guard to stop", func() bool { return stateOf(guard) == "T" })
+	e.kill()
+	_ = syscall.Kill(guard, syscall.SIGKILL)
+	testwait.Until(t, "the thaw hook", func() bool { return hookCalls(t, calls) == "1 freeze, 1 thaw" })
+	awaitNoLeftovers(t)
+	if got := hookCalls(t, dir+"/1.log"); got != "" || countStopped(t) > 0 {
+		t.Errorf("the hook says %q, and %d processes are stopped", got, countStopped(t))
+	}
+}
+
+func TestFreezeEndsWithTheKeeperOfItsHooks(t *testing.T) {
+	needIsolation(t)
+	v := startTreeOfFour(t)
+	dir, calls := newHooksDir(t, map[string]string{"1": ""})
+	x, _ := newExecutor(t, func(c *ExecutorConfig) { c.HooksDir = dir })
+	p, _ := prepareAndFreeze(t, x, ActionFreeze, treeSpec(v.pid()), -1)
+	_ = syscall.Kill(keeperPID(t), syscall.SIGKILL)
+	testwait.Until(t, "the thaw hook", func() bool { return hookCalls(t, calls) == "1 freeze, 1 thaw" })
+	if p.Cause() != CauseGuard || countStopped(t) > 0 {
+		t.Errorf("got the cause %q and %d stopped processes, want %q and none", p.Cause(), countStopped(t), CauseGuard)
+	}
+	awaitNoLeftovers(t)
+}
+
+func TestThawHooksRunIfTheExecutorHangsBeforeTheFreeze(t *testing.T) {
+	needIsolation(t)
+	v := startTreeOfFour(t)
+	dir, calls := newHooksDir(t, map[string]string{"1": ""})
+	x, _ := newExecutor(t, func(c *ExecutorConfig) { c.HooksDir = dir })
+	x.hooks.prepareLimit = 100 * time.Millisecond
+	_, _ = x.Prepare(t.Context(), 1, ActionFreeze, []byte(treeSpec(v.pid())), 0, time.Hour) // fails on a slow host
+	testwait.Until(t, "the thaw hook", func() bool { return hookCalls(t, calls) == "1 freeze, 1 thaw" })
+	awaitNoLeftovers(t)
+}
+
+// A slow hook with "thaw" must not undo the preparation for the next order.
+func TestHooksOfSuccessiveOrdersKeepTheirOrder(t *testing.T) {
+	needIsolation(t)
+	v := startTreeOfFour(t)
+	dir, calls := newHooksDir(t, map[string]string{"1": "", "2": "[ $1 = freeze ] || sleep 0.2"})
+	x, _ := newExecutor(t, func(c *ExecutorConfig) { c.HooksDir = dir })
+	for range 2 {
+		p, _ := prepareAndFreeze(t, x, ActionFreeze, treeSpec(v.pid()), -1)
+		if err := p.Thaw(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := x.Close(); err != nil {
+		t.Error(err)
+	}
+	const once = "1 freeze, 2 freeze, 2 thaw, 1 thaw"
+	if got := hookCalls(t, calls); got != once+", "+once {
+		t.Errorf("the calls are %q, want twice %q", got, once)
+	}
+}
+
+// If an executor and its keeper are killed after the freeze hooks, the next executor calls the thaw
 // hooks.
 func TestThawHooksRunAfterKilledExecutor(t *testing.T) {
 	needIsolation(t)
@@ -257,7 +379,7 @@ func TestThawHooksRunAfterKilledExecutor(t *testing.T) {
 		if got := hookCalls(t, calls); strings.Contains(got, "thaw") {
 			t.Errorf("%s: the calls are %q, and the first executor still lives", when, got)
 		}
-		e.kill()
+		killWithKeeper(t, e.kill)
 		x, _ = newExecutor(t, func(c *ExecutorConfig) { c.HooksDir = dir })
 		testwait.Until(t, "the last thaw hook", func() bool { return strings.HasSuffix(hookCalls(t, calls), "1 thaw") })
 		if err := x.Close(); err != nil {
@@ -275,9 +397,13 @@ func TestThawHooksRunAfterKilledExecutor(t *testing.T) {
 func TestHookEndsWithItsKilledExecutor(t *testing.T) {
 	needIsolation(t)
 	v := startTreeOfFour(t)
-	for _, c := range []struct{ name, freeze string }{
-		{"the hook", "echo $$ >%s; sleep 1000"},
-		{"a child that the hook waits for", "sh -c 'echo $$ >%s; sleep 1000; exit'; exit"},
+	for _, c := range []struct {
+		name, freeze string
+		withKeeper   bool
+	}{
+		{"the hook", "echo $$ >%s; sleep 1000", false},
+		{"a child that the hook waits for", "sh -c 'echo $$ >%s; sleep 1000; exit'; exit", false},
+		{"such a child of a killed keeper", "sh -c 'echo $$ >%s; sleep 1000; exit'; exit", true},
 	} {
 		file := filepath.Join(t.TempDir(), "pid")
 		dir, calls := newHooksDir(t, map[string]string{"1": "[ $1 = thaw ] || { " + fmt.Sprintf(c.freeze, file) + "; }"})
@@ -295,7 +421,11 @@ func TestHookEndsWithItsKilledExecutor(t *testing.T) {
 			text, _ := os.ReadFile(strings.Join(found, ""))
 			return strings.Contains(string(text), "group ")
 		})
-		e.kill()
+		if c.withKeeper {
+			killWithKeeper(t, e.kill)
+		} else {
+			e.kill()
+		}
 		x, _ := newExecutor(t, func(c *ExecutorConfig) { c.HooksDir = dir })
 		testwait.Until(t, "the thaw hook", func() bool { return strings.HasSuffix(hookCalls(t, calls), "thaw") })
 		if s := stateOf(pid); s != "" && s != "Z" {

@@ -14,12 +14,12 @@ import (
 const (
 	guardName    = "freezer-guard"
 	launcherName = "freezer-launch"
-	// guardSocket is the descriptor of a guard's socket.
+	// guardSocket is the descriptor of the socket in a guard or a keeper.
 	guardSocket = 3
 )
 
 // AtGuard must be the first call in main of a program that uses this package. In a guard
-// process, and in the launcher that starts it, AtGuard does not return.
+// process, in the launcher that starts it, and in the process that runs its hooks, AtGuard does not return.
 func AtGuard() {
 	if len(os.Args) != 1 {
 		return
@@ -27,6 +27,8 @@ func AtGuard() {
 	switch strings.TrimRight(os.Args[0], " ") {
 	case launcherName:
 		os.Exit(launch())
+	case keeperName:
+		os.Exit(keeperMain())
 	case guardName:
 		if len(os.Args[0]) == titleRoom {
 			os.Exit(guardMain())
@@ -43,20 +45,30 @@ func guardArgument() string { return guardName + strings.Repeat(" ", titleRoom-l
 // is then no longer our descendant, unless we are a subreaper. So it is safe from a program that
 // kills or stops our process tree.
 func startGuard(dir string) (*packets, error) {
-	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		return nil, fmt.Errorf("create a socket for a guard: %w", err)
-	}
-	defer unix.Close(pair[1])
-	ours, err := newPackets(pair[0])
+	ours, theirs, err := socketPair()
 	if err != nil {
 		return nil, err
 	}
-	if err := startLauncher(dir, pair[1]); err != nil {
+	defer unix.Close(theirs)
+	if err := startLauncher(dir, theirs); err != nil {
 		ours.close()
 		return nil, fmt.Errorf("start a guard: %w", err)
 	}
 	return ours, nil
+}
+
+// socketPair makes a connection to a process that is about to start.
+func socketPair() (ours *packets, theirs int, err error) {
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return nil, -1, fmt.Errorf("create a socket for a guard: %w", err)
+	}
+	ours, err = newPackets(pair[0])
+	if err != nil {
+		_ = unix.Close(pair[1])
+		return nil, -1, err
+	}
+	return ours, pair[1], nil
 }
 
 func startLauncher(dir string, sock int) error {

@@ -25,12 +25,13 @@ type Prepared struct {
 	number   uint64
 	order    Order
 	guard    *Guard
-	hooks    *hookRun // nil for none
+	keeper   *keeper // nil without hooks
 
 	asked atomic.Bool // Thaw was called
 	done  chan struct{}
-	err   error  // err and cause are set before done is closed
-	cause string // one of the Cause constants
+	over  chan struct{} // closed after done, when the hooks have run with "thaw"
+	err   error         // err and cause are set before done is closed
+	cause string        // one of the Cause constants
 }
 
 // Freeze carries out the freeze. The returned text says briefly what is frozen, and which
@@ -103,8 +104,8 @@ func (p *Prepared) Cause() string {
 	}
 }
 
-// awaitEnd waits for the thaw, and runs the hooks after it. If something is still frozen when
-// the Executor is closed, awaitEnd leaves the hooks to the next Executor.
+// awaitEnd waits for the thaw, and for the hooks after it. If something is still frozen when
+// the Executor is closed, the keeper goes on alone.
 func (p *Prepared) awaitEnd() {
 	select {
 	case <-p.guard.Done():
@@ -138,12 +139,8 @@ func (p *Prepared) awaitEnd() {
 		p.cause = CauseFailed
 	}
 	close(p.done)
-	switch {
-	case p.hooks == nil:
-	case thawed:
-		p.hooks.thaw()
-	default:
-		_ = p.hooks.file.Close()
+	if p.keeper != nil && thawed {
+		p.keeper.awaitThawHooks(p.executor.closing)
 	}
 	p.unregister()
 }
@@ -181,6 +178,7 @@ func (p *Prepared) unregister() {
 	x.mu.Lock()
 	delete(x.orders, p)
 	x.mu.Unlock()
+	close(p.over)
 	x.work.Done()
 }
 

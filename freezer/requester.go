@@ -56,6 +56,16 @@ func (g *Guard) wake() {
 	}
 }
 
+// sendWithPidfd sends a message and the guard's pidfd to another process.
+func (g *Guard) sendWithPidfd(to *packets, m message) error {
+	g.pidfdMu.Lock()
+	defer g.pidfdMu.Unlock()
+	if g.pidfd < 0 {
+		return errors.New("the guard has ended")
+	}
+	return to.send(m, g.pidfd)
+}
+
 // awaitEnd waits until the guard reports the thaw or ends. If a signal stops the guard
 // meanwhile, awaitEnd sends it SIGCONT.
 func (g *Guard) awaitEnd(patience time.Duration) error {
@@ -383,7 +393,5 @@ func (g *Guard) Close() {
 	if g.staysFrozen.Load() {
 		how = unix.SHUT_RDWR
 	}
-	if conn, err := g.sock.file.SyscallConn(); err == nil {
-		_ = conn.Control(func(fd uintptr) { _ = unix.Shutdown(int(fd), how) })
-	}
+	g.sock.shutDown(how)
 }

@@ -35,6 +35,7 @@ import (
 type message struct {
 	Op      string        `json:"op"`
 	Order   *Order        `json:"order,omitempty"`
+	Hooks   *hookOrder    `json:"hooks,omitempty"` // only to a keeper: see keeperName
 	Timeout time.Duration `json:"timeout,omitempty"`
 	Report  *Report       `json:"report,omitempty"`
 	State   *State        `json:"state,omitempty"`
@@ -250,6 +251,13 @@ func receivedFD(oob []byte) int {
 		return -1
 	}
 	return fds[0]
+}
+
+// shutDown closes one or both directions (shutdown(2)).
+func (p *packets) shutDown(how int) {
+	if conn, err := p.file.SyscallConn(); err == nil {
+		_ = conn.Control(func(fd uintptr) { _ = unix.Shutdown(int(fd), how) })
+	}
 }
 
 func (p *packets) close() { _ = p.file.Close() }
