@@ -67,6 +67,14 @@ func SetSilence(c net.Conn, idle, limit time.Duration) error {
 	return setUserTimeout(rc, limit)
 }
 
+// ownSilence is [Silence] for a connection that knows it without a kernel, as in a simulation.
+func ownSilence(c net.Conn) time.Duration {
+	if own, ok := Find[interface{ Silence() time.Duration }](c); ok {
+		return own.Silence()
+	}
+	return 0
+}
+
 // Find returns the first connection of type T in the chain that starts at c, as errors.As does for
 // errors. A connection that wraps another one, such as a tls.Conn, continues the chain with its
 // NetConn method.

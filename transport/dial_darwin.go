@@ -10,7 +10,7 @@ import (
 
 // Silence returns 0, because macOS does not report when the last packet arrived. So a caller
 // notices a silent host only when the kernel ends the connection: see [SetSilence].
-func Silence(net.Conn) time.Duration { return 0 }
+func Silence(c net.Conn) time.Duration { return ownSilence(c) }
 
 func setUserTimeout(rc syscall.RawConn, limit time.Duration) error {
 	var err error

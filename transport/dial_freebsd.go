@@ -14,7 +14,7 @@ import (
 func Silence(c net.Conn) time.Duration {
 	tcp, ok := Find[*net.TCPConn](c)
 	if !ok {
-		return 0
+		return ownSilence(c)
 	}
 	rc, err := tcp.SyscallConn()
 	if err != nil {

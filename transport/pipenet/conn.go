@@ -13,18 +13,17 @@ import (
 // link connects the two ends of a connection. One mutex guards both ends, and cond is signalled
 // after every change.
 type link struct {
-	mu      sync.Mutex
-	cond    *sync.Cond
-	ends    [2]*Conn
-	cut     bool
-	delayed []func()    // changes that reach the other end only when the cut is healed, in order
-	timer   *time.Timer // breaks the connection if it stays cut for too long
+	mu    sync.Mutex
+	cond  *sync.Cond
+	ends  [2]*Conn
+	cutAt time.Time   // zero unless one direction is cut, or both
+	timer *time.Timer // breaks the connection if it stays cut for too long
 }
 
 // Conn is one end of a connection.
 //
-// Invariant: peer.in.Len() + heldBack.Len() <= Window, and heldBack is empty unless the
-// link is cut.
+// Invariant: peer.in.Len() + heldBack.Len() <= Window, and heldBack is empty unless this
+// end is cut.
 type Conn struct {
 	net           *Net
 	link          *link
@@ -32,7 +31,9 @@ type Conn struct {
 	local, remote Addr
 
 	in       bytes.Buffer // arrived, not read yet
-	heldBack bytes.Buffer // sent while the link was cut
+	cut      bool         // the peer gets nothing from this end
+	heldBack bytes.Buffer // sent during the cut
+	delayed  []func()     // other changes that reach the peer after the cut, in order
 	eof      bool         // the peer has closed the connection; Read returns the unread bytes, then io.EOF
 	rerr     error        // the error that Read returns
 	werr     error        // the error that Write returns
@@ -109,7 +110,7 @@ func (c *Conn) Write(p []byte) (int, error) {
 		if room := Window - c.peer.in.Len() - c.heldBack.Len(); room > 0 {
 			n := min(room, len(p)-sent)
 			to := &c.peer.in
-			if k.cut {
+			if c.cut {
 				to = &c.heldBack
 			}
 			to.Write(p[sent : sent+n])
@@ -136,7 +137,7 @@ func (c *Conn) Close() error {
 	c.rdl.stop()
 	c.wdl.stop()
 	peer := c.peer
-	k.deliver(func() {
+	c.deliver(func() {
 		peer.eof = true
 		if peer.werr == nil {
 			peer.werr = os.NewSyscallError("write", syscall.EPIPE)
@@ -162,7 +163,7 @@ func (c *Conn) resetBoth() {
 	defer k.mu.Unlock()
 	c.reset(syscall.ECONNRESET)
 	peer := c.peer
-	k.deliver(func() { peer.reset(syscall.ECONNRESET) })
+	c.deliver(func() { peer.reset(syscall.ECONNRESET) })
 }
 
 // reset breaks this end. The bytes that this end has not read are lost, as with TCP.
@@ -177,44 +178,57 @@ func (c *Conn) reset(errno syscall.Errno) {
 }
 
 // deliver applies a change at the other end: at once, or when the cut is healed.
-func (k *link) deliver(f func()) {
-	if k.cut {
-		k.delayed = append(k.delayed, f)
-		k.cond.Broadcast()
-		return
+func (c *Conn) deliver(f func()) {
+	if c.cut {
+		c.delayed = append(c.delayed, f)
+	} else {
+		f()
 	}
-	f()
-	k.cond.Broadcast()
+	c.link.cond.Broadcast()
 }
 
-func (k *link) setCut(cut bool, breakAfter time.Duration) {
+// setCut says for each end whether it is cut.
+func (k *link) setCut(cut [2]bool, breakAfter time.Duration) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if cut == k.cut {
-		return
-	}
-	k.cut = cut
-	if cut {
+	switch broken := cut[0] || cut[1]; {
+	case broken && k.cutAt.IsZero():
+		k.cutAt = time.Now()
 		if breakAfter > 0 {
 			k.timer = time.AfterFunc(breakAfter, k.expire)
 		}
-		return
-	}
-	if k.timer != nil {
+	case !broken && k.timer != nil:
 		k.timer.Stop()
-		k.timer = nil
+		fallthrough
+	case !broken:
+		k.cutAt, k.timer = time.Time{}, nil
 	}
-	for _, c := range k.ends {
+	var delayed []func()
+	for i, c := range k.ends {
+		c.cut = cut[i]
+		if c.cut {
+			continue
+		}
 		if c.peer.rerr == nil { // after an error, the bytes cannot be read
 			c.peer.in.Write(c.heldBack.Bytes())
 		}
 		c.heldBack.Reset()
+		delayed, c.delayed = append(delayed, c.delayed...), nil
 	}
-	for _, f := range k.delayed {
+	for _, f := range delayed {
 		f()
 	}
-	k.delayed = nil
 	k.cond.Broadcast()
+}
+
+// Silence returns for how long keepalive probes would have had no answer: see transport.Silence.
+func (c *Conn) Silence() time.Duration {
+	c.link.mu.Lock()
+	defer c.link.mu.Unlock()
+	if c.link.cutAt.IsZero() {
+		return 0
+	}
+	return time.Since(c.link.cutAt)
 }
 
 // expire breaks a cut connection at both ends. On real hosts, TCP_USER_TIMEOUT and keepalive
@@ -222,11 +236,11 @@ func (k *link) setCut(cut bool, breakAfter time.Duration) {
 func (k *link) expire() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if !k.cut {
+	if k.cutAt.IsZero() {
 		return
 	}
-	k.delayed = nil
 	for _, c := range k.ends {
+		c.delayed = nil
 		c.heldBack.Reset()
 		if c.rerr == nil {
 			c.reset(syscall.ETIMEDOUT)

@@ -18,6 +18,7 @@ import (
 	"net"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -29,8 +30,8 @@ const Window = 64 << 10
 // backlog is how many connections a listener queues. When the queue is full, a dial waits.
 const backlog = 128
 
-// Net is the network. An address can be any string, and stands for a whole host. The methods
-// that cause faults name hosts by the same addresses.
+// Net is the network. An address can be any string. The methods that cut links take an address, or
+// the part before its colon, which stands for all addresses of that host.
 type Net struct {
 	// UserTimeout is how long a connection can stay cut before it breaks at both ends. 0 means
 	// never.
@@ -39,7 +40,7 @@ type Net struct {
 	mu        sync.Mutex
 	listeners map[string]*listener
 	links     map[*link]struct{}
-	cuts      map[[2]string]bool
+	cuts      map[[2]string]bool // from, to
 	isolated  map[string]bool
 	healed    chan struct{} // closed and replaced when links come back
 }
@@ -83,7 +84,7 @@ func (n *Net) Dial(ctx context.Context, from, addr string) (net.Conn, error) {
 		}
 		n.mu.Lock()
 		l, healed := n.listeners[addr], n.healed
-		if n.isCut(from, addr) {
+		if n.isCut(from, addr) || n.isCut(addr, from) {
 			n.mu.Unlock()
 			select {
 			case <-healed:
@@ -123,9 +124,16 @@ func (n *Net) Dialer(from string) func(context.Context, string) (net.Conn, error
 
 // Cut cuts the link between two hosts, both ways.
 func (n *Net) Cut(a, b string) {
+	n.CutOneWay(a, b)
+	n.CutOneWay(b, a)
+}
+
+// CutOneWay holds back what one host sends to another. Existing connections still carry bytes the other
+// way. Dials hang in both directions.
+func (n *Net) CutOneWay(from, to string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.cuts[pair(a, b)] = true
+	n.cuts[[2]string{from, to}] = true
 	n.updateLinks()
 }
 
@@ -143,6 +151,19 @@ func (n *Net) Heal() {
 	defer n.mu.Unlock()
 	clear(n.cuts)
 	clear(n.isolated)
+	n.repaired()
+}
+
+// Reconnect undoes one call of Isolate.
+func (n *Net) Reconnect(addr string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	delete(n.isolated, addr)
+	n.repaired()
+}
+
+// repaired wakes the dials and connections that wait for a link. The caller holds n.mu.
+func (n *Net) repaired() {
 	close(n.healed)
 	n.healed = make(chan struct{})
 	n.updateLinks()
@@ -181,15 +202,21 @@ func (n *Net) newLink(from, to string) (near, far *Conn) {
 // updateLinks tells every link whether it is cut. The caller holds n.mu.
 func (n *Net) updateLinks() {
 	for k := range n.links {
-		k.setCut(n.isCut(string(k.ends[0].local), string(k.ends[1].local)), n.UserTimeout)
+		a, b := string(k.ends[0].local), string(k.ends[1].local)
+		k.setCut([2]bool{n.isCut(a, b), n.isCut(b, a)}, n.UserTimeout)
 	}
 }
 
-func (n *Net) isCut(a, b string) bool {
-	return a != b && (n.isolated[a] || n.isolated[b] || n.cuts[pair(a, b)])
+func (n *Net) isCut(from, to string) bool {
+	fromHost, _, _ := strings.Cut(from, ":")
+	toHost, _, _ := strings.Cut(to, ":")
+	for _, pair := range [...][2]string{{from, to}, {fromHost, toHost}} {
+		if pair[0] != pair[1] && (n.isolated[pair[0]] || n.isolated[pair[1]] || n.cuts[pair]) {
+			return true
+		}
+	}
+	return false
 }
-
-func pair(a, b string) [2]string { return [2]string{min(a, b), max(a, b)} }
 
 func opError(op, from, to string, err error) error {
 	e := &net.OpError{Op: op, Net: "pipe", Addr: Addr(to), Err: err}
