@@ -139,11 +139,14 @@ func positive[T uint32 | time.Duration](option string, v T) error {
 
 // NewClient reads the configuration. It does not contact a server.
 func NewClient(config Config) (*Client, error) {
-	base, err := New(Options{
-		Hosts: config.Hosts, KeyFile: config.KeyFile, TLS: config.TLS, Dial: config.Dial,
-		Autounlock: true, HoldLimit: NoLimit, tied: true,
-		NeedFence: true, // a server of IPC::Locker would grant a lock to all goroutines of a process
-	})
+	return newClient(Options{Hosts: config.Hosts, KeyFile: config.KeyFile, TLS: config.TLS, Dial: config.Dial})
+}
+
+// newClient takes only the servers and the process from o.
+func newClient(o Options) (*Client, error) {
+	o.Autounlock, o.HoldLimit, o.tied = true, NoLimit, true
+	o.NeedFence = true // a server of IPC::Locker would grant a lock to all goroutines of a process
+	base, err := New(o)
 	if err != nil {
 		return nil, err
 	}

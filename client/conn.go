@@ -71,13 +71,18 @@ func dialNet(ctx context.Context, at endpoint, o *Options) (net.Conn, error) {
 	if o.Dial != nil {
 		return o.Dial(ctx)
 	}
-	if at.Network() == "unix" {
-		d := net.Dialer{Timeout: o.ConnectTimeout}
-		return d.DialContext(ctx, "unix", at.Name)
-	}
 	d := transport.Dialer{Timeout: o.ConnectTimeout, TLS: o.TLS}
 	if o.Failover > 0 && o.TLS == nil {
 		d.Timeout = min(d.Timeout, failoverConnect)
+	}
+	if o.simulated != nil {
+		ctx, cancel := context.WithTimeout(ctx, d.Timeout)
+		defer cancel()
+		return o.simulated.Dial(ctx, at.Name)
+	}
+	if at.Network() == "unix" {
+		d := net.Dialer{Timeout: o.ConnectTimeout}
+		return d.DialContext(ctx, "unix", at.Name)
 	}
 	if o.TLS != nil && o.TLS.ServerName == "" { // the certificate is for the name, not for its address
 		d.TLS = o.TLS.Clone()

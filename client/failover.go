@@ -1,12 +1,12 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/holdtime"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -14,15 +14,16 @@ import (
 // more slowly, and a holder has only a short head start when the network returns.
 const failoverConnect = 2 * time.Second
 
-// term returns how long a renewal lasts, or 0 if the hold needs none.
-func (o *Options) term() time.Duration { return cmp.Or(o.Lease, o.Failover) }
+func (o *Options) times() holdtime.Terms {
+	return holdtime.Terms{Limit: o.HoldLimit, Lease: o.Lease, Failover: o.Failover}
+}
 
 // pin asks Hooks.Pinned. The turn is the time, because several processes of a host may renew one hold.
 func (o *Options) pin() transport.Pin {
 	if o.Failover == 0 {
 		return transport.Pin{}
 	}
-	return transport.Pin{Turn: uint64(bootTime().Microseconds()), Pinned: o.Hooks.Pinned != nil && o.Hooks.Pinned()}
+	return transport.Pin{Turn: uint64(o.now().Microseconds()), Pinned: o.Hooks.Pinned != nil && o.Hooks.Pinned()}
 }
 
 // pinnedBy asks Hooks.PinnedBy.

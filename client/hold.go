@@ -4,27 +4,19 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"math"
 	"sync/atomic"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/holdtime"
 	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/internal/seek"
 	"github.com/lockerd/lockerd/transport"
 )
 
-const (
-	// pingInterval is the time between two pings, and pingAnswer is how long an answer may
-	// take. If the connection to a server fails without an error, the client notices it within
-	// the sum of both.
-	pingInterval = 3 * time.Second
-	pingAnswer   = 5 * time.Second
-
-	// With Options.Once, the client sends a RENEW when confirmTime has passed since the grant, even
-	// without a lease. This RENEW confirms that the work has begun. Other requests with Once stay
-	// queued until it arrives or the hold ends. Only then can the cluster skip them.
-	confirmTime = time.Second
-)
+// With Options.Once, the client sends a RENEW when confirmTime has passed since the grant, even
+// without a lease. This RENEW confirms that the work has begun. Other requests with Once stay
+// queued until it arrives or the hold ends. Only then can the cluster skip them.
+const confirmTime = time.Second
 
 // Causes of a loss, as servers name them.
 const (
@@ -144,7 +136,7 @@ func (h *hold) hasLost() bool { return h.loss.Load() != nil }
 // the end of a hold, so only the hold limit counts.
 func (h *hold) awaitLimit(ctx context.Context) *Loss {
 	for {
-		loss, left := h.left(bootTime())
+		loss, left := h.left(h.l.opts.now())
 		if left <= 0 {
 			return &loss
 		}
@@ -195,8 +187,8 @@ func (h *hold) reportRenewed() {
 	if h.standIn && h.ending.Load() {
 		return // nobody ends the job, so it must pause before the cluster ends the hold
 	}
-	if lease := h.l.opts.term(); lease > 0 && h.l.opts.Hooks.Renewed != nil {
-		h.l.opts.Hooks.Renewed(h.renewed + lease)
+	if term := h.l.opts.times().Term(); term > 0 && h.l.opts.Hooks.Renewed != nil {
+		h.l.opts.Hooks.Renewed(h.renewed + term)
 	}
 }
 
@@ -227,13 +219,10 @@ func (h *hold) lossFrom(st transport.Status) *Loss {
 // reattach connects to a server and sends RENEW for our hold. From then on, that server notifies us
 // when the hold ends. reattach retries until it succeeds, the hold is lost, or ctx ends.
 func (h *hold) reattach(ctx context.Context) *Loss {
-	backoff := seek.Backoff{Max: lastPause}
-	if lease := h.l.opts.term(); lease > 0 {
-		backoff.Max = min(lastPause, lease/16)
-	}
+	backoff := seek.Backoff{Max: h.l.opts.times().RetryPause(lastPause)}
 	var first endpoint
 	for {
-		loss, left := h.advance(bootTime())
+		loss, left := h.advance(h.l.opts.now())
 		if left <= 0 {
 			return &loss
 		}
@@ -243,7 +232,7 @@ func (h *hold) reattach(ctx context.Context) *Loss {
 		if h.l.opts.Failover > 0 {
 			first = h.last // after an outage, the lookup of a name may outlast the head start
 		}
-		_, left = h.left(bootTime())
+		_, left = h.left(h.l.opts.now())
 		if sleep(ctx, min(backoff.Next(), left)) != nil {
 			return nil
 		}
@@ -264,10 +253,10 @@ func (h *hold) attach(ctx context.Context, first endpoint, limit time.Duration) 
 		return c, err
 	}
 	err := h.l.tryEachFrom(ctx, first, open, func(c *conn) error {
-		ctx, cancel := context.WithTimeout(ctx, pingAnswer)
+		ctx, cancel := context.WithTimeout(ctx, holdtime.PingTimeout)
 		defer cancel()
 		c.setHolding(true)
-		asked := bootTime()
+		asked := h.l.opts.now()
 		st, err := c.exchange(ctx, h.renewal(), func(r transport.Reply) {
 			if h.noteEnding(r); r.Kind == transport.ReplyLost && r.Fence == h.Fence {
 				loss = &Loss{Cause: r.Cause, By: r.By}
@@ -304,7 +293,7 @@ func (h *hold) reportRefusal(err error) {
 }
 
 // left returns how much longer the client may rely on the hold if no server can be reached.
-// This time ends at the hold limit, or a quarter of the lease before the lease ends, whichever
+// This time ends at the hold limit, or shortly before the end of the lease, whichever
 // comes first. After that, the cluster may end the hold without being able to tell the client.
 // The client must then report the loss by itself, so left also returns the cause to report. The
 // parameter now is the time on CLOCK_BOOTTIME.
@@ -312,16 +301,17 @@ func (h *hold) reportRefusal(err error) {
 // If the request was queued, the servers may reach the hold limit a little before the client
 // does. They count the limit from the grant, and the client counts it from the grant's arrival.
 func (h *hold) left(now time.Duration) (Loss, time.Duration) {
-	loss, left := Loss{}, time.Duration(math.MaxInt64)
-	if limit := h.l.opts.HoldLimit; limit > 0 && !h.ending.Load() {
-		loss, left = Loss{Cause: CauseLimit}, limit-(now-h.Since)
+	times := h.l.opts.times()
+	if h.ending.Load() {
+		times.Limit = 0
 	}
-	if lease := h.l.opts.Lease; lease > 0 {
-		if l := lease - lease/4 - (now - h.renewed); l < left {
-			loss, left = Loss{Cause: CauseLease}, l
-		}
+	switch limit, lease := times.LimitEnd(h.Since), times.LeaseEnd(h.renewed); {
+	case lease < limit:
+		return Loss{Cause: CauseLease}, lease - now
+	case limit < holdtime.Never:
+		return Loss{Cause: CauseLimit}, limit - now
 	}
-	return loss, left
+	return Loss{}, holdtime.Never
 }
 
 // Clock returns the time since boot, including sleep (CLOCK_BOOTTIME on Linux). Leases are counted

@@ -74,10 +74,7 @@ func (l *Locker) homePatience(ctx context.Context) time.Duration {
 	if l.home.name == "" {
 		return 0
 	}
-	patience := seek.LocalPatience
-	if term := l.opts.term(); term > 0 {
-		patience = min(patience, term/8)
-	}
+	patience := l.opts.times().HomePatience(seek.LocalPatience)
 	if end, ok := ctx.Deadline(); ok {
 		patience = min(patience, time.Until(end)/2)
 	}

@@ -46,7 +46,7 @@ func (l *Locker) Lock(ctx context.Context) error {
 	l.inQueue.Store(false)
 	a := &attempt{Locker: l, retries: l.retries()}
 	if l.opts.ages() {
-		a.began = bootTime()
+		a.began = a.opts.now()
 	}
 	if a.id = l.opts.Request; a.id == [16]byte{} {
 		rand.Read(a.id[:])
@@ -166,7 +166,7 @@ func (a *attempt) ask(ctx context.Context, c *conn) error {
 	if err := a.checkServer(ctx, c); err != nil {
 		return err
 	}
-	asked := bootTime()
+	asked := a.opts.now()
 	if a.ownID {
 		a.turn++
 	}
@@ -295,7 +295,7 @@ func (a *attempt) request() *transport.Request {
 	q.Reason, q.Command = oneLine(o.Reason, ' ', transport.MaxReason), oneLine(o.Command, '?', transport.MaxCommand)
 	q.Amounts, q.News = o.amounts(), a.wantedNews()
 	if o.ages() {
-		q.Age = (bootTime() - a.began).Truncate(time.Millisecond)
+		q.Age = (a.opts.now() - a.began).Truncate(time.Millisecond)
 	}
 	if a.opts.All {
 		q.Choice = transport.ChoiceAll
@@ -343,7 +343,7 @@ func (a *attempt) finish(ctx context.Context, c *conn, st transport.Status, aske
 		return err
 	}
 	h := &hold{Grant: Grant{st.Locks, st.Fence, a.id, asked, st.Slots, st.Takes}, l: a.Locker, proto: c.proto, at: c.at, conn: c, secret: a.secret}
-	if lease := a.opts.term(); lease > 0 && (a.queued || bootTime()-asked > lease/2) {
+	if a.opts.times().RenewsAtGrant(a.queued, a.opts.now()-asked) {
 		// The lease began at an unknown time during the wait for the answer, so renew it now.
 		if err := h.renew(ctx); err != nil {
 			a.noteUnanswered(c) // the hold may still exist
@@ -351,7 +351,7 @@ func (a *attempt) finish(ctx context.Context, c *conn, st transport.Status, aske
 		}
 	}
 	if a.queued || a.opts.Failover > 0 && h.renewed != 0 {
-		h.Since = cmp.Or(h.renewed, bootTime())
+		h.Since = cmp.Or(h.renewed, a.opts.now())
 	}
 	if a.waited {
 		a.opts.Hooks.Obtained()
@@ -364,9 +364,9 @@ func (a *attempt) finish(ctx context.Context, c *conn, st transport.Status, aske
 // sent.
 func (h *hold) renew(ctx context.Context) error {
 	timeout := again("lock server %v: %w", h.at, errSilent)
-	ctx, cancel := context.WithTimeoutCause(ctx, h.l.opts.term(), timeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, h.l.opts.times().Term(), timeout)
 	defer cancel()
-	h.renewed = bootTime()
+	h.renewed = h.l.opts.now()
 	st, err := h.conn.exchange(ctx, h.renewal(), h.noteEnding)
 	if err != nil {
 		return err
@@ -409,7 +409,7 @@ func (a *attempt) checkGrant(c *conn, st transport.Status) error {
 // second connection, because our LOCK is still pending on c. It returns true if it has sent a report.
 func (a *attempt) reportIfDead(ctx context.Context, c *conn, r transport.Reply) bool {
 	if !a.opts.Autounlock || !r.DeadPID || r.Host != a.host || a.checked[r.PID] ||
-		len(a.checked) >= maxChecks || !isDead(int(r.PID)) {
+		len(a.checked) >= maxChecks || a.opts.simulated != nil || !isDead(int(r.PID)) {
 		return false
 	}
 	if a.checked == nil {

@@ -80,6 +80,9 @@ func New(o Options) (*Locker, error) {
 	if p, err := pidprobe.Lookup(int32(o.PID)); err == nil {
 		c.start = p.Start
 	}
+	if p := o.simulated; p != nil {
+		c.host, c.boot, c.start = p.Host, p.Boot, p.Start
+	}
 	return c.sibling(o), nil
 }
 

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/holdtime"
 	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/transport"
@@ -415,7 +416,7 @@ func TestHoldLimitIsNoticedAfterAReconnect(t *testing.T) {
 	}
 	defer l.Close()
 	loss := <-l.Lost()
-	if d := time.Since(start); loss.Cause != CauseLimit || d >= pingInterval {
+	if d := time.Since(start); loss.Cause != CauseLimit || d >= holdtime.PingInterval {
 		t.Errorf("got the loss %v after %v, want %s after 1s", loss, d, CauseLimit)
 	}
 }

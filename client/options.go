@@ -12,6 +12,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/clienthost"
 	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -187,6 +188,8 @@ type Options struct {
 	tied   bool              // the hold never leaves this process: see tiedConn
 
 	alternatives, reentrant bool // see Or and Reentrant
+
+	simulated *clienthost.Process // nil on a real host
 }
 
 // Hooks are functions that the client calls to report events, for example during Lock and

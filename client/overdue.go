@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/clienthost"
 	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/internal/seek"
 	"github.com/lockerd/lockerd/transport"
@@ -113,12 +114,14 @@ type clusterKey struct {
 	names string
 	tls   *tls.Config
 	creds *keys.Credentials
+
+	simulated *clienthost.Process
 }
 
 func (l *Locker) cluster() clusterKey {
 	names := l.servers.Names()
 	slices.Sort(names)
-	return clusterKey{strings.Join(names, "\n"), l.opts.TLS, l.opts.creds}
+	return clusterKey{strings.Join(names, "\n"), l.opts.TLS, l.opts.creds, l.opts.simulated}
 }
 
 type checkKey struct {

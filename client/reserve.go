@@ -32,7 +32,7 @@ type Reservation struct {
 // error, Reserve tries to end the reservation.
 func (l *Locker) Reserve(ctx context.Context, keep func(Reservation) error) error {
 	o := l.opts
-	if o.Ticket != "" || o.Guests || o.Shared || o.Replace || o.Once != 0 || o.term() != 0 {
+	if o.Ticket != "" || o.Guests || o.Shared || o.Replace || o.Once != 0 || o.times().Term() != 0 {
 		return errors.New("a reservation cannot have the options Ticket, Guests, Shared, Replace, Once, Lease and Failover")
 	}
 	rand.Read(o.ticket.Secret[:])

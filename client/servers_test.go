@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/lockerd/lockerd/internal/holdtime"
 	"github.com/lockerd/lockerd/internal/seek"
 )
 
@@ -37,7 +38,7 @@ func TestClientIsPatientWithTheNodeOfItsHost(t *testing.T) {
 		}
 		c.at.Name, c.overdue.locker = name, l
 		err = c.request((&hold{l: l, Grant: Grant{Locks: []string{"a"}, Fence: 1}}).renewal())
-		if pause := c.overdue.pause; err != nil || pause == 0 || (pause >= pingAnswer) != patient {
+		if pause := c.overdue.pause; err != nil || pause == 0 || (pause >= holdtime.PingTimeout) != patient {
 			t.Errorf("%s: got %v, and the first check after %v", name, err, pause)
 		}
 		c.close()

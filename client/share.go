@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/clienthost"
 	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/internal/streams"
 	"github.com/lockerd/lockerd/transport"
@@ -35,6 +36,8 @@ type target struct {
 	tls   *tls.Config
 	creds *keys.Credentials
 	tied  bool
+
+	simulated *clienthost.Process
 }
 
 // sharing tracks the connections of this process to one target.
@@ -66,7 +69,7 @@ func connect(ctx context.Context, at endpoint, o *Options) (*conn, error) {
 	if o.Dial != nil {
 		return dial(ctx, at, o)
 	}
-	t := target{at, o.TLS, o.creds, o.tied}
+	t := target{at, o.TLS, o.creds, o.tied, o.simulated}
 	for range 2 { // the second pass uses the shared connection that the first pass has opened
 		sharings.Lock()
 		s := sharings.at[t]

@@ -44,8 +44,8 @@ func Adopt(o Options, g Grant) (*Locker, error) {
 		return nil, err
 	}
 	h := &hold{Grant: g, l: l, proto: 2, at: l.servers.first()}
-	if o.Lease > 0 && bootTime()-g.Since > o.Lease/4 {
-		if loss := h.attach(context.Background(), endpoint{}, o.Lease/2); loss != nil {
+	if patience := o.times().RenewsAtTakeover(o.now() - g.Since); patience > 0 {
+		if loss := h.attach(context.Background(), endpoint{}, patience); loss != nil {
 			h.ending.Store(false)
 			h.loss.Store(loss)
 		}

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"math"
 	"time"
 
 	"github.com/lockerd/lockerd/transport"
@@ -18,7 +17,7 @@ func (h *hold) watchConn(ctx context.Context) *Loss {
 		if err != nil && ctx.Err() != nil { // a reply must be handled, or unansweredRenewals would be wrong
 			return nil
 		}
-		now := bootTime()
+		now := h.l.opts.now()
 		if loss, left := h.advance(now); left <= 0 {
 			return &loss
 		}
@@ -87,13 +86,13 @@ type pinger struct {
 // startPinger returns a pinger that wakes for the first ping.
 func (h *hold) startPinger() pinger {
 	o := &h.l.opts
-	p := pinger{h: h, interval: pingInterval, timeout: pingAnswer, confirm: o.Once > 0}
+	p := pinger{h: h, confirm: o.Once > 0}
+	p.interval, p.timeout = o.times().Pings()
 	first := p.interval
-	if term := o.term(); term > 0 {
-		p.interval, p.timeout = min(p.interval, term/4), min(p.timeout, term/4)
+	if o.times().Term() > 0 {
 		// Count from the start of the current lease. Part of the lease may have passed while the last
 		// answer was delayed, for example by an election.
-		first = p.interval - (bootTime() - h.renewed)
+		first = p.interval - (o.now() - h.renewed)
 	}
 	if p.confirm {
 		first = min(first, confirmTime)
@@ -112,7 +111,7 @@ func (h *hold) startPinger() pinger {
 // wakeIn wakes the pinger after d, or at the end of the lease or the hold limit if that comes first. The
 // client must report such a loss by itself, because the servers may be unreachable.
 func (p *pinger) wakeIn(d time.Duration) {
-	if _, left := p.h.left(bootTime()); left < d {
+	if _, left := p.h.left(p.h.l.opts.now()); left < d {
 		d = left + time.Millisecond
 	}
 	p.wake = time.Now().Add(d)
@@ -134,18 +133,10 @@ func (p *pinger) ping(now time.Duration) error {
 
 func (p *pinger) answered() {
 	p.pending = false
-	p.wakeIn(min(p.interval, p.untilRenewal(bootTime())))
+	p.wakeIn(min(p.interval, p.untilRenewal(p.h.l.opts.now())))
 }
 
-// untilRenewal returns when a hold with Options.Failover needs its next renewal. The pings between
-// two renewals cost the cluster no log entry.
-//
-// Renewals are due at multiples of the interval on the host's clock. So all jobs of a host renew in
-// the same moment, and their agent sends the renewals together.
+// untilRenewal returns the time until a hold with Options.Failover needs its next renewal.
 func (p *pinger) untilRenewal(now time.Duration) time.Duration {
-	if p.h.l.opts.Failover == 0 {
-		return math.MaxInt64
-	}
-	interval := p.h.l.opts.Failover / 4
-	return p.h.renewed.Truncate(interval) + interval - now
+	return p.h.l.opts.times().NextRenewal(p.h.renewed) - now
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/holdtime"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -22,10 +23,9 @@ func (f *failoverTime) Set(text string) error {
 	return f.Seconds.Set(text)
 }
 
-// setDeadlineHooks makes each renewal of a hold move the deadline of its job. With --failover, the job
-// pauses when a quarter of the time is left.
+// setDeadlineHooks makes each renewal of a hold move the deadline of its job.
 func setDeadlineHooks(o *client.Options, j *job.Job, c *containers) {
-	margin := max(leaseMargin(o.Lease), o.Failover/4)
+	margin := holdtime.Terms{Lease: o.Lease, Failover: o.Failover}.Margin()
 	o.Hooks.Renewed = func(until time.Duration) {
 		j.Extend(until - margin)
 		c.extend(until - margin)

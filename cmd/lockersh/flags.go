@@ -17,6 +17,7 @@ import (
 	"github.com/lockerd/lockerd/cmd/internal/amounts"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/clientconfig"
+	"github.com/lockerd/lockerd/internal/holdtime"
 	"github.com/lockerd/lockerd/internal/suggest"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/pidprobe"
@@ -88,12 +89,6 @@ func (s *settings) notice(format string, args ...any) {
 		fmt.Fprintf(stderr, "lockersh: "+format+"\n", args...)
 	}
 }
-
-// If a lease cannot be renewed, the command gets the signal of --on-lost when a quarter of the
-// lease is left. lockersh sends SIGKILL at most leaseGrace later. In case lockersh hangs, the shepherd
-// also kills the command, leaseMargin before the lease ends.
-func leaseGrace(lease time.Duration) time.Duration  { return lease / 10 }
-func leaseMargin(lease time.Duration) time.Duration { return lease / 10 }
 
 // raw contains the values of the flags, before they are checked.
 type raw struct {
@@ -341,7 +336,7 @@ func (s *settings) readCommand(r *raw, words []string, literal bool) (err error)
 		return err
 	}
 	if r.lease > 0 {
-		s.job.Grace = min(s.job.Grace, leaseGrace(time.Duration(r.lease)))
+		s.job.Grace = min(s.job.Grace, holdtime.Terms{Lease: time.Duration(r.lease)}.LeaseGrace())
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/holdtime"
 	"github.com/lockerd/lockerd/internal/loadgen"
 )
 
@@ -17,8 +18,6 @@ const (
 	parallelStarts = 256
 	// notice is what lockersh asks for by default.
 	notice = fsm.Millis(20_000)
-	// A client sends nothing for this time after its grant.
-	firstPing = 3 * time.Second
 	// wakeSpread stands for the time that a host needs to wake all its jobs.
 	wakeSpread = 20 * time.Millisecond
 	// One in killedEvery jobs ends without a release.
@@ -158,8 +157,8 @@ func (j *job) finish(killed int) {
 	j.ended()
 }
 
-// confirm records an answer that has just come. lockersh pauses its job when a quarter of the
-// failover time is left.
+// confirm records an answer that has just come. If it comes after the deadline, lockersh would have
+// paused its job.
 func (j *job) confirm(sent time.Time, samples *loadgen.Samples) {
 	now := time.Now()
 	j.mu.Lock()
@@ -167,19 +166,21 @@ func (j *job) confirm(sent time.Time, samples *loadgen.Samples) {
 	if len(*samples) < loadgen.MaxSamples {
 		*samples = append(*samples, now.Sub(sent))
 	}
-	if !j.paused && now.Sub(j.confirmed) > j.Failover*3/4 {
+	if !j.paused && now.Sub(j.confirmed) > j.times().Deadline(0) {
 		j.paused = true
 		j.tally.Paused++
 	}
 	j.confirmed, j.running[j] = sent, sent
 }
 
-// goOn schedules the job's end, or its next renewal. Like package client, it renews when the time
-// since its host's boot is a multiple of a quarter of the failover time.
+func (j *job) times() holdtime.Terms { return holdtime.Terms{Failover: j.Failover} }
+
+// goOn schedules the job's end, or its next renewal.
 func (j *job) goOn() {
-	booted, every := j.host.booted, j.Failover/4
-	next := booted.Add(j.confirmed.Sub(booted).Truncate(every) + every + rand.N(wakeSpread))
-	if first := j.end.Add(min(firstPing, every) - j.length); next.Before(first) {
+	booted := j.host.booted
+	next := booted.Add(j.times().NextRenewal(j.confirmed.Sub(booted)) + rand.N(wakeSpread))
+	firstPing, _ := j.times().Pings() // a client sends nothing for this time after its grant
+	if first := j.end.Add(firstPing - j.length); next.Before(first) {
 		next = first
 	}
 	switch {

@@ -1,0 +1,22 @@
+package client
+
+import (
+	"time"
+
+	"github.com/lockerd/lockerd/internal/clienthost"
+)
+
+func init() {
+	clienthost.Options = func(p *clienthost.Process) any { return Options{simulated: p, PID: p.PID} }
+	clienthost.NewClient = func(p *clienthost.Process, servers []string) (any, error) {
+		return newClient(Options{simulated: p, PID: p.PID, Hosts: servers})
+	}
+}
+
+// now reads the clock of the holder's host: see [Clock].
+func (o *Options) now() time.Duration {
+	if o.simulated != nil {
+		return o.simulated.Clock()
+	}
+	return bootTime()
+}

@@ -1,0 +1,27 @@
+// Package clienthost lets a simulation run the real package client on hosts of its own making. It is
+// below internal, so that users get no such option.
+package clienthost
+
+import (
+	"context"
+	"net"
+	"time"
+)
+
+// Process is all that a client learns from its kernel.
+type Process struct {
+	Host, Boot string
+	PID        int
+	Start      uint64
+
+	Clock func() time.Duration // the time since the boot
+	Dial  func(ctx context.Context, server string) (net.Conn, error)
+}
+
+// Package client sets these functions. They cannot name its types, because it imports this package.
+var (
+	// Options returns the client.Options of a process.
+	Options func(*Process) any
+	// NewClient returns the *client.Client of a process, for a list of servers.
+	NewClient func(p *Process, servers []string) (any, error)
+)
