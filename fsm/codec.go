@@ -71,6 +71,8 @@ const (
 
 const kindSettle byte = 116
 
+const kindNoteOutside byte = 128
+
 // Flags of requests and of holds.
 const (
 	flagBlock = 1 << iota
@@ -166,7 +168,7 @@ func DecodeProposal(b []byte) (Proposal, []byte, error) {
 func (r *reader) proposal() Proposal {
 	r.version()
 	kind := r.byte()
-	if kind > kindForget && (kind < kindOrderOpen || kind > kindOrderEnd) && (kind < kindSetSlots || kind > kindNote) &&
+	if kind > kindForget && kind != kindNoteOutside && (kind < kindOrderOpen || kind > kindOrderEnd) && (kind < kindSetSlots || kind > kindNote) &&
 		(kind < kindAcquireTagged || kind > kindReclaim) && (kind < kindCancel || kind > kindNoteTies) && kind != kindSettle {
 		r.failNewer("command kind %d is not known here", kind)
 	}
@@ -214,6 +216,8 @@ func kindOf(c Command) byte {
 		return kindMove
 	case KeptBy:
 		return kindKeptBy
+	case NoteOutside:
+		return kindNoteOutside
 	case Renew:
 		if v.PinnedBy != "" {
 			return kindRenewPinnedBy
@@ -344,6 +348,8 @@ func appendCommand(b []byte, c Command) []byte {
 		b = appendProcess(appendUvarints(appendString(b, c.Owner), c.Fence), c.Process)
 	case KeptBy:
 		b = appendString(appendUvarints(appendString(b, c.Owner), c.Fence), c.Text)
+	case NoteOutside:
+		b = appendString(appendUvarints(appendString(b, c.Owner), uint64(c.Fence), c.Turn), c.Text)
 	case NodeJoin:
 		b = appendString(b, c.Name)
 		b = append(b, c.Nonce[:]...)
@@ -461,6 +467,8 @@ func (r *reader) command(kind byte) Command {
 		return Forget{Origins: r.origins(MaxForgotten), Fence: Fence(r.uvarint()), By: r.text(MaxOwner, "user name"), Wait: kind == kindForgetWait}
 	case kindMove:
 		return Move{Owner: r.text(MaxOwner, "owner"), Fence: Fence(r.uvarint()), Process: r.process()}
+	case kindNoteOutside:
+		return NoteOutside{Owner: r.text(MaxOwner, "owner"), Fence: Fence(r.uvarint()), Turn: r.uvarint(), Text: r.text(MaxKeptBy, "list of work")}
 	case kindKeptBy:
 		return KeptBy{Owner: r.text(MaxOwner, "owner"), Fence: Fence(r.uvarint()), Text: r.text(MaxKeptBy, "list of processes")}
 	case kindSetSlots:

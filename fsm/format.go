@@ -27,6 +27,7 @@ import (
 // Finally, it adds Acquire.Guests, parts of holds, [HangUp] and [NoteTies].
 // Format 8 adds the tagged fields from tag 16 on.
 // It also adds the failover of parts, Terms.OwnSeal and [Settle].
+// And it adds [NoteOutside] and stranded holds.
 const LatestFormat = 8
 
 // formatLateTags is the first format with the tags from firstLateTag on.
@@ -89,6 +90,8 @@ func FormatOf(c Command) uint64 {
 	switch kindOf(c) {
 	case kindSettle:
 		return formatSettle
+	case kindNoteOutside:
+		return formatOutside
 	case kindAcquireTagged:
 		return formatTags
 	case kindCancel, kindExtend:
@@ -114,6 +117,9 @@ func FormatOf(c Command) uint64 {
 // ForFormat converts c for a cluster that uses the given format. It drops the fields that such a
 // cluster can do without, and returns an error if c needs more than that.
 func ForFormat(c Command, format uint64) (Command, error) {
+	if note, ok := c.(NoteOutside); ok && format < formatOutside {
+		c = note.keptBy()
+	}
 	if format < formatLateTags && FormatOf(c) == formatLateTags {
 		return nil, ErrFormat
 	}

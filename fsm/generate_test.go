@@ -93,6 +93,10 @@ func (s *script) command() Command {
 			return Move{Owner: h.Owner, Fence: h.Fence, Process: p}
 		case 2:
 			return KeptBy{Owner: s.owner(), Fence: h.Fence, Text: s.owner()}
+		case 5:
+			if s.table.format >= formatOutside {
+				return NoteOutside{Owner: h.Owner, Fence: h.Fence, Turn: uint64(1 + s.next(5)), Text: []string{"", "db", "web"}[s.next(3)]}
+			}
 		case 3, 4:
 			s.now += Millis(s.next(2)) * MoveTime
 			return ProcessGone{Process: p, Fences: []Fence{h.Fence}, Unwatched: true}

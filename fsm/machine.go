@@ -233,6 +233,8 @@ func (m *Machine) execute(ask Ask, c Command) Result {
 		return m.move(c)
 	case KeptBy:
 		return m.keptBy(c)
+	case NoteOutside:
+		return m.noteOutside(c)
 	case Vouch:
 		return m.vouch(c)
 	case FindDeadlocks:
@@ -311,6 +313,8 @@ func (m *Machine) expire() {
 			m.loseContact(c)
 		case cause == CauseLimit && c.hold.Ending == nil:
 			m.evict(c, cause, "")
+		case cause == CauseProcessGone:
+			m.holderGone(c)
 		default:
 			m.endHold(c, cause, "")
 		}

@@ -39,7 +39,7 @@ func (h *Hold) EndingTime() Millis {
 }
 
 // Move ties a hold to another process of the same host. The hold keeps its fence, request and
-// deadlines. It is no longer orphaned, and loses its KeptBy. The result is NotHeld if the hold has
+// deadlines. It is no longer orphaned or stranded, and loses its KeptBy. The result is NotHeld if the hold has
 // ended, is suspended, or has another owner.
 type Move struct {
 	Owner   string
@@ -129,7 +129,7 @@ func (m *Machine) move(c Move) Result {
 	if h.Process.Host != c.Process.Host || h.Process.Boot != c.Process.Boot {
 		return refused("a hold can move only to a process of the same host, boot and pid namespace")
 	}
-	h.Process = m.intern(c.Process)
+	h.Process, h.Autounlock = m.intern(c.Process), h.Autounlock || h.Stranded()
 	h.forgetDeath()
 	m.replaceHold(cl, &h)
 	m.events = append(m.events, m.holdEvent(EventRenewed, &h))

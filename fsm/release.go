@@ -112,7 +112,7 @@ func (m *Machine) breakLocks(c Break) Result {
 		if m.holds.byKey[uint64(cl.hold.Fence)] != cl {
 			continue // a hold of several locks, which this loop has already ended
 		}
-		if c.Now || cl.hold.Notice == 0 {
+		if c.Now || cl.hold.Notice == 0 || cl.hold.Stranded() {
 			m.endHold(cl, CauseBroken, c.By)
 		} else {
 			m.evict(cl, CauseBroken, c.By)
@@ -147,7 +147,7 @@ func (m *Machine) processGone(c ProcessGone) Result {
 		case c.Unwatched && cl.hold.Notice != 0:
 			m.orphan(cl)
 		default:
-			m.endHold(cl, CauseProcessGone, "")
+			m.holderGone(cl)
 		}
 	}
 	m.grantWaiters()
@@ -162,7 +162,7 @@ func (m *Machine) renew(ask Ask, c Renew) Result {
 	updated := *cl.hold
 	updated.refresh(m.now)
 	updated.setReturnBy(0)
-	if updated.Failover != 0 && c.Pin.Turn > updated.Pin.Turn {
+	if updated.Failover != 0 && c.Pin.Turn > updated.Pin.Turn && !updated.Stranded() {
 		updated.setPin(c.Pin, c.PinnedBy)
 	}
 	updated.Resumed, updated.Run = nil, m.confirm(updated.Run)

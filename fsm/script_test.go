@@ -26,6 +26,7 @@ import (
 //	gone host=H pid=N [start=N] [boot=B] [fences=N,...] [tickets=N,...] [unwatched]
 //	move owner=O fence=N host=H pid=N [boot=B]
 //	keptby [TEXT] [owner=O] fence=N
+//	outside [TEXT] owner=O fence=N turn=N
 //	renew owner=O fence=N [attach] [turn=N] [pinned]
 //	vouch fences=N,... [lost]
 //	reprieve
@@ -272,6 +273,8 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 		}
 	case "move":
 		p.Command = Move{Owner: owner, Fence: fence, Process: a.process()}
+	case "outside":
+		p.Command = NoteOutside{Owner: owner, Fence: fence, Turn: a.number("turn"), Text: a.word(0)}
 	case "keptby":
 		p.Command = KeptBy{Owner: owner, Fence: fence, Text: a.word(0)}
 	case "renew":
@@ -384,6 +387,9 @@ func view(m *Machine, cmd string, a scriptArgs) (string, bool) {
 			}
 			if d := h.Detail; d != nil && d.Reason != "" {
 				fmt.Fprintf(&b, " reason=%s", d.Reason)
+			}
+			if h.Stranded() {
+				fmt.Fprintf(&b, " stranded=%s", h.Detail.Outside)
 			}
 			if h.KeptBy() != "" {
 				fmt.Fprintf(&b, " keptby=%s", h.KeptBy())

@@ -27,6 +27,9 @@ func (d *Detail) tagged(t *tags) {
 	t.number(12, (*uint64)(&d.ReturnBy))
 	t.flag(13, &d.Tied)
 	t.seal(20, &d.OwnSeal)
+	t.text(32, &d.Outside, MaxKeptBy)
+	t.number(33, &d.OutsideTurn)
+	t.flag(34, &d.Stranded)
 }
 
 func (r *Result) tagged(t *tags) {

@@ -51,6 +51,11 @@ type Detail struct {
 	ReturnBy Millis `json:",omitempty"` // see [Hold.ReturnBy]; needs format 7
 	Tied     bool   `json:",omitempty"` // see [NoteTies]
 
+	// These fields need format 8: see [NoteOutside].
+	Outside     string `json:",omitempty"`
+	OutsideTurn uint64 `json:",omitempty"`
+	Stranded    bool   `json:",omitempty"`
+
 	OwnSeal Seal `json:",omitzero"` // as in the request
 }
 

@@ -48,6 +48,8 @@ func (t *twin) dueHolds() {
 			t.loseContact(t.hold(first.Fence))
 		case cause == CauseLimit && first.Notice != 0:
 			t.giveNotice(first, cause, "")
+		case cause == CauseProcessGone:
+			t.holderGone(first)
 		default:
 			t.drop(first, cause, "")
 		}
@@ -84,7 +86,7 @@ func (t *twin) move(c Move) Result {
 	case h.Process.Host != c.Process.Host || h.Process.Boot != c.Process.Boot:
 		return Result{Code: Refused}
 	}
-	h.Process = c.Process
+	h.Process, h.Autounlock = c.Process, h.Autounlock || h.Stranded()
 	h.forgetDeath()
 	t.event(EventRenewed, holdEvent(*h))
 	return Result{Fence: h.Fence, Locks: h.Locks}
@@ -100,4 +102,32 @@ func (t *twin) keptBy(c KeptBy) Result {
 	}
 	h.setKeptBy(c.Text)
 	return Result{Fence: h.Fence, Locks: h.Locks}
+}
+
+func (t *twin) noteOutside(c NoteOutside) Result {
+	h := t.hold(c.Fence)
+	switch {
+	case t.format < 8:
+		return t.keptBy(KeptBy{Owner: c.Owner, Fence: c.Fence, Text: c.Text})
+	case h == nil || h.Suspended != nil || h.reserved() || h.Owner != c.Owner:
+		return Result{Code: NotHeld, Fence: c.Fence}
+	}
+	r, d := Result{Fence: h.Fence, Locks: h.Locks}, h.Details()
+	if c.Turn > d.OutsideTurn && c.Text == "" && d.Stranded {
+		t.drop(*h, CauseProcessGone, "")
+		t.settle()
+	} else if c.Turn > d.OutsideTurn {
+		d.Outside, d.OutsideTurn = c.Text, c.Turn
+		h.Detail = &d
+	}
+	return r
+}
+
+func (t *twin) holderGone(h Hold) {
+	if h.Details().Outside == "" {
+		t.drop(h, CauseProcessGone, "")
+		return
+	}
+	t.hold(h.Fence).strand(t.now)
+	t.event(EventRenewed, holdEvent(*t.hold(h.Fence)))
 }

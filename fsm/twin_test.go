@@ -132,6 +132,8 @@ func (t *twin) run(ask Ask, c Command) Result {
 		return t.acquire(ask, c)
 	case Move:
 		return t.move(c)
+	case NoteOutside:
+		return t.noteOutside(c)
 	case KeptBy:
 		return t.keptBy(c)
 	case Release:
@@ -216,7 +218,7 @@ func (t *twin) run(ask Ask, c Command) Result {
 				}
 				hit = true
 				h = *t.hold(h.Fence)
-				if c.Now || h.Notice == 0 {
+				if c.Now || h.Notice == 0 || h.Stranded() {
 					t.drop(h, CauseBroken, c.By)
 				} else {
 					t.giveNotice(h, CauseBroken, c.By)
@@ -252,7 +254,7 @@ func (t *twin) run(ask Ask, c Command) Result {
 				case c.Unwatched && h.Notice != 0:
 					t.hold(fence).setOrphaned(cmp.Or(h.Orphaned(), new(t.now)))
 				default:
-					t.drop(h, CauseProcessGone, "")
+					t.holderGone(h)
 				}
 			}
 		}
@@ -269,7 +271,7 @@ func (t *twin) run(ask Ask, c Command) Result {
 				t.holds[i].setReturnBy(0)
 				t.holds[i].Contact = ContactFresh
 				t.holds[i].setDue(0)
-				if h.Failover != 0 && c.Pin.Turn > h.Pin.Turn {
+				if h.Failover != 0 && c.Pin.Turn > h.Pin.Turn && !h.Stranded() {
 					if t.format < 7 {
 						c.PinnedBy = ""
 					}

@@ -88,6 +88,8 @@ func Validate(c Command) error {
 		return c.validate()
 	case Move:
 		return c.validate()
+	case NoteOutside:
+		return c.validate()
 	case KeptBy:
 		return c.validate()
 	case Vouch:

@@ -29,6 +29,8 @@ type Hold struct {
 	KeptBy     string      `json:"kept_by,omitempty"`   // the processes that keep the hold after its command has ended
 	Doubt      *Doubt      `json:"doubt,omitempty"`     // set if the hold may have outlived its job
 
+	Stranded bool `json:"stranded,omitempty"` // its processes have ended, but the work in KeptBy may still run, such as a container
+
 	ReturnIn int64 `json:"return_in_ms,omitempty"` // its program has closed its connection; the hold ends unless it returns within this time
 
 	Failover int64  `json:"failover_ms,omitempty"` // after this long a silence of its host, another request may take the locks

@@ -115,7 +115,7 @@ func (w *Watch) endReboots(ctx context.Context, absent []*host, boots *boots) er
 
 // deaths returns reports for all autounlock claims of some origins. The waiters come first, so that
 // they get none of the locks.
-func (w *Watch) deaths(origins []fsm.Origin) (reports []fsm.ProcessGone) {
+func (w *Watch) deaths(origins []fsm.Origin) (reports []fsm.Command) {
 	var holds []*fsm.Hold
 	var waits []*fsm.Wait
 	w.View(func(m *fsm.Machine) { holds, waits = m.From(origins) })
@@ -126,6 +126,9 @@ func (w *Watch) deaths(origins []fsm.Origin) (reports []fsm.ProcessGone) {
 	}
 	fences := make(map[fsm.Process][]fsm.Fence)
 	for _, h := range holds {
+		if h.Details().Outside != "" { // its containers have ended with the boot
+			reports = append(reports, h.OutsideEnded())
+		}
 		if h.Autounlock && h.Process.PID != 0 {
 			fences[h.Process] = append(fences[h.Process], h.Fence)
 		}

@@ -72,10 +72,11 @@ var works = []work{
 	{"ProcessGone", "crowd", flat, func(c *crowd) { c.do(fsm.ProcessGone{Process: mine, Fences: []fsm.Fence{c.dir}}) }},
 	{"NoteTies", "crowd", flat, func(c *crowd) { c.do(fsm.NoteTies{Fences: []fsm.Fence{c.dir}, Tied: true}) }},
 	{"HangUp", "crowd", flat, func(c *crowd) { c.do(fsm.HangUp{Ask: c.Hold(c.dir).Ask, Grace: 1000}) }},
-	{"Renew Move KeptBy", "crowd", flat, func(c *crowd) {
+	{"Renew Move KeptBy NoteOutside", "crowd", flat, func(c *crowd) {
 		c.do(fsm.Renew{Owner: "me", Fence: c.dir})
 		c.do(fsm.Move{Owner: "me", Fence: c.dir, Process: mine})
 		c.do(fsm.KeptBy{Owner: "me", Fence: c.dir, Text: "make"})
+		c.do(fsm.NoteOutside{Owner: "me", Fence: c.dir, Turn: 1, Text: "container db"})
 	}},
 	{"Suspend Resume", "crowd", flat, func(c *crowd) {
 		for _, ended := range []bool{false, true} {

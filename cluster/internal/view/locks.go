@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -83,6 +84,12 @@ func (v *View) Hold(i int) api.Hold {
 	detail, pool := h.Details(), v.pools[h.Locks[0]]
 	d.Slots, d.Used, d.Numbers = pool.Count, pool.Used, detail.Numbers
 	d.Takes = detail.Takes
+	d.Stranded = h.Stranded()
+	if d.Stranded {
+		d.KeptBy = transport.ToUTF8(strings.TrimPrefix(detail.Outside, explain.WithCommand))
+	} else if d.KeptBy == "" {
+		d.KeptBy = transport.ToUTF8(detail.Outside)
+	}
 	for i := range detail.Amounts {
 		d.Modes = append(d.Modes, h.ShareOf(h.Locks[i]).Mode.String())
 	}
