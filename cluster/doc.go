@@ -129,6 +129,7 @@
 //	status.go, health.go               a node's status; internal/health has the checks
 //	backups.go, backup                 copies of the table; internal/autobackup makes them regularly
 //	successor.go, internal/successor   a restored or recovered cluster replaces a lost one
+//	former.go                          a new cluster finds out that it replaces one whose data it lacks
 //	query.go, commands.go              a server's questions about the hosts of other nodes
 //	access.go, internal/access         keys, TLS on all ports, and who may do what
 //	order*.go, executor.go             orders to executors: freeze, checkpoint, restart

@@ -139,6 +139,7 @@ func (srv *server) serveTerm(ctx context.Context) {
 		lead.useLatestFormat(ctx)
 	}
 	jobs.Go(func() { lead.hosts.Run(ctx) })
+	srv.settleForFormer(lead) // before the first request
 	srv.router.setTerm(lead)
 	srv.log.Info("leading", "term", lead.term)
 	<-ctx.Done()

@@ -62,6 +62,8 @@ type link struct {
 	redial    chan struct{} // signalled when the address changes, so that run dials at once
 	refusal   string        // why the server refused the last connection; used only by run's goroutine
 
+	leaderless bool // the server's latest message says that it knows no leader
+
 	watches       *pidwatch.Channel // of the latest connection; only run's goroutine replaces it
 	serverWatches bool              // see peerwire.Welcome.Watches
 
@@ -120,6 +122,20 @@ func (l *link) up() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.out != nil
+}
+
+// noteLeader notes whom the server follows.
+func (l *link) noteLeader(p peerwire.Leader) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.leaderless = p.ID == ""
+}
+
+// deniesLeading reports whether the server is connected, and says that it knows no leader.
+func (l *link) deniesLeading() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.out != nil && l.leaderless
 }
 
 // watchedBoot returns Place.Boot: the boot id and pid namespace of the processes that the server watches.
@@ -224,6 +240,7 @@ func (l *link) connect(ctx context.Context) error {
 	replaced := l.boot != "" && l.boot != welcome.Boot
 	l.boot, l.clusterID, l.place = welcome.Boot, welcome.Cluster, welcome.Place
 	l.name, l.ended = welcome.Name, false
+	l.leaderless = welcome.Leader.ID == ""
 	l.mayRest, l.rests = welcome.Rests, false
 	l.conn, l.out = conn, out
 	l.watches, l.serverWatches = watches, welcome.Watches

@@ -71,7 +71,9 @@ func (n nodeForLinks) handle(l *link, kind byte, b []byte) error {
 		if err := json.Unmarshal(b, &p); err != nil {
 			return fmt.Errorf("%w: %w", peerwire.ErrGarbage, err)
 		}
+		l.noteLeader(p)
 		n.role.heardLeader(p)
+		n.router.reroute()
 	case peerwire.FrameResults:
 		return peerwire.EachAnswer(b, n.pending.Answer)
 	case peerwire.FrameBounced:

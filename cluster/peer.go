@@ -121,7 +121,7 @@ func (srv *server) servePeer(conn net.Conn) {
 	writer.Go(p.out.Run)
 	defer writer.Wait()
 	defer p.out.Close()
-	p.out.Send(peerwire.FrameLeader, mustJSON(srv.router.leader()))
+	srv.tellLeader(p)
 
 	var buf []byte
 	for {
@@ -148,6 +148,16 @@ func (srv *server) servePeer(conn net.Conn) {
 	}
 }
 
+// tellLeader names the leader to a new peer. The broadcast of a change may overtake that message, and the
+// node believes the last one.
+func (srv *server) tellLeader(p *peer) {
+	for current := false; !current; {
+		leader := srv.router.leader()
+		p.out.Send(peerwire.FrameLeader, mustJSON(leader))
+		current = leader == srv.router.leader()
+	}
+}
+
 // hasFrame reports whether r has buffered a whole frame, so that reading it needs no deadline.
 func hasFrame(r *bufio.Reader) bool {
 	b, _ := r.Peek(r.Buffered())
@@ -170,6 +180,7 @@ func (srv *server) admit(conn net.Conn, hello peerwire.Hello) peerwire.Welcome {
 	case hello.Protocol != peerwire.Version:
 		w.Error = fmt.Sprintf("node %s speaks peer protocol %d, yours is %d: upgrade the older one", w.Name, peerwire.Version, hello.Protocol)
 	case hello.Cluster != "" && w.Cluster != "" && hello.Cluster != w.Cluster:
+		srv.noteCaller(hello.Cluster, hello.Name)
 		w.Error = fmt.Sprintf("node %s belongs to cluster %s, yours to %s: correct --join; only to leave your cluster for good, give your node an empty --data-dir", w.Name, w.Cluster, hello.Cluster)
 	case max(hello.Format, 1) < srv.format():
 		w.Error = fmt.Sprintf("your release is too old: all other nodes were upgraded, and the cluster now uses format %d for its log and messages; upgrade this node", srv.format())

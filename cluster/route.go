@@ -59,7 +59,17 @@ func (r *ownTerm) Send(p fsm.Proposal) {
 func (rt *router) leader() peerwire.Leader {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
+	if rt.hasSteppedDown() {
+		return peerwire.Leader{Term: rt.knownLeader.Term}
+	}
 	return rt.knownLeader
+}
+
+// hasSteppedDown reports whether this node is an agent, and the server that it knows as the leader says
+// otherwise. Without a majority, no new leader would ever tell the agent. The caller holds rt.mu.
+func (rt *router) hasSteppedDown() bool {
+	l := rt.links[rt.knownLeader.ID]
+	return rt.cfg.Agent && l != nil && l.deniesLeading()
 }
 
 // setLeader records a leader, routes commands to it, and reports whether anything has changed. It ignores
@@ -97,7 +107,7 @@ func (rt *router) reroute() {
 		r = own
 	case lead != nil:
 		r = &ownTerm{pending: rt.pending, term: lead}
-	case rt.knownLeader.ID != rt.self.id && l != nil && l.up():
+	case rt.knownLeader.ID != rt.self.id && l != nil && l.up() && !rt.hasSteppedDown():
 		r = l.link
 	}
 	if r == rt.route {
@@ -114,7 +124,7 @@ func (rt *router) reroute() {
 func (rt *router) leaderLink() *link {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
-	if l := rt.links[rt.knownLeader.ID]; l != nil && l.up() {
+	if l := rt.links[rt.knownLeader.ID]; l != nil && l.up() && !rt.hasSteppedDown() {
 		return l.link
 	}
 	return nil

@@ -44,6 +44,7 @@ type server struct {
 	commands func(context.Context, []fsm.Process) []string
 
 	peers   *peers
+	callers formerCallers
 	answers map[byte]answerer // functions that answer the questions of other nodes, by method
 
 	replica       *replica.Replica
@@ -145,6 +146,7 @@ func (srv *server) keepLinks() {
 	srv.learnCluster()
 	srv.router.syncLinks(srv.servers())
 	srv.tellRemoved()
+	srv.watchFormer()
 	srv.peers.closeOutdated(srv.format())
 }
 

@@ -79,6 +79,7 @@ func (srv *server) describe(s *api.Status, f *health.Facts) {
 	}
 
 	f.Outdated, f.Reports[srv.self.id] = s.Outdated, srv.ownReport()
+	f.Former = srv.formerNodes()
 	srv.annotate(f.Members)
 	if srv.raft.LastIndex() == 0 {
 		waiting, _ := srv.bootstrapWait.Load().(string)

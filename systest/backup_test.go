@@ -94,7 +94,7 @@ func TestBackupRestoresToTheSameDigest(t *testing.T) {
 		t.Logf("%d holds, digest %s: restored, started and saved in %v", holds, got.Digest, time.Since(began))
 		want = got
 	}
-	v.expect(0, "notice: the cluster was restored or recovered, and grants nothing", "lockctl status")
+	v.expect(0, "notice: the cluster replaces a lost one, and grants nothing", "lockctl status")
 	v.expect(75, `held by \(settling\)`, "lockersh --lock new --try true")
 	v.expect(0, "lock/7 +owner7 +8 ", "lockctl snapshot inspect --locks 2.backup | grep 'owner7 '")
 	v.expect(1, "checksum is wrong", "head -c 500 2.backup >short; lockctl snapshot inspect short")

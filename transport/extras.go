@@ -12,16 +12,17 @@ import (
 // Words in the answer to FEATURES. If a server lacks a feature, it ignores the settings and verbs
 // of that feature.
 const (
-	FeatureDeadlock = "deadlock" // the settings "inside" and "deadlock"
-	FeaturePriority = "priority"
-	FeatureRuns     = "runs" // the settings record, once, retry, age and exit
-	FeatureWhy      = "why"
-	FeatureJobs     = "jobs"     // the settings notice, probe, now, processes and instance; the verbs MOVE, KEPT_BY and HERE
-	FeatureFailover = "failover" // the settings failover, pinned and stand_in; early servers ignore returned
-	FeatureGuests   = "guests"   // the settings guests and divide, and take with a ticket
-	FeaturePools    = "pools"    // the settings take, newest, replace, reason, command, reserve and ticket; the verbs RESERVE and UNRESERVE
-	FeatureAmounts  = "amounts"  // the setting amount, and the verb EXTEND
-	featureTied     = "tied"     // the setting tied
+	FeatureDeadlock  = "deadlock" // the settings "inside" and "deadlock"
+	FeaturePriority  = "priority"
+	FeatureRuns      = "runs" // the settings record, once, retry, age and exit
+	FeatureWhy       = "why"
+	FeatureJobs      = "jobs"      // the settings notice, probe, now, processes and instance; the verbs MOVE, KEPT_BY and HERE
+	FeatureFailover  = "failover"  // the settings failover, pinned and stand_in; early servers ignore returned
+	FeatureGuests    = "guests"    // the settings guests and divide, and take with a ticket
+	FeaturePools     = "pools"     // the settings take, newest, replace, reason, command, reserve and ticket; the verbs RESERVE and UNRESERVE
+	FeatureAmounts   = "amounts"   // the setting amount, and the verb EXTEND
+	FeatureSubticket = "subticket" // the setting subticket
+	featureTied      = "tied"      // the setting tied
 )
 
 // Limits of Extras.
@@ -75,6 +76,8 @@ type Extras struct {
 	Ticket  Ticket // without a Fence, a LOCK asks for a reservation with this Secret
 	Guests  bool   // with such a Ticket: the hold admits guests, but stays with its holder
 	Divide  uint64 // for a LOCK: the fence of a hold in Inside, of which it takes a part
+
+	Subticket [16]byte // for a LOCK with Guests that takes a part under Ticket: the secret of the part's own ticket
 
 	Amounts []Amount // for a LOCK: at most one for each lock
 
@@ -219,6 +222,9 @@ func (x *Extras) appendPools(dst []byte) []byte {
 	if x.Guests {
 		dst = appendBool(dst, "guests", true)
 	}
+	if x.Subticket != [16]byte{} {
+		dst = appendLine(dst, "subticket", hex.EncodeToString(x.Subticket[:]))
+	}
 	if x.Divide != 0 {
 		dst = appendLine(dst, "divide", strconv.FormatUint(x.Divide, 10))
 	}
@@ -334,6 +340,12 @@ func (x *Extras) takePools(key string, rest []byte) (fault *Fault) {
 			return Faultf(WordBadRequest, "reserve needs 32 random hexadecimal digits")
 		}
 		x.Ticket = Ticket{Secret: secret}
+	case "subticket":
+		secret, ok := parseSecret(firstWord(rest))
+		if !ok {
+			return Faultf(WordBadRequest, "subticket needs 32 random hexadecimal digits")
+		}
+		x.Subticket = secret
 	case "ticket":
 		var err error
 		if x.Ticket, err = ParseTicket(firstWord(rest)); err != nil {

@@ -61,6 +61,8 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 			say("  the hold is %s: its job has a process that cannot be paused, so the lock does not fail over", Pin(h.PinnedBy))
 		case h.Vouched:
 			say("  only its node vouches for the hold: its job is stopped, or paused because it cannot reach the cluster, as with a refused key")
+		case h.Overdue && h.Under != 0:
+			say("  the hold is overdue: its host has been silent for over %s, so it gives way to the next job that needs its place", Duration(h.Failover))
 		case h.Overdue:
 			say("  the hold is overdue: its host has been silent for over %s, so the next job can take the lock", Duration(h.Failover))
 		case h.Failover > 0:
@@ -83,7 +85,7 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 	}
 	if p := why.Paused; p != nil {
 		if p.SettleMS > 0 {
-			say("the cluster was restored or recovered, and grants nothing for another %s", Duration(p.SettleMS))
+			say("the cluster replaces a lost one, and grants nothing for another %s", Duration(p.SettleMS))
 		}
 		for _, v := range p.Pauses {
 			say("%s has paused the %s %q: see lockctl pauses", Name(v.By), Name(v.Scope), transport.FromUTF8(v.Name))

@@ -72,6 +72,9 @@ func (s *session) checkHold(q *transport.Request) error {
 			return nil
 		}
 	}
+	if q.Verb == transport.VerbRenew {
+		s.reportUnknownHolder(q)
+	}
 	s.tellCause(q)
 	return notHeldFault(q, fsm.Result{})
 }

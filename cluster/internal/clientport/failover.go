@@ -95,6 +95,7 @@ func (s *session) standIn(q *transport.Request, c fsm.Renew) bool {
 	case err != nil:
 		return s.refuse(fault(err))
 	case res.Code == fsm.NotHeld:
+		s.reportUnknownHolder(q)
 		s.tellCause(q)
 		return s.refuse(notHeldFault(q, res))
 	case res.Code == fsm.Refused:

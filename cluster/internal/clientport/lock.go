@@ -476,7 +476,7 @@ func acquireCommand(q *transport.Request) fsm.Acquire {
 			Notice: millis(q.Notice), Failover: millis(q.Failover), Command: q.Command,
 		},
 	}
-	if t := (fsm.Terms{Take: q.Take, Newest: q.Newest || q.Replace, Replace: q.Replace, Reason: q.Reason, Pass: lockPass(q)}); t != (fsm.Terms{}) {
+	if t := (fsm.Terms{Take: q.Take, Newest: q.Newest || q.Replace, Replace: q.Replace, Reason: q.Reason, Pass: lockPass(q), OwnSeal: passOf(transport.Ticket{Secret: q.Subticket}).Seal}); t != (fsm.Terms{}) {
 		a.Terms = new(t)
 	}
 	if len(q.Amounts) > 0 {

@@ -329,6 +329,7 @@ func (s *session) renew(q *transport.Request) bool {
 		return s.refuse(fault(err))
 	case res.Code == fsm.NotHeld:
 		s.dropHold(h)
+		s.reportUnknownHolder(q)
 		s.tellCause(q)
 		return s.answer(transport.Status{Owner: res.Owner, Fault: notHeldFault(q, res)})
 	case res.Code == fsm.Refused:
@@ -340,6 +341,18 @@ func (s *session) renew(q *transport.Request) bool {
 	}
 	s.addHold(h)
 	return s.answer(transport.Status{Owner: q.User, Locked: true, Locks: h.locks, Fence: q.Fence, Slots: res.Slots, Takes: res.Takes})
+}
+
+// reportUnknownHolder is called for a RENEW of a hold that the table lacks. The hold may be from a former
+// cluster: see fsm.Settle. A RENEW that names neither a request nor a process was typed by hand.
+func (s *session) reportUnknownHolder(q *transport.Request) {
+	if q.ID == [16]byte{} && q.PID == 0 {
+		return
+	}
+	_, err := s.node.Submit(s.ctx, fsm.Settle{Fence: fsm.Fence(q.Fence)})
+	if err != nil {
+		s.log.Debug("cannot report the holder of an unknown hold", "fence", q.Fence, "error", err)
+	}
 }
 
 // amend answers MOVE and KEPT_BY. Unlike RENEW, they leave the hold's notices with their connection.

@@ -69,6 +69,7 @@ type Facts struct {
 	Members   []api.Member
 	Hosts     []api.Host    // those with silent or unwatched holds
 	Foreign   []string      // names of live servers of other clusters
+	Former    []string      // names of nodes that look for a former cluster at this server
 	Outdated  []string      // nodes that keep the cluster from using the latest format
 	Backup    error         // says that the latest automatic backup or the removal of old ones failed, and why
 	LongWait  time.Duration // a wait of this length is a problem; 0 turns the check off
@@ -262,6 +263,10 @@ func (f *Facts) checkMembers(p *findings) {
 		p.add(api.Warning, "clusters", "two clusters could both grant a lock: stop those servers, or correct their --join",
 			"servers of another cluster are in the gossip: %s", listed(f.Foreign))
 	}
+	if len(f.Former) > 0 {
+		p.add(api.Warning, "clusters", "their jobs may run under locks that this cluster does not know: end these jobs, and restart lockerd there; a server also needs an empty --data-dir",
+			"nodes of a former cluster call this one, and are refused: %s", listed(f.Former))
+	}
 	if len(twice) > 0 {
 		p.add(api.Notice, "members", "give each node its own --name; if a node has just restarted, its old entry soon disappears", "several nodes have the same name: %s", listed(twice))
 	}
@@ -300,7 +305,7 @@ func (f *Facts) checkTable(p *findings) {
 	}
 	if t.Settled != 0 {
 		left := time.Duration(max(t.Settled, t.Now)-t.Now) * time.Millisecond
-		p.add(api.Notice, "settle", "wait", "the cluster was restored or recovered, and grants nothing for %v more", left.Round(time.Second))
+		p.add(api.Notice, "settle", "wait", "the cluster replaces a lost one, and grants nothing for %v more", left.Round(time.Second))
 	}
 	if len(t.Pauses) > 0 {
 		p.add(api.Notice, "pause", "see lockctl pauses; lockctl resume ends a pause", "some grants are paused (pauses and drained hosts: %d)", len(t.Pauses))

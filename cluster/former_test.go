@@ -1,0 +1,74 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/nodetest"
+	"github.com/lockerd/lockerd/fsm"
+)
+
+func (h *lanHost) try(lock string) fsm.Result {
+	h.lan.t.Helper()
+	_, res, err := h.Acquire(context.Background(), fsm.Acquire{Owner: "o", Locks: []string{lock}}, func(fsm.Event) {})
+	nodetest.Must(h.lan.t, err)
+	return res
+}
+
+func TestSimulatedNewClusterWaitsForTheJobsOfAFormerOne(t *testing.T) {
+	for name, down := range map[string]time.Duration{"the agent calls its server": time.Second, "the agent only gossips": 2 * time.Minute} {
+		t.Run(name, func(t *testing.T) {
+			inLAN(t, 1, func(t *testing.T, l *lan) {
+				old := l.agent("w1").try("db")
+				l.all[0].kill()
+				time.Sleep(down)
+				s := l.start(Config{Name: "s1", Advertise: "s1", DataDir: t.TempDir(), LogStore: LogStoreBolt, HistoryAge: -1, BootstrapExpect: 1}, "192.0.2.1")
+				s.awaitReady()
+				l.within(30*time.Second, "the status names the agent", func() bool {
+					status, _ := s.Report(context.Background(), false)
+					return slices.ContainsFunc(status.Problems, func(p api.Problem) bool {
+						return strings.Contains(p.Text, "former cluster") && strings.Contains(p.Text, "w1")
+					})
+				})
+				time.Sleep(2 * time.Second)
+				if res := s.try("db"); res.Code != fsm.Busy || res.Owner != fsm.OwnerSettling {
+					t.Errorf("got %+v, want a cluster that settles", res)
+				}
+				time.Sleep(time.Minute)
+				if res := s.try("db"); res.Code != fsm.Granted || res.Fence <= old.Fence {
+					t.Errorf("after a minute: got %+v, want a fence above %d", res, old.Fence)
+				}
+				if l.logged("jobs of a former cluster") == "" {
+					t.Error("the log does not say why nothing was granted")
+				}
+			})
+		})
+	}
+}
+
+func TestSimulatedAgentIsReadyOnlyWithAMajority(t *testing.T) {
+	for _, leaderStays := range []bool{true, false} {
+		t.Run(fmt.Sprint("the leader stays: ", leaderStays), func(t *testing.T) {
+			inLAN(t, 3, func(t *testing.T, l *lan) {
+				servers := slices.Clone(l.all)
+				agent := l.agent("w1")
+				stays := slices.IndexFunc(servers, func(h *lanHost) bool { return (h.router.leading.Load() != nil) == leaderStays })
+				others := slices.Delete(servers, stays, stays+1)
+				for _, h := range others {
+					l.net.Isolate(h.pipe)
+				}
+				l.within(30*time.Second, "the agent is not ready", func() bool { return agent.Ready(context.Background()) != nil })
+				l.net.Heal()
+				agent.awaitReady()
+				if res := agent.try("db"); res.Code != fsm.Granted {
+					t.Errorf("with a majority again: got %+v", res)
+				}
+			})
+		})
+	}
+}
