@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/lockerd/lockerd/client"
@@ -26,12 +27,24 @@ func (f *failoverTime) Set(text string) error {
 // setDeadlineHooks makes each renewal of a hold move the deadline of its job.
 func setDeadlineHooks(o *client.Options, j *job.Job, c *containers) {
 	margin := holdtime.Terms{Lease: o.Lease, Failover: o.Failover}.Margin()
+	var pinned atomic.Bool // as in the latest renewal; the client has only one under way
 	o.Hooks.Renewed = func(until time.Duration) {
-		j.Extend(until - margin)
+		if pinned.Load() {
+			j.ExtendPinned(until - margin)
+		} else {
+			j.Extend(until - margin)
+		}
 		c.extend(until - margin)
 	}
 	o.Hooks.PinnedBy = func() string { return pinnedBy(j, c) }
-	o.Hooks.Pinned = func() bool { return pinnedBy(j, c) != "" }
+	o.Hooks.Pinned = func() bool {
+		now := pinnedBy(j, c) != ""
+		pinned.Store(now)
+		if !now {
+			j.Unpin()
+		}
+		return now
+	}
 }
 
 func (s *settings) reportPause(j *job.Job, c *containers, paused bool) {
