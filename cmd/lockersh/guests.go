@@ -16,12 +16,24 @@ import (
 // guests use that of their outermost parent.
 func (s *settings) jobFence(own uint64) uint64 { return cmp.Or(s.commonFence, own) }
 
-// ticketVariables returns the changes to the environment for --guests. A guest passes its own ticket on.
+// ticketVariables returns the changes to the environment for --guests. A guest that takes a part has a
+// ticket of its own, and any other guest passes on the one that it has got.
 func (s *settings) ticketVariables(l *client.Locker) []string {
 	if !s.guests {
 		return nil
 	}
-	return []string{ticket.Variable + "=" + cmp.Or(s.locker.Ticket, l.Ticket())}
+	return []string{ticket.Variable + "=" + cmp.Or(l.Ticket(), s.locker.Ticket)}
+}
+
+// runGuest runs the command under a ticket.
+func (s *settings) runGuest() (code int, err error) {
+	code, err = s.runLocked()
+	if !s.locker.Guests || hasJob.Load() || !errors.Is(err, client.ErrUnsupported) {
+		return code, err
+	}
+	s.notice("the guests of this command may outlast it, because not all nodes of the cluster are upgraded")
+	s.locker.Guests = false
+	return s.runLocked()
 }
 
 // divides reports whether a request under another hold wants only a part of it.
@@ -61,7 +73,10 @@ func (s *settings) runPart(ctx context.Context, h outerHold) (code int, err erro
 	part := *s
 	o := &part.locker
 	o.Divide, o.Locks = h.Fence, locks
-	o.Lease, o.Failover, o.HoldLimit = 0, 0, client.NoLimit
+	o.Lease, o.HoldLimit = 0, client.NoLimit
+	if h.common == h.Fence { // the part of a guest competes with other hosts, so it must fail over by itself
+		o.Failover = 0
+	}
 	o.Newest, o.Record, part.onLostRun = false, false, ""
 	return part.runLocked()
 }

@@ -91,6 +91,7 @@ func run(args []string) int {
 		if err := s.findReservation(); err != nil {
 			return s.ended(exitStatus(err), err)
 		}
+		return s.ended(s.runGuest())
 	}
 	if s.reentrant {
 		return s.ended(reenter(s))
