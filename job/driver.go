@@ -30,7 +30,7 @@ type driver struct {
 }
 
 // podmanRole has the fields of herd.Child that follow from the name of a process.
-type podmanRole struct{ monitor, idle bool }
+type podmanRole struct{ monitor, removes, idle bool }
 
 func newDriver(j *Job, terms herd.Terms) *driver {
 	d := &driver{job: j, epoch: time.Now(), roles: make(map[int]podmanRole)}
@@ -154,5 +154,6 @@ func (d *driver) child(pid int) herd.Child {
 	if _, known := d.roles[pid]; !known {
 		d.roles[pid] = podmanRoleOf(pid)
 	}
-	return herd.Child{PID: pid, Session: sessionOf(pid), Monitor: d.roles[pid].monitor, Idle: d.roles[pid].idle}
+	role := d.roles[pid]
+	return herd.Child{PID: pid, Session: sessionOf(pid), Monitor: role.monitor, Removes: role.removes, Idle: role.idle}
 }

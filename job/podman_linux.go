@@ -9,12 +9,16 @@ import (
 	"github.com/lockerd/lockerd/internal/procfs"
 )
 
+// podmanHelpers keep the namespaces, networks and files of rootless containers. They end with those, or never.
+var podmanHelpers = []string{"podman pause", "slirp4netns", "pasta", "pasta.avx2", "passt.avx2", "rootlessport", "aardvark-dns", "fuse-overlayfs"}
+
 func podmanRoleOf(pid int) podmanRole {
 	dir := procfs.Of(pid)
 	name := dir.Name()
 	return podmanRole{
 		monitor: name == "conmon",
-		idle:    name == "podman pause" || name == "catatonit" && slices.Equal(dir.Args(), []string{"catatonit", "-P"}),
+		removes: name == "conmon" && slices.Contains(dir.Args(), "--rm"), // an argument of its exit command
+		idle:    slices.Contains(podmanHelpers, name) || name == "catatonit" && slices.Equal(dir.Args(), []string{"catatonit", "-P"}),
 	}
 }
 
@@ -24,6 +28,9 @@ func isAttached(monitor int) bool {
 	dir, sockets := procfs.Of(monitor), make(map[string]bool)
 	if slices.ContainsFunc(dir.Children(), func(pid int) bool { return sessionOf(pid) == monitor }) {
 		return true // the runtime still creates the container, which gets a session of its own
+	}
+	if slices.ContainsFunc(dir.Args(), func(arg string) bool { return arg == "passthrough" || arg == "passthrough-tty" }) {
+		return hasClient(monitor) // with this log driver, conmon has no socket
 	}
 	files, _ := dir.OpenFiles()
 	for _, name := range files {
@@ -42,4 +49,12 @@ func isAttached(monitor int) bool {
 		}
 	}
 	return false
+}
+
+// hasClient reports whether the podman that has started a monitor may still run. With -d, it ends at once.
+func hasClient(monitor int) bool {
+	stat, err := procfs.Read(monitor)
+	return err == nil && slices.ContainsFunc(below(os.Getpid(), func(pid int) bool { return pid == monitor }), func(p process) bool {
+		return p.start <= stat.Start && p.name() == "podman"
+	})
 }

@@ -74,11 +74,12 @@ func (s *step) claimWorkers() {
 
 func (p *Progress) isDaemon(session int) bool { return slices.Contains(p.Daemons, session) }
 
-// Workers returns a tree without the daemons and their descendants.
+// Workers returns a tree without the daemons, Podman's helpers, and their descendants.
 func (p *Progress) Workers(tree []Process) (workers []Process) {
 	ofDaemon := make(map[int]bool)
 	for _, process := range tree {
-		ofDaemon[process.PID] = ofDaemon[process.Parent] || p.isDaemon(process.Session)
+		ofDaemon[process.PID] = ofDaemon[process.Parent] || p.isDaemon(process.Session) ||
+			!p.doomed() && slices.Contains(p.Helpers, process.PID)
 		if !ofDaemon[process.PID] {
 			workers = append(workers, process)
 		}

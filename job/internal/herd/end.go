@@ -26,6 +26,7 @@ type ending struct {
 	killAt   time.Duration  // the next round of SIGKILL
 	stuckAt  time.Duration  // when the survivors count as stuck; 0 before the first round
 	monitors []int          // the sessions that SIGKILL spares for cleanupTime
+	cleaning bool           // in a paused job: only monitors were left, and they run again
 }
 
 func (e Reaped) apply(s *step) {
@@ -44,7 +45,15 @@ func (e Reaped) apply(s *step) {
 // countRest looks at the processes that the command has left.
 func (s *step) countRest() {
 	if s.Ended {
-		left := slices.DeleteFunc(s.view.Children(), func(c Child) bool { return c.Idle })
+		var left []Child
+		s.Helpers = nil
+		for _, c := range s.view.Children() {
+			if c.Idle {
+				s.Helpers = append(s.Helpers, c.PID)
+			} else {
+				left = append(left, c)
+			}
+		}
 		s.Empty = len(left) == 0
 		s.Working = slices.ContainsFunc(left, func(c Child) bool { return !s.isDaemon(c.Session) })
 		s.hasContainer = slices.ContainsFunc(left, func(c Child) bool { return c.Monitor && !s.isDaemon(c.Session) })
@@ -168,7 +177,7 @@ func (s *step) killWhenDue() {
 	if e.stuckAt == 0 { // counted from now, because this process may have been stopped
 		e.stuckAt = s.now + KillPatience
 		for _, c := range s.view.Children() {
-			if c.Monitor && c.PID == c.Session {
+			if c.Monitor && c.PID == c.Session && (!s.Held || c.Removes && s.pause.outer == 0) { // others may restart their container
 				e.monitors = append(e.monitors, c.Session)
 			}
 		}
@@ -182,8 +191,30 @@ func (s *step) killWhenDue() {
 	workers := s.workers()
 	if s.Held {
 		slices.Reverse(workers)
-	} else if !s.due(e.stuckAt - KillPatience + cleanupTime) {
-		workers = slices.DeleteFunc(workers, func(p Process) bool { return slices.Contains(e.monitors, p.Session) })
+	}
+	if !s.due(e.stuckAt - KillPatience + cleanupTime) {
+		workers = s.spareMonitors(workers)
 	}
 	s.send(syscall.SIGKILL, workers...)
+}
+
+// spareMonitors returns the workers that get SIGKILL while monitors may clean up. The monitors of a paused
+// job stay stopped until all other processes have ended.
+func (s *step) spareMonitors(workers []Process) (others []Process) {
+	e := &s.ending
+	waiting := s.Held && !e.cleaning
+	var spared []Process
+	for _, p := range workers {
+		if slices.Contains(e.monitors, p.Session) && (!waiting || p.PID == p.Session) {
+			spared = append(spared, p)
+		} else {
+			others = append(others, p)
+		}
+	}
+	if waiting && len(spared) > 0 && len(others) == 0 {
+		e.cleaning = true
+		s.do(Release, Process{})
+		s.send(syscall.SIGCONT, spared...)
+	}
+	return others
 }

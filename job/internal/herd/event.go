@@ -48,7 +48,8 @@ type Child struct {
 	Shepherd     bool // it is the shepherd of an inner job
 	Monitor      bool // it is the parent of a container of Podman, and cleans up after it
 	Attached     bool // a client is attached to that container
-	Idle         bool // it only keeps the namespaces of a rootless Podman, and never ends
+	Removes      bool // the monitor removes its container at the end
+	Idle         bool // it only serves the containers of a rootless Podman, for example with a network
 }
 
 // State is the result of [View.State].

@@ -45,6 +45,7 @@ type Progress struct {
 	BySignal bool
 
 	Daemons []int // the sessions of the daemons: see census
+	Helpers []int // after Ended: the children that are Idle
 	Working bool  // after Ended: a process is left that is not a daemon
 	Empty   bool  // after Ended: no process is left
 

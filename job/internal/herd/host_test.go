@@ -21,6 +21,7 @@ type simProcess struct {
 	watched                     bool // its parent would see a SIGSTOP
 	stubborn                    bool // it ignores all signals that it can
 	shepherd, monitor, attached bool
+	removes, idle               bool // see Child
 	busy                        bool // it is in a system call, so it neither stops nor can be released
 	forksOnStop                 bool // it forks just before it is seized
 
@@ -199,7 +200,7 @@ func (h *host) PinConfirmed() bool { return h.confirmed }
 func (h *host) Children() (children []Child) {
 	for _, p := range h.all {
 		if p.Parent == reaper {
-			children = append(children, Child{p.PID, p.Session, h.find(p.Session) == nil, p.shepherd, p.monitor, p.attached, false})
+			children = append(children, Child{p.PID, p.Session, h.find(p.Session) == nil, p.shepherd, p.monitor, p.attached, p.removes, p.idle})
 		}
 	}
 	for _, z := range h.zombies {
