@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -94,7 +95,8 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		return nil, fmt.Errorf("get this host's name: %w", err)
 	}
 	if cfg.SimulatedBoot != "" {
-		host, cfg.machine = cfg.Host, &datadir.Machine{Name: cfg.Host, Boot: fsm.Origin{Boot: cfg.SimulatedBoot}.BootID()}
+		host = cfg.Host
+		cfg.machine = cmp.Or(cfg.machine, &datadir.Machine{Name: cfg.Host, Boot: fsm.Origin{Boot: cfg.SimulatedBoot}.BootID()})
 	}
 	n := newNode(ctx, cfg, host)
 	if err := n.open(); err != nil {

@@ -1,0 +1,391 @@
+package cluster
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/fsm"
+)
+
+// A fateFault states its excuses, does its harm, and checks that locks move if they should. The caller
+// repairs what is left. A fault without excuses must cost no job.
+type fateFault struct {
+	name string
+	run  func(*fates)
+}
+
+var fateFaults = []fateFault{
+	{"cut", (*fates).cutHost},
+	{"broken-link", (*fates).cutLink},
+	{"election", (*fates).killLeader},
+	{"servers-down", (*fates).killServers},
+	{"uneven-outage", (*fates).unevenOutage},
+	{"short-outage", (*fates).shortOutage},
+	{"newcomer", (*fates).newcomerAfterOutage},
+	{"election-while-late", (*fates).electionWhileLate},
+	{"agent-restart", (*fates).restartAgent},
+	{"stopped-lockersh", (*fates).stopLockersh},
+	{"stopped-job", (*fates).stopJobs},
+	{"killed-job", (*fates).killJobs},
+	{"reboot", (*fates).reboot},
+	{"power-switch", (*fates).powerSwitch},
+	{"operator", (*fates).operator},
+	{"storm", (*fates).storm},
+}
+
+// failoverBound is the longest time from a silence to the next grant: the node is lost, the failover time
+// passes, and the guests of a failed job end. An election may come first.
+const failoverBound = 4 * fateTerm
+
+// hostWith prefers a host on which a job of one of the kinds holds a lock. Without kinds, any job will do.
+func (f *fates) hostWith(among []*fateHost, kinds ...*holderKind) *fateHost {
+	var hosts []*fateHost
+	f.locked(func() {
+		for _, j := range f.jobs {
+			if j.holds() && slices.Contains(among, j.host) && (kinds == nil || slices.Contains(kinds, j.holderKind)) {
+				hosts = append(hosts, j.host)
+			}
+		}
+	})
+	if hosts == nil {
+		hosts = among
+	}
+	return pickOne(f.rng, hosts)
+}
+
+// eachJob calls do, with f.mu, for the living jobs of a host.
+func (h *fateHost) eachJob(do func(*fateJob)) {
+	h.locked(func() {
+		for _, j := range h.jobs {
+			if j.host == h && j.alive() {
+				do(j)
+			}
+		}
+	})
+}
+
+// isolate cuts a host off, in both directions or in one.
+func (f *fates) isolate(h *fateHost) {
+	way := f.rng.IntN(4)
+	f.note("", "%s is cut off: %s", h, []string{"it can only hear", "it can only speak", "both ways", "both ways"}[way])
+	for _, other := range f.hosts {
+		if way != 1 {
+			f.net.CutOneWay(h.name, other.name)
+		}
+		if way != 0 {
+			f.net.CutOneWay(other.name, h.name)
+		}
+	}
+}
+
+// mayNotFailOver also covers a pin that the cluster has got, but not confirmed.
+func mayNotFailOver(j *fateJob) bool { return j.times.Term() == 0 || j.pinAsked != 0 }
+
+func (f *fates) cutHost() {
+	h := f.hostWith(f.hosts, pickOne(f.rng, []*holderKind{failoverJob, pinnedJob, parentJob.guest, dividedJob.guest, parentJob}))
+	if f.chance(4) {
+		h, _ = f.leading()
+	}
+	if f.chance(4) { // a hiccup
+		f.excuse(excuses{leases: true})
+		f.isolate(h)
+		time.Sleep(f.within(0, 3*time.Second))
+		return
+	}
+	f.excuse(excuses{silent: []*fateHost{h}, leases: h.kind == serverHost, switchOff: h})
+	f.isolate(h)
+	time.Sleep(f.within(0, 2*fateTerm))
+	if f.chance(2) {
+		f.net.Isolate(h.name) // a host that can only speak may still renew its holds
+		f.awaitMoves(failoverBound, h, mayNotFailOver)
+	}
+}
+
+// cutLink hides a host from the leader alone.
+func (f *fates) cutLink() {
+	leader, _ := f.leading()
+	h := f.hostWith(f.hostsOf(agentHost, deskHost))
+	f.excuse(excuses{leases: true})
+	f.note("", "the link between %s and the leader %s is cut", h, leader)
+	f.net.Cut(h.name, leader.name)
+	time.Sleep(f.within(fateTerm, powerOffAfter+fateTerm))
+}
+
+func (f *fates) killLeader() {
+	for range 1 + f.rng.IntN(3) {
+		leader, _ := f.leading()
+		if leader != nil {
+			leader.killNode()
+			time.Sleep(f.within(0, 3*time.Second))
+			leader.startNode()
+		}
+		time.Sleep(f.within(2*time.Second, 4*time.Second))
+	}
+}
+
+func (f *fates) killServers() {
+	f.excuse(excuses{leases: true})
+	for _, h := range f.hostsOf(serverHost) {
+		h.killNode()
+	}
+	time.Sleep(f.within(0, 3*fateTerm))
+	for _, h := range f.hostsOf(serverHost) {
+		h.startNode()
+		time.Sleep(f.within(0, 2*time.Second))
+	}
+}
+
+// beginOutage cuts off all hosts with jobs, and sometimes the servers too. It returns these hosts.
+func (f *fates) beginOutage(mustNotStart []*fateHost) []*fateHost {
+	hosts := slices.Clone(f.jobHosts)
+	if f.chance(4) {
+		hosts = slices.Clone(f.hosts)
+	}
+	f.excuse(excuses{leases: true, mustNotStart: mustNotStart})
+	f.note("", "the network fails for %v", hosts)
+	for _, h := range hosts {
+		f.net.Isolate(h.name)
+	}
+	f.rng.Shuffle(len(hosts), func(a, b int) { hosts[a], hosts[b] = hosts[b], hosts[a] })
+	return hosts
+}
+
+// endOutage brings the hosts back one after the other, within span.
+func (f *fates) endOutage(hosts []*fateHost, span time.Duration) {
+	var times []time.Duration
+	for range hosts {
+		times = append(times, pickOne(f.rng, []time.Duration{0, f.within(0, span), span}))
+	}
+	slices.Sort(times)
+	for i, start := 0, time.Now(); i < len(hosts); i++ {
+		time.Sleep(times[i] - time.Since(start))
+		f.note("", "%s is back", hosts[i])
+		f.net.Reconnect(hosts[i].name)
+	}
+}
+
+// unevenOutage has waiters return before their holders. A holder then has its whole failover time again.
+func (f *fates) unevenOutage() {
+	hosts := f.beginOutage(f.hosts)
+	time.Sleep(f.within(fateTerm, 3*fateTerm))
+	f.endOutage(hosts, fateTerm*7/10)
+}
+
+// shortOutage ends while the holders' time runs out. The waiters of agents then return as witnesses.
+func (f *fates) shortOutage() {
+	hosts := f.beginOutage(f.hosts)
+	time.Sleep(f.within(fateTerm, fateTerm+time.Second))
+	f.endOutage(hosts, fateTerm*7/10)
+}
+
+// newcomerAfterOutage starts a job that knows nothing of the outage. The holder has a few seconds to return.
+func (f *fates) newcomerAfterOutage() {
+	hosts := slices.Clone(f.jobHosts)
+	f.excuse(excuses{leases: true})
+	for _, h := range hosts {
+		f.net.Isolate(h.name)
+	}
+	time.Sleep(f.within(2*fateTerm, 3*fateTerm))
+	first := pickOne(f.rng, f.hostsOf(deskHost))
+	f.note("", "%s is back, and the others follow", first)
+	f.net.Reconnect(first.name)
+	f.startJob(failoverJob, loneLock, first, nil, f.rng)
+	time.Sleep(f.within(0, 500*time.Millisecond))
+}
+
+// electionWhileLate has a silent holder return a moment after an election. It must get time to find the leader.
+func (f *fates) electionWhileLate() {
+	h := f.hostWith(f.hostsOf(deskHost), failoverJob)
+	f.excuse(excuses{leases: true})
+	f.note("", "%s is cut off", h)
+	f.net.Isolate(h.name)
+	for range fateTerm / (100 * time.Millisecond) {
+		if h.hasLateHold() {
+			break
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
+	time.Sleep(f.within(3500*time.Millisecond, 4500*time.Millisecond))
+	leader, _ := f.leading()
+	leader.killNode()
+	time.Sleep(f.within(1500*time.Millisecond, 2500*time.Millisecond))
+}
+
+func (h *fateHost) hasLateHold() bool {
+	for j, hold := range h.holdsInTable() {
+		if j.host == h && hold.Contact >= fsm.ContactLate {
+			return true
+		}
+	}
+	return false
+}
+
+func (f *fates) restartAgent() {
+	f.hostWith(f.hostsOf(agentHost)).killNode()
+	time.Sleep(f.within(0, 2*fateTerm))
+}
+
+// stopLockersh is Ctrl-Z for lockersh alone. Its job works on.
+func (f *fates) stopLockersh() {
+	h := f.hostWith(pickOne(f.rng, [][]*fateHost{f.hosts, f.hostsOf(deskHost)}), failoverJob)
+	f.excuse(excuses{leases: true})
+	f.note("", "each lockersh on %s is stopped", h)
+	h.eachJob(func(j *fateJob) {
+		if !j.library {
+			j.stopWrapper()
+		}
+	})
+	time.Sleep(f.within(fateTerm*3/2, 3*fateTerm))
+	h.eachJob(func(j *fateJob) {
+		if j.holds() && j.times.Failover > 0 && !j.works() && (j.parent == nil || !j.parent.ended) {
+			f.failLocked(j.lock, "STUCK: %s is paused, although its shepherd reaches the cluster", j)
+		}
+	})
+}
+
+// stopJobs stops whole jobs. They cannot renew their holds, so only a node can say that they live.
+func (f *fates) stopJobs() {
+	h := f.hostWith(f.hosts, failoverJob)
+	if h.kind == deskHost {
+		f.excuse(excuses{silent: []*fateHost{h}})
+	} else {
+		f.excuse(excuses{leases: true})
+	}
+	f.note("", "all jobs on %s are stopped", h)
+	h.eachJob((*fateJob).stop)
+	time.Sleep(f.within(fateTerm*3/2, 5*fateTerm/2))
+	if f.chance(2) {
+		h.killNode()
+		time.Sleep(f.within(0, fateTerm/2))
+		h.startNode()
+		time.Sleep(f.within(0, 2*fateTerm))
+	}
+}
+
+func (f *fates) killJobs() {
+	h := f.hostWith(f.hosts)
+	f.note("", "all jobs on %s are killed", h)
+	h.eachJob((*fateJob).kill)
+	if h.kind != deskHost {
+		// The guests of a killed job need a few seconds to end.
+		f.await(fateTerm/2, func(held map[*fateJob]*fsm.Hold) complaint { return f.stuckWaiter(held, nil, (*fateJob).holds) })
+		return
+	}
+	time.Sleep(time.Second)
+	for j, hold := range f.holdsInTable() {
+		var unnoticed bool
+		f.locked(func() { unnoticed = j.host == h && !j.alive() && mayNotFailOver(j) })
+		if unnoticed {
+			f.order(fsm.Break{Locks: hold.Locks, Fence: hold.Fence, By: "operator", Now: true})
+		}
+	}
+}
+
+// reboot needs no operator if the host has a node.
+func (f *fates) reboot() {
+	h := f.hostWith(f.hosts, pinnedJob, libraryJob)
+	f.excuse(excuses{leases: h.kind == serverHost, switchOff: h})
+	h.powerOff()
+	if f.chance(2) {
+		f.awaitMoves(failoverBound, h, mayNotFailOver)
+	}
+	time.Sleep(f.within(0, fateTerm))
+	if h.kind == deskHost {
+		f.forget(h)
+		f.awaitMoves(failoverBound, h, func(*fateJob) bool { return false })
+	}
+}
+
+// powerSwitch needs no operator either: the leader switches a silent host off if its locks are wanted.
+func (f *fates) powerSwitch() {
+	h := f.hostWith(f.hostsOf(agentHost), pinnedJob, libraryJob)
+	f.excuse(excuses{silent: []*fateHost{h}, switchOff: h})
+	f.note("", "%s is cut off for long", h)
+	f.net.Isolate(h.name)
+	f.awaitMoves(powerOffAfter+failoverBound, h, func(*fateJob) bool { return false })
+}
+
+// operator breaks a lock, or forgets a host that is only cut off. Jobs that can pause must still not overlap.
+func (f *fates) operator() {
+	h := f.hostWith(f.hostsOf(agentHost, deskHost), failoverJob)
+	var broken *fateJob
+	h.eachJob(func(j *fateJob) {
+		if j.holds() && j.times.Failover > 0 && !j.pins {
+			broken = j
+		}
+	})
+	f.excuse(excuses{silent: []*fateHost{h}, broken: broken, switchOff: h})
+	forgets := broken == nil || f.chance(2)
+	if forgets || f.chance(2) {
+		f.note("", "%s is cut off", h)
+		f.net.Isolate(h.name)
+	}
+	if forgets {
+		f.locked(func() { f.excuses.mustNotStart = []*fateHost{h} })
+		h.eachJob(func(j *fateJob) { j.writtenOff = j.pins || j.times.Failover == 0 })
+		f.forget(h)
+	} else {
+		f.order(fsm.Break{Locks: []string{broken.lock}, Fence: fsm.Fence(broken.grant.Fence), By: "operator"})
+	}
+	time.Sleep(f.within(0, 2*fateTerm))
+}
+
+// storm piles up faults. Any job that has agreed to it may lose its lock.
+func (f *fates) storm() {
+	f.excuse(excuses{silent: f.hosts})
+	for range 12 {
+		switch h := pickOne(f.rng, f.hosts); f.rng.IntN(7) {
+		case 0, 1:
+			f.isolate(h)
+		case 2:
+			other := pickOne(f.rng, f.hosts)
+			f.note("", "%s does not reach %s", h, other)
+			f.net.CutOneWay(h.name, other.name)
+		case 3:
+			h.killNode()
+		case 4:
+			f.note("", "all jobs on %s are stopped", h)
+			h.eachJob((*fateJob).stop)
+		case 5:
+			f.note("", "the network is repaired")
+			f.net.Heal()
+		case 6:
+			f.repair()
+		}
+		time.Sleep(f.within(0, 3500*time.Millisecond))
+	}
+}
+
+// order submits an operator's command.
+func (f *fates) order(c fsm.Command) {
+	f.note("", "an operator orders %T %+v", c, c)
+	f.asOperator(func(ctx context.Context, n *Node) error {
+		_, err := n.Submit(ctx, c)
+		return err
+	})
+}
+
+func (f *fates) forget(h *fateHost) {
+	f.note("", "an operator forgets %s", h)
+	f.asOperator(func(ctx context.Context, n *Node) error {
+		_, err := n.Forget(ctx, api.ForgetRequest{Host: h.name, Boot: h.lastBoot().Short()}, "operator")
+		return err
+	})
+}
+
+// asOperator tries again after a refusal, as a person would. A host can seem to answer just after its end.
+func (f *fates) asOperator(do func(context.Context, *Node) error) {
+	ctx, cancel := context.WithTimeout(f.ctx, failoverBound)
+	defer cancel()
+	var err error
+	for ; ctx.Err() == nil; pause(ctx, 2*time.Second) {
+		_, leader := f.leading()
+		err = do(ctx, leader.Node)
+		if err == nil {
+			return
+		}
+	}
+	f.locked(func() { f.failLocked("", "STUCK: the operator's command fails: %v", err) })
+}
