@@ -15,6 +15,9 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
+// defaultNotice is as long as a command of lockersh has to end.
+const defaultNotice = 20 * time.Second
+
 // tryPatience lets a request with Try outlast the restart of a server.
 const tryPatience = 5 * time.Second
 
@@ -65,9 +68,17 @@ func Priority(n int32) Option {
 	return Option{func(o *Options) error { o.Priority = n; return nil }}
 }
 
-// HoldLimit ends the hold and its context after d. The next holder does not wait for the work to stop.
+// HoldLimit ends the hold's context after d. The work then has its [Notice] to stop.
 func HoldLimit(d time.Duration) Option {
 	return Option{func(o *Options) error { o.HoldLimit = d; return positive("HoldLimit", d) }}
+}
+
+// Notice sets the time that the work needs to stop. The default is 20 s, and the most is one hour.
+// After a break, at the [HoldLimit], or at the end of the [Ticket]'s job or reservation, the hold's context
+// ends. The next holder then waits for the release, but at most for d. With 0, it does not wait.
+// A hold with a Ticket has no such bound.
+func Notice(d time.Duration) Option {
+	return Option{func(o *Options) error { o.Notice = d; return nil }}
 }
 
 // Shared lets any number of Shared holders have the lock at the same time.
@@ -93,7 +104,10 @@ func Newest() Option {
 // Replace is like [Newest], and also ends the context of a holder that gave Replace. If this hold is
 // replaced or broken, the next holder waits for its release, but at most for notice.
 func Replace(notice time.Duration) Option {
-	return Option{func(o *Options) error { o.Replace, o.Notice = true, notice; return positive("Replace", notice) }}
+	return Option{func(o *Options) error {
+		o.Replace, o.Notice, o.Probe = true, notice, true
+		return positive("Replace", notice)
+	}}
 }
 
 // Reason tells the people who wait what the lock is needed for.
@@ -255,7 +269,7 @@ func (c *Client) obtain(ctx context.Context, o *Options, holds []outer.Hold) (*H
 
 func (c *Client) terms(name string, options []Option) (Options, error) {
 	o := c.base.opts
-	o.Locks = []string{name}
+	o.Locks, o.Notice, o.unprobed = []string{name}, defaultNotice, true
 	for _, option := range options {
 		if option.apply == nil {
 			continue

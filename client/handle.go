@@ -40,6 +40,9 @@ type holdKey struct {
 func (c *Client) newHold(l *Locker) *Hold {
 	grant := l.current.Load()
 	h := &Hold{client: c, locker: l, grant: grant.Grant}
+	if l.opts.Ticket != "" {
+		guests.Store(l, false)
+	}
 	h.lost = sync.OnceValue(func() error { return fmt.Errorf("%w: %v", ErrLost, grant.loss.Load()) })
 	return h
 }
@@ -73,19 +76,28 @@ func (h *Hold) watch(losses <-chan Loss, closed func()) {
 	select {
 	case _, lost := <-losses:
 		if lost {
-			if h.cancel(h.lost()); h.locker.opts.Notice > 0 {
-				h.awaitRelease(closed)
-				return
-			}
-			_ = h.Unlock() // frees the connection; the user's own Unlock gets the error
+			h.cancel(h.lost())
+			h.awaitEnd(h.locker.Ending(), closed)
 		}
 	case <-h.client.open.Done():
 		closed()
 	}
 }
 
-// awaitRelease goes on watching the Client after a loss with notice. Only the user knows when the
-// work has ended, and the next holder waits for that.
+// awaitEnd goes on watching the Client during a notice. Only the user knows when the work has ended, and
+// the next holder waits for that. ending is the result of [Locker.Ending].
+func (h *Hold) awaitEnd(ending <-chan struct{}, closed func()) {
+	if ending != nil {
+		select {
+		case <-ending:
+		case <-h.client.open.Done():
+			closed()
+			return
+		}
+	}
+	_ = h.Unlock() // frees the connection; the user's own Unlock gets the error
+}
+
 func (h *Hold) awaitRelease(closed func()) {
 	select {
 	case <-h.over:
@@ -134,6 +146,7 @@ func (h *Hold) release(exit transport.Exit) error {
 		if h.locker == nil {
 			return
 		}
+		defer guests.Delete(h.locker)
 		ctx, cancel := context.WithTimeoutCause(context.Background(), unlockTime, ErrUnconfirmed)
 		defer cancel()
 		wasLost := !h.locker.Locked()

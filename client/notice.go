@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/lockerd/lockerd/transport"
@@ -9,6 +10,27 @@ import (
 
 // limitLag is how long Unlock waits for the cluster to reach a hold limit that the client has reached.
 const limitLag = 500 * time.Millisecond
+
+// guests has the Lockers of this process that hold a lock for a Client under a ticket. The value is true
+// if the program itself has ended the reservation. It then wants to finish its work, and is not told to stop.
+var guests sync.Map
+
+func spareGuests(ticket transport.Ticket) {
+	for l := range guests.Range {
+		if l.(*Locker).opts.ticket == ticket {
+			guests.CompareAndSwap(l, false, true)
+		}
+	}
+}
+
+// Ending says whether a Loss has only begun the hold's notice: see Options.Notice. If so, it returns a
+// channel that is closed when the hold is over, and also by Unlock and Close. Otherwise it returns nil.
+func (l *Locker) Ending() <-chan struct{} {
+	if h := l.current.Load(); h != nil && h.ending.Load() {
+		return h.done
+	}
+	return nil
+}
 
 // beginEnding reports a loss, although the hold and its monitor go on: see Options.Notice.
 func (h *hold) beginEnding(loss Loss) {
@@ -18,8 +40,11 @@ func (h *hold) beginEnding(loss Loss) {
 
 // noteEnding handles the reply "ending", and ignores all others.
 func (h *hold) noteEnding(r transport.Reply) {
-	if r.Kind == transport.ReplyEnding && r.Fence == h.Fence {
-		h.confirmed.Store(true)
+	if r.Kind != transport.ReplyEnding || r.Fence != h.Fence {
+		return
+	}
+	h.confirmed.Store(true)
+	if spared, _ := guests.Load(h.l); spared != true || r.Cause != CauseUnreserved {
 		h.beginEnding(Loss{Cause: r.Cause, By: r.By})
 	}
 }

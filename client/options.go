@@ -188,6 +188,7 @@ type Options struct {
 	tied   bool              // the hold never leaves this process: see tiedConn
 
 	alternatives, reentrant bool // see Or and Reentrant
+	unprobed                bool // Notice does not imply Probe, which would slow down each hand-over of a Client
 
 	simulated *clienthost.Process // nil on a real host
 }

@@ -86,6 +86,7 @@ func (l *Locker) Unreserve(ctx context.Context, locks ...string) (ending bool, e
 			return false, err
 		}
 	}
+	spareGuests(l.opts.ticket)
 	st, err := l.useTicket(ctx, transport.VerbUnreserve, l.opts.ticket, locks)
 	return st.Locked, err
 }
@@ -128,12 +129,13 @@ func (c *Client) Reserve(ctx context.Context, name string, limit time.Duration, 
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(c.open, func() { cancel(ErrClosed) })()
+	o.Notice = 0 // a reservation has no work to stop
 	o.nameOuterHolds(outer.Parse(os.Getenv(outer.Variable)), cancel)
 	return c.base.sibling(o).Reserve(ctx, keep)
 }
 
 // Unreserve ends a reservation, or returns [ErrStale]. The lock is free when the holds under the
-// ticket have ended.
+// ticket have ended. Those of other processes are told to stop: see [Notice].
 func (c *Client) Unreserve(ctx context.Context, name, ticket string) error {
 	o, err := c.terms(name, []Option{Ticket(ticket)})
 	if err == nil {

@@ -120,11 +120,11 @@ func (s *Server) Setenv(t testing.TB) {
 	}
 }
 
-// Break ends all holds of a lock, so that a test can see how its code handles a loss.
+// Break ends all holds of a lock at once, so that a test can see how its code handles a loss.
 func (s *Server) Break(name string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), stepTime)
 	defer cancel()
-	res, err := s.node.Submit(ctx, fsm.Break{Locks: []string{name}, By: "lockertest"})
+	res, err := s.node.Submit(ctx, fsm.Break{Locks: []string{name}, By: "lockertest", Now: true})
 	if err == nil && len(res.Broken) == 0 {
 		return fmt.Errorf("cannot break the lock %q: it is not held", name)
 	}

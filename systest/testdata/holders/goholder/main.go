@@ -1,5 +1,5 @@
-// Goholder takes the lock $LOCK, and works in its own process like a worker of internal/testjob. It
-// reports a loss, and works on.
+// Goholder takes the lock $LOCK, and works in its own process like a worker of internal/testjob. After
+// a loss, it needs ten more steps to save its work.
 package main
 
 import (
@@ -27,7 +27,10 @@ func work(ctx context.Context, h *client.Hold) error {
 		fmt.Fprintln(f, os.Getpid())
 	}
 	journal := open("../journal")
-	for {
+	for left := 10; left > 0; {
+		if ctx.Err() != nil {
+			left--
+		}
 		_, err := os.Stat("finish")
 		if err == nil {
 			return nil
@@ -35,6 +38,7 @@ func work(ctx context.Context, h *client.Hold) error {
 		fmt.Fprintln(journal, "first step")
 		time.Sleep(100 * time.Millisecond)
 	}
+	return nil
 }
 
 func open(name string) *os.File {
