@@ -41,6 +41,10 @@ const (
 const (
 	asGuest   = `lockctl reserve $LOCK --reason test --for 1h >ticket && exec lockersh --ticket @ticket -- "$@"`
 	unreserve = `lockctl unreserve --timeout 2m --ticket @ticket`
+
+	// Java and Node cannot call flock(2), so they inherit the locked files of a worker. They close the judge's
+	// file, which is their input, when their work has stopped.
+	inExample = `LOCKER_FENCE=0 job true && exec <../flock1 9>worker1 && flock 0 && flock 9 && exec `
 )
 
 var holderKinds = []holderKind{
@@ -52,13 +56,15 @@ var holderKinds = []holderKind{
 	{row: "Podman", lock: "podman", command: inPodman, client: viaEngine},
 	{row: "`--lease`", lock: "lease", script: `exec lockersh --lock $LOCK --lease ` + failoverTime.String() + ` -- "$@"`},
 	{row: "`--exec`", lock: "exec", script: `exec lockersh --lock $LOCK --exec -- "$@"`},
-	{row: "`--for`", lock: "for", script: `lockersh --lock $LOCK --for $$ && LOCKER_FENCE=0 exec "$@"`},
+	{row: "`--for`", lock: "for", script: `lockersh --lock $LOCK --for $$ --on-lost TERM && LOCKER_FENCE=0 exec "$@"`},
 	{row: "a ticket's guest", lock: "guest", script: asGuest, finally: unreserve},
 	{row: "a guest whose reservation ends meanwhile", lock: "last-guest", script: asGuest, meanwhile: unreserve},
 	{row: "such a guest without failover", lock: "awaited", script: strings.Replace(asGuest, "--ticket", "--failover off --grace 1 --ticket", 1), meanwhile: unreserve},
 	{row: "a guest over ssh", lock: "ssh", script: overSSH},
 	{row: "Go", lock: "go", script: "exec goholder", client: viaLibrary},
 	{row: "Python", lock: "python", script: "exec holder.py", client: viaLibrary},
+	{row: "Java", lock: "java", script: inExample + `java -XX:-UsePerfData -cp "$(dirname "$(command -v job)")" Holder`, client: viaLibrary},
+	{row: "Node", lock: "node", script: inExample + "holder.mjs", client: viaLibrary},
 	{row: "a client of IPC::Locker", lock: "old", script: `exec old-client "$@"`, client: viaIPCLocker},
 }
 
@@ -213,6 +219,9 @@ func (c columnCase) setUp(t *testing.T) (f *jobFarm, cells []*jobCell) {
 	}
 	f = newJobFarm(t, o, locks...)
 	f.installHolders()
+	if slices.Contains(c.host.clients, viaLibrary) {
+		f.installExamples()
+	}
 	f.startSSH()
 	if c.host.name == engineHost {
 		f.startDocker()
@@ -233,6 +242,15 @@ func (c columnCase) setUp(t *testing.T) (f *jobFarm, cells []*jobCell) {
 		cell.first = f.startFirst(testjob.Spec{Lock: cell.lock, Shape: shape, Holder: cell.script, Wrap: wrap})
 	}
 	return f, cells
+}
+
+// installExamples installs the holders for Java and Node.
+func (f *jobFarm) installExamples() {
+	needInterpreters(f.t, "javac", "node")
+	classes := f.t.TempDir()
+	program(f.t, "javac", "-d", classes, "../docs/examples/Lockerd.java", "testdata/holders/Holder.java")
+	f.install(must1(filepath.Glob(classes + "/*.class"))(f.t)...)
+	f.install("../docs/examples/lockerd.mjs", "testdata/holders/holder.mjs")
 }
 
 // A jobCell is a cell of the page while it runs.
@@ -281,12 +299,12 @@ func (c *jobCell) look() jobState {
 	steps := takesSteps(c.first)
 	_, alive := c.first.Workers()
 	switch {
+	case alive == 0 && strings.Contains(c.first.Output(), "told of the loss"):
+		s.work = workIsTold
 	case alive == 0:
 		s.work = workEnds
 	case !steps:
 		s.work = workPauses
-	case strings.Contains(c.first.Output(), "told of the loss"):
-		s.work = workIsTold
 	}
 	paused := s.work == workPauses || len(c.seen) > 0 && c.seen[0] == jobState{workPauses, lockMoves}
 	switch {

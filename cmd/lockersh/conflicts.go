@@ -17,6 +17,10 @@ var conflicts = []struct{ options, modes, reason string }{
 		"once guests reentrant on-lost-run exec wait-all kill-rest docker checkpoint checkpointable", "for release",
 		"such options need a command, but --for and --release run no command",
 	},
+	{"failover", "stdio", "nothing can pause the calling program; use --lease"},
+	{"on-lost on-lost-run grace", "stdio", "the calling program gets an event instead; --notice sets the time that it has to stop"},
+	{"exec wait-all kill-rest docker checkpoint checkpointable", "stdio", "such options need a command"},
+	{"for release fence-fd", "stdio", "the hold belongs to the calling program, which gets events"},
 	{"print-env", "release", "there is no hold to describe"},
 	{"once-retry", "exec", "lockersh has to keep running to report the exit status"},
 	{"kill-rest", "exec", "lockersh has to keep running to know the command's processes"},
@@ -52,7 +56,7 @@ func firstInEffect(fs *pflag.FlagSet, options string) string {
 
 // checkRequest applies the limits and conflicts of a request to the finished settings.
 func (s *settings) checkRequest() error {
-	if s.locker.Replace || s.guests || s.locker.Failover > 0 {
+	if !s.stdio && (s.locker.Replace || s.guests || s.locker.Failover > 0) {
 		s.locker.Notice = s.endingTime()
 	}
 	o := s.locker

@@ -24,9 +24,10 @@ type defaultRule struct {
 var defaultRules = map[string]defaultRule{
 	"local": {}, "connect-tries": {}, "connect-delay": {},
 	"timeout": {}, "busy-status": {}, "priority": {}, "fail-on-deadlock": {}, "quiet": {},
-	"lease": {}, "failover": {}, "on-lost": {}, "on-lost-run": {}, "grace": {}, "wait-all": {}, "kill-rest": {}, "docker": {},
+	"lease": {}, "failover": {}, "on-lost-run": {}, "grace": {}, "wait-all": {}, "kill-rest": {}, "docker": {},
 
 	"hold":             {commandOnly: true}, // the process would lose its lock without notice
+	"on-lost":          {commandOnly: true}, // the signal could end a script that does not expect it
 	"verbose":          {commandOnly: true}, // its lines would mix with the output of --fence-fd 1
 	"once-retry":       {needs: "--once=1"},
 	"checkpoint-every": {needs: "--checkpoint=/"},

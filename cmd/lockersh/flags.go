@@ -31,6 +31,9 @@ const (
 	graceDefault  = 10 * time.Second
 )
 
+// noticeDefault is the default of --notice. It is as long as a command has by default: see endingTime.
+const noticeDefault = graceDefault + killTime
+
 // settings are the checked command line, in the form that the other packages expect.
 type settings struct {
 	getopt.Standard
@@ -46,6 +49,7 @@ type settings struct {
 	exec    bool
 	process int32 // the process that gets the lock; 0 if the command gets it
 	release bool
+	stdio   bool
 
 	docker, dockerIsDefault bool
 
@@ -109,6 +113,8 @@ type raw struct {
 	exec, waitAll, release bool
 	killRest               killRest
 	process                string
+	stdio                  bool
+	notice                 getopt.Seconds
 	verbose, debug         bool
 	list, json             bool
 	checkpointable, zstd   bool
@@ -152,7 +158,7 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.Var(&r.lease, "lease", "instead of --failover: lose the lock after this time without contact to the cluster. The command is killed before that. 0 means no lease")
 	fs.Var(&r.failover, "failover", "let a waiting job have the lock if this host is silent for this time. A job that has lost contact pauses before that, and goes on only if it still has the lock. off means no failover")
 	r.onLost = onLostDefault
-	fs.StringVar(&r.onLost, "on-lost", r.onLost, "`SIGNAL` that the command and its descendants get when the lock is lost")
+	fs.StringVar(&r.onLost, "on-lost", r.onLost, "`SIGNAL` that the command and its descendants get when the lock is lost. The process of --for gets a signal only if you give this option")
 	fs.StringVar(&r.onLostRun, "on-lost-run", "", "shell `COMMAND` to run when the lock is lost, in addition to the signal of --on-lost. It gets the cause in LOCKER_LOST, and the command's pid in LOCKER_PID")
 	r.grace = getopt.Seconds(graceDefault)
 	fs.Var(&r.grace, "grace", "time from the signal of --on-lost or --kill-rest to SIGKILL; with --lease at most a tenth of the lease")
@@ -171,6 +177,9 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.StringVar(&r.process, "for", "", "run no command, but take the lock for the running process `PID`, which holds it until it ends")
 	fs.BoolVar(&r.printEnv, "print-env", false, "with --for: print shell commands that set LOCKER_LOCK, LOCKER_FENCE and LOCKER_SLOTS")
 	fs.BoolVar(&r.release, "release", false, "release a lock that --for took. Its holder is the process of --for, or else the process that calls lockersh")
+	fs.BoolVar(&r.stdio, "stdio", false, "run no command, but hold the lock for the program that has started lockersh. Print each event as a line of JSON, and release the lock at the end of the input")
+	r.notice = getopt.Seconds(noticeDefault)
+	fs.Var(&r.notice, "notice", "with --stdio or --for: after a break, the next holder waits for the release, but at most for this time. --for with --hold or --ticket has no default")
 	fs.IntVar(&r.fenceFD, "fence-fd", -1, "write the fence and a newline to the inherited descriptor `N`; it stays open for the command")
 	fs.Lookup("fence-fd").DefValue = "0" // so that the help shows no default
 	fs.StringVar(&r.hosts, "dhost", "", "`HOST` of the server, or several hosts as in IPCLOCKER_HOST")
@@ -185,7 +194,7 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.BoolVar(&r.debug, "debug", false, "no effect; accepted for old command lines")
 	addFlockOptions(fs, r)
 	r.Add(fs)
-	getopt.Later(fs, "guests", "failover", "take", "ticket", "reason", "newest", "replace", "print-env", "docker")
+	getopt.Later(fs, "guests", "failover", "take", "ticket", "reason", "newest", "replace", "print-env", "stdio", "notice", "docker")
 	getopt.Original(fs, "dhost", "port", "lock", "locklist", "timeout", "verbose", "debug", "help", "version")
 	return fs
 }
@@ -223,7 +232,7 @@ func (at site) parse(args []string) (*settings, error) {
 		return nil, suggest.Or(err, ", see lockersh --help")
 	}
 	s := &settings{Standard: r.Standard, list: r.list, json: r.json, verbose: r.verbose, quiet: r.quiet, ignoreDefaults: r.ignoreDefaults, fenceFD: -1}
-	s.docker = r.docker
+	s.docker, s.stdio = r.docker, r.stdio
 	s.config = clientconfig.Config{Servers: at.Servers, Keys: at.Keys}
 	if s.Asked() {
 		return s, nil
@@ -266,8 +275,8 @@ func (at site) parse(args []string) (*settings, error) {
 	if err := s.readLocal(&r, fs, at); err != nil {
 		return nil, err
 	}
-	if r.list && (fs.Changed("for") || r.release) {
-		return nil, errors.New("--locklist only prints the locks, so it cannot be used with --for or --release")
+	if r.list && (fs.Changed("for") || r.release || r.stdio) {
+		return nil, errors.New("--locklist only prints the locks, so it cannot be used with --for, --release or --stdio")
 	}
 	if r.list {
 		return s, nil
@@ -295,11 +304,15 @@ func (at site) parse(args []string) (*settings, error) {
 	if err := s.readTerms(&r, fs, at); err != nil {
 		return nil, err
 	}
-	if fs.Changed("for") || r.release {
-		if err := s.readProcess(&r, words, fs.Changed("for")); err != nil {
-			return nil, err
-		}
-	} else if err := s.readCommand(&r, words, literal); err != nil {
+	switch {
+	case r.stdio:
+		err = readStdio(words)
+	case fs.Changed("for") || r.release:
+		err = s.readProcess(&r, words, fs.Changed("for"))
+	default:
+		err = s.readCommand(&r, words, literal)
+	}
+	if err != nil {
 		return nil, err
 	}
 	if fs.Changed("fence-fd") {

@@ -56,6 +56,9 @@ func (s *settings) runInside(ctx context.Context, h outerHold, g *client.Grant) 
 		}
 		s.notice(undivided + "not all nodes of the cluster are upgraded")
 	}
+	if s.stdio {
+		return s.lendToCaller(*g), nil
+	}
 	err = writeFence(s.fenceFD, h.common)
 	if err != nil {
 		return exitInternal, err

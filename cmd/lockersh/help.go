@@ -14,7 +14,7 @@ var optionGroups = []struct{ title, names string }{
 	{"Options for waiting", "busy-status priority newest replace once-retry reentrant fail-on-deadlock"},
 	{"Options for dead hosts and lost locks", "failover lease hold on-lost on-lost-run grace"},
 	{"Options for the processes of the job", "docker wait-all kill-rest exec fence-fd"},
-	{"Options for a running script", "for release print-env"},
+	{"Options for a running script or program", "for release print-env stdio notice"},
 	{"Options for checkpoints", "checkpoint checkpoint-every checkpoint-zstd checkpoint-trust checkpointable checkpoint-wait"},
 	{"Options for reaching the servers", "dhost port path connect-tries connect-delay"},
 	{"Options of flock", "nonblock wait conflict-exit-code exclusive command"},
@@ -40,6 +40,7 @@ Usage: lockersh --lock NAME [OPTION]... -- PROGRAM [ARGUMENT]...
        lockersh --lock NAME [OPTION]... 'SHELL COMMAND'
        lockersh --lock NAME [OPTION]... --for PID
        lockersh --lock NAME --release [--for PID]
+       lockersh --lock NAME [OPTION]... --stdio
        lockersh --locklist [--json]
 
 lockersh waits for the lock, runs the command, and releases the lock when the
@@ -77,6 +78,11 @@ The command gets these environment variables:
   LOCKER_TICKET   with --guests: the ticket for its commands on other hosts
   LOCKER_ID       a mark that is different for each hold
   LOCKER_HOLDS    holds that cover the command; a nested lockersh uses them
+
+With --stdio, each line of the output is a JSON object. Its field "event" is
+waiting, granted, denied, ending, lost, error, released or unconfirmed. Work
+from granted until ending, lost or the end of the output. Then write the work's
+exit status if you like, and close the input.
 
 The files /etc/lockerd/client.toml and ~/.config/lockerd/client.toml can name
 the servers and the key file. Their table [lockersh] has defaults for options,
@@ -131,7 +137,8 @@ Exit status: that of the command, 128+n if signal n ended it, or
        or --for would wait for a hold of its own process
    79  the command was saved to disk, and the cluster keeps its lock for it
    80  a newer request with --newest or --replace has come; nothing was run
-   81  lockctl cancel has dropped the request; nothing was run
+   81  lockctl cancel has dropped the request, or the input of --stdio has
+       ended during the wait; nothing was run
   126  the command cannot be executed
   127  the command does not exist
   169  the command was saved and ended, by signal 41 or at its own request

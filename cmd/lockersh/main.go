@@ -1,8 +1,8 @@
 // Lockersh runs a command while holding a lock of the cluster.
 //
-// It has three modes. By default, the command runs below a shepherd (hold.go, keep.go), which keeps
+// It has four modes. By default, the command runs below a shepherd (hold.go, keep.go), which keeps
 // the lock if lockersh ends first (heir.go). With --exec, the command replaces lockersh (exec.go). With --for, there is no command, and an existing process
-// gets the lock (process.go).
+// gets the lock (process.go). With --stdio, lockersh holds the lock for the program that has started it (stdio.go).
 package main
 
 import (
@@ -52,6 +52,9 @@ func main() {
 	job.AtShepherd(job.Heir{Inherit: inherit, StandIn: standIn})
 	if len(os.Args) > 1 && os.Args[0] == keeperName {
 		os.Exit(keeperMain(os.Args[1]))
+	}
+	if len(os.Args) > 1 && os.Args[0] == tellerName {
+		os.Exit(tellerMain(os.Args[1]))
 	}
 	code := run(os.Args[1:])
 	flushMessages()
@@ -105,6 +108,8 @@ func (s *settings) runLocked() (code int, err error) {
 	switch {
 	case s.process > 0:
 		do = lockForProcess
+	case s.stdio:
+		do = holdForCaller
 	case s.exec:
 		do = runInPlace
 	}
@@ -113,13 +118,17 @@ func (s *settings) runLocked() (code int, err error) {
 
 // ended prints why lockersh ends, as --quiet and --verbose allow, and returns the exit status.
 func (s *settings) ended(code int, err error) int {
+	if s.stdio {
+		reportDenial(err)
+		defer awaitSettlement()
+	}
 	switch {
 	case errors.Is(err, client.ErrSkipped):
 		if s.verbose {
 			fmt.Fprintln(os.Stderr, "lockersh:", err)
 		}
 		return 0
-	case err == nil, s.quiet && errors.As(err, new(busy)):
+	case err == nil, s.quiet && (errors.As(err, new(busy)) || errors.Is(err, errInputEnded)):
 		return code
 	case errors.As(err, new(*job.StartError)) && errors.Is(err, syscall.ENOENT) && len(s.job.Argv) == 1 && strings.Contains(s.job.Argv[0], " "):
 		err = fmt.Errorf("%w; to run this text with a shell, leave out --", err)

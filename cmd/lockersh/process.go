@@ -96,6 +96,9 @@ func lockForProcess(s *settings) (code int, err error) {
 	case anchorErr == nil:
 	case errors.As(anchorErr, new(signalled)):
 		return exitStatus(anchorErr), anchorErr
+	case errors.Is(anchorErr, client.ErrElsewhere) && s.locker.HoldLimit != client.NoLimit && s.locker.Notice > 0:
+		// A hold with a notice, but without a node or a connection, would make this host count as silent.
+		return exitUnavailable, fmt.Errorf("--for with --notice needs a node on this host: %w; leave --notice out, or use --stdio", anchorErr)
 	case errors.Is(anchorErr, client.ErrElsewhere) && s.locker.HoldLimit != client.NoLimit:
 		// The lock then ends when the time of --hold has passed.
 	default:
@@ -103,6 +106,12 @@ func lockForProcess(s *settings) (code int, err error) {
 	}
 	if pidprobe.Check(p) == pidprobe.Dead {
 		return exitLost, fmt.Errorf("process %d has ended", s.process)
+	}
+	if s.job.LostSignal != 0 && !slices.Contains(earlier, l.Fence()) {
+		err := s.startTeller(l, p)
+		if err != nil {
+			return exitInternal, err
+		}
 	}
 	if err := writeFence(s.fenceFD, s.jobFence(l.Fence())); err != nil {
 		return exitInternal, err

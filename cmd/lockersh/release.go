@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/pidprobe"
+	"github.com/lockerd/lockerd/transport"
 )
 
 // releaseForProcess carries out --release. It never releases a lock that the command line does not
@@ -46,6 +47,9 @@ func releaseForProcess(s *settings, p pidprobe.Process) (code int, err error) {
 		case !errors.Is(err, client.ErrLost):
 			return exitStatus(err), err
 		}
+	}
+	if i := slices.IndexFunc(holds, func(h shellHold) bool { return h.Ending != nil }); i >= 0 {
+		return exitLost, fmt.Errorf("the lock %s was lost before its release: %s", showNames(holds[i].Locks), transport.Printable(holds[i].Ending.Cause))
 	}
 	if len(missing) == len(s.locker.Locks) || s.locker.All && len(missing) > 0 {
 		return exitLost, fmt.Errorf("process %d does not hold %s", p.PID, showNames(missing))

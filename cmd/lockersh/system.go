@@ -5,7 +5,7 @@ import "fmt"
 // checkSystem returns an error if an option cannot work correctly on an operating system. goos is a
 // value of runtime.GOOS. hasPID means that the command line has --for.
 func checkSystem(goos string, r *raw, hasPID bool) error {
-	if goos == "linux" {
+	if goos == "linux" || r.stdio { // --stdio has no command to control
 		return nil
 	}
 	system, mac := "FreeBSD", goos == "darwin"

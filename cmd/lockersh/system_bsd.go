@@ -3,6 +3,8 @@
 package main
 
 import (
+	"syscall"
+
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/pidprobe"
@@ -18,6 +20,13 @@ func (l lineage) inTurn() lineage { return l }
 
 // isThread returns false: on these systems, pidprobe.Lookup finds only processes.
 func isThread(int32) bool { return false }
+
+func signalProcess(p pidprobe.Process, sig syscall.Signal) error {
+	if pidprobe.Check(p) == pidprobe.Dead {
+		return pidprobe.ErrDead
+	}
+	return syscall.Kill(int(p.PID), sig)
+}
 
 // checkTree has nothing to add: checkSystem refuses the options that these systems cannot honour.
 func checkTree() error { return nil }

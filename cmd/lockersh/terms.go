@@ -62,6 +62,29 @@ func (s *settings) localHint() string {
 	return " (a lock for this host alone needs no server: see --local)"
 }
 
+// readNotice reads --notice, and what --for does at a loss.
+func (s *settings) readNotice(r *raw, fs *pflag.FlagSet) (err error) {
+	forProcess, given := fs.Changed("for") && !r.release, fs.Changed("notice")
+	switch {
+	case given && !forProcess && !r.stdio:
+		return errors.New("--notice needs --for or --stdio: for a command, use --grace")
+	case time.Duration(r.notice) > transport.MaxNotice:
+		return errors.New("--notice: the time can be at most one hour")
+	case given, r.stdio:
+		s.locker.Notice = time.Duration(r.notice)
+	case forProcess && r.hold == 0 && r.ticket == "":
+		// A notice would lengthen the limit of --hold, and that of a guest would never run out.
+		s.locker.Notice = noticeDefault
+	}
+	if forProcess && fs.Changed("on-lost") {
+		s.job.LostSignal, err = job.ParseSignal(r.onLost)
+	}
+	if err != nil {
+		return fmt.Errorf("--on-lost: %w", err)
+	}
+	return nil
+}
+
 // readTerms reads the options that say when the command runs, and what happens if it cannot.
 func (s *settings) readTerms(r *raw, fs *pflag.FlagSet, at site) error {
 	noCommand := fs.Changed("for") || r.release
@@ -80,6 +103,10 @@ func (s *settings) readTerms(r *raw, fs *pflag.FlagSet, at site) error {
 		return errors.New("--once-retry needs --once")
 	case fs.Changed("on-lost-run") && strings.TrimSpace(r.onLostRun) == "" && !at.hasDefault("on-lost-run"):
 		return errors.New("--on-lost-run: the command is empty")
+	}
+	err := s.readNotice(r, fs)
+	if err != nil {
+		return err
 	}
 	s.busyStatus, s.reentrant, s.onLostRun = r.busyStatus, r.reentrant, r.onLostRun
 	s.outer = outerHolds(job.Getenv(holdsVariable))

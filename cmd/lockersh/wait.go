@@ -28,8 +28,8 @@ func (s *settings) setHooks() {
 		s.notice("the cluster refuses the key of this job, which holds %s: %v; put the current key into the job's key file", s.shownNames(), err)
 	}
 	switch {
-	case s.verbose && s.printEnv:
-		s.locker.Verbose = stderr // a shell executes standard output
+	case s.verbose && (s.printEnv || s.stdio):
+		s.locker.Verbose = stderr // a program reads standard output
 	case s.verbose:
 		s.locker.Verbose = stdout
 	case !s.quiet && !s.local:

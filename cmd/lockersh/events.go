@@ -1,0 +1,105 @@
+package main
+
+import (
+	"bufio"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// An event is a line that --stdio prints: see docs/reference/stdio.md.
+type event struct {
+	Event   string              `json:"event"`
+	Holder  string              `json:"holder,omitempty"`
+	Name    string              `json:"name,omitempty"`
+	Names   []string            `json:"names,omitempty"`
+	Fence   uint64              `json:"fence,omitempty"`
+	Slots   []uint32            `json:"slots,omitzero"`
+	Pools   map[string][]uint32 `json:"pools,omitempty"`
+	Ticket  string              `json:"ticket,omitempty"`
+	Cause   string              `json:"cause,omitempty"`
+	By      string              `json:"by,omitempty"`
+	Message string              `json:"message,omitempty"`
+}
+
+func emit(e event) {
+	e.Holder, e.By = transport.ToUTF8(e.Holder), transport.ToUTF8(e.By)
+	out := json.NewEncoder(stdout)
+	out.SetEscapeHTML(false)
+	_ = out.Encode(e) // a caller that has closed its end wants no events
+}
+
+// emitError leaves room in the outlet for the events of the hold, in case the caller reads late.
+func emitError(err error) {
+	if unwritten.Load() < maxQueued/2 {
+		emit(event{Event: "error", Message: err.Error()})
+	}
+}
+
+// granted describes a grant. The ticket is that of --guests.
+func (s *settings) granted(g client.Grant, ticket string) event {
+	e := event{Event: "granted", Fence: s.jobFence(g.Fence), Slots: append([]uint32{}, g.Slots...), Pools: map[string][]uint32{}}
+	for _, name := range g.Locks {
+		e.Names = append(e.Names, transport.ToUTF8(name))
+		if slots := g.SlotsOf(name); len(slots) > 0 {
+			e.Pools[transport.ToUTF8(name)] = slots
+		}
+	}
+	e.Name = e.Names[max(0, slices.Index(g.Locks, s.locker.Locks[0]))]
+	if s.guests {
+		e.Ticket = cmp.Or(ticket, s.locker.Ticket)
+	}
+	return e
+}
+
+// denialCause returns the word for the reason why a request has ended without a grant.
+func denialCause(err error) string {
+	switch {
+	case errors.As(err, new(busy)):
+		return "busy"
+	case errors.Is(err, client.ErrSkipped):
+		return "skipped"
+	case errors.Is(err, client.ErrReplaced):
+		return "replaced"
+	case errors.Is(err, client.ErrCancelled), errors.Is(err, errInputEnded), errors.As(err, new(signalled)):
+		return "cancelled"
+	case errors.Is(err, client.ErrDeadlock):
+		return "deadlock"
+	case errors.Is(err, client.ErrStale):
+		return "stale"
+	case errors.Is(err, client.ErrNoServer), errors.Is(err, client.ErrTimeout):
+		return "unavailable"
+	}
+	return "failed"
+}
+
+// maxInputLine is the length from which a line of the input is refused without a look at it.
+const maxInputLine = 256
+
+// read reads exit statuses until r ends. It passes each other line to refuse, unless the line is blank.
+func (in *input) read(r *bufio.Reader, refuse func(error)) {
+	for {
+		line, long, err := r.ReadLine()
+		if err != nil {
+			return
+		}
+		text := strings.TrimSpace(strings.TrimPrefix(string(line), "\ufeff"))
+		status, err := strconv.ParseUint(text, 10, 8)
+		switch {
+		case err == nil && !long:
+			in.status, in.hasStatus = uint8(status), true
+		case text != "" || long:
+			refuse(fmt.Errorf("the line %s is not an exit status from 0 to 255, and has no effect; to release the lock, close the input", transport.Excerpt(text)))
+		}
+		for long {
+			_, long, _ = r.ReadLine() // after an error, long is false
+		}
+	}
+}

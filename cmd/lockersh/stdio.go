@@ -1,0 +1,208 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/signal"
+	"sync"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/tie"
+	"github.com/lockerd/lockerd/job"
+	"github.com/lockerd/lockerd/pidprobe"
+)
+
+// errInputEnded is the result of --stdio if the caller has given up its wait.
+var errInputEnded = errors.New("the input has ended before the grant: --stdio holds the lock only while its input is open")
+
+// readStdio checks the rest of a command line with --stdio.
+func readStdio(words []string) error {
+	if len(words) > 0 {
+		return errors.New("--stdio runs no command: remove the words after the options, or see --help")
+	}
+	return nil
+}
+
+// holdForCaller carries out --stdio: it holds the lock until its input ends.
+//
+// The hold names the calling process, and this process has its anchor. So on a host with a node, the
+// death of only one of the two frees nothing. But then only our release ends the hold of a caller that
+// lives on, so lockersh stays until the cluster has confirmed it: see awaitSettlement.
+func holdForCaller(s *settings) (code int, err error) {
+	signals := leaveCallersGroup()
+	defer job.Release(signals)
+	tie.DeclareSole() // on a host without a node, nothing else could tell the cluster that both processes are gone
+	caller := s.nameCaller()
+	in := readInput()
+	s.locker.Hooks.Waiting = func(owner string) { emit(event{Event: "waiting", Holder: owner}) }
+	l, err := client.New(s.locker)
+	if err != nil {
+		return exitUsage, misuse{err}
+	}
+	code, err = s.awaitLock(l, signals, in.ended, nil)
+	if in.hasEnded() {
+		if err == nil {
+			release(l)
+		}
+		return exitCancelled, errInputEnded
+	}
+	if err != nil {
+		return code, err
+	}
+	held := &lockedJob{lock: l, anchor: takeAnchor(context.Background(), l)}
+	if pidprobe.Check(caller) == pidprobe.Dead {
+		release(l)
+		return exitLost, fmt.Errorf("process %d, which has started lockersh, has ended", caller.PID)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	var duties sync.WaitGroup
+	defer duties.Wait()
+	defer cancel()
+	if held.anchor != nil {
+		duties.Go(func() { held.renewAnchor(ctx) })
+	}
+	emit(s.granted(l.Grant(), l.Ticket()))
+	loss := s.reportLosses(l, in, signals)
+	return in.release(l, loss), nil
+}
+
+// lendToCaller is holdForCaller for --reentrant, if an outer lockersh has the hold g.
+func (s *settings) lendToCaller(g client.Grant) int {
+	defer job.Release(leaveCallersGroup())
+	in := readInput()
+	emit(s.granted(g, ""))
+	<-in.ended
+	emit(event{Event: "released"})
+	return 0
+}
+
+// leaveCallersGroup keeps the caller's signals from ending or stopping lockersh. It returns the signals
+// that still arrive, such as a service manager's TERM to all processes of the service.
+func leaveCallersGroup() chan os.Signal {
+	signals := job.Notify()
+	signal.Ignore(syscall.SIGPIPE)
+	hasJob.Store(true)
+	if !isUsableTerminal(syscall.Stdin) {
+		signal.Ignore(syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU)
+		_, _ = unix.Setsid() // it fails only if lockersh already leads a group of its own
+	}
+	return signals
+}
+
+// nameCaller makes the request name the calling process, and returns that process.
+func (s *settings) nameCaller() pidprobe.Process {
+	pid := os.Getppid()
+	if pid == 0 { // the caller is in another pid namespace
+		pid = os.Getpid()
+	}
+	s.locker.PID = pid
+	s.locker.Command = programName(procfs.Of(pid).Args(), true)
+	p, err := pidprobe.Lookup(int32(pid))
+	if err != nil {
+		return pidprobe.Process{PID: int32(pid)}
+	}
+	return p
+}
+
+// reportLosses prints the events of the hold until the input ends. It returns the loss, if there was one.
+func (s *settings) reportLosses(l *client.Locker, in *input, signals <-chan os.Signal) (loss client.Loss) {
+	var over <-chan struct{}
+	for lost := l.Lost(); ; {
+		select {
+		case <-in.ended:
+			return loss
+		case loss = <-lost:
+			lost, over = nil, l.Ending()
+			if over == nil {
+				emit(event{Event: "lost", Cause: loss.Cause, By: loss.By})
+			} else {
+				emit(event{Event: "ending", Cause: loss.Cause, By: loss.By})
+			}
+		case <-over:
+			over = nil
+			emit(event{Event: "lost", Cause: loss.Cause, By: loss.By})
+		case <-signals:
+			if isUsableTerminal(syscall.Stdin) {
+				s.notice("--stdio keeps the lock until its input ends: press Ctrl-D")
+			}
+		}
+	}
+}
+
+// release ends the hold after the end of the input, and returns the exit status of lockersh.
+func (in *input) release(l *client.Locker, loss client.Loss) int {
+	select {
+	case late, ok := <-l.Lost():
+		if ok {
+			loss = late
+		}
+	default:
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), releaseTime)
+	defer cancel()
+	var err error
+	if in.hasStatus {
+		err = l.Finish(ctx, in.status)
+	} else {
+		err = l.Unlock(ctx)
+	}
+	switch {
+	case !isReleased(err):
+		emit(event{Event: "unconfirmed", Message: fmt.Sprint("no server has confirmed the release: ", err)})
+		return exitUnavailable
+	case errors.Is(err, client.ErrLost):
+		if loss.Cause == "" {
+			loss.Cause = client.CauseUnknown
+		}
+		emit(event{Event: "released", Cause: loss.Cause, By: loss.By})
+		return exitLost
+	}
+	emit(event{Event: "released"})
+	return 0
+}
+
+// reportDenial tells the caller why it does not get the lock, unless err is nil.
+func reportDenial(err error) {
+	if err != nil {
+		emit(event{Event: "denied", Cause: denialCause(err), Message: err.Error()})
+	}
+}
+
+// awaitSettlement waits until the cluster has confirmed the end of the request, or a signal ends lockersh.
+func awaitSettlement() {
+	_ = client.Settle(context.Background()) // it fails only when its context ends
+}
+
+// input is the standard input of --stdio. Its other fields may be read after ended is closed.
+type input struct {
+	ended     chan struct{}
+	status    uint8
+	hasStatus bool
+}
+
+// readInput starts the goroutine that reads the input to its end. An error counts as the end: a
+// socket is reset if the caller ends without having read all events.
+func readInput() *input {
+	in := &input{ended: make(chan struct{})}
+	go func() {
+		defer close(in.ended)
+		in.read(bufio.NewReaderSize(os.Stdin, maxInputLine), emitError)
+	}()
+	return in
+}
+
+func (in *input) hasEnded() bool {
+	select {
+	case <-in.ended:
+		return true
+	default:
+		return false
+	}
+}

@@ -1,0 +1,70 @@
+package systest
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"testing"
+
+	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/systest/farm"
+)
+
+const awaitFunction = `await() { until "$@"; do sleep 0.05; done; }; `
+
+// needInterpreters skips a test if a program is missing, unless all interpreters are required.
+func needInterpreters(t *testing.T, programs ...string) {
+	t.Helper()
+	for _, program := range programs {
+		_, err := exec.LookPath(program)
+		if err != nil && os.Getenv(requireInterpretersEnv) != "" {
+			t.Fatal(err)
+		} else if err != nil {
+			t.Skip(err)
+		}
+	}
+}
+
+// Each language runs the program of the guide, and then a program that checks the failures.
+func TestExamplesForJavaAndNode(t *testing.T) {
+	testenv.Slow(t)
+	t.Parallel()
+	page := must1(os.ReadFile("../docs/guides/clients.md"))(t)
+	for _, c := range []struct{ language, tool, file, build, guide, checks, name string }{
+		{"java", "javac", "Export.java", `javac -Xlint:all,-try -Werror -d . "$EXAMPLES/Lockerd.java" Export.java "$CHECKS/Checks.java"`, "java Export", "java Checks", "java"},
+		{"js", "node", "export.mjs", `cp "$EXAMPLES/lockerd.mjs" "$CHECKS/checks.mjs" .`, "node export.mjs", "node checks.mjs", "node export.mjs"},
+	} {
+		t.Run(c.language, func(t *testing.T) {
+			t.Parallel()
+			needInterpreters(t, c.tool)
+			d := newDesk(t)
+			d.use(start(t, farm.Options{}).Nodes[0])
+			d.env = append(d.env, "EXAMPLES="+must1(filepath.Abs("../docs/examples"))(t), "CHECKS="+must1(filepath.Abs("testdata/languages"))(t))
+			example := regexp.MustCompile("(?s)```" + c.language + "\n(.*?)```").FindSubmatch(page)
+			if example == nil {
+				t.Fatalf("docs/guides/clients.md has no example for %s", c.language)
+			}
+			must(t, os.WriteFile(d.path(c.file), example[1], 0o600))
+			d.expect(0, "^$", c.build)
+			d.expect(0, `^(export \w+ with fence [1-9]\d*\n){2}$`, c.guide)
+			d.expect(0, `"status": ?0`, awaitFunction+`history() { lockctl history --json nightly | grep -q '"`+c.name+`"'; }; await history; lockctl history --json nightly`)
+			d.expect(0, `^\[ ?0, 1 ?\]\nbusy\nwithdrawn\nlimit\nbusy\nlimit\nfailed\nfailed\n$`, c.checks)
+		})
+	}
+}
+
+func TestBrokenScriptGetsItsNotice(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.use(start(t, farm.Options{}).Nodes[0])
+	const tools = awaitFunction + `set +e; ending() { lockersh --locklist --json | grep -q '"ending"'; }; try() { lockersh --quiet --try --lock "$1" true; echo $?; }; `
+	d.expect(0, `^75\n.*is ending.*\n69\n.*lost before its release: broken\n76\n0\n$`, tools+`lockersh --lock a --for $$
+		lockctl break a >/dev/null 2>&1 & await ending; try a
+		lockersh --lock a --for $$; echo $?; lockersh --lock a --release; echo $?; wait; try a`)
+	d.expect(0, `^0\n$`, tools+`lockersh --lock b --for $$ --notice 0.2; timeout 15 lockctl break b >/dev/null 2>&1; try b`)
+	d.expect(0, `^75\ntold\n$`, tools+`trap ': >told' USR1; lockersh --lock c --for $$ --on-lost USR1; lockersh --lock c --for $$ --quiet
+		lockctl break c >/dev/null 2>&1 & await test -e told; try c; rm told; lockersh --lock c --release 2>/dev/null
+		lockersh --lock d --for $$ --on-lost USR1 --hold 0.1; await test -e told; echo told`)
+	d.expect(0, `^alive\n$`, `lockersh --lock e --for $$ --on-lost TERM; lockersh --lock e --release; sleep 2; echo alive`)
+}

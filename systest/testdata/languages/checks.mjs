@@ -1,0 +1,32 @@
+// Prints what lockerd.mjs does in the cases of TestExamplesForJavaAndNode.
+
+import { execFileSync } from "node:child_process";
+import { once } from "node:events";
+import { withLock } from "./lockerd.mjs";
+
+const name = 'a:"fence":';
+const printFailure = (promise) => promise.catch((error) => console.log(error.name === "TimeoutError" ? "withdrawn" : error.code));
+const printLoss = async (signal) => {
+  if (!signal.aborted) await once(signal, "abort");
+  console.log(signal.reason.code);
+};
+
+const wholePool = async ({ slots }) => {
+  console.log(slots);
+  await printFailure(withLock(name, () => {}, { options: ["--slots", "2", "--try"] }));
+  await printFailure(withLock(name, () => {}, { options: ["--slots", "2"], signal: AbortSignal.timeout(200) }));
+};
+await withLock(name, wholePool, { options: ["--slots", "2", "--take", "2"] });
+
+const overrun = async ({ signal }) => {
+  await printLoss(signal);
+  await printFailure(withLock(name, () => {}, { options: ["--try"] }));
+};
+await printFailure(withLock(name, overrun, { options: ["--hold", "0.2"] }));
+
+const killLockersh = async ({ signal }) => {
+  const child = execFileSync("pgrep", ["-n", "-P", process.pid, "lockersh"], { encoding: "utf8" });
+  process.kill(Number(child), "SIGKILL");
+  await printLoss(signal);
+};
+await printFailure(withLock("b", killLockersh));
