@@ -289,7 +289,9 @@ func (a *attempt) request() *transport.Request {
 	q.Notice, q.Probe = min(o.Notice, transport.MaxNotice), q.Block && (o.Probe || o.Notice > 0 && !o.unprobed || o.Failover > 0)
 	q.Take, q.Newest, q.Replace, q.Ticket = o.Take, o.Newest, o.Replace, o.ticket
 	q.Guests, q.Divide = o.Guests, o.Divide
-	if o.Guests {
+	if o.Guests && o.Ticket != "" {
+		q.Subticket = a.secret
+	} else if o.Guests {
 		q.Ticket.Secret = a.secret
 	}
 	q.Reason, q.Command = oneLine(o.Reason, ' ', transport.MaxReason), oneLine(o.Command, '?', transport.MaxCommand)

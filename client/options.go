@@ -105,6 +105,7 @@ type Options struct {
 	// With Take, Lock waits for slots of the reservation that no other such hold has.
 	Ticket string
 	// Guests gives the hold a ticket, as if it were a reservation: see [Locker.Ticket]. It needs a Notice.
+	// A hold under a Ticket can have Guests only if it takes a part.
 	Guests bool
 	// Divide is the fence of a hold in Inside. Take then applies to that hold's slots, as with its
 	// ticket. But this hold ends with the outer one, and does not keep it.
@@ -313,6 +314,9 @@ func (o *Options) features() (list []string) {
 	}
 	if o.Guests || o.Divide != 0 {
 		list = append(list, transport.FeatureGuests)
+	}
+	if o.Guests && o.Ticket != "" {
+		list = append(list, transport.FeatureSubticket)
 	}
 	if o.FailOnDeadlock && len(o.Inside) > 0 {
 		list = append(list, transport.FeatureDeadlock)

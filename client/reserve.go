@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -66,7 +67,7 @@ func (l *Locker) Ticket() string {
 	if h == nil || h.secret == [16]byte{} {
 		return ""
 	}
-	return transport.Ticket{Fence: h.Fence, Secret: h.secret}.Text()
+	return transport.Ticket{Fence: cmp.Or(l.opts.ticket.Fence, h.Fence), Secret: h.secret}.Text()
 }
 
 // Reservation returns the reservation of Options.Ticket, or [ErrStale]. It ignores Options.Locks.

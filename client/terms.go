@@ -1,6 +1,7 @@
 package client
 
 import (
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -59,6 +60,9 @@ func (o *Options) amounts() (list []transport.Amount) {
 // CheckTerms returns an error if the request exceeds a limit, or if two of its options exclude each other.
 // [New] makes this check too, but also reads the configuration.
 func (o Options) CheckTerms() error {
+	if o.Guests && o.Divide != 0 {
+		return errors.New("the options Guests and Divide exclude each other: use the Ticket of the outer hold")
+	}
 	o.addPools()
 	names := slices.Compact(slices.Sorted(slices.Values(o.Locks)))
 	t := request.Terms{

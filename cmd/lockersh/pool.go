@@ -44,7 +44,7 @@ func (s *settings) findReservation() (err error) {
 	if missing := without(o.Locks, r.Locks); len(missing) > 0 && (o.All || len(missing) == len(o.Locks)) {
 		return fmt.Errorf("%w: it is for %s, not for %s", client.ErrStale, showNames(r.Locks), showNames(missing))
 	}
-	s.reentrant, s.commonFence = false, r.Fence
+	s.reentrant, s.commonFence, o.Guests = false, r.Fence, s.guests && s.divides()
 	switch {
 	case !s.divides():
 		o.Locks, o.All = r.Locks, true
