@@ -14,6 +14,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/freezer/checkpoint/fencefile"
+	"github.com/lockerd/lockerd/internal/tie"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -89,6 +90,9 @@ func (r *lockedJob) takeLock(s *settings, signals <-chan os.Signal) (code int, e
 	}
 	o.Notice = s.endingTime()
 	setDeadlineHooks(o, r.job, r.containers)
+	if os.Getpid() == 1 && r.containers == nil { // an engine's containers would outlive this one
+		tie.DeclareSole()
+	}
 	if r.lock, err = client.New(*o); err != nil {
 		return exitUsage, misuse{err}
 	}
