@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -51,6 +52,9 @@ func (n *Node) Dead(ctx context.Context, p fsm.Process) error {
 	if err != nil {
 		return err
 	}
+	if !own && hasNamesakes(list) {
+		return fmt.Errorf("cannot tell which process %d has ended: several boots or containers have the name %s", p.PID, p.Host)
+	}
 	gone := fsm.ProcessGone{Process: p, Unwatched: !own || !n.liveness.Watching()}
 	for _, c := range list {
 		switch {
@@ -68,6 +72,16 @@ func (n *Node) Dead(ctx context.Context, p fsm.Process) error {
 		n.server.awaitOrphans(ctx, gone.Fences)
 	}
 	return err
+}
+
+// hasNamesakes reports whether the claims of one host name and pid belong to different boots or containers.
+func hasNamesakes(list []liveness.Hold) bool {
+	var first ident.Boot
+	return slices.ContainsFunc(list, func(c liveness.Hold) bool {
+		boot := ident.ParseBoot(c.Process.Boot)
+		first = cmp.Or(first, boot)
+		return !boot.IsZero() && !boot.SharesPids(first)
+	})
 }
 
 // awaitOrphans waits until each orphaned hold among the fences has ended or moved. A client that has

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
@@ -14,9 +15,16 @@ type Processes = liveness.Processes
 // liveness calls the function Report below.
 func (n *Node) newLiveness() *liveness.Watch {
 	return liveness.New(liveness.Config{
-		Log: n.log, Context: n.life.ctx, Run: n.life.run, Boot: n.cfg.SimulatedBoot,
+		Log: n.log, Node: n.cfg.Name, Context: n.life.ctx, Run: n.life.run, Boot: n.cfg.SimulatedBoot,
 		Unanchored: n.unanchored,
 		Kept:       func(ctx context.Context, c fsm.KeptBy) { _, _ = n.Submit(ctx, c) }, // only an explanation is lost
+		Unsure: func(ctx context.Context, c fsm.Unsure) error {
+			res, err := n.Submit(ctx, c)
+			if err == nil && res.Code == fsm.Refused { // until all nodes are upgraded
+				err = errors.New(res.Reason)
+			}
+			return err
+		},
 		Report: func(ctx context.Context, gone fsm.ProcessGone) error {
 			_, err := n.Submit(ctx, gone)
 			return err

@@ -69,6 +69,8 @@ const (
 	kindNoteTies
 )
 
+const kindUnsure byte = 112
+
 const kindSettle byte = 116
 
 const kindNoteOutside byte = 128
@@ -169,7 +171,7 @@ func (r *reader) proposal() Proposal {
 	r.version()
 	kind := r.byte()
 	if kind > kindForget && kind != kindNoteOutside && (kind < kindOrderOpen || kind > kindOrderEnd) && (kind < kindSetSlots || kind > kindNote) &&
-		(kind < kindAcquireTagged || kind > kindReclaim) && (kind < kindCancel || kind > kindNoteTies) && kind != kindSettle {
+		(kind < kindAcquireTagged || kind > kindReclaim) && (kind < kindCancel || kind > kindNoteTies) && kind != kindUnsure && kind != kindSettle {
 		r.failNewer("command kind %d is not known here", kind)
 	}
 	body := r.sub(MaxCommand, "command")
@@ -259,6 +261,8 @@ func kindOf(c Command) byte {
 		return kindHangUp
 	case NoteTies:
 		return kindNoteTies
+	case Unsure:
+		return kindUnsure
 	case Settle:
 		return kindSettle
 	case Tick:
@@ -312,6 +316,8 @@ func appendCommand(b []byte, c Command) []byte {
 		b = appendUvarints(appendAsk(b, c.Ask), c.Grace)
 	case NoteTies:
 		b = appendBool(appendNumbers(b, c.Fences), c.Tied)
+	case Unsure:
+		b = appendString(appendProcess(appendUvarints(b, c.Fence), c.Process), c.Text)
 	case Settle:
 		b = appendUvarints(b, c.Fence)
 	case Release:
@@ -416,6 +422,8 @@ func (r *reader) command(kind byte) Command {
 		return Extend{Pass: r.pass(), For: r.millis()}
 	case kindNoteTies:
 		return NoteTies{Fences: readNumbers[Fence](r), Tied: r.bool()}
+	case kindUnsure:
+		return Unsure{Fence: Fence(r.uvarint()), Process: r.process(), Text: r.text(MaxKeptBy, "doubt of a node")}
 	case kindSettle:
 		return Settle{Fence(r.uvarint())}
 	case kindHangUp:

@@ -100,6 +100,7 @@ func fullCommands() []Command {
 		NoteTies{[]Fence{3, 300}, true},
 		Settle{300},
 		Acquire{Locks: []string{"a"}, Guests: true, Extras: Extras{Terms: &Terms{Take: 1, Pass: Pass{3, Seal{1}}, OwnSeal: Seal{2}}}},
+		Unsure{300, fullProcess(), "node n1 cannot tell"},
 		NoteOutside{Owner: "ann", Fence: 300, Turn: 301, Text: "container db"},
 	}
 }

@@ -210,7 +210,8 @@
 // A forfeit hold blocks no request. A request for [Any] still prefers a lock that has room, and a grant
 // ends only as many holds as it needs. A pinned hold ([Pin]) stays fresh. The leader takes a hold out
 // of these states while its host is alive ([Vouch]), and puts it back to late after an election
-// ([Reprieve]). A suspended hold loses its Failover. Under a pause, [Reclaim] stands for a request.
+// ([Reprieve]). A node that cannot tell takes that back ([Unsure]).
+// A suspended hold loses its Failover. Under a pause, [Reclaim] stands for a request.
 //
 // # Disconnected nodes
 //
@@ -325,13 +326,14 @@
 // # Hosts
 //
 // The table indexes claims by their [Origin], and [Forget] ends all claims of some origins in one
-// step. It also stores what the leader knows about each host ([NoteHosts]). These records affect no
-// grant, and have no events. NoteHosts copies their list.
+// step. It also stores what the leader knows about each host ([NoteHosts]). These records have no
+// events. They affect grants only through [Sites], by which a drain covers the containers of its host.
+// NoteHosts copies their list.
 //
 // # Events
 //
 // Every change to a hold or a waiter has an event, in the order of the changes. There are a few
-// exceptions. A [KeptBy] or a [NoteOutside] that ends no hold has none, and neither
+// exceptions. A [KeptBy], an [Unsure] or a [NoteOutside] that ends no hold has none, and neither
 // has a [ProcessGone] that only orphans a hold.
 // A change of Contact has one only if the hold becomes late.
 // A [Renew] without Attach has none, since it only says that the holder is alive. The

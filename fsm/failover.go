@@ -55,7 +55,7 @@ type Pin struct {
 }
 
 // Vouch says that connected nodes watch the processes of these holds. With Lost, it says that they no
-// longer do, and the holds' Failover starts again. Vouch skips holds that have ended or are fresh.
+// longer do, and the holds' Failover starts again. Vouch skips holds that have ended, are fresh or have an [Unsure].
 type Vouch struct {
 	Fences []Fence
 	Lost   bool
@@ -226,7 +226,7 @@ func (m *Machine) makeRoom(a *Acquire, locks []string) {
 func (m *Machine) vouch(c Vouch) Result {
 	for _, f := range c.Fences {
 		switch cl := m.unrenewed[f]; {
-		case cl == nil:
+		case cl == nil, cl.hold.Unsure() != "":
 		case !c.Lost:
 			m.setContact(cl, ContactWatched, 0)
 		case cl.hold.Contact == ContactWatched:
@@ -245,7 +245,7 @@ func (m *Machine) reclaim(c Reclaim) Result {
 	}
 	for _, h := range m.unrenewedByFence() {
 		switch cl := m.unrenewed[h.Fence]; {
-		case cl == nil, m.pauses[i:i+1].Covering(h.Locks, h.Process.Host) == nil: // it may have ended with an earlier hold
+		case cl == nil, m.sites.Covering(m.pauses[i:i+1], h.Locks, h.Process.Origin()) == nil: // it may have ended with an earlier hold
 		case h.Contact == ContactUnwanted:
 			m.setContact(cl, ContactWanted, h.headStart())
 		case h.Contact == ContactForfeit:

@@ -28,6 +28,7 @@ import (
 // Format 8 adds the tagged fields from tag 16 on.
 // It also adds the failover of parts, Terms.OwnSeal and [Settle].
 // And it adds [NoteOutside] and stranded holds.
+// And it adds [Unsure], and [Sites], by which a drain covers containers.
 const LatestFormat = 8
 
 // formatLateTags is the first format with the tags from firstLateTag on.
@@ -88,6 +89,8 @@ func FormatOf(c Command) uint64 {
 		return FormatHosts
 	}
 	switch kindOf(c) {
+	case kindUnsure:
+		return formatUnsure
 	case kindSettle:
 		return formatSettle
 	case kindNoteOutside:
@@ -191,6 +194,9 @@ func (m *Machine) useFormat(c UseFormat) Result {
 	m.syncClock()
 	if before < formatParts && m.format >= formatParts {
 		m.beginPartFailovers()
+	}
+	if before < formatSites {
+		m.updateSites()
 	}
 	if c.Format >= formatAmounts {
 		m.grantPassers()

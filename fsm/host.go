@@ -30,7 +30,7 @@ func (s HostState) String() string {
 	return word(int(s), "connected", "pidstatd", "unwatched", "silent")
 }
 
-// Host is the leader's record of an origin. The table only stores it, and never changes it.
+// Host is the leader's record of an origin. The table never changes it, and reads it only for [Sites].
 type Host struct {
 	Origin
 	State HostState
@@ -101,13 +101,15 @@ func (NoteHosts) isCommand() {}
 func (Forget) isCommand()    {}
 
 func (m *Machine) noteHosts(c NoteHosts) Result {
-	list := slices.Clone(m.records)
+	list, renamed := slices.Clone(m.records), false
 	for _, o := range c.Drop {
 		if i, ok := list.search(o); ok {
+			renamed = renamed || list[i].Below
 			list = slices.Delete(list, i, i+1)
 		}
 	}
 	for _, h := range c.Set {
+		renamed = renamed || !slices.Equal(list.Find(h.Origin).siteNames(), h.siteNames())
 		if i, ok := list.search(h.Origin); ok {
 			list[i] = &h
 		} else if len(list) < MaxHosts {
@@ -115,6 +117,9 @@ func (m *Machine) noteHosts(c NoteHosts) Result {
 		}
 	}
 	m.records = list
+	if renamed {
+		m.updateSites()
+	}
 	return Result{}
 }
 
@@ -248,4 +253,5 @@ func (r *reader) records(m *Machine) {
 			m.records = append(m.records, new(r.host()))
 		}
 	}
+	m.sites = m.findSites()
 }

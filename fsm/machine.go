@@ -95,6 +95,7 @@ type Machine struct {
 	pauses    Pauses
 	histories histories
 	records   Hosts
+	sites     Sites // follows from records and format
 	pools     Pools
 	arrivals  arrivals
 	origins   map[Origin]originClaims
@@ -261,6 +262,8 @@ func (m *Machine) execute(ask Ask, c Command) Result {
 		m.hangUp(c)
 	case NoteTies:
 		m.noteTies(c)
+	case Unsure:
+		m.unsure(c)
 	case Settle:
 		m.settle(c)
 	case Reserve:

@@ -30,7 +30,7 @@ type Scope uint8
 const (
 	ScopePrefix Scope = iota // all locks whose names begin with this name; "" means all locks
 	ScopeLock                // one lock
-	ScopeHost                // all requests of processes on this host; the name has no upper-case ASCII letters
+	ScopeHost                // all requests of processes on this host and in its containers; the name has no upper-case ASCII letters
 )
 
 func (s Scope) String() string { return word(int(s), "prefix", "lock", "host") }
@@ -140,8 +140,6 @@ func (p Pauses) Covering(locks []string, host string) (found []int) {
 	return found
 }
 
-func (p Pauses) drains(host string) bool { return p.Covering(nil, host) != nil }
-
 // Pauses returns the pauses that are in effect.
 func (m *Machine) Pauses() Pauses { return m.pauses }
 
@@ -151,7 +149,7 @@ func (m *Machine) paused(name string) bool {
 }
 
 // drained reports whether the host of this process is drained.
-func (m *Machine) drained(p Process) bool { return len(m.pauses) > 0 && m.pauses.drains(p.Host) }
+func (m *Machine) drained(p Process) bool { return m.sites.drains(m.pauses, p.Origin()) }
 
 // pauseOwner returns OwnerSettling, OwnerDrained or OwnerPaused if a pause applies to a request.
 // Otherwise it returns "".
@@ -182,9 +180,7 @@ func (m *Machine) pause(c Pause) Result {
 		return refused(fmt.Sprintf("cannot pause: %d prefixes are paused already; resume some first", maxPrefixes))
 	}
 	m.pauses = slices.Concat(m.pauses[:i], Pauses{{Pause: c, Since: m.now}}, m.pauses[i:])
-	drained := m.waitersUnder(m.pauses[i:i+1], func(c *claim) bool { return m.drained(c.wait.Request.Process) })
-	m.passOverParts(drained...)
-	m.passOver(slices.DeleteFunc(drained, func(c *claim) bool { return c.aside })...)
+	m.beginDrain(m.originsUnder(m.pauses[i : i+1]))
 	m.grantWaiters()
 	return Result{}
 }
@@ -196,8 +192,7 @@ func (m *Machine) unpause(c Unpause) Result {
 	}
 	ended := m.pauses[i : i+1]
 	m.pauses = slices.Concat(m.pauses[:i], m.pauses[i+1:])
-	m.requeue(m.waitersUnder(ended, func(c *claim) bool { return c.aside && !m.belongsAside(c.wait) })...)
-	m.requeueParts(m.returningParts(m.waitersUnder(ended, func(c *claim) bool { return c.absent })...))
+	m.endDrain(m.originsUnder(ended))
 	for _, l := range m.queuesUnder(c) {
 		m.markDirty(l)
 	}
@@ -205,13 +200,30 @@ func (m *Machine) unpause(c Unpause) Result {
 	return Result{}
 }
 
-// waitersUnder is like waiters, but looks only at the hosts that one pause drains.
-func (m *Machine) waitersUnder(one Pauses, pick func(*claim) bool) []*claim {
+// originsUnder returns the origins that one pause drains.
+func (m *Machine) originsUnder(one Pauses) []Origin {
 	if one[0].Scope != ScopeHost {
 		return nil
 	}
-	list := m.claimsFrom(m.FindOrigins(func(o Origin) bool { return one.drains(o.Host) }))
-	return slices.DeleteFunc(list, func(c *claim) bool { return c.wait == nil || !pick(c) })
+	return m.FindOrigins(func(o Origin) bool { return m.sites.drains(one, o) })
+}
+
+// beginDrain passes over the waiters of origins that are drained now. The caller must call grantWaiters.
+func (m *Machine) beginDrain(origins []Origin) {
+	drained := m.waitersFrom(origins, func(*claim) bool { return true })
+	m.passOverParts(drained...)
+	m.passOver(slices.DeleteFunc(drained, func(c *claim) bool { return c.aside })...)
+}
+
+// endDrain is the reverse of beginDrain, for the waiters that nothing else keeps aside.
+func (m *Machine) endDrain(origins []Origin) {
+	m.requeue(m.waitersFrom(origins, func(c *claim) bool { return c.aside && !m.belongsAside(c.wait) })...)
+	m.requeueParts(m.returningParts(m.waitersFrom(origins, func(c *claim) bool { return c.absent })...))
+}
+
+// waitersFrom is like waiters, but looks only at some origins.
+func (m *Machine) waitersFrom(origins []Origin, pick func(*claim) bool) []*claim {
+	return slices.DeleteFunc(m.claimsFrom(origins), func(c *claim) bool { return c.wait == nil || !pick(c) })
 }
 
 // queuesUnder returns the locks whose queues a pause of names has stopped, sorted.

@@ -29,6 +29,7 @@ import (
 //	outside [TEXT] owner=O fence=N turn=N
 //	renew owner=O fence=N [attach] [turn=N] [pinned]
 //	vouch fences=N,... [lost]
+//	unsure fence=N host=H pid=N [why]
 //	reprieve
 //	settle [fence=N]
 //	find
@@ -275,6 +276,8 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 		p.Command = Move{Owner: owner, Fence: fence, Process: a.process()}
 	case "outside":
 		p.Command = NoteOutside{Owner: owner, Fence: fence, Turn: a.number("turn"), Text: a.word(0)}
+	case "unsure":
+		p.Command = Unsure{Fence: fence, Process: a.process(), Text: map[bool]string{true: "why"}[a.has("why")]}
 	case "keptby":
 		p.Command = KeptBy{Owner: owner, Fence: fence, Text: a.word(0)}
 	case "renew":

@@ -41,6 +41,7 @@ type Snapshot struct {
 	orders      orders
 	pauses      Pauses
 	records     Hosts
+	sites       Sites
 	pools       Pools
 	arrivals    arrivals
 	histories   []*history // in no order
@@ -78,6 +79,7 @@ func (m *Machine) Snapshot() *Snapshot {
 		orders:      m.orders.clone(),
 		pauses:      m.pauses,
 		records:     m.records,
+		sites:       m.sites,
 		pools:       m.pools,
 		arrivals:    m.arrivals,
 		histories:   m.histories.unsorted(),

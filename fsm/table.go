@@ -12,6 +12,7 @@ type Table struct {
 	Format  uint64 // the format that the cluster uses
 	Pauses  Pauses
 	Hosts   Hosts
+	Sites   Sites
 	Pools   Pools
 	Settled Millis // see [Machine.Settled]
 
@@ -31,11 +32,11 @@ func (t Table) Sort() {
 // Table returns the snapshot's holds and waiters. It sets Table.Now to now, which may be later than
 // the time of the snapshot. Callers count ages and remaining times from Table.Now.
 func (s *Snapshot) Table(now Millis) Table {
-	t := Table{Now: now, Holds: s.Holds(), Waits: s.Waits(), Away: make(map[Ticket]bool), Format: s.format, Pauses: s.pauses, Hosts: s.records, Pools: s.pools, Settled: s.settled}
+	t := Table{Now: now, Holds: s.Holds(), Waits: s.Waits(), Away: make(map[Ticket]bool), Format: s.format, Pauses: s.pauses, Hosts: s.records, Sites: s.sites, Pools: s.pools, Settled: s.settled}
 	t.Clock, t.Deadlocks = s.clock, s.deadlocks
 	slices.SortFunc(t.Waits, waitsByRank)
 	for _, w := range t.Waits {
-		if s.Away(w.Ask.Node) || s.pauses.drains(w.Request.Process.Host) && !w.Request.Wants().Pass.inner() {
+		if s.Away(w.Ask.Node) || s.sites.drains(s.pauses, w.Request.Process.Origin()) && !w.Request.Wants().Pass.inner() {
 			t.Away[w.Ticket] = true
 		}
 	}
@@ -45,7 +46,7 @@ func (s *Snapshot) Table(now Millis) Table {
 // Around is like [Snapshot.Table], but has only the claims of these origins, and the other claims on
 // their locks. Its cost does not grow with the rest of the table.
 func (m *Machine) Around(origins []Origin, now Millis) Table {
-	t := Table{Now: now, Away: make(map[Ticket]bool), Format: m.format, Pauses: m.pauses, Hosts: m.records, Pools: m.pools, Settled: m.settled}
+	t := Table{Now: now, Away: make(map[Ticket]bool), Format: m.format, Pauses: m.pauses, Hosts: m.records, Sites: m.sites, Pools: m.pools, Settled: m.settled}
 	t.Clock, t.Deadlocks = m.clock, m.Deadlocks()
 	seen := make(map[*lock]bool)
 	for _, c := range m.claimsFrom(origins) {

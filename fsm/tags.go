@@ -26,6 +26,7 @@ func (d *Detail) tagged(t *tags) {
 	t.exit(11, &d.Exit)
 	t.number(12, (*uint64)(&d.ReturnBy))
 	t.flag(13, &d.Tied)
+	t.text(16, &d.Unsure, MaxKeptBy)
 	t.seal(20, &d.OwnSeal)
 	t.text(32, &d.Outside, MaxKeptBy)
 	t.number(33, &d.OutsideTurn)

@@ -50,6 +50,7 @@ type Detail struct {
 
 	ReturnBy Millis `json:",omitempty"` // see [Hold.ReturnBy]; needs format 7
 	Tied     bool   `json:",omitempty"` // see [NoteTies]
+	Unsure   string `json:",omitempty"` // see [Hold.Unsure]; needs format 8
 
 	// These fields need format 8: see [NoteOutside].
 	Outside     string `json:",omitempty"`

@@ -37,10 +37,11 @@ func (h *Hold) setPin(p Pin, by string) {
 	h.setTrouble(trouble{h.Orphaned(), h.KeptBy(), h.Due(), by})
 }
 
-// forgetDeath clears Orphaned, KeptBy, ReturnBy and Stranded.
+// forgetDeath clears Orphaned, KeptBy, ReturnBy, Unsure and Stranded.
 func (h *Hold) forgetDeath() {
 	h.setTrouble(trouble{due: h.Due(), pinnedBy: h.PinnedBy()})
 	h.setReturnBy(0)
+	h.setUnsure("")
 	h.setStranded(false)
 }
 

@@ -129,6 +129,23 @@ func (t *twin) makeRoom(a Acquire, locks []string) {
 }
 
 // spare applies a Vouch or a Reprieve.
+func (t *twin) unsure(c Unsure) Result {
+	if t.format < 8 {
+		return Result{Code: Refused}
+	}
+	h := t.hold(c.Fence)
+	if h == nil || !h.Autounlock || h.Process != c.Process {
+		return Result{}
+	}
+	ends := c.Text == "" && h.Unsure() != ""
+	if ends && h.Contact != ContactFresh || c.Text != "" && h.Contact == ContactWatched {
+		h.Contact, h.Renewed = ContactFresh, t.now
+		h.setDue(0)
+	}
+	h.setUnsure(c.Text)
+	return Result{}
+}
+
 func (t *twin) spare(c Command) Result {
 	if t.format < 6 {
 		return Result{Code: Refused}
@@ -139,7 +156,7 @@ func (t *twin) spare(c Command) Result {
 		case h.Contact == ContactFresh:
 		case !vouches && h.Contact != ContactWatched:
 			t.markLate(h)
-		case !slices.Contains(v.Fences, h.Fence):
+		case !slices.Contains(v.Fences, h.Fence), h.Unsure() != "":
 		case !v.Lost:
 			h.Contact = ContactWatched
 			h.setDue(0)

@@ -349,7 +349,7 @@ func (t *twin) dropHolder(h *Hold, exit Exit) {
 		t.supersede(h.Ask, holdEvent(*h))
 	}
 	h.detach()
-	d.ReturnBy = 0
+	d.ReturnBy, d.Unsure = 0, ""
 	d.Reserved, d.Awaited, d.Exit, h.Detail = true, false, exit, &d
 	if !d.Guests {
 		h.Process = Process{}

@@ -21,6 +21,8 @@ func (s *script) addOutages(c Command) Command {
 		case s.next(6) == 0:
 			h := s.table.Hold(c.Fences[0])
 			return Forget{Origins: []Origin{h.Process.Origin()}, Fence: h.Fence, Wait: s.next(4) != 0}
+		case s.table.format >= formatUnsure && s.next(2) == 0:
+			return Unsure{c.Fences[0], s.table.Hold(c.Fences[0]).Process, [...]string{"", "why", "why"}[s.next(3)]}
 		case len(pauses) > 0:
 			return Reclaim{pauses[0].Scope, pauses[0].Name}
 		}

@@ -101,6 +101,8 @@ func (t *twin) run(ask Ask, c Command) Result {
 		return t.outageCommand(ask, c)
 	case Settle:
 		return t.holdBack(c)
+	case Unsure:
+		return t.unsure(c)
 	case Vouch, Reprieve:
 		return t.spare(c)
 	case SetSlots, Reserve, Unreserve:

@@ -69,6 +69,11 @@ func (b Boot) InContainer() bool { return b.Namespace() != "" && !b.OnHost() }
 // SameKernel reports whether both are known to be of one boot, in whichever namespaces.
 func (b Boot) SameKernel(other Boot) bool { return b.id != "" && b.id == other.id }
 
+// SharesPids reports whether both are of one boot, and of the same container or of none.
+func (b Boot) SharesPids(other Boot) bool {
+	return b.SameKernel(other) && (b == other || !b.InContainer() && !other.InContainer())
+}
+
 // Short names the boot for people. The whole id stays hidden, because it proves that a request comes
 // from the host.
 func (b Boot) Short() string {

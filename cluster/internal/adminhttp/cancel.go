@@ -34,7 +34,7 @@ func (p *webPort) cancelWaiters(w http.ResponseWriter, r *http.Request) {
 	var waits []*fsm.Wait
 	chosen, v := []api.Waiter{}, view.Of(t)
 	for i, wait := range t.Waits {
-		if selects(req, &wait.Request) {
+		if selects(req, &wait.Request, t.Sites) {
 			waits, chosen = append(waits, wait), append(chosen, v.Waiter(i))
 		}
 	}
@@ -82,13 +82,13 @@ func readCancel(r *http.Request) (req api.CancelRequest, code int, err error) {
 	return req, http.StatusBadRequest, cmp.Or(fsm.Validate(fsm.Break{Locks: req.Locks}), fsm.Validate(fsm.Cancel{By: req.By}))
 }
 
-func selects(req api.CancelRequest, a *fsm.Acquire) bool {
+func selects(req api.CancelRequest, a *fsm.Acquire, sites fsm.Sites) bool {
 	named := func(lock string) bool {
 		return slices.Contains(req.Locks, lock) || req.Prefix != "" && strings.HasPrefix(lock, req.Prefix)
 	}
 	return slices.ContainsFunc(a.Locks, named) &&
 		(req.User == "" || req.User == a.Owner || req.User == access.UserOf(a.Owner)) &&
-		(req.Host == "" || fsm.MeansHost(req.Host, a.Process.Host))
+		(req.Host == "" || sites.Means(req.Host, a.Process.Origin()))
 }
 
 // drop cancels waiters, and returns those that still waited. It begins at the end of the queues, so that one

@@ -5,6 +5,7 @@ import (
 	"net"
 	"regexp"
 
+	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -39,6 +40,13 @@ func (s *session) addBoot(q *transport.Request) {
 			q.Boot = ident.ParseBoot(boot).Named().String()
 		}
 	}
+}
+
+// maySee reports whether a client of the given boot may look for a holder by its pid. The client compares only
+// host names, so it would report the death of any holder that has its name, but runs in another container or boot.
+func maySee(boot string, holder fsm.Process) bool {
+	own, its := ident.ParseBoot(boot), ident.ParseBoot(holder.Boot)
+	return its.IsZero() || own.IsZero() && !its.InContainer() || own.SharesPids(its)
 }
 
 // clientHost names the host that the connection comes from.

@@ -69,7 +69,9 @@ func (s *session) lockUntil(q *transport.Request, end time.Time) bool {
 		return s.refuse(fault(err))
 	}
 	for _, c := range res.Checks {
-		s.out = transport.AppendCheck(s.out, c.Lock, c.Process.Host, c.Process.PID)
+		if maySee(q.Boot, c.Process) {
+			s.out = transport.AppendCheck(s.out, c.Lock, c.Process.Host, c.Process.PID)
+		}
 	}
 	switch res.Code {
 	case fsm.Granted:

@@ -24,7 +24,7 @@ func (s *Store) Apply(m *fsm.Machine, index uint64, appended time.Time, e fsm.En
 	s.now = fsm.Moment{Table: m.Now(), Unix: fsm.Millis(now)}
 	s.open.To.Index = index
 	for i := range o.Events {
-		s.addEvent(&o.Events[i], now)
+		s.addEvent(&o.Events[i], m.Sites(), now)
 	}
 	for _, n := range o.Notes {
 		s.addNote(n, now)
@@ -48,13 +48,13 @@ func (s *Store) Skip(m *fsm.Machine, index uint64) {
 	s.replaceOpen(newBlock(Position{Epoch: m.Counts().Floor, Index: index + 1}, now))
 }
 
-func (s *Store) addEvent(e *fsm.Event, now int64) {
+func (s *Store) addEvent(e *fsm.Event, sites fsm.Sites, now int64) {
 	isNew := now >= s.started // an earlier process has counted the entries of a replay
 	switch {
 	case e.Kind == fsm.EventGranted && isNew:
 		s.waits.add(int64(e.Hold.Waited))
 	case e.Kind == fsm.EventReleased:
-		r := holdRecord(e.Hold, s.now)
+		r := holdRecord(e.Hold, sites, s.now)
 		if r.Cause, r.By, r.Exit, r.Count = e.Cause, e.By, e.Exit, e.Count; isNew {
 			s.holds.add(r.Ended - r.Began)
 		}
@@ -65,6 +65,7 @@ func (s *Store) addEvent(e *fsm.Event, now int64) {
 		r := Record{
 			Kind: Wait, Locks: e.Locks, Began: now - int64(e.Wait.Waited(s.now)), Ended: now, Mode: e.Mode, Cause: e.Cause, By: e.By,
 			Owner: e.Owner, Host: e.Process.Host, PID: e.Process.PID, Command: e.Wait.Request.Command, Reason: e.Wait.Request.Wants().Reason,
+			On: sites.HostOf(e.Process.Origin()),
 		}
 		if e.Cause == fsm.CauseUnfit {
 			r.Reason, r.By = e.By, ""
@@ -77,7 +78,7 @@ func (s *Store) addEvent(e *fsm.Event, now int64) {
 	}
 }
 
-func holdRecord(h *fsm.Hold, now fsm.Moment) Record {
+func holdRecord(h *fsm.Hold, sites fsm.Sites, now fsm.Moment) Record {
 	began := int64(h.Began.Unix)
 	if began == 0 && h.Run != nil { // it was granted in an earlier format
 		began = int64(h.Run.At.Unix)
@@ -87,7 +88,7 @@ func holdRecord(h *fsm.Hold, now fsm.Moment) Record {
 	return Record{
 		Locks: h.Locks, Began: min(began, int64(now.Unix)), Ended: int64(now.Unix), Waited: int64(h.Waited),
 		Fence: h.Fence, Mode: h.ShownMode(), Slots: d.Numbers, Takes: d.Takes, Reserved: d.Reserved && !h.Lingers(), Under: h.Under(),
-		Owner: h.Owner, Host: h.Process.Host, PID: h.Process.PID, Command: h.Command, Reason: d.Reason,
+		Owner: h.Owner, Host: h.Process.Host, PID: h.Process.PID, Command: h.Command, Reason: d.Reason, On: sites.HostOf(h.Process.Origin()),
 	}
 }
 

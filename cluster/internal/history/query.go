@@ -138,7 +138,7 @@ func (q *Query) wantsTime(began, ended int64) bool {
 
 // wants checks all conditions but the locks.
 func (q *Query) wants(r *Record) bool {
-	if !q.wantsTime(r.Began, r.Ended) || len(q.Host) > 0 && !fsm.MeansHost(string(q.Host), r.Host) {
+	if !q.wantsTime(r.Began, r.Ended) || len(q.Host) > 0 && !fsm.MeansHost(string(q.Host), r.Host) && !fsm.MeansHost(string(q.Host), r.On) {
 		return false
 	}
 	by := r.By

@@ -63,7 +63,9 @@ func (r Reader) running(ctx context.Context, q Query) (p Page, err error) {
 	var table *fsm.Snapshot
 	var head Position
 	var last fsm.Moment
+	var sites fsm.Sites
 	r.Table(func(m *fsm.Machine) {
+		sites = m.Sites()
 		if head, last = r.Store.head(); q.isForOneLock() {
 			holds, p.Present = m.Holders(string(q.Lock)), presentOf(m, string(q.Lock))
 		} else if !q.Distinct {
@@ -96,7 +98,7 @@ func (r Reader) running(ctx context.Context, q Query) (p Page, err error) {
 	}
 	for _, h := range holds {
 		if q.wantsHold(h) {
-			v := holdRecord(h, last)
+			v := holdRecord(h, sites, last)
 			if len(h.Locks) == 1 {
 				v.Count = p.Slots
 			}

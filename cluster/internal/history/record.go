@@ -61,6 +61,8 @@ type Record struct {
 	Exit         fsm.Exit
 
 	Owner, Host, Command, Reason, By string
+
+	On string // see fsm.Sites.HostOf
 }
 
 // IsHold reports whether r is a hold, ended or not.
@@ -109,11 +111,14 @@ func appendRecord(b []byte, at Position, r *Record) []byte {
 		b = binary.AppendUvarint(b, uint64(n))
 	}
 	b = appendTexts(b, r.Owner, r.Host, r.Command, r.Reason, r.By)
-	if len(r.Takes) > 0 {
+	if len(r.Takes) > 0 || r.On != "" {
 		b = binary.AppendUvarint(b, uint64(len(r.Takes)))
 		for _, n := range r.Takes {
 			b = binary.AppendUvarint(b, uint64(n))
 		}
+	}
+	if r.On != "" {
+		b = appendTexts(b, r.On)
 	}
 	binary.LittleEndian.PutUint32(b[start:], uint32(len(b)-start))
 	return b
@@ -180,6 +185,9 @@ func (e encoded) decode() (r Record, at Position, err error) {
 		for range d.count() {
 			r.Takes = append(r.Takes, uint32(d.number()))
 		}
+	}
+	if len(d.rest) > 0 {
+		r.On = text()
 	}
 	return r, at, d.err
 }

@@ -37,7 +37,9 @@ type watchedProcess struct {
 	tickets   map[fsm.Ticket]struct{}
 	dead      bool
 	reporting bool
-	unsure    bool // the first lookup in another pid namespace has failed; see Watch.locateAgain
+	doubt     string // why this node cannot tell whether the process lives, or ""
+	telling   bool   // see Watch.tellDoubt
+	relocated bool   // the first lookup in another pid namespace has failed; see Watch.locateAgain
 
 	// reported has the holds that are in an unanswered report. [Watch.Pending] returns only these
 	// holds. The process's other holds may have anchors, and must then stay held.
@@ -59,6 +61,9 @@ type watchedProcess struct {
 // The lookup can come too late. Suppose that a holder ends while the node is down, and a new
 // process gets its pid. After the restart, Watch attributes the hold to the new process. Such a
 // hold may last too long, but never ends too early.
+//
+// If Watch cannot tell whether a holder lives, it ends nothing, and tells the table why (doubt.go). The leader
+// then does not vouch for the hold.
 type Watch struct {
 	Config
 	place Place
@@ -70,6 +75,7 @@ type Watch struct {
 	fences       map[fsm.Fence]*watchedProcess
 	tickets      map[fsm.Ticket]*watchedProcess
 	renewed      map[fsm.Fence]bool                 // holds that may have changed their process since the last call of Known
+	told         map[fsm.Fence]string               // the doubts that the table has; no text is empty
 	unidentified int                                // counts failed identifications, to give each a unique key
 	anchors      map[fsm.Fence]map[*anchor]struct{} // no inner map is empty
 	endedAnchors []*anchor                          // anchors whose holds have ended; unlock calls their over functions
@@ -78,6 +84,7 @@ type Watch struct {
 // Config is what a Watch needs from its node.
 type Config struct {
 	Log     hclog.Logger
+	Node    string          // its name
 	Context context.Context // reports are retried until it ends
 	Run     func(func())    // starts a goroutine, which ends soon after Context
 	Boot    string          // replaces Place.Boot, if it is not empty
@@ -89,6 +96,9 @@ type Config struct {
 	Report func(context.Context, fsm.ProcessGone) error
 	// Kept, if not nil, tells the cluster that only an anchor keeps a hold.
 	Kept func(context.Context, fsm.KeptBy)
+	// Unsure, if not nil, tells the cluster whether this node can tell that a holder lives. It returns nil
+	// when the table has the text.
+	Unsure func(context.Context, fsm.Unsure) error
 }
 
 // New makes a Watch that watches nothing yet: see [Watch.Start]. hosts are the names of this host.
@@ -102,6 +112,7 @@ func New(c Config, hosts ...string) *Watch {
 		dead:    make(map[*watchedProcess]struct{}),
 		fences:  make(map[fsm.Fence]*watchedProcess),
 		tickets: make(map[fsm.Ticket]*watchedProcess),
+		told:    make(map[fsm.Fence]string),
 		renewed: make(map[fsm.Fence]bool),
 		anchors: make(map[fsm.Fence]map[*anchor]struct{}),
 	}
@@ -160,7 +171,7 @@ func (l *Watch) Note(events []fsm.Event) {
 		switch e.Kind {
 		case fsm.EventQueued:
 			if mine {
-				l.addTicket(e.Process, e.Ticket)
+				l.addTicket(e.Process, e.Ticket, false)
 			}
 		case fsm.EventGranted:
 			if w := l.tickets[e.Ticket]; mine && w != nil && w.matches(e.Process) && l.fences[e.Fence] == nil {
@@ -168,17 +179,17 @@ func (l *Watch) Note(events []fsm.Event) {
 				// another process may have reused it.
 				l.giveFence(w, e.Fence)
 			} else if mine {
-				l.addFence(e.Process, e.Fence)
+				l.addFence(e.Process, e.Fence, false)
 			}
 			l.dropTicket(e.Ticket)
 		case fsm.EventRenewed:
 			l.dropFence(e.Fence)
 			l.dropTicket(e.Ticket)
 			if mine && e.Fence != 0 {
-				l.addFence(e.Process, e.Fence)
+				l.addFence(e.Process, e.Fence, false)
 				l.renewed[e.Fence] = true
 			} else if mine {
-				l.addTicket(e.Process, e.Ticket)
+				l.addTicket(e.Process, e.Ticket, false)
 			}
 		case fsm.EventReleased, fsm.EventSuspended:
 			l.endFence(e.Fence)
@@ -240,11 +251,13 @@ func (l *Watch) Adopt(list []Hold, fences []fsm.Fence, tickets []fsm.Ticket) {
 		if c.Fence != 0 {
 			held[c.Fence] = true
 			if !l.renewed[c.Fence] { // otherwise list may name the former process
-				l.addFence(c.Process, c.Fence)
+				l.addFence(c.Process, c.Fence, true)
+				l.noteTold(c.Fence, c.Unsure)
+				l.tellDoubt(l.fences[c.Fence])
 			}
 		} else {
 			queued[c.Ticket] = true
-			l.addTicket(c.Process, c.Ticket)
+			l.addTicket(c.Process, c.Ticket, true)
 		}
 	}
 	for _, f := range fences {
@@ -259,30 +272,31 @@ func (l *Watch) Adopt(list []Hold, fences []fsm.Fence, tickets []fsm.Ticket) {
 	}
 }
 
-func (l *Watch) addFence(p fsm.Process, f fsm.Fence) {
+func (l *Watch) addFence(p fsm.Process, f fsm.Fence, late bool) {
 	if w := l.fences[f]; w != nil {
 		if w.matches(p) {
 			return
 		}
 		l.dropFence(f)
 	}
-	l.giveFence(l.find(p), f)
+	l.giveFence(l.find(p, late), f)
 }
 
 func (l *Watch) giveFence(w *watchedProcess, f fsm.Fence) {
 	l.fences[f] = w
 	w.fences[f] = struct{}{}
 	l.report(w)
+	l.tellDoubt(w)
 }
 
-func (l *Watch) addTicket(p fsm.Process, t fsm.Ticket) {
+func (l *Watch) addTicket(p fsm.Process, t fsm.Ticket, late bool) {
 	if w := l.tickets[t]; w != nil {
 		if w.matches(p) {
 			return
 		}
 		l.dropTicket(t)
 	}
-	w := l.find(p)
+	w := l.find(p, late)
 	l.tickets[t] = w
 	w.tickets[t] = struct{}{}
 	l.report(w)
@@ -298,8 +312,8 @@ func (w *watchedProcess) matches(p fsm.Process) bool {
 }
 
 // find looks up which process has p's pid now, and returns its watchedProcess. If the process is
-// new, find begins to watch it.
-func (l *Watch) find(p fsm.Process) *watchedProcess {
+// new, find begins to watch it. See [Watch.watch] for late.
+func (l *Watch) find(p fsm.Process, late bool) *watchedProcess {
 	key, inner, err := l.identify(p)
 	dead := errors.Is(err, pidprobe.ErrDead)
 	if err != nil && !dead {
@@ -319,10 +333,11 @@ func (l *Watch) find(p fsm.Process) *watchedProcess {
 			l.markDead(w)
 		} else if inner.PID != 0 && err != nil {
 			l.Log.Warn("cannot watch a process of another pid namespace yet; will retry. Its locks may stay held after it ends", "process", p, "error", err)
-			w.unsure = true
+			w.relocated = true
+			l.setDoubt(w, err)
 			l.locateAgain(w, false)
-		} else if err := l.procs.Watch(key); err != nil {
-			l.Log.Warn("cannot watch a process: its locks may stay held after it ends", "process", key, "error", err)
+		} else {
+			l.watch(w, late)
 		}
 	}
 	if w.process.Boot != p.Boot {
@@ -363,6 +378,7 @@ func (l *Watch) dropFence(f fsm.Fence) {
 	if w := l.fences[f]; w != nil {
 		delete(l.fences, f)
 		delete(l.renewed, f)
+		delete(l.told, f)
 		delete(w.fences, f)
 		delete(w.reported, f)
 		l.dropIfUnused(w)
@@ -398,7 +414,7 @@ func (l *Watch) died(key pidprobe.Process) {
 	defer l.mu.Unlock()
 	switch w := l.watched[key]; {
 	case w == nil || w.dead:
-	case w.unsure:
+	case w.relocated:
 		l.locateAgain(w, true)
 	default:
 		l.end(w)

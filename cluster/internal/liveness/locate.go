@@ -44,14 +44,13 @@ func (l *Watch) tryLocate(w *watchedProcess, ended bool) (done bool) {
 	case errors.Is(err, pidprobe.ErrDead), err == nil && ended && key == w.key: // a lookup also finds zombies
 		l.end(w)
 	case err != nil:
+		l.setDoubt(w, err)
 		return false
 	default:
 		delete(l.watched, w.key)
 		w.key = key
 		l.watched[w.key] = w
-		if err := l.procs.Watch(key); err != nil {
-			l.Log.Warn("cannot watch a process: its locks may stay held after it ends", "process", key, "error", err)
-		}
+		l.watch(w, true)
 	}
 	return true
 }

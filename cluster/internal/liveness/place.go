@@ -98,6 +98,7 @@ type Hold struct {
 	Process fsm.Process
 	Fence   fsm.Fence
 	Ticket  fsm.Ticket
+	Unsure  string `json:",omitempty"` // see fsm.Hold.Unsure
 }
 
 // HeldBy lists the holds and waiters that have autounlock, and whose process is watched at the
@@ -106,7 +107,7 @@ func HeldBy(p Place, holds []*fsm.Hold, waits []*fsm.Wait) []Hold {
 	var list []Hold
 	for _, h := range holds {
 		if h.Autounlock && p.Has(h.Process) {
-			list = append(list, Hold{Process: h.Process, Fence: h.Fence})
+			list = append(list, Hold{Process: h.Process, Fence: h.Fence, Unsure: h.Unsure()})
 		}
 	}
 	for _, w := range waits {

@@ -70,6 +70,7 @@ var works = []work{
 	{"Reserve Extend", "crowd", flat, func(c *crowd) { c.do(fsm.Reserve{Pass: c.pass}); c.do(fsm.Extend{Pass: c.pass, For: 1000}) }},
 	{"Break", "crowd", flat, func(c *crowd) { c.do(fsm.Break{Locks: []string{"licence"}, By: "root"}) }},
 	{"ProcessGone", "crowd", flat, func(c *crowd) { c.do(fsm.ProcessGone{Process: mine, Fences: []fsm.Fence{c.dir}}) }},
+	{"Unsure", "crowd", flat, func(c *crowd) { c.do(fsm.Unsure{Fence: c.dir, Process: c.Hold(c.dir).Process, Text: "why"}) }},
 	{"NoteTies", "crowd", flat, func(c *crowd) { c.do(fsm.NoteTies{Fences: []fsm.Fence{c.dir}, Tied: true}) }},
 	{"HangUp", "crowd", flat, func(c *crowd) { c.do(fsm.HangUp{Ask: c.Hold(c.dir).Ask, Grace: 1000}) }},
 	{"Renew Move KeptBy NoteOutside", "crowd", flat, func(c *crowd) {

@@ -7,8 +7,8 @@ import (
 
 // OfHost is like [OnHost], but reads the machine's indexes instead of the claims of other hosts.
 func OfHost(m *fsm.Machine, now fsm.Millis, host string) api.Locks {
-	t := fsm.Table{Now: max(now, m.Now()), Away: map[fsm.Ticket]bool{}, Hosts: m.Hosts(), Clock: m.Clock(), Deadlocks: m.Deadlocks()}
-	t.Holds, t.Waits = m.From(m.FindOrigins(func(o fsm.Origin) bool { return fsm.MeansHost(host, o.Host) }))
+	t := fsm.Table{Now: max(now, m.Now()), Away: map[fsm.Ticket]bool{}, Hosts: m.Hosts(), Sites: m.Sites(), Clock: m.Clock(), Deadlocks: m.Deadlocks()}
+	t.Holds, t.Waits = m.From(m.FindOrigins(func(o fsm.Origin) bool { return t.Sites.Means(host, o) }))
 	t.Sort()
 	v := &View{table: t, cycles: cyclesOf(t), pools: map[string]api.Pool{}, waiters: countWaiters(t.Holds, m)}
 	var l api.Locks
@@ -25,16 +25,16 @@ func OfHost(m *fsm.Machine, now fsm.Millis, host string) api.Locks {
 	return l
 }
 
-// OnHost describes the holds and waiters of one host. A suspended hold is on no host.
+// OnHost describes the holds and waiters of one host and its containers. A suspended hold is on no host.
 func OnHost(t fsm.Table, host string) (l api.Locks) {
 	v := Of(t)
 	for i, h := range t.Holds {
-		if h.Suspended == nil && fsm.MeansHost(host, h.Process.Host) {
+		if h.Suspended == nil && t.Sites.Means(host, h.Process.Origin()) {
 			l.Holds = append(l.Holds, v.Hold(i))
 		}
 	}
 	for i, w := range t.Waits {
-		if fsm.MeansHost(host, w.Request.Process.Host) {
+		if t.Sites.Means(host, w.Request.Process.Origin()) {
 			l.Waiters = append(l.Waiters, v.Waiter(i))
 		}
 	}
