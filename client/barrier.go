@@ -29,7 +29,10 @@ var errUnasked = errors.New("cannot ask the cluster (try lockctl status)")
 //
 // It watches the processes of this host itself, and asks the cluster about the others. If no node has
 // found a process, it also asks the pidstatd of that host. A process counts as ended only on evidence:
-// while nobody can answer for it, the Barrier waits.
+// while nobody can answer for it, the Barrier waits. A process that starts after the call of Wait is never
+// taken for the one that had its pid.
+//
+// In a container, "localhost" means the container. Its host name also means the host, if the cluster knows one.
 type Barrier struct {
 	Processes []Process
 	Any       bool   // open when one process has ended, instead of all
@@ -98,6 +101,7 @@ type awaited struct {
 	// another boot or pid namespace.
 	found      bool
 	stopDirect context.CancelFunc // nil until the host is asked
+	shared     *sharedName        // nil unless the name may mean both this container and its host
 }
 
 type processNews struct {
@@ -111,7 +115,7 @@ func (b Barrier) begin(ctx context.Context) (*barrierWait, error) {
 		Barrier: b, news: make(chan processNews, 64),
 		left: make(map[Process]*awaited), unsure: make(map[Process]time.Time), doubted: make(map[string]bool),
 	}
-	probe := &pidprobe.Client{Port: b.PidstatPort}
+	probe := &pidprobe.Client{Port: b.PidstatPort, Since: time.Now()}
 	for _, p := range b.Processes {
 		if p.PID < 1 {
 			return nil, fmt.Errorf("%.300q: %w", p, pidprobe.ErrPID)
@@ -144,22 +148,29 @@ func (w *barrierWait) send(ctx context.Context, n processNews) {
 
 func (w *barrierWait) startAskers(ctx context.Context) {
 	var remote []Process
-	for p := range w.left {
-		if w.PidstatPort != 0 || w.direct.probe.Local(p.Host) {
+	shared := make(map[Process]bool)
+	for p, a := range w.left {
+		local := w.direct.probe.Local(p.Host)
+		if local && w.PidstatPort == 0 && mayShareName(p.Host) {
+			a.shared, shared[p] = new(sharedName), true
+		}
+		if local || w.PidstatPort != 0 {
 			w.askHost(ctx, p)
-		} else {
+		}
+		if !local && w.PidstatPort == 0 || shared[p] {
 			remote = append(remote, p)
 		}
 	}
 	if len(remote) > 0 {
-		w.askers.Go(func() { w.askCluster(ctx, remote) })
+		w.askers.Go(func() { w.askCluster(ctx, remote, shared) })
 	}
 }
 
 // askCluster sends the cluster's news about some processes, through all outages.
-func (w *barrierWait) askCluster(ctx context.Context, list []Process) {
+func (w *barrierWait) askCluster(ctx context.Context, list []Process, shared map[Process]bool) {
 	var pauses seek.Backoff
 	watch := newProcessWatch(list, func(p Process, s ProcessStatus) { w.send(ctx, processNews{Process: p, ProcessStatus: s}) })
+	watch.began, watch.onlyOutside = w.direct.probe.Since, shared
 	var c *Client
 	for ctx.Err() == nil {
 		var err error
@@ -196,6 +207,9 @@ func (w *barrierWait) note(ctx context.Context, n processNews) error {
 	switch {
 	case a == nil, n.direct && a.found:
 		return nil
+	case a.shared != nil:
+		w.noteShared(n, a)
+		return nil
 	case n.Verdict == pidprobe.Dead:
 		w.end(p)
 		return nil
@@ -211,10 +225,17 @@ func (w *barrierWait) note(ctx context.Context, n processNews) error {
 	if !errors.Is(n.Doubt, pidprobe.ErrNoHost) && !errors.Is(n.Doubt, ErrNoNode) && !errors.Is(n.Doubt, errUnasked) {
 		a.hostExists = true
 	}
-	switch _, unsure := w.unsure[p]; {
-	case !a.hostExists && a.direct.Doubt != nil && (a.cluster.Doubt != nil || w.PidstatPort != 0):
+	if !a.hostExists && a.direct.Doubt != nil && (a.cluster.Doubt != nil || w.PidstatPort != 0) {
 		return a.direct.Doubt
-	case a.cluster.Verdict == pidprobe.Alive || a.direct.Verdict == pidprobe.Alive:
+	}
+	w.setAlive(p, a.cluster.Verdict == pidprobe.Alive || a.direct.Verdict == pidprobe.Alive)
+	return nil
+}
+
+// setAlive notes whether somebody answers for a process.
+func (w *barrierWait) setAlive(p Process, alive bool) {
+	switch _, unsure := w.unsure[p]; {
+	case alive:
 		delete(w.unsure, p)
 		if unsure && w.Alive != nil {
 			w.Alive(p)
@@ -222,7 +243,6 @@ func (w *barrierWait) note(ctx context.Context, n processNews) error {
 	case !unsure:
 		w.unsure[p] = time.Now()
 	}
-	return nil
 }
 
 func (a *awaited) leaveHost() {

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/birth"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -76,10 +77,14 @@ type processWatch struct {
 	births map[Process]string // the processes that are left
 	tell   func(Process, ProcessStatus)
 	once   bool // the first answer for each process is enough
+	began  time.Time
+
+	// onlyOutside has the processes that count as ended if the cluster finds them in our own pid namespace.
+	onlyOutside map[Process]bool
 }
 
 func newProcessWatch(list []Process, tell func(Process, ProcessStatus)) *processWatch {
-	w := &processWatch{births: make(map[Process]string, len(list)), tell: tell}
+	w := &processWatch{births: make(map[Process]string, len(list)), tell: tell, began: time.Now()}
 	for _, p := range list {
 		if (transport.Watched{Host: p.Host, PID: p.PID}).Validate() != nil {
 			tell(p, ProcessStatus{Doubt: noNodeError(fmt.Sprintf("no node can have the process %.300q", p))})
@@ -106,17 +111,17 @@ func (w *processWatch) try(ctx context.Context, l *Locker) error {
 			return &againError{err} // during an upgrade, another server may have the feature
 		}
 		births := maps.Clone(w.births)
-		writer.Go(func() { sendWatches(ctx, c, births) })
+		writer.Go(func() { sendWatches(ctx, c, births, time.Since(w.began)) })
 		return w.read(ctx, l, c)
 	})
 }
 
 // sendWatches writes the requests, and then pings. It runs beside the reader, because a server stops
 // reading while its answers are not read. After a failure, the reader misses the pongs.
-func sendWatches(ctx context.Context, c *conn, births map[Process]string) {
+func sendWatches(ctx context.Context, c *conn, births map[Process]string, age time.Duration) {
 	var requests []byte
-	for p, birth := range births {
-		requests = transport.Watched{Host: p.Host, PID: p.PID, Birth: birth}.Append(requests)
+	for p, born := range births {
+		requests = transport.Watched{Host: p.Host, PID: p.PID, Birth: born, Age: age}.Append(requests)
 	}
 	_ = c.nc.SetWriteDeadline(time.Time{}) // a long list may take long; the reader has a deadline
 	_, err := c.nc.Write(requests)
@@ -153,9 +158,12 @@ func (w *processWatch) read(ctx context.Context, l *Locker, c *conn) error {
 
 func (w *processWatch) note(r *transport.ProcessReport) {
 	p := Process{r.Host, r.PID}
-	birth, ok := w.births[p]
+	known, ok := w.births[p]
 	if !ok {
 		return
+	}
+	if w.onlyOutside[p] && birth.Parse(r.Birth).In(pidprobe.Here()) {
+		r.State = transport.ProcessEnded
 	}
 	w.births[p] = r.Birth
 	if w.once || r.State == transport.ProcessEnded {
@@ -169,7 +177,7 @@ func (w *processWatch) note(r *transport.ProcessReport) {
 	case transport.ProcessNoNode:
 		w.tell(p, ProcessStatus{Doubt: noNodeError(transport.Printable(r.Reason))})
 	default:
-		if birth != r.Birth { // the server has skipped a report, because this client was slow
+		if known != r.Birth { // the process was found, but the report was skipped because this client was slow, or its node is unsure
 			w.tell(p, ProcessStatus{Verdict: pidprobe.Alive})
 		}
 		w.tell(p, ProcessStatus{Doubt: errors.New(transport.Printable(r.Reason))})

@@ -5,6 +5,9 @@ import (
 	"errors"
 	"slices"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/birth"
+	"github.com/lockerd/lockerd/pidprobe"
 )
 
 // Grant contains the data that another Locker needs to take over a hold.
@@ -56,7 +59,8 @@ func Adopt(o Options, g Grant) (*Locker, error) {
 }
 
 // Relinquish releases every hold that Options.User has on any of Options.Locks, even if another
-// process took it. A suspended hold stays. Relinquish returns ErrLost if it has released nothing.
+// process took it. A suspended hold stays. So does that of another process with the host name and pid of
+// this Locker, as in another container. Relinquish returns ErrLost if it has released nothing.
 func (l *Locker) Relinquish(ctx context.Context) error {
 	t, err := l.Table(ctx)
 	if err != nil {
@@ -71,6 +75,9 @@ func (l *Locker) Relinquish(ctx context.Context) error {
 		if held.Owner != l.opts.User || !slices.ContainsFunc(held.Locks, func(name string) bool { return slices.Contains(l.opts.Locks, name) }) {
 			continue
 		}
+		if l.isNamesake(held) {
+			continue
+		}
 		err := l.release(ctx, &hold{l: l, Grant: Grant{Locks: held.Locks, Fence: held.Fence}})
 		switch {
 		case !isOver(err):
@@ -83,4 +90,13 @@ func (l *Locker) Relinquish(ctx context.Context) error {
 		return ErrLost
 	}
 	return nil
+}
+
+// isNamesake reports whether a hold has the host name and pid of this Locker's process, but is certainly of another.
+func (l *Locker) isNamesake(h HoldInfo) bool {
+	if h.Host != l.host || int(h.PID) != l.opts.PID {
+		return false
+	}
+	born := birth.Parse(h.Birth)
+	return born.Outside(l.boot) || l.start != 0 && pidprobe.Check(pidprobe.Process{PID: h.PID, Start: born.Start}) == pidprobe.Dead
 }

@@ -7,10 +7,13 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
+	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/outbox"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pidwatch"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ident"
+	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -35,10 +38,14 @@ func (n *Node) newPidWatches() *pidWatches {
 		}
 		return n.cfg.Processes(dead, func(err error) { n.log.Warn("pidwatch learns of some deaths late", "error", err) })
 	}
-	return &pidWatches{
+	w := &pidWatches{
 		toLeader: pidwatch.NewRelay(n.leaderSource), toHosts: pidwatch.NewRelay(n.hostSource),
 		local: pidwatch.NewLocal(n.cfg.Name, n.liveness.Place().Boot, open),
 	}
+	if ident.ParseBoot(n.liveness.Place().Boot).InContainer() && procfs.HasHostsName() {
+		w.local.HostsName = n.self.host
+	}
+	return w
 }
 
 func (n *Node) startPidWatches() {
@@ -90,6 +97,7 @@ func (srv *server) listHosts() *pidwatch.Directory {
 	var tallies []fsm.Tally
 	srv.replica.View(func(m *fsm.Machine) { records, tallies = m.Hosts(), m.Origins() })
 	d := pidwatch.NewDirectory(records, tallies)
+	d.Processes = srv.processesFrom
 	srv.peers.mu.Lock()
 	connected := slices.Collect(maps.Keys(srv.peers.all))
 	srv.peers.mu.Unlock()
@@ -104,6 +112,17 @@ func (srv *server) listHosts() *pidwatch.Directory {
 	}
 	d.Add(hosts.UptimeOf(hosts.Node{Host: srv.self.host, Place: srv.liveness.Watches(), Computer: srv.self.computer}), srv.watches.local)
 	return d
+}
+
+// processesFrom implements pidwatch.Directory.Processes.
+func (srv *server) processesFrom(o fsm.Origin) (list []fsm.Process) {
+	srv.replica.View(func(m *fsm.Machine) {
+		holds, waits := m.From([]fsm.Origin{o})
+		for _, c := range liveness.HeldBy(liveness.Place{Boot: o.Boot}, holds, waits) {
+			list = append(list, c.Process)
+		}
+	})
+	return list
 }
 
 func (srv *server) watchSource() pidwatch.Source    { return srv.watches.toHosts }

@@ -134,7 +134,7 @@ func (t *twin) unsure(c Unsure) Result {
 		return Result{Code: Refused}
 	}
 	h := t.hold(c.Fence)
-	if h == nil || !h.Autounlock || h.Process != c.Process {
+	if h == nil || !h.Autounlock || h.Process != c.Process || c.Process.Host == "" || c.Process.PID == 0 {
 		return Result{}
 	}
 	ends := c.Text == "" && h.Unsure() != ""

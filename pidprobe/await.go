@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"strconv"
 	"time"
 )
 
@@ -31,7 +32,7 @@ func (c *Client) AwaitDeath(ctx context.Context, host string, pid int32) error {
 	if err != nil {
 		return err
 	}
-	w := remoteWatch{host: host, pid: pid}
+	w := remoteWatch{host: host, pid: pid, since: c.Since}
 	defer w.close()
 	for try := 0; ; {
 		next := time.Now().Add(askWait)
@@ -61,8 +62,9 @@ func (c *Client) AwaitDeath(ctx context.Context, host string, pid int32) error {
 type remoteWatch struct {
 	host  string
 	pid   int32
-	birth []byte   // the last birth that the server has sent; it identifies the process (see birth.go)
-	conn  net.Conn // nil at first, and after a question without an answer
+	since time.Time // see Client.Since
+	birth []byte    // the last birth that the server has sent; it identifies the process (see birth.go)
+	conn  net.Conn  // nil at first, and after a question without an answer
 }
 
 // ask sends one question, and reads answers up to the deadline until. It returns earlier if the
@@ -85,7 +87,7 @@ func (w *remoteWatch) ask(ctx context.Context, addr netip.AddrPort, until time.T
 	}
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
-	if _, err := conn.Write(appendQuestion(nil, w.pid, w.host, IfDead|wantNotice, w.birth)); err != nil {
+	if _, err := conn.Write(appendQuestion(nil, w.pid, w.host, IfDead|wantNotice, w.birthOrAge())); err != nil {
 		return Unknown, false
 	}
 	// A server that will send a notice puts the process's birth into its answer. The notice
@@ -117,6 +119,13 @@ func (w *remoteWatch) ask(ctx context.Context, addr netip.AddrPort, until time.T
 			return v, true
 		}
 	}
+}
+
+func (w *remoteWatch) birthOrAge() []byte {
+	if w.birth != nil || w.since.IsZero() {
+		return w.birth
+	}
+	return strconv.AppendInt([]byte(agePrefix), time.Since(w.since).Milliseconds(), 10)
 }
 
 func (w *remoteWatch) close() {

@@ -19,6 +19,14 @@ import (
 // The client sends the birth back unchanged. A server compares the start times only if the hash
 // in the birth equals the server's own hash, because the same process shows a different start
 // time in each time namespace (time_namespaces(7)).
+//
+// Until it has a birth, a client may send how many milliseconds ago its wait began. Earlier releases take that for
+// the birth of another server, and ignore it.
+//
+//	age.2500
+
+// agePrefix begins the age of a wait.
+const agePrefix = "age."
 
 // maxBirth is the length of the longest birth, in bytes.
 const maxBirth = 20 + 1 + 8

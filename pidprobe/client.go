@@ -37,6 +37,9 @@ type Client struct {
 	// Names are further names of this host. For these names, for localhost and for the
 	// kernel's host name, the client checks the process directly, without a pidstatd.
 	Names []string
+	// Since, if not zero, is when the processes of [Client.AwaitDeath] were named. A process of another host that
+	// has started later has reused the pid. Only the pidstatds of this release on can tell.
+	Since time.Time
 
 	mu    sync.Mutex
 	known map[string]lookup

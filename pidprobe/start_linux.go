@@ -3,6 +3,8 @@ package pidprobe
 import (
 	"fmt"
 	"io/fs"
+	"strconv"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -87,6 +89,13 @@ func (st stat) nameable(pid int32) bool {
 	}
 	shift, err := procfs.Of(pid).ClockShift()
 	return err == nil && shift%procfs.Tick != 0
+}
+
+// beganAfterWait reports whether a question has an age in place of a birth, and p is younger.
+func (p Process) beganAfterWait(birth []byte) bool {
+	digits, ok := strings.CutPrefix(string(birth), agePrefix)
+	millis, err := strconv.ParseUint(digits, 10, 40)
+	return ok && err == nil && p.youngerThan(time.Duration(millis)*time.Millisecond)
 }
 
 // youngerThan reports whether p has certainly started within a time that another host has measured. It allows

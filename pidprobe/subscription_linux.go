@@ -104,7 +104,7 @@ func (s *subscriptions) ask(now time.Duration, q *question, host []byte, from ne
 	switch {
 	case err != nil || birth == "":
 		return Alive, ""
-	case p.hasOtherBirth(q.birth):
+	case p.hasOtherBirth(q.birth), p.beganAfterWait(q.birth):
 		return Dead, ""
 	}
 	if sub != nil {

@@ -158,7 +158,7 @@ func (r *Reader) take(line []byte) Verb {
 			if r.set.Proto < 2 {
 				return VerbNone
 			}
-			w, _, fault := parseWatched(rest)
+			w, fault := parseWatch(rest)
 			r.set.Watched, r.faults[setWatched] = &w, fault
 		case VerbProto:
 			n, err := strconv.Atoi(firstWord(rest))

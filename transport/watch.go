@@ -3,6 +3,7 @@ package transport
 import (
 	"cmp"
 	"strconv"
+	"time"
 )
 
 // FeatureWatch is the word for the verb WATCH in the answer to FEATURES.
@@ -24,6 +25,9 @@ type Watched struct {
 	// Birth tells the process from others with its pid. It comes from a [ProcessReport], and only nodes
 	// can read it. Without it, the watch is for the process that has the pid now.
 	Birth string `json:"birth,omitempty"`
+	// Age is how long ago the wait for the process began. Without a birth, it rules out the processes that have
+	// started since. The wire has whole milliseconds.
+	Age time.Duration `json:"age,omitempty"`
 }
 
 // ProcessState is what the cluster knows about a watched process.
@@ -55,7 +59,21 @@ func (w Watched) Validate() error {
 
 // Append writes the WATCH for a valid process.
 func (w Watched) Append(dst []byte) []byte {
-	return appendLine(dst, VerbWatch.String(), w.Host, strconv.Itoa(int(w.PID)), cmp.Or(w.Birth, noBirth))
+	words := []string{w.Host, strconv.Itoa(int(w.PID)), cmp.Or(w.Birth, noBirth)}
+	if w.Age >= time.Millisecond {
+		words = append(words, strconv.FormatInt(w.Age.Milliseconds(), 10))
+	}
+	return appendLine(dst, VerbWatch.String(), words...)
+}
+
+// parseWatch reads HOST PID [BIRTH [AGE]]. Like earlier releases, it ignores other words after the birth.
+func parseWatch(line []byte) (Watched, *Fault) {
+	w, rest, fault := parseWatched(line)
+	millis, err := strconv.ParseUint(firstWord(rest), 10, 40)
+	if err == nil {
+		w.Age = time.Duration(millis) * time.Millisecond
+	}
+	return w, fault
 }
 
 // Append writes the line "process".

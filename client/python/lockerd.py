@@ -151,6 +151,10 @@ def _duration(what: str, seconds: float | None) -> float:
 
 # ---- _host.py: Facts about this host, its processes and the user.
 
+_HOST_NAMESPACE = 4026531836  # the kernel's PROC_PID_INIT_INO
+_TICK_NS = 10**7  # the unit of start times in /proc
+
+
 def _is_green() -> bool:
     """Reports whether gevent or eventlet has turned threads into greenlets. Unlike threads, these go on in a forked child."""
     return _thread.start_new_thread.__module__.startswith(("gevent", "eventlet"))
@@ -220,11 +224,40 @@ def _hostname() -> str:
 def _process() -> str:
     """Returns the request lines that distinguish this process from a later one with its pid, or "" without /proc."""
     try:
-        start = _read("/proc/self/stat").rpartition(")")[2].split()[19]
-        boot = _read("/proc/sys/kernel/random/boot_id").split()[0]
-        return f"start {start}\nboot {boot}/{os.stat('/proc/self/ns/pid').st_ino}\n"
-    except (OSError, IndexError):
+        start = _unshift(int(_read("/proc/self/stat").rpartition(")")[2].split()[19]))
+    except (ValueError, IndexError):
         return ""
+    boot, namespace = _boot()
+    return f"start {start}\nboot {boot}/{namespace}\n" if boot else ""
+
+
+def _boot() -> tuple[str, int]:
+    """Returns the kernel's boot id and our pid namespace, or ("", 0)."""
+    try:
+        return _read("/proc/sys/kernel/random/boot_id").split()[0], os.stat("/proc/self/ns/pid").st_ino
+    except (OSError, IndexError):
+        return "", 0
+
+
+def _in_container() -> bool:
+    return _boot()[1] not in (0, _HOST_NAMESPACE)
+
+
+def _is_born_here(birth: str) -> bool:
+    """Reports whether a birth is that of a process in our pid namespace: see internal/birth."""
+    import hashlib  # it is slow to load, and rarely needed
+
+    boot, namespace = _boot()
+    own, host = (hashlib.sha256(f"{boot}/{n}".encode()).hexdigest()[:16] for n in (namespace, _HOST_NAMESPACE))
+    return birth.partition(".")[2] in (own, f"{host}.{namespace}")
+
+
+def _unshift(start: int) -> int:
+    """Returns a start time as process 1 would read it. The kernel adds the offset of the reader's time namespace."""
+    offsets = [re.search(r"(?m)^(?:boottime|7) +(-?\d+) +(\d+)", _read(f"/proc/{pid}/timens_offsets")) for pid in ("self", "1")]
+    nanoseconds = [int(match[1]) * 10**9 + int(match[2]) for match in offsets if match]
+    shift = nanoseconds[0] - nanoseconds[1] if len(nanoseconds) == 2 else 0
+    return (start * _TICK_NS - shift + _TICK_NS // 2) % (1 << 64) // _TICK_NS
 
 
 def _stat(pid: int) -> list[str]:
@@ -449,6 +482,11 @@ def _find_cluster(option: str | Sequence[str] | None) -> _Cluster:
     elif os.environ.get("IPCLOCKER_HOST", "").strip():
         hosts, source = [os.environ["IPCLOCKER_HOST"]], "IPCLOCKER_HOST"
     return _Cluster(_servers(hosts, "" if port.startswith("/") else port, source), source, tls)
+
+
+def _is_configured(option: str | Sequence[str] | None) -> bool:
+    """Reports whether any source names servers."""
+    return option is not None or bool(_variable("IPCLOCKER_HOST")) or any(_read_config(path)[0] for path in _config_files())
 
 
 def _variable(name: str) -> str:
@@ -2151,6 +2189,8 @@ def _watch_children() -> None:
 
 _MAX_WATCHES = 16384
 _WATCH_BATCH = 256  # a server stops reading while its answers are not read
+_LOCAL_LOOK = 0.2  # how long to look for a node on this host, if no servers are configured
+_RESERVED_PIDS = 300  # on a host, lower pids belong to kernel threads and the first daemons
 
 
 class Waited(NamedTuple):
@@ -2166,6 +2206,7 @@ def wait(
     """Waits until all processes have ended or, with any, one of them. Each is "HOST:PID", or "PID" on this host.
 
     Other hosts need a node. While nobody can answer for a process, the wait goes on, with one warning in the log.
+    In a container, its host name also means the host, if the cluster knows one.
     After timeout seconds, wait() raises TimeoutError, whose attribute "waited" has the result so far.
     """
     _check_timeout(timeout)
@@ -2199,7 +2240,12 @@ class _Barrier:
         self._any, self._deadline = any, time.monotonic() + (math.inf if timeout is None else timeout)
         here = ("localhost", socket.gethostname().lower(), _hostname().lower())
         self._local = {key: _start_time(key[1]) for key in self.left if key[0] in here}
-        self._births = {key: "-" for key in self.left if key not in self._local}  # see WATCH in docs/reference/protocol.md
+        # A container may have its host's name. Such a process is looked for on both sides, and awaited where it is found.
+        self._shared = {key for key in self._local if key[0] != "localhost"} if _in_container() else set()
+        self._inside = {key for key in self._shared if not _has_ended(key[1], self._local[key])}
+        self._configured, self._began = bool(self._shared) and _is_configured(servers), time.monotonic()
+        # For births, see WATCH in docs/reference/protocol.md.
+        self._births = {key: "-" for key in self.left if key not in self._local or key in self._shared}
         self._doubts: dict[tuple[str, int], tuple[float, str]] = {}  # when to warn, and why
         self._warned: set[str] = set()
         self._next_look = 0.0
@@ -2215,19 +2261,24 @@ class _Barrier:
             return "PING\n"
 
         while self._births:
+            optional = [] if self._configured else [key for key in self._shared if self._births.get(key) == "-"]
             try:
-                conn, _ = _Search(self.servers, greeting, self._check).run(_DOUBT_AFTER)
+                conn, _ = _Search(self.servers, greeting, self._check).run(_LOCAL_LOOK if optional else _DOUBT_AFTER)
                 with contextlib.closing(conn):
                     self._follow(conn)
             except Unavailable as e:
-                self._warn("", "any process of another host", str(e))
+                for key in optional:
+                    self._end_outside(key)
+                if not optional:
+                    self._warn("", "any process of another host", str(e))
         while True:
             self._check()
             time.sleep(_LOCAL_POLL)
 
     def _follow(self, conn: _Connection) -> None:
         """Returns when the connection has failed, or is no longer needed."""
-        unsent = [f"WATCH {host} {pid} {birth}\n" for (host, pid), birth in self._births.items()]
+        age = int((time.monotonic() - self._began) * 1000)
+        unsent = [f"WATCH {host} {pid} {birth} {age}\n" for (host, pid), birth in self._births.items()]
         pinged, answered = time.monotonic(), True
         while self._births:
             self._check()
@@ -2267,13 +2318,28 @@ class _Barrier:
         if not match or key not in self._births:
             return
         self._births[key] = match[4]
-        if match[1] in ("alive", "ended"):
+        # Nodes of earlier releases have no other sign than these words that they run in a container.
+        no_host = match[4] == "-" and (match[1] == "no_node" or "runs in a container, and finds no such process" in match[5])
+        if match[1] == "ended" or (key in self._shared and (no_host or _is_born_here(match[4]))):
+            self._end_outside(key)
+        elif match[1] == "alive":
             self._doubts.pop(key, None)
         else:
             self._doubt(key, match[5])
-        if match[1] == "ended":
-            del self._births[key]
+
+    def _end_outside(self, key: tuple[str, int]) -> None:
+        """Notes that the cluster has nothing more to say about a process."""
+        self._births.pop(key, None)
+        self._doubts.pop(key, None)
+        if key in self.left and key not in self._local:
             self.ended.append(self.left.pop(key))
+
+    def _end_inside(self, key: tuple[str, int]) -> None:
+        del self._local[key]
+        if key not in self._births or (key in self._inside and (self._births[key] == "-" or key[1] < _RESERVED_PIDS)):
+            self._end_outside(key)
+        elif key in self._inside:
+            self._doubt(key, f"the process has ended in this container, but the host has its name and a process {key[1]} too")
 
     def _doubt(self, key: tuple[str, int], reason: str) -> None:
         due, _ = self._doubts.get(key, (time.monotonic() + _DOUBT_AFTER, ""))
@@ -2288,10 +2354,9 @@ class _Barrier:
         now = time.monotonic()
         if now >= self._next_look:
             for key in [key for key, start in self._local.items() if _has_ended(key[1], start)]:
-                del self._local[key]
-                self.ended.append(self.left.pop(key))
+                self._end_inside(key)
             for key, (due, reason) in self._doubts.items():
-                if now >= due:
+                if now >= due and key not in self._local:
                     self._warn(key[0], self.left[key], reason)
             self._next_look = now + max(_LOCAL_POLL, 50 * (time.monotonic() - now))  # at most 2 % of a core
         if self.is_open() or now >= self._deadline:

@@ -88,6 +88,17 @@ ld_stat() {
 	ld_stat_start=${ld_text%% *}
 }
 
+# ld_unshift START prints a start time as process 1 would read it. The kernel adds the offset of the reader's
+# time namespace, in 64 bits of nanoseconds, and then rounds down to ticks of 10 ms.
+ld_unshift() {
+	{ cat /proc/self/timens_offsets /proc/1/timens_offsets || :; } 2>/dev/null | LC_ALL=C awk -v start="$1" '
+	$1 == "boottime" || $1 == 7 { ticks[++n] = $2 * 100 + $3 / 1e7 }
+	END {
+		if (start > 1e12) start -= 1844674407370.955
+		printf "%.0f\n", int(start + 0.5 - (n == 2 ? ticks[1] - ticks[2] : 0))
+	}'
+}
+
 # ld_alive PID START
 ld_alive() { ld_stat "$1" && [ "$ld_stat_start" = "$2" ]; }
 
@@ -121,6 +132,7 @@ ld_check() {
 	[ -n "$ld_tool" ] || ld_fail 71 "cannot open a connection: install bash, socat or nc" || return
 	ld_host=$(ld_hostname) &&
 		ld_boot=$(cat /proc/sys/kernel/random/boot_id)/$(stat -L -c %i /proc/self/ns/pid) &&
+		ld_born=$(ld_unshift "$ld_start") &&
 		ld_request=$(tr -d - </proc/sys/kernel/random/uuid) ||
 		ld_fail 71 "cannot identify this process; this client needs /proc, awk, stat and tr" || return
 	ld_user=${ld_host}_${ld_pid}_$(printf %s "${USER:-${LOGNAME:-$(ld_account 1)}}" | tr '\001-\040\177' _)
@@ -345,7 +357,7 @@ notice $ld_notice
 autounlock 1
 pid $ld_pid
 hostname $ld_host
-start $ld_start
+start $ld_born
 boot $ld_boot
 request $ld_request $ld_turn"
 	ld_server=${ld_servers%% *} ld_due=$((ld_now + ld_answer_time))

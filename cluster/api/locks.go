@@ -31,6 +31,10 @@ type Hold struct {
 
 	Stranded bool `json:"stranded,omitempty"` // its processes have ended, but the work in KeptBy may still run, such as a container
 
+	On     string `json:"on,omitempty"`     // the host around its container, if Host is another name
+	Birth  string `json:"birth,omitempty"`  // tells its process from others with the same Host and PID
+	Unsure string `json:"unsure,omitempty"` // which node cannot tell whether its process lives, and why
+
 	ReturnIn int64 `json:"return_in_ms,omitempty"` // its program has closed its connection; the hold ends unless it returns within this time
 
 	Failover int64  `json:"failover_ms,omitempty"` // after this long a silence of its host, another request may take the locks
@@ -83,6 +87,7 @@ type Waiter struct {
 	Host   string   `json:"host,omitempty"`
 	PID    int32    `json:"pid,omitempty"`
 	Waited int64    `json:"waited_ms"`
+	On     string   `json:"on,omitempty"` // as in Hold
 
 	Priority   int32    `json:"priority,omitempty"`
 	Deadlocked bool     `json:"deadlocked,omitempty"` // part of a known deadlock, which GET /v1/why describes

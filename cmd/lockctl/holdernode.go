@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,7 +41,7 @@ func chooseNode(holds []api.Hold, members []api.Member) (string, error) {
 	}
 	var nodes []string
 	for _, m := range members {
-		beside := func(h api.Hold) bool { return fsm.MeansHost(m.Host, h.Host) }
+		beside := func(h api.Hold) bool { return fsm.MeansHost(m.Host, cmp.Or(h.On, h.Host)) }
 		if len(members) == 1 || slices.ContainsFunc(running, beside) { // a single server has no gossip, and lists no host
 			nodes = append(nodes, m.Name)
 		}

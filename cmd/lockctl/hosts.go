@@ -81,12 +81,12 @@ func (p *program) printAdvice(lines []string) {
 	}
 }
 
-// onHost keeps the holds and waiters of one host. lockctl filters them itself, because an older node
-// would ignore a filter, and list all hosts.
+// onHost keeps the holds and waiters of one host and its containers. lockctl filters them itself, because
+// an older node would ignore a filter, and list all hosts.
 func onHost(t api.Locks, host string) api.Locks {
-	elsewhere := func(name string) bool { return !fsm.MeansHost(strings.TrimSpace(host), transport.FromUTF8(name)) }
-	t.Holds = slices.DeleteFunc(t.Holds, func(h api.Hold) bool { return elsewhere(h.Host) || h.Suspended != nil })
-	t.Waiters = slices.DeleteFunc(t.Waiters, func(w api.Waiter) bool { return elsewhere(w.Host) })
+	means := func(name string) bool { return fsm.MeansHost(strings.TrimSpace(host), transport.FromUTF8(name)) }
+	t.Holds = slices.DeleteFunc(t.Holds, func(h api.Hold) bool { return !means(h.Host) && !means(h.On) || h.Suspended != nil })
+	t.Waiters = slices.DeleteFunc(t.Waiters, func(w api.Waiter) bool { return !means(w.Host) && !means(w.On) })
 	return t
 }
 

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/birth"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -62,10 +63,16 @@ type shellHold struct {
 	shell int32 // the process or subshell to which the hold belongs now
 }
 
-// shellHolds selects the holds of this user and host that have one of the locks.
+// shellHolds selects the holds of this user and host that have one of the locks. Containers with one host name
+// often have the same pids too, so the owner's name alone is not enough.
 func shellHolds(all []client.HoldInfo, locks []string) (holds []shellHold) {
+	here := pidprobe.Here()
 	for _, h := range all {
 		if h.Suspended != nil || len(without(h.Locks, locks)) == len(h.Locks) {
+			continue
+		}
+		born := birth.Parse(h.Birth)
+		if born.Outside(here) || born.Start != 0 && pidprobe.Check(pidprobe.Process{PID: h.PID, Start: born.Start}) == pidprobe.Dead {
 			continue
 		}
 		l := parseLineage(h.Owner, h.PID)

@@ -132,8 +132,8 @@ func runStage(stage string, stderr io.Writer) int {
 		defer clientconfig.Pin(*t.Config)()
 	}
 	var c deathSource = remoteSource{&t, warnings}
-	if probe := t.probe(); probe.Local(t.Host) {
-		c = probe
+	if t.isLocal() {
+		c = t.probe()
 	}
 	return t.watch(context.Background(), c, ready, started, log.New(out, "pidwatch: ", log.Lmicroseconds))
 }

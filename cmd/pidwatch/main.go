@@ -219,7 +219,7 @@ func (o *options) task(ctx context.Context) (task, error) {
 	case !(&pidprobe.Client{}).Local(t.Host) && net.ParseIP(t.Host) == nil:
 		t.Names = []string{client.FQDN()} // may take a second to find out
 	}
-	if !t.OnlyUDP && !t.probe().Local(t.Host) {
+	if !t.OnlyUDP && !t.isLocal() {
 		t.Config = portableConfig()
 	}
 	return t, nil

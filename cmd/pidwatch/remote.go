@@ -11,6 +11,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/clientconfig"
+	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/pidprobe"
 )
@@ -72,11 +73,17 @@ func warn(w io.Writer, p client.Process, reason error) {
 
 func (t *task) probe() *pidprobe.Client { return &pidprobe.Client{Port: t.Port, Names: t.Names} }
 
+// isLocal reports whether the process is certainly one of our pid namespace. A container may have its host's name.
+func (t *task) isLocal() bool {
+	ownName := t.OnlyUDP || ident.LowerHost(t.Host) == "localhost" || !ident.ParseBoot(pidprobe.Here()).InContainer()
+	return ownName && t.probe().Local(t.Host)
+}
+
 // warningsFile returns the file for the background process's warning, or nil. After --foreground, a
 // caller that reads a pipe to its end must not have to wait for that process.
 func (t *task) warningsFile() *os.File {
 	info, err := os.Stderr.Stat()
-	if err != nil || t.probe().Local(t.Host) || !t.Whole && info.Mode()&(os.ModeNamedPipe|os.ModeSocket) != 0 {
+	if err != nil || t.isLocal() || !t.Whole && info.Mode()&(os.ModeNamedPipe|os.ModeSocket) != 0 {
 		return nil
 	}
 	return os.Stderr

@@ -71,6 +71,9 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 		if h.Doubt != nil || h.ReturnIn > 0 {
 			say("  %s", Doubt(h.Hold))
 		}
+		if h.Unsure != "" {
+			say("  %s", unsure(h.Hold))
+		}
 		if h.Ending != nil {
 			say("  %s", ending(h.Hold))
 		}
@@ -100,6 +103,15 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 		}
 	}
 	return lines
+}
+
+// unsure says which node cannot tell whether a holder lives, and what follows from that.
+func unsure(h api.Hold) string {
+	text := transport.Printable(transport.FromUTF8(h.Unsure))
+	if h.Lease != 0 || h.Failover != 0 && !h.Pinned {
+		return text + "; if the job has ended, the lock comes free by itself"
+	}
+	return text + "; if the job has ended, run " + BreakCommand(h.Fence, h.Lock)
 }
 
 // ending says why a hold is ending, and what it waits for.

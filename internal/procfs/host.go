@@ -38,6 +38,13 @@ func HidesOthers() bool {
 	return err != nil
 }
 
+// HasHostsName reports whether this process is in the host's own UTS namespace (uts_namespaces(7)).
+func HasHostsName() bool {
+	const initial = 4026531838 // PROC_UTS_INIT_INO in include/linux/proc_ns.h
+	inode, err := Self.Namespace("uts")
+	return err == nil && inode == initial
+}
+
 // IsThread reports whether id belongs to a thread other than the main thread of its process.
 func IsThread(id int) bool {
 	process, _ := Of(id).Status("Tgid")

@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/birth"
 	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -19,16 +20,20 @@ type boot struct {
 
 // A Directory says who answers for a process, at one moment.
 type Directory struct {
+	// Processes, if not nil, returns the processes of an origin that hold or wait with autounlock.
+	Processes func(fsm.Origin) []fsm.Process
+	processes map[fsm.Origin]map[int32]fsm.Process // its results so far
+
 	byTag     map[string]*boot
 	byName    map[string][]*boot      // by the keyOf of each name and address
 	forgotten map[string]hosts.Uptime // the latest of the hosts without a node, by keyOf
-	claimed   map[string]bool         // the keyOf of each host with holds or waiters
+	claimed   map[string][]fsm.Origin // those with holds or waiters, by keyOf
 }
 
 // NewDirectory lists the boots in the table's records. The tallies are the table's too.
 func NewDirectory(records fsm.Hosts, tallies []fsm.Tally) *Directory {
-	d := &Directory{byTag: make(map[string]*boot), byName: make(map[string][]*boot), claimed: make(map[string]bool)}
-	d.forgotten = make(map[string]hosts.Uptime)
+	d := &Directory{byTag: make(map[string]*boot), byName: make(map[string][]*boot), claimed: make(map[string][]fsm.Origin)}
+	d.forgotten, d.processes = make(map[string]hosts.Uptime), make(map[fsm.Origin]map[int32]fsm.Process)
 	for _, b := range hosts.Uptimes(records) {
 		switch key := keyOf(b.Host); {
 		case !b.Nodeless:
@@ -38,7 +43,8 @@ func NewDirectory(records fsm.Hosts, tallies []fsm.Tally) *Directory {
 		}
 	}
 	for _, u := range tallies {
-		d.claimed[keyOf(u.Host)] = true
+		key := keyOf(u.Host)
+		d.claimed[key] = append(d.claimed[key], u.Origin)
 	}
 	return d
 }
@@ -48,7 +54,7 @@ func (d *Directory) Add(described hosts.Uptime, source Source) {
 	if described.Boot == "" {
 		return // the node watches no processes
 	}
-	tag := tagOf(described.Boot)
+	tag := birth.Tag(described.Boot)
 	b := &boot{described, source}
 	for _, key := range slices.Compact([]string{keyOf(b.Host), keyOf(cmp.Or(b.Alias, b.Host)), keyOf(b.IP)}) {
 		d.byName[key] = append(slices.DeleteFunc(d.byName[key], func(old *boot) bool { return old.Origin == b.Origin }), b)
@@ -70,9 +76,16 @@ func keyOf(host string) string {
 func (d *Directory) Route(p Place) Source {
 	switch b := d.byTag[p.tag]; {
 	case p.tag == "":
-		return d.routeByName(p.host)
+		return d.routeByName(p.host, p.pid)
 	case b == nil:
 		return Unknown("the cluster has no record of this boot of %s: start lockerd there, or begin the wait again", p.host)
+	default:
+		return d.routeTo(b)
+	}
+}
+
+func (d *Directory) routeTo(b *boot) Source {
+	switch {
 	case b.source != nil:
 		return b.source
 	case b.Over:
@@ -83,18 +96,18 @@ func (d *Directory) Route(p Place) Source {
 }
 
 // routeByName finds the Source for a process that no node has identified yet.
-func (d *Directory) routeByName(name string) Source {
+func (d *Directory) routeByName(name string, pid int32) Source {
 	named := slices.DeleteFunc(slices.Clone(d.byName[keyOf(name)]), func(b *boot) bool { return !b.isCalled(name) })
 	if len(named) == 0 {
-		return d.withoutNode(name)
+		return cmp.Or(d.inOwnContainer(name, pid), d.withoutNode(name))
 	}
 	best := slices.MaxFunc(named, func(a, b *boot) int { return cmp.Or(a.rank()-b.rank(), a.Since.Compare(b.Since)) })
 	switch {
 	case slices.ContainsFunc(named, best.isRival):
 		return Unknown("several hosts are called %s: give the full name or the address; lockctl hosts lists them", name)
 	case best.source != nil:
-		return best.source
-	case best.StillDown() && !d.claimed[keyOf(best.Host)]:
+		return d.atNode(best, name, pid)
+	case best.StillDown() && d.claimed[keyOf(best.Host)] == nil:
 		return ended
 	}
 	return d.disconnected(best)
@@ -102,7 +115,7 @@ func (d *Directory) routeByName(name string) Source {
 
 func (d *Directory) withoutNode(name string) Source {
 	r := Report{State: transport.ProcessNoNode, Reason: "no node runs on " + name + ": start an agent there, or use its name from lockctl hosts"}
-	if u := d.forgotten[keyOf(name)]; u.Over && fsm.MeansHost(name, u.Host) && !d.claimed[keyOf(name)] {
+	if u := d.forgotten[keyOf(name)]; u.Over && fsm.MeansHost(name, u.Host) && d.claimed[keyOf(name)] == nil {
 		return endedBefore{r, u.Since}
 	}
 	return r

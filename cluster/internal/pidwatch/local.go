@@ -1,12 +1,16 @@
 package pidwatch
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"net"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
+	"github.com/lockerd/lockerd/internal/birth"
 	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
@@ -14,6 +18,9 @@ import (
 
 // Local is the Source for the processes of this host.
 type Local struct {
+	// HostsName, if not empty, is the name of the host around the container of this node, which has no name of its own.
+	HostsName string
+
 	node      string
 	tag       string
 	container bool
@@ -32,7 +39,7 @@ type localWatch struct{ tell func(Report) }
 // NewLocal returns the Source of a node that runs in the given boot. It calls open at the first watch.
 func NewLocal(node, boot string, open func(dead func(pidprobe.Process)) (liveness.Processes, error)) *Local {
 	return &Local{
-		node: node, tag: tagOf(boot), container: inContainer(boot), maxFiles: fileShare(), open: open,
+		node: node, tag: birth.Tag(boot), container: inContainer(boot), maxFiles: fileShare(), open: open,
 		watched: make(map[pidprobe.Process]map[*localWatch]struct{}),
 	}
 }
@@ -58,20 +65,25 @@ func (l *Local) Watch(p transport.Watched, tell func(Report)) (stop func()) {
 
 // add returns the first report of a watch. It keeps the watch only if the process is alive.
 func (l *Local) add(p transport.Watched, w *localWatch) (key pidprobe.Process, _ Report) {
-	start, tag := splitBirth(p.Birth)
-	if tag != "" && tag != l.tag {
+	born := birth.Parse(p.Birth)
+	switch {
+	case born.Tag != "" && born.Tag != l.tag:
 		return key, l.failure(errors.New("it belongs to another boot"))
+	case born.Tag == "" && l.meansHost(p.Host):
+		return key, Unknown("node %s runs in a container with the name of its host, and cannot see the host's processes: run a node on the host itself", l.node)
 	}
 	err := l.start()
 	if err != nil {
 		return key, l.failure(err)
 	}
-	key, err = l.procs.Identify(pidprobe.Process{PID: p.PID})
+	key, err = l.find(p, born)
 	switch missing := errors.Is(err, pidprobe.ErrDead); {
-	case missing && tag == "" && l.container:
+	case missing && born.Tag == "" && l.container: // clients recognize these words
 		return key, Unknown("node %s runs in a container, and finds no such process there: run a node on the host itself", l.node)
-	case missing, ident.StartsDiffer(start, key.Start):
+	case missing:
 		return key, ended
+	case err != nil && born.Container != "":
+		return key, l.failure(err)
 	case key.Start == 0: // /proc hides the process, so an older watch of this pid may be for another one
 		key.Host = fmt.Sprintf("%p", w)
 	}
@@ -87,7 +99,40 @@ func (l *Local) add(p transport.Watched, w *localWatch) (key pidprobe.Process, _
 	}
 	l.watched[key][w] = struct{}{}
 	l.count++
-	return key, Report{State: transport.ProcessAlive, Birth: birthOf(max(start, key.Start), l.tag)}
+	born.Start, born.Tag = cmp.Or(born.Start, key.Start), l.tag
+	return key, Report{State: transport.ProcessAlive, Birth: born.String()}
+}
+
+// meansHost reports whether a name or an address means the host around this node's container.
+func (l *Local) meansHost(name string) bool {
+	return l.HostsName != "" && (ident.MeansHost(name, l.HostsName) || net.ParseIP(name) != nil)
+}
+
+// These are optional parts of liveness.Processes: see pidprobe.Watcher.
+type (
+	locator interface {
+		Locate(p pidprobe.Process, namespace string) (pidprobe.Process, error)
+	}
+	timekeeper interface {
+		YoungerThan(p pidprobe.Process, d time.Duration) bool
+	}
+)
+
+// find returns the process of a watch. The error is pidprobe.ErrDead also if a later process has the pid.
+func (l *Local) find(p transport.Watched, born birth.Birth) (pidprobe.Process, error) {
+	if born.Container != "" {
+		procs, ok := l.procs.(locator)
+		if !ok || l.container {
+			return pidprobe.Process{}, errors.New("it cannot look into containers")
+		}
+		return procs.Locate(pidprobe.Process{PID: p.PID, Start: born.Start}, born.Container)
+	}
+	key, err := l.procs.Identify(pidprobe.Process{PID: p.PID})
+	clock, timed := l.procs.(timekeeper)
+	if ident.StartsDiffer(born.Start, key.Start) || born.Start == 0 && timed && clock.YoungerThan(key, p.Age) {
+		return key, pidprobe.ErrDead
+	}
+	return key, err
 }
 
 func (l *Local) start() error {

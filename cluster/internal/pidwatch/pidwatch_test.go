@@ -10,6 +10,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/birth"
 	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
@@ -39,6 +40,8 @@ func (s starts) local(boot string) *Local {
 	return NewLocal("n", boot, func(func(pidprobe.Process)) (liveness.Processes, error) { return s, nil })
 }
 
+func birthOf(start uint64, tag string) string { return birth.Birth{Start: start, Tag: tag}.String() }
+
 func firstReport(s Source, p transport.Watched) (got Report) {
 	s.Watch(p, func(r Report) { got = r })()
 	return got
@@ -54,14 +57,14 @@ func TestNodeSaysEndedOnlyIfCertain(t *testing.T) {
 	}{
 		{host, 7, "", "alive"},
 		{host, 9, "", "ended"},
-		{host, 7, birthOf(100, tagOf(host)), "alive"},
-		{host, 7, birthOf(99, tagOf(host)), "ended"},
-		{host, 8, birthOf(99, tagOf(host)), "alive"},
-		{host, 9, birthOf(99, tagOf(container)), "unknown"},
+		{host, 7, birthOf(100, birth.Tag(host)), "alive"},
+		{host, 7, birthOf(99, birth.Tag(host)), "ended"},
+		{host, 8, birthOf(99, birth.Tag(host)), "alive"},
+		{host, 9, birthOf(99, birth.Tag(container)), "unknown"},
 		{host, 9, "nonsense", "unknown"},
 		{container, 7, "", "alive"},
 		{container, 9, "", "unknown"},
-		{container, 9, birthOf(99, tagOf(container)), "ended"},
+		{container, 9, birthOf(99, birth.Tag(container)), "ended"},
 	} {
 		l := starts{7: 100, 8: 0}.local(c.boot)
 		got := firstReport(l, transport.Watched{PID: c.pid, Birth: c.birth})
@@ -111,7 +114,7 @@ func TestQuestionsGoToTheRightBoot(t *testing.T) {
 		host, boot, pinned := strings.Cut(question, " ")
 		p := Place{host: host}
 		if pinned {
-			p.tag = tagOf(boot + onHost)
+			p.tag = birth.Tag(boot + onHost)
 		}
 		if got := fmt.Sprint(d.Route(p)); !strings.Contains(got, want) {
 			t.Errorf("%s: got %s, want %s", question, got, want)

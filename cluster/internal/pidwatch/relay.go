@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/birth"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -15,8 +16,11 @@ const reviewEvery = time.Second
 
 var full = Unknown("a node has %d watches, which is its limit: wait until some end", MaxWatches).retried()
 
-// A Place says where a process runs: in the boot with this tag or, without a tag, on the host with this name.
-type Place struct{ host, tag string }
+// A Place says where a process runs: in the boot with this tag or, without a tag, wherever this host name and pid lead.
+type Place struct {
+	host, tag string
+	pid       int32 // 0 with a tag, so that all identified processes of a host have one Place
+}
 
 // A Relay is a Source that keeps each watch at the Source that can answer for it now.
 type Relay struct {
@@ -58,8 +62,13 @@ func (r *Relay) Watch(p transport.Watched, tell func(Report)) (stop func()) {
 	if max(len(r.watches), len(r.changed)) >= MaxWatches {
 		return full.Watch(p, tell)
 	}
-	_, tag := splitBirth(p.Birth)
-	w := &relayed{tell: tell, began: time.Now(), process: p, place: Place{p.Host, tag}, stop: func() {}}
+	place := Place{host: p.Host, pid: p.PID}
+	if born := birth.Parse(p.Birth); born.Tag == "" || born.Container == unsettled {
+		p.Birth = ""
+	} else {
+		place = Place{host: p.Host, tag: born.Tag}
+	}
+	w := &relayed{tell: tell, began: time.Now(), process: p, place: place, stop: func() {}}
 	r.watches[w] = struct{}{}
 	r.enqueue(w)
 	return func() {
@@ -125,7 +134,7 @@ func (r *Relay) Run(ctx context.Context, rerouted func() <-chan struct{}) {
 }
 
 // needsReview reports whether a watch may be at the wrong Source. While nothing happens, that takes
-// one step for each host instead of one for each watch.
+// one step for each host instead of one for each identified watch.
 func (r *Relay) needsReview(reviewed map[Place]Source) bool {
 	r.mu.Lock()
 	busy := r.busy
@@ -170,6 +179,7 @@ func (r *Relay) pass(w *relayed, routes map[Place]Source) {
 	r.mu.Lock()
 	w.attempt++
 	attempt, process := w.attempt, w.process
+	process.Age += time.Since(w.began)
 	if w.place != place { // the birth has just arrived, and the route was chosen without it
 		source = nil
 		r.enqueue(w)
@@ -192,7 +202,7 @@ func (r *Relay) heard(w *relayed, attempt int, report Report) {
 	w.last = report
 	if report.State == transport.ProcessAlive {
 		w.process.Birth = report.Birth
-		_, w.place.tag = splitBirth(report.Birth)
+		w.place = Place{host: w.place.host, tag: birth.Parse(report.Birth).Tag}
 	}
 	report.Retry = false // this Relay retries
 	w.tell(report)

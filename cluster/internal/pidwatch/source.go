@@ -1,11 +1,7 @@
 package pidwatch
 
 import (
-	"crypto/sha256"
-	"encoding/hex"
 	"fmt"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/lockerd/lockerd/transport"
@@ -57,26 +53,4 @@ func Outdated(node string) Report {
 func (r Report) retried() Report {
 	r.Retry = true
 	return r
-}
-
-// tagOf names a boot and its pid namespace in a birth. The boot id itself stays hidden, because it
-// proves that a request comes from the host.
-func tagOf(boot string) string {
-	sum := sha256.Sum256([]byte(boot))
-	return hex.EncodeToString(sum[:8])
-}
-
-func birthOf(start uint64, tag string) string { return strconv.FormatUint(start, 10) + "." + tag }
-
-// splitBirth returns the parts of a birth. The tag of a malformed birth matches no boot.
-func splitBirth(birth string) (start uint64, tag string) {
-	if birth == "" {
-		return 0, ""
-	}
-	digits, tag, _ := strings.Cut(birth, ".")
-	start, err := strconv.ParseUint(digits, 10, 64)
-	if err != nil || tag == "" {
-		return 0, "malformed"
-	}
-	return start, tag
 }

@@ -7,7 +7,9 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/birth"
 	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -81,6 +83,7 @@ func (v *View) Hold(i int) api.Hold {
 		Failover: int64(h.Failover), Overdue: h.Overdue(now), Pinned: h.Pin.Pinned,
 		PinnedBy: transport.ToUTF8(h.PinnedBy()), Vouched: h.Contact == fsm.ContactWatched,
 	}
+	d.On, d.Birth, d.Unsure = v.hostAround(h.Process), birth.Of(ident.Parse(h.Process)).String(), transport.ToUTF8(h.Unsure())
 	detail, pool := h.Details(), v.pools[h.Locks[0]]
 	d.Slots, d.Used, d.Numbers = pool.Count, pool.Used, detail.Numbers
 	d.Takes = detail.Takes
@@ -130,8 +133,12 @@ func (v *View) Waiter(i int) api.Waiter {
 		Locks: transport.ListToUTF8(w.Request.Locks), Owner: transport.ToUTF8(w.Request.Owner), Ticket: uint64(w.Ticket),
 		Place: v.places[i], Away: v.table.Away[w.Ticket], Priority: w.Request.Priority, Deadlocked: v.cycles[w.Ticket] != nil,
 		Mode: w.Request.ShownMode().String(), Choice: choice,
-		Host: w.Request.Process.Host, PID: w.Request.Process.PID, Waited: int64(v.table.Age(w.Since)),
+		Host: w.Request.Process.Host, PID: w.Request.Process.PID, Waited: int64(v.table.Age(w.Since)), On: v.hostAround(w.Request.Process),
 	}
+}
+
+func (v *View) hostAround(p fsm.Process) string {
+	return transport.ToUTF8(v.table.Sites.HostOf(p.Origin()))
 }
 
 // Of returns a View of a table.
@@ -175,7 +182,7 @@ func Pauses(t fsm.Table) api.Pauses {
 		return all
 	}
 	for _, h := range t.Holds {
-		for _, i := range t.Pauses.Covering(h.Locks, h.Process.Host) {
+		for _, i := range t.Sites.Covering(t.Pauses, h.Locks, h.Process.Origin()) {
 			if h.Suspended == nil {
 				all.Pauses[i].Holds++
 			}
@@ -185,7 +192,7 @@ func Pauses(t fsm.Table) api.Pauses {
 		}
 	}
 	for _, w := range t.Waits {
-		for _, i := range t.Pauses.Covering(w.Request.Locks, w.Request.Process.Host) {
+		for _, i := range t.Sites.Covering(t.Pauses, w.Request.Locks, w.Request.Process.Origin()) {
 			all.Pauses[i].Waiters++
 		}
 	}

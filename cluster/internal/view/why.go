@@ -35,12 +35,12 @@ type Lock struct {
 // queue, it also contains up to maxListed later waiters whose owner ends with the string asker.
 func LockOf(m *fsm.Machine, now fsm.Millis, name, asker string) *Lock {
 	holds := m.Holders(name)
-	doubted := func(h *fsm.Hold) bool { return m.Hosts().Doubt(h) != nil }
+	doubted := func(h *fsm.Hold) bool { return m.Hosts().Doubt(h) != nil || h.Unsure() != "" }
 	if i := slices.IndexFunc(holds, doubted); i >= maxListed {
 		holds[maxListed-1] = holds[i]
 	}
 	l := &Lock{name: name, holds: len(holds), runs: m.Runs(name), table: fsm.Table{
-		Now: max(now, m.Now()), Holds: holds[:min(len(holds), maxListed)], Away: map[fsm.Ticket]bool{}, Pauses: m.Pauses(), Hosts: m.Hosts(), Settled: m.Settled(),
+		Now: max(now, m.Now()), Holds: holds[:min(len(holds), maxListed)], Away: map[fsm.Ticket]bool{}, Pauses: m.Pauses(), Hosts: m.Hosts(), Sites: m.Sites(), Settled: m.Settled(),
 	}}
 	l.table.Clock, l.table.Deadlocks = m.Clock(), m.Deadlocks()
 	cycles := cyclesOf(l.table)

@@ -10,15 +10,17 @@ import socket
 import time
 from typing import Iterable, NamedTuple, NoReturn, Sequence
 
-from ._config import _find_cluster
+from ._config import _find_cluster, _is_configured
 from ._connection import _Connection, _poll, _show
 from ._errors import Unavailable, _log
-from ._host import _has_ended, _hostname, _start_time
+from ._host import _has_ended, _hostname, _in_container, _is_born_here, _start_time
 from ._search import _note_failure, _Search, _Servers, _Unwanted
 from ._times import _ANSWER_TIME, _DOUBT_AFTER, _LOCAL_POLL, _PING_INTERVAL, _STAGGER, _TICK, _check_timeout
 
 _MAX_WATCHES = 16384
 _WATCH_BATCH = 256  # a server stops reading while its answers are not read
+_LOCAL_LOOK = 0.2  # how long to look for a node on this host, if no servers are configured
+_RESERVED_PIDS = 300  # on a host, lower pids belong to kernel threads and the first daemons
 
 
 class Waited(NamedTuple):
@@ -34,6 +36,7 @@ def wait(
     """Waits until all processes have ended or, with any, one of them. Each is "HOST:PID", or "PID" on this host.
 
     Other hosts need a node. While nobody can answer for a process, the wait goes on, with one warning in the log.
+    In a container, its host name also means the host, if the cluster knows one.
     After timeout seconds, wait() raises TimeoutError, whose attribute "waited" has the result so far.
     """
     _check_timeout(timeout)
@@ -67,7 +70,12 @@ class _Barrier:
         self._any, self._deadline = any, time.monotonic() + (math.inf if timeout is None else timeout)
         here = ("localhost", socket.gethostname().lower(), _hostname().lower())
         self._local = {key: _start_time(key[1]) for key in self.left if key[0] in here}
-        self._births = {key: "-" for key in self.left if key not in self._local}  # see WATCH in docs/reference/protocol.md
+        # A container may have its host's name. Such a process is looked for on both sides, and awaited where it is found.
+        self._shared = {key for key in self._local if key[0] != "localhost"} if _in_container() else set()
+        self._inside = {key for key in self._shared if not _has_ended(key[1], self._local[key])}
+        self._configured, self._began = bool(self._shared) and _is_configured(servers), time.monotonic()
+        # For births, see WATCH in docs/reference/protocol.md.
+        self._births = {key: "-" for key in self.left if key not in self._local or key in self._shared}
         self._doubts: dict[tuple[str, int], tuple[float, str]] = {}  # when to warn, and why
         self._warned: set[str] = set()
         self._next_look = 0.0
@@ -83,19 +91,24 @@ class _Barrier:
             return "PING\n"
 
         while self._births:
+            optional = [] if self._configured else [key for key in self._shared if self._births.get(key) == "-"]
             try:
-                conn, _ = _Search(self.servers, greeting, self._check).run(_DOUBT_AFTER)
+                conn, _ = _Search(self.servers, greeting, self._check).run(_LOCAL_LOOK if optional else _DOUBT_AFTER)
                 with contextlib.closing(conn):
                     self._follow(conn)
             except Unavailable as e:
-                self._warn("", "any process of another host", str(e))
+                for key in optional:
+                    self._end_outside(key)
+                if not optional:
+                    self._warn("", "any process of another host", str(e))
         while True:
             self._check()
             time.sleep(_LOCAL_POLL)
 
     def _follow(self, conn: _Connection) -> None:
         """Returns when the connection has failed, or is no longer needed."""
-        unsent = [f"WATCH {host} {pid} {birth}\n" for (host, pid), birth in self._births.items()]
+        age = int((time.monotonic() - self._began) * 1000)
+        unsent = [f"WATCH {host} {pid} {birth} {age}\n" for (host, pid), birth in self._births.items()]
         pinged, answered = time.monotonic(), True
         while self._births:
             self._check()
@@ -135,13 +148,28 @@ class _Barrier:
         if not match or key not in self._births:
             return
         self._births[key] = match[4]
-        if match[1] in ("alive", "ended"):
+        # Nodes of earlier releases have no other sign than these words that they run in a container.
+        no_host = match[4] == "-" and (match[1] == "no_node" or "runs in a container, and finds no such process" in match[5])
+        if match[1] == "ended" or (key in self._shared and (no_host or _is_born_here(match[4]))):
+            self._end_outside(key)
+        elif match[1] == "alive":
             self._doubts.pop(key, None)
         else:
             self._doubt(key, match[5])
-        if match[1] == "ended":
-            del self._births[key]
+
+    def _end_outside(self, key: tuple[str, int]) -> None:
+        """Notes that the cluster has nothing more to say about a process."""
+        self._births.pop(key, None)
+        self._doubts.pop(key, None)
+        if key in self.left and key not in self._local:
             self.ended.append(self.left.pop(key))
+
+    def _end_inside(self, key: tuple[str, int]) -> None:
+        del self._local[key]
+        if key not in self._births or (key in self._inside and (self._births[key] == "-" or key[1] < _RESERVED_PIDS)):
+            self._end_outside(key)
+        elif key in self._inside:
+            self._doubt(key, f"the process has ended in this container, but the host has its name and a process {key[1]} too")
 
     def _doubt(self, key: tuple[str, int], reason: str) -> None:
         due, _ = self._doubts.get(key, (time.monotonic() + _DOUBT_AFTER, ""))
@@ -156,10 +184,9 @@ class _Barrier:
         now = time.monotonic()
         if now >= self._next_look:
             for key in [key for key, start in self._local.items() if _has_ended(key[1], start)]:
-                del self._local[key]
-                self.ended.append(self.left.pop(key))
+                self._end_inside(key)
             for key, (due, reason) in self._doubts.items():
-                if now >= due:
+                if now >= due and key not in self._local:
                     self._warn(key[0], self.left[key], reason)
             self._next_look = now + max(_LOCAL_POLL, 50 * (time.monotonic() - now))  # at most 2 % of a core
         if self.is_open() or now >= self._deadline:

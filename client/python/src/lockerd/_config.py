@@ -114,6 +114,11 @@ def _find_cluster(option: str | Sequence[str] | None) -> _Cluster:
     return _Cluster(_servers(hosts, "" if port.startswith("/") else port, source), source, tls)
 
 
+def _is_configured(option: str | Sequence[str] | None) -> bool:
+    """Reports whether any source names servers."""
+    return option is not None or bool(_variable("IPCLOCKER_HOST")) or any(_read_config(path)[0] for path in _config_files())
+
+
 def _variable(name: str) -> str:
     return os.environ.get(name, "").lstrip("\ufeff").strip().strip("\"'")
 

@@ -9,6 +9,9 @@ import socket
 
 from ._errors import Error
 
+_HOST_NAMESPACE = 4026531836  # the kernel's PROC_PID_INIT_INO
+_TICK_NS = 10**7  # the unit of start times in /proc
+
 
 def _is_green() -> bool:
     """Reports whether gevent or eventlet has turned threads into greenlets. Unlike threads, these go on in a forked child."""
@@ -79,11 +82,40 @@ def _hostname() -> str:
 def _process() -> str:
     """Returns the request lines that distinguish this process from a later one with its pid, or "" without /proc."""
     try:
-        start = _read("/proc/self/stat").rpartition(")")[2].split()[19]
-        boot = _read("/proc/sys/kernel/random/boot_id").split()[0]
-        return f"start {start}\nboot {boot}/{os.stat('/proc/self/ns/pid').st_ino}\n"
-    except (OSError, IndexError):
+        start = _unshift(int(_read("/proc/self/stat").rpartition(")")[2].split()[19]))
+    except (ValueError, IndexError):
         return ""
+    boot, namespace = _boot()
+    return f"start {start}\nboot {boot}/{namespace}\n" if boot else ""
+
+
+def _boot() -> tuple[str, int]:
+    """Returns the kernel's boot id and our pid namespace, or ("", 0)."""
+    try:
+        return _read("/proc/sys/kernel/random/boot_id").split()[0], os.stat("/proc/self/ns/pid").st_ino
+    except (OSError, IndexError):
+        return "", 0
+
+
+def _in_container() -> bool:
+    return _boot()[1] not in (0, _HOST_NAMESPACE)
+
+
+def _is_born_here(birth: str) -> bool:
+    """Reports whether a birth is that of a process in our pid namespace: see internal/birth."""
+    import hashlib  # it is slow to load, and rarely needed
+
+    boot, namespace = _boot()
+    own, host = (hashlib.sha256(f"{boot}/{n}".encode()).hexdigest()[:16] for n in (namespace, _HOST_NAMESPACE))
+    return birth.partition(".")[2] in (own, f"{host}.{namespace}")
+
+
+def _unshift(start: int) -> int:
+    """Returns a start time as process 1 would read it. The kernel adds the offset of the reader's time namespace."""
+    offsets = [re.search(r"(?m)^(?:boottime|7) +(-?\d+) +(\d+)", _read(f"/proc/{pid}/timens_offsets")) for pid in ("self", "1")]
+    nanoseconds = [int(match[1]) * 10**9 + int(match[2]) for match in offsets if match]
+    shift = nanoseconds[0] - nanoseconds[1] if len(nanoseconds) == 2 else 0
+    return (start * _TICK_NS - shift + _TICK_NS // 2) % (1 << 64) // _TICK_NS
 
 
 def _stat(pid: int) -> list[str]:
