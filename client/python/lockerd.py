@@ -2496,6 +2496,11 @@ class _Use:
     def is_lost(self) -> bool:
         return bool(self.fence and self.request and not self.request.holds())
 
+    def note_status(self, status: int) -> None:
+        """Work that was told to stop may end without an error. That must not count as a success for once_retry."""
+        if not self.is_lost():
+            self.status = status
+
     def wake(self) -> None:
         for wake in self._sleepers.copy():
             wake()
@@ -2738,7 +2743,7 @@ class _Turns:
         block = found[-1]
         block.leave()
         if block.use and not block.use.ended:
-            block.use.status = status
+            block.use.note_status(status)
         return block
 
     def to_release(self) -> _Use | None:
@@ -2993,13 +2998,13 @@ class Lock:
     def unreserve(self) -> None:
         """Ends the reservation of this Lock's ticket, or raises Stale.
 
-        Holds under the ticket keep the lock until they end. Those of other Locks are told to stop.
+        Holds under the ticket keep the lock until they end. Those of other processes are told to stop.
         """
         if not self._terms.ticket:
             raise ValueError("unreserve needs a Lock with a ticket")
-        own = self._turns.grant()
-        if own:
-            own.unreserving = True
+        for own in _requests.copy():
+            if own.terms.ticket == self._terms.ticket:
+                own.unreserving = True
         request = _Request(_Use(self, None, blocks_thread=True), [])
         _Background(request.unreserve).result()
 
@@ -3088,7 +3093,7 @@ class Lock:
     def _to_release(self, status: int | None) -> _Use | None:
         use = self._turns.to_release()
         if use and status is not None:
-            use.status = _exit_status(SystemExit(status))
+            use.note_status(_exit_status(SystemExit(status)))
         return use
 
     def _wish(self) -> Choice:

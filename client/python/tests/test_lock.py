@@ -193,7 +193,7 @@ class Notice(Case):
         Lock(self.name).reserve(tickets.append)
         lock = Lock(self.name, ticket=tickets[0])
         lock.acquire()
-        Lock(self.name, ticket=tickets[0]).unreserve()
+        self.program(f"lockerd.Lock(name, ticket={tickets[0]!r}).unreserve()").wait(PATIENCE)
         self.check_next_holder_waits(lock, "unreserved")
 
     def test_holder_that_works_on_loses_the_lock_after_its_notice(self) -> None:

@@ -39,6 +39,12 @@ class Runs(Case):
             lock.release(status=status)
         self.assertRaises(Skipped, lock.acquire)
 
+    def test_run_that_was_told_to_stop_is_no_success(self) -> None:
+        for _ in range(2):
+            with self.assertRaises(Lost), Lock(self.name, once=600, once_retry=True) as lock:
+                self.break_lock()
+                self.assertTrue(lock.lost.wait(PATIENCE))
+
     @tuned(_SHORT_PATIENCE=0.1)
     def test_grant_that_never_arrived_is_not_a_run(self) -> None:
         relay = self.relay(hang_at=b"locked 1")

@@ -13,7 +13,7 @@ from ._blocks import _Block, _calling_frame, _TrackedExit
 from ._config import _find_cluster
 from ._connection import _encode, _word
 from ._errors import Error
-from ._request import _Request
+from ._request import _Request, _requests
 from ._search import _Background
 from ._terms import _MAX_REASON, _MAX_TAKE, Choice, _Amount, _amounts, _choice, _Terms, _ticket, _whole, _with_pools, any_of
 from ._times import _MAX_NOTICE, _MIN_LEASE, _NOTICE, _PATIENCE, _RESERVE_LEASE, _duration, _wait_limit
@@ -251,13 +251,13 @@ class Lock:
     def unreserve(self) -> None:
         """Ends the reservation of this Lock's ticket, or raises Stale.
 
-        Holds under the ticket keep the lock until they end. Those of other Locks are told to stop.
+        Holds under the ticket keep the lock until they end. Those of other processes are told to stop.
         """
         if not self._terms.ticket:
             raise ValueError("unreserve needs a Lock with a ticket")
-        own = self._turns.grant()
-        if own:
-            own.unreserving = True
+        for own in _requests.copy():
+            if own.terms.ticket == self._terms.ticket:
+                own.unreserving = True
         request = _Request(_Use(self, None, blocks_thread=True), [])
         _Background(request.unreserve).result()
 
@@ -346,7 +346,7 @@ class Lock:
     def _to_release(self, status: int | None) -> _Use | None:
         use = self._turns.to_release()
         if use and status is not None:
-            use.status = _exit_status(SystemExit(status))
+            use.note_status(_exit_status(SystemExit(status)))
         return use
 
     def _wish(self) -> Choice:

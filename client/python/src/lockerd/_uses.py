@@ -60,6 +60,11 @@ class _Use:
     def is_lost(self) -> bool:
         return bool(self.fence and self.request and not self.request.holds())
 
+    def note_status(self, status: int) -> None:
+        """Work that was told to stop may end without an error. That must not count as a success for once_retry."""
+        if not self.is_lost():
+            self.status = status
+
     def wake(self) -> None:
         for wake in self._sleepers.copy():
             wake()
@@ -302,7 +307,7 @@ class _Turns:
         block = found[-1]
         block.leave()
         if block.use and not block.use.ended:
-            block.use.status = status
+            block.use.note_status(status)
         return block
 
     def to_release(self) -> _Use | None:
