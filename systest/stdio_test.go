@@ -68,3 +68,21 @@ func TestBrokenScriptGetsItsNotice(t *testing.T) {
 		lockersh --lock d --for $$ --on-lost USR1 --hold 0.1; await test -e told; echo told`)
 	d.expect(0, `^alive\n$`, `lockersh --lock e --for $$ --on-lost TERM; lockersh --lock e --release; sleep 2; echo alive`)
 }
+
+// The hold names a caller that lives on, so only lockersh can end it.
+func TestStdioOutlastsAnOutage(t *testing.T) {
+	t.Parallel()
+	d, f := newDesk(t), start(t, farm.Options{})
+	d.use(f.Nodes[0])
+	caller := d.command(awaitFunction + `mkfifo plain leased
+		lockersh --stdio --lock plain <plain >plain.events & exec 3>plain
+		lockersh --stdio --lock leased --lease 4 <leased >leased.events 3>&- & exec 4>leased
+		await grep -q '"lost","cause":"lease"' leased.events; exec 3>&- 4>&-; wait; await test -e end`)
+	must(t, caller.Start())
+	d.expect(0, "", awaitFunction+"await grep -qs granted plain.events; await grep -qs granted leased.events")
+	f.Nodes[0].Kill()
+	d.expect(0, "", awaitFunction+"await grep -q unconfirmed plain.events")
+	must(t, f.Nodes[0].Start())
+	d.expect(0, "", "lockersh --lock plain --timeout 60 touch end")
+	must(t, caller.Wait())
+}
