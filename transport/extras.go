@@ -61,6 +61,7 @@ type Extras struct {
 	News      News          // for a LOCK: what the server tells the client while it waits
 	Now       bool          // for a BREAK_LOCK: give no notice
 	Processes string        // for KEPT_BY, and for a RENEW that pins: one line of text
+	Outside   uint64        // for KEPT_BY: Processes names work that outlives the holder; the highest value counts
 	Instance  string        // for an ANCHOR: only this node may accept it; see Watcher
 
 	Failover time.Duration // for a LOCK: after this time without a RENEW, another request may take the lock
@@ -161,6 +162,9 @@ func (x *Extras) appendTo(dst []byte) []byte {
 	}
 	if x.Processes != "" {
 		dst = appendLine(dst, "processes", x.Processes)
+	}
+	if x.Outside != 0 {
+		dst = appendLine(dst, "outside", strconv.FormatUint(x.Outside, 10))
 	}
 	if x.OnHost != "" {
 		dst = appendLine(dst, "on_host", x.OnHost)
@@ -291,6 +295,12 @@ func (x *Extras) take(key string, rest []byte) (fault *Fault) {
 		x.Now = isTrue(rest)
 	case "processes":
 		x.Processes, fault = freeText("processes", rest, MaxProcesses)
+	case "outside":
+		n, err := strconv.ParseUint(firstWord(rest), 10, 63)
+		if err != nil || n == 0 {
+			return Faultf(WordBadRequest, "outside needs a turn of 1 or more, not %s", quote(firstWord(rest)))
+		}
+		x.Outside = n
 	case "on_host":
 		x.OnHost, fault = host(firstWord(rest))
 	case "instance":

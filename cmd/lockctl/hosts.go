@@ -61,7 +61,7 @@ func (p *program) printDoubts(holds []api.Hold) {
 	for _, h := range holds {
 		if explain.Stuck(h) && len(advice) <= maxAdvice {
 			line := explain.Doubt(h)
-			if h.Doubt.State != api.HostSilent {
+			if !explain.Silent(h) {
 				line = plain(h.Lock) + ": " + line
 			}
 			if !slices.Contains(advice, line) {

@@ -36,7 +36,7 @@ func (s *settings) watchHolders(ctx context.Context, l *client.Locker, explains 
 		case err != nil:
 			pause = time.Minute // an older server, or an outage
 		case h == nil || ctx.Err() != nil:
-		case h.Doubt.State == api.HostSilent:
+		case explain.Silent(*h) || h.Stranded:
 			s.notice("waiting: %s", stuckText(h))
 			return
 		case explains:
@@ -68,7 +68,7 @@ func mostStuck(holds []client.HoldInfo) (stuck *api.Hold) {
 }
 
 func moreStuck(stuck *api.Hold, h api.Hold) *api.Hold {
-	if explain.Stuck(h) && (stuck == nil || h.Doubt.State == api.HostSilent) {
+	if explain.Stuck(h) && (stuck == nil || explain.Silent(h)) {
 		return &h
 	}
 	return stuck

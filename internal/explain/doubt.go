@@ -10,15 +10,19 @@ import (
 
 // Stuck reports whether a hold may have outlived its job, and would then need a person to end it.
 func Stuck(h api.Hold) bool {
-	return h.Doubt != nil && h.ReturnIn == 0 && h.Lease == 0 && (h.Failover == 0 || h.Pinned)
+	return (h.Doubt != nil || h.Stranded) && h.ReturnIn == 0 && h.Lease == 0 && (h.Failover == 0 || h.Pinned)
 }
 
-// Doubt says why a hold may have outlived its job, and which command helps. h.Doubt or h.ReturnIn must be set.
+// Doubt says why a hold may have outlived its job, and which command helps. h.Doubt, h.ReturnIn or
+// h.Stranded must be set.
 func Doubt(h api.Hold) string {
 	if h.ReturnIn > 0 {
 		return "its program has closed its connection; the lock comes free in " + Duration(h.ReturnIn)
 	}
-	if h.Doubt.State != api.HostSilent {
+	if h.Stranded && !Silent(h) {
+		return stranded(h)
+	}
+	if !Silent(h) {
 		return fmt.Sprintf("the hold is unwatched: no node on %s would report the end of its job; if the job has ended, run %s",
 			Name(h.Host), BreakCommand(h.Fence, h.Lock))
 	}
@@ -30,6 +34,18 @@ func Doubt(h api.Hold) string {
 		text += ", and the hold is " + Pin(h.PinnedBy)
 	}
 	return text + "; if it is down, run " + ForgetCommand(h.Host)
+}
+
+// Silent reports whether the host of a hold has stopped answering.
+func Silent(h api.Hold) bool { return h.Doubt != nil && h.Doubt.State == api.HostSilent }
+
+func stranded(h api.Hold) string {
+	stop := "end it there"
+	if strings.HasPrefix(h.KeptBy, "container ") {
+		stop += " with docker stop"
+	}
+	return fmt.Sprintf("its job was killed, and %s may still run on %s; %s, and then run %s",
+		Name(h.KeptBy), Name(h.Host), stop, BreakCommand(h.Fence, h.Lock))
 }
 
 // HostAdvice says how the locks of a silent or unwatched host come free.

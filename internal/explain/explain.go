@@ -48,6 +48,7 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 			say("  its job is saved in %s, and waits for lockctl restart", Name(h.Suspended.Context))
 		case h.KeptBy == Heirs:
 			say("  its program no longer answers; unless it is stopped, it has ended, and the lock is kept for a child or daemon that it has started")
+		case h.Stranded && !Silent(h.Hold): // see below
 		case h.KeptBy != "" && !strings.HasPrefix(h.KeptBy, WithCommand):
 			say("  its command has ended, but the lock is kept by %s", Name(h.KeptBy))
 		case h.Command != "":
@@ -57,6 +58,7 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 			say("  its job includes %s", Name(parts))
 		}
 		switch {
+		case h.Stranded:
 		case h.Pinned:
 			say("  the hold is %s: its job has a process that cannot be paused, so the lock does not fail over", Pin(h.PinnedBy))
 		case h.Vouched:
@@ -68,7 +70,7 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 		case h.Failover > 0:
 			say("  the lock fails over if its host is silent for %s", Duration(h.Failover))
 		}
-		if h.Doubt != nil || h.ReturnIn > 0 {
+		if h.Doubt != nil || h.Stranded || h.ReturnIn > 0 {
 			say("  %s", Doubt(h.Hold))
 		}
 		if h.Unsure != "" {

@@ -90,6 +90,9 @@ func (s *session) execute(q *transport.Request) bool {
 	case transport.VerbMove:
 		return s.amend(q, fsm.Move{Owner: q.User, Fence: fsm.Fence(q.Fence), Process: processOf(q)})
 	case transport.VerbKeptBy:
+		if q.Outside != 0 {
+			return s.amend(q, fsm.NoteOutside{Owner: q.User, Fence: fsm.Fence(q.Fence), Turn: q.Outside, Text: q.Processes})
+		}
 		return s.amend(q, fsm.KeptBy{Owner: q.User, Fence: fsm.Fence(q.Fence), Text: q.Processes})
 	case transport.VerbReserve:
 		return s.useTicket(q, fsm.Reserve{Pass: passOf(q.Ticket)})
