@@ -47,11 +47,14 @@ tail /run/docker.log
 exit 1`
 
 	// A user may mount a new /proc only if an existing one has no mounts on top, such as the host's boot id.
-	// crun needs cgroups of one version.
+	// crun needs cgroups of one version. slirp4netns needs /dev/net/tun with the mode that udev gives it.
 	podmanScript = `umask 022
 mkdir -p /run/proc /run/nobody/.config/containers
 mount -n -t proc proc /run/proc
 mount -n -t tmpfs none /dev/shm
+mount -n -t tmpfs -o mode=755 none /dev/net
+mknod -m 666 /dev/net/tun c 10 200
+touch /etc/resolv.conf
 mount -n -t tmpfs none /sys/fs/cgroup
 unshare -C mount -n -t cgroup2 none /sys/fs/cgroup
 cd /run/nobody/.config/containers

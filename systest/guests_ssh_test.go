@@ -128,3 +128,20 @@ END
 		must(t, matches(j.Output(), c.want))
 	}
 }
+
+func TestCancellingTheRecipeForSeveralHostsEndsTheUpgrade(t *testing.T) {
+	f := newSSHFarm(t, "ssh")
+	if f == nil {
+		return
+	}
+	f.asRoot(f.servers[0].Machine, `printf '#!/bin/sh\necho upgrading; exec sleep 200\n' >/run/home/upgrade; chmod 755 /run/home/upgrade
+		mount -n -t tmpfs -o mode=755 bin /usr/local/bin && install "$1" /usr/local/bin`, lockersh)
+	recipe := commandsBelow(t, "../docs/guides/recipes.md", "ssh to several hosts")[0]
+	j := f.startFirst(testjob.Spec{Lock: "ssh", Holder: `{ exec ` + recipe + `
+} >out &
+until grep -qs upgrading out; do sleep 0.1; done
+kill $!
+lockersh --lock deploy --timeout 40 echo free`})
+	testwait.Within(t, time.Minute, "the next job", isTrue(func() bool { return j.Exit() != nil }))
+	must(t, matches(j.Output(), `free\n$`))
+}

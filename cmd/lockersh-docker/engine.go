@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/lockerd/lockerd/cmd/internal/docker"
@@ -15,15 +17,20 @@ import (
 const engineTime = 5 * time.Second
 
 var (
-	errUnknown  = errors.New("the engine does not know it")
+	errSilent   = errors.New("the engine does not answer")
+	errMissing  = errors.New("the engine does not know it")
 	errConflict = errors.New("the state of the container does not allow the request")
 )
 
 // engine is a client of the Docker Engine API. Its paths have no version, so they work with every engine.
-type engine struct{ *http.Transport }
+type engine struct {
+	*http.Transport
+	isPodman atomic.Bool
+	freezes  atomic.Bool // a Docker engine has said that it has cgroups
+}
 
-func newEngine(socket string) engine {
-	return engine{&http.Transport{
+func newEngine(socket string) *engine {
+	return &engine{Transport: &http.Transport{
 		DisableCompression: true,
 		DisableKeepAlives:  true, // a restart of the engine must not fail a later request
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -35,44 +42,70 @@ func newEngine(socket string) engine {
 // details has the fields that we need of a container or an exec.
 type details struct {
 	ID, Name string
-	State    struct{ Running, Paused bool }
-	Config   struct{ StopSignal string }
+	State    struct {
+		Running, Paused, Restarting bool
+		Status, StartedAt           string
+		Pid                         int
+	}
+	Config     struct{ StopSignal string }
+	HostConfig struct {
+		AutoRemove    bool
+		RestartPolicy struct{ Name string }
+	}
 
 	// Only an exec has these.
 	ContainerID string
 	Running     bool
 	ExitCode    *int
+	Pid         int
 }
 
-func (e engine) inspect(ctx context.Context, path string) (d details, err error) {
-	err = e.call(ctx, http.MethodGet, path+"/json", &d)
+// runs reports whether the engine has a process for it, or will start one by itself. Podman's Running
+// can be false for a container that is paused, or that it is stopping.
+func (d *details) runs() bool {
+	return d.Running || d.State.Running || d.State.Paused || d.State.Restarting || d.State.Status == "stopping"
+}
+
+func (e *engine) inspect(ctx context.Context, path string) (d details, err error) {
+	err = e.call(ctx, http.MethodGet, path+"/json", "", &d)
 	return d, err
 }
 
-func (e engine) post(ctx context.Context, path string) error {
-	return e.call(ctx, http.MethodPost, path, nil)
-}
-
-// canPause is false for a rootless engine without cgroups.
-func (e engine) canPause(ctx context.Context) (bool, error) {
+// canPause is false for a container without a cgroup of its own. Docker decides that for the whole
+// engine. Podman decides it for each container, and always names a cgroup driver.
+func (e *engine) canPause(ctx context.Context, path, id string) (bool, error) {
+	if e.isPodman.Load() {
+		var d struct{ State struct{ CgroupPath string } } // other fields have other types than in Docker's API
+		err := e.call(ctx, http.MethodGet, "/v4.0.0/libpod"+path+"/json", "", &d)
+		return strings.Contains(d.State.CgroupPath, id), err
+	}
+	if e.freezes.Load() {
+		return true, nil
+	}
 	var info struct{ CgroupDriver string }
-	err := e.call(ctx, http.MethodGet, "/info", &info)
-	return info.CgroupDriver != "none", err
+	err := e.call(ctx, http.MethodGet, "/info", "", &info)
+	can := err == nil && info.CgroupDriver != "none"
+	e.freezes.Store(can)
+	return can, err
 }
 
-func (e engine) call(ctx context.Context, method, path string, result any) error {
-	q, err := http.NewRequestWithContext(ctx, method, "http://docker"+path, nil)
+func (e *engine) call(ctx context.Context, method, path, body string, result any) error {
+	q, err := http.NewRequestWithContext(ctx, method, "http://docker"+path, strings.NewReader(body))
 	if err != nil {
 		return err
 	}
+	q.Header.Set("Content-Type", "application/json")
 	answer, err := e.RoundTrip(q)
 	if err != nil {
-		return fmt.Errorf("the engine does not answer: %w", err)
+		return fmt.Errorf("%w: %w", errSilent, err)
 	}
 	defer answer.Body.Close()
+	if answer.Header.Get("Libpod-Api-Version") != "" {
+		e.isPodman.Store(true)
+	}
 	switch {
 	case answer.StatusCode == http.StatusNotFound:
-		return errUnknown
+		return errMissing
 	case answer.StatusCode == http.StatusConflict:
 		return errConflict
 	case answer.StatusCode >= http.StatusBadRequest:

@@ -1,15 +1,18 @@
 // Lockersh-docker makes the containers of a job part of that job. Only lockersh --docker starts it.
 //
-// It is a relay between the job and the Docker engine. It passes every request on, and notes each
-// container that the job both starts and attaches to, and each attached exec (proxy.go). It pauses
-// and ends this work as lockersh orders (relay.go, work.go). lockersh releases its lock only when the
-// relay reports that no work is left.
+// It is a relay between the job and the Docker engine. It passes the job's requests on, and follows the
+// containers and execs that are part of the job (proxy.go). It pauses and ends this work as lockersh
+// orders (relay.go, work.go), and keeps a note of it in the hold (note.go). lockersh releases its lock
+// only when the relay reports that no work is left. The decisions are pure functions, in rules.go.
 //
 // # Invariants
 //
-//   - Work is written to the job's directory before the engine hears of its start.
-//   - Work counts as ended only when the engine says so, and no start of it is under way.
+//   - Work is written to the job's directory before the engine hears of its start. The hold says so too,
+//     unless no server is in reach.
+//   - Work counts as ended only when the engine says so, no start of it is under way, and the kernel does
+//     not contradict. For an exec that the engine has forgotten, the kernel's word counts.
 //   - The relay never stops or pauses a container that the job did not start.
+//   - A request reaches the engine that its client would use without the relay, or is refused (peer.go).
 package main
 
 import (
@@ -36,7 +39,7 @@ lockersh --docker starts it: see lockersh --help.
 const (
 	// relayName is the name of the running relay. It lacks "lockersh", so that a kill by that name spares it.
 	relayName = "job-docker"
-	// spareThreads serve system calls: the relay waits for two processes, and writes its notes.
+	// spareThreads serve system calls: the relay waits for two processes, and writes its files.
 	spareThreads = 5
 
 	exitUsage    = 64

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -19,107 +20,154 @@ import (
 	"github.com/lockerd/lockerd/internal/pidfd"
 )
 
-// lastTry is how long the relay goes on after lockersh, if work does not end or the engine stays away.
+// lastTry is how long the relay goes on after lockersh, if work does not end, or the engine or the
+// cluster stays away.
 const lastTry = time.Hour
 
 type relay struct {
-	setup  docker.Setup
-	engine engine
+	setup         docker.Setup
+	engine        *engine
+	returnBuilder func()
 
 	mu sync.Mutex
-	notes
-	halfway map[string]string // by path: containers that the job has attached to or started, with that verb
-	changed chan struct{}     // closed and replaced at each change
+	orders
+	work    map[string]*work // by their Path
+	roles   map[string]role  // by path: containers that are not part of the job, but may become so
+	changed chan struct{}    // closed and replaced when the orders, the set of work or the note change
+	note    note
 }
 
-// notes are the state that a new relay reads if this one is killed.
-type notes struct {
-	Work           map[string]*work // by their path in the engine's API
-	Until          time.Duration    // the deadline, or 0
-	Ending, Closed bool             // see docker.Order
+// orders are the sum of all docker.Order.
+type orders struct {
+	Until          time.Duration // the deadline, or 0
+	Ending, Closed bool
 }
 
+// newRelay continues the work of a killed relay, if there was one.
 func newRelay(setup docker.Setup) (*relay, error) {
-	r := &relay{setup: setup, engine: newEngine(setup.Engine), halfway: map[string]string{}, changed: make(chan struct{})}
+	r := &relay{
+		setup: setup, engine: newEngine(setup.Socket), returnBuilder: sync.OnceFunc(setup.ReturnBuilder),
+		work: map[string]*work{}, roles: map[string]role{}, changed: make(chan struct{}),
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.Work = map[string]*work{}
-	err := docker.ReadFile(r.notesFile(), &r.notes)
+	err := docker.ReadFile(filepath.Join(setup.Dir, "orders"), &r.orders)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	for path, w := range r.Work {
-		w.started = time.Now()
-		go r.tend(path, w)
+	files, err := os.ReadDir(setup.Dir)
+	if err != nil {
+		return nil, err
+	}
+	for _, file := range files {
+		if filepath.Ext(file.Name()) != workSuffix {
+			continue
+		}
+		w := &work{started: time.Now()}
+		err := docker.ReadFile(filepath.Join(setup.Dir, file.Name()), w)
+		if err != nil {
+			return nil, err
+		}
+		r.add(w)
+	}
+	if setup.Hold != nil {
+		r.note.stale = true // the killed relay may have left one
+		go r.keepNote(setup.Hold)
 	}
 	return r, nil
 }
 
-func (r *relay) notesFile() string { return filepath.Join(r.setup.Dir, "notes") }
-
-// publish wakes all goroutines, and saves the notes. The caller has locked mu.
-func (r *relay) publish() error {
+// announce wakes the goroutines that wait for r.changed. The caller has locked mu, as for all methods
+// below that do not lock it.
+func (r *relay) announce() {
 	close(r.changed)
 	r.changed = make(chan struct{})
-	return r.save()
 }
 
-// save needs no fsync: the notes need not survive the host, and a pause must not wait for a disk.
-func (r *relay) save() error {
-	text, _ := json.Marshal(r.notes) // cannot fail for these types
-	err := os.WriteFile(r.notesFile()+".new", text, 0o600)
+// workSuffix ends the name of the file that each piece of work has.
+const workSuffix = ".work"
+
+func workFile(w *work) string { return path.Base(w.Path) + workSuffix }
+
+func (r *relay) saveWork(w *work) error {
+	if r.work[w.Path] != w {
+		return nil
+	}
+	return r.save(workFile(w), w)
+}
+
+// save needs no fsync: the files need not survive the host, and a pause must not wait for a disk.
+func (r *relay) save(name string, value any) error {
+	text, _ := json.Marshal(value) // cannot fail for these types
+	draft := filepath.Join(r.setup.Dir, "draft")
+	err := os.WriteFile(draft, text, 0o600)
 	if err != nil {
 		return err
 	}
-	return os.Rename(r.notesFile()+".new", r.notesFile())
+	return os.Rename(draft, filepath.Join(r.setup.Dir, name))
 }
 
-// change makes a change that must take effect even if it cannot be saved.
-func (r *relay) change(f func()) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	f()
-	_ = r.publish()
+func (r *relay) add(w *work) {
+	w.wake = make(chan struct{}, 1)
+	r.work[w.Path] = w
+	go r.tend(w)
+	r.announce()
 }
 
-// sleep unlocks mu until the channel changed is closed, or the time has passed.
-func (r *relay) sleep(changed <-chan struct{}, most time.Duration) {
+func (r *relay) drop(w *work) {
+	delete(r.work, w.Path)
+	_ = os.Remove(filepath.Join(r.setup.Dir, workFile(w))) // a new relay would only look once more
+	r.announce()
+}
+
+// sleep unlocks mu until the channel is ready, or the time has passed.
+func (r *relay) sleep(wake <-chan struct{}, most time.Duration) {
 	r.mu.Unlock()
 	defer r.mu.Lock()
 	select {
-	case <-changed:
+	case <-wake:
 	case <-time.After(most):
 	}
 }
 
 func (r *relay) late() bool { return r.Until != 0 && client.Clock() >= r.Until }
 
-// admit counts a start of work, and waits until the job may run. The caller has locked mu.
-func (r *relay) admit(path, name string) (*work, error) {
+// admit makes work part of the job, and counts a start of it. It returns when the job may run, and the
+// cluster knows of the work.
+func (r *relay) admit(fresh *work) (*work, error) {
 	for r.late() && !r.Closed {
 		r.sleep(r.changed, lookInterval)
 	}
-	w := r.Work[path]
+	w := r.work[fresh.Path]
 	switch {
 	case r.Closed:
 		return nil, errors.New("the job has ended")
-	case w == nil && len(r.Work) == maxWork:
-		return nil, fmt.Errorf("a job can attach to at most %d containers at a time", maxWork)
+	case w == nil && len(r.work) == maxWork:
+		return nil, fmt.Errorf("a job can have at most %d containers at a time", maxWork)
 	case w == nil:
-		w = &work{Name: name}
+		w = fresh
 		if r.Ending {
 			w.KillAt = client.Clock() + r.setup.Grace
 		}
-		r.Work[path] = w
-		go r.tend(path, w)
+		r.add(w)
 	}
-	err := r.publish()
+	w.Role = fresh.Role
+	err := r.saveWork(w)
 	if err != nil {
 		return nil, err
 	}
-	delete(r.halfway, path)
+	delete(r.roles, w.Path)
 	w.starts++
+	r.awaitNote()
 	return w, nil
+}
+
+// answered ends what admit has begun.
+func (r *relay) answered(w *work) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	w.starts, w.started = w.starts-1, time.Now()
+	w.nudge()
 }
 
 func (r *relay) serveOrders(l net.Listener) {
@@ -145,31 +193,48 @@ func (r *relay) serveOrders(l net.Listener) {
 }
 
 func (r *relay) obey(o docker.Order) (report docker.Report) {
+	if o.Close {
+		defer r.returnBuilder() // before the next job starts
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	news := o.Until > r.Until || o.Ending && !r.Ending || o.Close && !r.Closed
-	r.Until, r.Ending, r.Closed = max(r.Until, o.Until), r.Ending || o.Ending, r.Closed || o.Close
-	for _, path := range slices.Sorted(maps.Keys(r.Work)) {
-		w := r.Work[path]
-		if o.End != 0 && w.KillAt == 0 {
-			w.Signal, w.KillAt, news = o.End, client.Clock()+r.setup.Grace, true
+	if o.Hold != nil && r.setup.Hold == nil {
+		r.setup.Hold = o.Hold
+		go r.keepNote(o.Hold)
+	}
+	before, wasLate := r.orders, r.late()
+	r.orders = orders{max(r.Until, o.Until), r.Ending || o.Ending, r.Closed || o.Close}
+	if r.orders != before {
+		_ = r.save("orders", r.orders) // they take effect anyway
+		r.announce()
+	}
+	urgent := r.late() != wasLate || r.Closed != before.Closed || before.Until == 0 && r.Until != 0
+	for _, path := range slices.Sorted(maps.Keys(r.work)) {
+		w := r.work[path]
+		switch {
+		case o.End != 0 && w.KillAt == 0:
+			w.Signal, w.KillAt = o.End, client.Clock()+r.setup.Grace
+			_ = r.saveWork(w)
+			w.nudge()
+		case r.Closed && w.Role == detached && w.course == course{}: // the job has ended by itself
+			r.drop(w)
+			continue
+		case urgent:
+			w.nudge()
 		}
 		report.Work, report.Trouble = append(report.Work, w.Name), cmp.Or(report.Trouble, w.trouble)
 		if isExec(path) || w.unpausable || w.trouble != "" {
 			report.Pin = w.Name
 		}
-		if !w.paused {
+		if !w.still {
 			report.Unpaused = w.Name
 		}
-	}
-	if news {
-		_ = r.publish()
 	}
 	return report
 }
 
-// outliveOwners returns when lockersh, its shepherd and all work have ended. If work is left after
-// these two, the lock is about to move, so there is no grace.
+// outliveOwners returns when lockersh, its shepherd and all work have ended, and the cluster knows
+// that. If work is left after these two, a failover is on its way, so there is no grace.
 func (r *relay) outliveOwners() {
 	var owners []*pidfd.Handle
 	for _, pid := range r.setup.Owners {
@@ -178,14 +243,15 @@ func (r *relay) outliveOwners() {
 	for _, owner := range owners {
 		owner.Await()
 	}
-	r.change(func() {
-		r.Closed = true
-		for _, w := range r.Work {
-			w.KillAt = client.Clock()
-		}
-	})
+	defer r.returnBuilder()
 	r.mu.Lock() // for good: nothing may write to the directory any more
-	for since := time.Now(); len(r.Work) > 0 && time.Since(since) < lastTry; {
+	r.Closed = true
+	for _, w := range r.work {
+		w.KillAt = client.Clock()
+		w.nudge()
+	}
+	r.announce()
+	for since := time.Now(); (len(r.work) > 0 || r.note.pending()) && time.Since(since) < lastTry; {
 		r.sleep(r.changed, lastTry)
 	}
 }

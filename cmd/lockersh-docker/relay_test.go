@@ -1,12 +1,17 @@
 package main
 
 import (
+	"crypto/sha256"
+	"encoding/json"
 	"fmt"
 	"net"
 	"net/http"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -22,6 +27,8 @@ type bench struct {
 	*relay
 	t         *testing.T
 	states    sync.Map // by name: "running", "paused", or ""
+	requests  atomic.Int32
+	isPodman  atomic.Bool // its container "bare" has no cgroup
 	signals   chan string
 	slowStart chan struct{} // the start of the container "slow" sends, and then receives
 }
@@ -32,18 +39,25 @@ func newBench(t *testing.T) *bench {
 		t.Fatal(err)
 	}
 	b := &bench{t: t, signals: make(chan string, 8), slowStart: make(chan struct{})}
-	b.relay, _ = newRelay(docker.Setup{Dir: dir, Engine: dir + "/engine", Grace: time.Hour, Pause: true})
-	l, err := net.Listen("unix", b.setup.Engine)
+	b.relay, _ = newRelay(docker.Setup{Dir: dir, Engine: docker.Engine{Socket: dir + "/engine"}, Grace: time.Hour, Pause: true})
+	l, err := net.Listen("unix", b.setup.Socket)
 	if err != nil {
 		t.Fatal(err)
 	}
 	go http.Serve(l, b)
 	t.Cleanup(func() {
-		b.change(func() { clear(b.Work) })
+		b.kill()
 		l.Close()
 		os.RemoveAll(dir)
 	})
 	return b
+}
+
+// kill makes the relay forget its work, and leaves its files.
+func (b *bench) kill() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	clear(b.relay.work)
 }
 
 func (b *bench) state(name string) any {
@@ -52,10 +66,20 @@ func (b *bench) state(name string) any {
 }
 
 func (b *bench) ServeHTTP(w http.ResponseWriter, q *http.Request) {
+	b.requests.Add(1)
+	if id, ok := strings.CutPrefix(q.URL.Path, "/v4.0.0/libpod/containers/"); ok {
+		fmt.Fprintf(w, `{"State": {"CgroupPath": %q}, "Config": {"StopSignal": 15}}`, strings.Replace("/libpod-"+id, "bare", "", 1))
+		return
+	}
+	if b.isPodman.Load() {
+		w.Header().Set("Libpod-API-Version", "4.3.1")
+	}
 	parts := strings.Split(q.URL.Path+"//", "/")
 	switch name, verb, state := parts[2], parts[3], b.state(parts[2]); {
 	case state == "broken":
 		http.Error(w, `{"message": "out of order"}`, http.StatusInternalServerError)
+	case state == "forgotten":
+		http.NotFound(w, q)
 	case verb == "start" && name == "slow":
 		b.slowStart <- struct{}{}
 		<-b.slowStart
@@ -106,10 +130,10 @@ func TestOnlyContainersThatTheJobStartsAndAttachesToAreEnded(t *testing.T) {
 	b.job("containers/detached", "start")
 	b.job("containers/redeployed", "attach", "start", "kill", "start")
 	b.job("containers/run", "attach", "start")
-	b.job("containers/later", "start", "attach", "kill?signal=TERM")
+	b.job("containers/later", "start", "wait", "kill?signal=QUIT")
 	b.await("[container later container run]", b.work)
 	b.obey(docker.Order{End: syscall.SIGTERM})
-	if got := <-b.signals + ", " + <-b.signals; got != "later TERM, run SIGQUIT" {
+	if got := <-b.signals + ", " + <-b.signals; got != "later QUIT, run SIGQUIT" {
 		t.Errorf("got the signals %s, want one for each container", got)
 	}
 	b.obey(docker.Order{Until: client.Clock()})
@@ -124,9 +148,7 @@ func TestANewRelayContinuesWhatAKilledOneHasPaused(t *testing.T) {
 	b.job("containers/a", "attach", "start")
 	b.job("containers/b", "attach", "start", "pause")
 	b.await("", func() any { return b.obey(docker.Order{Until: 1}).Unpaused })
-	b.mu.Lock()
-	clear(b.Work)
-	b.mu.Unlock()
+	b.kill()
 	b.relay, _ = newRelay(b.setup)
 	b.obey(docker.Order{Until: client.Clock() + time.Hour})
 	b.await("[running paused]", func() any { return []any{b.state("a"), b.state("b")} })
@@ -151,6 +173,114 @@ func TestDoubtAndExecsKeepAndPinTheLock(t *testing.T) {
 	close(b.slowStart)
 	b.await("", b.pin)
 	b.await("[container slow]", b.work)
+}
+
+func TestAForgottenExecKeepsTheLockUntilItsContainerEnds(t *testing.T) {
+	b := newBench(t)
+	b.states.Store("db", "running")
+	b.job("exec/vacuum", "start")
+	b.states.Store("vacuum", "forgotten")
+	b.await("the engine has forgotten it, as after a restart", func() any { return b.obey(docker.Order{Close: true}).Trouble })
+	b.states.Store("db", "")
+	b.await("[]", b.work)
+}
+
+func TestOnlyPodmansContainersWithoutACgroupPinTheLock(t *testing.T) {
+	b := newBench(t)
+	b.isPodman.Store(true)
+	b.job("containers/usual", "attach", "start") // it would win in the report, by its name
+	b.job("containers/bare", "attach", "start")
+	b.await("", func() any { return b.obey(docker.Order{Until: 1}).Unpaused })
+	b.await("container bare", b.pin)
+}
+
+func TestWithAllDetachedContainersEndOnlyIfTheJobIsCutShort(t *testing.T) {
+	for end, want := range map[syscall.Signal]string{0: "running", syscall.SIGTERM: ""} {
+		b := newBench(t)
+		b.setup.All, b.setup.Grace = true, 0
+		b.job("containers/db", "start")
+		b.await("[container db]", b.work)
+		b.obey(docker.Order{End: end, Close: true})
+		b.await("[]", b.work)
+		b.await(want, func() any { return b.state("db") })
+	}
+}
+
+func TestTheRequestsToTheEngineGrowLinearly(t *testing.T) {
+	const n = 100
+	b, since := newBench(t), time.Now()
+	for i := range n {
+		b.job(fmt.Sprint("containers/c", i), "attach", "start")
+		b.obey(docker.Order{Until: client.Clock() + time.Hour})
+	}
+	if got, most := b.requests.Load(), n*(10+int32(time.Since(since)/lookInterval)); got > most {
+		t.Errorf("%d containers have caused %d requests, want at most %d", n, got, most)
+	}
+}
+
+func TestAClientThatHasChosenAnotherEngineIsRefused(t *testing.T) {
+	b, home := newBench(t), t.TempDir()
+	b.setup.Chosen = b.setup.Socket
+	write := func(path, text string) {
+		path = filepath.Join(home, path)
+		os.MkdirAll(filepath.Dir(path), 0o700)
+		os.WriteFile(path, []byte(text), 0o600)
+	}
+	for dir, current := range map[string]string{".docker": "ours", "other": "staging"} {
+		write(dir+"/config.json", fmt.Sprintf(`{"currentContext": %q}`, current))
+		for name, host := range map[string]string{"ours": "unix://" + b.setup.Socket, "staging": "ssh://staging"} {
+			write(fmt.Sprintf("%s/contexts/meta/%x/meta.json", dir, sha256.Sum256([]byte(name))), fmt.Sprintf(`{"Endpoints": {"docker": {"Host": %q}}}`, host))
+		}
+	}
+	for variables, allowed := range map[string]bool{
+		"":                       true,
+		"DOCKER_CONTEXT=ours":    true,
+		"DOCKER_CONTEXT=staging": false,
+		"DOCKER_CONTEXT=default": false,
+		"DOCKER_CONTEXT=typo":    false,
+		"DOCKER_CONFIG=other":    false,
+		"HOME=" + home + "/new":  false,
+		"DOCKER_CONFIG=other DOCKER_CONTEXT=ours": true,
+	} {
+		peer := exec.Command("sh", "-c", "echo; read line")
+		peer.Dir, peer.Env = home, append([]string{"HOME=" + home, "DOCKER_HOST=" + b.setup.Host()}, strings.Fields(variables)...)
+		in, _ := peer.StdinPipe()
+		out, _ := peer.StdoutPipe()
+		err := peer.Start()
+		if err != nil {
+			t.Fatal(err)
+		}
+		out.Read(make([]byte, 1))
+		err = b.checkPeer(peer.Process.Pid)
+		if (err == nil) != allowed {
+			t.Errorf("%q: got the error %v", variables, err)
+		}
+		in.Close()
+		peer.Wait()
+	}
+	for command, want := range map[string]string{"docker -l debug --config a ps": "a", "/lib/docker-compose --config=a compose": "a", "docker run x --config a": ""} {
+		if got := configOption(strings.Fields(command)); got != want {
+			t.Errorf("%s: got the directory %q", command, got)
+		}
+	}
+}
+
+func TestAContainerMountsTheEnginesSocket(t *testing.T) {
+	const body = `{"HostConfig":{"Binds":["%[1]s:/job.sock:ro","/job.sock2:/a"],"Memory":9007199254740993,"mounts":[{"Source":"%[1]s","Target":"/job.sock"}]}}`
+	got := string(remount(fmt.Appendf(nil, body, "/job.sock"), "/job.sock", "/engine.sock"))
+	if got != fmt.Sprintf(body, "/engine.sock") {
+		t.Errorf("got %s", got)
+	}
+}
+
+func FuzzRemount(f *testing.F) {
+	f.Add([]byte(`{"HostConfig": {"Binds": ["/a:/b", null], "Mounts": [{"Source": "/a"}, {"Source": []}]}}`))
+	f.Fuzz(func(t *testing.T, body []byte) {
+		configOption(strings.Fields("docker " + string(body)))
+		if got := remount(body, "/a", "/c"); json.Valid(body) && !json.Valid(got) {
+			t.Errorf("%q gives %q", body, got)
+		}
+	})
 }
 
 // The relay puts the object into requests of its own, so it must stay one name.

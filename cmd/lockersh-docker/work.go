@@ -4,10 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"net/http"
 	"net/url"
-	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/lockerd/lockerd/client"
@@ -16,50 +15,73 @@ import (
 const (
 	// lookInterval is how often the relay asks the engine about each piece of work.
 	lookInterval = time.Second
-	// hurriedInterval replaces it while a container is being ended.
+	// hurriedInterval replaces it while the job waits for an end. It grows by timePerWork for each
+	// piece of work, so that a large job does not flood the engine.
 	hurriedInterval = 50 * time.Millisecond
-	// docker run passes its own signals on, and many programs give up their clean shutdown at a second
-	// one. So the relay waits for clientTime, and sends none if the job has just sent one.
-	clientTime = 250 * time.Millisecond
+	timePerWork     = 5 * time.Millisecond
 )
 
-// work is a container or an exec that is part of the job. relay.mu guards it.
+// work is a container or an exec that is part of the job. relay.mu guards it. Its exported fields are
+// in a file, for a new relay.
 type work struct {
-	Name       string
-	PausedByUs bool
-	KillAt     time.Duration  // the end of its grace, or 0
-	Signal     syscall.Signal // the first signal, until it is sent
+	Path, Name string // Path is that of the engine's API
+	Role       role
+	Container  string // the id
+	Run        string // for an exec: when its container was started
+	Process    process
+	course
 
-	starts    int       // requests under way that may start it
-	started   time.Time // when the last of them was answered
-	signalled time.Time // when the job has last signalled it
+	wake       chan struct{}
+	starts     int       // requests under way that may start it
+	started    time.Time // when the last of them was answered
+	downSince  time.Time // see sight.downFor
+	stopSignal string
+	sent       string // the job's last signal to it
+	sentAt     time.Time
 
-	paused     bool
+	still      bool // the engine has confirmed that it takes no step
 	probed     bool // unpausable is known
 	unpausable bool
-	trouble    string // the error of the last look
+	trouble    string // why its fate is unknown, or the last step has failed
 }
 
 func isExec(path string) bool { return strings.HasPrefix(path, "/exec/") }
 
+// nudge makes the relay look at the work soon.
+func (w *work) nudge() {
+	select {
+	case w.wake <- struct{}{}:
+	default:
+	}
+}
+
 // tend keeps one piece of work in line with the orders, until it has ended.
-func (r *relay) tend(path string, w *work) {
+func (r *relay) tend(w *work) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for r.Work[path] == w {
-		changed, wasLate, pause := r.changed, r.late(), lookInterval
-		err := r.look(path, w)
+	for r.work[w.Path] == w {
+		wasLate, saved := r.late(), *w
+		err := r.look(w)
 		w.trouble = ""
+		if err != nil {
+			w.trouble = err.Error()
+		}
+		if w.course != saved.course || w.Process != saved.Process {
+			_ = r.saveWork(w) // the step has been taken anyway
+		}
+		interval := lookInterval
+		hurried := max(hurriedInterval, min(lookInterval, time.Duration(len(r.work))*timePerWork))
 		switch {
 		case err != nil:
-			w.trouble, pause = err.Error(), clientTime
-		case w.KillAt != 0 && !isExec(path):
-			pause = hurriedInterval
+			interval = max(hurried, clientTime)
+		case isExec(w.Path) && time.Since(w.started) < lookInterval, // its pid comes late
+			w.KillAt != 0 && !isExec(w.Path), !w.downSince.IsZero() && !w.HeldBack, wasLate && !w.still && !isExec(w.Path):
+			interval = hurried
 		}
 		if r.Until != 0 && !wasLate {
-			pause = min(pause, r.Until-client.Clock())
+			interval = min(interval, r.Until-client.Clock())
 		}
-		r.sleep(changed, pause)
+		r.sleep(w.wake, interval)
 	}
 }
 
@@ -72,68 +94,123 @@ func (r *relay) ask(request func(context.Context) error) error {
 	return request(ctx)
 }
 
-// look asks the engine about the work, and makes the request that is due.
-func (r *relay) look(path string, w *work) error {
-	var d details
-	asked := time.Now()
-	err := r.ask(func(ctx context.Context) (err error) {
+func (r *relay) inspect(path string) (d details, err error) {
+	err = r.ask(func(ctx context.Context) (err error) {
 		d, err = r.engine.inspect(ctx, path)
 		return err
 	})
-	// The engine answers the start of an exec before it begins.
-	mayStart := w.starts > 0 || w.started.After(asked) ||
-		err == nil && isExec(path) && d.ExitCode == nil && asked.Sub(w.started) < engineTime
-	switch {
-	case err != nil && !errors.Is(err, errUnknown):
-		return err
-	case r.Work[path] != w:
-	case d.State.Running:
-		return r.steer(path, w, d)
-	case !d.Running && !mayStart: // the engine can neither pause nor stop a running exec
-		delete(r.Work, path)
-		_ = r.publish()
-	}
-	return nil
+	return d, err
 }
 
-// steer pauses, continues or ends a running container.
-func (r *relay) steer(path string, w *work, d details) error {
-	post := func(verb string) error {
-		return r.ask(func(ctx context.Context) error { return r.engine.post(ctx, path+verb) })
+// observe asks the engine and the kernel about the work. The error says why the engine is silent.
+func (r *relay) observe(w *work) (sight, error) {
+	asked := time.Now()
+	d, err := r.inspect(w.Path)
+	s := sight{
+		exec: isExec(w.Path), missing: errors.Is(err, errMissing),
+		running: d.runs(), paused: d.State.Paused, restarting: d.State.Restarting,
+		policy:   cmp.Or(d.HostConfig.RestartPolicy.Name, "no") != "no",
+		removing: d.HostConfig.AutoRemove && d.State.Status != "created" && d.State.Status != "dead",
 	}
-	w.paused = d.State.Paused
-	var err error
-	switch late, ending, now := r.late(), w.KillAt != 0, client.Clock(); {
-	case late && !r.setup.Pause, ending && (now >= w.KillAt || late || w.PausedByUs): // any other signal would unpause it
-		err = post("/kill")
-	case late && !w.paused:
-		w.PausedByUs = true
-		_ = r.save()
-		err = post("/pause")
-		w.paused, w.PausedByUs = err == nil, !errors.Is(err, errConflict) // somebody else may have been faster
-		_ = r.save()
-	case !late && w.PausedByUs:
-		if w.paused {
-			err = post("/unpause")
-		}
-		w.paused, w.PausedByUs = err != nil, err != nil
-		_ = r.save()
-	case w.Signal != 0 && now >= w.KillAt-r.setup.Grace+clientTime:
-		signal := strconv.Itoa(int(w.Signal))
-		if w.Signal == syscall.SIGTERM { // as docker stop does
-			signal = cmp.Or(d.Config.StopSignal, signal)
-		}
-		w.Signal = 0
-		if time.Since(w.signalled) > r.setup.Grace {
-			err = post("/kill?signal=" + url.QueryEscape(signal))
-		}
-	case r.setup.Pause && !w.probed:
+	if s.missing && s.exec {
+		container, err := r.inspect("/containers/" + w.Container)
+		s.outlived = errors.Is(err, errMissing) || err == nil && (!container.runs() || container.State.StartedAt != w.Run)
+	}
+	if err != nil && !s.missing {
+		return sight{silent: true}, err
+	}
+	// The engine answers the start of an exec before it begins.
+	s.mayStart = w.starts > 0 || w.started.After(asked) || s.exec && !s.missing && d.ExitCode == nil && asked.Sub(w.started) < engineTime
+	if s.running || s.mayStart || s.missing {
+		w.downSince = time.Time{}
+	} else {
+		w.downSince = cmp.Or(w.downSince, asked)
+		s.downFor = asked.Sub(w.downSince)
+	}
+	if pid := cmp.Or(d.Pid, d.State.Pid); s.running && pid != 0 && pid != w.Process.PID {
+		w.Process = findProcess(pid, w.Container)
+	}
+	if !s.running {
+		s.process = w.Process.fate()
+	}
+	w.stopSignal = d.Config.StopSignal
+	return s, nil
+}
+
+// look observes the work, and takes the step that is due.
+func (r *relay) look(w *work) error {
+	s, err := r.observe(w)
+	if r.work[w.Path] != w {
+		return nil
+	}
+	f := s.fate()
+	w.still = f != unknown && !s.exec && !s.mayStart && (s.paused || !s.running && s.process != alive && (w.HeldBack || !s.policy))
+	switch next := w.next(s, moment{client.Clock(), r.setup.Grace, r.late(), r.setup.Pause}); {
+	case next != rest:
+		return r.take(next, w, s)
+	case f == unknown:
+		return cmp.Or(err, errors.New("the engine has forgotten it, as after a restart"))
+	case f == ended && (!w.HeldBack || w.KillAt != 0 || s.missing), r.Closed && w.Role == detached && w.course == course{}:
+		r.drop(w)
+	case s.missing && !s.exec && !s.mayStart:
+		return errors.New("the engine has forgotten it, but its process runs")
+	case s.running && !s.restarting && !s.exec && r.setup.Pause && !w.probed:
 		var can bool
 		err = r.ask(func(ctx context.Context) (err error) {
-			can, err = r.engine.canPause(ctx)
+			can, err = r.engine.canPause(ctx, w.Path, w.Container)
 			return err
 		})
 		w.probed, w.unpausable = err == nil, !can
+	}
+	return err
+}
+
+// take asks the engine for one step. The next look shows its effect.
+func (r *relay) take(next step, w *work, s sight) (err error) {
+	post := func(verb, body string) error {
+		return r.ask(func(ctx context.Context) error { return r.engine.call(ctx, http.MethodPost, w.Path+verb, body, nil) })
+	}
+	switch next {
+	case disarm: // Podman before 5.1 cannot do that, but it restarts no container that has got a signal
+		err = post("/update", `{"RestartPolicy": {"Name": "no"}}`)
+		w.Disarmed = !errors.Is(err, errSilent)
+	case kill:
+		w.KillAt = cmp.Or(w.KillAt, client.Clock())
+		err = post("/kill", "")
+	case stop:
+		err = post("/stop?t=0", "")
+	case send:
+		if time.Since(w.sentAt) > r.setup.Grace {
+			w.sent = ""
+		}
+		name := firstSignal(w.Signal, w.stopSignal, w.sent)
+		w.Signal = 0
+		if name != "" {
+			err = post("/kill?signal="+url.QueryEscape(name), "")
+		}
+	case pause:
+		w.Paused = true
+		_ = r.saveWork(w) // a new relay must undo the pause
+		err = post("/pause", "")
+		w.Paused, w.still = !errors.Is(err, errConflict), err == nil // somebody else may have been faster
+		_ = r.saveWork(w)
+	case unpause:
+		w.still = false
+		if s.paused {
+			err = post("/unpause", "")
+		}
+		w.Paused = err != nil
+	case holdBack:
+		w.HeldBack = true
+		_ = r.saveWork(w)
+		err = post("/stop?t=0", "")
+	case resume:
+		w.still = false
+		err = post("/start", "")
+		w.HeldBack, w.downSince = err != nil, time.Time{}
+	}
+	if errors.Is(err, errConflict) || errors.Is(err, errMissing) { // its state has changed since the look
+		return nil
 	}
 	return err
 }

@@ -7,15 +7,19 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/docker"
 	"github.com/lockerd/lockerd/cmd/internal/handoff"
+	"github.com/lockerd/lockerd/cmd/internal/holdref"
 	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/internal/product"
 	"github.com/lockerd/lockerd/job"
@@ -33,6 +37,24 @@ const (
 	maxTempDir = 60
 )
 
+// dockerMode is the value of --docker: true, false or "all".
+type dockerMode struct{ on, all bool }
+
+// Set implements pflag.Value, like String and Type.
+func (d *dockerMode) Set(text string) error {
+	word := strings.ToLower(strings.TrimSpace(text))
+	on, err := strconv.ParseBool(word)
+	all := word == "all"
+	if err != nil && !all {
+		return errors.New("wants all, true or false")
+	}
+	*d = dockerMode{on || all, all}
+	return nil
+}
+
+func (d *dockerMode) String() string { return strconv.FormatBool(d.on) }
+func (d *dockerMode) Type() string   { return "boolfunc" } // see killRest
+
 // containers is lockersh's side of the relay of --docker: see the program lockersh-docker. Without
 // that option it is nil, which all methods accept.
 type containers struct {
@@ -44,12 +66,12 @@ type containers struct {
 // startRelay starts the relay for a job that is prepared. As a default, --docker does nothing on a
 // host without an engine.
 func (s *settings) startRelay(j *job.Job) (*containers, error) {
-	if !s.docker {
+	if !s.docker.on {
 		return nil, nil
 	}
-	c := &containers{Setup: docker.Setup{Owners: []int{os.Getpid(), j.PID()}, Grace: s.job.Grace, Pause: s.locker.Failover > 0}}
-	var err error
-	c.Engine, err = docker.FindEngine()
+	setup, err := docker.NewSetup()
+	c := &containers{Setup: setup}
+	c.Owners, c.Grace, c.Pause, c.All = []int{os.Getpid(), j.PID()}, s.job.Grace, s.locker.Failover > 0, s.docker.all
 	if err != nil && s.dockerIsDefault {
 		return nil, nil
 	}
@@ -69,14 +91,17 @@ func (s *settings) startRelay(j *job.Job) (*containers, error) {
 	return c, nil
 }
 
-// socketDir returns TMPDIR if that path suits both a socket and the URL in DOCKER_HOST.
+// socketDir returns a place that suits both a socket and the URL in DOCKER_HOST. It avoids /tmp and
+// /var/tmp, because a sandbox gives its programs their own.
 func socketDir() string {
-	dir := os.TempDir()
-	unfit := func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune("%?#", r) }
-	if len(dir) > maxTempDir || !filepath.IsAbs(dir) || strings.ContainsFunc(dir, unfit) {
-		return "/tmp"
+	unfit := func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune("%?#:", r) }
+	for _, dir := range []string{filepath.Clean(os.TempDir()), "/run", "/dev/shm"} {
+		private := strings.HasPrefix(strings.TrimPrefix(dir, "/var")+"/", "/tmp/")
+		if !private && len(dir) <= maxTempDir && filepath.IsAbs(dir) && !strings.ContainsFunc(dir, unfit) && unix.Access(dir, unix.W_OK) == nil {
+			return dir
+		}
 	}
-	return dir
+	return "/tmp"
 }
 
 // launch starts the relay outside the job, so that it outlasts every signal to the job.
@@ -94,7 +119,15 @@ func (c *containers) host() string {
 	if c == nil {
 		return ""
 	}
-	return "unix://" + c.JobSocket()
+	return c.Host()
+}
+
+// follow tells the relay which hold its containers belong to.
+func (c *containers) follow(hold holdref.Ref) {
+	c.restarting.Lock()
+	c.Hold = &hold
+	c.restarting.Unlock()
+	c.report()
 }
 
 // environment returns the changes that send the job's Docker clients to the relay.
@@ -102,8 +135,13 @@ func (c *containers) environment() []string {
 	if c == nil {
 		return nil
 	}
-	chain := handoff.Chain(os.Getenv(handoff.RelaysVariable), "unix://"+c.Engine, c.host())
-	return []string{"DOCKER_HOST=" + c.host(), "DOCKER_CONTEXT", handoff.RelaysVariable + "=" + chain}
+	chain := handoff.Chain(os.Getenv(docker.RelaysVariable), "unix://"+c.Socket, c.Host())
+	changes := []string{"DOCKER_HOST=" + c.Host(), docker.RelaysVariable + "=" + chain, docker.ChosenVariable + "=" + c.Chosen}
+	dir := c.LendBuilder()
+	if dir != "" {
+		changes = append(changes, "BUILDX_CONFIG="+dir)
+	}
+	return changes
 }
 
 // order gives the relay an order, and replaces a relay that was killed. Without an answer, containers
@@ -112,9 +150,9 @@ func (c *containers) order(o docker.Order) docker.Report {
 	if c == nil {
 		return docker.Report{}
 	}
-	o.Until = time.Duration(c.until.Load())
 	c.restarting.Lock()
 	defer c.restarting.Unlock()
+	o.Until, o.Hold = time.Duration(c.until.Load()), c.Hold
 	report, err := c.Send(o)
 	if errors.Is(err, syscall.ECONNREFUSED) {
 		_ = c.launch() // the next line tells
@@ -140,17 +178,17 @@ func (c *containers) extend(until time.Duration) {
 // unpaused gives the engine a moment to pause the containers, and names one that it has not paused.
 func (c *containers) unpaused() string {
 	for until := time.Now().Add(docker.OrderTime); ; time.Sleep(firstNaming) {
-		if report := c.report(); report.Unpaused == "" || report.Pin != "" || time.Now().After(until) {
+		report := c.report()
+		if report.Unpaused == "" || report.Pin != "" || time.Now().After(until) {
 			return report.Unpaused
 		}
 	}
 }
 
-// nameContainers tells the cluster of the job's containers while the command runs. It also tells
-// the user of lasting trouble with the engine, because a client of a hanging engine waits in silence.
-func (r *lockedJob) nameContainers(ctx context.Context) {
-	troubled := 0 // reports in a row
-	for named := ""; r.containers != nil; {
+// watchEngine tells the user of lasting trouble with the engine while the command runs, because a
+// client of a hanging engine waits in silence. Its questions also replace a relay that was killed.
+func (r *lockedJob) watchEngine(ctx context.Context) {
+	for troubled := 0; r.containers != nil; { // reports in a row
 		select {
 		case <-time.After(relayInterval):
 		case <-r.job.Ended():
@@ -165,19 +203,6 @@ func (r *lockedJob) nameContainers(ctx context.Context) {
 		}
 		if troubled == lastingTrouble {
 			fmt.Fprintln(stderr, r.containersLine(report))
-		}
-		names := listNames(report.Work)
-		if names != "" {
-			names = explain.WithCommand + names
-		}
-		if names == named {
-			continue
-		}
-		limited, cancel := context.WithTimeout(ctx, relayInterval)
-		err := r.lock.KeptBy(limited, names)
-		cancel()
-		if err == nil || errors.Is(err, client.ErrUnsupported) {
-			named = names
 		}
 	}
 }

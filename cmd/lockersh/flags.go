@@ -51,7 +51,8 @@ type settings struct {
 	release bool
 	stdio   bool
 
-	docker, dockerIsDefault bool
+	docker          dockerMode
+	dockerIsDefault bool
 
 	namesProcess bool     // the command line has --for
 	shells       lineage  // with --for: see findLineage
@@ -124,7 +125,7 @@ type raw struct {
 	local, quiet           bool
 	onceRetry, reentrant   bool
 	ignoreDefaults         bool
-	docker                 bool
+	docker                 dockerMode
 	failOnDeadlock         bool
 	priority, busyStatus   int
 	onLostRun, command     string
@@ -172,7 +173,7 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.Var(&r.wait, "checkpoint-wait", "if the command catches signal 40 or 41, how long to wait until it requests its checkpoint")
 	fs.BoolVar(&r.waitAll, "wait-all", false, "hold the lock until all processes that the command has started have ended, including daemons")
 	fs.VarPF(&r.killRest, "kill-rest", "", "if the command is killed or cancelled, end its other processes instead of waiting for them: SIGTERM, and SIGKILL after --grace; --kill-rest=always does that after any end, and to daemons too").NoOptDefVal = "true"
-	fs.BoolVar(&r.docker, "docker", false, "the containers that the command starts and attaches to are part of the job: they keep the lock, and are paused and ended with the job")
+	fs.VarPF(&r.docker, "docker", "", "the containers that the command starts and then attaches to or waits for are part of the job: they keep the lock, and are paused and ended with the job; --docker=all also ends its detached containers if the job is cut short").NoOptDefVal = "true"
 	fs.BoolVar(&r.exec, "exec", false, "run the command in the process of lockersh, as IPC::Locker does")
 	fs.StringVar(&r.process, "for", "", "run no command, but take the lock for the running process `PID`, which holds it until it ends")
 	fs.BoolVar(&r.printEnv, "print-env", false, "with --for: print shell commands that set LOCKER_LOCK, LOCKER_FENCE and LOCKER_SLOTS")
@@ -214,7 +215,7 @@ func parseArgs(args []string) (*settings, error) {
 	case s.ignoreDefaults:
 		return s, nil
 	default:
-		explicit := s.docker
+		explicit := s.docker.on
 		s, err = at.addDefaults(s, args)
 		if err == nil {
 			s.dockerIsDefault = !explicit

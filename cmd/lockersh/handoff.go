@@ -24,6 +24,9 @@ const (
 
 var remedies = map[handoff.Kind]string{
 	handoff.Docker:     "use --docker, and call docker without sudo, -H or --context",
+	handoff.Podman:     "call podman without --remote and CONTAINER_HOST, or use --docker and the docker command",
+	handoff.Bazel:      "call bazel with --batch",
+	handoff.Gradle:     "call gradle with --no-daemon",
 	handoff.SSH:        "use --guests, and run the remote command under lockersh --ticket",
 	handoff.Kubernetes: "use --guests, and run the pod's command under lockersh --ticket",
 }
@@ -41,7 +44,7 @@ func findClients(j *job.Job, c *containers) []handoff.Client {
 // pinnedBy names a part of the job that would work on after its deadline, or returns "".
 func pinnedBy(j *job.Job, c *containers) string {
 	for _, client := range findClients(j, c) {
-		if client.Kind == handoff.Docker {
+		if client.Kind.Pins() {
 			return client.Name
 		}
 	}

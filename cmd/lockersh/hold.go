@@ -104,6 +104,7 @@ func (r *lockedJob) takeLock(s *settings, signals <-chan os.Signal) (code int, e
 	}
 	will := s.describe(r.lock, o.PID)
 	if r.containers != nil {
+		r.containers.follow(will.Ref)
 		will.Docker = &r.containers.Setup
 	}
 	r.job.Bequeath(will.encode())

@@ -115,7 +115,7 @@ func (r *lockedJob) watch() (exit job.Exit, left bool) {
 		duties.Go(func() { r.renewAnchor(ctx) })
 	}
 	duties.Go(func() {
-		r.nameContainers(ctx)
+		r.watchEngine(ctx)
 		r.describeRest(ctx)
 	})
 	duties.Go(func() { r.watchClients(ctx) })

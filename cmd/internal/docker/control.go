@@ -11,9 +11,14 @@ import (
 	"errors"
 	"io"
 	"net"
+	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"syscall"
 	"time"
+
+	"github.com/lockerd/lockerd/cmd/internal/holdref"
 )
 
 const (
@@ -21,6 +26,11 @@ const (
 	Program = "lockersh-docker"
 	// SetupVariable passes a [Setup] to the relay, as JSON.
 	SetupVariable = "LOCKER_RELAY_SETUP"
+	// RelaysVariable lists the relays of nested jobs, separated by blanks. Each passes its requests on to
+	// the one before it.
+	RelaysVariable = "LOCKER_RELAYS"
+	// ChosenVariable passes Setup.Chosen to the relays of inner jobs.
+	ChosenVariable = "LOCKER_ENGINE"
 	// OrderTime limits one order. The relay answers from memory, and never waits for the engine.
 	OrderTime = 2 * time.Second
 	// maxMessage is the largest order or report, in bytes.
@@ -29,13 +39,36 @@ const (
 
 // Setup describes the relay of one job.
 type Setup struct {
+	Engine
 	Program string // the path of the relay
 	Dir     string
-	Engine  string // the path of the engine's socket
-	Owners  []int  // when these processes have all ended, the relay ends the containers
-	Grace   time.Duration
-	Pause   bool // at the deadline, containers are paused instead of killed
+	Buildx  string // the user's directory of buildx
+	// Chosen is the socket of the engine behind all relays, if a context has chosen it. The relay then
+	// refuses clients whose context means another engine.
+	Chosen string
+	Owners []int // when these processes have all ended, the relay ends the containers
+	Grace  time.Duration
+	Pause  bool // at the deadline, containers are paused instead of killed
+	All    bool // detached containers are part of the job, unless it ends by itself
+
+	Hold *holdref.Ref // nil until the lock is granted
 }
+
+// NewSetup returns a Setup for the engine that the docker command would use.
+func NewSetup() (s Setup, err error) {
+	s.Engine, err = FindEngine()
+	s.Buildx = buildxDir()
+	switch {
+	case s.ByContext:
+		s.Chosen = s.Socket
+	case slices.Contains(strings.Fields(os.Getenv(RelaysVariable)), "unix://"+s.Socket):
+		s.Chosen = os.Getenv(ChosenVariable)
+	}
+	return s, err
+}
+
+// Host returns the job's DOCKER_HOST.
+func (s *Setup) Host() string { return "unix://" + s.JobSocket() }
 
 // JobSocket returns the socket that the job uses instead of the engine's.
 func (s *Setup) JobSocket() string { return filepath.Join(s.Dir, "docker.sock") }
@@ -49,14 +82,15 @@ type Order struct {
 	End    syscall.Signal // the containers get this signal, and SIGKILL after the grace
 	Ending bool           // each later container may run only for the grace
 	Close  bool           // the job's processes have ended: start nothing more
+	Hold   *holdref.Ref   // see Setup.Hold
 }
 
 // Report is the answer to an [Order].
 type Report struct {
 	Work     []string // names the containers and execs that may still run
 	Pin      string   // names one that cannot be paused
-	Unpaused string   // names one that is not paused
-	Trouble  string   // why the engine does not say whether one has ended
+	Unpaused string   // names one whose pause the engine has not confirmed
+	Trouble  string   // why it is unknown whether one has ended
 }
 
 // Send gives the relay an order.

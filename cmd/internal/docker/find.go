@@ -16,45 +16,78 @@ import (
 	"github.com/lockerd/lockerd/internal/account"
 )
 
-// FindEngine returns the socket that the docker command would use. It refuses an engine on another
-// host, because a host that is cut off could not pause its containers there.
-func FindEngine() (socket string, err error) {
-	host := strings.TrimSpace(os.Getenv("DOCKER_HOST"))
-	if host == "" {
-		host, err = hostOfContext()
-	}
-	if err != nil {
-		return "", fmt.Errorf("cannot read Docker's context: %w; repair it, or set DOCKER_HOST", err)
-	}
-	socket, isLocal := strings.CutPrefix(cmp.Or(host, "unix://"), "unix://")
-	if !isLocal {
-		return "", fmt.Errorf("the engine %q is not at a UNIX socket of this host: run lockersh on the engine's host", host)
-	}
-	socket = cmp.Or(socket, "/var/run/docker.sock")
-	if err := unix.Access(socket, unix.W_OK); err != nil {
-		return "", fmt.Errorf("cannot use the engine at %q: %w; check that docker ps works for this user", socket, err)
-	}
-	return filepath.Abs(socket)
+const (
+	defaultContext = "default"
+	defaultSocket  = "/var/run/docker.sock"
+)
+
+// Engine is the engine that the docker command would use.
+type Engine struct {
+	Socket    string
+	Endpoint  string // what buildx calls it: the name of its context, or else its address
+	ByContext bool   // DOCKER_HOST is not set, so a script can choose another context
 }
 
-// hostOfContext returns "" for the default context.
-func hostOfContext() (string, error) {
-	dir := cmp.Or(os.Getenv("DOCKER_CONFIG"), filepath.Join(account.Home(), ".docker"))
-	config := struct{ CurrentContext string }{os.Getenv("DOCKER_CONTEXT")}
+// FindEngine refuses an engine on another host, because a host that is cut off could not pause its
+// containers there.
+func FindEngine() (e Engine, err error) {
+	host, context := strings.TrimSpace(os.Getenv("DOCKER_HOST")), defaultContext
+	e.ByContext = host == ""
+	if e.ByContext {
+		context, host, err = Context(ConfigDir(os.Getenv), os.Getenv)
+	}
+	if err != nil {
+		return e, fmt.Errorf("cannot read Docker's context: %w; repair it, or set DOCKER_HOST", err)
+	}
+	socket, isLocal := SocketOf(host)
+	if !isLocal {
+		return e, fmt.Errorf("the engine %q is not at a UNIX socket of this host: run lockersh on the engine's host", host)
+	}
+	err = unix.Access(socket, unix.W_OK)
+	if err != nil {
+		return e, fmt.Errorf("cannot use the engine at %q: %w; check that docker ps works for this user", socket, err)
+	}
+	e.Endpoint = context
+	if context == defaultContext {
+		e.Endpoint = "unix://" + socket
+	}
+	e.Socket, err = filepath.Abs(socket)
+	return e, err
+}
+
+// SocketOf returns the path in the address of an engine. The empty address means the usual socket.
+func SocketOf(host string) (socket string, isLocal bool) {
+	socket, isLocal = strings.CutPrefix(cmp.Or(host, "unix://"), "unix://")
+	return cmp.Or(socket, defaultSocket), isLocal
+}
+
+// ConfigDir returns the directory in which a Docker client with this environment has its configuration.
+func ConfigDir(getenv func(string) string) string {
+	if dir := getenv("DOCKER_CONFIG"); dir != "" {
+		return dir
+	}
+	return filepath.Join(cmp.Or(getenv("HOME"), account.Home()), ".docker")
+}
+
+// Context returns the context that a Docker client without DOCKER_HOST would use, and the address of
+// its engine. That address is empty for the default context.
+func Context(configDir string, getenv func(string) string) (name, host string, err error) {
+	config := struct{ CurrentContext string }{getenv("DOCKER_CONTEXT")}
 	if config.CurrentContext == "" {
-		err := ReadFile(filepath.Join(dir, "config.json"), &config)
+		err := ReadFile(configDir+"/config.json", &config)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission) && !errors.Is(err, io.EOF) {
-			return "", err
+			return "", "", err
 		}
 	}
-	if config.CurrentContext == "" || config.CurrentContext == "default" {
-		return "", nil
+	name = cmp.Or(config.CurrentContext, defaultContext)
+	if name == defaultContext {
+		return name, "", nil
 	}
 	var context struct {
 		Endpoints struct{ Docker struct{ Host string } }
 	}
-	err := ReadFile(fmt.Sprintf("%s/contexts/meta/%x/meta.json", dir, sha256.Sum256([]byte(config.CurrentContext))), &context)
-	return context.Endpoints.Docker.Host, err
+	err = ReadFile(fmt.Sprintf("%s/contexts/meta/%x/meta.json", configDir, sha256.Sum256([]byte(name))), &context)
+	return name, context.Endpoints.Docker.Host, err
 }
 
 // ReadFile is [Decode] for a file.

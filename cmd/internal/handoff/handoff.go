@@ -1,5 +1,5 @@
-// Package handoff finds the processes of a job that hand work to something outside the job: a Docker
-// engine, sshd or Kubernetes. That work goes on when the job is paused or killed.
+// Package handoff finds the processes of a job that hand work to something outside the job: a container
+// engine, a build daemon, sshd or Kubernetes. That work goes on when the job is paused or killed.
 //
 // The package goes by the names and arguments of the usual programs. It misses a library that does
 // the same.
@@ -7,11 +7,13 @@ package handoff
 
 import (
 	"fmt"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"sync"
 
+	"github.com/lockerd/lockerd/cmd/internal/docker"
 	"github.com/lockerd/lockerd/internal/procfs"
 )
 
@@ -23,7 +25,14 @@ const (
 	Docker
 	SSH
 	Kubernetes
+	Podman // as a client of its service
+	Bazel
+	Gradle
 )
+
+// Pins reports whether such a client keeps its hold from failing over. The work of ssh and kubectl is on
+// another host, where it can hold the lock as a guest.
+func (k Kind) Pins() bool { return k != SSH && k != Kubernetes }
 
 // Client is a process that hands work off.
 type Client struct {
@@ -31,7 +40,18 @@ type Client struct {
 	Name string // such as "ssh (4711)"
 }
 
-var kinds = map[string]Kind{"docker": Docker, "docker-compose": Docker, "ssh": SSH, "kubectl": Kubernetes}
+var kinds = map[string]Kind{"docker": Docker, "docker-compose": Docker, "ssh": SSH, "kubectl": Kubernetes, "podman": Podman, "java": Gradle}
+
+// kindOf goes by the name of a process, which has at most 15 bytes. handsOff has the last word.
+func kindOf(name string) Kind {
+	switch {
+	case strings.HasPrefix(name, "podman-remote"):
+		return Podman
+	case strings.HasPrefix(name, "bazel") && bazelClient().MatchString(name):
+		return Bazel
+	}
+	return kinds[name]
+}
 
 // Find lists the clients below the process root. It leaves out Docker clients that use the
 // DOCKER_HOST relay, unless that is empty.
@@ -46,24 +66,30 @@ func Find(root int, relay string) (clients []Client) {
 		seen[pid] = true
 		children, _ := childrenOf(dir)
 		next = append(next, children...)
-		kind := kinds[stat.Name()]
+		kind := kindOf(stat.Name())
 		if kind == none {
 			continue
 		}
-		host, _ := dir.Getenv("DOCKER_HOST")
-		chain, _ := dir.Getenv(RelaysVariable)
-		if handsOff(kind, dir.Args(), reaches(host, relay, strings.Fields(chain))) {
-			clients = append(clients, Client{kind, fmt.Sprintf("%s (%d)", stat.Name(), pid)})
+		env := make(map[string]string)
+		entries, _ := dir.Environ()
+		for entry := range entries {
+			name, value, _ := strings.Cut(entry, "=")
+			env[name] = value
 		}
+		hasRelay := reaches(env["DOCKER_HOST"], relay, strings.Fields(env[docker.RelaysVariable]))
+		if !handsOff(kind, dir.Args(), hasRelay, env["CONTAINER_HOST"]+env["CONTAINER_CONNECTION"] != "") {
+			continue
+		}
+		name := stat.Name()
+		if kind == Gradle {
+			name = "gradle"
+		}
+		clients = append(clients, Client{kind, fmt.Sprintf("%s (%d)", name, pid)})
 	}
 	return clients
 }
 
-// RelaysVariable lists the relays of nested jobs, separated by blanks. Each passes its requests on to
-// the one before it.
-const RelaysVariable = "LOCKER_RELAYS"
-
-// Chain returns the value of [RelaysVariable] for a new relay that talks to the DOCKER_HOST engine.
+// Chain returns the value of [docker.RelaysVariable] for a new relay that talks to the DOCKER_HOST engine.
 // outer is the present value.
 func Chain(outer, engine, relay string) string {
 	chain := strings.Fields(outer)
@@ -82,14 +108,24 @@ var (
 	noCommand = pattern(`^-[46AaCfgnqTtvXx]*[NWOG]`)
 	// These options of docker overrule DOCKER_HOST.
 	otherEngine = pattern(`^(-H|-c|--host|--context)`)
+	// These options of podman make it a client.
+	remotePodman = pattern(`^(-r$|--remote(=true)?$|-H|-c|--(host|context|connection|url)\b)`)
+	// Releases of Bazel have their version in their name. bazel-remote is a cache.
+	bazelClient = pattern(`^bazel(isk.*|-real|-\d.*)?$`)
 )
+
+// podmanOptions are the options before Podman's verb that have a value, and do not make it a client.
+const podmanOptions = "--cgroup-manager --config --conmon --events-backend --hooks-dir --identity --imagestore --log-level " +
+	"--module --out --root --runroot --runtime --runtime-flag --ssh --storage-driver --storage-opt --tmpdir --volumepath"
 
 // pattern compiles an expression at its first use, which most jobs never reach.
 func pattern(text string) func() *regexp.Regexp {
 	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(text) })
 }
 
-func handsOff(kind Kind, args []string, hasRelay bool) bool {
+// handsOff judges a client by its arguments. hasRelay says that its DOCKER_HOST goes through the relay,
+// and hasService that its environment names a service of Podman.
+func handsOff(kind Kind, args []string, hasRelay, hasService bool) bool {
 	switch {
 	case len(args) == 0: // it is ending
 		return false
@@ -98,6 +134,15 @@ func handsOff(kind Kind, args []string, hasRelay bool) bool {
 			!slices.ContainsFunc(leadingOptions(args, 1, "-B -b -c -D -E -e -F -I -i -J -L -l -m -o -p -R -S -w"), noCommand().MatchString)
 	case kind == Docker && hasRelay:
 		return slices.ContainsFunc(leadingOptions(args, 0, "--config -l --log-level --tlscacert --tlscert --tlskey"), otherEngine().MatchString)
+	case kind == Podman:
+		options := leadingOptions(args, 0, podmanOptions)
+		return strings.HasPrefix(filepath.Base(args[0]), "podman-remote") ||
+			slices.ContainsFunc(options, remotePodman().MatchString) || hasService && !slices.Contains(options, "--remote=false")
+	case kind == Bazel:
+		return !slices.Contains(args, "--batch")
+	case kind == Gradle: // its start scripts set this property
+		return slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "-Dorg.gradle.appname=") }) &&
+			!slices.Contains(args, "--no-daemon") && !slices.Contains(args, "-Dorg.gradle.daemon=false")
 	}
 	return true
 }

@@ -9,23 +9,37 @@ var commands = map[string]bool{
 	"ssh db1 vacuum":                true,
 	"ssh -p 22 db1 sbatch -N 4 job": true,
 	"ssh db1 scp a db2:":            true,
-	"ssh -o SendEnv=GIT_PROTOCOL git@db1 git-upload-pack 'r'": false,
-	"ssh -l ann db1 rsync --server -logDtpre.iLsfxCIvu . d":   false,
-	"ssh -x -oForwardAgent=no -s -- db1 sftp":                 false,
-	"ssh -x -- db1 scp -r -t .":                               false,
-	"ssh -L 1:db1:2 db1 -fN":                                  false,
-	"ssh -W [db1]:22 jump":                                    false,
-	"ssh db1 lockersh --ticket - vacuum":                      false,
-	"kubectl exec db -- vacuum":                               true,
-	"docker run image sh -c true":                             false,
-	"docker -l debug --context far run image":                 true,
-	"docker -Htcp://db1 run image":                            true,
+	"ssh -o SendEnv=GIT_PROTOCOL git@db1 git-upload-pack 'r'":                     false,
+	"ssh -l ann db1 rsync --server -logDtpre.iLsfxCIvu . d":                       false,
+	"ssh -x -oForwardAgent=no -s -- db1 sftp":                                     false,
+	"ssh -x -- db1 scp -r -t .":                                                   false,
+	"ssh -L 1:db1:2 db1 -fN":                                                      false,
+	"ssh -W [db1]:22 jump":                                                        false,
+	"ssh db1 lockersh --ticket - vacuum":                                          false,
+	"kubectl exec db -- vacuum":                                                   true,
+	"docker run image sh -c true":                                                 false,
+	"docker -l debug --context far run image":                                     true,
+	"docker -Htcp://db1 run image":                                                true,
+	"podman run -c 2 image":                                                       false,
+	"podman --root /r run --rm image":                                             false,
+	"podman --root /r --remote run image":                                         true,
+	"podman --url=unix:///s run image":                                            true,
+	"podman --conmon=/bin/conmon run image":                                       false,
+	"podman-remote run image":                                                     true,
+	"bazel build //...":                                                           true,
+	"bazel-7.4.1-lin test //...":                                                  true,
+	"bazelisk --batch build //...":                                                false,
+	"bazel-remote --dir /cache":                                                   false,
+	"java -Dorg.gradle.appname=gradlew -jar gradle-wrapper.jar build":             true,
+	"java -Dorg.gradle.appname=gradlew -jar gradle-wrapper.jar --no-daemon build": false,
+	"java -jar app.jar":                                                           false,
 }
 
 func TestOnlyClientsWhoseWorkGoesOnAreNamed(t *testing.T) {
 	for command, want := range commands {
 		args := strings.Fields(command)
-		if got := handsOff(kinds[args[0]], args, true); got != want {
+		kind := kindOf(args[0])
+		if got := kind != none && handsOff(kind, args, true, false); got != want {
 			t.Errorf("%s: got %v, want %v", command, got, want)
 		}
 	}
@@ -37,9 +51,10 @@ func FuzzDockerClientWithoutARelayAlwaysCounts(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, command string) {
 		args := strings.Split(command, " ")
-		handsOff(SSH, args, true)
-		handsOff(Docker, args, true)
-		if !handsOff(Docker, args, false) {
+		for kind := Docker; kind <= Gradle; kind++ {
+			handsOff(kind, args, true, true)
+		}
+		if !handsOff(Docker, args, false, false) {
 			t.Errorf("%q does not count", command)
 		}
 	})

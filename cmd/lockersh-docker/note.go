@@ -1,0 +1,87 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/internal/holdref"
+	"github.com/lockerd/lockerd/internal/explain"
+)
+
+const (
+	// noteTime is how long a start waits for the note. An outage of the servers must not stop the job.
+	noteTime = 2 * time.Second
+	// noteInterval is the shortest time between two notes that nothing waits for. Each costs a log entry.
+	noteInterval = time.Second
+	// maxNamed is how many pieces of work a note names.
+	maxNamed = 8
+)
+
+// note is what the hold says about the job's work: see client.NoteOutside.
+type note struct {
+	text   string // the cluster's text, unless stale is set
+	stale  bool   // a note is under way, or has failed
+	failed bool   // the last one has failed
+	over   bool   // the hold has ended, or takes no notes
+}
+
+// covers reports whether the hold would outlast the job's processes.
+func (n *note) covers() bool { return n.text != "" && !n.stale }
+
+// pending reports whether the hold may still wait for our word.
+func (n *note) pending() bool { return !n.over && (n.text != "" || n.stale) }
+
+// awaitNote waits until the hold says that work may run.
+func (r *relay) awaitNote() {
+	n := &r.note
+	for until := time.Now().Add(noteTime); r.setup.Hold != nil && !n.covers() && !n.failed && !n.over && time.Now().Before(until); {
+		r.sleep(r.changed, time.Until(until))
+	}
+}
+
+func (r *relay) noteText() string {
+	var names []string
+	for _, w := range r.work {
+		names = append(names, w.Name)
+	}
+	if names == nil {
+		return ""
+	}
+	slices.Sort(names)
+	text := explain.WithCommand + strings.Join(names[:min(len(names), maxNamed)], ", ")
+	if len(names) > maxNamed {
+		text += fmt.Sprintf(" and %d more", len(names)-maxNamed)
+	}
+	return text
+}
+
+// keepNote keeps the hold's note up to date, until the hold has ended.
+func (r *relay) keepNote(hold *holdref.Ref) {
+	hold.PinConfig()
+	o := hold.Options()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	n := &r.note
+	for last := (time.Time{}); !n.over; {
+		awaited := !n.failed && (len(r.work) > 0 && !n.covers() || len(r.work) == 0 && r.Closed)
+		if wait := noteInterval - time.Since(last); wait > 0 && !awaited {
+			r.sleep(r.changed, wait)
+			continue
+		}
+		text := r.noteText()
+		if text == n.text && !n.stale {
+			r.sleep(r.changed, lastTry)
+			continue
+		}
+		n.stale = n.stale || text == "" || n.text == "" // a change of names leaves the hold covered
+		err := r.ask(func(ctx context.Context) error { return client.NoteOutside(ctx, o, hold.Fence, text) })
+		n.text, n.stale, n.failed, last = text, err != nil, err != nil, time.Now()
+		n.over = errors.Is(err, client.ErrLost) || errors.Is(err, client.ErrUnsupported)
+		r.announce()
+	}
+}

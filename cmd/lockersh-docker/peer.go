@@ -1,0 +1,78 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/lockerd/lockerd/cmd/internal/docker"
+	"github.com/lockerd/lockerd/internal/procfs"
+)
+
+// checkPeer returns an error if a client would use another engine without the relay. The job's
+// DOCKER_HOST hides each context that its script chooses.
+func (r *relay) checkPeer(pid int) error {
+	if r.setup.Chosen == "" {
+		return nil
+	}
+	dir := procfs.Of(pid)
+	host, err := dir.Getenv("DOCKER_HOST")
+	switch {
+	case err != nil: // our own environment is that of the job's start
+		dir = procfs.Self
+	case host != r.setup.Host(): // it has named our socket itself
+		return nil
+	}
+	if dir != procfs.Self && dir.Argv0() == relayName { // an inner job's relay checks its own clients
+		return nil
+	}
+	getenv := func(name string) string {
+		value, _ := dir.Getenv(name)
+		return value
+	}
+	config := cmp.Or(configOption(dir.Args()), docker.ConfigDir(getenv))
+	if filepath.IsAbs(config) {
+		config = dir.Path("root") + config
+	} else {
+		config = dir.Path("cwd/") + config
+	}
+	name, host, err := docker.Context(config, getenv)
+	if err != nil {
+		return fmt.Errorf("cannot read the Docker context of this command: %w", err)
+	}
+	socket, isLocal := docker.SocketOf(host)
+	if isLocal && (sameFile(socket, r.setup.Chosen) || sameFile(socket, r.setup.JobSocket())) {
+		return nil
+	}
+	return fmt.Errorf("refused, because this command has chosen the context %q, but the job's engine is at %s; "+
+		"call docker --context %[1]q, or choose the context before lockersh starts", name, r.setup.Chosen)
+}
+
+// configOption returns the value of docker's option --config. Plugins get the options of docker too.
+func configOption(args []string) string {
+	if len(args) == 0 || !strings.HasPrefix(filepath.Base(args[0]), "docker") {
+		return ""
+	}
+	for i := 1; i < len(args) && strings.HasPrefix(args[i], "-"); i++ {
+		name, value, joined := strings.Cut(args[i], "=")
+		switch name {
+		case "--config", "-l", "--log-level", "--tlscacert", "--tlscert", "--tlskey":
+			if !joined && i+1 < len(args) {
+				i++
+				value = args[i]
+			}
+		}
+		if name == "--config" {
+			return value
+		}
+	}
+	return ""
+}
+
+func sameFile(a, b string) bool {
+	first, firstErr := os.Stat(a)
+	second, secondErr := os.Stat(b)
+	return a == b || firstErr == nil && secondErr == nil && os.SameFile(first, second)
+}

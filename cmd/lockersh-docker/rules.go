@@ -1,0 +1,204 @@
+package main
+
+import (
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// This file has the relay's decisions. They read no clock, and make no request.
+
+const (
+	// docker run passes its own signals on, and many programs give up their clean shutdown at a second
+	// one. So the relay waits for clientTime, and does not repeat a signal that the job has sent.
+	clientTime = 250 * time.Millisecond
+	// settleTime is how long a container with a restart policy must stay down. Podman shows it as
+	// exited between two runs.
+	settleTime = 2 * time.Second
+	// removalTime limits the wait for the engine to remove an ended container.
+	removalTime = time.Minute
+)
+
+// An interest is what a request of the job says about a container.
+type interest int
+
+const (
+	noInterest interest = iota
+	starting
+	following // the job attaches to the container, or waits for its end
+)
+
+// interestOf interprets a request. condition is its parameter of that name, and agent its User-Agent.
+func interestOf(verb, condition, agent string, running bool) interest {
+	switch {
+	case verb == "start" || verb == "restart":
+		return starting
+	case verb == "attach", verb == "wait" && running:
+		return following
+	case verb != "wait", condition != "next-exit" && condition != "removed": // any other wait returns at once
+		return noInterest
+	case strings.HasPrefix(agent, "Docker-Client/"): // docker run sends this wait even with -d
+		return noInterest
+	}
+	return following
+}
+
+// A role is what a container is to the job.
+type role int
+
+const (
+	stranger role = iota // the job has not started its present run
+	expected             // it does not run, and the job follows it
+	detached             // the job has started it, and does not follow it
+	attached             // the job has started it, and follows it
+)
+
+// after returns the role after a request. running is also set while a start is under way.
+func (r role) after(i interest, running bool) role {
+	switch {
+	case i == noInterest:
+		return r
+	case running && i == following && r == detached, !running && i == starting && r == expected:
+		return attached
+	case running:
+		return r
+	case i == following:
+		return expected
+	}
+	return detached
+}
+
+// belongs reports whether a container is part of the job. all stands for --docker=all.
+func (r role) belongs(all bool) bool { return r == attached || r == detached && all }
+
+// A fate is an observer's answer.
+type fate int
+
+const (
+	unknown fate = iota
+	alive
+	ended
+)
+
+// A sight is the result of one look at a container or an exec.
+type sight struct {
+	exec    bool
+	silent  bool // the engine has given no usable answer
+	missing bool // the engine does not know it
+
+	running, paused bool
+	restarting      bool // the engine waits to start it again; running is set too
+	policy          bool // it has a restart policy
+	removing        bool // it has run with --rm, and the engine has not given up its removal
+
+	mayStart bool          // a start is under way
+	downFor  time.Duration // since the first of an unbroken series of looks at which it did not run
+	process  fate          // the kernel's word on its first process
+	outlived bool          // for a missing exec: the run of its container has ended
+}
+
+// fate says whether the work may still run, or keeps its name.
+func (s sight) fate() fate {
+	switch {
+	case s.silent:
+		return unknown
+	case s.running, s.mayStart:
+		return alive
+	case s.missing && s.process == alive: // an engine forgets its execs when it restarts
+		return alive
+	case s.missing && s.exec && s.process != ended && !s.outlived:
+		return unknown
+	case s.missing:
+		return ended
+	case s.process == alive, s.policy && s.downFor < settleTime, s.removing && s.downFor < removalTime:
+		return alive
+	}
+	return ended
+}
+
+// A course is what the job's orders mean for one container, and what the relay has done about them.
+type course struct {
+	KillAt   time.Duration  // the end of its grace, or 0 if it need not end
+	Signal   syscall.Signal // the first signal, until it is sent
+	Paused   bool           // the relay has paused it
+	HeldBack bool           // the relay has stopped it between two runs, and owes it a start
+	Disarmed bool           // the relay has tried to remove its restart policy
+}
+
+// A moment has the job's terms at the time of a look.
+type moment struct {
+	now, grace time.Duration
+	late       bool // the deadline has passed
+	pause      bool // see docker.Setup.Pause
+}
+
+// A step is a request of the relay to the engine.
+type step int
+
+const (
+	rest step = iota
+	disarm
+	kill
+	stop
+	send
+	pause
+	unpause
+	holdBack
+	resume
+)
+
+// next returns the step that is due for a container.
+func (c course) next(s sight, m moment) step {
+	doomed := c.KillAt != 0 || m.late && !m.pause
+	switch {
+	case s.silent, s.missing, s.exec: // the engine can neither pause nor stop an exec
+		return rest
+	case doomed && s.running && !s.restarting && (m.late || c.Paused || m.now >= c.KillAt): // any other signal would unpause it
+		return kill
+	case doomed && s.policy && !c.Disarmed: // a stop alone lasts only until the engine's next start
+		return disarm
+	case doomed && s.restarting:
+		return stop
+	case doomed && s.running && c.Signal != 0 && m.now >= c.KillAt-m.grace+clientTime:
+		return send
+	case doomed:
+		return rest
+	case m.late && s.restarting: // the engine refuses to pause it now
+		return holdBack
+	case m.late && s.running && !s.paused:
+		return pause
+	case !m.late && c.HeldBack:
+		return resume
+	case !m.late && c.Paused:
+		return unpause
+	}
+	return rest
+}
+
+// firstSignal returns the signal that a container gets if its job gets sig, or "" if the job has
+// already sent that. sent is the job's recent signal, or "".
+func firstSignal(sig syscall.Signal, stopSignal, sent string) string {
+	due := signalName(strconv.Itoa(int(sig)))
+	if sig == syscall.SIGTERM && stopSignal != "" { // as docker stop does
+		due = signalName(stopSignal)
+	}
+	if sent = signalName(sent); sent == due || sent == "SIGINT" && due == "SIGTERM" { // Ctrl-C
+		return ""
+	}
+	return due
+}
+
+// signalName gives a signal one spelling. The engines accept 15, term and SIGTERM.
+func signalName(text string) string {
+	n, err := strconv.ParseUint(text, 10, 8)
+	if err != nil {
+		return "SIG" + strings.TrimPrefix(strings.ToUpper(text), "SIG")
+	}
+	if name := unix.SignalName(syscall.Signal(n)); name != "" {
+		return name
+	}
+	return text
+}

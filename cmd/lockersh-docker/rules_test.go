@@ -1,0 +1,128 @@
+package main
+
+import (
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+func TestWhichContainersArePartOfTheJob(t *testing.T) {
+	const cli, sdk = "Docker-Client/28.2.2 (linux)", "docker-sdk-python/7.1.0"
+	for _, c := range []struct {
+		name, agent, requests string // "foreign" is a start by somebody else
+		want                  role
+	}{
+		{"docker run", cli, "attach wait:removed start", attached},
+		{"docker run -d", cli, "wait:next-exit start", detached},
+		{"docker run -d --rm", cli, "wait:removed start", detached},
+		{"docker run -d; docker wait", cli, "wait:next-exit start wait", attached},
+		{"docker start; docker attach", cli, "start attach", attached},
+		{"the SDK's run", sdk, "start wait", attached},
+		{"a wait before the start", sdk, "wait:next-exit start", attached},
+		{"a wait for an earlier run", sdk, "wait start", detached},
+		{"a restart of our own", cli, "attach start restart", attached},
+		{"a detached run after an attached one", cli, "attach start kill start", detached},
+		{"an attached run after a detached one", cli, "start kill attach start", attached},
+		{"following a service", cli, "foreign attach wait", stranger},
+		{"starting a service that runs", cli, "foreign start attach", stranger},
+		{"restarting a service", cli, "foreign restart wait", stranger},
+	} {
+		got, running := stranger, false
+		for request := range strings.FieldsSeq(c.requests) {
+			verb, condition, _ := strings.Cut(request, ":")
+			got = got.after(interestOf(verb, condition, c.agent, running), running)
+			running = verb == "foreign" || verb == "start" || running && verb != "kill"
+		}
+		if got != c.want {
+			t.Errorf("%s: got role %d, want %d", c.name, got, c.want)
+		}
+	}
+}
+
+func TestOnlyEvidenceEndsWork(t *testing.T) {
+	for name, c := range map[string]struct {
+		sight
+		want fate
+	}{
+		"it has exited":                      {sight{}, ended},
+		"it was removed":                     {sight{missing: true}, ended},
+		"the engine hangs":                   {sight{silent: true, process: ended}, unknown},
+		"its start is under way":             {sight{mayStart: true}, alive},
+		"its process outlasts the record":    {sight{missing: true, process: alive}, alive},
+		"its process outlasts the exit":      {sight{process: alive}, alive},
+		"the engine is removing it":          {sight{removing: true}, alive},
+		"the engine fails to remove it":      {sight{removing: true, downFor: removalTime}, ended},
+		"its policy may start it again":      {sight{policy: true}, alive},
+		"its policy has let it go":           {sight{policy: true, downFor: settleTime}, ended},
+		"a forgotten exec":                   {sight{exec: true, missing: true}, unknown},
+		"a forgotten exec that runs":         {sight{exec: true, missing: true, process: alive}, alive},
+		"a forgotten exec without a process": {sight{exec: true, missing: true, process: ended}, ended},
+		"an exec in a container that ended":  {sight{exec: true, missing: true, outlived: true}, ended},
+	} {
+		if got := c.fate(); got != c.want {
+			t.Errorf("%s: got fate %d, want %d", name, got, c.want)
+		}
+	}
+}
+
+func TestTheNextStep(t *testing.T) {
+	var (
+		runs       = sight{running: true}
+		paused     = sight{running: true, paused: true}
+		always     = sight{running: true, policy: true}
+		restarting = sight{running: true, policy: true, restarting: true}
+		fine       = moment{now: 2 * time.Second, grace: 10 * time.Second, pause: true}
+		late       = moment{now: fine.now, grace: fine.grace, pause: true, late: true}
+		expired    = moment{now: fine.now, grace: fine.grace, late: true}
+		ending     = course{KillAt: 11 * time.Second, Signal: syscall.SIGTERM}
+	)
+	for name, c := range map[string]struct {
+		course
+		sight
+		moment
+		want step
+	}{
+		"all is well":                     {course{}, always, fine, rest},
+		"the deadline":                    {course{}, runs, late, pause},
+		"the deadline of a lease":         {course{}, runs, expired, kill},
+		"the deadline between two runs":   {course{}, restarting, late, holdBack},
+		"the deadline for an exec":        {course{}, sight{running: true, exec: true}, late, rest},
+		"contact after our pause":         {course{Paused: true}, paused, fine, unpause},
+		"contact after the job's pause":   {course{}, paused, fine, rest},
+		"contact after holding back":      {course{HeldBack: true}, sight{policy: true}, fine, resume},
+		"a loss after holding back":       {course{HeldBack: true, KillAt: 1, Disarmed: true}, sight{policy: true}, fine, rest},
+		"the end":                         {ending, runs, fine, send},
+		"the client may pass a signal on": {course{KillAt: 12 * time.Second, Signal: syscall.SIGTERM}, runs, fine, rest},
+		"the end of the grace":            {course{KillAt: time.Second}, runs, fine, kill},
+		"the end during a pause":          {course{KillAt: time.Hour, Paused: true}, paused, fine, kill},
+		"the end with a policy":           {ending, always, fine, disarm},
+		"a policy after the exit":         {ending, sight{policy: true}, fine, disarm},
+		"the end between two runs":        {course{KillAt: time.Hour, Disarmed: true}, restarting, fine, stop},
+		"the end with a silent engine":    {ending, sight{silent: true}, fine, rest},
+	} {
+		if got := c.next(c.sight, c.moment); got != c.want {
+			t.Errorf("%s: got step %d, want %d", name, got, c.want)
+		}
+	}
+}
+
+func TestAContainerGetsItsStopSignalOnce(t *testing.T) {
+	for _, c := range []struct {
+		sig              syscall.Signal
+		stop, sent, want string
+	}{
+		{syscall.SIGTERM, "", "", "SIGTERM"},
+		{syscall.SIGTERM, "", "15", ""},
+		{syscall.SIGTERM, "", "INT", ""},
+		{syscall.SIGTERM, "", "HUP", "SIGTERM"},
+		{syscall.SIGTERM, "SIGQUIT", "TERM", "SIGQUIT"},
+		{syscall.SIGTERM, "3", "quit", ""},
+		{syscall.SIGTERM, "SIGRTMIN+3", "", "SIGRTMIN+3"},
+		{syscall.SIGINT, "SIGQUIT", "", "SIGINT"},
+	} {
+		if got := firstSignal(c.sig, c.stop, c.sent); got != c.want {
+			t.Errorf("%+v: got %q", c, got)
+		}
+	}
+}

@@ -1,0 +1,161 @@
+package systest
+
+import (
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/testhost"
+	"github.com/lockerd/lockerd/internal/testjob"
+	"github.com/lockerd/lockerd/internal/testwait"
+)
+
+// marksScript begins a script whose containers have its directory as /w. "sh /w/work NAME" creates the
+// file NAME, runs until NAME.end exists, and notes its stop signal in NAME.got.
+const marksScript = `mkdir -m 777 "/run/marks/$1"; cd "/run/marks/$1"
+PATH=/run/jobs/bin:$PATH
+cat >work <<'END'
+for s in TERM USR1; do trap "echo $s >>/w/$1.got; exit 1" $s; done
+echo >/w/$1
+until [ -e /w/$1.end ]; do sleep 0.1; done
+END
+run="docker run --network none -v $PWD:/w"
+fail() { echo "not true: $*"; cat log; exit 1; }
+await() { for _ in $(seq 400); do "$@" && return; sleep 0.1; done; fail "$@"; }
+want() { [ "$1" = "$2" ] || fail "'$1' = '$2'"; }
+state() { docker inspect -f '{{.State.Status}}' "$@" | xargs; }
+touch log
+`
+
+func (f *jobFarm) prepareMarks() {
+	f.install(lockctl)
+	f.asRoot(f.host, "mkdir -m 777 /run/marks")
+}
+
+// TestScriptsWithDocker runs scripts as users have them. Each takes the lock $1.
+func TestScriptsWithDocker(t *testing.T) {
+	needEngines(t)
+	testenv.NeedProgram(t, "/usr/bin/docker-compose") // it depends on python3-docker
+	t.Parallel()
+	if !inside(t, syscall.CLONE_NEWNET) {
+		return
+	}
+	f := dockerEngine.newFarm(t)
+	f.prepareMarks()
+	for _, c := range []struct{ name, script string }{
+		{"sdk", `
+lockersh --docker --lock $1 -- /usr/bin/python3 -c 'import docker, os
+docker.from_env().containers.run("job", "sh /w/work sdk", name="sdk", network_mode="none", volumes={os.getcwd(): {"bind": "/w"}})' 2>log &
+await test -e sdk
+await sh -c 'lockctl why sdk | grep "includes container sdk"'
+kill $!
+lockersh --lock $1 true
+want "$(state sdk) $(cat sdk.got)" "exited TERM"`},
+
+		{"compose", `
+cat >docker-compose.yml <<END
+services:
+  db: {image: job, container_name: db, command: sh /w/work db, network_mode: none, volumes: ["$PWD:/w"], restart: always, stop_signal: SIGUSR1}
+END
+lockersh --docker=all --lock $1 'docker-compose up -d; exit 1' 2>log || true
+want "$(state db)" running
+docker-compose down 2>log
+rm db db.got
+lockersh --docker=all --lock $1 'docker-compose up -d && touch up && exec sleep 100' 2>log &
+await test -e up -a -e db
+kill $!
+lockersh --lock $1 true
+want "$(state db) $(cat db.got) $(docker inspect -f '{{.HostConfig.RestartPolicy.Name}}' db)" "exited USR1 no"`},
+
+		{"signal", `
+lockersh --docker --lock $1 -- $run --rm --name once --stop-signal USR1 job sh /w/work once 2>log &
+await test -e once
+kill $!
+lockersh --docker --lock $1 -- $run --rm --name once job true
+want "$(cat once.got)" USR1`},
+
+		{"context", `
+docker context create staging --docker host=unix:///run/staging.sock
+docker volume create data
+for choice in 'export DOCKER_CONTEXT=staging' 'docker context use staging'; do
+	if lockersh --docker --lock $1 "$choice; docker volume rm data" 2>log; then fail "$choice"; fi
+	grep 'chosen the context "staging"' log
+done
+docker context use default
+lockersh --docker --lock $1 -- unshare -m sh -c 'mount -n -t tmpfs private /tmp && docker volume rm data'`},
+
+		{"socket", `
+lockersh --docker --lock $1 "$run"' -d --name reaper -v ${DOCKER_HOST#unix://}:/sock job true'
+want "$(docker inspect -f '{{index .HostConfig.Binds 1}}' reaper)" /var/run/docker.sock:/sock`},
+
+		// The relay outlives a kill of the others, and has the proof that frees the lock.
+		{"orphan", `
+lockersh --docker --lock $1 "echo \$PPID >shepherd; exec $run --name orphan job sh /w/work orphan" 2>log &
+await test -e orphan
+kill -STOP $! $(cat shepherd); kill -KILL $! $(cat shepherd)
+want "$(lockersh --lock $1 --timeout 30 -- docker inspect -f '{{.State.Status}}' orphan)" exited`},
+
+		{"unit", `
+mkdir "$2/unit"
+sh -c 'echo 0 >"$0/cgroup.procs" && exec "$@"' "$2/unit" lockersh --docker --lock $1 -- $run --name unit job sh /w/work unit 2>log &
+await test -e unit
+echo 1 >"$2/unit/cgroup.kill"
+await sh -c 'lockctl why unit | grep "container unit may still run"'
+if lockersh --lock $1 --try true; then fail 'the lock is held'; fi
+docker stop unit
+$(lockctl why $1 | grep -o 'lockctl break .*')
+lockersh --lock $1 --try true`},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			must(t, f.host.Run(testhost.AsRoot(limited(t, 2*time.Minute), marksScript+c.script, c.name, f.cgroup)))
+		})
+	}
+}
+
+// TestScriptsWithPodman uses the network that a rootless Podman has by default.
+func TestScriptsWithPodman(t *testing.T) {
+	needEngines(t)
+	testenv.NeedProgram(t, "slirp4netns")
+	t.Parallel()
+	if !inside(t, syscall.CLONE_NEWNET) {
+		return
+	}
+	f := podmanEngine.newFarm(t, "failover")
+	f.prepareMarks()
+	asUser := func(t *testing.T, name, script string) {
+		const run = `run="podman run --cgroups disabled --pull never -v $PWD:/w"` + "\n"
+		must(t, f.host.Run(testhost.AsUser(limited(t, 2*time.Minute), podmanEnv+marksScript+run+script, name)))
+	}
+	for _, c := range []struct{ name, script string }{
+		{"service", `
+lockersh --kill-rest --lock $1 "$run -d job sh /w/work service && sleep 4 && touch up && exec sleep 100" 2>log &
+await test -e up
+kill $!
+lockersh --lock $1 --timeout 30 true
+pgrep -x slirp4netns || fail 'the service has its network'
+touch service.end`},
+
+		{"attached", `
+for driver in k8s-file passthrough; do
+	lockersh --lock $1 -- $run --rm --log-driver $driver job sh /w/work $driver 2>log &
+	await test -e $driver
+	sleep 4 # a daemon's age
+	kill -KILL $!
+	lockersh --lock $1 --timeout 30 test -e $driver.got || fail "$driver has ended"
+done`},
+	} {
+		t.Run(c.name, func(t *testing.T) { asUser(t, c.name, c.script) })
+	}
+
+	e := podmanEngine
+	e.command = []string{"sh", "-c", podmanEnv + "exec podman run --name once --cgroups disabled " + workerContainer}
+	first := e.startJob(f, "failover")
+	awaitWorkers(t, first)
+	next := f.queueNext("failover", testjob.Probe)
+	f.cutHost()
+	f.awaitTurn(next)
+	f.healHost()
+	testwait.Within(t, time.Minute, "the end of the first job", isTrue(func() bool { return first.Exit() != nil }))
+	asUser(t, "name", "$run --rm --name once --network none job true")
+}
