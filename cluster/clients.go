@@ -3,9 +3,9 @@ package cluster
 import (
 	"context"
 	"net"
-	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
+	"github.com/lockerd/lockerd/cluster/internal/evidence"
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
@@ -80,7 +80,7 @@ var _ clientport.Node = nodeForSessions{}
 
 // refuseClientsAfter is how long this node can be without a leader before it refuses new
 // clients. IPC::Locker clients try the next host only when a connection is refused.
-const refuseClientsAfter = 3 * time.Second
+const refuseClientsAfter = evidence.Outage
 
 // acceptsClients reports whether this node accepts new clients. It refuses them when it has had
 // no leader for refuseClientsAfter.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
+	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
 )
@@ -30,9 +31,10 @@ const (
 	reprobeAfter = 30 * time.Second
 )
 
-// departure is the end of an agent's connection.
+// departure is the end of a node's connection.
 type departure struct {
-	member  api.Member
+	node    hosts.Node
+	member  api.Member // zero for a server
 	at      time.Time
 	stopped bool
 }
@@ -66,13 +68,18 @@ func (ps *peers) heardGoodbye(_ context.Context, id string) (nothing, error) {
 	return nothing{}, nil
 }
 
-// noteDeparture records that p leaves, if it is an agent. The caller holds ps.mu.
+// noteDeparture records that p leaves. The caller holds ps.mu.
 func (ps *peers) noteDeparture(p *peer, stopped bool) {
-	if p.hello.Agent && !p.stopped {
-		p.stopped = stopped
-		kept := ps.departed[max(len(ps.departed)+1-maxPeers, 0):]
-		ps.departed = append(kept, departure{member: agentOf(p.hello), at: time.Now(), stopped: stopped})
+	if p.stopped {
+		return
 	}
+	p.stopped = stopped
+	d := departure{node: p.hostNode(), at: time.Now(), stopped: stopped}
+	d.node.Left = true
+	if p.hello.Agent {
+		d.member = agentOf(p.hello)
+	}
+	ps.departed = append(ps.departed[max(len(ps.departed)+1-maxPeers, 0):], d)
 }
 
 func agentOf(h peerwire.Hello) api.Member {
@@ -89,6 +96,9 @@ func (ps *peers) correctAgents(list []api.Member) []api.Member {
 	ps.mu.Lock()
 	for _, d := range ps.departed {
 		m := d.member
+		if m.Kind == "" {
+			continue
+		}
 		byID[m.ID], latest[slot{m.Name, m.Host}] = m, m.ID
 		stopped[m.ID] = stopped[m.ID] || d.stopped
 	}

@@ -12,9 +12,10 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/evidence"
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
+	"github.com/lockerd/lockerd/cluster/internal/hostwatch"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
-	"github.com/lockerd/lockerd/cluster/internal/polls"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
@@ -25,18 +26,18 @@ const (
 	hostQueryWait = time.Second
 	// forgetAgain is the pause before the leader looks again at a host that may have just died.
 	forgetAgain = 500 * time.Millisecond
-	// A server remembers the last maxLeft ended connections for leftKept. The leader can then record a
-	// host that has died within a second of its start, or together with the previous leader.
-	maxLeft  = 1024
+	// For leftKept, an ended connection still describes its host. The leader can then record a host that
+	// has died within a second of its start, or together with the previous leader.
 	leftKept = 5 * time.Second
 )
 
 // PowerOff lets the leader switch off a silent host whose locks are wanted.
 type PowerOff = hosts.PowerOff
 
-func (lead *leaderTerm) newHostWatch() *hosts.Watch {
-	return hosts.New(hosts.Config{
-		Log: lead.log, View: lead.replica.View, Do: lead.do, Holders: lead.askHolders, Ties: lead.askTies, Signs: lead.askSigns, PowerOff: lead.cfg.PowerOff,
+func (lead *leaderTerm) newHostWatch() *hostwatch.Watch {
+	return hostwatch.New(hostwatch.Config{
+		Log: lead.log, View: lead.replica.View, Step: lead.weigh, Do: lead.do,
+		Holders: lead.askHolders, Ties: lead.askTies, Signs: lead.askSigns, SwitchOff: lead.cfg.PowerOff.Run,
 		Confirm: func(ctx context.Context) error { _, err := lead.readIndex(ctx); return err },
 		Nodes: func() []hosts.Node {
 			return append(lead.peers.hostNodes(), hosts.Node{
@@ -44,9 +45,9 @@ func (lead *leaderTerm) newHostWatch() *hosts.Watch {
 				Since: lead.self.started, Heard: time.Now(), Leads: true,
 			})
 		},
-		Polled: func(o fsm.Origin) (c polls.Contact) {
+		Polled: func(o fsm.Origin) (c evidence.Poll) {
 			if p := lead.polls.Load(); p != nil {
-				c = p.Contact(o)
+				c = evidence.Poll(p.Contact(o))
 			}
 			return c
 		},
@@ -60,19 +61,6 @@ func (p *peer) hostNode() hosts.Node {
 	}
 }
 
-// leftNode is a connection that has ended.
-type leftNode struct {
-	hosts.Node
-	at time.Time
-}
-
-// noteLeft remembers the host of an ended connection. The caller holds ps.mu.
-func (ps *peers) noteLeft(p *peer) {
-	n := leftNode{p.hostNode(), time.Now()}
-	n.Left = true
-	ps.left = append(ps.left[max(0, len(ps.left)-maxLeft+1):], n)
-}
-
 func (ps *peers) hostNodes() []hosts.Node {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -80,10 +68,11 @@ func (ps *peers) hostNodes() []hosts.Node {
 	for p := range ps.all {
 		list = append(list, p.hostNode())
 	}
-	for _, n := range ps.left {
-		if time.Since(n.at) < leftKept {
-			list = append(list, n.Node)
+	for _, d := range slices.Backward(ps.departed) {
+		if time.Since(d.at) >= leftKept {
+			break
 		}
+		list = append(list, d.node)
 	}
 	return list
 }
@@ -91,7 +80,7 @@ func (ps *peers) hostNodes() []hosts.Node {
 // holderAges says how long ago each holder last spoke to its node.
 type holderAges = map[fsm.Fence]time.Duration
 
-// askHolders implements hosts.Config.Holders.
+// askHolders implements hostwatch.Config.Holders.
 func (lead *leaderTerm) askHolders(ctx context.Context, holds []*fsm.Hold) (holderAges, error) {
 	return askAboutHolds(ctx, lead, holds, peerwire.FrameHolderQuery, fsm.FormatHosts, lead.server.holders.Ages)
 }

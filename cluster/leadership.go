@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/lockerd/lockerd/cluster/internal/hosts"
+	"github.com/lockerd/lockerd/cluster/internal/evidence"
+	"github.com/lockerd/lockerd/cluster/internal/hostwatch"
 	"github.com/lockerd/lockerd/cluster/internal/orders"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/cluster/internal/polls"
@@ -18,19 +18,10 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-const (
-	// While some hold or order has a deadline, the leader writes its time to the log at least once
-	// per tickEvery. A new leader continues from the last time in the log, so it loses at most this
-	// much of the time that its predecessor counted.
-	tickEvery = 5 * time.Second
-
-	nodeCheckEvery = time.Second
-
-	// emptyGrace caps Config.NodeGrace for a node without waiters. Ending such a node's incarnation
-	// (see giveUpNodes) loses nothing. While the disconnected node stays in the table, every order for
-	// all nodes is refused.
-	emptyGrace = 10 * time.Second
-)
+// While some hold or order has a deadline, the leader writes its time to the log at least once
+// per tickEvery. A new leader continues from the last time in the log, so it loses at most this
+// much of the time that its predecessor counted.
+const tickEvery = 5 * time.Second
 
 // leaderTerm is one term of this server as leader. It begins when the term's first entry has been
 // applied. Its methods are the work that only a leader does.
@@ -43,8 +34,11 @@ type leaderTerm struct {
 
 	reads  *readChecker
 	askers orders.Askers
-	hosts  *hosts.Watch
+	hosts  *hostwatch.Watch
 	polls  atomic.Pointer[polls.Polls] // set while poll runs
+
+	evidenceMu sync.Mutex
+	evidence   *evidence.Leader
 }
 
 func newLeaderTerm(srv *server) *leaderTerm {
@@ -56,7 +50,7 @@ func newLeaderTerm(srv *server) *leaderTerm {
 	lead.writeUnixTime.Store(srv.format() >= fsm.FormatRuns)
 	lead.refuse, lead.routine = lead.refuseOnFullDisk, lead.isRoutine
 	lead.reads = &readChecker{committed: lead.committed, verify: lead.verifyLeader, run: srv.life.run}
-	lead.hosts = lead.newHostWatch()
+	lead.evidence, lead.hosts = lead.newEvidence(), lead.newHostWatch()
 	return lead
 }
 
@@ -122,17 +116,14 @@ func (srv *server) serveTerm(ctx context.Context) {
 		return
 	}
 	lead := newLeaderTerm(srv)
-	lead.reprieve()
-	lead.noteGap(ctx)
-	known := lead.syncConnected()
-	lead.from = time.Now() // syncConnected may have waited for Raft; that time does not count against holds
+	lead.writeFirstEntries(ctx)
+	lead.from = time.Now() // these may have waited for Raft; that time does not count against holds
 	var jobs sync.WaitGroup
 	jobs.Go(func() { lead.run(ctx) })
 	jobs.Go(func() { lead.tick(ctx) })
 	jobs.Go(func() { lead.vouch(ctx) })
 	jobs.Go(func() { lead.findDeadlocks(ctx) })
-	jobs.Go(func() { lead.giveUpNodes(ctx) })
-	jobs.Go(func() { lead.trackConnections(ctx, known) })
+	jobs.Go(func() { lead.trackConnections(ctx) })
 	jobs.Go(func() { lead.reconcileMembers(ctx) })
 	jobs.Go(func() { lead.poll(ctx) })
 	if lead.base == 0 { // a new cluster: even its first requests should have the latest format
@@ -216,58 +207,6 @@ func (lead *leaderTerm) tickDue(now fsm.Millis) (due bool) {
 func (lead *leaderTerm) deadline() (due fsm.Millis, ok bool) {
 	lead.replica.View(func(m *fsm.Machine) { due, ok = m.NextDeadline() })
 	return due, ok
-}
-
-// giveUpNodes ends the incarnations that have been disconnected for Config.NodeGrace, or for emptyGrace
-// if none of their clients waits for a lock. The grace counts from the node's last contact with this
-// leader. But it starts no earlier than when this leader first saw the incarnation in the table. That
-// gives nodes time to connect to a new leader, or after they have just joined.
-func (lead *leaderTerm) giveUpNodes(ctx context.Context) {
-	since := make(map[fsm.Incarnation]time.Time) // when this leader first saw the incarnation
-	t := time.NewTicker(nodeCheckEvery)
-	defer t.Stop()
-	for {
-		nodes, grace := lead.nodeGraces()
-		own := lead.server.pending.Incarnation()
-		alive := make(map[fsm.Incarnation]bool, len(nodes))
-		for _, node := range nodes {
-			inc := node.Incarnation
-			alive[inc] = true
-			if since[inc].IsZero() {
-				since[inc] = time.Now()
-			}
-			silence := min(time.Since(lead.peers.lastHeard(inc)), time.Since(since[inc]))
-			if inc == own || silence < grace[inc] {
-				continue
-			}
-			lead.log.Info("node disconnected for too long: withdrawing its waiters", "node", node.Name, "incarnation", inc)
-			if _, err := lead.do(ctx, fsm.NodeGone{Node: inc}); err != nil && ctx.Err() != nil {
-				return // after any other error, the next round tries again
-			}
-		}
-		maps.DeleteFunc(since, func(inc fsm.Incarnation, _ time.Time) bool { return !alive[inc] })
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.C:
-		}
-	}
-}
-
-// nodeGraces returns the nodes in the table, and how long each may stay disconnected.
-func (lead *leaderTerm) nodeGraces() (nodes []fsm.Node, grace map[fsm.Incarnation]time.Duration) {
-	grace = make(map[fsm.Incarnation]time.Duration)
-	lead.replica.View(func(m *fsm.Machine) {
-		nodes = m.Nodes()
-		for _, node := range nodes {
-			d := lead.cfg.NodeGrace
-			if !m.Waits(node.Incarnation) {
-				d = min(d, emptyGrace)
-			}
-			grace[node.Incarnation] = d
-		}
-	})
-	return nodes, grace
 }
 
 // refuseOnFullDisk is the proposer's veto. While the disk is nearly full, it refuses requests for

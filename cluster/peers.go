@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
+	"github.com/lockerd/lockerd/cluster/internal/evidence"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
@@ -18,7 +19,6 @@ import (
 type peers struct {
 	mu            sync.Mutex
 	all           map[*peer]struct{}
-	left          []leftNode
 	byIncarnation map[fsm.Incarnation]*peer
 	byPlace       map[string][]*peer            // the peers that may watch a process, by its liveness.KeyOf
 	lastContact   map[fsm.Incarnation]time.Time // when this server last heard from each incarnation
@@ -59,7 +59,6 @@ func (ps *peers) add(p *peer) error {
 func (ps *peers) remove(p *peer) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	ps.noteLeft(p)
 	delete(ps.all, p)
 	ps.losses++
 	ps.noteDeparture(p, false)
@@ -112,15 +111,22 @@ func (ps *peers) noteConnected(p *peer, inc fsm.Incarnation) {
 	ps.lastContact[inc] = time.Now()
 }
 
-// lastHeard returns when this server last heard from an incarnation, or zero. A connected node that
-// rests sends few pings, so for such a node lastHeard returns the present time.
-func (ps *peers) lastHeard(inc fsm.Incarnation) time.Time {
+// links describes the contact with each incarnation that has been connected.
+func (ps *peers) links() map[fsm.Incarnation]evidence.Link {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	if p := ps.byIncarnation[inc]; p != nil && p.rests.Load() {
-		return time.Now()
+	links := make(map[fsm.Incarnation]evidence.Link, len(ps.lastContact)+1)
+	for inc, heard := range ps.lastContact {
+		links[inc] = evidence.Link{Connected: ps.byIncarnation[inc] != nil, Heard: heard}
 	}
-	return ps.lastContact[inc]
+	return links
+}
+
+// changes returns how often a connection has begun or ended.
+func (ps *peers) changes() int {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	return len(ps.all) + 2*ps.losses
 }
 
 // push sends each event to the nodes that need it. An event about a request goes to the node of

@@ -14,7 +14,7 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// askSigns implements hosts.Config.Signs. It does without the servers that are disconnected, because
+// askSigns implements hostwatch.Config.Signs. It does without the servers that are disconnected, because
 // the sought host may be one of them, and without those of a release that refuses the question.
 func (lead *leaderTerm) askSigns(ctx context.Context, sought []hosts.Sought) ([]hosts.Sign, error) {
 	ctx, cancel := context.WithTimeout(ctx, hostQueryWait)

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/lockerd/lockerd/cluster/internal/hosts"
+	"github.com/lockerd/lockerd/cluster/internal/evidence"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/tie"
@@ -15,8 +15,8 @@ import (
 // formatSights is the first format whose nodes all answer peerwire.FrameSightQuery.
 const formatSights = 8
 
-// askTies implements hosts.Config.Ties. A node that does not answer has no evidence.
-func (lead *leaderTerm) askTies(ctx context.Context, holds []*fsm.Hold) map[fsm.Fence]hosts.TieReport {
+// askTies implements hostwatch.Config.Ties. A node that does not answer has no evidence.
+func (lead *leaderTerm) askTies(ctx context.Context, holds []*fsm.Hold) map[fsm.Fence]evidence.TieReport {
 	var ages holderAges
 	var promised map[fsm.Fence]bool
 	var asked sync.WaitGroup
@@ -26,10 +26,10 @@ func (lead *leaderTerm) askTies(ctx context.Context, holds []*fsm.Hold) map[fsm.
 	})
 	sights := lead.askSights(ctx, holds)
 	asked.Wait()
-	reports := make(map[fsm.Fence]hosts.TieReport, len(holds))
+	reports := make(map[fsm.Fence]evidence.TieReport, len(holds))
 	for _, h := range holds {
 		age, connected := ages[h.Fence]
-		reports[h.Fence] = hosts.TieReport{Sight: sights[tie.KeyOf(h.ID)], Holder: tie.Holder{Connected: connected, Quiet: age}, Promised: promised[h.Fence]}
+		reports[h.Fence] = evidence.TieReport{Sight: sights[tie.KeyOf(h.ID)], Holder: tie.Holder{Connected: connected, Quiet: age}, Promised: promised[h.Fence]}
 	}
 	return reports
 }

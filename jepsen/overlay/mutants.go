@@ -422,7 +422,7 @@ func drift() Ticket {
 		Name: "lone-witness", About: "the leader switches off a host that only the other servers hear",
 		Check: "live hosts stay on",
 		Patches: []Patch{
-			{"cluster/internal/hosts/watch.go", "errors.Join(err, w.askServers(ctx, hosts, samples))", "err"},
+			{"cluster/internal/hostwatch/watch.go", "if len(sought) == 0 {", "if len(sought) >= 0 {"},
 		},
 		Workload: "poweroff", Nemesis: []string{"linkcut"}, Nodes: 3, Time: 20 * time.Second,
 	},

@@ -1,19 +1,5 @@
-// Package hosts finds the holds that may have outlived their jobs, and ends those of dead hosts.
-//
-// The leader runs a [Watch]. Once a second, it compares the origins of the table's claims with the
-// nodes, pidstatds and holders that answer, and writes the changes to the table (fsm.Host). So every
-// node shows the same states, and the next leader knows the hosts that have died before its term.
-//
-// # Invariants
-//
-//   - Silence alone ends no hold. That takes an operator (forget.go), a program that has switched
-//     the host off (poweroff.go), or a later boot of the same computer (reboot.go).
-//   - None of these ends a hold whose node is connected.
-//   - A host that any server hears is neither forgotten nor switched off (signs.go).
-//   - A silence counts only from the start of the leader's term.
-//   - The name of a host to switch off comes from its node, never from a client.
-//   - A record lasts only while its node is connected, its origin has claims, or a clone of it is connected.
-//     Then a bounded list remembers the node's departure, and whether its boot is over (departed.go).
+// Package hosts describes the boots of hosts: as their nodes see them, as the table records them, and for
+// people. Package evidence decides on their states.
 package hosts
 
 import (
@@ -35,10 +21,11 @@ type Group struct {
 
 // Groups assigns each origin to a group. The result is sorted by the records' origins.
 func Groups(records fsm.Hosts, tallies []fsm.Tally) []*Group {
-	return groups(records, tallies, func(r *fsm.Host) bool { return r.State == fsm.HostConnected })
+	return GroupsBy(records, tallies, func(r *fsm.Host) bool { return r.State == fsm.HostConnected })
 }
 
-func groups(records fsm.Hosts, tallies []fsm.Tally, connected func(*fsm.Host) bool) (all []*Group) {
+// GroupsBy is Groups for a leader, which knows better than the records which nodes are connected.
+func GroupsBy(records fsm.Hosts, tallies []fsm.Tally, connected func(*fsm.Host) bool) (all []*Group) {
 	byKey := make(map[string][]*Group)
 	for _, r := range records {
 		if r.Node {
@@ -84,10 +71,11 @@ func bestWatcher(nodes []*Group, q fsm.Process, connected func(*fsm.Host) bool) 
 }
 
 func (g *Group) place() liveness.Place {
-	return liveness.Place{Hosts: []string{g.Record.Host, g.fullName()}, Boot: g.Record.Boot, Below: g.Record.Below}
+	return liveness.Place{Hosts: []string{g.Record.Host, g.FullName()}, Boot: g.Record.Boot, Below: g.Record.Below}
 }
 
-func (g *Group) fullName() string {
+// FullName returns the name that people see.
+func (g *Group) FullName() string {
 	if g.Record.Alias != "" {
 		return g.Record.Alias
 	}
@@ -96,11 +84,12 @@ func (g *Group) fullName() string {
 
 // Named reports whether a typed name means the group's host, or one of its containers.
 func (g *Group) Named(name string) bool {
-	return g.isHost(name) || slices.ContainsFunc(g.Tallies, func(u fsm.Tally) bool { return fsm.MeansHost(name, u.Host) })
+	return g.IsHost(name) || slices.ContainsFunc(g.Tallies, func(u fsm.Tally) bool { return fsm.MeansHost(name, u.Host) })
 }
 
-func (g *Group) isHost(name string) bool {
-	return name == g.Record.Host || fsm.MeansHost(name, g.fullName())
+// IsHost reports whether a typed name means the group's host itself.
+func (g *Group) IsHost(name string) bool {
+	return name == g.Record.Host || fsm.MeansHost(name, g.FullName())
 }
 
 // Origins returns the group's origins that have claims.
@@ -111,7 +100,8 @@ func (g *Group) Origins() (list []fsm.Origin) {
 	return list
 }
 
-func (g *Group) total() (sum fsm.Tally) {
+// Total adds up the tallies.
+func (g *Group) Total() (sum fsm.Tally) {
 	for _, u := range g.Tallies {
 		sum.Holds, sum.Waits, sum.Attended = sum.Holds+u.Holds, sum.Waits+u.Waits, sum.Attended+u.Attended
 		sum.SelfFreeing, sum.Overdue = sum.SelfFreeing+u.SelfFreeing, sum.Overdue+u.Overdue
@@ -119,15 +109,15 @@ func (g *Group) total() (sum fsm.Tally) {
 	return sum
 }
 
-// shortBoot names the boot for people. The whole id stays hidden, because it proves that a request
-// comes from the host: see Watch.blocks.
-func (g *Group) shortBoot() string { return transport.ToUTF8(ident.ParseBoot(g.Record.Boot).Short()) }
+// ShortBoot names the boot for people. The whole id stays hidden, because it proves that a request
+// comes from the host: see poweroff.go in package evidence.
+func (g *Group) ShortBoot() string { return transport.ToUTF8(ident.ParseBoot(g.Record.Boot).Short()) }
 
 // Describe converts the group for the HTTP API.
 func (g *Group) Describe(records fsm.Hosts) api.Host {
-	r, sum := &g.Record, g.total()
+	r, sum := &g.Record, g.Total()
 	d := api.Host{
-		Name: transport.ToUTF8(g.fullName()), Boot: g.shortBoot(), State: r.State.String(), Heard: int64(r.Heard),
+		Name: transport.ToUTF8(g.FullName()), Boot: g.ShortBoot(), State: r.State.String(), Heard: int64(r.Heard),
 		Holds: sum.Holds, SelfFreeing: sum.SelfFreeing, Overdue: sum.Overdue, Waiters: sum.Waits, Note: r.Note,
 	}
 	if !r.Node && r.State == fsm.HostConnected {

@@ -31,22 +31,22 @@ type Uptime struct {
 
 // UptimeOf returns the uptime of a connected node.
 func UptimeOf(n Node) Uptime {
-	u, _ := uptimeIn(n.record())
+	u, _ := UptimeIn(n.Record())
 	return u
 }
 
 // Uptimes returns what the table's records say. Of two entries with one origin, the later one counts.
 func Uptimes(records fsm.Hosts) (list []Uptime) {
 	for _, r := range records {
-		if u, departed := uptimeIn(r); departed || r.Node {
+		if u, departed := UptimeIn(r); departed || r.Node {
 			list = append(list, u)
 		}
 	}
 	return list
 }
 
-// uptimeIn reads a record, and reports whether it is that of a departure.
-func uptimeIn(r *fsm.Host) (u Uptime, departed bool) {
+// UptimeIn reads a record, and reports whether it is that of a departure.
+func UptimeIn(r *fsm.Host) (u Uptime, departed bool) {
 	u = Uptime{Origin: r.Origin, Alias: r.Alias, IP: r.Computer.IP, Since: time.UnixMilli(int64(r.Heard))}
 	if r.Node || r.State != fsm.HostConnected {
 		return u, false
@@ -60,8 +60,25 @@ func uptimeIn(r *fsm.Host) (u Uptime, departed bool) {
 	return u, false
 }
 
-// StillDown reports whether the boot was declared over so recently that the host still counts as down.
-func (u Uptime) StillDown() bool { return u.Over && time.Since(u.Since).Abs() < assumedDown }
+// DepartureRecord returns the record that says since when a boot's node has been away, or the boot has been over.
+func DepartureRecord(r fsm.Host, over bool, at time.Time) fsm.Host {
+	switch {
+	case !r.Node:
+		r.Boot += markNodeless
+	case over:
+		r.Boot += markOver
+	default:
+		r.Boot += markLeft
+	}
+	r.Node, r.State, r.Note, r.Heard = false, fsm.HostConnected, "", fsm.Millis(at.UnixMilli())
+	return r
+}
+
+// DownAt reports whether the boot was declared over so recently that the host still counts as down.
+func (u Uptime) DownAt(now time.Time) bool { return u.Over && now.Sub(u.Since).Abs() < assumedDown }
+
+// StillDown is DownAt for the present.
+func (u Uptime) StillDown() bool { return u.DownAt(time.Now()) }
 
 // ShortBoot returns the value for lockctl forget --boot.
-func (u Uptime) ShortBoot() string { return (&Group{Record: fsm.Host{Origin: u.Origin}}).shortBoot() }
+func (u Uptime) ShortBoot() string { return (&Group{Record: fsm.Host{Origin: u.Origin}}).ShortBoot() }

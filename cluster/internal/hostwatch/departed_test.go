@@ -1,10 +1,13 @@
-package hosts
+package hostwatch
 
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/evidence"
+	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -12,7 +15,7 @@ import (
 func (s *site) wantOver(want string) {
 	s.Helper()
 	over := map[string]bool{}
-	for _, u := range Uptimes(s.m.Hosts()) {
+	for _, u := range hosts.Uptimes(s.m.Hosts()) {
 		over[u.Boot] = u.Over
 	}
 	if got := fmt.Sprint(over); got != "map["+want+"]" {
@@ -38,7 +41,7 @@ func TestBootIsOverOnlyOnEvidence(t *testing.T) {
 		s.elect()
 		s.pass(10)
 		s.wantOver("1:true")
-		if got := List(s.m.Hosts(), s.m.Origins()); len(got) > 0 {
+		if got := hosts.List(s.m.Hosts(), s.m.Origins()); len(got) > 0 {
 			s.Errorf("the list of hosts shows %v", got)
 		}
 		s.boot("n", "1", computer) // the operator was wrong
@@ -57,7 +60,7 @@ func TestBootIsOverOnlyOnEvidence(t *testing.T) {
 		s.forget(api.ForgetRequest{Host: "n", Boot: "1"}, "<nil>")
 		s.wantOver("1:true 2:false")
 	})
-	for want, failure := range map[string]error{"1:true": nil, "1:false": errAnswered} {
+	for want, failure := range map[string]error{"1:true": nil, "1:false": evidence.ErrAnswered} {
 		scene(t, "power-off", func(s *site) {
 			s.offError = failure
 			s.boot("n", "1", computer)
@@ -70,7 +73,7 @@ func TestBootIsOverOnlyOnEvidence(t *testing.T) {
 	}
 	scene(t, "a client cannot forge a mark", func(s *site) {
 		silent(s)
-		s.take("a", "n", "1"+markOver)
+		s.take("a", "n", hosts.DepartureRecord(fsm.Host{Origin: fsm.Origin{Boot: "1"}, Node: true}, true, time.Now()).Boot)
 		s.pass(20)
 		s.wantOver("1:false")
 	})
@@ -79,22 +82,9 @@ func TestBootIsOverOnlyOnEvidence(t *testing.T) {
 // listedRecords counts the table's records, except those of departures.
 func (s *site) listedRecords() (n int) {
 	for _, r := range s.m.Hosts() {
-		if _, departed := uptimeIn(r); !departed {
+		if _, departed := hosts.UptimeIn(r); !departed {
 			n++
 		}
 	}
 	return n
-}
-
-func TestOnlyTheNewestDeparturesAreKept(t *testing.T) {
-	w := new(Watch)
-	var records fsm.Hosts
-	for i := range maxDeparted + 1 {
-		records = append(records, &fsm.Host{Origin: fsm.Origin{Host: "n", Boot: fmt.Sprint(i, markLeft)}, Heard: fsm.Millis(i)})
-	}
-	w.restore(records)
-	w.noteDepartures(w.boots())
-	if kept := w.allRecords(); len(kept) != maxDeparted || kept.Find(records[0].Origin) != nil {
-		t.Errorf("%d of %d records are kept, want all but the oldest", len(kept), len(records))
-	}
 }

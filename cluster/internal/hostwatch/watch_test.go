@@ -1,4 +1,4 @@
-package hosts
+package hostwatch
 
 import (
 	"context"
@@ -14,8 +14,9 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/evidence"
+	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
-	"github.com/lockerd/lockerd/cluster/internal/polls"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -28,23 +29,23 @@ type site struct {
 	mu         sync.Mutex // the test holds it, except while time passes
 	m          *fsm.Machine
 	entries    int
-	nodes      map[string]Node // by boot
-	speaking   map[string]bool // the boots whose holders ping
-	pidstatd   map[string]bool // by host: whether it answers
-	off        []string        // the calls of the power-off command
-	ties       map[fsm.Fence]TieReport
+	nodes      map[string]hosts.Node // by boot
+	speaking   map[string]bool       // the boots whose holders ping
+	pidstatd   map[string]bool       // by host: whether it answers
+	off        []string              // the calls of the power-off command
+	ties       map[fsm.Fence]evidence.TieReport
 	offError   error
 	offBusy    bool
 	deposed    error
-	afar       map[string]Voice // by boot: the program that another server hears
-	signsError error            // of Config.Signs
-	askError   error            // of Config.Holders
+	afar       map[string]hosts.Voice // by boot: the program that another server hears
+	signsError error                  // of Config.Signs
+	askError   error                  // of Config.Holders
 }
 
 func scene(t *testing.T, name string, play func(*site)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			s := &site{T: t, m: fsm.New(), nodes: map[string]Node{}, speaking: map[string]bool{}, pidstatd: map[string]bool{}, stop: func() {}}
+			s := &site{T: t, m: fsm.New(), nodes: map[string]hosts.Node{}, speaking: map[string]bool{}, pidstatd: map[string]bool{}, stop: func() {}}
 			s.mu.Lock()
 			defer func() { s.mu.Unlock(); s.stop() }()
 			s.apply(fsm.UseFormat{Format: fsm.LatestFormat})
@@ -71,12 +72,15 @@ func (s *site) elect() {
 	defer s.mu.Lock()
 	s.stop()
 	began, heard := time.Now(), map[string]time.Time{}
+	view := func(f func(*fsm.Machine)) { defer s.lock()(); f(s.m) }
+	leader := evidence.New(evidence.Config{View: view, PowerOffAfter: time.Minute}, began)
 	s.watch = New(Config{
 		Log:     hclog.NewNullLogger(),
-		View:    func(f func(*fsm.Machine)) { defer s.lock()(); f(s.m) },
+		View:    view,
+		Step:    func(e evidence.Event) evidence.Output { return leader.Step(time.Now(), e) },
 		Do:      func(_ context.Context, c fsm.Command) (fsm.Result, error) { defer s.lock()(); return s.apply(c), nil },
 		Confirm: func(context.Context) error { defer s.lock()(); return s.deposed },
-		Nodes: func() (list []Node) {
+		Nodes: func() (list []hosts.Node) {
 			defer s.lock()()
 			for _, n := range s.nodes {
 				n.Heard = time.Now()
@@ -84,12 +88,12 @@ func (s *site) elect() {
 			}
 			return list
 		},
-		Polled: func(o fsm.Origin) polls.Contact {
+		Polled: func(o fsm.Origin) evidence.Poll {
 			defer s.lock()()
 			if s.pidstatd[o.Host] {
 				heard[o.Host] = time.Now()
 			}
-			return polls.Contact{Since: began, Heard: heard[o.Host]}
+			return evidence.Poll{Since: began, Heard: heard[o.Host]}
 		},
 		Holders: func(_ context.Context, holds []*fsm.Hold) (map[fsm.Fence]time.Duration, error) {
 			defer s.lock()()
@@ -101,17 +105,17 @@ func (s *site) elect() {
 			}
 			return ages, s.askError
 		},
-		Ties: func(context.Context, []*fsm.Hold) map[fsm.Fence]TieReport { defer s.lock()(); return s.ties },
-		Signs: func(_ context.Context, sought []Sought) (signs []Sign, _ error) {
+		Ties: func(context.Context, []*fsm.Hold) map[fsm.Fence]evidence.TieReport { defer s.lock()(); return s.ties },
+		Signs: func(_ context.Context, sought []hosts.Sought) (signs []hosts.Sign, _ error) {
 			defer s.lock()()
 			for i, h := range sought {
 				if v := s.afar[h.Origins[0].Boot]; v != "" {
-					signs = append(signs, Sign{Host: i, Voice: v})
+					signs = append(signs, hosts.Sign{Host: i, Voice: v})
 				}
 			}
 			return signs, s.signsError
 		},
-		PowerOff: PowerOff{After: time.Minute, Run: s.powerOff},
+		SwitchOff: s.powerOff,
 	})
 	ctx, cancel := context.WithCancel(s.Context())
 	var running sync.WaitGroup
@@ -140,7 +144,7 @@ func (s *site) pass(seconds time.Duration) {
 }
 
 func (s *site) boot(host, boot string, c fsm.Computer, past ...string) {
-	s.nodes[boot] = Node{Host: host, Place: liveness.Place{Hosts: []string{host}, Boot: boot, Below: true, Past: past}, Computer: c, Since: time.Now()}
+	s.nodes[boot] = hosts.Node{Host: host, Place: liveness.Place{Hosts: []string{host}, Boot: boot, Below: true, Past: past}, Computer: c, Since: time.Now()}
 	s.pass(2)
 }
 
@@ -177,7 +181,7 @@ func (s *site) forget(req api.ForgetRequest, want string) {
 		s.mu.Unlock()
 		ended, err := s.watch.Forget(s.Context(), req, "root", asked)
 		s.mu.Lock()
-		if errors.Is(err, ErrTooEarly) && time.Since(asked) < 10*time.Second {
+		if errors.Is(err, evidence.ErrTooEarly) && time.Since(asked) < 10*time.Second {
 			continue
 		}
 		if got := fmt.Sprintf("%d holds, %d waiters, %v", len(ended.Holds), len(ended.Waits), err); !strings.Contains(got, want) {
@@ -189,7 +193,7 @@ func (s *site) forget(req api.ForgetRequest, want string) {
 
 func TestHoldsInDoubtAreMarked(t *testing.T) {
 	scene(t, "tied", func(s *site) {
-		s.ties = map[fsm.Fence]TieReport{1: {Promised: true}}
+		s.ties = map[fsm.Fence]evidence.TieReport{1: {Promised: true}}
 		s.take("a", "desk", "1")
 		for range 20 {
 			s.pass(1)
@@ -251,8 +255,8 @@ func TestHoldsInDoubtAreMarked(t *testing.T) {
 			s.boot(fmt.Sprint("n", i), fmt.Sprint(i), fsm.Computer{})
 		}
 		clear(s.nodes)
-		if s.pass(10); s.listedRecords()+len(s.watch.hosts) > 0 {
-			s.Errorf("%d records and %d hosts are left", s.listedRecords(), len(s.watch.hosts))
+		if s.pass(10); s.listedRecords() > 0 {
+			s.Errorf("%d records are left", s.listedRecords())
 		}
 	})
 }
@@ -272,9 +276,9 @@ func TestForgetFreesOnlyAHostThatIsDown(t *testing.T) {
 		s.speaking["1/77"], s.pidstatd["n.example"] = false, true
 		s.forget(n, "its pidstatd")
 		clear(s.pidstatd)
-		s.afar = map[string]Voice{"": VoiceNode}
+		s.afar = map[string]hosts.Voice{"": hosts.VoiceNode}
 		s.forget(n, "its node reaches another server")
-		s.afar[""] = VoiceWaiter
+		s.afar[""] = hosts.VoiceWaiter
 		s.forget(n, "a waiter there")
 		clear(s.afar)
 		s.forget(api.ForgetRequest{Host: "pod", DryRun: true}, "1 holds, 0 waiters, <nil>")
@@ -380,9 +384,9 @@ func TestPowerOff(t *testing.T) {
 			s.elect()
 			die(s, "e")
 		}, "e", "a:silent b:silent c:silent d:silent e"},
-		"node at another server":   {func(s *site) { die(s, "a"); s.afar = map[string]Voice{"a": VoiceNode} }, "", "a:unwatched"},
-		"holder at another server": {func(s *site) { die(s, "a"); s.afar = map[string]Voice{"a": VoiceHolder} }, "", "a:unwatched"},
-		"waiter at another server": {func(s *site) { die(s, "a"); s.afar = map[string]Voice{"a": VoiceWaiter} }, "", "a:unwatched"},
+		"node at another server":   {func(s *site) { die(s, "a"); s.afar = map[string]hosts.Voice{"a": hosts.VoiceNode} }, "", "a:unwatched"},
+		"holder at another server": {func(s *site) { die(s, "a"); s.afar = map[string]hosts.Voice{"a": hosts.VoiceHolder} }, "", "a:unwatched"},
+		"waiter at another server": {func(s *site) { die(s, "a"); s.afar = map[string]hosts.Voice{"a": hosts.VoiceWaiter} }, "", "a:unwatched"},
 		"a server does not answer": {func(s *site) { die(s, "a"); s.signsError = context.DeadlineExceeded }, "", "a:silent"},
 		"deposed leader":           {func(s *site) { die(s, "a"); s.deposed = errors.New("no quorum") }, "", "a:silent"},
 		"nobody waits":             {func(s *site) { die(s, "a"); s.apply(fsm.Release{Locks: []string{"a"}}) }, "", "a:silent"},

@@ -1,0 +1,171 @@
+package evidence
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/hosts"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ident"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// ErrTooEarly says that a host has neither answered since the request nor been quiet for long enough.
+// The caller should ask again in a moment.
+var ErrTooEarly = errors.New("the host has answered a moment ago")
+
+// Named begins a thorough Inquiry about the boots that an operator may mean. Boot may be empty.
+type Named struct{ Host, Boot string }
+
+func (e Named) apply(s *step) {
+	means := func(b *boot) bool { return e.Boot == "" || e.Boot == b.ShortBoot() }
+	named := slices.DeleteFunc(slices.Clone(s.listed), func(b *boot) bool {
+		return !b.Named(e.Host) || !means(b) || !b.connected && len(b.Tallies) == 0
+	})
+	if len(named) == 0 {
+		named = s.notYetOver(slices.DeleteFunc(s.departed(), func(b *boot) bool { return !b.isHost(e.Host) || !means(b) }))
+	}
+	s.inquire(named, fsm.MaxNamed)
+}
+
+// notYetOver returns the departed boots that an operator may declare over. If all are over, the newest
+// can be declared again, to say that the host is still down.
+func (s *step) notYetOver(departed []*boot) []*boot {
+	list := slices.DeleteFunc(slices.Clone(departed), func(b *boot) bool { return b.departure.over })
+	if len(list) == 0 && len(departed) > 0 && !s.stillDown(departed[0].departure) {
+		return departed[:1]
+	}
+	return list
+}
+
+// isHost reports whether a name means the boot's host, and not only a container there.
+func (b *boot) isHost(name string) bool {
+	return b.IsHost(name) || b.departure != nil && (&hosts.Group{Record: b.departure.record}).IsHost(name)
+}
+
+// Forget is an operator's word that a host is down. It follows the answers to the Inquiry of Named. The
+// step sets Commands and Forgotten, or Err: an [api.Refusal], or [ErrTooEarly].
+type Forget struct {
+	Inquiry *Inquiry
+	Request api.ForgetRequest
+	By      string
+	Asked   time.Time // a host that has answered since then is not down
+	Fence   fsm.Fence // the newest at that time; later holds may belong to a new boot
+}
+
+// Forgotten has the claims that a Forget ends.
+type Forgotten struct {
+	fsm.Table
+	Boots int // how many boots are over
+}
+
+func (e Forget) apply(s *step) {
+	name := transport.FromUTF8(e.Request.Host)
+	down, err := s.chooseDown(e.Inquiry.subjects, name, e.Asked)
+	if err != nil {
+		s.out.Err = err
+		return
+	}
+	var origins []fsm.Origin
+	var over []*boot
+	// Without a node, a boot is known only by the name that its clients give. That name proves the end of
+	// their processes only if the operator has meant every boot that has it.
+	meansAll := e.Request.Boot == "" && len(down) == len(e.Inquiry.subjects)
+	for _, b := range down {
+		wholeHost, knownByNode := b.isHost(name), b.Record.Node || b.departure != nil
+		for _, o := range b.Origins() {
+			if wholeHost || fsm.MeansHost(name, o.Host) {
+				origins = append(origins, o)
+			}
+		}
+		if wholeHost && (knownByNode || meansAll) {
+			over = append(over, b)
+		}
+	}
+	ended := &Forgotten{Boots: len(over)}
+	s.View(func(m *fsm.Machine) {
+		ended.Table = fsm.Table{Now: m.Now(), Clock: m.Clock(), Format: m.Format(), Hosts: m.Hosts()}
+		ended.Holds, ended.Waits = m.From(origins)
+	})
+	ended.Holds = slices.DeleteFunc(ended.Holds, func(h *fsm.Hold) bool { return h.Fence > e.Fence })
+	s.out.Forgotten = ended
+	wait := !e.Request.Now && slices.ContainsFunc(ended.Holds, func(h *fsm.Hold) bool { return h.MayWork(ended.Now) })
+	switch {
+	case ended.Format < fsm.FormatHosts:
+		s.out.Err = api.Refusal(fsm.ErrFormat.Error() + "; until then, end each hold with lockctl break --fence")
+	case e.Request.DryRun:
+	case wait && ended.Format < fsm.FormatOutages:
+		s.out.Err = api.Refusal("a job with --failover may still work there, and forget can wait for it only when all nodes are upgraded: end each hold with lockctl break --fence, or add --now if the host is certainly down")
+	default:
+		s.forget(over, fsm.Forget{Origins: origins, Fence: e.Fence, By: e.By, Wait: wait})
+	}
+}
+
+// forget declares some boots over, and proposes c in pieces that fit into the log.
+func (s *step) forget(over []*boot, c fsm.Forget) {
+	for _, b := range over {
+		s.declareOver(b)
+	}
+	for part := range slices.Chunk(c.Origins, fsm.MaxForgotten) {
+		c.Origins = part
+		s.propose(c)
+	}
+}
+
+// chooseDown returns the boots that an operator means by saying that name is down. If several boots
+// have that name, these are the silent ones: an unwatched boot may well be running.
+func (s *step) chooseDown(named []*boot, name string, asked time.Time) ([]*boot, error) {
+	var down []*boot
+	var answering *boot
+	boots, domains := make(map[string]bool), make(map[string]bool)
+	for _, b := range named {
+		switch {
+		case b.heard().After(asked) || b.connected && len(b.Tallies) == 0:
+			answering = b
+		case b.connected || s.quiet(b) < silentAfter || b.Record.State == fsm.HostPolled:
+			return nil, ErrTooEarly
+		default:
+			down = append(down, b)
+		}
+		if short := b.ShortBoot(); short != "" {
+			boots[short] = true
+		}
+		if _, domain := ident.SplitHost(b.FullName()); domain != "" {
+			domains[domain] = true
+		}
+	}
+	if answering != nil || len(boots) > 1 {
+		down = slices.DeleteFunc(down, func(b *boot) bool {
+			return b.Record.State != fsm.HostSilent || b.Record.Boot == "" || len(boots) < 2
+		})
+	}
+	name = transport.Excerpt(name)
+	switch {
+	case len(domains) > 1:
+		return nil, api.Refusal(fmt.Sprintf("several hosts are called %s: give the full name, as lockctl hosts shows it", name))
+	case len(down) > 0 || len(named) == 0:
+		return down, nil
+	case len(boots) > 1:
+		return nil, api.Refusal(fmt.Sprintf("%d boots are called %s, and none of them is silent: choose one with --boot; lockctl hosts lists them", len(boots), name))
+	}
+	return nil, api.Refusal(fmt.Sprintf("%s still answers (%s): end its jobs there, or end one hold with lockctl break --fence", name, cmp.Or(answering, named[0]).voice()))
+}
+
+// voice says which program on the host answers.
+func (b *boot) voice() string {
+	switch {
+	case b.connected:
+		return "its node is connected"
+	case b.elsewhere.Equal(b.heard()):
+		return "its node reaches another server"
+	case b.waiter.Equal(b.heard()):
+		return "a waiter there does"
+	case b.pidstatd.After(b.holder):
+		return "its pidstatd does"
+	}
+	return "a holder there does"
+}

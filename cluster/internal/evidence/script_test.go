@@ -1,0 +1,248 @@
+package evidence
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/datadriven"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/hosts"
+	"github.com/lockerd/lockerd/cluster/internal/liveness"
+	"github.com/lockerd/lockerd/fsm"
+)
+
+// TestScripts runs testdata/*.txt on a real table. Each case starts a cluster without nodes. Its input
+// has one line for each thing that happens. A HOST is NAME or NAME/BOOT; the default boot is 1.
+//
+//	connect HOST, lose HOST     its node comes or goes; all boots of a name are one computer
+//	take LOCK HOST [failover]   a request, which waits if it must; failover is 10 s
+//	release LOCK
+//	speaks HOST VOICE           a holder, a waiter or the node there answers some server; "none" ends that
+//	wait TIME                   with all events of the leader's loops once a second
+//	elect                       a new leader
+//	forget NAME
+//	switch                      from now on, the leader may switch hosts off after 20 s
+//
+// The output has the leader's commands with their times, and what they did to holds.
+func TestScripts(t *testing.T) {
+	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
+		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
+			s := newScene(t)
+			s.play(d.Input)
+			return s.out.String()
+		})
+	})
+}
+
+type scene struct {
+	t          *testing.T
+	table      *fsm.Machine
+	leader     *Leader
+	start, now time.Time
+	out        strings.Builder
+
+	nodes     map[string]hosts.Node // the connected ones, by boot
+	numbers   map[string]fsm.Incarnation
+	links     map[fsm.Incarnation]Link
+	voices    map[string]hosts.Voice
+	tie       TieReport // for all holds
+	requests  uint64
+	hasSwitch bool
+}
+
+func newScene(t *testing.T) *scene {
+	s := &scene{
+		t: t, table: fsm.New(), start: time.Unix(1e9, 0), now: time.Unix(1e9, 0),
+		nodes: map[string]hosts.Node{}, numbers: map[string]fsm.Incarnation{}, links: map[fsm.Incarnation]Link{}, voices: map[string]hosts.Voice{},
+	}
+	s.apply(fsm.Ask{}, fsm.UseFormat{Format: fsm.LatestFormat})
+	s.elect()
+	return s
+}
+
+func (s *scene) say(format string, args ...any) {
+	fmt.Fprintf(&s.out, "%3.0fs %s\n", s.now.Sub(s.start).Seconds(), fmt.Sprintf(format, args...))
+}
+
+func (s *scene) apply(ask fsm.Ask, c fsm.Command) fsm.Result {
+	out := s.table.Apply(fsm.Entry{Now: fsm.Millis(s.now.Sub(s.start).Milliseconds()), Proposals: []fsm.Proposal{{Ask: ask, Command: c}}})
+	err := s.table.Check()
+	if err != nil || out.Results[0].Code == fsm.Refused {
+		s.t.Fatalf("%+v: %v %s", c, err, out.Results[0].Reason)
+	}
+	for _, e := range out.Events {
+		if e.Kind == fsm.EventReleased || e.Kind == fsm.EventWithdrawn {
+			s.say("  %s: %s is %v (%v)", e.Locks[0], e.Owner, e.Kind, e.Cause)
+		} else if e.Kind == fsm.EventGranted && e.Waited {
+			s.say("  %s: %s is granted", e.Locks[0], e.Owner)
+		}
+	}
+	return out.Results[0]
+}
+
+// step proposes the commands of an event.
+func (s *scene) step(e Event) Output {
+	out := s.leader.Step(s.now, e)
+	for _, c := range slices.Concat(out.Commands, out.Batch) {
+		s.say("%s", describe(c))
+		s.apply(fsm.Ask{}, c)
+	}
+	return out
+}
+
+func describe(c fsm.Command) string {
+	noted, ok := c.(fsm.NoteHosts)
+	if !ok {
+		return strings.TrimPrefix(fmt.Sprintf("%T %v", c, c), "fsm.")
+	}
+	var list []string
+	for _, o := range noted.Drop {
+		list = append(list, "drop "+o.Boot)
+	}
+	for _, r := range noted.Set {
+		if _, departed := hosts.UptimeIn(&r); departed {
+			list = append(list, r.Boot)
+		} else {
+			list = append(list, strings.TrimSuffix(fmt.Sprintf("%s is %v: %s", r.Boot, r.State, r.Note), ": "))
+		}
+	}
+	return strings.Join(list, "; ")
+}
+
+func (s *scene) elect() {
+	view := func(f func(*fsm.Machine)) { f(s.table) }
+	s.leader = New(Config{View: view, NodeGrace: 30 * time.Second, OrderGrace: 2 * time.Second, PowerOffAfter: 20 * time.Second}, s.now)
+	s.step(TermBegan{})
+	s.step(Links{Nodes: s.links})
+}
+
+func originOf(host string) fsm.Origin {
+	name, boot, ok := strings.Cut(host, "/")
+	if !ok {
+		boot = "1"
+	}
+	return fsm.Origin{Host: name, Boot: name + "-" + boot}
+}
+
+func (s *scene) play(script string) {
+	for line := range strings.Lines(script) {
+		words := append(strings.Fields(line), "", "", "")
+		switch o := originOf(words[1]); words[0] {
+		case "connect":
+			s.connect(o)
+		case "lose":
+			delete(s.nodes, o.Boot)
+			s.links[s.numbers[o.Boot]] = Link{Heard: s.now}
+		case "take":
+			s.take(words[1], originOf(words[2]), words[3] == "failover")
+		case "release":
+			s.apply(fsm.Ask{}, fsm.Break{Locks: words[1:2], Now: true})
+		case "speaks":
+			s.voices[o.Boot] = hosts.Voice(strings.TrimPrefix(words[2], "none"))
+		case "wait":
+			d, err := time.ParseDuration(words[1])
+			if err != nil {
+				s.t.Fatal(err)
+			}
+			for range d / time.Second {
+				s.second()
+			}
+		case "elect":
+			s.elect()
+		case "forget":
+			s.forget(words[1])
+		case "switch":
+			s.hasSwitch = true
+		default:
+			s.t.Fatalf("unknown line %q", line)
+		}
+	}
+}
+
+func (s *scene) connect(o fsm.Origin) {
+	if s.numbers[o.Boot] == 0 {
+		s.numbers[o.Boot] = s.apply(fsm.Ask{}, fsm.NodeJoin{Name: o.Boot, Nonce: [16]byte{byte(len(s.numbers) + 1)}}).Node
+	}
+	s.links[s.numbers[o.Boot]] = Link{Connected: true}
+	s.nodes[o.Boot] = hosts.Node{
+		Host: o.Host, Place: liveness.Place{Hosts: []string{o.Host}, Boot: o.Boot}, Computer: fsm.Computer{System: o.Host, Cards: o.Host}, Since: s.now,
+	}
+}
+
+func (s *scene) take(lock string, o fsm.Origin, failover bool) {
+	a := fsm.Acquire{Owner: o.Boot, Locks: []string{lock}, Block: true, Autounlock: true, Process: fsm.Process{Host: o.Host, Boot: o.Boot, PID: 7}}
+	if failover {
+		a.Failover = 10_000
+	}
+	var ask fsm.Ask
+	if node := s.numbers[o.Boot]; node != 0 {
+		s.requests++
+		ask = fsm.Ask{Node: node, Seq: s.requests}
+	}
+	s.apply(ask, a)
+}
+
+func (s *scene) second() {
+	s.now = s.now.Add(time.Second)
+	s.apply(fsm.Ask{}, fsm.Tick{})
+	s.step(Links{Nodes: s.links})
+	var watchers Watchers
+	for _, n := range s.nodes {
+		watchers = append(watchers, n.Place)
+	}
+	s.step(watchers)
+	s.round()
+	if !s.hasSwitch {
+		return
+	}
+	suspect := s.step(PowerCheck{}).Suspect
+	if suspect == nil {
+		return
+	}
+	s.inquire(Examine{suspect})
+	err := s.step(LastLook{suspect}).Err
+	if err == nil {
+		s.say("switch %s off", suspect.Host)
+		s.step(SwitchedOff{suspect, s.now, s.table.Counts().Fence})
+		s.step(AttemptEnds{Suspect: suspect})
+	}
+}
+
+func (s *scene) round() {
+	nodes := slices.Collect(maps.Values(s.nodes))
+	for i := range nodes {
+		nodes[i].Heard = s.now
+	}
+	s.inquire(Roster(nodes))
+	seen := TiesSeen{Holds: s.step(Listened{}).Tied, Reports: map[fsm.Fence]TieReport{}}
+	for _, h := range seen.Holds {
+		seen.Reports[h.Fence] = s.tie
+	}
+	s.step(seen)
+	s.step(RoundEnds{})
+}
+
+func (s *scene) inquire(begin Event) *Inquiry {
+	heard := ServersHeard{Inquiry: s.step(begin).Inquiry}
+	for i, sought := range s.step(HoldersHeard{Inquiry: heard.Inquiry}).Sought {
+		if voice := s.voices[sought.Origins[0].Boot]; voice != "" {
+			heard.Signs = append(heard.Signs, hosts.Sign{Host: i, Voice: voice})
+		}
+	}
+	s.step(heard)
+	return heard.Inquiry
+}
+
+// forget is a request that the operator has made five seconds ago.
+func (s *scene) forget(name string) {
+	e := Forget{Inquiry: s.inquire(Named{Host: name}), Request: api.ForgetRequest{Host: name}, By: "op", Asked: s.now.Add(-5 * time.Second), Fence: s.table.Counts().Fence}
+	err := s.step(e).Err
+	if err != nil {
+		s.say("refused: %v", err)
+	}
+}

@@ -1,0 +1,140 @@
+package evidence
+
+import (
+	"maps"
+	"time"
+
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/tie"
+)
+
+// steadyPerRound is about how many holds a round asks about, besides those that count as unwatched.
+// If there are more, they take turns.
+const steadyPerRound = 500
+
+// TieReport is what the nodes know of the program of a hold.
+type TieReport struct {
+	Sight    tie.Sight
+	Holder   tie.Holder // without a connection, Quiet is 0
+	Promised bool       // an earlier client has tied the hold's own connection, whose node reports the close
+}
+
+// ties is the leader's memory of programs on hosts without a connected node.
+type ties struct {
+	rounds  uint64
+	gone    map[fsm.Fence]time.Time   // since when a program with ties has had no connection for its hold
+	tallies map[fsm.Origin]*fsm.Tally // of this round's unwatched boots
+}
+
+// TiesSeen answers for some of Output.Tied, and sets Batch. It also counts Tally.Bound anew, without the
+// holds that have begun or ended meanwhile, so that short holds raise no alarm.
+type TiesSeen struct {
+	Holds   []*fsm.Hold
+	Reports map[fsm.Fence]TieReport
+}
+
+func (e TiesSeen) apply(s *step) {
+	changes := make(map[bool][]fsm.Fence) // by the new state
+	s.View(func(m *fsm.Machine) {
+		for _, asked := range e.Holds {
+			h, r := m.Hold(asked.Fence), e.Reports[asked.Fence]
+			if h == nil || h.Ask != asked.Ask || !awaitsEnd(h) {
+				continue
+			}
+			verdict := s.ties.judge(h.Fence, r, s.now)
+			s.out.Batch = appendConclusions(s.out.Batch, h, verdict, r.Sight.Grace)
+			if !h.NeedsWatcher() || verdict == tie.Ended {
+				continue
+			}
+			tied := verdict == tie.Tied || r.Promised
+			if tied != h.Tied() {
+				changes[tied] = append(changes[tied], h.Fence)
+			}
+			if u := s.ties.tallies[h.Process.Origin()]; u != nil && !tied {
+				u.Bound++
+			}
+		}
+	})
+	for _, tied := range []bool{false, true} {
+		if fences := changes[tied]; fences != nil {
+			s.out.Batch = append(s.out.Batch, fsm.NoteTies{Fences: fences, Tied: tied})
+		}
+	}
+}
+
+func (s *step) chooseTied() {
+	s.View(func(m *fsm.Machine) {
+		if m.Format() >= fsm.FormatHangups {
+			s.out.Tied = s.ties.choose(m, s.listed)
+		}
+	})
+}
+
+// awaitsEnd reports whether the end of the hold's program would still change the hold.
+func awaitsEnd(h *fsm.Hold) bool { return h.Autounlock && h.Resumed == nil && h.ReturnBy() == 0 }
+
+// choose returns the holds for this round. It sets the Bound of the unwatched boots to 0.
+func (t *ties) choose(m *fsm.Machine, boots []*boot) (holds []*fsm.Hold) {
+	maps.DeleteFunc(t.gone, func(f fsm.Fence, _ time.Time) bool { return m.Hold(f) == nil })
+	t.tallies = make(map[fsm.Origin]*fsm.Tally)
+	var steady []*fsm.Hold
+	for _, b := range boots {
+		if b.connected {
+			continue
+		}
+		unwatched := b.Record.State == fsm.HostUnwatched
+		for i := range b.Tallies {
+			u := &b.Tallies[i]
+			if unwatched {
+				t.tallies[u.Origin], u.Bound = u, 0
+			}
+			for h := range m.HoldsFrom(u.Origin) {
+				if unwatched && h.NeedsWatcher() && !h.Tied() {
+					holds = append(holds, h)
+				} else if awaitsEnd(h) {
+					steady = append(steady, h)
+				}
+			}
+		}
+	}
+	// Fences may rise in regular steps, so a multiplication mixes them first.
+	const mix = 0x9e3779b97f4a7c15
+	turns := uint64(len(steady)/steadyPerRound + 1)
+	t.rounds++
+	for _, h := range steady {
+		if (uint64(h.Fence)*mix>>32+t.rounds)%turns == 0 {
+			holds = append(holds, h)
+		}
+	}
+	return holds
+}
+
+func (t *ties) judge(f fsm.Fence, r TieReport, now time.Time) tie.Verdict {
+	since, known := t.gone[f]
+	switch {
+	case r.Holder.Connected || r.Sight == tie.Sight{}:
+		delete(t.gone, f)
+	case known:
+		r.Holder.Quiet = now.Sub(since)
+	case t.gone == nil:
+		t.gone = map[fsm.Fence]time.Time{f: now}
+	default:
+		t.gone[f] = now
+	}
+	return tie.Judge(r.Sight, r.Holder)
+}
+
+// appendConclusions adds the commands that a verdict calls for.
+func appendConclusions(commands []fsm.Command, h *fsm.Hold, v tie.Verdict, grace time.Duration) []fsm.Command {
+	switch {
+	case v == tie.Deserted && h.KeptBy() == "":
+		commands = append(commands, fsm.KeptBy{Fence: h.Fence, Text: explain.Heirs})
+	case v != tie.Deserted && h.KeptBy() == explain.Heirs:
+		commands = append(commands, fsm.KeptBy{Fence: h.Fence})
+	}
+	if v == tie.Ended {
+		commands = append(commands, fsm.HangUp{Ask: h.Ask, Grace: fsm.Millis(grace.Milliseconds())})
+	}
+	return commands
+}
