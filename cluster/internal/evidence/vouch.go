@@ -52,8 +52,9 @@ func (places Watchers) apply(s *step) {
 }
 
 // seenAlive reports whether one of the nodes would have reported the end of the hold's process.
+// A node that cannot find the process has said so.
 func seenAlive(h *fsm.Hold, nodes []liveness.Place) bool {
-	return h.Autounlock && slices.ContainsFunc(nodes, func(p liveness.Place) bool { return p.Has(h.Process) })
+	return h.Autounlock && h.Unsure() == "" && slices.ContainsFunc(nodes, func(p liveness.Place) bool { return p.Has(h.Process) })
 }
 
 func (s *step) unrenewed() (holds []*fsm.Hold) {
