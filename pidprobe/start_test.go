@@ -4,6 +4,7 @@ package pidprobe
 
 import (
 	"bufio"
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -88,5 +89,24 @@ func TestOnlyALaterProcessIsYoungerThanTheQuestion(t *testing.T) {
 	p, err := Lookup(int32(cmd.Process.Pid))
 	if err != nil || p.youngerThan(time.Since(after)) || !p.youngerThan(time.Since(before)) {
 		t.Errorf("process %v (%v) did not start between the two times", p, err)
+	}
+}
+
+func TestServerDoesNotAnswerForALaterProcess(t *testing.T) {
+	conn, err := Listen(t.Context(), "127.0.0.1", 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, err := NewServer(conn, ServerConfig{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	served := make(chan error)
+	go func() { served <- s.Serve(ctx) }()
+	defer func() { cancel(); <-served }()
+	c := Client{Port: uint16(s.Addr().Port), Since: time.Now().Add(-24 * time.Hour)}
+	if err := c.AwaitDeath(ctx, "127.0.0.1", int32(os.Getpid())); err != nil {
+		t.Errorf("the wait for yesterday's process with our pid goes on: %v", err)
 	}
 }
