@@ -1,5 +1,3 @@
-//go:build linux
-
 package systest
 
 import (
@@ -80,10 +78,13 @@ func TestHoldersInATimeNamespaceKeepTheirLocks(t *testing.T) {
 	named, err := os.ReadFile(filepath.Join(s.dir, "named"))
 	must(t, err)
 	pid, began, _ := strings.Cut(strings.TrimSpace(string(named)), " ")
-	w := hello(t, s.Nodes[0].Client())
-	must(t, w.send("user old\nlocks old\ntimeout 0\nautounlock 1\nhostname h\npid %s\nstart %s\nboot %s\nLOCK\n\n", pid, began, pidprobe.Here()))
-	must(t, w.grant("old", grantTime))
-	s.soon("lockctl why old", "node .* cannot tell whether process "+pid+" lives: it runs in a time namespace.*lockctl break")
+	for lock, terms := range map[string]string{"old": "", "failing": "failover 8\n"} {
+		w := hello(t, s.Nodes[0].Client())
+		must(t, w.send("user old\nlocks %s\n%stimeout 0\nautounlock 1\nhostname h\npid %s\nstart %s\nboot %s\nLOCK\n\n", lock, terms, pid, began, pidprobe.Here()))
+		must(t, w.grant("old", grantTime))
+	}
+	s.now("lockersh --quiet --lock failing --timeout 60 true; lockctl history failing", "fail.?over|failed over") // nobody vouches for it
+	s.now("lockctl why old", "node .* cannot tell whether process "+pid+" lives: it runs in a time namespace.*lockctl break")
 	s.soon("touch end; lockctl why old", "is not held")
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/internal/request"
 	"github.com/lockerd/lockerd/internal/seek"
 	"github.com/lockerd/lockerd/job"
@@ -328,7 +329,11 @@ func releaseNew(l *client.Locker, earlier []uint64) {
 // requestID returns an id that is always the same for one process and the same locks. So a
 // repeated request returns the existing hold.
 func requestID(p pidprobe.Process, locks []string) (id [16]byte) {
-	text := fmt.Sprintf("%d %d %s %q", p.PID, p.Start, p.Boot, slices.Sorted(slices.Values(locks)))
+	boot := p.Boot
+	if here := pidprobe.Here(); ident.ParseBoot(here).InContainer() {
+		boot = here
+	}
+	text := fmt.Sprintf("%d %d %s %q", p.PID, p.Start, boot, slices.Sorted(slices.Values(locks)))
 	sum := sha256.Sum256([]byte(text))
 	copy(id[:], sum[:])
 	return id

@@ -41,7 +41,7 @@ func releaseForProcess(s *settings, p pidprobe.Process) (code int, err error) {
 	}
 	missing := s.locker.Locks
 	for _, h := range holds {
-		switch err := s.relinquish(ctx, h.Owner, h.Locks); {
+		switch err := s.relinquish(ctx, h.HoldInfo); {
 		case err == nil:
 			missing = without(missing, h.Locks)
 		case !errors.Is(err, client.ErrLost):
@@ -78,10 +78,10 @@ func (s *settings) releasable(all []shellHold, p pidprobe.Process) []shellHold {
 	return nil
 }
 
-// relinquish releases an owner's holds of the locks.
-func (s *settings) relinquish(ctx context.Context, owner string, locks []string) error {
+// relinquish releases the holds that the owner and process of h have on its locks.
+func (s *settings) relinquish(ctx context.Context, h client.HoldInfo) error {
 	o := s.locker
-	o.User, o.Locks, o.Amounts = owner, locks, nil
+	o.User, o.PID, o.Locks, o.Amounts = h.Owner, int(h.PID), h.Locks, nil
 	l, err := client.New(o)
 	if err != nil {
 		return err
