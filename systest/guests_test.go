@@ -81,6 +81,11 @@ func TestGuestsOfAJob(t *testing.T) {
 		guest.want(76, "(?s).*the job that this command belongs to has ended.*")
 		next.want(0, "guest\n")
 	})
+	run("only the inner part of a guest fails over by itself", func(u *user) {
+		const inner = " -- lockersh --lock cpu --reentrant --take 1 --failover 5m -- lockctl why cpu | grep 'fails over' | wc -l"
+		u.start(at, "lockersh --lock cpu --slots 2 --take 2"+inner).want(0, " *0\n")
+		u.start(at, "lockersh --lock cpu --slots 2 --take 2 --guests -- lockersh --ticket env"+inner).want(0, " *1\n")
+	})
 	run("guests divide a reservation", func(u *user) {
 		u.start(at, "lockctl reserve gpu --slots 8 --take 3 --reason x >ticket").want(0, ".*\n")
 		_, end := u.hold(at, "--ticket @ticket --take 2")
