@@ -29,6 +29,7 @@ import (
 // It also adds the failover of parts, Terms.OwnSeal and [Settle].
 // And it adds [NoteOutside] and stranded holds.
 // And it adds [Unsure], and [Sites], by which a drain covers containers.
+// A suspended hold keeps its failover time and its notice for [Resume].
 const LatestFormat = 8
 
 // formatLateTags is the first format with the tags from firstLateTag on.

@@ -43,6 +43,10 @@ type Suspend struct {
 // what they were. Result is Granted, with the new fence. The new holder then sends a [Renew] to
 // confirm that its process runs. With Autounlock, if the process ends before that Renew, the hold is
 // suspended again, under the new fence.
+//
+// From format 8 on, a holder with Autounlock and without a Lease gets the notice and the failover time
+// of the saved job. A lease of that job counts as a failover time. The new hold is pinned until a Renew
+// says that the job can pause.
 type Resume struct {
 	Fence      Fence  // of the suspended hold
 	ContextID  string // must be the ContextID of the suspension, or Resume is refused
@@ -57,6 +61,15 @@ type Resume struct {
 
 func (Suspend) isCommand() {}
 func (Resume) isCommand()  {}
+
+const (
+	// formatMoves is the first format in which a suspended hold keeps its failover time and its notice.
+	formatMoves = 8
+	// resumedNotice is the notice of a restarted job that had none. It is the default of lockersh.
+	resumedNotice = Millis(20_000)
+	// pinnedByRestart names the cause of a new hold's pin.
+	pinnedByRestart = "a restart that no lockersh has taken over"
+)
 
 var errSuspendBy = errors.New("a suspension needs the name of the user who asks for it")
 
@@ -114,6 +127,11 @@ func (m *Machine) suspendHold(cl *claim, s *Suspension, cause Cause) {
 	e := m.holdEvent(EventSuspended, h)
 	e.By, e.Context, e.Cause = s.By, s.Context, cause
 	updated := *h
+	if m.format >= formatMoves {
+		d := h.Details()
+		d.SavedFailover, d.SavedNotice = min(cmp.Or(h.Failover, h.Lease), MaxFailover), h.Notice
+		updated.Detail = d.orNil()
+	}
 	updated.detach()
 	updated.Suspended, updated.Resumed = s, nil
 	m.replaceHold(cl, &updated)
@@ -170,6 +188,14 @@ func (m *Machine) resume(ask Ask, c Resume) Result {
 		Process: m.intern(c.Process), Autounlock: c.Autounlock, Extras: Extras{Command: h.Command},
 	}, h.Locks, nil, h)
 	resumed.Run = h.Run // the run goes on; no snapshot shares the new hold yet, so changing it is safe
+	if m.format >= formatMoves && c.Autounlock && c.Lease == 0 {
+		updated := *resumed
+		updated.Notice, updated.Failover = cmp.Or(h.Details().SavedNotice, resumedNotice), h.Details().SavedFailover
+		if updated.Failover != 0 {
+			updated.setPin(Pin{Turn: 1, Pinned: true}, pinnedByRestart)
+		}
+		m.replaceHold(m.holds.byKey[uint64(resumed.Fence)], &updated)
+	}
 	m.holdEnded(h.Fence)
 	m.grantWaiters()
 	return resumed.granted(resumed.Owner, nil)
@@ -187,7 +213,9 @@ func (h *Hold) suspendedText() string {
 
 func (m *Machine) checkSuspended(h *Hold) error {
 	s := h.Suspended
-	switch {
+	switch d := h.Details(); {
+	case d.SavedFailover > MaxFailover || d.SavedNotice > MaxNotice || s == nil && d.SavedFailover+d.SavedNotice != 0:
+		return fmt.Errorf("I18: fence %d keeps times for a restart that are too long, or is not suspended", h.Fence)
 	case s == nil && h.Resumed == nil:
 		return nil
 	case s != nil && h.Resumed != nil:

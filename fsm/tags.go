@@ -31,6 +31,8 @@ func (d *Detail) tagged(t *tags) {
 	t.text(32, &d.Outside, MaxKeptBy)
 	t.number(33, &d.OutsideTurn)
 	t.flag(34, &d.Stranded)
+	t.number(36, (*uint64)(&d.SavedFailover))
+	t.number(37, (*uint64)(&d.SavedNotice))
 }
 
 func (r *Result) tagged(t *tags) {

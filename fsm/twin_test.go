@@ -397,6 +397,11 @@ func (t *twin) suspend(i int, s Suspension, cause Cause) {
 	e.By, e.Context, e.Cause = s.By, s.Context, cause
 	t.event(EventSuspended, e)
 	t.follow(h.Ask, Result{})
+	if t.format >= 8 {
+		d := h.Details()
+		d.SavedFailover, d.SavedNotice = min(h.Failover+h.Lease, MaxFailover), h.Notice
+		h.Detail = d.orNil()
+	}
 	h.Ask, h.Attached, h.Autounlock, h.Lease = Ask{}, false, false, 0
 	h.Suspended, h.Resumed = &s, nil
 	h.Notice = 0
@@ -437,7 +442,14 @@ func (t *twin) resume(ask Ask, c Resume) Result {
 	t.grant(Wait{Ask: ask, Request: Acquire{
 		Owner: c.Owner, ID: c.ID, Mode: h.Mode, Slots: h.Slots, Limit: c.Limit, Lease: c.Lease, Process: c.Process, Autounlock: c.Autounlock,
 	}}, h.Locks, false, h.Details())
-	t.holds[len(t.holds)-1].Resumed, t.holds[len(t.holds)-1].Run = h.Suspended, h.Run
+	resumed := &t.holds[len(t.holds)-1]
+	resumed.Resumed, resumed.Run = h.Suspended, h.Run
+	if t.format >= 8 && c.Autounlock && c.Lease == 0 {
+		resumed.Notice, resumed.Failover = cmp.Or(h.Details().SavedNotice, 20_000), h.Details().SavedFailover
+		if resumed.Failover != 0 {
+			resumed.setPin(Pin{Turn: 1, Pinned: true}, pinnedByRestart)
+		}
+	}
 	t.holdEnded(h.Fence)
 	t.settle()
 	return Result{Code: Granted, Fence: t.fence, Locks: h.Locks, Owner: c.Owner, Slots: h.Details().Numbers, Takes: h.Details().Takes}

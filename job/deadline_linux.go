@@ -100,7 +100,7 @@ func (d *deadline) isSet() bool {
 }
 
 // passed reports whether a deadline that has been set is over.
-func (d *deadline) passed() bool { return d.left() <= 0 }
+func (d *deadline) passed() bool { return d.isSet() && d.left() <= 0 }
 
 func (d *deadline) left() time.Duration {
 	d.mu.Lock()
@@ -123,7 +123,7 @@ func (d *deadline) watch(alarm func()) {
 			if err != nil && !os.IsTimeout(err) {
 				return
 			}
-			if d.isSet() && d.passed() {
+			if d.passed() {
 				alarm()
 			}
 		}

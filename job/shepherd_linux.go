@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"runtime"
 	"strconv"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -63,9 +64,10 @@ func AtShepherd(heir Heir) {
 	adoptOrphans()
 	s.desk = openDesk(os.Args[3])
 	threads.Reserve(spareThreads + 1) // one will wait for children
-	if j := s.serve(); s.will != nil {
+	j := s.serve()
+	if will := s.will.Load(); will != nil {
 		closeInherited()
-		heir.Inherit(j, s.will)
+		heir.Inherit(j, *will)
 	}
 	os.Exit(0)
 }
@@ -77,7 +79,7 @@ type shepherd struct {
 	deadline *deadline
 	desk     *desk
 	signals  chan os.Signal
-	will     []byte
+	will     atomic.Pointer[[]byte]
 	heir     Heir
 
 	job    *Job // reaps the children; later the heir gets it
@@ -94,7 +96,7 @@ func (s *shepherd) serve() *Job {
 		case !s.link.next(&q):
 			return nil
 		case q.Will != nil:
-			s.will = q.Will
+			s.will.Store(&q.Will)
 		case q.Open != nil:
 			r := s.start(q.Open)
 			if s.link.send(r, nil); r.Command != 0 {
@@ -228,6 +230,9 @@ func (s *shepherd) follow(r report) {
 				return
 			}
 			left, s.halted = left || q.Leave, s.halted || q.Halted
+			if q.Will != nil {
+				s.will.Store(&q.Will)
+			}
 			if q.Order != nil {
 				s.herd.handle(*q.Order)
 			}
@@ -276,7 +281,11 @@ func (s *shepherd) standIn(ctx context.Context) {
 	}
 	for await(true) {
 		stop, cancel := context.WithCancel(ctx)
-		go s.heir.StandIn(stop, s.job, s.will)
+		var will []byte
+		if latest := s.will.Load(); latest != nil {
+			will = *latest
+		}
+		go s.heir.StandIn(stop, s.job, will)
 		await(false)
 		cancel()
 	}

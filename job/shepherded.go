@@ -21,7 +21,7 @@ var ErrExpired = errors.New("the deadline has passed")
 // openShepherd tells the shepherd to start the command, and waits for the result. It starts the
 // witness first, so that the witness gets every signal that the command gets through the group.
 func (j *Job) openShepherd(changes []string, inherited *os.File) (w *witness, err error) {
-	o := &opening{Terms: j.opts.terms(), Ignore: ignored(), Deadline: j.deadline.isSet()}
+	o := &opening{Terms: j.opts.terms(), Ignore: ignored(), Deadline: j.deadline.isSet() || j.opts.Pause != nil}
 	if o.Command, err = wordsOf(append([]string{j.path}, j.opts.Argv...)...); err != nil {
 		return nil, err
 	}
@@ -61,16 +61,17 @@ type Heir struct {
 }
 
 // Bequeath gives the shepherd the data that it needs to go on without us: see [AtShepherd]. Call it
-// before Open. Without a shepherd, it does nothing.
+// before Open, unless the job gets its lock later. Without a shepherd, it does nothing.
 func (j *Job) Bequeath(will []byte) {
 	if j.link != nil {
-		j.link.send(request{Will: will}, nil)
+		j.post(func() { j.link.send(request{Will: will}, nil) })
 	}
 }
 
 // Extend sets the job's deadline, a time on CLOCK_BOOTTIME, or moves it forward. At the deadline the
-// shepherd kills or pauses the job, even if we are stopped or hang. The first call must come before
-// Open. Any goroutine may call Extend, and it never blocks. Without Options.Shepherd, it does nothing.
+// shepherd kills or pauses the job, even if we are stopped or hang. Without Options.Pause, the first call
+// must come before Open. Any goroutine may call Extend, and it never blocks. Without Options.Shepherd, it
+// does nothing.
 func (j *Job) Extend(until time.Duration) { j.deadline.extend(until, false) }
 
 // ExtendPinned is [Job.Extend] after a renewal that has told the cluster that the job is [Job.Pinned]. The

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -91,6 +92,11 @@ func (j *jobs) running() (list []proc) {
 	return list
 }
 
+// isAbove reports whether pid is the process p, or the shepherd above its parent.
+func (j *jobs) isAbove(pid int, p proc) bool {
+	return pid == p.pid || slices.ContainsFunc(j.procs(), func(q proc) bool { return q.pid == p.parent && q.parent == pid })
+}
+
 // settled waits until one of two things is true: the job runs and has its lock, or the job is
 // on disk and its lock is suspended. It fails if the job is gone, exists twice, or makes
 // progress while its lock is suspended. Processes of a killed restart may remain for a moment,
@@ -127,7 +133,7 @@ func (j *jobs) settled(by *farm.Node, file string) (suspended bool) {
 			return nil
 		case len(there) == 0:
 			return fmt.Errorf("no job runs, but process %d has the lock", h.PID)
-		case h.PID != there[0].pid || strings.ContainsAny(there[0].state, "Tt"):
+		case !j.isAbove(h.PID, there[0]) || strings.ContainsAny(there[0].state, "Tt"):
 			return fmt.Errorf("process %d has the lock, but the job is %+v", h.PID, there[0])
 		}
 		return nil

@@ -326,6 +326,36 @@ func TestSuspendedJobResumesElsewhere(t *testing.T) {
 	j.awaitFree(a)
 	wantNoGaps(t, j.file("out"))
 
+	// A moved job can move again by its own pid. A break ends it, with one TERM, before the lock moves.
+	must(t, os.Remove(j.file("stop")))
+	must(t, os.Remove(j.file("out")))
+	job = j.startJob(a, lockersh, "--lock", "job1", "--failover", "1h", "--checkpointable", "--",
+		"sh", "-c", `echo $$ >pid; trap 'echo term >>terms; left=20' TERM; left=-1; while [ $left != 0 ]; do left=$((left-1)); echo $((n+=1)) >>out; sleep 0.02; done`)
+	j.awaitProgress()
+	j.mustRun(b, lockctl, "checkpoint", "--lock", "job1", "--suspend", "--file", j.file("moved1.ckpt"))
+	waitEnded(job)
+	j.mustRun(c, lockctl, "restart", "--node", b.Name, "--file", j.file("moved1.ckpt"))
+	pid = strings.TrimSpace(string(must1(os.ReadFile(j.file("pid")))(t)))
+	j.mustRun(c, lockctl, "checkpoint", "--node", b.Name, "--pid", pid, "--suspend", "--file", j.file("moved2.ckpt"))
+	j.mustRun(c, lockctl, "restart", "--node", c.Name, "--no-restore-pid", "--file", j.file("moved2.ckpt"))
+	j.awaitProgress()
+	testwait.Until(t, "a hold that can fail over", func() bool {
+		out := j.mustRun(a, lockctl, "locks", "--lock", "job1", "--json")
+		return strings.Contains(out, `"failover`) && !strings.Contains(out, `"pinned`)
+	})
+	j.mustRun(a, lockctl, "break", "job1")
+	j.awaitFree(a)
+	last := j.count()
+	testwait.Until(t, "the status 76", func() bool {
+		text, _ := os.ReadFile(j.file("moved2.ckpt.status"))
+		return string(text) == "76\n"
+	})
+	if terms, _ := os.ReadFile(j.file("terms")); string(terms) != "term\n" || j.count() != last {
+		t.Errorf("the broken job got %q, and took %d steps without its lock; want one TERM, and none", terms, j.count()-last)
+	}
+	wantNoGaps(t, j.file("out"))
+	must(t, os.WriteFile(j.file("stop"), nil, 0o644))
+
 	// If a suspended lock is broken, the job can never be restarted.
 	must(t, os.Remove(j.file("stop")))
 	must(t, os.Remove(j.file("out")))

@@ -25,8 +25,8 @@ type holderKind struct {
 	command []string // starts one worker; the default is the worker itself
 	client  clientKind
 
-	// The job's user runs these scripts on a server's host: right after the event, and after the work.
-	meanwhile, finally string
+	// The job's user runs these scripts on a server's host: at the start, right after the event, and after the work.
+	atStart, meanwhile, finally string
 }
 
 type clientKind int
@@ -36,6 +36,7 @@ const (
 	viaLibrary
 	viaIPCLocker
 	viaEngine
+	viaCRIU
 )
 
 const (
@@ -57,6 +58,8 @@ var holderKinds = []holderKind{
 	{row: "`--lease`", lock: "lease", script: `exec lockersh --lock $LOCK --lease ` + failoverTime.String() + ` -- "$@"`},
 	{row: "`--exec`", lock: "exec", script: `exec lockersh --lock $LOCK --exec -- "$@"`},
 	{row: "`--for`", lock: "for", script: `lockersh --lock $LOCK --for $$ --on-lost TERM && LOCKER_FENCE=0 exec "$@"`},
+	{row: "`--checkpoint`", lock: "checkpoint", script: withCheckpoints, client: viaCRIU},
+	{row: "a moved job", lock: "moved", script: asMovedJob, atStart: moveJob, client: viaCRIU},
 	{row: "a ticket's guest", lock: "guest", script: asGuest, finally: unreserve},
 	{row: "a guest whose reservation ends meanwhile", lock: "last-guest", script: asGuest, meanwhile: unreserve},
 	{row: "such a guest without failover", lock: "awaited", script: strings.Replace(asGuest, "--ticket", "--failover off --grace 1 --ticket", 1), meanwhile: unreserve},
@@ -113,12 +116,14 @@ type hostKind struct {
 const (
 	usualHost  = "usual"
 	engineHost = "engines"
+	criuHost   = "checkpoints"
 )
 
 var hostKinds = []hostKind{
 	{name: usualHost, clients: []clientKind{viaLockersh, viaLibrary}},
 	{name: "ipc-locker", clients: []clientKind{viaIPCLocker}, initArgs: []string{"--ipc-locker"}},
 	{name: engineHost, clients: []clientKind{viaEngine}},
+	{name: criuHost, clients: []clientKind{viaCRIU}, initArgs: []string{"--executors", "checkpoint"}},
 	{name: "hidepid", clients: []clientKind{viaLockersh}, proc: "hidepid=2"},
 	{name: "no ptrace", clients: []clientKind{viaLockersh}, refused: "ptrace:kill"},
 	{name: "no pidfd", clients: []clientKind{viaLockersh}, refused: "pidfd_open:ENOSYS,pidfd_send_signal:ENOSYS,pidfd_getfd:ENOSYS"},
@@ -157,6 +162,9 @@ func (c columnCase) name() string {
 func (c columnCase) run(t *testing.T) {
 	if c.host.name == engineHost {
 		needEngines(t)
+	}
+	if c.host.name == criuHost {
+		needCRIU(t)
 	}
 	if !inside(t, syscall.CLONE_NEWNET) {
 		return
@@ -222,6 +230,9 @@ func (c columnCase) setUp(t *testing.T) (f *jobFarm, cells []*jobCell) {
 	if slices.Contains(c.host.clients, viaLibrary) {
 		f.installExamples()
 	}
+	if c.host.name == criuHost {
+		f.installCheckpoints()
+	}
 	f.startSSH()
 	if c.host.name == engineHost {
 		f.startDocker()
@@ -239,7 +250,12 @@ func (c columnCase) setUp(t *testing.T) (f *jobFarm, cells []*jobCell) {
 			shape.Command = []string{"worker", "1"}
 		}
 		cell.farm = f
-		cell.first = f.startFirst(testjob.Spec{Lock: cell.lock, Shape: shape, Holder: cell.script, Wrap: wrap})
+		spec := testjob.Spec{Lock: cell.lock, Shape: shape, Holder: cell.script, Wrap: wrap}
+		if cell.client == viaCRIU {
+			allowCheckpoints(&spec)
+		}
+		cell.first = f.startFirst(spec)
+		cell.runScript(cell.atStart)
 	}
 	return f, cells
 }

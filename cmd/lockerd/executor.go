@@ -2,8 +2,10 @@ package main
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
+	"net"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -13,6 +15,7 @@ import (
 	"github.com/lockerd/lockerd/cluster"
 	"github.com/lockerd/lockerd/freezer"
 	"github.com/lockerd/lockerd/freezer/checkpoint/executor"
+	"github.com/lockerd/lockerd/freezer/checkpoint/fencefile"
 )
 
 // executors carries out orders on this host. It passes each order to the executor for its
@@ -87,7 +90,7 @@ func (taskLocks) Refused(err error) bool {
 }
 
 // openExecutor returns the executor for --executors, or nil if that option is not given.
-func (o *options) openExecutor(admin *adminPort, log hclog.Logger) (cluster.Executor, error) {
+func (o *options) openExecutor(ports listeners, log hclog.Logger) (cluster.Executor, error) {
 	if len(o.executors) == 0 {
 		return nil, nil
 	}
@@ -98,7 +101,7 @@ func (o *options) openExecutor(admin *adminPort, log hclog.Logger) (cluster.Exec
 		HooksDir:    o.hooks,
 		HookTimeout: o.hookTimeout,
 		Protect:     append([]string{o.dataDir}, o.protect...),
-		Except:      admin.connected,
+		Except:      ports.admin.connected,
 		Log:         log.Info,
 	})
 	switch {
@@ -114,6 +117,29 @@ func (o *options) openExecutor(admin *adminPort, log hclog.Logger) (cluster.Exec
 			records = filepath.Join(o.dataDir, "checkpoints")
 		}
 		x.checkpoints = executor.New(records, log.Info)
+		if ports.moved != nil {
+			x.checkpoints.Socket = ports.moved.Addr().String()
+		}
 	}
 	return x, nil
+}
+
+// listenForMoved opens the client port for the lockersh of restarted jobs, or returns nil. Only root can
+// connect, and counts as an administrator there. So keys and lock rules cannot cut such a job off. The
+// path stays the same when the node starts again.
+func (o *options) listenForMoved(log hclog.Logger) net.Listener {
+	if !slices.Contains(o.executors, executorCheckpoint) {
+		return nil
+	}
+	id := sha256.Sum256([]byte(o.name + "\x00" + o.dataDir))
+	var ln net.Listener
+	err := fencefile.MakeDir(fencefile.Dir)
+	if err == nil {
+		ln, err = cluster.ListenAdmin(filepath.Join(fencefile.Dir, fmt.Sprintf(".node-%x", id[:8])))
+	}
+	if err != nil {
+		log.Warn("jobs of lockctl restart will run without lockersh, and their locks will not fail over", "error", err)
+		return nil
+	}
+	return ln
 }

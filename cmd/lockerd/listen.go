@@ -22,6 +22,7 @@ import (
 type listeners struct {
 	client, peer, http net.Listener // peer is nil on an agent; http is nil if turned off
 	socket             net.Listener // nil without --socket
+	moved              net.Listener // nil unless the node restarts jobs: see listenForMoved
 	pidstat            *net.UDPConn // nil if the node answers no pidstat questions: see listenPidstat
 	pidstatPort        uint16       // the UDP port for pidstat questions, here and on other hosts; 0 if turned off
 	admin              *adminPort   // nil if turned off
@@ -62,12 +63,15 @@ func (o *options) listen(ctx context.Context, log hclog.Logger) (l listeners, er
 	if err == nil {
 		l.admin, err = o.listenAdmin(log)
 	}
+	if err == nil {
+		l.moved = o.listenForMoved(log)
+	}
 	return l, err
 }
 
 // close closes all listeners. Some may already be closed.
 func (l *listeners) close() {
-	for _, ln := range []net.Listener{l.client, l.socket, l.peer, l.http} {
+	for _, ln := range []net.Listener{l.client, l.socket, l.moved, l.peer, l.http} {
 		if ln != nil {
 			ln.Close()
 		}

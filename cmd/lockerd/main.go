@@ -112,7 +112,7 @@ func run(args []string, getenv func(string) string, signals <-chan os.Signal, st
 	}
 	defer ports.close()
 	cfg := o.cluster(ports, log)
-	if cfg.Executor, err = o.openExecutor(ports.admin, log); err != nil {
+	if cfg.Executor, err = o.openExecutor(ports, log); err != nil {
 		return printError(stderr, err)
 	}
 	node, err := cluster.Open(ctx, cfg)
@@ -153,6 +153,9 @@ func (o *options) cluster(ports listeners, log hclog.Logger) cluster.Config {
 		Processes: func(dead func(pidprobe.Process), warn func(error)) (cluster.Processes, error) {
 			return pidprobe.NewWatcher(dead, warn)
 		},
+	}
+	if ports.moved != nil {
+		cfg.Clients = append(cfg.Clients, ports.moved)
 	}
 	if ports.socket != nil {
 		cfg.Clients = append(cfg.Clients, ports.socket)

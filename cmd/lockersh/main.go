@@ -19,6 +19,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/columns"
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/batch"
 	"github.com/lockerd/lockerd/internal/product"
 	"github.com/lockerd/lockerd/internal/threads"
 	"github.com/lockerd/lockerd/job"
@@ -64,6 +65,9 @@ func main() {
 func run(args []string) int {
 	if len(args) > 0 && args[0] == completeWord {
 		return printCompletions(args[1:])
+	}
+	if len(args) == 2 && args[0] == batch.MovedOption {
+		return keepMoved(args[1])
 	}
 	s, err := parseArgs(args)
 	if err != nil {

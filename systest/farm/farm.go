@@ -170,7 +170,7 @@ func (f *Farm) build(o Options, binary string) error {
 		}
 		switch {
 		case o.Init:
-			n.useInstalled()
+			n.useInstalled(slices.Contains(o.InitArgs, "--executors"))
 		case o.AgentKey != "" && i >= o.Servers:
 			n.SetAccess("--key-file", o.AgentKey)
 		case o.Key != "":

@@ -73,10 +73,13 @@ func (f *Farm) install(ctx context.Context, o Options, binary string) error {
 	return nil
 }
 
-// useInstalled makes the node start as its systemd unit would start it.
-func (n *Node) useInstalled() {
+// useInstalled makes the node start as its systemd unit would start it. A node with executors runs as root.
+func (n *Node) useInstalled(executors bool) {
 	n.installed = true
-	n.command = []string{"setpriv", "--reuid", "lockerd", "--regid", "lockerd", "--clear-groups", "--no-new-privs", filepath.Join(testhost.Programs, "lockerd")}
+	n.command = []string{filepath.Join(testhost.Programs, "lockerd")}
+	if !executors {
+		n.command = append([]string{"setpriv", "--reuid", "lockerd", "--regid", "lockerd", "--clear-groups", "--no-new-privs"}, n.command...)
+	}
 	n.args, n.access = []string{"--config", "/etc/lockerd.toml", "--name", n.Name}, nil
 	n.env = append(n.env, "RUNTIME_DIRECTORY=/run/lockerd")
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
@@ -45,6 +46,8 @@ type TaskHold struct {
 	Job       uint64 // if suspended: the fence that the hold had when the job was stored
 	Ended     bool   // the job is known to have ended
 	Resumed   bool   // the hold was resumed, and TaskLocks.Runs has not confirmed yet that its process runs
+	// The hold's failover time, and its notice before a break. A suspended hold has those that it will get back.
+	Failover, Notice time.Duration
 }
 
 // Holds returns the holds of a lock. If lock is "", it returns the holds of this host's
@@ -61,9 +64,12 @@ func (l *TaskLocks) Holds(ctx context.Context, lock string) ([]TaskHold, error) 
 			Host: h.Process.Host, PID: int(h.Process.PID), Start: h.Process.Start, Here: l.Table.Place().Counts(h.Process) || l.Table.Place().Outlived(h.Process),
 			Over: l.Table.Place().Outlived(h.Process), Resumed: h.Resumed != nil,
 		}
+		failover, notice := h.Failover, h.Notice
 		if s := h.Suspended; s != nil {
+			failover, notice = h.Details().SavedFailover, h.Details().SavedNotice
 			i.Suspended, i.By, i.Context, i.ContextID, i.Job, i.Ended = true, s.By, s.Context, s.ContextID, uint64(s.Job), s.Ended
 		}
+		i.Failover, i.Notice = time.Duration(failover)*time.Millisecond, time.Duration(notice)*time.Millisecond
 		if lock == "" && i.Here || slices.Contains(h.Locks, lock) {
 			list = append(list, i)
 		}

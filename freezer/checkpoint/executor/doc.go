@@ -30,7 +30,7 @@
 // # A restart
 //
 // The job is restored, but stays stopped. Then the executor asks the table to give the lock to the
-// job's eldest process. The request names the fence of the suspended hold, and the id of the file.
+// job. The request names the fence of the suspended hold, and the id of the file.
 // The job runs only if the lock is granted. So if two nodes restart one file, only one of the two
 // jobs runs. A job that is still stopped is killed if the order ends, or if lockerd is killed.
 //
@@ -40,8 +40,12 @@
 // start.
 //
 // The job's parent is a helper process, lockerd-job, which runs the executable of lockerd (see
-// [AtParent]). It has its own session, and outlives the executor. The hold does not depend on this
-// parent: the hold ends when the job ends. If the parent is killed while the job is still stopped,
-// the executor kills all processes in the parent's session. CRIU and the stopped job would otherwise
-// stay behind.
+// [AtParent]). It has its own session, and outlives the executor.
+//
+// For a job with a lock, the parent runs under lockersh, and the hold names its shepherd: see
+// [Executor.Socket]. So a break ends the job, and a failover pauses it.
+//
+// Without lockersh, the hold names the job's eldest process, and does not depend on the parent. If the
+// parent is killed while the job is still stopped, the executor kills all processes in the parent's
+// session. CRIU and the stopped job would otherwise stay behind.
 package executor

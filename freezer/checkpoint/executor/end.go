@@ -140,10 +140,10 @@ func (x *Executor) Recover(ctx context.Context, locks Locks) {
 
 // reportIfRunning returns true if a restarted job runs or has ended, and false while the job
 // is still stopped. If the job runs, reportIfRunning tells the table. The table notices by
-// itself that a job has ended.
+// itself that a job has ended, and lockersh reports a job that has a shepherd.
 func (x *Executor) reportIfRunning(ctx context.Context, locks Locks, h Hold) bool {
 	switch exists, running := jobState(h.PID, h.Start); {
-	case !exists:
+	case !exists, procfs.Of(h.PID).Argv0() == procfs.ShepherdName:
 		return true
 	case !running:
 		return false

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 )
@@ -65,6 +66,8 @@ type Hold struct {
 	Job       uint64 // the fence that the hold had when its job was saved
 	Ended     bool   // the job of the suspended hold is known to have ended
 	Resumed   bool   // Locks.Resume has succeeded, but Locks.Runs has not been called yet
+	// The hold's failover time, and its notice before a break. A suspended hold has those that it will get back.
+	Failover, Notice time.Duration
 }
 
 // Locks is the lock table.
@@ -92,6 +95,10 @@ type Locks interface {
 
 // Executor carries out orders.
 type Executor struct {
+	// Socket is the path of a client port of this node, at which root may use every hold. With it, a job
+	// with a lock is restarted under lockersh, if that is installed. Set it before the first order.
+	Socket string
+
 	records    string   // directory for records of unfinished work, see Executor.record
 	oldRecords []string // records that earlier executors left
 	log        func(text string, args ...any)

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
+	"slices"
 	"strconv"
 	"syscall"
 
@@ -16,13 +17,17 @@ import (
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/freezer/checkpoint/fencefile"
+	"github.com/lockerd/lockerd/internal/batch"
 )
 
 // parentName is argv[0] of the parent: the helper process that restarts a job, and waits for its end.
 const parentName = "lockerd-job"
 
 // parentSocket is the descriptor of the parent's socket to the executor.
-const parentSocket = 3
+const parentSocket = batch.MovedNodeFD
+
+// underLockersh is the argument of a parent that lockersh has started: see batch.MovedOption.
+const underLockersh = "under-lockersh"
 
 // restored is the parent's answer to each of the executor's two messages: first a [RestartSpec],
 // and then a verdict. The answer to the verdict uses only Failed.
@@ -30,12 +35,14 @@ type restored struct {
 	Failed string
 	PID    int    // the job's eldest process, or its stage if it has one: see checkpoint.Job.PID
 	ID     string // Manifest.ID of the file that the job was restored from
+	Holder int    // the process that gets the lock: the shepherd if there is one, and otherwise PID
 }
 
 // verdict says whether a stopped job may run, and under which fence.
 type verdict struct {
 	Run   bool
-	Fence uint64 // 0 without a lock
+	Fence uint64           // 0 without a lock
+	Hold  *batch.MovedHold // for lockersh; nil without one
 }
 
 // ended is the parent's last message: the job has ended.
@@ -48,20 +55,25 @@ type ended struct {
 // [checkpoint.AtStage], may be called before it. In the parent of a restarted job it does not
 // return.
 func AtParent() {
-	if len(os.Args) == 1 && os.Args[0] == parentName {
-		os.Exit(parentMain())
+	switch {
+	case slices.Equal(os.Args, []string{parentName}):
+		os.Exit(parentMain(false))
+	case slices.Equal(os.Args, []string{parentName, underLockersh}):
+		unix.CloseOnExec(batch.MovedCommandFD)
+		_, _ = unix.Setsid() // for the job's terminal; as a child of the shepherd, this process leads no group
+		os.Exit(parentMain(true))
 	}
 }
 
 // parentMain is the main function of the parent of a restarted job.
-func parentMain() int {
+func parentMain(shepherded bool) int {
 	unix.CloseOnExec(parentSocket)
 	if unix.SetNonblock(parentSocket, true) != nil {
 		return 1
 	}
 	sock := os.NewFile(parentSocket, "executor")
 	signals := make(chan os.Signal, 8)
-	signal.Notify(signals, syscall.SIGHUP, syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2)
+	signal.Notify(signals, syscall.SIGHUP, syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2, batch.MovedTerm)
 	in, out := json.NewDecoder(sock), json.NewEncoder(sock)
 	var s RestartSpec
 	if in.Decode(&s) != nil {
@@ -82,7 +94,11 @@ func parentMain() int {
 		_ = out.Encode(restored{Failed: err.Error()})
 		return 1
 	}
-	_ = out.Encode(restored{PID: job.PID(), ID: job.Manifest.ID})
+	made := restored{PID: job.PID(), ID: job.Manifest.ID, Holder: job.PID()}
+	if shepherded {
+		made.Holder = os.Getppid()
+	}
+	_ = out.Encode(made)
 	if err := <-decided; err != nil || !v.Run {
 		job.Kill()
 		_, _ = job.Wait()
@@ -99,10 +115,20 @@ func parentMain() int {
 		_ = out.Encode(restored{Failed: err.Error()})
 		return 1
 	}
+	if shepherded {
+		lockersh := os.NewFile(batch.MovedCommandFD, "lockersh")
+		_ = json.NewEncoder(lockersh).Encode(v.Hold) // if lockersh has ended, the shepherd kills the job
+		_ = lockersh.Close()
+	}
 	_ = out.Encode(restored{}) // if the executor has ended, Recover finds the job running
 	go func() {                // passes signals on to the job until this process exits
 		for sig := range signals {
-			_ = job.Signal(sig.(syscall.Signal))
+			switch {
+			case sig == batch.MovedTerm:
+				_ = job.Signal(syscall.SIGTERM)
+			case sig != syscall.SIGTERM || !shepherded:
+				_ = job.Signal(sig.(syscall.Signal))
+			}
 		}
 	}()
 	status, err := job.Wait()
@@ -114,7 +140,7 @@ func parentMain() int {
 		e.Failed = err.Error()
 	}
 	_ = out.Encode(e)
-	return 0
+	return exitCode(status)
 }
 
 // restore restarts a job, and leaves it stopped. It also returns the path of the job's fence file,

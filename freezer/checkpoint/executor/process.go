@@ -48,9 +48,12 @@ func isWitness(pid int) bool {
 	return procfs.Of(pid).Argv0() == "cat" && blocked == all
 }
 
-// isLockersh reports whether a process is a lockersh, its shepherd, or a lockersh-checkpoint, which
-// runs a command for lockersh.
+// isLockersh reports whether a process is a lockersh, its shepherd, or a program that runs a command
+// for lockersh: lockersh-checkpoint, or the parent of a restarted job.
 func isLockersh(pid int) bool {
+	if slices.Equal(procfs.Of(pid).Args(), []string{parentName, underLockersh}) {
+		return true
+	}
 	exe, err := os.Readlink("/proc/" + strconv.Itoa(pid) + "/exe")
 	name := filepath.Base(strings.TrimSuffix(exe, " (deleted)")) // the program's file may have been replaced
 	return err == nil && (name == "lockersh" || name == batch.Program)

@@ -108,7 +108,7 @@ func (x *Executor) restart(ctx context.Context, order uint64, s RestartSpec, m *
 		return "", err
 	}
 	defer forget()
-	p, err := startParent()
+	p, unkept, err := x.startParentFor(s, hold)
 	if err != nil {
 		return "", err
 	}
@@ -126,6 +126,9 @@ func (x *Executor) restart(ctx context.Context, order uint64, s RestartSpec, m *
 	}
 	var made restored
 	if err := p.ask(s, &made); err != nil {
+		if p.shepherded {
+			err = fmt.Errorf("%w; is %s of the same release as lockerd?", err, p.cmd.Path)
+		}
 		return fail(fmt.Errorf("ask the job's new parent to restore the job: %w", err))
 	}
 	if made.Failed != "" {
@@ -134,6 +137,9 @@ func (x *Executor) restart(ctx context.Context, order uint64, s RestartSpec, m *
 	v := verdict{Run: true}
 	if hold != nil {
 		v.Fence, err = x.resume(ctx, locks, hold.Fence, made)
+		if err == nil && p.shepherded {
+			v.Hold, err = describeResumed(ctx, locks, hold.Locks[0], v.Fence)
+		}
 		if err != nil {
 			return fail(err)
 		}
@@ -148,13 +154,14 @@ func (x *Executor) restart(ctx context.Context, order uint64, s RestartSpec, m *
 	}
 	x.work.Go(func() { x.follow(p, order, s.File) })
 	if hold != nil {
-		if err := x.confirm(ctx, order, locks, v.Fence, made.PID); err != nil {
+		err := x.confirm(ctx, order, locks, v.Fence, made.Holder)
+		if err != nil && (!p.shepherded || !locks.Refused(err)) { // lockersh may have released the lock, or ends the job
 			return "", fmt.Errorf("the job runs, as process %d: %w", made.PID, err)
 		}
 	}
 	text := fmt.Sprintf("%s, the eldest has pid %d", countProcesses(len(m.Processes)), made.PID)
 	if hold != nil {
-		text += fmt.Sprintf("; %s is held, with fence %d", strings.Join(hold.Locks, " "), v.Fence)
+		text += fmt.Sprintf("; %s is held, with fence %d", strings.Join(hold.Locks, " "), v.Fence) + unkept
 	}
 	return text + "; the job's exit status will be in " + s.File + statusSuffix, nil
 }
@@ -171,7 +178,7 @@ func (x *Executor) resume(ctx context.Context, locks Locks, fence uint64, job re
 	}
 	done := make(chan answer, 1)
 	x.work.Go(func() {
-		fence, err := locks.Resume(x.ctx, fence, job.ID, job.PID)
+		fence, err := locks.Resume(x.ctx, fence, job.ID, job.Holder)
 		done <- answer{fence, err}
 	})
 	select {
@@ -189,7 +196,7 @@ func (x *Executor) confirm(ctx context.Context, order uint64, locks Locks, fence
 	x.work.Go(func() {
 		err := locks.Runs(x.ctx, fence, pid)
 		if err != nil && x.ctx.Err() == nil {
-			x.log("a restarted job runs, but has lost its lock", "order", order, "pid", pid, "fence", fence, "error", err)
+			x.log("the hold of a restarted job has already ended", "order", order, "pid", pid, "fence", fence, "error", err)
 		}
 		done <- err
 	})
@@ -203,22 +210,34 @@ func (x *Executor) confirm(ctx context.Context, order uint64, locks Locks, fence
 
 // parent is our handle on the job's parent process, which runs parentMain.
 type parent struct {
-	cmd     *exec.Cmd
-	socket  *os.File
-	answers *json.Decoder
+	cmd        *exec.Cmd
+	socket     *os.File
+	answers    *json.Decoder
+	shepherded bool // cmd is a lockersh, which runs the parent
+}
+
+func socketPair(flags int) (a, b *os.File, err error) {
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC|flags, 0)
+	if err != nil {
+		return nil, nil, fmt.Errorf("make a socket: %w", err)
+	}
+	return os.NewFile(uintptr(pair[0]), "parent"), os.NewFile(uintptr(pair[1]), "parent"), nil
 }
 
 func startParent() (*parent, error) {
-	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+	return startWithSocket(&exec.Cmd{Path: "/proc/self/exe", Args: []string{parentName}})
+}
+
+// startWithSocket starts a command with the parent's socket in front of its ExtraFiles.
+func startWithSocket(cmd *exec.Cmd) (*parent, error) {
+	ours, theirs, err := socketPair(unix.SOCK_NONBLOCK)
 	if err != nil {
-		return nil, fmt.Errorf("make a socket: %w", err)
+		return nil, err
 	}
-	ours, theirs := os.NewFile(uintptr(pair[0]), "parent"), os.NewFile(uintptr(pair[1]), "parent")
 	defer theirs.Close()
-	p := &parent{cmd: exec.Command("/proc/self/exe"), socket: ours, answers: json.NewDecoder(ours)}
-	p.cmd.Args = []string{parentName}
+	p := &parent{cmd: cmd, socket: ours, answers: json.NewDecoder(ours)}
 	p.cmd.Dir = "/"
-	p.cmd.ExtraFiles = []*os.File{theirs}
+	p.cmd.ExtraFiles = append([]*os.File{theirs}, cmd.ExtraFiles...)
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := p.cmd.Start(); err != nil {
 		_ = ours.Close()
@@ -272,7 +291,11 @@ func (x *Executor) follow(p *parent, order uint64, file string) {
 		if stop() { // the executor is not closing, so the parent was killed
 			_ = p.socket.Close()
 			_ = p.cmd.Wait()
-			x.log("the parent of a restarted job has ended before the job", "order", order, "file", file)
+			if p.shepherded {
+				x.log("a restarted job was killed", "order", order, "file", file, "lockersh", p.cmd.ProcessState)
+			} else {
+				x.log("the parent of a restarted job has ended before the job", "order", order, "file", file)
+			}
 		}
 		return
 	}

@@ -170,7 +170,7 @@ func explainConnection(err error, pid int) error {
 	if !errors.Is(err, syscall.ENOTCONN) {
 		return err
 	}
-	if p, e := parentOf(pid); e == nil && isLockersh(p) && procfs.Of(p).Argv0() != batch.Name {
+	if p, e := parentOf(pid); e == nil && isLockersh(p) && !slices.Contains([]string{batch.Name, parentName}, procfs.Of(p).Argv0()) {
 		return fmt.Errorf("process %d cannot be saved, because it has inherited a connection of lockersh: start the job with lockersh --checkpointable, and without --wait-all or --reentrant", pid)
 	}
 	return fmt.Errorf("%w; use cr_checkpoint on the job's host, which has options for this", err)
@@ -209,14 +209,14 @@ func countProcesses(n int) string {
 }
 
 // findHold returns the hold that a checkpoint is about. If the order names a lock, that is the
-// lock's hold. If the order names a process and has Suspend, it is a hold of the process or of a
-// descendant. If the order names a process and lacks Suspend, findHold returns nil.
+// lock's hold. If the order names a process and has Suspend, it is a hold of the process, of a
+// descendant, or of the lockersh that runs it. If the order names a process and lacks Suspend, findHold returns nil.
 func findHold(ctx context.Context, s CheckpointSpec, locks Locks) (*Hold, error) {
 	if s.Lock == "" && !s.Suspend {
 		return nil, nil
 	}
 	if s.Lock == "" {
-		holds, err := holdsOf(ctx, locks, tree(s.PID))
+		holds, err := holdsOf(ctx, locks, append(tree(s.PID), lockershAbove(s.PID)...))
 		if err == nil && len(holds) == 0 {
 			err = fmt.Errorf("neither process %d nor a descendant holds a lock that could be suspended", s.PID)
 		}

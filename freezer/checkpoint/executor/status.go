@@ -24,9 +24,12 @@ func removeStatus(file string) error {
 // writeStatus writes a job's exit status to a file beside the context file. The number is the
 // one that a shell would show in $?. The file appears complete, or not at all.
 func writeStatus(file string, status syscall.WaitStatus) error {
-	code := status.ExitStatus()
+	return atomicfile.Write(file+statusSuffix, fmt.Appendln(nil, exitCode(status)), 0o644)
+}
+
+func exitCode(status syscall.WaitStatus) int {
 	if status.Signaled() {
-		code = 128 + int(status.Signal())
+		return 128 + int(status.Signal())
 	}
-	return atomicfile.Write(file+statusSuffix, fmt.Appendln(nil, code), 0o644)
+	return status.ExitStatus()
 }
