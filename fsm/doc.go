@@ -248,6 +248,9 @@
 // process ends before that Renew, it has done no work. If the Resume had Autounlock, the hold is
 // then suspended again, under its new fence.
 //
+// From format 8 on, the new hold gets the notice and the failover time of the saved job. It begins
+// pinned, so it fails over only after a holder has reported that it can pause the job.
+//
 // # Time
 //
 // The table's time is called Now. It never decreases, even if an entry has an earlier time. Before
