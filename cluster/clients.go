@@ -17,6 +17,7 @@ func (n *Node) openClients() {
 		MaxClients:  n.cfg.MaxClients,
 		Idle:        n.cfg.ClientIdle,
 		HangupGrace: n.cfg.HangupGrace,
+		Ties:        &n.ties,
 		Reachable:   n.acceptsClients,
 		Elsewhere:   n.elsewhere,
 		HTTP:        n.cfg.HTTP,

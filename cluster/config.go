@@ -99,7 +99,7 @@ type Config struct {
 	ClientIdle time.Duration
 
 	// HangupGrace is how long the hold of a Go or Python program lasts after the program's host has closed its
-	// connection to this node, if no node watches the process. Default 30 s. If it is negative, the hold stays.
+	// ties to this node, if no node watches the process. Default 30 s. If it is negative, the hold stays.
 	HangupGrace time.Duration
 
 	// HeartbeatTimeout is how long a follower waits for a message of the leader before it starts an

@@ -92,7 +92,7 @@ func flags(o *options) *pflag.FlagSet {
 	fs.StringVar(&o.backups.Dir, "backup-dir", "", "`directory` for automatic backups of the lock table (default: no backups)")
 	fs.DurationVar(&o.backups.Every, "backup-every", time.Hour, "`time` between two automatic backups")
 	fs.IntVar(&o.backups.Keep, "backup-keep", 48, "`number` of automatic backups to keep")
-	fs.Var(&o.hangupGrace, "hangup-grace", "on a host without a node, the lock of a Go or Python program is free this `time` after the end of the program has closed its connection. Use off if clients connect through a transparent proxy (default 30s)")
+	fs.Var(&o.hangupGrace, "hangup-grace", "on a host without a node, the lock of a Go or Python program or of a pod is free this `time` after its end. With off, the lock stays held (default 30s)")
 	fs.DurationVar(&o.longWait, "long-wait", time.Hour, "the health checks warn of a request that has waited for this `time`; 0 turns that off")
 	fs.DurationVar(&o.historyAge, "history-age", 30*24*time.Hour, "a server keeps the records of lockctl history for this `time`; 0 records nothing")
 	o.historySize = 1 << 30

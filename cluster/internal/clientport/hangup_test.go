@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"net/netip"
 	"strings"
 	"testing"
 	"time"
@@ -28,6 +27,7 @@ func TestOnlyAnOrderlyCloseOfATiedConnectionEndsAHold(t *testing.T) {
 		{name: "no autounlock", requests: "autounlock 0\n" + lock},
 		{name: "watched", requests: "hostname h3\n" + lock},
 		{name: "proxy", requests: "tied 192.0.2.7:4711 192.0.2.1:1751\nLOCK\n"},
+		{name: "transparent proxy", requests: "tied 192.0.2.7:4711 SERVER\nLOCK\n"},
 		{name: "reset", requests: lock, reset: true},
 		{name: "turned off", requests: lock, off: true},
 		{name: "the server stops", requests: lock, stops: true},
@@ -47,7 +47,7 @@ func TestOnlyAnOrderlyCloseOfATiedConnectionEndsAHold(t *testing.T) {
 				if carried {
 					conn = streamOver(t, socket)
 				}
-				requests := strings.ReplaceAll(c.requests, "ENDS", fmt.Sprint(socket.LocalAddr(), " ", addr))
+				requests := strings.NewReplacer("ENDS", fmt.Sprint(socket.LocalAddr(), " ", addr), "SERVER", addr.String()).Replace(c.requests)
 				fmt.Fprint(conn, "proto 2\nuser ann\nlocks a\ntimeout 0\nautounlock 1\npid 7\nhostname desk\n", requests, "PING\n")
 				awaitReply(t, conn, transport.ReplyPong)
 				if c.reset {
@@ -88,26 +88,6 @@ func streamOver(t *testing.T, socket net.Conn) net.Conn {
 	st, err := c.Open()
 	nodetest.Must(t, err)
 	return st
-}
-
-func TestAProxyDiffersFromAddressTranslation(t *testing.T) {
-	tie := func(ends string) transport.Tie {
-		client, server, _ := strings.Cut(ends, " ")
-		return transport.Tie{Client: netip.MustParseAddrPort(client), Server: netip.MustParseAddrPort(server)}
-	}
-	for _, c := range []struct {
-		name, claimed, seen string
-		direct              bool
-	}{
-		{"masquerading", "10.0.0.7:5 192.0.2.1:1751", "192.0.2.9:6 192.0.2.1:1751", true},
-		{"service address", "10.0.0.7:5 10.9.0.1:1751", "10.0.0.7:5 10.0.0.1:1751", true},
-		{"proxy", "10.0.0.7:5 10.0.0.2:1751", "10.0.0.2:6 10.0.0.1:1751", false},
-		{"ssh -L", "127.0.0.1:5 127.0.0.1:1751", "127.0.0.1:6 127.0.0.1:1751", false},
-	} {
-		if isDirect(tie(c.claimed), tie(c.seen)) != c.direct {
-			t.Errorf("%s: want direct = %v", c.name, c.direct)
-		}
-	}
 }
 
 func TestAnAnswerThatCrossesTheCloseChangesNothing(t *testing.T) {

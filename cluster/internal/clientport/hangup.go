@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/tie"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -15,15 +16,9 @@ import (
 const reportAgain = time.Second
 
 // isTied reports whether an orderly close of this connection would show that the sender of q has ended.
+// Earlier clients make that promise for a hold's own connection. Later ones open ties: see keepTie.
 func (s *session) isTied(q *transport.Request) bool {
-	return s.cfg.HangupGrace > 0 && q.Tie != transport.Tie{} && isDirect(q.Tie, transport.TieOf(s.conn.RemoteAddr(), s.conn.LocalAddr()))
-}
-
-// isDirect reports whether the client and the server describe the same connection. Address translation
-// changes one end. A proxy changes both, and may close in the name of a client that lives. A tunnel
-// can have the same loopback address at its entrance and its exit.
-func isDirect(claimed, seen transport.Tie) bool {
-	return claimed.Client == seen.Client || claimed.Server == seen.Server && !seen.Server.Addr().IsLoopback()
+	return s.cfg.HangupGrace > 0 && q.Tie != transport.Tie{} && tie.IsDirect(s.conn, q.Tie)
 }
 
 // closedByClient reports whether the client was the first to send a FIN. io.EOF does not prove
