@@ -311,6 +311,7 @@ func (c *Client) Close() error {
 	c.shut()
 	c.mu.Unlock()
 	defer c.base.closeIdle()
+	defer c.base.ties.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), closeTime)
 	defer cancel()
 	if c.active.wait(ctx) != nil || c.base.unsettled.wait(ctx) != nil {

@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -44,8 +45,6 @@ type conn struct {
 	alarm              alarm       // wakes next for its deadline, and for overdue
 	out                []byte      // buffer for encoding requests
 	overdue            overdue
-	tie                transport.Tie // zero unless nc is a tiedConn, or a stream of one
-	holding            bool          // see setHolding
 }
 
 // dial opens an unshared connection. To take, renew or release a hold, use connect instead: it lets
@@ -62,7 +61,7 @@ func dial(ctx context.Context, at endpoint, o *Options) (*conn, error) {
 }
 
 func newConn(nc net.Conn, at endpoint) *conn {
-	c := &conn{nc: nc, at: at, tie: tieOf(nc), replies: make(chan transport.Reply), alarm: newAlarm(answerTime)}
+	c := &conn{nc: nc, at: at, replies: make(chan transport.Reply), alarm: newAlarm(answerTime)}
 	go c.read()
 	return c
 }
@@ -71,7 +70,7 @@ func dialNet(ctx context.Context, at endpoint, o *Options) (net.Conn, error) {
 	if o.Dial != nil {
 		return o.Dial(ctx)
 	}
-	d := transport.Dialer{Timeout: o.ConnectTimeout, TLS: o.TLS}
+	d := transport.Dialer{Timeout: o.ConnectTimeout, TLS: o.tlsFor(at)}
 	if o.Failover > 0 && o.TLS == nil {
 		d.Timeout = min(d.Timeout, failoverConnect)
 	}
@@ -84,10 +83,6 @@ func dialNet(ctx context.Context, at endpoint, o *Options) (net.Conn, error) {
 		d := net.Dialer{Timeout: o.ConnectTimeout}
 		return d.DialContext(ctx, "unix", at.Name)
 	}
-	if o.TLS != nil && o.TLS.ServerName == "" { // the certificate is for the name, not for its address
-		d.TLS = o.TLS.Clone()
-		d.TLS.ServerName, _, _ = net.SplitHostPort(at.Name)
-	}
 	nc, err := d.Dial(ctx, cmp.Or(at.Addr, at.Name))
 	if err != nil {
 		return nil, err
@@ -99,13 +94,20 @@ func dialNet(ctx context.Context, at endpoint, o *Options) (net.Conn, error) {
 		nc.Close()
 		return nil, err
 	}
-	if o.tied {
-		nc = &tiedConn{Conn: nc}
-	}
 	if o.creds != nil {
 		return o.secure(ctx, nc, at)
 	}
 	return nc, nil
+}
+
+// tlsFor returns Options.TLS for one server. The certificate is for its name, not for its address.
+func (o *Options) tlsFor(at endpoint) *tls.Config {
+	if o.TLS == nil || o.TLS.ServerName != "" {
+		return o.TLS
+	}
+	named := o.TLS.Clone()
+	named.ServerName, _, _ = net.SplitHostPort(at.Name)
+	return named
 }
 
 func (c *conn) read() {
@@ -144,7 +146,6 @@ func (r *countingReader) Read(b []byte) (int, error) {
 func (c *conn) close() {
 	c.alarm.timer.Stop()
 	c.nc.Close()
-	c.setHolding(false)
 	for range c.replies { // until the reader has ended
 	}
 	if c.release != nil {
@@ -162,12 +163,6 @@ func (c *conn) send(b []byte) error {
 
 // request writes a request in the protocol version of the connection.
 func (c *conn) request(q *transport.Request) error {
-	if q.Verb == transport.VerbLock || q.Verb == transport.VerbRenew {
-		q.Tie = c.tie
-	}
-	if q.Verb == transport.VerbLock && q.Block && c.tie != (transport.Tie{}) {
-		q.Probe = true // the connection can outlast the waiter: see tiedConn
-	}
 	if c.proto == 2 {
 		c.out = q.AppendAgain(c.out[:0])
 	} else {

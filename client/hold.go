@@ -85,9 +85,6 @@ type hold struct {
 
 // start starts the monitor.
 func (h *hold) start() *hold {
-	if h.conn != nil {
-		h.conn.setHolding(true)
-	}
 	h.renewed = max(h.renewed, h.Since)
 	h.lost, h.done = make(chan Loss, 1), make(chan struct{})
 	if loss := h.loss.Swap(nil); loss != nil {
@@ -162,24 +159,9 @@ func (h *hold) monitor(ctx context.Context) *Loss {
 		if loss := h.watchConn(ctx); loss != nil || ctx.Err() != nil {
 			return loss
 		}
-		loss := h.replaceConn(ctx)
-		if loss != nil || ctx.Err() != nil {
-			return loss
-		}
+		h.conn.close()
+		h.last, h.conn = h.conn.at, nil
 	}
-}
-
-// replaceConn leaves the hold's connection, and calls reattach. A tied connection stays open meanwhile. It
-// can still report the end of this process, and a proxy could pass its reset on as an orderly close.
-func (h *hold) replaceConn(ctx context.Context) *Loss {
-	old := h.conn
-	h.last, h.conn = old.at, nil
-	if old.tie == (transport.Tie{}) {
-		old.close()
-	} else {
-		defer old.close()
-	}
-	return h.reattach(ctx)
 }
 
 // reportRenewed passes the new end of the lease to Hooks.Renewed.
@@ -255,7 +237,6 @@ func (h *hold) attach(ctx context.Context, first endpoint, limit time.Duration) 
 	err := h.l.tryEachFrom(ctx, first, open, func(c *conn) error {
 		ctx, cancel := context.WithTimeout(ctx, holdtime.PingTimeout)
 		defer cancel()
-		c.setHolding(true)
 		asked := h.l.opts.now()
 		st, err := c.exchange(ctx, h.renewal(), func(r transport.Reply) {
 			if h.noteEnding(r); r.Kind == transport.ReplyLost && r.Fence == h.Fence {

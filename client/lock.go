@@ -61,7 +61,16 @@ func (l *Locker) Lock(ctx context.Context) error {
 		defer cancel()
 		ctx = limited
 	}
-	defer a.end()
+	tied := l.beginTies(ctx)
+	if tied != nil {
+		a.id = tied.ID
+	}
+	defer func() {
+		a.end()
+		if a.hold == nil {
+			tied.End()
+		}
+	}()
 	ask := func(c *conn) error { return a.try(ctx, c) }
 	err := errAgain
 	if c := l.takeIdle(); c != nil {
@@ -78,7 +87,8 @@ func (l *Locker) Lock(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	l.held = a.hold
+	tied.Hold()
+	l.held, l.tied = a.hold, tied
 	l.current.Store(a.hold)
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/seek"
+	"github.com/lockerd/lockerd/internal/tie"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -28,6 +29,7 @@ type Locker struct {
 	mutex  chan struct{}
 	held   *hold // the latest hold; stays set until it has certainly ended, so that Unlock can be retried
 	closed bool
+	tied   *tie.Use // of held; nil without ties
 
 	current atomic.Pointer[hold] // the current hold, for the methods that do not lock mutex
 
@@ -47,6 +49,7 @@ type commons struct {
 	boot      string               // the scope in which Options.PID is valid: see pidprobe.Here
 	start     uint64               // start time of the process Options.PID, to detect a reused pid; 0 if unknown
 	idle      atomic.Pointer[conn] // the connection of the last Unlock, for the next Lock
+	ties      *tie.Keeper          // nil if the holds get no ties
 	unsettled tasks                // releases that go on in the background
 }
 
@@ -83,6 +86,7 @@ func New(o Options) (*Locker, error) {
 	if p := o.simulated; p != nil {
 		c.host, c.boot, c.start = p.Host, p.Boot, p.Start
 	}
+	c.ties = c.newKeeper(&o)
 	return c.sibling(o), nil
 }
 
@@ -202,6 +206,7 @@ func (l *Locker) unlock(ctx context.Context) error {
 	if h == nil {
 		return nil
 	}
+	defer l.tied.End()
 	l.current.Store(nil)
 	h.awaitConfirmation(ctx)
 	h.stopMonitor()
@@ -345,6 +350,7 @@ func (l *Locker) Close() error {
 	if !l.opts.KeepOnClose && int(l.held.process().pid) == os.Getpid() {
 		return l.unlock(ctx)
 	}
+	l.tied.End()
 	l.current.Store(nil)
 	l.held.stopMonitor()
 	if l.held.conn != nil {
@@ -361,7 +367,6 @@ const idleTime = time.Second
 
 // keepIdle keeps a connection for the next Lock, but only for idleTime.
 func (l *Locker) keepIdle(c *conn) {
-	c.setHolding(false)
 	if c.idle == nil {
 		c.idle = time.AfterFunc(idleTime, func() {
 			if l.idle.CompareAndSwap(c, nil) {

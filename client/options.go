@@ -186,7 +186,7 @@ type Options struct {
 
 	creds  *keys.Credentials // nil without a key or a certificate
 	ticket transport.Ticket  // Ticket, or the secret of a new reservation
-	tied   bool              // the hold never leaves this process: see tiedConn
+	tied   bool              // the hold never leaves this process: see package tie
 
 	alternatives, reentrant bool // see Or and Reentrant
 	unprobed                bool // Notice does not imply Probe, which would slow down each hand-over of a Client

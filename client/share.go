@@ -35,7 +35,6 @@ type target struct {
 	at    endpoint
 	tls   *tls.Config
 	creds *keys.Credentials
-	tied  bool
 
 	simulated *clienthost.Process
 }
@@ -69,7 +68,7 @@ func connect(ctx context.Context, at endpoint, o *Options) (*conn, error) {
 	if o.Dial != nil {
 		return dial(ctx, at, o)
 	}
-	t := target{at, o.TLS, o.creds, o.tied, o.simulated}
+	t := target{at, o.TLS, o.creds, o.simulated}
 	for range 2 { // the second pass uses the shared connection that the first pass has opened
 		sharings.Lock()
 		s := sharings.at[t]

@@ -29,6 +29,7 @@ var fateFaults = []fateFault{
 	{"stopped-lockersh", (*fates).stopLockersh},
 	{"stopped-job", (*fates).stopJobs},
 	{"killed-job", (*fates).killJobs},
+	{"killed-program", (*fates).killProgram},
 	{"reboot", (*fates).reboot},
 	{"power-switch", (*fates).powerSwitch},
 	{"operator", (*fates).operator},
@@ -268,15 +269,14 @@ func (f *fates) killJobs() {
 	h := f.hostWith(f.hosts)
 	f.note("", "all jobs on %s are killed", h)
 	h.eachJob((*fateJob).kill)
-	if h.kind != deskHost {
-		// The guests of a killed job need a few seconds to end.
-		f.await(fateTerm/2, func(held map[*fateJob]*fsm.Hold) complaint { return f.stuckWaiter(held, nil, (*fateJob).holds) })
-		return
+	limit, hasRight := fateTerm/2, (*fateJob).holds // the guests of a killed job need a few seconds to end
+	if h.kind == deskHost {
+		limit, hasRight = limit+fateGrace, func(j *fateJob) bool { return j.holds() || !j.library }
 	}
-	time.Sleep(time.Second)
+	f.await(limit, func(held map[*fateJob]*fsm.Hold) complaint { return f.stuckWaiter(held, nil, hasRight) })
 	for j, hold := range f.holdsInTable() {
 		var unnoticed bool
-		f.locked(func() { unnoticed = j.host == h && !j.alive() && mayNotFailOver(j) })
+		f.locked(func() { unnoticed = h.kind == deskHost && j.host == h && !j.alive() && !j.library && mayNotFailOver(j) })
 		if unnoticed {
 			f.order(fsm.Break{Locks: hold.Locks, Fence: hold.Fence, By: "operator", Now: true})
 		}

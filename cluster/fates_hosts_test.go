@@ -14,6 +14,7 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/clienthost"
 	"github.com/lockerd/lockerd/internal/ident"
+	"github.com/lockerd/lockerd/internal/tie"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -91,6 +92,7 @@ func (f *fates) endHosts() {
 		h.killNode()
 	}
 	f.tasks.Wait()
+	time.Sleep(time.Minute) // the ties of a late release end only now
 }
 
 // leading returns a host whose node leads, or nil.
@@ -134,6 +136,9 @@ func (h *fateHost) powerOff() {
 		if h.kernel != nil {
 			for _, p := range h.kernel.processes {
 				h.net.Kill(p.address())
+				for _, t := range p.ties {
+					t.reset()
+				}
 			}
 		}
 		h.kernel = nil
@@ -170,7 +175,8 @@ func (h *fateHost) startNode() {
 		if err != nil {
 			h.t.Fatal(err)
 		}
-		cfg.Clients, cfg.NodeGrace, cfg.Stores = []net.Listener{ln}, 0, h.disk
+		cfg.Clients, cfg.NodeGrace, cfg.Stores = []net.Listener{tieListener{ln, h.fates, n}}, 0, h.disk
+		cfg.HangupGrace = fateGrace
 		cfg.Host, cfg.SimulatedBoot, cfg.Processes = h.name, k.boot.String(), k.open
 		cfg.machine = &datadir.Machine{Name: h.name, Boot: k.boot.ID(), Cards: h.name}
 		cfg.wallClock = func() time.Time { return time.Now().Add(clockError(h.name)) }
@@ -284,6 +290,10 @@ type fateProcess struct {
 	stopped chan struct{} // nil while it runs; closed when it continues
 	dead    bool
 	conns   []net.Conn
+
+	ties          []*fateTie
+	estate, child *fateGeneration // what a new child would inherit, and what its living child has; either may be nil
+	atTurn        func()          // if not nil, it runs with f.mu whenever the process uses the kernel
 }
 
 // spawn needs f.mu. Its pids are above those of real processes, which a node would find in /proc.
@@ -300,7 +310,12 @@ func (p *fateProcess) address() string {
 // awaitTurn returns when the process runs.
 func (p *fateProcess) awaitTurn() {
 	var stopped chan struct{}
-	p.kernel.host.locked(func() { stopped = p.stopped })
+	p.kernel.host.locked(func() {
+		if p.atTurn != nil {
+			p.atTurn()
+		}
+		stopped = p.stopped
+	})
 	if stopped != nil {
 		select {
 		case <-stopped:
@@ -327,9 +342,13 @@ func (p *fateProcess) resume() {
 func (p *fateProcess) exit() {
 	p.stop()
 	p.dead = true
+	if p.pid%2 == 0 { // as with unread input
+		p.kernel.host.net.Kill(p.address())
+	}
 	for _, c := range p.conns {
 		_ = c.Close()
 	}
+	p.closeTies()
 	if watched, ok := p.kernel.watched[p.pid]; ok {
 		go p.kernel.report(watched)
 	}
@@ -340,7 +359,8 @@ func (p *fateProcess) client(holder *fateProcess) *clienthost.Process {
 	k := p.kernel
 	return &clienthost.Process{
 		Host: k.host.name, Boot: k.boot.String(), PID: int(holder.pid), Start: 1, Dial: p.dial,
-		Clock: func() time.Duration { p.awaitTurn(); return k.uptime() },
+		Clock:   func() time.Duration { p.awaitTurn(); return k.uptime() },
+		DialTie: p.dialTie, NewEstate: func() tie.Estate { return fateEstate{p} },
 	}
 }
 
@@ -355,14 +375,18 @@ func (h *fateHost) servers() (list []string) {
 	return list
 }
 
+// serverAt returns the host of an entry of that list.
+func (h *fateHost) serverAt(server string) *fateHost {
+	if server == fateSocket {
+		return h
+	}
+	return h.hosts[slices.IndexFunc(h.hosts, func(s *fateHost) bool { return s.address == server })]
+}
+
 func (p *fateProcess) dial(ctx context.Context, server string) (net.Conn, error) {
 	p.awaitTurn()
 	h := p.kernel.host
-	to := h
-	if server != fateSocket {
-		to = h.hosts[slices.IndexFunc(h.hosts, func(s *fateHost) bool { return s.address == server })]
-	}
-	c, err := h.net.Dial(ctx, p.address(), simPort(to.name))
+	c, err := h.net.Dial(ctx, p.address(), simPort(h.serverAt(server).name))
 	if err != nil {
 		return nil, err
 	}

@@ -178,11 +178,7 @@ func (j *fateJob) runProgram() error {
 		return err
 	}
 	c := made.(*client.Client)
-	defer func() {
-		for c.Close() != nil { // without a node, nothing else would end the hold
-			j.wrapper.awaitTurn()
-		}
-	}()
+	defer c.Close()
 	h, err := c.Lock(j.host.ctx, j.lock)
 	if err != nil {
 		return err
@@ -209,7 +205,7 @@ func (j *fateJob) work(lost <-chan error) {
 		case <-time.After(time.Second):
 			j.holder.awaitTurn()
 			f.locked(func() {
-				if j.works() {
+				if j.works() && j.holderKind != residentJob {
 					left--
 				}
 			})

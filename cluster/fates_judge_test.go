@@ -154,6 +154,7 @@ func (f *fates) awaitMoves(limit time.Duration, silent *fateHost, stays func(*fa
 // awaitCalm waits until the last fault has no effects left. Each job then works, or waits for one that works.
 func (f *fates) awaitCalm() {
 	time.Sleep(fateTerm / 2)
+	f.breakUnwitnessed()
 	f.await(time.Minute, func(held map[*fateJob]*fsm.Hold) complaint {
 		for _, h := range f.hosts {
 			if h.node != nil && h.node.pending.Leaderless() > 0 {

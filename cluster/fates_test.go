@@ -24,6 +24,7 @@ import (
 //	fates_hosts_test.go   hosts with their clocks, nodes and processes
 //	fates_jobs_test.go    the kinds of holders
 //	fates_faults_test.go  the faults, each with the losses that it excuses
+//	fates_ties_test.go    the ties and children of programs, and the fault that kills a program
 //	fates_judge_test.go   the checks: no two jobs, no job killed without an excuse, no stuck lock
 
 const (
@@ -45,6 +46,7 @@ type fates struct {
 
 	mu      sync.Mutex // guards the fields below, and all that changes in hosts, processes and jobs
 	jobs    []*fateJob
+	ties    map[string]*fateTie // by the client's address
 	excuses excuses
 	story   []storyLine
 	failed  bool
@@ -102,6 +104,7 @@ func faultsOf(t *testing.T, seed uint64) (list []fateFault) {
 func runFates(t *testing.T, seed uint64, faults []fateFault) {
 	ctx, cancel := context.WithCancel(context.Background())
 	f := &fates{sim: &sim{t: t, net: pipenet.New()}, seed: seed, rng: rand.New(rand.NewPCG(seed, 0)), epoch: time.Now(), ctx: ctx}
+	f.ties = make(map[string]*fateTie)
 	f.net.UserTimeout = transport.ClientSilence
 	f.startHosts()
 	defer func() {

@@ -6,6 +6,8 @@ import (
 	"context"
 	"net"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/tie"
 )
 
 // Process is all that a client learns from its kernel.
@@ -16,6 +18,10 @@ type Process struct {
 
 	Clock func() time.Duration // the time since the boot
 	Dial  func(ctx context.Context, server string) (net.Conn, error)
+
+	// Without DialTie, a Client has no ties. See tie.Config.
+	DialTie   func(ctx context.Context, server string) (net.Conn, error)
+	NewEstate func() tie.Estate
 }
 
 // Package client sets these functions. They cannot name its types, because it imports this package.

@@ -87,7 +87,11 @@ func (k *Keeper) join() *Use {
 }
 
 // Close resets the ties. While the cluster may have a request of the program, that happens later.
+// A nil Keeper does nothing.
 func (k *Keeper) Close() {
+	if k == nil {
+		return
+	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.current != nil {

@@ -184,6 +184,8 @@ class Servers(Case):
     def test_server_of_ipc_locker_is_refused(self):
         with socket.create_server(("127.0.0.1", 0)) as server:
             call = in_thread(Lock(self.name, servers=f"127.0.0.1:{server.getsockname()[1]}").acquire)
-            with server.accept()[0] as conn:
+            for _ in ("tie", "request"):
+                conn = server.accept()[0]
+                self.addCleanup(conn.close)
                 conn.sendall(b"version 1.502 1\n\n")
-                self.assertRaisesRegex(Error, "IPC::Locker", call.result, PATIENCE)
+            self.assertRaisesRegex(Error, "IPC::Locker", call.result, PATIENCE)

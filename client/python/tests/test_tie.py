@@ -1,14 +1,20 @@
-"""A server takes the orderly end of a tied connection as the end of the program. Here the test is the server."""
+"""A server takes the orderly close of a whole tie as the end of the program. Here the test is the server."""
 
+import hashlib
+import re
 import select
+import signal
 import socket
 import subprocess
 from typing import Tuple
 
 from support import PATIENCE, Case
 
+GREETING = b"proto 2 test\nfeatures jobs\nversion 1\n\n"
 GRANT = "locked 1\nlockname a\nfence 7\n\n\n"
+NO_NODE = "locked 0\nerror elsewhere\n\n\n"
 FORK = "os.fork() or (sys.stdin.read(), os._exit(0))"
+WORKER = "import multiprocessing; w = multiprocessing.get_context('{}').Process(target=os.getpid); w.start()"
 
 
 class Tie(Case):
@@ -18,69 +24,110 @@ class Tie(Case):
         self.server.settimeout(PATIENCE)
         self.addCleanup(self.server.close)
 
-    def serve(self, verb: str, answer: str) -> Tuple[socket.socket, bool]:
-        """Answers the next connection, and reports whether the client has tied it."""
-        conn, client = self.server.accept()
+    def accept(self, verb: str, greeting: bytes = b"") -> Tuple[socket.socket, str]:
+        conn, _ = self.server.accept()
         self.addCleanup(conn.close)
         conn.settimeout(PATIENCE)
-        conn.sendall(b"proto 2 test\nversion 1\n\n")
+        conn.sendall(greeting)
         request = b""
         while not request.endswith(f"\n{verb}\n".encode()):
             request += conn.recv(4096) or self.fail(f"no {verb} in {request}")
+        return conn, request.decode()
+
+    def serve(self, verb: str, answer: str) -> str:
+        conn, request = self.accept(verb, GREETING)
         conn.sendall(answer.encode())
-        return conn, f"\ntied 127.0.0.1:{client[1]} 127.0.0.1:{self.server.getsockname()[1]}\n".encode() in request
+        self.conn = conn
+        return request
+
+    def take_tie(self) -> Tuple[socket.socket, str]:
+        """Returns the next tie and its key."""
+        tie, request = self.accept("VERSION")
+        self.assertIn(tie.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG), (1111, 1099))
+        tie.sendall(b"proto 2 test\ntied yes\n")
+        return tie, hashlib.sha256(bytes.fromhex(re.findall("\ntie (.*)", request)[0])).hexdigest()[:20]
 
     def holder(self, work: str, has_child: bool = False) -> Tuple[subprocess.Popen, socket.socket]:
         holder = self.program(f"""
             import signal, subprocess, support
-            with support.tuned(_PING_INTERVAL=1000, _SHORT_PATIENCE=1000, _CONNECT_TIME=1000):
+            with support.tuned(_PING_INTERVAL=1000, _SHORT_PATIENCE=1000, _CONNECT_TIME=1000, _TIE_WAIT=1000):
                 lock = lockerd.Lock("a", servers="127.0.0.1:{self.server.getsockname()[1]}")
                 lock.acquire()
                 {work}
                 print(flush=True)
                 signal.pause()""")
-        conn, tied = self.serve("LOCK", GRANT)
-        self.assertTrue(tied)
+        tie, self.key = self.take_tie()
+        self.assertEqual(tie.recv(99), b"whole\n")
+        self.assertIn(f"\nrequest {self.key}", self.serve("LOCK", GRANT))
+        self.hold_conn = self.conn
         if has_child:
-            self.serve("ANCHOR", "locked 0\nerror elsewhere\n\n\n")
+            self.serve("ANCHOR", NO_NODE)
         self.assertEqual(holder.stdout.readline(), "\n")
-        return holder, conn
+        return holder, tie
 
-    def assert_open(self, conn: socket.socket) -> None:
-        self.assertEqual(select.select([conn], [], [], 0.1)[0], [])
+    def assert_silent(self, conn: socket.socket, seconds: float = 0.1) -> None:
+        self.assertEqual(select.select([conn], [], [], seconds)[0], [])
 
-    def test_living_holder_resets_its_connection_and_ties_the_next(self) -> None:
-        _, conn = self.holder("pass")
-        conn.sendall(b"moved\n")
-        self.assertRaises(ConnectionResetError, conn.recv, 1)
-        self.assertTrue(self.serve("RENEW", GRANT)[1])
+    def test_stopped_program_with_an_unread_answer_closes_its_tie_in_order(self) -> None:
+        holder, tie = self.holder("pass")
+        holder.send_signal(signal.SIGSTOP)
+        self.hold_conn.sendall(b"pong\n")
+        holder.kill()
+        self.assertEqual(tie.recv(1), b"")
+
+    def test_living_program_resets_a_spoiled_tie_and_opens_another(self) -> None:
+        _, tie = self.holder("pass")
+        tie.sendall(b"version 1\n")
+        again, key = self.take_tie()
+        self.assertRaises(ConnectionResetError, tie.recv, 1)
+        self.assertEqual((key, again.recv(99)), (self.key, b"whole\n"))
 
     def test_exec_is_not_the_end(self) -> None:
-        holder, conn = self.holder("os.execlp('sh', 'sh', '-c', 'echo; read x')")
-        self.assert_open(conn)
+        holder, tie = self.holder("os.execlp('sh', 'sh', '-c', 'exec 3<&- 4<&- 5<&- 6<&- 7<&- 8<&- 9<&-; echo; read x')")
+        self.assert_silent(tie)
         holder.kill()
-        self.assertEqual(conn.recv(1), b"")
+        self.assertEqual(tie.recv(1), b"")
 
-    def test_connection_ends_with_the_last_child(self) -> None:
+    def test_tie_ends_with_the_last_child(self) -> None:
         for work in (FORK, "os.fork() or os.execlp('cat', 'cat')", "child = subprocess.Popen('cat', pass_fds=[lock.fileno()])"):
-            holder, conn = self.holder(work, has_child=True)
+            holder, tie = self.holder(work, has_child=True)
             holder.kill()
             holder.wait()
-            self.assert_open(conn)
+            self.assert_silent(tie)
             holder.stdin.close()
-            self.assertEqual(conn.recv(1), b"")
+            self.assertEqual(tie.recv(1), b"")
 
-    def test_connection_that_a_child_lacks_is_not_tied(self) -> None:
-        holder, conn = self.holder(FORK, has_child=True)
-        conn.sendall(b"moved\n")
-        self.assertFalse(self.serve("RENEW", GRANT)[1])
+    def test_new_tie_is_whole_when_the_older_children_have_ended(self) -> None:
+        for work in (FORK, WORKER.format("spawn"), WORKER.format("forkserver")):
+            holder, tie = self.holder(work, has_child=True)
+            tie.close()
+            tie, _ = self.take_tie()
+            if work == FORK:
+                self.assert_silent(tie, 0.5)
+                holder.stdin.close()
+            self.assertEqual(tie.recv(99), b"whole\n")
+            holder.kill()
+            self.assertEqual(tie.recv(1), b"")
+
+    def test_tie_that_a_lent_descriptor_lacks_stays_partial(self) -> None:
+        holder, tie = self.holder("lock.fileno()", has_child=True)
+        tie.close()
+        self.assert_silent(self.take_tie()[0], 0.5)
         holder.kill()
-        holder.stdin.close()
-        self.assertRaises(ConnectionResetError, conn.recv, 1)
+
+    def test_child_of_an_earlier_hold_keeps_no_later_one(self) -> None:
+        holder, _ = self.holder(f"{FORK}; print(flush=True); lock.release(); lock.acquire()", has_child=True)
+        self.serve("UNLOCK", "locked 0\n\n\n")
+        tie, key = self.take_tie()
+        self.assertEqual(tie.recv(99), b"whole\n")
+        self.assertIn(f"\nrequest {key}", self.serve("LOCK", GRANT))
+        self.assertNotEqual(key, self.key)
+        holder.kill()
+        self.assertEqual(tie.recv(1), b"")
 
     def test_kill_during_the_release_still_counts(self) -> None:
-        holder, conn = self.holder("print(flush=True); lock.release()")
+        holder, tie = self.holder("print(flush=True); lock.release()")
         self.serve("UNLOCK", "")
-        self.assert_open(conn)
+        self.assert_silent(tie)
         holder.kill()
-        self.assertEqual(conn.recv(1), b"")
+        self.assertEqual(tie.recv(1), b"")

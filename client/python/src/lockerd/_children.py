@@ -10,8 +10,9 @@ import weakref
 from ._connection import _connections
 from ._errors import _log
 from ._request import _Request, _requests
+from ._tie import _disown_ties, _ties_for_worker
 
-_MAX_PASSED = 100  # holds for one worker; each has two descriptors, and a fork server takes about 250
+_MAX_PASSED = 100  # anchors for one worker, and as many descriptors of ties; a fork server takes about 250
 
 _inherited: list[_Request] = []  # the requests of the parent process, whose anchors must stay open
 
@@ -31,6 +32,7 @@ def _after_fork_in_child() -> None:
     _requests.clear()
     while _connections:
         _connections.pop().disown()
+    _disown_ties()
     for request in requests:
         request.inherit()
 
@@ -50,15 +52,13 @@ class _Bequest:
             _log.warning(
                 "lockerd: a new worker will keep only %d of %d locks if this process is killed", _MAX_PASSED, len(requests)
             )
-        for request in requests[_MAX_PASSED:]:
-            request.tie.cut()
-        passed = []
+        passed = _ties_for_worker(worker, _MAX_PASSED) if worker else []
         for request in requests[:_MAX_PASSED]:
             with request.bequeathing:  # another thread may release the lock before the worker starts
-                for descriptor in map(os.dup, request.bequeath()):
-                    weakref.finalize(worker, os.close, descriptor)
-                    passed.append(multiprocessing.reduction.DupFd(descriptor))
-        return list, (passed,)
+                if (anchor := request.bequeath()) is not None:
+                    passed.append(os.dup(anchor))
+                    weakref.finalize(worker, os.close, passed[-1])
+        return list, ([multiprocessing.reduction.DupFd(descriptor) for descriptor in passed],)
 
 
 def _watch_workers() -> None:

@@ -11,10 +11,9 @@ import os
 import re
 import selectors
 import socket
-import struct
 import threading
 import time
-from typing import TYPE_CHECKING, Any, Iterator, NamedTuple, Sequence
+from typing import TYPE_CHECKING, Any, Callable, Iterator, NamedTuple, Sequence
 
 from ._config import _Address, _Cluster, _subject
 from ._errors import Cancelled, Error, Replaced, Skipped, Stale
@@ -101,16 +100,13 @@ class _Connection:
         self._unsent = b""  # the output as it goes over the wire
         self._status = _Reply()
         self._connected = self._is_lockerd = self._greeted = False
-        self._tied = False
         self._sought: Sequence[int] = ()  # see ask_holds
         self._closing = threading.RLock()
-        self.socket = _connect(address)
+        self.socket = _connect(address, self._prepare)
         _connections.add(self)
 
     def close(self) -> None:
         locked = self._closing.acquire(timeout=_TICK)  # an exception from a signal handler can leave it locked
-        if self._tied:
-            self.reset_at_close()
         self.socket.close()
         if locked:
             self._closing.release()
@@ -125,24 +121,8 @@ class _Connection:
             with socket.socket(socket.AF_UNIX) as unconnected:
                 os.dup2(unconnected.fileno(), self.socket.fileno(), inheritable=False)
 
-    def tie(self) -> str:
-        """Returns the setting "tied". From now on, close() resets the connection."""
-        self._tied = True
-        return f"tied {_show(self.socket.getsockname()[:2])} {_show(self.socket.getpeername()[:2])}\n"
-
-    def reset_at_close(self) -> None:
-        """Makes the last close a reset, in any process."""
-        with contextlib.suppress(OSError):  # the connection has ended
-            self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-
-    def outlast_exec(self) -> None:
-        """A process goes on after an exec, so its tied connection must stay open."""
-        if self._tied:
-            self.socket.set_inheritable(True)
-
-    def duplicate(self) -> int | None:
-        with self._closing:
-            return os.dup(self.socket.fileno()) if self.socket.fileno() >= 0 else None
+    def _prepare(self, sock: socket.socket) -> None:
+        """Sets further options of a TCP socket, before it connects."""
 
     def ask_holds(self, fences: Sequence[int]) -> str:
         """Returns the verbs whose reply has the holds with these fences. The pong marks the end of the list."""
@@ -344,7 +324,7 @@ def _tls_errors() -> Iterator[None]:
         raise
 
 
-def _connect(address: _Address) -> socket.socket:
+def _connect(address: _Address, prepare: Callable[[socket.socket], None]) -> socket.socket:
     """Starts to connect to a path or a numeric address."""
     family: int
     target: Any
@@ -361,6 +341,7 @@ def _connect(address: _Address) -> socket.socket:
             for option, value in (("TCP_NODELAY", 1), ("TCP_KEEPIDLE", 3), ("TCP_KEEPINTVL", 1), ("TCP_KEEPCNT", 6)):
                 if hasattr(socket, option):
                     sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
+            prepare(sock)
         if (code := sock.connect_ex(target)) not in (0, errno.EINPROGRESS, errno.EWOULDBLOCK):
             raise OSError(code, os.strerror(code))
     except BaseException:

@@ -161,9 +161,7 @@ class _Request:
         if not self.fence:
             self._switch(None)
         if self._in_cluster and not self.reserved and not self._is_copy():
-            self.give_back(math.inf)  # the tie stays until then, because the program may end first
-            if self._conn:
-                self._conn.shutdown(socket.SHUT_RDWR)  # children may still have it open
+            self.give_back(math.inf)  # the ties stay until then, because the program may end first
         self._switch(None)
         _requests.discard(self)
         if not self._is_copy():  # a child keeps the hold with these descriptors
@@ -228,8 +226,6 @@ class _Request:
         user = f"user {self._user(host)}\n"
         self._process = f"pid {call.pid}\nhostname {host}\n{_process()}"
         self._outers = _lockersh_holds()
-        if self.terms.secret:  # a reservation outlives its program
-            self.tie.cut()
         patience = _SHORT_PATIENCE if call.timeout == 0 and not self.terms.once else _PATIENCE
         # Even the shortest timeout gets a free lock.
         deadline = math.inf if call.timeout == 0 else max(call.deadline, time.monotonic() + _TICK)
@@ -238,8 +234,11 @@ class _Request:
         elif call.reentrant and self._outers:
             self._borrow(patience, deadline)
         self._settings = f"{user}locks {' '.join(self._names)}\n"
-        if not self.lender:
-            self._take(patience, deadline)
+        if self.lender:
+            return
+        if not self.terms.secret and not self._turn:  # a reservation outlives its program
+            self.id = self.tie.begin(self.cluster, self._process, (deadline - time.monotonic()) / 2) or self.id
+        self._take(patience, deadline)
 
     def _borrow(self, patience: float, deadline: float) -> None:
         """Uses an outer hold that covers the request. As in lockersh, requests with take divide its slots."""
@@ -328,7 +327,7 @@ class _Request:
             self._expires = (_lease_clock() if conn.waits_for else conn.asked) + self.terms.limit
         if self.terms.once:
             self._confirm_at = _lease_clock() + _CONFIRM_TIME
-        conn.outlast_exec()
+        self.tie.hold()
         self.servers.held = reply.names[0]
         self.granted, self.fence = reply.names, reply.fence
 
@@ -349,7 +348,6 @@ class _Request:
             text += f"deadlock warn\ninside {' '.join(inside[:_MAX_INSIDE])}\n"
         if not self._has_one_server():
             text += "news 1\n"
-        text += self.tie.setting(conn)
         self._turn += 1
         self._in_cluster = True
         return f"{self._settings}{self._process}{text}request {self.id} {self._turn}\nLOCK\n"
@@ -440,10 +438,8 @@ class _Request:
         """Returns how long the hold is reliable. The last quarter of a lease is for the program to stop its work."""
         return self._renewed + self.terms.lease * 0.75 - _lease_clock() if self.terms.lease else math.inf
 
-    def _renewal(self, conn: _Connection) -> str:
-        tied = self.tie.setting(conn)
-        conn.outlast_exec()
-        return f"{self._settings}{self._process}autounlock 1\n{tied}fence {self.fence}\nRENEW\n"
+    def _renewal(self) -> str:
+        return f"{self._settings}fence {self.fence}\nRENEW\n"
 
     def _keep(self) -> str:
         """Stays connected to the cluster until the hold is lost, and returns the cause."""
@@ -458,7 +454,7 @@ class _Request:
 
         try:
             while not (cause := self._conn and self._watch(self._conn, interval, check)):
-                search = _Search(self.servers, self._renewal, check)
+                search = _Search(self.servers, lambda _: self._renewal(), check)
                 conn, reply = search.run(math.inf)
                 self._switch(conn)
                 if not reply.locked or reply.fence != self.fence:
@@ -504,7 +500,7 @@ class _Request:
                     self._suspect(conn)
                     return ""
                 else:
-                    conn.send(self._renewal(conn) if now >= renew else "PING\n")
+                    conn.send(self._renewal() if now >= renew else "PING\n")
                     pending = True
         except OSError:
             self._drop(conn)
@@ -546,37 +542,33 @@ class _Request:
             self.cause = conn.cause or "unknown"
             self.lost.set()
 
-    def bequeath(self) -> list[int]:
-        """Returns the descriptors with which a new child keeps the hold."""
+    def bequeath(self) -> int | None:
+        """Returns the descriptor of the anchor, with which a new child keeps the hold if this host has a node."""
         with self.bequeathing:
-            if self not in _requests:
-                return []
-            tie = self.tie.share(self._conn)
-            if time.monotonic() < self._next_anchor:
-                return [tie]
+            if self not in _requests or time.monotonic() < self._next_anchor:
+                return None
             try:
                 anchor = self._get_anchor()
                 if anchor:
-                    return [tie, anchor.socket.fileno()]
+                    return anchor.socket.fileno()
             except Error as e:
                 _log.warning("lockerd: child processes may not keep the lock %s: %s", self.granted[0], e)
             self._next_anchor = time.monotonic() + _PATIENCE
-            return [tie]
+            return None
 
     def inherit(self) -> None:
-        """Lets the child of a fork keep the descriptors of bequeath after an exec."""
-        self.tie.outlast_exec()
+        """Lets the child of a fork keep the anchor after an exec."""
         if self._anchor and self._anchor.socket.fileno() >= 0:
             self._anchor.socket.set_inheritable(True)
 
     def descriptor(self) -> int:
-        """Like bequeath, for a child that gets only one descriptor."""
+        """Returns the anchor or a tie, for a child that gets only one descriptor."""
         with self.bequeathing:
             if self not in _requests:
                 raise Error(f"the lock {self._call.name} is not held")
             anchor = None if self.lender else self._get_anchor()
             if not anchor:
-                return self.tie.share(self._conn)
+                return self.tie.lend()
             self.tie.cut()
             return anchor.socket.fileno()
 

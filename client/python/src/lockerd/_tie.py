@@ -1,59 +1,385 @@
-"""The evidence that a program on a host without a node has ended: see "tied" in docs/reference/protocol.md."""
+"""The evidence that a program on a host without a node has ended: see "The end of a program" in docs/reference/protocol.md.
+
+This is the counterpart of the Go package internal/tie, whose comment has the invariants.
+"""
 
 from __future__ import annotations
 
+import _thread
+import contextlib
+import hashlib
+import math
 import os
+import socket
+import struct
+import sys
 import threading
+import time
+import weakref
+from typing import Any, NamedTuple
 
-from ._connection import _Connection, _connections
+from ._config import _Address, _Cluster
+from ._connection import _Connection, _poll, _Reply, _show
+from ._errors import Error
+from ._search import _Name
+from ._times import _CONNECT_TIME, _STAGGER, _TICK
+
+_MAX_TIES = 8  # for one family
+_MARK_SEGMENT, _MARK_BUFFER = 1111, 8192  # a proxy would replace the segment size or the window scale
+_FIRST_INHERITED = 100  # shell scripts overwrite descriptors with low numbers
+_TIE_WAIT = 1  # how long a request waits for the first tie
+_TIE_STAGGER = 0.1  # how long a request waits for further ties after the first
+_TIE_PAUSES = 0.05, 0.5, 30  # between attempts: the first, the longest without a whole tie, and the longest
+_HEIRS_PAUSE = 0.25  # between two looks at the children that keep a tie partial
+_REFUSED_FOR = 60  # how long a server's refusal counts
+_TIE_IDLE = 60  # how long the ties outlast the last request
+
+_families: list[_Family] = []
+_families_mutex = [threading.RLock()]  # the child of a fork replaces it
+
+
+class _Link(_Connection):
+    """One tie. Only the end of the program closes it in order."""
+
+    def __init__(self, address: _Address, cluster: _Cluster, greeting: str) -> None:
+        super().__init__(address, cluster)
+        self.deadline = time.monotonic() + _CONNECT_TIME
+        self.accepted = self.whole = False  # whole is what the server has been told
+        if sys.platform != "linux" and not isinstance(address, str):  # there is no mark
+            greeting = f"tied {_show(self.socket.getsockname()[:2])} {_show(address)}\n{greeting}"
+        self._output = b""
+        self.send(f"proto 2\n{greeting}VERSION\n")
+
+    def _prepare(self, sock: socket.socket) -> None:
+        options = [(socket.IPPROTO_TCP, "TCP_KEEPIDLE", 15), (socket.IPPROTO_TCP, "TCP_KEEPINTVL", 5)]
+        options += [(socket.IPPROTO_TCP, "TCP_KEEPCNT", 9)]
+        if sys.platform == "linux":
+            options += [(socket.IPPROTO_TCP, "TCP_MAXSEG", _MARK_SEGMENT), (socket.SOL_SOCKET, "SO_RCVBUF", _MARK_BUFFER)]
+        for level, name, value in options:
+            with contextlib.suppress(AttributeError, OSError):  # without the mark, the server refuses the tie
+                sock.setsockopt(level, getattr(socket, name), value)
+
+    def _parse(self, word: str, text: str) -> _Reply | None:
+        if word == "error":
+            raise OSError(text)
+        return _Reply(word, text) if word in ("tied", "version") else None
+
+    def tell(self, whole: bool) -> None:
+        if whole != self.whole:
+            self.whole = whole
+            self.send("whole\n" if whole else "partial\n")
+            self.is_alive()  # this sends the line; the family's thread notices a failure too
+
+    def close(self) -> None:
+        with contextlib.suppress(OSError):  # the connection has ended
+            self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        super().close()
+
+
+class _Generation(NamedTuple):
+    """The children that have inherited the same ties. They also have the writing end of a pipe."""
+
+    pipe: int  # its reading end
+    links: list[_Link]
+
+    def lives(self) -> bool:
+        try:
+            return os.readv(self.pipe, [bytearray(1)]) > 0  # eventlet's os.read would wait
+        except OSError:
+            return True
+
+
+def _drop_dead(generations: list[_Generation]) -> None:
+    for generation in [g for g in generations if not g.lives()]:
+        generations.remove(generation)
+        os.close(generation.pipe)
+
+
+def _inheritable_copy(descriptor: int) -> int:
+    import fcntl
+
+    try:
+        return fcntl.fcntl(descriptor, fcntl.F_DUPFD, _FIRST_INHERITED)
+    except OSError:  # the limit on open files may be low
+        return fcntl.fcntl(descriptor, fcntl.F_DUPFD, 3)
+
+
+class _Family:
+    """A tie to each server, all with one secret. A thread opens them, and replaces lost ones.
+
+    Children that start while the family has a hold inherit the ties, and keep all its holds. If such a
+    child outlasts the last hold, later requests get a new family.
+    """
+
+    def __init__(self, cluster: _Cluster, process: str) -> None:
+        secret = os.urandom(16)
+        self.cluster = cluster
+        self.ready = threading.Event()  # requests need not wait for the first ties any longer
+        self.watched = False  # a node watches the program
+        self.mutex = threading.RLock()
+        self._key, self._greeting = hashlib.sha256(secret).hexdigest()[:20], f"{process}tie {secret.hex()}\n"
+        self._pid, self._began = os.getpid(), time.monotonic()
+        self._requests, self._last_use = 0, self._began
+        self._uses: set[_Tie] = set()
+        self._holds: set[_Tie] = set()
+        self._retired = False  # it takes no further request
+
+        self._names = [_Name(server) for server in cluster.servers]
+        first = cluster.servers[0]
+        self._home_until = self._began + _STAGGER if isinstance(first, str) or first[0] == "localhost" else 0
+        self._links: dict[_Address, _Link] = {}  # only the thread changes it
+        self._tried: set[_Address] = set()  # in this round
+        self._refused: dict[_Address, float] = {}  # with the time of the next attempt
+        self._round, self._pause, self._ready_at = -math.inf, _TIE_PAUSES[0], math.inf
+
+        self._estate: list[int] = []  # plain descriptors, which no garbage collector closes in a child
+        self._offered: list[_Generation] = []  # since the family last had no hold
+        self._former: list[_Generation] = []  # from before
+        self._untracked = False  # since the family last had no hold, a child may have started outside a generation
+        self._lent: dict[_Tie, _Link | None] = {}  # a child of each of these holds has only this tie
+        self._passed: list[Any] = []  # finalizers, which close the copies for workers
+
+    def join(self, use: _Tie) -> str:
+        """Returns the id of a new request, or "" if the request needs a new family."""
+        with self.mutex:
+            self._close_passed()
+            _drop_dead(self._former)
+            if self._former or (self.watched and time.monotonic() > self._began + _REFUSED_FOR):
+                self._retired = True
+            if self._retired:
+                return ""
+            self._uses.add(use)
+            self._requests += 1
+            return f"{self._key}{self._requests:012x}"
+
+    def add_hold(self, use: _Tie) -> None:
+        with self.mutex:
+            self._holds.add(use)
+            if not self._estate:
+                self._offer()
+
+    def leave(self, use: _Tie) -> None:
+        with self.mutex:
+            self._uses.discard(use)
+            self._holds.discard(use)
+            self._lent.pop(use, None)
+            self._last_use = time.monotonic()
+            if not self._holds:
+                self._withdraw(len(self._estate))
+                self._former += self._offered
+                self._offered, self._untracked = [], False
+                _drop_dead(self._former)
+            self._tell_servers()
+
+    def lend(self, use: _Tie, wanted: bool) -> int | None:
+        """Notes that a child gets only one descriptor. Returns a copy of a tie for it, if that is wanted and possible."""
+        with self.mutex:
+            link = next((link for link in self._links.values() if link.whole and wanted), None)
+            self._lent[use], self._retired = None if use in self._lent else link, True
+            self._tell_servers()
+            return os.dup(link.socket.fileno()) if link else None
+
+    def copy_estate(self, worker: object, room: int) -> list[int]:
+        """Returns descriptors for a worker that inherits nothing by itself. They stay open until it has started."""
+        with self.mutex:
+            if len(self._estate) > room:
+                self._untracked = True
+                self._tell_servers()
+                return []
+            copies = [os.dup(descriptor) for descriptor in self._estate]
+            self._passed += [weakref.finalize(worker, os.close, copy) for copy in copies]
+            return copies
+
+    def _close_passed(self) -> None:
+        for finalizer in self._passed:
+            if hasattr((finalizer.peek() or [None])[0], "pid"):
+                finalizer()
+        self._passed = [finalizer for finalizer in self._passed if finalizer.alive]
+
+    def _offer(self) -> None:
+        """Begins a generation. A child may start at any moment, so the pipe comes first and goes last."""
+        if not self._holds:
+            return
+        links, former = [link for link in self._links.values() if link.accepted], len(self._estate)
+        try:
+            reading, writing = os.pipe()
+            self._offered.append(_Generation(reading, links))
+            try:
+                os.set_blocking(reading, False)
+                for descriptor in [writing, *(link.socket.fileno() for link in links)]:
+                    self._estate.append(_inheritable_copy(descriptor))
+            finally:
+                os.close(writing)
+            self._withdraw(former)
+        except OSError:
+            self._untracked = True
+            self._tell_servers()
+
+    def _withdraw(self, count: int) -> None:
+        for index in reversed(range(count)):
+            os.close(self._estate.pop(index))
+
+    def _tell_servers(self) -> None:
+        """Reports each tie that has become whole or partial."""
+        self._close_passed()
+        _drop_dead(self._offered)
+        for link in self._links.values():
+            inherited = all(link in g.links for g in self._offered) and all(link is lent for lent in self._lent.values())
+            if link.accepted:
+                link.tell(inherited and not self._untracked)
+
+    def run(self) -> None:
+        try:
+            while self._pid == os.getpid():  # a greenlet survives a fork
+                with self.mutex:
+                    idle = not self._uses and (self._retired or time.monotonic() > self._last_use + _TIE_IDLE)
+                    if idle:
+                        self._retired = True
+                        break
+                    seconds = self._step()
+                _poll(list(self._links.values()), seconds)
+        except (KeyboardInterrupt, SystemExit):  # see _Request.run
+            _thread.start_new_thread(self.run, ())
+            raise
+        while self._links:
+            self._links.popitem()[1].close()
+        if self._pid == os.getpid():
+            with _families_mutex[0]:
+                _families.remove(self)
+            self.disown()
+
+    def disown(self) -> None:
+        """Closes the descriptors that a child does not need to keep a hold."""
+        for generations in (self._offered, self._former):
+            while generations:
+                os.close(generations.pop().pipe)
+
+    def _step(self) -> float:
+        """Advances all connections, and returns how soon it is due again."""
+        for link in list(self._links.values()):
+            self._advance(link)
+        self._tell_servers()
+        if self.watched:
+            return _TICK
+        now, links = time.monotonic(), self._links.values()
+        pause = self._pause if any(link.whole for link in links) else min(self._pause, _TIE_PAUSES[1])
+        if now >= self._round + pause:
+            self._round, self._pause = now, min(2 * self._pause, _TIE_PAUSES[2])
+            self._tried.clear()
+            for name in self._names:
+                if not name.addresses or any(map(self._lacks, name.addresses)):
+                    name.refresh()
+        if not self._dial(self._names[:1]) or now >= self._home_until:
+            self._home_until = 0
+            if not self._dial(self._names) or now >= self._ready_at:
+                self.ready.set()
+        if not self.ready.is_set():
+            return 0.002 if any(name.is_pending() for name in self._names) else 0.02
+        return min(self._round + pause - now, _TICK if all(link.whole for link in links) else _HEIRS_PAUSE)
+
+    def _lacks(self, address: _Address) -> bool:
+        return address not in self._links and time.monotonic() >= self._refused.get(address, 0) and len(self._links) < _MAX_TIES
+
+    def _dial(self, names: list[_Name]) -> bool:
+        """Starts the attempts of this round. Reports whether one is under way."""
+        resolving = any(name.is_pending() for name in names)
+        for address in [address for name in names for address in name.addresses]:
+            if address not in self._tried and self._lacks(address):
+                self._tried.add(address)
+                with contextlib.suppress(OSError, Error):  # the request reports such failures
+                    self._links[address] = _Link(address, self.cluster, self._greeting)
+        return resolving or not all(link.accepted for link in self._links.values())
+
+    def _advance(self, link: _Link) -> None:
+        with contextlib.suppress(OSError):
+            reply = link.read()
+            if not reply and (link.accepted or time.monotonic() < link.deadline):
+                return
+            if reply and reply.text == "yes" and not link.accepted:
+                link.accepted, self._ready_at = True, min(self._ready_at, time.monotonic() + _TIE_STAGGER)
+                self._offer()
+                return
+            if reply and not link.accepted:
+                self._refused[link.address] = time.monotonic() + _REFUSED_FOR
+            if reply and reply.text == "watched" and not self.ready.is_set():
+                self.watched = True
+                self.ready.set()
+        if link.accepted:
+            self._pause = _TIE_PAUSES[0]
+        del self._links[link.address]
+        link.close()
 
 
 class _Tie:
-    """Ties one hold to its connection, which the kernel closes in order when the program ends.
-
-    Every other close of a tied connection is a reset, which ends no hold. Children get a copy of one
-    connection. They cannot follow to the next, so from then on no other connection may be tied.
-    """
+    """The part of one request in a family. Before begin, and if a node watches the program, it has none."""
 
     def __init__(self) -> None:
-        self._mutex = threading.RLock()
-        self._conns: list[_Connection] = []
-        self._extensible = True
-        self._copy: int | None = None  # a plain descriptor, which no garbage collector closes in a child
+        self._family: _Family | None = None
+        self._lent: int | None = None
 
-    def setting(self, conn: _Connection) -> str:
-        """Returns the line for a LOCK or a RENEW. A RENEW without the line unties the hold."""
-        with self._mutex:
-            if self._extensible and conn not in self._conns and not isinstance(conn.address, str):
-                self._conns = [*_connections.intersection(self._conns), conn]
-            return conn.tie() if conn in self._conns else ""
+    def begin(self, cluster: _Cluster, process: str, patience: float) -> str:
+        """Returns the id that the request must have, or "" for any. If no tie opens soon, later ones cover the request."""
+        if os.name != "posix":
+            return ""
+        self.close()
+        with _families_mutex[0]:
+            request = ""
+            for family in _families:
+                same = (family.cluster.servers, family.cluster.tls) == (cluster.servers, cluster.tls)
+                if same and (request := family.join(self)):
+                    break
+            else:
+                family = _Family(cluster, process)
+                request = family.join(self)
+                try:
+                    _thread.start_new_thread(family.run, ())
+                except RuntimeError:  # there are too many threads, or the program is ending
+                    return ""
+                _families.append(family)
+            self._family = family
+        family.ready.wait(min(patience, _TIE_WAIT))
+        if family.watched:
+            self.close()
+            return ""
+        return request
 
-    def share(self, conn: _Connection | None) -> int:
-        """Returns a descriptor for children. While a process has it open, the tie does not end the hold."""
-        with self._mutex:
-            if self._copy is None:
-                self._copy = conn.duplicate() if conn and conn in self._conns else None
-                self.cut(keep=None if self._copy is None else conn)
-            if self._copy is None:  # the hold is not tied, so any descriptor keeps that promise
-                self._copy = os.open(os.devnull, os.O_RDONLY)
-            return self._copy
+    def hold(self) -> None:
+        """Comes before the program learns of the grant."""
+        if self._family:
+            self._family.add_hold(self)
 
-    def outlast_exec(self) -> None:
-        """Only for the child of a fork, in which the mutex may be locked for ever."""
-        if self._copy is not None:
-            os.set_inheritable(self._copy, True)
+    def lend(self) -> int:
+        """Returns one descriptor for a child. While a process has it open, the ties do not end the hold."""
+        if self._lent is None and self._family:
+            self._lent = self._family.lend(self, wanted=True)
+        if self._lent is None:  # no tie is whole now, so any descriptor keeps that promise
+            self._lent = os.open(os.devnull, os.O_RDONLY)
+        return self._lent
 
-    def cut(self, keep: _Connection | None = None) -> None:
-        """Unties all connections but one, at once and for good."""
-        with self._mutex:
-            self._extensible = False
-            for conn in self._conns:
-                if conn is not keep:
-                    conn.reset_at_close()
-            self._conns = [conn for conn in self._conns if conn is keep]
+    def cut(self) -> None:
+        """Says that a child keeps the hold without any tie."""
+        if self._family:
+            self._family.lend(self, wanted=False)
 
     def close(self) -> None:
-        with self._mutex:
-            descriptor, self._copy = self._copy, None
-            if descriptor is not None:
-                os.close(descriptor)
+        family, self._family = self._family, None
+        if family:
+            family.leave(self)
+        descriptor, self._lent = self._lent, None
+        if descriptor is not None:
+            os.close(descriptor)
+
+
+def _ties_for_worker(worker: object, room: int) -> list[int]:
+    """Returns at most room descriptors, with which a worker of "spawn" or "forkserver" keeps all tied holds."""
+    copies: list[int] = []
+    for family in _families.copy():
+        copies += family.copy_estate(worker, room - len(copies))
+    return copies
+
+
+def _disown_ties() -> None:
+    """Only for the child of a fork, in which a mutex may be locked for ever. The child keeps the estates."""
+    _families_mutex[0] = threading.RLock()
+    while _families:
+        _families.pop().disown()

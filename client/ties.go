@@ -1,0 +1,71 @@
+package client
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"net"
+
+	"github.com/lockerd/lockerd/internal/tie"
+)
+
+// newKeeper returns the keeper of the ties for Lockers with these options, or nil if they get none. A hold
+// that can move to another process must not depend on this one.
+func (c *commons) newKeeper(o *Options) *tie.Keeper {
+	sole := tie.IsSole() && o.Autounlock
+	if o.Dial != nil || !o.tied && !sole {
+		return nil
+	}
+	k := &tie.Keeper{Config: tie.Config{
+		Names: c.servers.Names, Resolve: addressesOf, Dial: o.dialTie, Home: c.home.name,
+		Process:   fmt.Sprintf("pid %d\nhostname %s\nstart %d\nboot %s\n", o.PID, c.host, c.start, c.boot),
+		Unsettled: func() bool { return c.unsettled.count() > 0 },
+	}}
+	if !sole {
+		k.NewEstate = func() tie.Estate { return new(tie.Descriptors) }
+	}
+	if p := o.simulated; p != nil {
+		if p.DialTie == nil {
+			return nil
+		}
+		k.Resolve = func(_ context.Context, name string) []string { return []string{name} }
+		k.Dial = func(ctx context.Context, name, _ string) (net.Conn, error) { return p.DialTie(ctx, name) }
+		k.NewEstate = p.NewEstate
+	}
+	return k
+}
+
+// addressesOf returns nothing if the lookup fails. The requests report that.
+func addressesOf(ctx context.Context, name string) (addrs []string) {
+	host, port, err := net.SplitHostPort(name)
+	if err != nil || host == "" || (endpoint{Name: name}).Network() == "unix" {
+		return []string{name}
+	}
+	ips, _ := net.DefaultResolver.LookupHost(ctx, host)
+	for _, ip := range ips {
+		addrs = append(addrs, net.JoinHostPort(ip, port))
+	}
+	return addrs
+}
+
+func (o *Options) dialTie(ctx context.Context, name, addr string) (net.Conn, error) {
+	at := endpoint{Name: name, Addr: addr}
+	nc, err := tie.Dial(ctx, at.Network(), addr)
+	switch {
+	case err != nil || at.Network() == "unix":
+		return nc, err
+	case o.creds != nil:
+		return o.secure(ctx, nc, at)
+	case o.TLS != nil:
+		return tls.Client(nc, o.tlsFor(at)), nil // the greeting makes the handshake
+	}
+	return nc, nil
+}
+
+// beginTies covers the next request with ties, if the Locker has any. Ties need to choose the request's id.
+func (l *Locker) beginTies(ctx context.Context) *tie.Use {
+	if l.ties == nil || l.opts.Request != [16]byte{} {
+		return nil
+	}
+	return l.ties.Begin(ctx)
+}
