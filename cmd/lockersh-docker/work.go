@@ -171,7 +171,7 @@ func (r *relay) take(next step, w *work, s sight) (err error) {
 		return r.ask(func(ctx context.Context) error { return r.engine.call(ctx, http.MethodPost, w.Path+verb, body, nil) })
 	}
 	switch next {
-	case disarm: // Podman before 5.1 cannot do that, but it restarts no container that has got a signal
+	case disarm: // an engine that cannot do that gets the other steps anyway
 		err = post("/update", `{"RestartPolicy": {"Name": "no"}}`)
 		w.Disarmed = !errors.Is(err, errSilent)
 	case kill:
