@@ -5,9 +5,12 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"syscall"
 	"testing"
+	"time"
 
 	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/testhost"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -85,4 +88,37 @@ func TestStdioOutlastsAnOutage(t *testing.T) {
 	must(t, f.Nodes[0].Start())
 	d.expect(0, "", "lockersh --lock plain --timeout 60 touch end")
 	must(t, caller.Wait())
+}
+
+// As at the end of a pod, the caller and lockersh die together.
+func TestStdioOnAHostWithoutANode(t *testing.T) {
+	testenv.NeedRoot(t, "creating hosts needs root")
+	t.Parallel()
+	if !inside(t, syscall.CLONE_NEWNET) {
+		return
+	}
+	f := start(t, farm.Options{Servers: 1, Bare: 1, Init: true, Args: shortHangups})
+	must(t, f.Bare[0].Run(testhost.AsUser(limited(t, time.Minute), awaitFunction+`cd "$(mktemp -d)"; mkfifo in
+		sh -c 'lockersh --stdio --lock db <in >events & echo $! >holder; exec sleep 60 3>in' & await grep -qs granted events
+		kill -STOP $(cat holder); ! lockersh --lock db --timeout 3 --quiet true || exit
+		kill -KILL $(cat holder) $!`)))
+	// A waiter on the same host would report the death itself.
+	must(t, f.Nodes[0].Machine.Run(testhost.AsUser(limited(t, time.Minute), "lockersh --lock db --timeout 40 true")))
+}
+
+// The agent sees that the caller lives, so the closed connections of lockersh must not count.
+func TestStdioKeepsTheLockOfALivingCallerBesideAnAgent(t *testing.T) {
+	testenv.NeedRoot(t, "creating hosts needs root")
+	t.Parallel()
+	if !inside(t, syscall.CLONE_NEWNET) {
+		return
+	}
+	f := start(t, farm.Options{Servers: 1, Agents: 1, Init: true, Args: shortHangups})
+	must(t, f.Nodes[1].Machine.Run(testhost.AsUser(limited(t, time.Minute), awaitFunction+`cd "$(mktemp -d)"
+		for server in /run/lockerd/client.sock `+f.Nodes[0].Client()+`; do
+			rm -f in events; mkfifo in
+			IPCLOCKER_HOST=$server sh -c 'lockersh --stdio --lock db <in >events & echo $! >holder; exec sleep 60 3>in' & await grep -qs granted events
+			kill -KILL $(cat holder); ! lockersh --lock db --timeout 4 --quiet true || exit
+			kill $!; lockersh --lock db --timeout 20 true || exit
+		done`)))
 }
