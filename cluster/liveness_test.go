@@ -507,3 +507,16 @@ func TestDeathHintIgnoresContainers(t *testing.T) {
 		t.Errorf("the dead process's lock is held by %q, want nobody", h)
 	}
 }
+
+// Two containers on a host without a node have one name and pid. A report cannot say which process has ended.
+func TestDeathHintSparesNamesakes(t *testing.T) {
+	n := newFarm(t, 1).nodes[0]
+	for _, lock := range []string{"77", "78"} {
+		p := fsm.Process{Host: "pod", PID: 7, Boot: "far/" + lock}
+		n.mustAcquire(t, fsm.Acquire{Owner: lock, Locks: []string{lock}, Process: p, Autounlock: true}, func(fsm.Event) {})
+	}
+	err := n.Dead(t.Context(), fsm.Process{Host: "pod", PID: 7})
+	if table := (tableOf{t, n}); err == nil || table.Holder("77") == "" || table.Holder("78") == "" {
+		t.Errorf("the report has ended a hold, or was accepted: %v", err)
+	}
+}

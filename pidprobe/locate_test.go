@@ -58,6 +58,19 @@ func TestLocate(t *testing.T) {
 			})
 		}
 	}
+	t.Run("another container has the pid, and its namespace is unreadable", func(t *testing.T) {
+		t.Cleanup(func() { readNamespace, readStatus = procfs.Dir.Namespace, procfs.Dir.Status })
+		readNamespace = func(procfs.Dir, string) (uint64, error) { return 0, unix.EACCES }
+		readStatus = func(d procfs.Dir, field string) (string, error) {
+			if d != procfs.Of(pid) {
+				return "", unix.ENOENT // other tests' containers must not interfere
+			}
+			return d.Status(field)
+		}
+		if _, err := Locate(Process{PID: 1, Start: got.Start - 1}, "77"); !errors.Is(err, ErrDead) {
+			t.Errorf("got %v, want %v", err, ErrDead)
+		}
+	})
 	// If a process's namespace is unreadable, it counts as a match only if no other process can be one.
 	for errno, want := range map[unix.Errno]error{unix.ENOENT: nil, unix.EMFILE: ErrUnsure, unix.EACCES: ErrUnsure} {
 		t.Run(unix.ErrnoName(errno)+" from another status", func(t *testing.T) {
