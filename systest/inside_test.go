@@ -26,7 +26,7 @@ const (
 // insideTime limits the run inside the namespaces. The limit is longer if environment variables ask
 // for more rounds.
 func insideTime() time.Duration {
-	if number(killsEnv, 0) > 2 || number(checkpointKillsEnv, 0) > 3 || number(cutsEnv, 0)+number(firingsEnv, 0)+byHand() > 0 {
+	if number(killsEnv, 0) > 2 || number(checkpointKillsEnv, 0) > 3 || number(cutsEnv, 0)+number(firingsEnv, 0)+number(serviceKillsEnv, 0)+byHand() > 0 {
 		return 3 * time.Hour
 	}
 	return 4 * time.Minute
