@@ -45,7 +45,7 @@ If options exclude each other, the last one counts. But --file and --fd together
 an error. A process can only be saved with all its descendants. So a group or session
 is refused unless it consists of one process and all its descendants.
 
---self saves the job that runs this cr_checkpoint. It needs no root rights,
+--self saves the job that runs this cr_checkpoint. It needs no special rights,
 because another program makes the checkpoint: the one that serves the socket
 $LOCKERD_CHECKPOINT_SOCKET, for example lockersh --checkpointable.
 cr_checkpoint itself is saved with the job. In each restarted copy of the job,
@@ -59,7 +59,7 @@ Environment:
 Exit status: 0 after a checkpoint; 10 with --self in a restarted job; otherwise the number
 of the error (errno(3)). With --self, errno 10 is reported as 5, because 10 means
 restarted. The usual errors are:
-   1 EPERM    only root can make checkpoints
+   1 EPERM    no right to checkpoint these processes; see lockctl doctor checkpoint
    3 ESRCH    there is no such process
   16 EBUSY    another program traces the process
   17 EEXIST   FILE exists, with --noclobber

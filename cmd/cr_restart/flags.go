@@ -55,7 +55,7 @@ Environment:
 
 Exit status: the eldest process's status or, if the restart failed, the number of the
 error (errno(3)):
-   1 EPERM   only root can restart; or another user could have written the file (see --trust)
+   1 EPERM   no right to restart; or another user could have written the file (see --trust)
    2 ENOENT  the file, or a file that the job needs, is missing
   16 EBUSY   another process has a process number that the job needs
   22 EINVAL  wrong usage; the file is damaged, or is for another type of machine
@@ -144,7 +144,7 @@ func flags(o *options) *pflag.FlagSet {
 	pair("sid", "restore the sessions", "let the processes join the session of cr_restart (default)", &o.plan.KeepSessions)
 
 	fs.BoolVar(&o.plan.Suspended, "without-lock", false, "restart the job without its lock, although the cluster keeps the lock for it")
-	fs.BoolVar(&o.plan.Trusted, "trust", false, "accept a file that users other than root could have written; such a user could then run any code as root")
+	fs.BoolVar(&o.plan.Trusted, "trust", false, "accept a file that other users could have written; they could then run any code with your rights")
 
 	kmsg := func(v int) func() { return func() { o.kmsg = v } }
 	act.Alone("kmsg-none", "", "print no messages of CRIU, which replaces BLCR's kernel module (default)", kmsg(kmsgNone))

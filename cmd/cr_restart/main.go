@@ -68,6 +68,9 @@ func restart(o *options) int {
 	if o.kmsg == kmsgWarning {
 		o.printLog(restarted.Warnings)
 	}
+	if text := restarted.Advice(); text != "" {
+		o.say("cr_restart: warning: " + text)
+	}
 	if err := restarted.Mark(o.omit); err != nil {
 		o.say("cr_restart: warning: " + err.Error())
 	}
@@ -115,6 +118,8 @@ func (o *options) failed(err error) int {
 	switch {
 	case errors.Is(err, checkpoint.ErrUntrusted):
 		hint = ", or use --trust"
+	case errors.Is(err, checkpoint.ErrInUse) && os.Geteuid() != 0:
+		hint = ": wait for the end of that process, or restart on another host"
 	case errors.Is(err, checkpoint.ErrInUse) && !o.plan.NewPIDs:
 		hint = ": end that process, or use --no-restore-pid"
 	case errors.Is(err, checkpoint.ErrSuspended):

@@ -44,7 +44,7 @@ restarts it.
 
 PURPOSE is jobs, freeze, fsfreeze, checkpoint or orders. Without it, doctor checks for all of them.
 For jobs, doctor says what lockersh can promise: run it as the user of the jobs, and in their
-unit or container.
+unit or container. Check for checkpoints in the same way.
 
 With the name of a node, doctor shows that node's health checks, as lockctl status would on its
 host. The exit status is then 1 if the node has a warning or a worse problem.
@@ -128,12 +128,14 @@ func (p *program) checks() []check {
 		{Name: "pause", For: []string{forJobs}, look: hostcheck.Pause},
 		{Name: "deadline", For: []string{forJobs}, look: hostcheck.Deadline},
 		{Name: "deaths", For: []string{forJobs}, look: hostcheck.Deaths},
-		{Name: "root", For: []string{forProcesses, forFileSystems, forCheckpoints}, look: hostcheck.Root},
+		{Name: "root", For: []string{forProcesses, forFileSystems}, look: hostcheck.Root},
 		{Name: "proc", For: []string{forProcesses, forFileSystems, forCheckpoints}, look: hostcheck.Proc},
 		{Name: "pidfd", For: []string{forProcesses, forCheckpoints}, look: hostcheck.PIDFD},
 		{Name: "cgroups", For: []string{forProcesses}, look: hostcheck.Cgroups},
 		{Name: "file systems", For: []string{forFileSystems}, look: hostcheck.FileSystems},
 		{Name: "capability", For: []string{forCheckpoints}, look: hostcheck.Capability},
+		{Name: "kernel", For: []string{forCheckpoints}, look: hostcheck.Kernel},
+		{Name: "yama", For: []string{forCheckpoints}, look: hostcheck.Yama},
 		{Name: "session", For: []string{forCheckpoints}, look: hostcheck.Session},
 		{Name: "criu", For: []string{forCheckpoints}, look: hostcheck.CRIU},
 		{Name: "preflight", For: []string{forCheckpoints}, look: hostcheck.Preflight},

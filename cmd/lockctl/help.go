@@ -72,7 +72,7 @@ func (p *program) addCommands(root *cobra.Command) {
 	group("Commands for servers and backups",
 		p.membersCommand(), p.transferCommand(), p.removeCommand(), p.snapshotCommand(), p.recoverCommand())
 	group("Commands for setting up",
-		p.initCommand(), p.keygenCommand(), p.tokenCommand())
+		p.initCommand(), p.keygenCommand(), p.tokenCommand(), p.allowCommand())
 	group("Commands for freezes and checkpoints",
 		p.freezeCommand(), p.thawCommand(), p.fsfreezeCommand(), p.fsthawCommand(), p.checkpointCommand(), p.restartCommand(), p.ordersCommand())
 	root.SetHelpCommandGroupID(root.Groups()[0].ID)

@@ -1,5 +1,5 @@
 // Lockersh-checkpoint runs a command for lockersh, and makes checkpoints of it. Only lockersh
-// starts it.
+// starts it. lockctl allow-checkpoints also uses a copy of it to start CRIU: see package criugrant.
 package main
 
 import (
@@ -11,6 +11,7 @@ import (
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/criugrant"
 	"github.com/lockerd/lockerd/internal/product"
 	"github.com/lockerd/lockerd/internal/threads"
 )
@@ -28,6 +29,7 @@ func init() {
 }
 
 func main() {
+	criugrant.AtLauncher()
 	checkpoint.AtStage()
 	if os.Args[0] == batch.Name {
 		os.Exit(runner.Run(os.Args[1:]))

@@ -94,7 +94,7 @@ dies, the next lockersh that gets the lock continues the command from the last
 complete checkpoint. On SIGTERM, lockersh saves the command and ends it. When
 the command ends by itself, lockersh removes the checkpoints, and each lockersh
 that waits for the lock ends with the same status. --checkpoint needs:
-  - root, and the program CRIU
+  - the program CRIU, and root or lockctl allow-checkpoints
   - a lease (30 s if you give neither --lease nor --failover)
   - output to files
   - a command that can safely repeat the work since the last checkpoint. It

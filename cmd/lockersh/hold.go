@@ -14,6 +14,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/freezer/checkpoint/fencefile"
+	"github.com/lockerd/lockerd/internal/batch"
 	"github.com/lockerd/lockerd/internal/tie"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
@@ -219,7 +220,7 @@ func (s *settings) environment(l *client.Locker, id string, pid int) []string {
 	changes := append(s.grantVariables(l.Grant()), holdsVariable+"="+s.holdsValue(l, pid), job.Mark(id))
 	changes = append(changes, s.ticketVariables(l)...)
 	if s.batch.restores() {
-		changes = append(changes, fencefile.Variable+"="+fencefile.Path(s.batch.Lock))
+		changes = append(changes, fencefile.Variable+"="+batch.FencePath(s.batch.Lock))
 	}
 	return changes
 }

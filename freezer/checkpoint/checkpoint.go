@@ -57,7 +57,7 @@ type Order struct {
 	// Suspended is recorded in the manifest. It says that the processes end after the checkpoint,
 	// and that the cluster keeps their locks until they are restarted from File.
 	Suspended bool
-	// User is the owner of the new file; nil means root. If User is set, all processes must belong
+	// User is the owner of the new file; nil means the current user. If User is set, all processes must belong
 	// to this user, and the file is written with this user's rights. CRIU then writes its images
 	// to Scratch, and the unfinished file is named File + ".part".
 	User *User
@@ -112,21 +112,18 @@ func Checkpoint(ctx context.Context, o Order) (*Report, error) {
 	if err := o.check(); err != nil {
 		return nil, err
 	}
-	if err := needRoot(); err != nil {
+	var err error
+	if o.CRIU, err = usable(ctx, o.CRIU); err != nil {
 		return nil, err
 	}
-	if o.CRIU == nil {
-		var err error
-		if o.CRIU, err = Find(ctx); err != nil {
-			return nil, err
-		}
+	if o.User != nil && rootless() && o.User.UID == os.Geteuid() {
+		o.User = nil // we have this user's rights, and no others
 	}
 	if o.Incremental {
 		return nil, o.refuseIncremental(ctx)
 	}
 	parent := cmp.Or(o.Scratch, os.TempDir())
 	if o.File != "" {
-		var err error
 		if o.File, err = filepath.Abs(o.File); err != nil {
 			return nil, classify(err, "find the working directory")
 		}
@@ -216,6 +213,11 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 	root, members, err := o.Target.resolve(all)
 	if err != nil {
 		return nil, err
+	}
+	if rootless() {
+		if err := o.checkRootless(members); err != nil {
+			return nil, err
+		}
 	}
 	args, err := o.arguments(private, root)
 	if err != nil {
@@ -347,6 +349,7 @@ func (o *Order) arguments(private *privateDir, root int) ([]string, error) {
 		"--file-locks", // a process may have inherited a file lock from flock(1)
 		"--ghost-limit", ghostLimit,
 	}
+	args = append(args, privilegeArguments()...)
 	switch o.TCP {
 	case TCPRestore:
 		// With --network-lock nftables, CRIU blocks the connections' packets without running another

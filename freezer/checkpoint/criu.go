@@ -10,6 +10,10 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/criugrant"
 )
 
 // CRIUVariable is the environment variable with the path of CRIU. If it is set, no other CRIU
@@ -35,6 +39,9 @@ type CRIU struct {
 // Find looks for CRIU in SystemPrefix, then in lockerd/criu in the user's cache directory, and
 // then in PATH. If LOCKERD_CRIU is set, Find tries only the program that it names, and returns
 // an error if that program does not work.
+//
+// For an ordinary user, the CRIU that lockctl allow-checkpoints has granted counts as named by
+// LOCKERD_CRIU, if that is not set. If it is granted only to others, the error is [ErrNoRight].
 func Find(ctx context.Context) (*CRIU, error) {
 	places := []string{filepath.Join(SystemPrefix, "bin/criu")}
 	if cache, err := os.UserCacheDir(); err == nil {
@@ -46,6 +53,8 @@ func Find(ctx context.Context) (*CRIU, error) {
 	named := os.Getenv(CRIUVariable)
 	if named != "" {
 		places = []string{named}
+	} else if granted := criugrant.Launcher(criugrant.Dir); rootless() && unix.Access(granted, unix.F_OK) == nil {
+		places = []string{granted}
 	}
 	last := fmt.Errorf("it is neither in %s nor in PATH", SystemPrefix)
 	for _, path := range places {
@@ -53,6 +62,8 @@ func Find(ctx context.Context) (*CRIU, error) {
 		switch {
 		case err == nil:
 			return c, nil
+		case errors.Is(err, os.ErrPermission) && len(places) == 1 && checkRight(path) != nil:
+			return nil, checkRight(path)
 		case named != "":
 			last = fmt.Errorf("%s=%s: %w", CRIUVariable, path, err)
 		case !errors.Is(err, os.ErrNotExist):
@@ -96,12 +107,19 @@ func checkVersion(ctx context.Context, path string) (*CRIU, error) {
 func (c *CRIU) Supports(ctx context.Context, feature string) bool {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	return exec.CommandContext(ctx, c.Path, "check", "--feature", feature).Run() == nil
+	return exec.CommandContext(ctx, c.Path, append([]string{"check", "--feature", feature}, privilegeArguments()...)...).Run() == nil
 }
 
-func needRoot() error {
-	if os.Geteuid() != 0 {
-		return fail(Env, syscall.EPERM, "%w", ErrNoRight)
+// usable returns the given CRIU, or finds one, and checks that we have the right to use it.
+func usable(ctx context.Context, c *CRIU) (_ *CRIU, err error) {
+	if c == nil {
+		c, err = Find(ctx)
 	}
-	return nil
+	switch {
+	case errors.Is(err, ErrNoCRIU) && rootless():
+		return nil, fmt.Errorf("%w (%w)", checkRight(""), err)
+	case err != nil:
+		return nil, err
+	}
+	return c, checkRight(c.Path)
 }

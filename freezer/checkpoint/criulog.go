@@ -46,6 +46,7 @@ func (l *criuLog) scan(log io.Reader) {
 		switch {
 		case m == nil, strings.Contains(m[2], "RLIMIT_NOFILE"):
 			// If CRIU is not allowed to raise RLIMIT_NOFILE, it logs a harmless message and goes on.
+		case strings.Contains(m[2], "$XDG_RUNTIME_DIR not set"): // CRIU only has no cache
 		case m[1] == "Error" && len(l.errors) < maxLog:
 			l.errors = append(l.errors, m[2])
 		case m[1] == "Warn" && len(l.warnings) < maxLog:

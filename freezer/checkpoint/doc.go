@@ -65,9 +65,12 @@
 //
 // The contents of the job's open files are not saved. A restart opens these files again by their names.
 // The exceptions are deleted files and runtime files ([RuntimeFile]).
-// All pids are as seen in the caller's pid namespace. Checkpoints and restarts need root.
+// All pids are as seen in the caller's pid namespace.
 //
-// A restart runs, as root, what the context file contains. So a file that other users could have
-// written is refused, unless [Plan].Trusted is set (see [Trust]). The checksums detect damage,
+// Checkpoints and restarts need root, or a CRIU that has CAP_CHECKPOINT_RESTORE (see [Find]). With
+// the latter, a user can save only that user's own processes, and they get no capability at a restart.
+//
+// A restart runs, with the caller's rights, what the context file contains. So a file that other users
+// could have written is refused, unless [Plan].Trusted is set (see [Trust]). The checksums detect damage,
 // but not a deliberate change.
 package checkpoint

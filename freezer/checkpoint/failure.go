@@ -73,7 +73,7 @@ func classify(err error, doing string) error {
 // Errors to branch on, with errors.Is.
 var (
 	ErrNoCRIU  = errors.New("no working CRIU")
-	ErrNoRight = errors.New("only root may checkpoint and restart processes")
+	ErrNoRight = errors.New("no right to checkpoint and restart processes")
 	ErrDamaged = errors.New("the context file is damaged")
 )
 

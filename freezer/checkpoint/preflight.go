@@ -26,7 +26,7 @@ const preflightTimeout = 30 * time.Second
 func (c *CRIU) Preflight(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, preflightTimeout)
 	defer cancel()
-	if err := needRoot(); err != nil {
+	if err := checkRight(c.Path); err != nil {
 		return err
 	}
 	private, err := newPrivateDir(os.TempDir()) // if we are killed, the next Preflight removes it

@@ -1,6 +1,7 @@
 package checkpoint
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -29,7 +31,7 @@ type Plan struct {
 	Suspended   bool
 	Relocations []Relocation
 	// NewPIDs restarts the processes in a new pid namespace. They have their old pids inside,
-	// and new pids outside.
+	// and new pids outside. It needs root.
 	NewPIDs bool
 	// KeepGroups and KeepSessions restore process groups and sessions; otherwise the processes
 	// join ours. If our session began outside of our pid namespace (getsid(2) returns 0),
@@ -44,10 +46,14 @@ type Plan struct {
 	// OurTime restores the job in our time namespace (time_namespaces(7)). Set it if this process
 	// and the job may later be checkpointed together: CRIU cannot save processes of two time
 	// namespaces at once. The job then has the monotonic clock of this host. That clock starts
-	// again at each boot, so it may be behind the job's old clock.
+	// again at each boot, so it may be behind the job's old clock. Without root, the job always
+	// gets this host's clock: see [Job.Advice].
 	OurTime bool
 	// Streams are the standard streams for a job that was checkpointed with Order.Reconnect.
 	Streams [3]*os.File
+	// Timeout is how long CRIU may take to restore the processes. 0 means one minute, and one more
+	// second for each 10 MB of images.
+	Timeout time.Duration
 	CRIU    *CRIU // nil to find one
 }
 
@@ -56,9 +62,10 @@ type Job struct {
 	Manifest *Manifest
 	Warnings []string // from CRIU's log
 	order    *restoreOrder
-	root     *os.Process // the job's eldest process; nil if there is a stage
-	mark     *os.File    // see [Job.Mark]
-	stage    *stage      // the first helper between us and the eldest process; nil if the eldest process is our child
+	root     *os.Process   // the job's eldest process; nil if there is a stage
+	mark     *os.File      // see [Job.Mark]
+	stage    *stage        // the first helper between us and the eldest process; nil if the eldest process is our child
+	setback  time.Duration // how far the job's monotonic clock has gone back
 	wait     func() (syscall.WaitStatus, error)
 }
 
@@ -68,6 +75,8 @@ func (p *Plan) check() error {
 		return fail(Args, syscall.EINVAL, "a restart needs either a file or a reader to read from, and not both")
 	case p.Signal < 0 || p.Signal > 64:
 		return fail(Args, syscall.EINVAL, "%d is not a signal number", int(p.Signal))
+	case p.Timeout < 0:
+		return fail(Args, syscall.EINVAL, "a timeout of %v is negative", p.Timeout)
 	case len(p.Relocations) > MaxRelocations:
 		return fail(Args, syscall.EINVAL, "there are %d relocations, and at most %d are possible", len(p.Relocations), MaxRelocations)
 	}
@@ -97,14 +106,9 @@ func Restart(ctx context.Context, p Plan) (*Job, error) {
 	} else if err := trustReader(from); err != nil && !p.Trusted {
 		return nil, err
 	}
-	if err := needRoot(); err != nil {
+	var err error
+	if p.CRIU, err = usable(ctx, p.CRIU); err != nil {
 		return nil, err
-	}
-	if p.CRIU == nil {
-		var err error
-		if p.CRIU, err = Find(ctx); err != nil {
-			return nil, err
-		}
 	}
 	saved, err := openContext(from)
 	if err != nil {
@@ -194,6 +198,14 @@ func (p *Plan) start(ctx context.Context, private *privateDir, j *Job) (err erro
 	if err != nil {
 		return err
 	}
+	if rootless() {
+		if err := cmp.Or(p.checkRootless(m, leaders), editCredentials(private.images(), m)); err != nil {
+			return err
+		}
+		if j.setback, err = clockSetback(private.images()); err != nil {
+			return err
+		}
+	}
 	if !p.NewPIDs {
 		if err := m.waitFree(ctx, leaders); err != nil {
 			return err
@@ -218,7 +230,7 @@ func (p *Plan) start(ctx context.Context, private *privateDir, j *Job) (err erro
 		return err
 	}
 	if p.OurTime {
-		if err := os.Remove(filepath.Join(private.images(), "timens-0.img")); err != nil && !errors.Is(err, os.ErrNotExist) {
+		if err := os.Remove(filepath.Join(private.images(), clockImage)); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
 	}
@@ -233,6 +245,9 @@ func (p *Plan) start(ctx context.Context, private *privateDir, j *Job) (err erro
 		return err
 	}
 	defer closeStreams(o.streams)
+	limit := cmp.Or(p.Timeout, restoreTime+time.Duration(m.size()/restoreRate)*time.Second)
+	ctx, cancel := context.WithTimeoutCause(ctx, limit, errHangs)
+	defer cancel()
 	if o.Namespace || len(leaders) > 0 {
 		j.stage, err = startStage(ctx, o, input)
 		j.wait = sync.OnceValues(j.stage.wait)
@@ -245,8 +260,23 @@ func (p *Plan) start(ctx context.Context, private *privateDir, j *Job) (err erro
 	if errors.Is(err, errCRIU) {
 		return log.toError()
 	}
+	if errors.Is(err, errHangs) {
+		if len(log.errors) > 0 { // after some errors, CRIU waits for a process that has ended
+			return log.toError()
+		}
+		return fail(Temp, syscall.ETIMEDOUT, "CRIU has not restored the job within %v: check that the job's file systems answer, and try again", limit)
+	}
 	return err
 }
+
+// The default of Plan.Timeout is restoreTime, and the time to read the images from a slow disk.
+const (
+	restoreTime = time.Minute
+	restoreRate = 10e6 // bytes per second
+)
+
+// errHangs says that Plan.Timeout has passed.
+var errHangs = errors.New("the restore takes too long")
 
 // openTerminal opens our controlling terminal (tty(4)), which CRIU gives to the job in place of its
 // old one. For a job without a terminal it opens /dev/null.
@@ -286,6 +316,7 @@ func (p *Plan) order(private *privateDir, m *Manifest, leaders []missingLeader) 
 			"--restore-detached", "--restore-sibling", "--shell-job", "--file-locks",
 		},
 	}
+	o.Args = append(o.Args, privilegeArguments()...)
 	switch TCP(m.TCP) {
 	case TCPRestore:
 		o.Args = append(o.Args, "--tcp-established")

@@ -102,7 +102,7 @@ func openMappedFiles(members []process) (found mappedFiles) {
 				path = names[m.id] // a file without any name is saved by CRIU
 			}
 			if seen[m.id] == nil && path != "" && len(found) < maxRuntimeFiles {
-				if f := openMappedFile(procfs.Of(p.pid).Path(m.link), path); f != nil {
+				if f := openMappedFile(p.pid, m, path); f != nil {
 					seen[m.id], found = f, append(found, f)
 				}
 			}
@@ -126,9 +126,14 @@ func shmNames() map[fileID]string {
 	return names
 }
 
-// openMappedFile opens a file by its link in /proc, so the job's user cannot substitute another one.
-// It returns nil unless that is a regular file with the given path.
-func openMappedFile(link, path string) *mappedFile {
+// openMappedFile opens the file of a mapping. It returns nil unless that is a regular file with the
+// given path. Root opens the link in /proc, so the job's user cannot substitute another file. That user
+// may not follow such links (proc_pid_map_files(5)), and opens the path.
+func openMappedFile(pid int, m mapping, path string) *mappedFile {
+	link := procfs.Of(pid).Path(m.link)
+	if rootless() {
+		link = path
+	}
 	handle, err := os.OpenFile(link, unix.O_PATH, 0)
 	if err != nil {
 		return nil
@@ -136,7 +141,8 @@ func openMappedFile(link, path string) *mappedFile {
 	info, errOpened := handle.Stat()
 	named, errNamed := os.Lstat(path)
 	_, mount, ok := procfs.Self.FDInfo(int(handle.Fd()))
-	if errOpened != nil || errNamed != nil || !ok || !info.Mode().IsRegular() || !os.SameFile(info, named) {
+	if errOpened != nil || errNamed != nil || !ok || !info.Mode().IsRegular() || !os.SameFile(info, named) ||
+		rootless() && idOf(info).inode != m.id.inode {
 		closeAll(handle)
 		return nil
 	}

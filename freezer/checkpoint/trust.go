@@ -13,13 +13,17 @@ import (
 )
 
 // ErrUntrusted says that a context file could have been written by a user who is neither root nor
-// the current user. A restart would run that user's code as root.
+// the current user. A restart would run that user's code with our rights.
 var ErrUntrusted = errors.New("another user could have written it")
 
 // fromTrust turns an error of package trust into one of this package.
 func fromTrust(path string, err error) error {
 	if _, refused := errors.AsType[*trust.Error](err); refused {
-		return fail(Args, syscall.EPERM, "%s: %w: %v; use chown and chmod so that only root can write it", path, ErrUntrusted, err)
+		owner := "root"
+		if rootless() {
+			owner = "you"
+		}
+		return fail(Args, syscall.EPERM, "%s: %w: %v; use chown and chmod so that only %s can write it", path, ErrUntrusted, err, owner)
 	}
 	if e, ok := errors.AsType[*os.SyscallError](err); ok && e.Syscall == "getwd" {
 		return classify(err, "find the working directory")

@@ -94,6 +94,9 @@ func (u *User) refusalOfThread(cores []*criucore.CoreEntry) string {
 // do calls f with the user's rights on files. These rights apply only in the goroutine that
 // runs f. See credentials(7) and setfsuid(2).
 func (u *User) do(f func() error) error {
+	if rootless() && u.UID == os.Geteuid() {
+		return f()
+	}
 	result := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread() // never unlocked, so no other goroutine runs with these rights

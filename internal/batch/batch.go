@@ -40,6 +40,10 @@ const (
 	ExitInternal    = 70
 	ExitOS          = 71 // the job cannot be restored on this host
 	ExitTempFail    = 75
+
+	// ExitNotHere says that a pid of the saved job is in use. lockersh then gives the lock up, and
+	// waits for it again. Like 128+SaveAndEnd, this status means that the job was cut short.
+	ExitNotHere = 128 + 43
 )
 
 // Job says how a command is to be saved. Without Dir, checkpoints are made only on request, by

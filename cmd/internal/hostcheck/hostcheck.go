@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
+	"github.com/lockerd/lockerd/internal/criugrant"
 	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
 )
@@ -48,7 +49,7 @@ func Missing(do, format string, args ...any) Result {
 // Root checks that this process runs as root.
 func Root(context.Context) Result {
 	if uid := os.Geteuid(); uid != 0 {
-		return Missing("run lockctl doctor as root; lockerd with --executors, and cr_checkpoint, need root too", "lockctl runs as user %d", uid)
+		return Missing("run lockctl doctor as root; lockerd with --executors needs root too", "lockctl runs as user %d", uid)
 	}
 	return Fine("lockctl runs as root")
 }
@@ -131,8 +132,45 @@ func fileSystemsIn(mounts []procfs.Mount) Result {
 	return Fine("%s%s", strings.Join(found, ", "), more)
 }
 
-// Capability checks that this process has the capabilities that CRIU needs.
-func Capability(context.Context) Result {
+// Kernel checks that the kernel lets ordinary users make checkpoints.
+func Kernel(context.Context) Result {
+	return forUsers(criugrant.Kernel(), "the kernel has CAP_CHECKPOINT_RESTORE")
+}
+
+// Yama checks that Yama lets ordinary users make checkpoints.
+func Yama(context.Context) Result {
+	return forUsers(criugrant.Yama(), "users may trace their own processes")
+}
+
+// forUsers returns the result for a requirement that root does not have.
+func forUsers(lack *criugrant.Lack, fine string) Result {
+	switch {
+	case lack == nil:
+		return Fine("%s", fine)
+	case os.Geteuid() == 0:
+		return Limited(lack.Do, "only root can make checkpoints, because %s", lack.Found)
+	}
+	return Missing(lack.Do, "%s", lack.Found)
+}
+
+// grant checks that an ordinary user's CRIU gets its capability.
+func grant(ctx context.Context) Result {
+	criu, err := checkpoint.Find(ctx)
+	lack, _ := errors.AsType[*criugrant.Lack](err)
+	switch {
+	case err == nil:
+		lack = criugrant.Granted(criu.Path)
+	case lack == nil:
+		lack = criugrant.Granted("")
+	}
+	return forUsers(lack, "CRIU has CAP_CHECKPOINT_RESTORE, for this user's own processes")
+}
+
+// Capability checks that CRIU gets the capabilities that it needs.
+func Capability(ctx context.Context) Result {
+	if os.Geteuid() != 0 {
+		return grant(ctx)
+	}
 	var data [2]unix.CapUserData
 	header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
 	if err := unix.Capget(&header, &data[0]); err != nil {
@@ -157,9 +195,14 @@ func Session(context.Context) Result {
 	return Fine("this session began in this pid namespace")
 }
 
+const getRight = "see the checks capability, kernel and yama"
+
 // CRIU checks that a usable CRIU is installed.
 func CRIU(ctx context.Context) Result {
 	criu, err := checkpoint.Find(ctx)
+	if errors.Is(err, checkpoint.ErrNoRight) {
+		return Missing(getRight, "not tried")
+	}
 	if err != nil {
 		return Missing("run scripts/install-criu, or set the path of CRIU 4.2 or later in "+checkpoint.CRIUVariable, "%v", err)
 	}
@@ -169,12 +212,14 @@ func CRIU(ctx context.Context) Result {
 // Preflight checks that CRIU can checkpoint and restart a test process.
 func Preflight(ctx context.Context) Result {
 	criu, err := checkpoint.Find(ctx)
-	if err != nil {
-		return Missing("install CRIU first", "not tried")
+	if err == nil {
+		err = criu.Preflight(ctx)
 	}
-	switch err := criu.Preflight(ctx); {
+	switch {
+	case errors.Is(err, checkpoint.ErrNoCRIU):
+		return Missing("install CRIU first", "not tried")
 	case errors.Is(err, checkpoint.ErrNoRight):
-		return Missing("run lockctl doctor as root", "not tried")
+		return Missing(getRight, "not tried")
 	case err != nil:
 		return Missing("see `criu check` for what the kernel lacks", "%v", err)
 	default:

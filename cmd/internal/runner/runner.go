@@ -132,12 +132,20 @@ func (r *runner) run() (code int, err error) {
 	if r.criu, err = checkpoint.Find(context.Background()); err != nil {
 		return batch.ExitUnavailable, err
 	}
+	dir, err := batch.OpenRunDir()
+	if err != nil {
+		return batch.ExitOS, err
+	}
+	defer dir.Close()
 	l, err := r.listen() // before there is a command that could connect to it
 	if err != nil {
 		return batch.ExitOS, err
 	}
 	if code, err := r.begin(); r.root == 0 {
 		_ = l.Close()
+		if errors.Is(err, checkpoint.ErrInUse) && os.Geteuid() != 0 { // only root can create a pid namespace
+			return batch.ExitNotHere, err
+		}
 		if errors.Is(err, checkpoint.ErrInUse) && !r.Apart {
 			r.say("%v; the command continues in a new pid namespace instead", err)
 			return r.runInNewNamespace()
@@ -185,7 +193,7 @@ func (r *runner) begin() (code int, err error) {
 	if err != nil {
 		return batch.ExitInternal, err
 	}
-	if err := fencefile.Replace(fencefile.Path(r.Lock), fence); err != nil {
+	if err := fencefile.Replace(batch.FencePath(r.Lock), fence); err != nil {
 		return batch.ExitOS, err
 	}
 	defer func() {
@@ -202,7 +210,7 @@ func (r *runner) begin() (code int, err error) {
 	return r.start()
 }
 
-func (r *runner) removeFenceFile() { _ = os.Remove(fencefile.Path(r.Lock)) }
+func (r *runner) removeFenceFile() { _ = os.Remove(batch.FencePath(r.Lock)) }
 
 // restore restores the newest context that can be restored. It renames damaged contexts, so
 // that they are not used again. If all are damaged, or there are none, it restores nothing and
@@ -221,6 +229,9 @@ func (r *runner) restore(contexts []contextID) (code int, err error) {
 			m := restored.Manifest
 			r.root, r.haveSaved = m.Root, true
 			r.say("the command continues from its checkpoint of %s on %s", m.Created.Format(time.RFC3339), m.Host)
+			if text := restored.Advice(); text != "" {
+				r.say("%s", text)
+			}
 			return 0, nil
 		case errors.Is(err, checkpoint.ErrDamaged):
 			r.say("%v; the damaged checkpoint is kept as %s", err, r.series.setAside(id))

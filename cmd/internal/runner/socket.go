@@ -30,9 +30,9 @@ type commandRequest struct {
 // environment.
 func (r *runner) listen() (l *net.UnixListener, err error) {
 	if r.Dir == "" {
-		l, err = listen(fencefile.Dir, r.Lock, maxSockets)
+		l, err = listen(batch.RunDir(), r.Lock, maxSockets)
 	} else {
-		l, err = listenAlone(fencefile.Dir, r.Lock, predecessorTimeout)
+		l, err = listenAlone(batch.RunDir(), r.Lock, predecessorTimeout)
 	}
 	if err != nil {
 		return nil, err

@@ -262,7 +262,7 @@ func (r *runner) save(why syscall.Signal, from *commandRequest) {
 // chosen the moment itself.
 func (r *runner) checkpoint(ctx context.Context, o checkpoint.Order, asked bool) (*checkpoint.Report, error) {
 	if r.series != nil && !asked {
-		release, err := fencefile.Hold(ctx, fencefile.Path(r.Lock))
+		release, err := fencefile.Hold(ctx, batch.FencePath(r.Lock))
 		if errors.Is(err, context.Canceled) {
 			return nil, errors.New("no checkpoint: it was given up while it waited for the fence file")
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/freezer/checkpoint/fencefile"
+	"github.com/lockerd/lockerd/internal/batch"
 	"github.com/lockerd/lockerd/internal/procfs"
 )
 
@@ -22,6 +23,9 @@ func fenceFile(pid int) (path string, err error) {
 	for v := range env {
 		if p, ok := strings.CutPrefix(v, fencefile.Variable+"="); ok && fencefile.Is(p) {
 			path = p
+		} else if ok && batch.InUserDir(p) {
+			// Root would have to lock and write a file that the user controls.
+			return "", errors.New("the job belongs to an ordinary user's lockersh --checkpoint, which saves it itself: to move it, send TERM to that lockersh")
 		}
 	}
 	return path, nil
