@@ -30,6 +30,7 @@ import (
 // And it adds [NoteOutside] and stranded holds.
 // And it adds [Unsure], and [Sites], by which a drain covers containers.
 // A suspended hold keeps its failover time and its notice for [Resume].
+// A waiter that was passed over gives respite to a forfeit hold too.
 const LatestFormat = 8
 
 // formatLateTags is the first format with the tags from firstLateTag on.

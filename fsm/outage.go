@@ -44,12 +44,36 @@ func (m *Machine) noteMissedFailovers(claims ...*claim) {
 		return
 	}
 	for _, c := range claims {
+		m.unforfeit(c)
+	}
+	for _, c := range claims {
 		if slices.ContainsFunc(m.contests(c.wait.Request.parent(), c.locks()), func(v contest) bool { return v.has(ContactUnwanted) }) {
 			m.markReturned(c)
 		}
 	}
 	for _, c := range claims {
 		m.respiteUnwanted(c.wait)
+	}
+}
+
+// formatFlapping is the first format with unforfeit.
+const formatFlapping = 8
+
+// unforfeit makes the forfeit holders of a returning waiter's locks unwanted, if nobody waits for them. The
+// waiter may have begun their time to return in a short gap of an outage, and was then cut off again.
+func (m *Machine) unforfeit(waiter *claim) {
+	if m.format < formatFlapping || len(m.unrenewed) == 0 {
+		return
+	}
+	for _, contest := range m.contests(waiter.wait.Request.parent(), waiter.locks()) {
+		if contest.hasQueue() {
+			continue
+		}
+		for _, c := range contest.holdersWith(ContactForfeit) {
+			if !m.isWanted(c.hold) {
+				m.setContact(c, ContactUnwanted, 0)
+			}
+		}
 	}
 }
 

@@ -123,7 +123,7 @@ func (t *twin) admitGuest(ask Ask, a Acquire, returned bool) Result {
 		if returned && t.format >= 8 {
 			t.waits[i].Returned = t.now
 		}
-		t.comeBack(func(o Wait) bool { return o.Ticket == w.Ticket })
+		t.comeBack(queued, func(o Wait) bool { return o.Ticket == w.Ticket })
 		t.want(t.waits[i], queued)
 		t.event(EventRenewed, waitEvent(t.waits[i]))
 		return r

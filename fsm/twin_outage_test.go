@@ -131,8 +131,14 @@ func (t *twin) spareUnwanted(w Wait) {
 	}
 }
 
-// comeBack handles the chosen waiters, which have been passed over.
-func (t *twin) comeBack(chosen func(Wait) bool) {
+// comeBack handles the chosen waiters, which have been passed over. queued is queuedLocks before their return.
+func (t *twin) comeBack(queued []string, chosen func(Wait) bool) {
+	for i, h := range t.holds {
+		returns := func(w Wait) bool { return chosen(w) && meet(t.holdsIn(h), t.waitsIn(w)) }
+		if t.format >= 8 && h.Contact == ContactForfeit && !meet(t.holdsIn(h), queued) && slices.ContainsFunc(t.waits, returns) {
+			t.holds[i].Contact = ContactUnwanted
+		}
+	}
 	before := slices.Clone(t.holds)
 	for i, w := range t.waits {
 		missed := func(h Hold) bool { return h.Contact == ContactUnwanted && meet(t.holdsIn(h), t.waitsIn(w)) }

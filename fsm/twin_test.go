@@ -467,7 +467,7 @@ func (t *twin) mark(away bool, nodes ...Incarnation) {
 			t.nodes[i].Away, changed[n.Incarnation] = away, true
 		}
 	}
-	t.comeBack(func(w Wait) bool { return changed[w.Ask.Node] })
+	t.comeBack(queued, func(w Wait) bool { return changed[w.Ask.Node] })
 	for _, w := range t.waits {
 		if changed[w.Ask.Node] && w.Request.parent() == 0 && !t.drained(w.Request.Process) {
 			t.event(kind, waitEvent(w))
@@ -645,7 +645,7 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 				if returned {
 					t.waits[i].Returned = t.now
 				}
-				t.comeBack(func(o Wait) bool { return o.Ticket == w.Ticket })
+				t.comeBack(queued, func(o Wait) bool { return o.Ticket == w.Ticket })
 				t.want(Wait{Request: a}, queued)
 				t.event(EventRenewed, waitEvent(t.waits[i]))
 				t.noteAway(t.away(w), t.waits[i])
