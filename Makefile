@@ -86,7 +86,7 @@ race:
 # These tests run again without the race detector. Then the tests of ./cluster use all
 # processors, and those of ./freezer start 5,000 processes instead of 300.
 sim:
-	go test -count=1 -run 'Simulated|Cost' ./cluster
+	go test -count=1 -run 'Simulated|Cost|AllOrders' ./cluster ./cluster/internal/evidence
 	go test -count=1 -run '^(TestMachine|TestForkBombsDoNotEscape|TestRepeatedlyForkingProcessIsStopped)$$' ./freezer
 
 # The console in a real Chromium. With -v, the test says so if it is skipped.
