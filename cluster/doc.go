@@ -78,7 +78,8 @@
 // watch, and a pidprobe.Watcher reports when one has ended. For a host without a node, the leader asks
 // pidstatd, a small daemon on that host (internal/polls). If a whole host is down, its holds stay until
 // their lease or time limit ends (Machine.expire in ../fsm/machine.go), or until its boot is known to be
-// over: see internal/hosts.
+// over. Package internal/evidence has all these judgements of the leader, as a pure step from events to
+// commands. The loops in evidence.go and internal/hostwatch only drive it.
 //
 // A command can outlive the process that took the lock for it, or leave descendants behind. To cover
 // these processes, a client can open a second connection to the node, the anchor (anchor.go), which the
@@ -109,8 +110,9 @@
 //	peers.go                           the nodes that are connected to this server, and their events
 //	leadership.go, proposer.go         the leader's terms and periodic tasks, and its log entries
 //	renewals.go                        renewals that share messages and log entries
-//	connections.go, poll.go            the leader's other tasks: track connected nodes, check processes
-//	failover.go                        starting an election as soon as the leader's process has ended
+//	evidence.go, internal/evidence     which nodes and boots are there, and what that means for their locks
+//	poll.go, signs.go, ties.go         the leader's questions to pidstatds and to other nodes
+//	election.go                        starting an election as soon as the leader's process has ended
 //	raftnode.go, read*.go              Raft, and linearizable reads
 //	internal/replica                   this server's copy of the table
 //	callleader.go, answers.go          questions between nodes
@@ -124,7 +126,7 @@
 //	hang.go                            a disk that hangs
 //	processes.go, anchor.go, dead.go   reporting that a process has ended, and anchors
 //	watchers.go                        the nodes at which a client can open an anchor
-//	hosts.go, internal/hosts           silent hosts, reboots and clones, forget and power-off
+//	hosts.go, internal/hostwatch       the leader's rounds over the hosts, forget and power-off
 //	pidwatch.go, internal/pidwatch     clients that wait for processes of any host
 //	status.go, health.go               a node's status; internal/health has the checks
 //	backups.go, backup                 copies of the table; internal/autobackup makes them regularly

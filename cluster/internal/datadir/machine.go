@@ -42,7 +42,7 @@ func ThisMachine(host string) Machine {
 }
 
 // NoteBoot saves the machine and its boot id, and returns the ids of earlier boots of the same machine.
-// The node names them to the leader at every start, and the leader ends their holds: see package hosts.
+// The node names them to the leader at every start, and the leader ends their holds: see package evidence.
 //
 // If the data directory comes from another machine, the old boot ids are dropped: that machine
 // may still be running. A clone has the same name, but other network cards.
