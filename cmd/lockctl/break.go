@@ -72,6 +72,8 @@ that is down, use lockctl forget. On a terminal, break asks before it ends sever
 			switch {
 			case err != nil || len(a.Locks) > 0:
 				return err
+			case noPrefix("break", locks...) != "":
+				return fmt.Errorf("%w: %s", errRefused, noPrefix("break", locks...))
 			case b.prefix != "":
 				return fmt.Errorf("%w: no lock that begins with %s has such a hold", errRefused, plain(b.prefix))
 			case b.host != "":

@@ -4,6 +4,8 @@ import (
 	"fmt"
 
 	"github.com/spf13/cobra"
+
+	"github.com/lockerd/lockerd/internal/product"
 )
 
 const helpStart = `lockctl shows and administers a lock cluster. To run a command under a lock, use lockersh.`
@@ -72,10 +74,25 @@ func (p *program) addCommands(root *cobra.Command) {
 	group("Commands for servers and backups",
 		p.membersCommand(), p.transferCommand(), p.removeCommand(), p.snapshotCommand(), p.recoverCommand())
 	group("Commands for setting up",
-		p.initCommand(), p.keygenCommand(), p.tokenCommand(), p.allowCommand())
+		p.initCommand(), p.keygenCommand(), p.tokenCommand(), p.allowCommand(), p.versionCommand())
 	group("Commands for freezes and checkpoints",
 		p.freezeCommand(), p.thawCommand(), p.fsfreezeCommand(), p.fsthawCommand(), p.checkpointCommand(), p.restartCommand(), p.ordersCommand())
 	root.SetHelpCommandGroupID(root.Groups()[0].ID)
+}
+
+func (p *program) versionCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "version",
+		Short: "Print the version of lockctl; lockctl members lists those of the nodes",
+		Args:  cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error {
+			if p.json {
+				return p.printJSON(map[string]string{"version": product.Version})
+			}
+			_, err := fmt.Fprintln(p.out, "Version:", product.Version)
+			return err
+		},
+	}
 }
 
 // addHelpEnd puts the details after the list of commands.

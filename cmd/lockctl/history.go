@@ -103,13 +103,12 @@ and then the records that ended last. A hold is listed if any part of it lies in
 				return errors.New("give either --csv or --json")
 			case q.Limit < 0:
 				return errors.New("--limit wants a number of records, or 0 for all")
-			case len(args) == 1 && strings.HasSuffix(args[0], "*"):
-				q.Prefix = strings.TrimSuffix(args[0], "*")
-			case len(args) == 1:
-				q.Lock = args[0]
 			}
-			for _, text := range []*string{&q.Lock, &q.Prefix, &q.Host, &q.User} {
+			for _, text := range []*string{&q.Lock, &q.Host, &q.User} {
 				*text = transport.ToUTF8(*text)
+			}
+			if len(args) == 1 {
+				q.Lock, q.Prefix = parsePattern(args[0]).query()
 			}
 			p.findAdminSocket(cmd, sameNode) // the admin socket also shows the locks that lock rules hide
 			switch {
@@ -154,6 +153,7 @@ func (p *program) listHistory(ctx context.Context, q admin.HistoryQuery, print f
 			first = false
 		}
 		if last && count == 0 {
+			p.noteInnerStar(pattern{text: q.Lock + q.Prefix})
 			p.noteEmptyPeriod(q.Since, q.Until)
 		}
 		switch asked := cmp.Or(q.Since, q.Until); {

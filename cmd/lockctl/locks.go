@@ -7,14 +7,12 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/internal/explain"
-	"github.com/lockerd/lockerd/transport"
 )
 
 // If the user names a lock that is not in use, lockctl suggests a similar name. It skips that
@@ -38,8 +36,8 @@ func (p *program) locksCommand() *cobra.Command {
 				lock = args[0]
 			}
 			q := admin.LockQuery{Lock: lock, Stale: stale}
-			if prefix, ok := strings.CutSuffix(lock, "*"); ok && len(args) == 1 {
-				q.Lock, q.Prefix = "", transport.ToUTF8(prefix)
+			if len(args) == 1 && parsePattern(lock).isPrefix {
+				q.Lock, q.Prefix = parsePattern(lock).query()
 			}
 			p.findAdminSocket(cmd, sameNode) // the admin socket also shows the locks that lock rules hide
 			if host != "" {
@@ -47,6 +45,7 @@ func (p *program) locksCommand() *cobra.Command {
 			}
 			t, err := show(cmd, p, with((*admin.Client).Locks, q), func(t api.Locks) { p.printLocks(t, notHeld) })
 			if err == nil && len(args) == 1 && !stale && !p.json && len(t.Holds)+len(t.Waiters) == 0 {
+				p.noteInnerStar(parsePattern(lock))
 				p.suggestLock(cmd.Context(), lock)
 			}
 			return err

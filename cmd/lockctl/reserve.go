@@ -49,6 +49,7 @@ and lockctl unreserve ends it. Of several names, reserve takes any one.`,
 			if i := slices.IndexFunc(args, func(name string) bool { return strings.Contains(name, ":") }); i >= 0 {
 				fmt.Fprintf(p.errs, "lockctl: %s is one name, as with lockersh --name; for several locks, give several arguments\n", plain(args[i]))
 			}
+			p.noteNoPrefix("reserve", args...)
 			o.Locks, o.HoldLimit = args, cmp.Or(o.HoldLimit, client.NoLimit)
 			warnings, err := pools.Apply(&o)
 			if err != nil {

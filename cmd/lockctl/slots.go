@@ -34,8 +34,8 @@ more than the new count. Without COUNT, slots lists one lock, 'PREFIX*', or all 
 			case req.Clear && len(args) != 1:
 				return errors.New("--clear takes the name of one lock, and no count")
 			case !req.Clear && len(args) < 2:
-				return p.listPools(cmd, append(args, "*")[0])
-			case strings.HasSuffix(args[0], "*"):
+				return p.listPools(cmd, parsePattern(append(args, "*")[0]))
+			case parsePattern(args[0]).isPrefix:
 				return errors.New("a count belongs to one lock, so the name cannot end in *")
 			case !req.Clear:
 				n, err := strconv.ParseUint(strings.TrimSpace(args[1]), 10, 32)
@@ -68,17 +68,17 @@ func (p *program) printCount(a api.SlotsAnswer) {
 	}
 }
 
-func (p *program) listPools(cmd *cobra.Command, pattern string) error {
+func (p *program) listPools(cmd *cobra.Command, name pattern) error {
 	p.findAdminSocket(cmd, sameNode) // the admin socket also shows the locks that lock rules hide
 	pools, err := ask(cmd.Context(), p, (*admin.Client).Slots)
-	name, isPrefix := strings.CutSuffix(transport.ToUTF8(pattern), "*")
-	pools = slices.DeleteFunc(pools, func(v api.Pool) bool { return v.Lock != name && !(isPrefix && strings.HasPrefix(v.Lock, name)) })
+	pools = slices.DeleteFunc(pools, func(v api.Pool) bool { return !name.matches(v.Lock) })
 	switch {
 	case err != nil:
 		return err
 	case p.json:
 		return p.printJSON(pools)
 	case len(pools) == 0:
+		p.noteInnerStar(name)
 		fmt.Fprintln(p.out, "No count is stored, and no slot is held.")
 		return nil
 	}

@@ -44,13 +44,15 @@ a line for each used lock and each pool.
 				return errors.New("give either --csv or --json")
 			}
 			p.findAdminSocket(cmd, sameNode) // a lock rule may hide the lock, but not at the admin socket
-			name := transport.ToUTF8(args[0])
-			isPrefix := exact == "" && strings.HasSuffix(name, "*")
-			list, err := show(cmd, p, usageOf(name, isPrefix, since, until), func(list []api.Usage) {
+			name := parsePattern(args[0])
+			if exact != "" {
+				name = pattern{text: transport.ToUTF8(exact)}
+			}
+			list, err := show(cmd, p, usageOf(name, since, until), func(list []api.Usage) {
 				switch {
 				case asCSV:
 					p.usageCSV(list)
-				case isPrefix:
+				case name.isPrefix:
 					p.usageTable(list)
 				default:
 					p.printUsage(list[0])
@@ -60,6 +62,7 @@ a line for each used lock and each pool.
 				fmt.Fprintln(p.errs, staleNote)
 			}
 			if err == nil && !slices.ContainsFunc(list, explain.WasUsed) {
+				p.noteInnerStar(name)
 				p.noteEmptyPeriod(since, until)
 			}
 			if len(list) > 0 && list[0].Since == list[0].Until {
@@ -74,12 +77,12 @@ a line for each used lock and each pool.
 	return c
 }
 
-func usageOf(name string, isPrefix bool, since, until time.Time) question[[]api.Usage] {
+func usageOf(name pattern, since, until time.Time) question[[]api.Usage] {
 	return func(c *admin.Client, ctx context.Context) ([]api.Usage, error) {
-		if isPrefix {
-			return c.Usages(ctx, strings.TrimSuffix(name, "*"), since, until)
+		if name.isPrefix {
+			return c.Usages(ctx, name.text, since, until)
 		}
-		u, err := c.Usage(ctx, name, since, until)
+		u, err := c.Usage(ctx, name.text, since, until)
 		return []api.Usage{u}, err
 	}
 }

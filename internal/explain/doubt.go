@@ -67,19 +67,19 @@ func Pin(by string) string {
 // BreakCommand returns the command that ends one hold. Without the fence, it would also end the other
 // holders of a pool, or the next job.
 func BreakCommand(fence uint64, lock string) string {
-	return fmt.Sprintf("lockctl break --fence %d %s", fence, argument(lock))
+	return fmt.Sprintf("lockctl break --fence %d %s", fence, Argument(lock))
 }
 
 // BreakNowCommand is like [BreakCommand], and does not wait for the job's end.
 func BreakNowCommand(h api.Hold) string {
-	return fmt.Sprintf("lockctl break --now --fence %d %s", h.Fence, argument(h.Lock))
+	return fmt.Sprintf("lockctl break --now --fence %d %s", h.Fence, Argument(h.Lock))
 }
 
 // ForgetCommand returns the command that frees the locks of a host.
-func ForgetCommand(host string) string { return "lockctl forget " + argument(host) }
+func ForgetCommand(host string) string { return "lockctl forget " + Argument(host) }
 
-// argument quotes a name as the last word of a command that people may paste into a shell.
-func argument(name string) string {
+// Argument quotes a name as the last word of a command that people may paste into a shell.
+func Argument(name string) string {
 	word := Name(name)
 	if plain, _ := regexp.MatchString(`^[\w./:@+-]+$`, word); !plain {
 		word = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
