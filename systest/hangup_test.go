@@ -88,9 +88,9 @@ func TestOnlyItsEndFreesTheLockOfAProgramOnADesk(t *testing.T) {
 	stopAndStart(t, server)
 	wantHeld("a restart of the server", 2*time.Second)
 
-	// Only a connected holder leaves evidence, and only between two pings.
+	// A holder leaves evidence once it has a tie again, which is the only connection with its segment size.
 	for i, j := range jobs {
-		must(t, f.Bare[i/len(programs)].Run(j.Shell(`timeout 60 sh -c 'until ss -HOtnip state established | grep -Eq "pid=$(cat worker1),.* lastrcv:1?[3-9][0-9]{2} "; do sleep 0.1; done'`)))
+		must(t, f.Bare[i/len(programs)].Run(j.Shell(`timeout 60 sh -c 'until ss -HOtnip state established | grep -Eq "pid=$(cat worker1),.* advmss:(1111|1099) .* lastrcv:([3-9]|[0-9]{2,})[0-9]{2} "; do sleep 0.1; done'`)))
 		killHolder(f, j)
 	}
 	for _, j := range jobs {
