@@ -126,6 +126,44 @@ step_local() {
 	runs second 2
 }
 
+as_batch() { runuser -u batch -- env -C /home/batch "$@"; }
+
+# saved_job UNIT starts the job "saved", or continues it.
+saved_job() {
+	service "$1" -p KillMode=mixed -p TimeoutStopSec=600 --working-directory /home/batch \
+		sh -c 'exec lockersh --local --lease 600 --lock saved --checkpoint ckpt -- job >>saved.log 2>&1'
+}
+
+step_rootless() {
+	local yama=/proc/sys/kernel/yama/ptrace_scope pid
+	shows '^capability .* missing .*allow-checkpoints' as_batch lockctl doctor checkpoint
+	lockctl allow-checkpoints batch
+	shows '^capability .* missing .*only the group' runuser -u nobody -- lockctl doctor checkpoint
+	echo 1 >$yama
+	shows '^yama .* missing .*ptrace_scope=0' as_batch lockctl doctor checkpoint
+	echo 0 >$yama
+	as_batch lockctl doctor checkpoint
+
+	fresh saved
+	as_batch mkdir -m 700 ckpt
+	saved_job saving
+	await runs saved 1
+	pid=$(pid_of saved)
+	systemctl stop saving
+	not lives saved
+	saved_job continuing
+	await grep 'continues from its checkpoint' /home/batch/saved.log
+	prints batch ps -o user= -p "$pid"
+	prints 4 grep -cE '^Cap(Inh|Prm|Eff|Amb):\s0+$' "/proc/$pid/status"
+	touch /srv/saved.end
+	await state continuing inactive
+	runs saved 1
+	prints saved.done ls /home/batch/ckpt
+
+	lockctl allow-checkpoints --revoke
+	shows '^capability .* missing' as_batch lockctl doctor checkpoint
+}
+
 step_server() {
 	lockctl init --dir alone guest >/dev/null
 	sh alone/server/install
