@@ -205,6 +205,9 @@ func (p *Plan) start(ctx context.Context, private *privateDir, j *Job) (err erro
 		if j.setback, err = clockSetback(private.images()); err != nil {
 			return err
 		}
+		if err := editDeadlines(private.images(), m, j.setback); err != nil {
+			return err
+		}
 	}
 	if !p.NewPIDs {
 		if err := m.waitFree(ctx, leaders); err != nil {

@@ -8,10 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"syscall"
-	"time"
 
 	criucore "github.com/checkpoint-restore/go-criu/v8/crit/images/criu-core"
-	"github.com/checkpoint-restore/go-criu/v8/crit/images/timens"
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/criugrant"
@@ -144,30 +142,4 @@ func editCredentials(dir string, m *Manifest) error {
 		return needsRoot("the restart has to start processes of user %d", owner)
 	}
 	return nil
-}
-
-// clockImage has the job's monotonic clock at the time of the checkpoint.
-const clockImage = "timens-0.img"
-
-// clockSetback returns how far our monotonic clock is behind the saved one, or 0.
-func clockSetback(dir string) (time.Duration, error) {
-	saved, err := readImage[*timens.TimensEntry](filepath.Join(dir, clockImage))
-	if err != nil || len(saved) == 0 {
-		return 0, err
-	}
-	var now unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &now); err != nil {
-		return 0, os.NewSyscallError("clock_gettime", err)
-	}
-	then := saved[0].GetMonotonic()
-	return max(0, time.Duration(then.GetTvSec())*time.Second+time.Duration(then.GetTvNsec())-time.Duration(now.Nano())), nil
-}
-
-// Advice warns of a difference that the restarted job may notice. It is empty if there is none.
-func (j *Job) Advice() string {
-	if j.setback < time.Second {
-		return ""
-	}
-	return fmt.Sprintf("the job's monotonic clock has gone back by %v, so a timer that it had set may fire that much later: "+
-		"if the job stalls, continue it on a host that has been up for longer", j.setback.Round(time.Second))
 }
