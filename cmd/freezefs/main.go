@@ -16,6 +16,7 @@ import (
 	"github.com/lockerd/lockerd/freezer"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/timespan"
 )
 
 var program = getopt.Program{
@@ -29,6 +30,7 @@ var program = getopt.Program{
 var errFirstProcess = errors.New("freezefs is the first process of a container (a pid namespace), so its end would kill the guard: use --wait")
 
 func main() {
+	_ = timespan.UseTZ() // like date, it takes UTC for an unknown zone
 	freezer.AtGuard()
 	os.Exit(run(os.Args[1:]))
 }

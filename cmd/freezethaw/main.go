@@ -14,6 +14,7 @@ import (
 	"github.com/lockerd/lockerd/freezer"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/timespan"
 	"github.com/lockerd/lockerd/job"
 )
 
@@ -26,6 +27,7 @@ var program = getopt.Program{
 const grace = 10 * time.Second
 
 func main() {
+	_ = timespan.UseTZ() // like date, it takes UTC for an unknown zone
 	freezer.AtGuard()
 	job.AtGate()
 	os.Exit(run(os.Args[1:]))

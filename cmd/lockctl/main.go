@@ -22,6 +22,7 @@ import (
 	"github.com/lockerd/lockerd/internal/clientconfig"
 	"github.com/lockerd/lockerd/internal/local"
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/timespan"
 	"github.com/lockerd/lockerd/job"
 )
 
@@ -60,6 +61,7 @@ func (i interrupted) Error() string { return i.String() }
 type startError struct{ error }
 
 func main() {
+	_ = timespan.UseTZ() // the commands that read times report the error
 	job.AtGate()
 	checkpoint.AtStage()
 	ctx, cancel := context.WithCancelCause(context.Background())
@@ -172,6 +174,9 @@ func newRoot(p *program) *cobra.Command {
 		}
 		if err := getopt.RefuseEmpty(cmd.Flags(), "by", "lock", "reason"); err != nil {
 			return err
+		}
+		if err := timespan.UseTZ(); err != nil && cmd.Flags().Lookup("since") != nil {
+			fmt.Fprintln(p.errs, "lockctl:", err)
 		}
 		if p.local {
 			return p.useLocalServer(cmd)

@@ -30,6 +30,7 @@ import (
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/local"
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/timespan"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -52,6 +53,7 @@ const (
 const maxWeb = 512
 
 func main() {
+	_ = timespan.UseTZ() // like date, it takes UTC for an unknown zone
 	freezer.AtGuard()
 	checkpoint.AtStage()
 	executor.AtParent()

@@ -15,9 +15,10 @@ var ErrMoment = errors.New("wants a time such as 12h, 7d, 22:00, 9am, yesterday,
 // [Moment.Start] and [Moment.End].
 type Moment struct {
 	at       time.Time
-	every    int  // the name fits again after so many days; 0 if it never does
-	wholeDay bool // a day without a time
-	relative bool // a length of time before now
+	wall     time.Time // of a day or a time of day: see wallOf. It differs from at if the clocks have skipped it.
+	every    int       // the name fits again after so many days; 0 if it never does
+	wholeDay bool      // a day without a time
+	relative bool      // a length of time before now
 }
 
 // ParseMoment reads a point in time:
@@ -48,8 +49,8 @@ func ParseMoment(text string, now time.Time) (Moment, error) {
 	text = strings.NewReplacer("NOON", "12:00", "MIDNIGHT", "0:00", "A.M.", "AM", "P.M.", "PM", "UTC", "Z", "T", " ").Replace(text)
 	wholeDay := !strings.ContainsAny(text, ":M")
 	if every == 1 {
-		if t, ok := parseDate(text, now.Location()); ok {
-			return Moment{at: t, wholeDay: wholeDay}, nil
+		if t, wall, ok := parseDate(text, now.Location()); ok {
+			return Moment{at: t, wall: wall, wholeDay: wholeDay}, nil
 		}
 		if wholeDay {
 			return Moment{}, ErrMoment
@@ -57,9 +58,9 @@ func ParseMoment(text string, now time.Time) (Moment, error) {
 	}
 	for try := range 4 {
 		day := time.Date(now.Year(), now.Month(), now.Day()+offset-try*every, 0, 0, 0, 0, time.UTC)
-		t, ok := parseDate(strings.TrimSpace(day.Format(time.DateOnly)+" "+text), now.Location())
+		t, wall, ok := parseDate(strings.TrimSpace(day.Format(time.DateOnly)+" "+text), now.Location())
 		if ok && (every == 0 || !t.After(now)) {
-			return Moment{at: t, every: every, wholeDay: wholeDay}, nil
+			return Moment{at: t, wall: wall, every: every, wholeDay: wholeDay}, nil
 		}
 	}
 	return Moment{}, ErrMoment
@@ -92,13 +93,18 @@ func cutDay(text string, today time.Weekday) (offset, every int, rest string) {
 	return 1, 1, text // in another zone, it may be tomorrow already
 }
 
-func parseDate(text string, local *time.Location) (time.Time, bool) {
+func parseDate(text string, local *time.Location) (t, wall time.Time, ok bool) {
 	for _, clock := range []string{"", " 15:04", " 15:04:05", " 3PM", " 3 PM", " 3:04PM", " 3:04 PM"} {
 		for _, zone := range []string{"", "Z07:00", " Z07:00", "Z0700", " Z0700"} {
-			if t, err := time.ParseInLocation("2006-1-2"+clock+zone, text, local); err == nil && (clock != "" || zone == "" || strings.HasSuffix(text, "Z")) {
-				return t, true
+			switch t, err := time.ParseInLocation("2006-1-2"+clock+zone, text, local); {
+			case err != nil:
+			case zone == "":
+				wall, _ = time.Parse("2006-1-2"+clock, text) // it has just been parsed
+				return inZone(wall, local), wall, true
+			case clock != "" || strings.HasSuffix(text, "Z"):
+				return t, wallOf(t), true
 			}
 		}
 	}
-	return time.Time{}, false
+	return t, wall, false
 }

@@ -12,18 +12,19 @@ func (m Moment) Start() time.Time { return m.at }
 // means the latest one up to now, if that lies in the period. A weekday without a time includes the
 // whole day, and so does the date on which the period begins.
 func (m Moment) End(since Moment) time.Time {
-	end := m.at
-	nextDay := end.AddDate(0, 0, 1)
+	end, days := m.at, 0
+	later := func(n int) time.Time { return inZone(m.wall.AddDate(0, 0, n), m.at.Location()) }
+	nextDay := later(1)
 	if m.wholeDay && (m.every > 0 || !since.at.Before(end) && since.at.Before(nextDay)) {
-		end = nextDay
+		end, days = nextDay, 1
 	}
 	if m.every == 0 || since.at.IsZero() || since.relative && end.After(since.at) {
 		return end
 	}
 	const secondsPerDay = 24 * 60 * 60
 	steps := int((since.at.Unix()-end.Unix())/secondsPerDay)/m.every - 1
-	for !end.AddDate(0, 0, steps*m.every).After(since.at) {
+	for !later(days + steps*m.every).After(since.at) {
 		steps++
 	}
-	return end.AddDate(0, 0, steps*m.every)
+	return later(days + steps*m.every)
 }
