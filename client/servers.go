@@ -173,5 +173,9 @@ func mostTelling(failures []*seek.Failure) error {
 	if errors.Is(err, ErrRefused) {
 		return err
 	}
+	refusal := slices.IndexFunc(failures, func(f *seek.Failure) bool { return keys.Refused(f.Err) })
+	if refusal >= 0 && !keys.Refused(err) && !isNoLeader(err) { // the key is the likely cause, but not a final one
+		err = fmt.Errorf("%v; another server may accept the key, but: %w", failures[refusal].Err, err)
+	}
 	return &againError{err}
 }

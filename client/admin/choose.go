@@ -82,6 +82,9 @@ func (c *Client) race(ctx context.Context) (node seek.Server, cluster string, er
 			return a.node, a.cluster, nil
 		}
 	}
+	if err != nil {
+		err = byCause(err)
+	}
 	if err != nil && !errors.Is(err, ErrNoAnswer) && !errors.Is(err, ErrRefused) { // a lookup has failed, or ctx has ended
 		err = fmt.Errorf("%w from %s: %w", ErrNoAnswer, strings.Join(c.nodes.Names(), " or "), err)
 	}
@@ -111,7 +114,7 @@ func (c *Client) preferLocal(ctx context.Context) (seek.Server, error) {
 		c.localHung.Store(nil)
 		return c.local, nil
 	}
-	return node, seek.Errors{localErr, err}
+	return node, byCause(err, localErr)
 }
 
 // sameCluster reports whether this host's node belongs to the cluster of Options.Hosts. If the names

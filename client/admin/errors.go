@@ -8,6 +8,8 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -71,20 +73,62 @@ func (timeout) Unwrap() error   { return context.DeadlineExceeded }
 func (c *Client) failed(ctx context.Context, node seek.Server, err error) error {
 	err = cmp.Or(context.Cause(ctx), err)
 	if keys.Refused(err) {
-		return fmt.Errorf("%w: TLS with %s: %w; check the key or the token, or set IPCLOCKER_TLS_CA if the nodes have certificates of your own authority", ErrRefused, node, err)
+		return fmt.Errorf("%w: the key or token does not fit the cluster (TLS with %s: %w); get the current one, or set IPCLOCKER_TLS_CA if the nodes have certificates of your own authority", ErrRefused, node, err)
 	}
 	if op, ok := errors.AsType[*net.OpError](err); ok {
 		err = op.Err
 	}
 	switch {
 	case c.options.Socket == "":
-		return fmt.Errorf("%w from %s: %w%s", ErrNoAnswer, node, err, portHint(node.Name))
+		return &silentNodes{[]string{fmt.Sprint(node)}, fmt.Errorf("%w%s", err, portHint(node.Name))}
 	case errors.Is(err, os.ErrPermission):
 		return fmt.Errorf("%w: %s is for root and for the user that lockerd runs as", ErrRefused, node)
 	case errors.Is(err, os.ErrNotExist), errors.Is(err, syscall.ECONNREFUSED):
 		err = errors.New("no lockerd listens on this socket (use the path that lockerd has for --admin)")
 	}
 	return fmt.Errorf("%w from %s: %w", ErrNoAnswer, node, err)
+}
+
+// silentNodes is the error of the nodes that have not answered for the same cause.
+type silentNodes struct {
+	nodes []string
+	cause error
+}
+
+func (e *silentNodes) Error() string {
+	return fmt.Sprintf("%v from %s: %v", ErrNoAnswer, strings.Join(e.nodes, ", "), e.cause)
+}
+
+func (e *silentNodes) Unwrap() []error { return []error{ErrNoAnswer, e.cause} }
+
+// byCause makes one error from those of several nodes. A refusal stands alone: that node is alive, and the
+// user can act on its answer. Otherwise each cause appears once.
+func byCause(failures ...error) error {
+	var all []error
+	for _, err := range failures {
+		if list, ok := errors.AsType[seek.Errors](err); ok && len(list) > 0 {
+			all = append(all, list...)
+		} else {
+			all = append(all, err)
+		}
+	}
+	var causes seek.Errors
+	groups := make(map[string]*silentNodes)
+	for _, err := range all {
+		switch e, ok := errors.AsType[*silentNodes](err); {
+		case errors.Is(err, ErrRefused):
+			return err
+		case !ok:
+			causes = append(causes, err)
+		case groups[e.cause.Error()] == nil:
+			g := &silentNodes{slices.Clone(e.nodes), e.cause}
+			groups[e.cause.Error()], causes = g, append(causes, g)
+		default:
+			g := groups[e.cause.Error()]
+			g.nodes = append(g.nodes, e.nodes...)
+		}
+	}
+	return causes
 }
 
 // portHint returns the end of an error message, if addr has one of lockerd's other default ports.
