@@ -81,10 +81,18 @@ func (c *Console) knownPools(ctx context.Context, p *page) map[string]api.Pool {
 			decided[name] = true
 		}
 	}
-	past, _ := c.past(ctx, p, history.Query{Prefix: true, Distinct: true}, 7*day)
-	for _, r := range past.records {
+	past, ok := c.past(ctx, p, history.Query{Prefix: true, Distinct: true}, 7*day)
+	records := past.records
+	if ok && !past.Done { // other names have filled the answer
+		past, ok = c.past(ctx, p, history.Query{Prefix: true, Distinct: true, Pools: true}, 7*day)
+		records = append(records, past.records...)
+	}
+	if ok && !past.Done {
+		p.Notes = append(p.Notes, "Last week's history is too long to read, so an idle pool may be missing. A pool with a stored count is always listed: see lockctl slots.")
+	}
+	for _, r := range records {
 		for _, name := range r.Locks {
-			if !decided[name] && !pools[name].Stored && r.Mode == fsm.Slots && len(r.Locks) == 1 && r.Count > 0 {
+			if !decided[name] && !pools[name].Stored && r.ShowsPool() {
 				pools[name] = api.Pool{Count: r.Count}
 			}
 			decided[name] = true

@@ -99,3 +99,12 @@ func TestTimelineOfANewClusterIsNeitherGreyNorRed(t *testing.T) {
 	}
 	s.check("/console/lock?name=a", "", `<rect class="ended"`, `<rect class="failed"`, `height="0.20"`, "1 of 10", `!class="unknown"`)
 }
+
+func TestIdlePoolIsListedBehindManyOtherNames(t *testing.T) {
+	s := serve(t)
+	s.run(fsm.Acquire{Owner: "ci", Locks: []string{"licence"}, Mode: fsm.Slots, Slots: 2}, 0, 0)
+	for i := range 10_100 {
+		s.run(fsm.Acquire{Owner: "ci", Locks: []string{fmt.Sprint("build/", i)}}, 0, 0)
+	}
+	s.await(pools, "", "2 of 2 free")
+}

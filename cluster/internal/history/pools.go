@@ -48,3 +48,6 @@ func queuesOf(waits []*fsm.Wait, tableTime fsm.Millis) map[string]Present {
 	}
 	return queues
 }
+
+// ShowsPool reports whether the record tells the count of a pool.
+func (r *Record) ShowsPool() bool { return r.Mode == fsm.Slots && len(r.Locks) == 1 && r.Count > 0 }

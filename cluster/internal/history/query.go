@@ -28,6 +28,7 @@ type Query struct {
 	Host, User   []byte
 	Since, Until int64 // a record must overlap this time; 0 is no limit
 	Distinct     bool  // a page needs only the latest ended hold for each list of locks
+	Pools        bool  // with Distinct: and only if that hold had slots of a single pool
 	Stale        bool  // do not ask the leader how far the log goes
 	Limit        int   // records in a page; 0 means MaxLimit
 

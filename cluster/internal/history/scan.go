@@ -178,6 +178,9 @@ func (c *scan) read(b *block, data []byte) error {
 		if c.q.Distinct {
 			c.seen[string(locks)] = true
 		}
+		if c.q.Pools && !r.ShowsPool() {
+			continue
+		}
 		if c.page.Data, c.count, c.at = append(c.page.Data, e...), c.count+1, at; c.isFull() && at != b.From {
 			return nil
 		}
