@@ -104,3 +104,25 @@ func (srv *server) watchFormer() {
 		srv.log.Warn("nodes or jobs of a former cluster have called this new one, which does not know their locks, so it grants nothing for a minute: end those jobs, or use lockctl pause to hold back grants for longer", "nodes", len(srv.formerNodes()))
 	}
 }
+
+// strangers is the view from the former cluster. It returns the sorted names of the servers of unrelated
+// clusters that answer at the addresses of this node's servers, or in its gossip.
+func (n *Node) strangers() (names []string) {
+	own := n.self.clusterID()
+	add := func(cluster, name string) {
+		if own != "" && cluster != "" && cluster != own && !datadir.Related(cluster, own) {
+			names = append(names, transport.Excerpt(name))
+		}
+	}
+	for _, l := range n.router.allLinks() {
+		w := l.refusedBy()
+		add(w.Cluster, w.Name)
+	}
+	if n.roster.gossip != nil {
+		for _, m := range n.roster.gossip.Foreign() {
+			add(m.Cluster, m.Name)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}

@@ -24,7 +24,8 @@ func TestSimulatedNewClusterWaitsForTheJobsOfAFormerOne(t *testing.T) {
 	for name, down := range map[string]time.Duration{"the agent calls its server": time.Second, "the agent only gossips": 2 * time.Minute} {
 		t.Run(name, func(t *testing.T) {
 			inLAN(t, 1, func(t *testing.T, l *lan) {
-				old := l.agent("w1").try("db")
+				agent := l.agent("w1")
+				old := agent.try("db")
 				l.all[0].kill()
 				time.Sleep(down)
 				s := l.start(Config{Name: "s1", Advertise: "s1", DataDir: t.TempDir(), LogStore: LogStoreBolt, HistoryAge: -1, BootstrapExpect: 1}, "192.0.2.1")
@@ -36,6 +37,10 @@ func TestSimulatedNewClusterWaitsForTheJobsOfAFormerOne(t *testing.T) {
 					})
 				})
 				time.Sleep(2 * time.Second)
+				l.within(10*time.Second, "the agent says that its server belongs to another cluster", func() bool {
+					status, _ := agent.Report(context.Background(), false)
+					return len(status.Problems) == 1 && strings.HasSuffix(status.Problems[0].Text, "belong to another cluster: s1")
+				})
 				if res := s.try("db"); res.Code != fsm.Busy || res.Owner != fsm.OwnerSettling {
 					t.Errorf("got %+v, want a cluster that settles", res)
 				}

@@ -79,6 +79,9 @@ func (n *Node) facts(servers []api.ServerStatus) health.Facts {
 	for _, m := range n.roster.all() {
 		f.Access[m.ID] = health.Access{Policy: m.Policy, Due: m.CertDue}
 	}
+	if n.server == nil {
+		f.Strangers = n.strangers()
+	}
 	for _, l := range n.router.allLinks() {
 		if l.up() {
 			f.Reports[l.id] = l.reports.Report()

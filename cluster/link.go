@@ -62,6 +62,9 @@ type link struct {
 	redial    chan struct{} // signalled when the address changes, so that run dials at once
 	refusal   string        // why the server refused the last connection; used only by run's goroutine
 
+	refuser   peerwire.Welcome // of the latest refusal
+	refusedAt time.Time        // zero after a connection was accepted
+
 	leaderless bool // the server's latest message says that it knows no leader
 
 	watches       *pidwatch.Channel // of the latest connection; only run's goroutine replaces it
@@ -322,6 +325,7 @@ func (l *link) greet(conn net.Conn, r *bufio.Reader) (peerwire.Welcome, error) {
 	}
 	changed := w.Error != l.refusal
 	l.refusal = w.Error
+	l.noteRefusal(w)
 	if w.Error != "" {
 		if changed { // otherwise the same line would come every second
 			l.owner.refused(w)
@@ -332,6 +336,25 @@ func (l *link) greet(conn net.Conn, r *bufio.Reader) (peerwire.Welcome, error) {
 		return w, fmt.Errorf("another node (%s) answers at the address of %s", w.ID, l.id)
 	}
 	return w, conn.SetDeadline(time.Time{})
+}
+
+func (l *link) noteRefusal(w peerwire.Welcome) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.refuser, l.refusedAt = peerwire.Welcome{}, time.Time{}
+	if w.Error != "" {
+		l.refuser, l.refusedAt = w, time.Now()
+	}
+}
+
+// refusedBy returns the server that has just refused the connection, or the zero value.
+func (l *link) refusedBy() peerwire.Welcome {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if time.Since(l.refusedAt) > callerMemory {
+		return peerwire.Welcome{}
+	}
+	return l.refuser
 }
 
 func (l *link) read(conn net.Conn, r *bufio.Reader) error {

@@ -70,6 +70,7 @@ type Facts struct {
 	Hosts     []api.Host    // those with silent or unwatched holds
 	Foreign   []string      // names of live servers of other clusters
 	Former    []string      // names of nodes that look for a former cluster at this server
+	Strangers []string      // on an agent: names of servers of an unrelated cluster that it finds in place of its own
 	Outdated  []string      // nodes that keep the cluster from using the latest format
 	Backup    error         // says that the latest automatic backup or the removal of old ones failed, and why
 	LongWait  time.Duration // a wait of this length is a problem; 0 turns the check off
@@ -174,6 +175,9 @@ func (f *Facts) checkNode(p *findings) {
 	case f.NoLeader != nil && f.Bootstrap != "":
 		p.add(api.Critical, "bootstrap", "start lockerd on all servers"+f.joinText()+", with the same key and --bootstrap-expect",
 			"the cluster does not exist yet: %s; found so far: %s", f.Bootstrap, listed(f.servers(true)))
+	case f.NoLeader != nil && len(f.Strangers) > 0:
+		p.add(api.Critical, "majority", "if the servers were installed anew, end the jobs of this host, and restart its lockerd; otherwise start the servers of this node's cluster",
+			"%v; these servers belong to another cluster: %s", f.NoLeader, listed(f.Strangers))
 	case f.NoLeader != nil && len(f.Servers) == 0: // an agent forgets the servers that were stopped
 		p.add(api.Critical, "majority", "start lockerd on the servers"+f.joinText()+"; if they run, check --join, the keys and the firewall", "%v", f.NoLeader)
 	case f.NoLeader != nil && len(f.servers(false)) == 0:
@@ -259,7 +263,7 @@ func (f *Facts) checkMembers(p *findings) {
 			insecure = append(insecure, m.Name)
 		}
 	}
-	if len(f.Foreign) > 0 {
+	if len(f.Foreign) > 0 && (f.NoLeader == nil || len(f.Strangers) == 0) { // otherwise checkNode has named them
 		p.add(api.Warning, "clusters", "two clusters could both grant a lock: stop those servers, or correct their --join",
 			"servers of another cluster are in the gossip: %s", listed(f.Foreign))
 	}
