@@ -194,6 +194,7 @@ func TestProcessesEndWithTheirForgottenHost(t *testing.T) {
 	s.finish(s.begin(desk, `pidstat exists $1 A1.test:1 $2:1`, list[0], agent.Host), 0, list[0]+" up\n")
 	s.finish(s.begin(desk, `pidstat exists a1:99999`), 2, "runs in a container")
 	s.finish(s.begin(desk, `pidwatch --wait $1 nowhere.invalid:1`, list...), 68, "can't find host")
+	s.finish(s.begin(desk, `pidwatch --wait gone.invalid:1`), 68, "a container's name counts only while")
 	s.finish(s.begin(desk, `pidwatch --wait $1 --timeout 1`, list...), 75, "remain\n"+list[0]+"\n")
 	s.awaitWatched(agent, 0)
 

@@ -201,7 +201,7 @@ func (o *operator) pause() {
 	n2 := o.farm.Nodes[1]
 	o.do("empty a host", "^Paused: host "+regexp.QuoteMeta(n2.Hostname())+`\. Still held: 0`)
 	must(o.t, n2.Within(func() error {
-		if out, err := o.command("lockersh --lock db/main --try true").CombinedOutput(); exitCode(err) != 75 || !strings.Contains(string(out), "(drained)") {
+		if out, err := o.command("lockersh --lock db/main --try true").CombinedOutput(); exitCode(err) != 75 || !strings.Contains(string(out), "(drained); see lockctl pauses") {
 			return fmt.Errorf("a job on the drained host: got %v, %s", err, out)
 		}
 		return nil

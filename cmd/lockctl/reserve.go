@@ -197,5 +197,9 @@ func fromLocker(err error) error {
 	case errors.Is(err, client.ErrNoServer), errors.Is(err, client.ErrTimeout):
 		return fmt.Errorf("%w: %w", errNoAnswer, err)
 	}
+	reason, saysRefused := strings.CutPrefix(err.Error(), client.ErrRefused.Error()+": ")
+	if saysRefused {
+		return fmt.Errorf("%w: %s", errRefused, reason)
+	}
 	return fmt.Errorf("%w: %w", errRefused, err)
 }

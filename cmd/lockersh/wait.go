@@ -171,6 +171,17 @@ const ownerTime = 500 * time.Millisecond
 
 // gaveUp returns the error for a busy lock, with the slots in use and the holder's reason.
 func (s *settings) gaveUp(l *client.Locker, err error) busy {
+	switch {
+	case strings.Contains(err.Error(), "held by ("): // a pause has a name in parentheses
+		return busy{fmt.Errorf("%w; see lockctl pauses", err)}
+	case s.locker.Divide != 0 || s.ticket != "" && s.divides():
+		// The lock's holder and its free slots would mislead: a part competes only with other parts.
+		cause := client.ErrBusy
+		if errors.Is(err, client.ErrTimeout) {
+			cause = client.ErrTimeout
+		}
+		return busy{fmt.Errorf("%w: other parts of the same hold are in the way; see lockctl why %s", cause, explain.Argument(l.LockName()))}
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), explainTime)
 	defer cancel()
 	for i := 0; i < len(s.locker.Locks) && !s.quiet; i++ {

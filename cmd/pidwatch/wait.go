@@ -62,6 +62,8 @@ func (o *options) runBarrier(ctx context.Context, stdin io.Reader, stdout, stder
 	case errors.Is(err, context.DeadlineExceeded) && ctx.Err() != nil:
 		fmt.Fprintf(stderr, "pidwatch: timeout after %v: %d of %d processes remain\n", time.Duration(o.timeout), len(list.order)-len(ended), len(list.order))
 		status, shown = exitTimeout, list.without(ended)
+	case errors.Is(err, pidprobe.ErrNoHost) && o.port == "":
+		return complain(stderr, fmt.Errorf("%w; see lockctl hosts; a container's name counts only while its process holds or awaits a lock", err))
 	case err != nil:
 		return complain(stderr, err)
 	case o.any:

@@ -27,6 +27,9 @@ func Doubt(h api.Hold) string {
 			Name(h.Host), BreakCommand(h.Fence, h.Lock))
 	}
 	text := fmt.Sprintf("host %s has been silent since %s", Name(h.Host), Time(h.Doubt.Heard))
+	if !Stuck(h) && h.Under != 0 { // the lock stays with the parent, and with its other guests
+		return text + "; this hold gives way by itself"
+	}
 	if !Stuck(h) {
 		return text + "; the lock comes free by itself"
 	}

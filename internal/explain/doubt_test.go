@@ -1,0 +1,17 @@
+package explain
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/lockerd/lockerd/cluster/api"
+)
+
+func TestSilentGuestDoesNotPromiseAFreeLock(t *testing.T) {
+	for under, want := range map[uint64]string{0: "; the lock comes free by itself", 7: "; this hold gives way by itself"} {
+		h := api.Hold{Host: "w1", Under: under, Failover: 8000, Doubt: &api.Doubt{State: api.HostSilent}}
+		if got := Doubt(h); !strings.HasSuffix(got, want) {
+			t.Errorf("under %d: got %q, want the end %q", under, got, want)
+		}
+	}
+}
