@@ -31,6 +31,8 @@ const (
 
 	CauseReplaced   = "replaced"   // a newer request with Options.Replace has come
 	CauseUnreserved = "unreserved" // the reservation or job of Options.Ticket has ended
+	CausePreempted  = "preempted"  // a waiter has a higher priority: see Options.PreemptAfter
+	CauseDrained    = "drained"    // lockctl drain --move: see Options.Movable
 )
 
 // Loss says how a hold ended without Unlock.
@@ -38,6 +40,9 @@ type Loss struct {
 	Cause string
 	By    string // the user who caused it, if the server knows
 }
+
+// GivesWay reports whether the holder was only asked to give way. The hold then lasts until its release.
+func (l Loss) GivesWay() bool { return l.Cause == CausePreempted || l.Cause == CauseDrained }
 
 func (l Loss) String() string {
 	if l.By != "" {

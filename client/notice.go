@@ -43,6 +43,10 @@ func (h *hold) noteEnding(r transport.Reply) {
 	if r.Kind != transport.ReplyEnding || r.Fence != h.Fence {
 		return
 	}
+	if why := (Loss{Cause: r.Cause, By: r.By}); why.GivesWay() && h.l.opts.Hooks.GiveWay != nil {
+		h.l.opts.Hooks.GiveWay(why)
+		return
+	}
 	h.confirmed.Store(true)
 	if spared, _ := guests.Load(h.l); spared != true || r.Cause != CauseUnreserved {
 		h.beginEnding(Loss{Cause: r.Cause, By: r.By})

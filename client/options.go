@@ -96,6 +96,15 @@ type Options struct {
 	// With Newest, the request drops the older waiters that have Newest too. Their Lock returns
 	// ErrReplaced. Replace implies Newest, needs a Notice, and also ends a hold that has Replace.
 	Newest, Replace bool
+	// If PreemptAfter is not 0, the hold gives way to a waiter with a higher Priority once it has lasted
+	// this long. Such a hold, and a Movable one, also gives way to lockctl drain --move. Lost then fires,
+	// and the next holder waits for the release, however long that takes. Both need a Notice.
+	// Servers that are too old for Movable ignore it.
+	PreemptAfter time.Duration
+	Movable      bool
+	// Seniority queues the request as if it had come that much earlier. A job that has given way keeps its
+	// place with the time since its first request.
+	Seniority time.Duration
 	// Reason is for the people who wait, and Command names the program for the history. Each becomes
 	// one line, and is cut to 256 and 128 bytes.
 	Reason, Command string
@@ -223,6 +232,10 @@ type Hooks struct {
 	// certificate. It is called once for each loss of contact, and must return soon. The client keeps
 	// trying, and reads its key files again each time.
 	KeyRefused func(err error)
+	// If GiveWay is set, it is called instead of a Loss when the hold has to give way: see
+	// Options.PreemptAfter. The program can then save its work, and still learns of a real loss. GiveWay
+	// may be called repeatedly, and must return soon.
+	GiveWay func(why Loss)
 }
 
 func (o *Options) setDefaults() error {
@@ -261,7 +274,7 @@ func (o *Options) validate() error {
 	switch {
 	case o.PID < 1 || o.PID > math.MaxInt32:
 		return fmt.Errorf("%d is not a pid: pids go from 1 to %d", o.PID, math.MaxInt32)
-	case o.HoldLimit < 0 || o.Lease < 0 || o.Failover < 0 || o.Once < 0 || o.Notice < 0 || o.WaitLimit < 0 || o.ConnectDelay < 0 || o.ConnectPatience < 0 || o.ConnectTimeout < 0 || o.ConnectTries < 0:
+	case o.HoldLimit < 0 || o.Lease < 0 || o.Failover < 0 || o.Once < 0 || o.Notice < 0 || o.PreemptAfter < 0 || o.Seniority < 0 || o.WaitLimit < 0 || o.ConnectDelay < 0 || o.ConnectPatience < 0 || o.ConnectTimeout < 0 || o.ConnectTries < 0:
 		return errors.New("a time limit, a pause or a number of tries is negative")
 	}
 	err := o.CheckTerms()
@@ -308,6 +321,9 @@ func (o *Options) features() (list []string) {
 	}
 	if o.Take > 0 || o.Newest || o.Replace || o.Reason != "" || o.ticket != (transport.Ticket{}) {
 		list = append(list, transport.FeaturePools)
+	}
+	if o.PreemptAfter > 0 || o.Seniority > 0 {
+		list = append(list, transport.FeatureYield)
 	}
 	if len(o.Amounts) > 0 {
 		list = append(list, transport.FeatureAmounts)

@@ -70,6 +70,7 @@ func (o Options) CheckTerms() error {
 		Priority: int(o.Priority), Inside: len(o.Inside), Newest: o.Newest || o.Replace, Replace: o.Replace, Retry: o.Retry,
 		Guest: o.Ticket != "" || o.Divide != 0, Guests: o.Guests,
 		Once: millis(o.Once), Notice: millis(min(o.Notice, transport.MaxNotice)), Lease: millis(o.Lease), Failover: millis(o.Failover),
+		PreemptAfter: millis(o.PreemptAfter), Movable: o.Movable, Seniority: millis(o.Seniority),
 	}
 	if len(o.Amounts) > 0 {
 		t.Amounts = make([]request.Amount, len(names))

@@ -153,6 +153,7 @@ func (m *Machine) reenter(ask Ask, a Acquire, c *claim) Result {
 	m.supersede(c, ask)
 	updated := *h
 	d.Reason, d.Replace = cmp.Or(t.Reason, d.Reason), t.Replace
+	d.setYield(&a)
 	updated.Detail = d.orNil()
 	updated.Ask, updated.Attached = ask, false
 	updated.Limit, updated.Lease = a.Limit, a.Lease
@@ -243,7 +244,7 @@ func (m *Machine) enqueue(next *Wait, r *Result) {
 // depends on its Turn: with a lower Turn, b might have to be skipped although a was allowed to wait.
 func sameRequest(a, b Acquire) bool {
 	return a.Choice == b.Choice && a.Mode == b.Mode && a.Slots == b.Slots && slices.Equal(a.Locks, b.Locks) && slices.Equal(a.Amounts, b.Amounts) &&
-		a.Priority == b.Priority && a.Once == b.Once && a.Retry == b.Retry && (a.Once == 0 || a.Turn <= b.Turn) && sameTerms(a.Wants(), b.Wants())
+		a.Priority == b.Priority && a.Seniority == b.Seniority && a.Once == b.Once && a.Retry == b.Retry && (a.Once == 0 || a.Turn <= b.Turn) && sameTerms(a.Wants(), b.Wants())
 }
 
 // Repeats reports whether the claimant already holds one of the locks, or already waits with the

@@ -95,6 +95,8 @@ func (m *Machine) addHold(h *Hold) *claim {
 	m.holds.add(uint64(h.Fence), h, c)
 	m.index(c)
 	m.addSeats(c, h.Locks)
+	m.countPreemptible(c, 1)
+	m.pressAll(c)
 	m.countGuest(c, 1)
 	m.countNesting(m.nesting, c, 1)
 	return c
@@ -105,6 +107,7 @@ func (m *Machine) addWait(w *Wait) *claim {
 	m.waits.add(uint64(w.Ticket), w, c)
 	m.index(c)
 	m.addSeats(c, w.Request.Locks)
+	m.pressAll(c)
 	m.countGuest(c, 1)
 	m.countNesting(m.nesting, c, 1)
 	m.byTicket.count(rank{ticket: w.Ticket}, &c.seats()[0], 1)
@@ -113,7 +116,11 @@ func (m *Machine) addWait(w *Wait) *claim {
 
 func (m *Machine) replaceHold(c *claim, h *Hold) {
 	old := c.hold
+	rerated := old.preemptible() != h.preemptible() || old.leaving() != h.leaving()
 	count := func(n int) {
+		if rerated {
+			m.countPreemptible(c, n)
+		}
 		if old.ID != h.ID {
 			m.countNesting(m.nesting, c, n)
 		}
@@ -132,6 +139,9 @@ func (m *Machine) replaceHold(c *claim, h *Hold) {
 	m.holds.set(c.pos, h)
 	m.index(c)
 	count(1)
+	if rerated {
+		m.pressAll(c)
+	}
 	if !h.givesParts() {
 		m.markPartsDirty(h.Fence)
 	}
@@ -156,6 +166,7 @@ func (m *Machine) replaceWait(c *claim, w *Wait) {
 	m.waits.set(c.pos, w)
 	m.index(c)
 	count(1)
+	m.pressAll(c)
 }
 
 // remove takes a claim out of the table, and calls markDirty for its locks, since their waiters may
@@ -165,6 +176,7 @@ func (m *Machine) remove(c *claim) {
 	m.countGuest(c, -1)
 	m.unindex(c)
 	if c.hold != nil {
+		m.countPreemptible(c, -1)
 		m.holds.remove(uint64(c.hold.Fence), c)
 		m.markPartsDirty(c.hold.Fence)
 	} else {

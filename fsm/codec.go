@@ -75,6 +75,8 @@ const kindSettle byte = 116
 
 const kindNoteOutside byte = 128
 
+const kindVacate byte = 136
+
 // Flags of requests and of holds.
 const (
 	flagBlock = 1 << iota
@@ -170,7 +172,7 @@ func DecodeProposal(b []byte) (Proposal, []byte, error) {
 func (r *reader) proposal() Proposal {
 	r.version()
 	kind := r.byte()
-	if kind > kindForget && kind != kindNoteOutside && (kind < kindOrderOpen || kind > kindOrderEnd) && (kind < kindSetSlots || kind > kindNote) &&
+	if kind > kindForget && kind != kindNoteOutside && kind != kindVacate && (kind < kindOrderOpen || kind > kindOrderEnd) && (kind < kindSetSlots || kind > kindNote) &&
 		(kind < kindAcquireTagged || kind > kindReclaim) && (kind < kindCancel || kind > kindNoteTies) && kind != kindUnsure && kind != kindSettle {
 		r.failNewer("command kind %d is not known here", kind)
 	}
@@ -265,6 +267,8 @@ func kindOf(c Command) byte {
 		return kindUnsure
 	case Settle:
 		return kindSettle
+	case Vacate:
+		return kindVacate
 	case Tick:
 		return kindTick
 	case NodeJoin:
@@ -318,6 +322,8 @@ func appendCommand(b []byte, c Command) []byte {
 		b = appendBool(appendNumbers(b, c.Fences), c.Tied)
 	case Unsure:
 		b = appendString(appendProcess(appendUvarints(b, c.Fence), c.Process), c.Text)
+	case Vacate:
+		b = appendString(appendString(b, c.Host), c.By)
 	case Settle:
 		b = appendUvarints(b, c.Fence)
 	case Release:
@@ -424,6 +430,8 @@ func (r *reader) command(kind byte) Command {
 		return NoteTies{Fences: readNumbers[Fence](r), Tied: r.bool()}
 	case kindUnsure:
 		return Unsure{Fence: Fence(r.uvarint()), Process: r.process(), Text: r.text(MaxKeptBy, "doubt of a node")}
+	case kindVacate:
+		return Vacate{Host: r.text(MaxHost, "host name"), By: r.text(MaxOwner, "user name")}
 	case kindSettle:
 		return Settle{Fence(r.uvarint())}
 	case kindHangUp:

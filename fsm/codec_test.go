@@ -102,6 +102,8 @@ func fullCommands() []Command {
 		Acquire{Locks: []string{"a"}, Guests: true, Extras: Extras{Terms: &Terms{Take: 1, Pass: Pass{3, Seal{1}}, OwnSeal: Seal{2}}}},
 		Unsure{300, fullProcess(), "node n1 cannot tell"},
 		NoteOutside{Owner: "ann", Fence: 300, Turn: 301, Text: "container db"},
+		Acquire{Locks: []string{"a"}, Yield: Yield{PreemptAfter: 300, Movable: true, Seniority: 301}},
+		Vacate{Host: "h1", By: "root"},
 	}
 }
 

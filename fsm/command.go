@@ -89,6 +89,7 @@ type Acquire struct {
 
 	// With Guests and a Seal, the hold has a ticket, but does not become a reservation. It needs format 7.
 	Guests bool `json:",omitempty"`
+	Yield
 	Extras
 }
 

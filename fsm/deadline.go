@@ -12,8 +12,8 @@ func expiry(from, span Millis) (at Millis, ok bool) {
 	return from + span + 1, true
 }
 
-// Deadline returns when the hold ends by itself, begins to end, or changes its Contact; ok is false
-// if it does none of these.
+// Deadline returns when the hold ends by itself, begins to end, gets ripe, or changes its Contact;
+// ok is false if it does none of these.
 func (h *Hold) Deadline() (at Millis, ok bool) {
 	at, cause := h.deadline()
 	return at, cause != CauseNone
@@ -26,10 +26,13 @@ func (h *Hold) deadline() (first Millis, why Cause) {
 			first, why = at, cause
 		}
 	}
-	if h.Ending != nil {
-		consider(h.Ending.At, h.EndingTime(), h.Ending.Cause)
-	} else {
+	if h.Ending == nil || h.GivingWay() && !h.reserved() {
 		consider(h.Granted, h.Limit, CauseLimit)
+	} else {
+		consider(h.Ending.At, h.EndingTime(), h.Ending.Cause)
+	}
+	if d := h.Detail; d != nil && !d.Ripe {
+		consider(h.Granted, d.PreemptAfter, CausePreempted)
 	}
 	consider(h.Renewed, h.Lease, CauseLease)
 	consider(0, h.ReturnBy(), CauseProcessGone)

@@ -183,6 +183,19 @@
 // Nothing revives an ending hold. A request under rule 1 is refused, and a [Suspend] gets NotHeld.
 // [Renew], [Move] and [KeptBy] work as before.
 //
+// # Giving way
+//
+// A hold with [Yield].PreemptAfter is ripe when that time has passed. It then gives way to a waiter with a
+// higher Priority: it gets notice with CausePreempted. [Vacate] gives notice with CauseDrained. No time
+// ends such a hold, since time is no evidence that its job has stopped. A later notice of another
+// cause replaces this one.
+//
+// Waiters displace by urgency: by Priority, and then by ticket. A waiter counts on the room of ending and forfeit
+// holds. In each lock, all more urgent waiters must have their room secured. Holds give way only if the waiter
+// then has room in all the locks that it needs, and only as many as that takes: the lowest priority
+// first, and then the newest. The waiter gets Wait.Displaces, which puts it before all waiters without
+// that mark. It also gets the mark if it outranks a ripe hold, but finds room without displacing it.
+//
 // # Failover
 //
 // A hold with a Failover ([Extras]) is renewed like a lease, and never ends by silence before that
@@ -337,7 +350,7 @@
 //
 // Every change to a hold or a waiter has an event, in the order of the changes. There are a few
 // exceptions. A [KeptBy], an [Unsure] or a [NoteOutside] that ends no hold has none, and neither
-// has a [ProcessGone] that only orphans a hold.
+// has a [ProcessGone] that only orphans a hold. A hold gets ripe, and a waiter gets Displaces, without one.
 // A change of Contact has one only if the hold becomes late.
 // A [Renew] without Attach has none, since it only says that the holder is alive. The
 // second [Suspend] of a hold has none, since it only says that the job has ended. Nodes that join
@@ -416,6 +429,8 @@
 //	     table remembers its turn.
 //	I30  Two parts overlap only if one is cut from the other. Only a guest that is a part waits,
 //	     and only while its parent is not ending. Only a part can be a guest and have a ticket too.
+//	I31  A hold gives way only as its Yield allows, and is ripe only after its PreemptAfter. No waiter
+//	     that could displace a hold is left without doing so.
 //
 // # Cost
 //
@@ -423,6 +438,7 @@
 // [MaxLocks]), in a table of n claims. A command that ends several claims, sets them aside or puts them
 // back costs that much for each. In a pool with free slots, a command may also visit the 256 waiters that
 // can be passed. TestWorkDoesNotGrowWithQueues in package view counts the steps of every command.
+// While a waiter outranks a ripe hold of a pool, a change of that pool visits all its holders.
 //
 // Holds and waits are never changed once they are in the table. Snapshots share the pages of their
 // lists with the table, so it costs almost nothing to take a [Snapshot]. After that, the first

@@ -31,6 +31,7 @@ import (
 // And it adds [Unsure], and [Sites], by which a drain covers containers.
 // A suspended hold keeps its failover time and its notice for [Resume].
 // A waiter that was passed over gives respite to a forfeit hold too.
+// And it adds [Yield], Wait.Displaces and [Vacate].
 const LatestFormat = 8
 
 // formatLateTags is the first format with the tags from firstLateTag on.
@@ -93,6 +94,8 @@ func FormatOf(c Command) uint64 {
 	switch kindOf(c) {
 	case kindUnsure:
 		return formatUnsure
+	case kindVacate:
+		return formatYield
 	case kindSettle:
 		return formatSettle
 	case kindNoteOutside:
@@ -124,6 +127,10 @@ func FormatOf(c Command) uint64 {
 func ForFormat(c Command, format uint64) (Command, error) {
 	if note, ok := c.(NoteOutside); ok && format < formatOutside {
 		c = note.keptBy()
+	}
+	if a, ok := c.(Acquire); ok && a.Movable && format < formatYield {
+		a.Movable = false
+		c = a
 	}
 	if format < formatLateTags && FormatOf(c) == formatLateTags {
 		return nil, ErrFormat

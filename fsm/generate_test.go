@@ -17,6 +17,7 @@ type script struct {
 	parts    bool     // with guests: parts fall silent, and have guests of their own
 	outages  bool     // with failover: many commands use FormatOutages
 	amounts  bool     // with pools: many commands use formatAmounts
+	yields   bool     // many holds give way; table must be set
 	pools    bool     // like extras, for Terms; the table soon moves to FormatPools
 }
 
@@ -48,7 +49,7 @@ func (s *script) entry() Entry {
 }
 
 func (s *script) proposal() Proposal {
-	p := Proposal{Command: s.addParts(s.addGuests(s.addAmounts(s.addTerms(s.addOutages(s.addFailover(s.command()))))))}
+	p := Proposal{Command: s.addYield(s.addParts(s.addGuests(s.addAmounts(s.addTerms(s.addOutages(s.addFailover(s.command())))))))}
 	if s.next(3) == 0 {
 		return p
 	}

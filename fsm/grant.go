@@ -17,6 +17,7 @@ func (candidate) movedTo(int) {} // only the first candidate is ever removed
 
 // markDirty makes grantWaiters check l, because the head of its queue may be granted now.
 func (m *Machine) markDirty(l *lock) {
+	m.press(l)
 	if !l.dirty && l.queue.head != nil {
 		l.dirty = true
 		m.dirty.push(candidate{rank: l.queue.head.claim.wait.rank(), lock: l})
@@ -154,6 +155,7 @@ func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, from *Hold)
 	}
 	t := a.Wants()
 	d := Detail{Reason: t.Reason, Pass: t.Pass, OwnSeal: t.OwnSeal, Replace: t.Replace, Amounts: a.Amounts, Guests: a.Guests, Part: a.divides()}
+	d.setYield(&a)
 	d.Awaited = a.parent() != 0 && !t.Pass.inner() && m.format >= formatGuests
 	if from != nil {
 		h.Resumed, d.Numbers, d.Reason = from.Suspended, from.Details().Numbers, cmp.Or(d.Reason, from.Details().Reason)

@@ -308,7 +308,7 @@ func (m *Machine) checkGuests() error {
 			return fmt.Errorf("I27: the reservation %d has no seal, or depends on a holder", h.Fence)
 		case d.Reserved && h.Ending != nil && len(m.ticketGuests(c)) == 0:
 			return fmt.Errorf("I27: the reservation %d is ending, but has no guests", h.Fence)
-		case h.Lingers() && h.Ending == nil, !h.Lingers() && h.Ending != nil && h.Ending.Cause != guestCause(h.Ending.Cause):
+		case h.Lingers() && h.Ending == nil, !h.Lingers() && h.Ending != nil && !h.GivingWay() && h.Ending.Cause != guestCause(h.Ending.Cause):
 			return fmt.Errorf("I27: the ending of fence %d does not fit the state of its job", h.Fence)
 		case (d.Guests || d.Part || d.Awaited) && m.format < formatGuests, (d.Part || d.Awaited) && h.Under() == 0:
 			return fmt.Errorf("I27: fence %d has details of guests without a parent, or in format %d", h.Fence, m.format)

@@ -11,6 +11,7 @@ type line struct {
 	row
 	tree    rankTree
 	returns bag[Millis] // Wait.Returned
+	urgent  *rankTree   // see byUrgency
 }
 
 // join puts a waiter's seat in its place.
@@ -23,12 +24,18 @@ func (q *line) join(s *seat) {
 	}
 	q.tree.count(r, s, 1)
 	q.returns.count(s.claim.wait.Returned, 1)
+	if q.urgent != nil {
+		q.urgent.count(s.claim.wait.urgency(), s, 1)
+	}
 }
 
 func (q *line) leave(s *seat) {
 	q.remove(s)
 	q.tree.count(s.claim.wait.rank(), s, -1)
 	q.returns.count(s.claim.wait.Returned, -1)
+	if q.urgent != nil {
+		q.urgent.count(s.claim.wait.urgency(), s, -1)
+	}
 }
 
 // firstReturn returns the earliest Wait.Returned.

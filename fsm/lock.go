@@ -20,17 +20,20 @@ type crowd struct {
 	guests   [contacts]int32 // the number of guests with each Contact
 	parts    [contacts]int32 // the number of parts among these guests
 	forfeit  *forfeits       // nil until a holder is forfeit
+	ripe     bag[uint32]     // the level of each preemptible holder
 
 	newest *claim    // the waiter that a request with Newest would drop
 	once   *rankTree // the waiters with Once; nil until there is one
 
-	dirty bool // the lock is in Machine.dirty
-	own   bool // false in Machine.noCrowd
+	dirty   bool // the lock is in Machine.dirty
+	pressed bool // the lock is in Machine.pressed
+	own     bool // false in Machine.noCrowd
 }
 
 func (c *crowd) unused() bool {
 	return c.queue.row == row{} && c.aside.row == row{} && c.index == nil && c.pool == nil && c.contacts == [contacts]int32{} &&
-		c.guests == [contacts]int32{} && c.parts == [contacts]int32{} && c.forfeit == nil && c.newest == nil && c.once == nil && !c.dirty && !c.own
+		c.guests == [contacts]int32{} && c.parts == [contacts]int32{} && c.forfeit == nil && c.newest == nil && c.once == nil && !c.dirty && !c.own &&
+		c.ripe.n == 0 && !c.pressed
 }
 
 func (l *lock) ownCrowd() *crowd {

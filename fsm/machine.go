@@ -50,6 +50,8 @@ type Wait struct {
 
 	Returned Millis `json:",omitempty"` // when the client was last back from an outage; 0 = never
 	Called   Millis `json:",omitempty"` // the time of its latest [EventRollCall], with the gaps of the Clock; 0 below [FormatOutages]
+
+	Displaces bool `json:",omitempty"` // holders give way to it, so it stands before the waiters without this mark
 }
 
 // Waited returns how long the client has been asking.
@@ -111,6 +113,9 @@ type Machine struct {
 	divisions    map[divisionKey]*division
 	dirtyParents []Fence // grantParts may find work under these holds
 
+	preemptible int     // the number of such holds
+	pressed     []*lock // displace may find work in these locks
+
 	// Recover and Settle set these fields.
 	floor   uint64 // new fences, tickets and incarnations are above this number
 	settled Millis // nothing is granted before this time; reset to 0 when it has come
@@ -157,10 +162,12 @@ func (m *Machine) Apply(e Entry) Outcome {
 	m.turns.forget(m.now)
 	m.expire()
 	m.grantParts()
+	m.displace()
 	out := Outcome{Results: make([]Result, len(e.Proposals))}
 	for i, p := range e.Proposals {
 		out.Results[i] = m.propose(p)
 		m.grantParts()
+		m.displace()
 	}
 	if len(m.events) > 0 {
 		out.Events = m.events
@@ -290,6 +297,8 @@ func (m *Machine) execute(ask Ask, c Command) Result {
 		return m.revokeToken(c)
 	case Pause:
 		return m.pause(c)
+	case Vacate:
+		return m.vacate(c)
 	case Unpause:
 		return m.unpause(c)
 	case OrderOpen:
@@ -314,7 +323,9 @@ func (m *Machine) expire() {
 		switch _, cause := c.hold.deadline(); {
 		case cause == CauseFailover:
 			m.loseContact(c)
-		case cause == CauseLimit && c.hold.Ending == nil:
+		case cause == CausePreempted:
+			m.ripen(c)
+		case cause == CauseLimit && (c.hold.Ending == nil || c.hold.GivingWay()):
 			m.evict(c, cause, "")
 		case cause == CauseProcessGone:
 			m.holderGone(c)

@@ -21,7 +21,7 @@ const (
 // Ending says why a hold must end. The hold lasts until its holder has ended the job, but at most
 // for [Hold.EndingTime]. An Ending is never changed.
 type Ending struct {
-	Cause Cause  // CauseBroken, CauseLimit, CauseReplaced or CauseUnreserved; any cause if the hold lingers
+	Cause Cause  // CauseBroken, CauseLimit, CauseReplaced, CauseUnreserved or one that GivesWay; any cause if the hold lingers
 	By    string // empty with CauseLimit
 	At    Millis // Hold.Notice counts from here
 }
@@ -29,8 +29,11 @@ type Ending struct {
 // EndingTime returns how long an ending hold may last after Ending.At. That is its Notice, or longer
 // with a Failover: a holder that is cut off works on until that time has passed since its last renewal.
 // The answer to a later renewal tells of the Ending, so renewals gain at most Failover in all.
-// The result is 0 if no time ends the hold: see Guests in the package comment.
+// The result is 0 if no time ends the hold: see Guests and Giving way in the package comment.
 func (h *Hold) EndingTime() Millis {
+	if h.GivingWay() {
+		return 0
+	}
 	if h.awaited() {
 		return h.awaitedTime()
 	}
@@ -84,8 +87,9 @@ func (m *Machine) evict(c *claim, cause Cause, by string) {
 	m.giveNotice(c, cause, by)
 }
 
+// giveNotice keeps an earlier notice, except that a notice with a time limit replaces a request to give way.
 func (m *Machine) giveNotice(c *claim, cause Cause, by string) {
-	if c.hold.Ending != nil {
+	if c.hold.Ending != nil && (!c.hold.GivingWay() || cause.GivesWay()) {
 		return
 	}
 	h := *c.hold
@@ -238,7 +242,7 @@ func appendEnding(b []byte, e *Ending) []byte {
 
 func (r *reader) ending() *Ending {
 	e := &Ending{Cause: Cause(r.byte()), By: r.text(MaxOwner, "user name"), At: r.millis()}
-	if e.Cause == CauseNone || e.Cause > CauseUnreserved {
+	if e.Cause == CauseNone || e.Cause > CauseUnreserved && !e.Cause.GivesWay() {
 		r.fail("a hold cannot be ending with cause %d", e.Cause)
 	}
 	return e

@@ -140,12 +140,15 @@ const (
 	CauseUnreserved        // Event.By has ended the reservation with its ticket
 	CauseUnfit             // the waiter takes more slots than its lock has now; Event.By says so in words
 	CauseCancelled         // Event.By has cancelled the waiter
+	CausePreempted         // the hold has given way to a waiter, whose owner is Event.By
+	CauseDrained           // the hold has given way to a Vacate of Event.By
 
-	lastCause = CauseCancelled
+	lastCause = CauseDrained
 )
 
 func (c Cause) String() string {
-	return word(int(c), "none", "owner", "limit", "lease", "broken", "process", "undelivered", "node", "order", "resumed", "skipped", "failover", "replaced", "unreserved", "unfit", "cancelled")
+	return word(int(c), "none", "owner", "limit", "lease", "broken", "process", "undelivered", "node", "order", "resumed", "skipped", "failover", "replaced", "unreserved", "unfit", "cancelled",
+		"preempted", "drained")
 }
 
 // word returns words[i], or "unknown" if i is too large. The String methods use it.

@@ -181,6 +181,11 @@ func (m *Machine) pause(c Pause) Result {
 	}
 	m.pauses = slices.Concat(m.pauses[:i], Pauses{{Pause: c, Since: m.now}}, m.pauses[i:])
 	m.beginDrain(m.originsUnder(m.pauses[i : i+1]))
+	if m.preemptible > 0 { // a waiter that has counted on a paused lock may need room in another one
+		for _, l := range m.queuesUnder(Unpause{c.Scope, c.Name}) {
+			m.press(l)
+		}
+	}
 	m.grantWaiters()
 	return Result{}
 }

@@ -6,14 +6,17 @@ import "cmp"
 // times PriorityStep earlier.
 const PriorityStep = Millis(60_000)
 
-// rank is the key by which all queues sort a waiter. It never changes.
+// rank is the key by which all queues sort a waiter. Only Machine.promote changes it.
 type rank struct {
-	since  int64 // Wait.Since plus Wait.Missed, minus Priority × PriorityStep
+	since  int64 // Wait.Since plus Wait.Missed, minus Seniority and Priority × PriorityStep
 	ticket Ticket
 }
 
 func (w *Wait) rank() rank {
-	return rank{int64(min(w.Since, maxTime)+w.Missed) - int64(w.Request.Priority)*int64(PriorityStep), w.Ticket}
+	if w.Displaces {
+		return w.urgency()
+	}
+	return rank{int64(min(w.Since, maxTime)+w.Missed) - int64(w.Request.Seniority) - int64(w.Request.Priority)*int64(PriorityStep), w.Ticket}
 }
 
 // rank sorts holds by fence in a rankTree.

@@ -33,6 +33,7 @@ func (m *Machine) Recover(unix uint32, settle Millis) {
 	}
 	m.grantWaiters() // grants nothing here, but empties m.dirty
 	m.events = nil
+	m.forgetPressed()
 	m.floor = m.liftCounters(uint64(unix) * fencesPerSecond)
 	m.orders.last = max(m.orders.last, OrderID(unix))
 	m.settled, _ = expiry(m.now, settle)

@@ -93,6 +93,7 @@ func restore(b []byte) (*Machine, error) {
 		m.passOverParts(c)
 	}
 	m.dirtyParents = nil
+	m.forgetPressed()
 	if err := m.check(false); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
@@ -199,7 +200,7 @@ func (r *reader) waits(m *Machine) {
 		}
 		if m.format >= FormatOutages {
 			w.Returned, w.Called = r.millis(), r.millis()
-			r.tags(w.Request.tagged)
+			r.tags(w.tagged)
 		}
 		if r.err == nil && w.Ticket <= last {
 			r.fail("ticket %d after %d", w.Ticket, last)

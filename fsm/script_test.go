@@ -17,6 +17,8 @@ import (
 //	        [lease=MS] [host=H pid=N] [start=N] [boot=B] [auto] [priority=N] [record]
 //	        [once=MS] [retry] [age=MS] [inside=FENCE,...] [nodeadlock] [notice=MS] [failover=MS]
 //	        [take=N] [newest] [replace] [reason=R] [seal=N] [fence=N] [guests] [own=N] [outer=ID] [amounts=TAKE[/COUNT],...]
+//	        [preempt=MS] [movable] [seniority=MS]
+//	vacate HOST
 //	cancel tickets=N,... by=B, extend fence=N seal=N for=MS
 //	slots LOCK COUNT
 //	reserve fence=N seal=N, unreserve [LOCK,...] fence=N seal=N [by=B]
@@ -229,6 +231,7 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 			Limit: Millis(a.number("limit")), Lease: Millis(a.number("lease")),
 			Process: a.process(), Autounlock: a.has("auto"), Returned: a.has("returned"), Guests: a.has("guests"),
 		}
+		c.Yield = Yield{Millis(a.number("preempt")), a.has("movable"), Millis(a.number("seniority"))}
 		priority, _ := strconv.Atoi(a.values["priority"])
 		c.Extras = Extras{
 			Priority: int32(priority), Record: a.has("record"), Once: Millis(a.number("once")), Retry: a.has("retry"),
@@ -276,6 +279,8 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 		p.Command = Move{Owner: owner, Fence: fence, Process: a.process()}
 	case "outside":
 		p.Command = NoteOutside{Owner: owner, Fence: fence, Turn: a.number("turn"), Text: a.word(0)}
+	case "vacate":
+		p.Command = Vacate{Host: a.word(0), By: "root"}
 	case "unsure":
 		p.Command = Unsure{Fence: fence, Process: a.process(), Text: map[bool]string{true: "why"}[a.has("why")]}
 	case "keptby":

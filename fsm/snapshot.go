@@ -285,7 +285,7 @@ func (s *Snapshot) appendWait(b []byte, w *Wait) []byte {
 		b = appendUvarints(b, w.Missed)
 	}
 	if s.format >= FormatOutages {
-		b = appendTags(appendUvarints(b, w.Returned, w.Called), tagsOf(&w.Request))
+		b = appendTags(appendUvarints(b, w.Returned, w.Called), tagsOf(w))
 	}
 	return b
 }

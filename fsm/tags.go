@@ -15,6 +15,15 @@ func (a *Acquire) tagged(t *tags) {
 	if a.Terms != nil {
 		t.seal(20, &a.Terms.OwnSeal)
 	}
+	t.number(40, (*uint64)(&a.PreemptAfter))
+	t.flag(41, &a.Movable)
+	t.number(42, (*uint64)(&a.Seniority))
+}
+
+// A waiter continues the list of its request, so no field of Acquire can have a higher tag than these.
+func (w *Wait) tagged(t *tags) {
+	w.Request.tagged(t)
+	t.flag(255, &w.Displaces)
 }
 
 func (d *Detail) tagged(t *tags) {
@@ -33,6 +42,10 @@ func (d *Detail) tagged(t *tags) {
 	t.flag(34, &d.Stranded)
 	t.number(36, (*uint64)(&d.SavedFailover))
 	t.number(37, (*uint64)(&d.SavedNotice))
+	t.number(40, (*uint64)(&d.PreemptAfter))
+	t.flag(41, &d.Movable)
+	t.priority(42, &d.Priority)
+	t.flag(43, &d.Ripe)
 }
 
 func (r *Result) tagged(t *tags) {
@@ -61,7 +74,7 @@ type tags struct {
 }
 
 type hasTags interface {
-	Acquire | Detail | Result | Event | turn
+	Acquire | Wait | Detail | Result | Event | turn
 }
 
 // tagsOf encodes the optional fields of v, without the end of the list.
@@ -83,6 +96,8 @@ func writeTags[T hasTags](v *T) tags {
 	var t tags
 	switch v := any(v).(type) {
 	case *Acquire:
+		v.tagged(&t)
+	case *Wait:
 		v.tagged(&t)
 	case *Detail:
 		v.tagged(&t)
@@ -148,6 +163,18 @@ func (t *tags) number(tag byte, v *uint64) {
 		t.written = appendUvarints(t.written, *v)
 	} else if read {
 		*v = t.r.uvarint()
+	}
+}
+
+func (t *tags) priority(tag byte, v *int32) {
+	write, read := t.begin(tag, *v != 0)
+	if write {
+		t.written = appendUvarints(t.written, uint64(level(*v)))
+	} else if read {
+		*v = int32(t.r.upTo(uint64(level(MaxPriority)), "priority")) - int32(level(0))
+		if *v == 0 {
+			t.r.fail("the field with tag %d is empty", tag)
+		}
 	}
 }
 

@@ -62,6 +62,12 @@ type Detail struct {
 	SavedNotice   Millis `json:",omitempty"`
 
 	OwnSeal Seal `json:",omitzero"` // as in the request
+
+	// These fields need format 8: see [Yield].
+	PreemptAfter Millis `json:",omitempty"`
+	Movable      bool   `json:",omitempty"`
+	Priority     int32  `json:",omitempty"` // of the request; 0 without PreemptAfter
+	Ripe         bool   `json:",omitempty"` // PreemptAfter has passed
 }
 
 // Details returns the hold's Detail, or the zero value.
@@ -88,6 +94,7 @@ func (a *Acquire) rules() request.Terms {
 		Slots: a.Slots, Take: t.Take, Amounts: a.Amounts, Priority: int(a.Priority), Inside: len(a.Inside),
 		Newest: t.Newest, Replace: t.Replace, Retry: a.Retry, Reserve: t.Pass.Reserves(), Guest: t.Pass.Fence != 0, Guests: a.Guests,
 		Once: uint64(a.Once), Notice: uint64(a.Notice), Lease: uint64(a.Lease), Failover: uint64(a.Failover),
+		PreemptAfter: uint64(a.PreemptAfter), Movable: a.Movable, Seniority: uint64(a.Seniority),
 	}
 }
 

@@ -20,7 +20,7 @@ func (t *twin) dueHolds() {
 					first, at, cause = h, from+span+1, c
 				}
 			}
-			if h.Ending == nil {
+			if h.Ending == nil || h.GivingWay() && !h.reserved() {
 				due(h.Granted, h.Limit, CauseLimit)
 			} else if h.Details().Awaited && h.Failover != 0 && !h.Pin.Pinned {
 				due(0, max(h.Ending.At+h.Notice, h.Renewed+h.Failover), CauseNone)
@@ -29,6 +29,9 @@ func (t *twin) dueHolds() {
 			} else if !h.reserved() && !h.Details().Awaited {
 				end := h.Ending.At + h.Notice
 				due(0, max(end, min(h.Renewed, end)+h.Failover), CauseNone)
+			}
+			if !h.Details().Ripe {
+				due(h.Granted, h.Details().PreemptAfter, CausePreempted)
 			}
 			due(h.Renewed, h.Lease, CauseLease)
 			due(0, h.ReturnBy(), CauseProcessGone)
@@ -44,6 +47,9 @@ func (t *twin) dueHolds() {
 		switch {
 		case first.Fence == 0:
 			return
+		case cause == CausePreempted:
+			d := first.Details()
+			d.Ripe, t.hold(first.Fence).Detail = true, &d
 		case cause == CauseFailover:
 			t.loseContact(t.hold(first.Fence))
 		case cause == CauseLimit && first.Notice != 0:
@@ -57,7 +63,7 @@ func (t *twin) dueHolds() {
 }
 
 func (t *twin) giveNotice(h Hold, cause Cause, by string) {
-	if h.Ending != nil {
+	if h.Ending != nil && (!h.GivingWay() || cause.GivesWay()) {
 		return
 	}
 	ending := &Ending{cause, by, t.now}

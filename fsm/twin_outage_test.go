@@ -97,7 +97,7 @@ func (t *twin) forget(c Forget) {
 func (t *twin) spared(h Hold, returned Millis) (Hold, bool) {
 	end := returned + h.Failover
 	switch {
-	case returned <= h.Renewed || end < t.now || h.Ending != nil:
+	case returned <= h.Renewed || end < t.now || h.Ending != nil && !h.GivingWay():
 		return h, false
 	case end-t.now >= min(h.Failover/2, 2000+twinHeadStart(h)):
 		h.Contact, h.Renewed = ContactFresh, returned

@@ -198,6 +198,9 @@ func (t *twin) addDetail(h *Hold, w Wait, waited bool, from Detail) {
 		from = t.namedNumbers(w.Request, h.Locks)
 	}
 	h.Detail = Detail{Numbers: from.Numbers, Takes: from.Takes, Amounts: from.Amounts, Reason: cmp.Or(terms.Reason, from.Reason), Pass: terms.Pass, Replace: terms.Replace}.orNil()
+	d := h.Details()
+	d.setYield(&w.Request)
+	h.Detail = d.orNil()
 	if terms.Pass != (Pass{}) {
 		h.Detail.Guests, h.Detail.Part, h.Detail.OwnSeal = w.Request.Guests, w.Request.divides(), terms.OwnSeal
 		h.Detail.Awaited = t.format >= 7 && h.Under() != 0 && terms.Pass.Seal != Seal{}

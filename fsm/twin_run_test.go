@@ -7,7 +7,12 @@ import (
 
 // queueOrder compares two waiters: a step of priority is worth a minute of waiting.
 func queueOrder(a, b Wait) int {
-	since := func(w Wait) int { return int(w.Since+w.Missed) - 60_000*int(w.Request.Priority) }
+	since := func(w Wait) int {
+		if w.Displaces {
+			return -1<<50 - int(w.Request.Priority)
+		}
+		return int(w.Since+w.Missed) - int(w.Request.Seniority) - 60_000*int(w.Request.Priority)
+	}
 	return cmp.Or(cmp.Compare(since(a), since(b)), cmp.Compare(a.Ticket, b.Ticket))
 }
 

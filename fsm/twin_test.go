@@ -56,10 +56,12 @@ func (t *twin) apply(e Entry) Outcome {
 	t.dueOrders()
 	t.settle()
 	t.settleParts()
+	t.displace()
 	out := Outcome{Results: []Result{}}
 	for _, p := range e.Proposals {
 		out.Results = append(out.Results, t.propose(p))
 		t.settleParts()
+		t.displace()
 	}
 	out.Events, out.Notes, t.notes = t.events, t.notes, nil
 	return out
@@ -101,6 +103,8 @@ func (t *twin) run(ask Ask, c Command) Result {
 		return t.outageCommand(ask, c)
 	case Settle:
 		return t.holdBack(c)
+	case Vacate:
+		return t.vacate(c)
 	case Unsure:
 		return t.unsure(c)
 	case Vouch, Reprieve:
@@ -604,6 +608,7 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 			}
 			d := h.Details()
 			d.Reason, d.Replace = cmp.Or(terms.Reason, d.Reason), terms.Replace
+			d.setYield(&a)
 			h.Detail = d.orNil()
 			t.holds[i] = h
 			t.event(EventRenewed, holdEvent(h))
@@ -636,7 +641,7 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 				continue
 			}
 			if a.Block && slices.Equal(r.Locks, a.Locks) && r.Choice == a.Choice && r.Mode == a.Mode && r.Slots == a.Slots && slices.Equal(r.Amounts, a.Amounts) &&
-				r.Priority == a.Priority && r.Once == a.Once && r.Retry == a.Retry && (r.Once == 0 || r.Turn <= a.Turn) && sameTerms(r.Wants(), terms) {
+				r.Priority == a.Priority && r.Seniority == a.Seniority && r.Once == a.Once && r.Retry == a.Retry && (r.Once == 0 || r.Turn <= a.Turn) && sameTerms(r.Wants(), terms) {
 				if w.Ask != ask {
 					t.supersede(w.Ask, waitEvent(w))
 				}
@@ -930,7 +935,7 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 	revoked, paused := 0, map[string]int{}
 	orders := map[OrderReason]int{} // ended orders, by reason; the zero reason counts orders that froze
 	extras := map[string]int{}
-	for seed := range int64(730) {
+	for seed := range int64(770) {
 		b := make([]byte, 6000)
 		rand.New(rand.NewSource(seed)).Read(b)
 		s, m, simple := &script{b: b}, New(), newTwin()
@@ -959,6 +964,10 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 			s.parts, s.failover, s.outages = true, true, seed%2 == 0
 			m.format = min(formatGuests+uint64(seed%8), formatParts)
 			simple.format = m.format
+		}
+		if seed >= 730 {
+			s.yields, s.pools, s.amounts, s.failover, s.outages = true, seed%4 != 0, seed%4 == 1, seed%3 == 0, seed%6 == 0
+			s.guests, s.parts, m.format, simple.format = seed%5 == 0, false, formatYield, formatYield
 		}
 		for i := 0; !s.done(); i++ {
 			e := s.entry()
@@ -1051,12 +1060,12 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 	if suspended < 200 || resumed < 50 || resuspended < 3 {
 		t.Errorf("got %d suspended holds, %d of them for the second time, and %d resumed: too few for a useful test", suspended, resuspended, resumed)
 	}
-	for _, what := range []string{"cycle, queued", "cycle, deadlocked", "skipped at once", "skipped after a wait", "ending, broken", "ending, limit", "move, done", "orphaned", "roll call", "released, failover", "respite", "failover of a part", "guest of a part"} {
+	for _, what := range []string{"cycle, queued", "cycle, deadlocked", "skipped at once", "skipped after a wait", "ending, broken", "ending, limit", "move, done", "orphaned", "roll call", "released, failover", "respite", "failover of a part", "guest of a part", "ending, preempted"} {
 		if extras[what] < 20 {
 			t.Errorf("got %v: %q is too rare for a useful test", extras, what)
 		}
 	}
-	for _, what := range []string{"withdrawn, cancelled", "ending, owner", "ending, failover", "withdrawn, unreserved", "withdrawn, unfit", "withdrawn, replaced", "ending, replaced", "ending, unreserved", "released, unreserved", "settled"} {
+	for _, what := range []string{"withdrawn, cancelled", "ending, owner", "ending, failover", "withdrawn, unreserved", "withdrawn, unfit", "withdrawn, replaced", "ending, replaced", "ending, unreserved", "released, unreserved", "settled", "ending, drained"} {
 		if extras[what] < 5 {
 			t.Errorf("got %v: %q is too rare for a useful test", extras, what)
 		}

@@ -107,6 +107,8 @@ func Validate(c Command) error {
 		return c.validate()
 	case Cancel:
 		return c.validate()
+	case Vacate:
+		return c.validate()
 	case Unsure:
 		return c.validate()
 	case NoteTies:

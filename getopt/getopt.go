@@ -12,6 +12,7 @@ package getopt
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -173,10 +174,10 @@ func names(f *pflag.Flag) []option {
 //	2  a prefix of a name that IPC::Locker has
 //	3  a prefix of a name that we have added, and that is not negated
 //	4  a prefix of a negated name that we have added
-//	5  a prefix of a name that a later release has added: see [Later]
+//	5  a prefix of a name that a later release has added, and one more for each further release: see [Later]
 func find(fs *pflag.FlagSet, text string) (option, error) {
 	text = strings.ToLower(text)
-	var fit [6][]option // the matches of each kind
+	fit := make(map[int][]option) // the matches of each kind
 	fs.VisitAll(func(f *pflag.Flag) {
 		for _, o := range names(f) {
 			rank := 2
@@ -188,7 +189,7 @@ func find(fs *pflag.FlagSet, text string) (option, error) {
 			case o.name == text:
 				rank = 1
 			case f.Annotations[later] != nil:
-				rank = 5
+				rank = 4 + len(f.Annotations[later])
 			case o.added && o.negated:
 				rank = 4
 			case o.added:
@@ -200,7 +201,8 @@ func find(fs *pflag.FlagSet, text string) (option, error) {
 			}
 		}
 	})
-	for _, all := range fit {
+	for _, rank := range slices.Sorted(maps.Keys(fit)) {
+		all := fit[rank]
 		if len(all) > 1 {
 			return option{}, fmt.Errorf("--%s is ambiguous: it fits --%s and --%s", text, all[0].name, all[1].name)
 		}
@@ -254,9 +256,11 @@ func Original(fs *pflag.FlagSet, names ...string) {
 const later = "later"
 
 // Later declares that the named options were added after a release. A prefix that also fits an older
-// option keeps its meaning.
+// option keeps its meaning. Call Later once for each release, the oldest first.
 func Later(fs *pflag.FlagSet, names ...string) {
+	release := 1
+	fs.VisitAll(func(f *pflag.Flag) { release = max(release, len(f.Annotations[later])+1) })
 	for _, name := range names {
-		_ = fs.SetAnnotation(name, later, []string{}) // it fails for unknown names only
+		_ = fs.SetAnnotation(name, later, make([]string, release)) // it fails for unknown names only
 	}
 }

@@ -16,6 +16,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
@@ -155,7 +157,7 @@ func TestNodesAnswerAsOpenAPIDescribes(t *testing.T) {
 	f := start(t, farm.Options{Servers: 3, Agents: 1})
 	server, agent := f.Nodes[0], f.Nodes[3]
 	testwait.Within(t, grantTime, "the latest format", func() error {
-		if s, err := server.Status(t.Context()); err != nil || s.Format < 6 {
+		if s, err := server.Status(t.Context()); err != nil || s.Format < fsm.LatestFormat {
 			return fmt.Errorf("format %d, %v", s.Format, err)
 		}
 		return nil
@@ -177,6 +179,9 @@ func TestNodesAnswerAsOpenAPIDescribes(t *testing.T) {
 	for _, route := range slices.Sorted(maps.Keys(routes)) {
 		if routes[route].Security != nil {
 			d.try(t, "tcp", server.HTTP(), route, http.StatusForbidden, nothing)
+		}
+		if route == "post /v1/vacate" {
+			must1(server.AdminAPI().Pause(t.Context(), api.PauseRequest{Scope: api.ScopeHost, Name: "host17"}))(t)
 		}
 		if strings.HasPrefix(route, "post ") {
 			readAll()

@@ -22,6 +22,7 @@ const (
 	FeaturePools     = "pools"     // the settings take, newest, replace, reason, command, reserve and ticket; the verbs RESERVE and UNRESERVE
 	FeatureAmounts   = "amounts"   // the setting amount, and the verb EXTEND
 	FeatureSubticket = "subticket" // the setting subticket
+	FeatureYield     = "yield"     // the settings preempt_after, movable and seniority
 	featureTied      = "tied"      // the setting tied
 )
 
@@ -81,6 +82,10 @@ type Extras struct {
 	Subticket [16]byte // for a LOCK with Guests that takes a part under Ticket: the secret of the part's own ticket
 
 	Amounts []Amount // for a LOCK: at most one for each lock
+
+	PreemptAfter time.Duration // for a LOCK: after this time, the hold gives way to a waiter with a higher priority
+	Movable      bool          // for a LOCK: the hold gives way when its host is vacated
+	Seniority    time.Duration // for a LOCK: queue as if it had come that much earlier
 
 	Tie       Tie    // for a LOCK, a RENEW, or with TieSecret
 	TieSecret string // for a VERSION: the connection is to show the end of the client's program
@@ -217,6 +222,15 @@ func (x *Extras) appendPools(dst []byte) []byte {
 	if x.Replace {
 		dst = appendBool(dst, "replace", true)
 	}
+	if x.PreemptAfter != 0 {
+		dst = appendSeconds(dst, "preempt_after", x.PreemptAfter)
+	}
+	if x.Movable {
+		dst = appendBool(dst, "movable", true)
+	}
+	if x.Seniority != 0 {
+		dst = appendSeconds(dst, "seniority", x.Seniority)
+	}
 	if x.Reason != "" {
 		dst = appendLine(dst, "reason", x.Reason)
 	}
@@ -332,6 +346,12 @@ func (x *Extras) takePools(key string, rest []byte) (fault *Fault) {
 		x.Newest = isTrue(rest)
 	case "replace":
 		x.Replace = isTrue(rest)
+	case "preempt_after":
+		x.PreemptAfter, fault = seconds("preempt_after", rest)
+	case "movable":
+		x.Movable = isTrue(rest)
+	case "seniority":
+		x.Seniority, fault = seconds("seniority", rest)
 	case "reason":
 		x.Reason, fault = freeText("reason", rest, MaxReason)
 	case "command":

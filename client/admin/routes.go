@@ -160,6 +160,12 @@ func (c *Client) Reclaim(ctx context.Context, r api.PauseRequest) (api.Pauses, e
 	return call[api.Pauses](ctx, c, post("/v1/reclaim", r))
 }
 
+// Vacate asks the preemptible and the checkpointed jobs of a drained host to give way. It returns the holds
+// of the host; those without an Ending stay. It is for administrators.
+func (c *Client) Vacate(ctx context.Context, r api.PauseRequest) (api.Locks, error) {
+	return call[api.Locks](ctx, c, post("/v1/vacate", r))
+}
+
 // Resume ends a pause. It is for administrators.
 func (c *Client) Resume(ctx context.Context, r api.PauseRequest) (api.Pause, error) {
 	return call[api.Pause](ctx, c, post("/v1/resume", r))

@@ -29,6 +29,11 @@ type Hold struct {
 	KeptBy     string      `json:"kept_by,omitempty"`   // the processes that keep the hold after its command has ended
 	Doubt      *Doubt      `json:"doubt,omitempty"`     // set if the hold may have outlived its job
 
+	Preemptible bool  `json:"preemptible,omitempty"`   // it gives way to a waiter with a priority above Priority, and to POST /v1/vacate
+	Priority    int32 `json:"priority,omitempty"`      // only of a preemptible hold
+	PreemptIn   int64 `json:"preempt_in_ms,omitempty"` // what is left of its least time to work
+	Movable     bool  `json:"movable,omitempty"`       // it gives way to POST /v1/vacate
+
 	Stranded bool `json:"stranded,omitempty"` // its processes have ended, but the work in KeptBy may still run, such as a container
 
 	On     string `json:"on,omitempty"`     // the host around its container, if Host is another name
@@ -54,11 +59,11 @@ type Hold struct {
 
 // Ending says why a holder has been told to end its job.
 type Ending struct {
-	Cause string `json:"cause"`        // broken, limit, replaced or unreserved; any cause of a job that waits for its guests
+	Cause string `json:"cause"`        // broken, limit, replaced, unreserved, preempted or drained; any cause of a job that waits for its guests
 	By    string `json:"by,omitempty"` // the user who caused it
 	Left  int64  `json:"left_ms"`      // the hold ends within this time, even if the job goes on; 0 with awaits
 
-	Awaits string `json:"awaits,omitempty"` // if no time ends the hold: "guests", or for a guest its "command"
+	Awaits string `json:"awaits,omitempty"` // if no time ends the hold: "guests", or its "command" if it is a guest or gives way
 }
 
 // The values of Ending.Awaits.
@@ -90,6 +95,7 @@ type Waiter struct {
 	On     string   `json:"on,omitempty"` // as in Hold
 
 	Priority   int32    `json:"priority,omitempty"`
+	Displaces  bool     `json:"displaces,omitempty"`  // holders give way to it, so it goes first
 	Deadlocked bool     `json:"deadlocked,omitempty"` // part of a known deadlock, which GET /v1/why describes
 	Take       uint32   `json:"take,omitempty"`       // the number of slots, or in other modes of locks
 	Takes      []uint32 `json:"takes,omitempty"`      // with amounts by name: the slots of each of Locks; 0 for the lock itself

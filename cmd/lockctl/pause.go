@@ -39,8 +39,12 @@ func (p *program) drainCommand() *cobra.Command {
 		Short: "Stop new grants to the jobs of a host, while its running jobs finish",
 		Long: `drain stops new grants to all processes on a host. NODE is the name of a node, or of a host. The
 waiters of that host keep their places, but the waiters of other hosts pass them. The node itself
-keeps serving. The host stays drained until lockctl resume --node NODE.`,
+keeps serving. The host stays drained until lockctl resume --node NODE.
+
+With --move, the jobs with --checkpoint are saved, and continue on other waiting hosts. Other jobs
+with --preemptible are ended. All other jobs stay; --wait lists them, and waits for their end too.`,
 		Example: `  lockctl drain n7 --wait && ssh n7 reboot
+  lockctl drain n7 --move --wait
   lockctl resume --node n7`,
 	})
 }
@@ -49,7 +53,7 @@ keeps serving. The host stays drained until lockctl resume --node NODE.`,
 // Otherwise c is the command "pause".
 func (p *program) addPauseAction(host bool, c *cobra.Command) *cobra.Command {
 	var reason string
-	var wait, anyHost bool
+	var wait, anyHost, move bool
 	c.Args = cobra.ExactArgs(1)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		req, err := pauseRequest(args[0], host)
@@ -72,6 +76,12 @@ func (p *program) addPauseAction(host bool, c *cobra.Command) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		if move {
+			err = p.moveJobs(cmd.Context(), p.errs, got, wait)
+		}
+		if err != nil {
+			return err
+		}
 		if wait {
 			return p.awaitHolds(cmd.Context(), got)
 		}
@@ -80,6 +90,7 @@ func (p *program) addPauseAction(host bool, c *cobra.Command) *cobra.Command {
 	c.Flags().StringVar(&reason, "reason", "", "`text` for other operators, which lockctl pauses shows")
 	if host {
 		c.Flags().BoolVar(&anyHost, "host", false, "NODE is the name of a host on which no node runs now")
+		c.Flags().BoolVar(&move, "move", false, "ask the jobs with --checkpoint or --preemptible to give way")
 	}
 	c.Flags().BoolVar(&wait, "wait", false, "return only when the current holds have ended; ends overdue ones")
 	return c

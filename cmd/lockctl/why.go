@@ -63,6 +63,9 @@ func (p *program) printQueue(why api.Why) {
 	fmt.Fprintln(w, "PLACE\tOWNER\tMODE\tPRIORITY\tWAITED")
 	for _, v := range why.Waiters {
 		note := ""
+		if v.Displaces {
+			note = "\tholders give way"
+		}
 		if v.Away {
 			note = "\tpassed over"
 		}

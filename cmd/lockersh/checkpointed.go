@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -34,7 +36,8 @@ const (
 // starts a runner (see package internal/runner), which starts or restores the command.
 type batchCommand struct {
 	batch.Job
-	passSignals func()
+	passSignals func(context.Context)
+	giveWay     chan struct{} // asks passSignals to have the command saved and ended
 	terminated  atomic.Bool
 }
 
@@ -155,30 +158,50 @@ func (b *batchCommand) notify(s *settings, paused func() bool) <-chan os.Signal 
 	signal.Notify(asked, batch.Save, batch.SaveAndEnd)
 	translated := make(chan os.Signal)
 	s.job.Signals = translated
-	b.passSignals = func() {
+	b.passSignals = func(ctx context.Context) {
 		for len(asked) > 0 {
 			<-asked
 		}
-		for { // as long as this process lives
+		for givingWay := false; ; {
 			var sig os.Signal
 			select {
+			case <-ctx.Done():
+				return
+			case <-b.giveWay:
+				sig, givingWay = batch.Drain, true
+				if b.terminated.Load() {
+					continue // a second Drain would cancel the checkpoint
+				}
 			case sig = <-asked:
 			case sig = <-all:
 				if sig == syscall.SIGTERM && b.Dir != "" && !paused() {
-					b.terminated.Store(true)
 					sig = batch.Drain
+					again := b.terminated.Swap(true)
+					if givingWay && !again {
+						continue
+					}
 				}
 			}
-			translated <- sig
+			select {
+			case translated <- sig:
+			case <-ctx.Done():
+			}
 		}
 	}
 	return all
 }
 
 // startSignals starts to pass signals on to the runner. It is called when the command runs.
-func (b *batchCommand) startSignals() {
+func (b *batchCommand) startSignals() (stop func()) {
+	var passing sync.WaitGroup
+	ctx, cancel := context.WithCancel(context.Background())
 	if b != nil {
-		go b.passSignals()
+		b.giveWay = make(chan struct{}, 1)
+		passing.Go(func() { b.passSignals(ctx) })
+	}
+	return func() {
+		cancel()
+		passing.Wait()
 	}
 }
 

@@ -12,6 +12,8 @@ import (
 var conflicts = []struct{ options, modes, reason string }{
 	{"lease", "exec for release", "lockersh has to keep running to renew the lease"},
 	{"failover", "exec for release", "lockersh has to keep running to pause the job"},
+	{"preemptible", "exec for release", "lockersh has to keep running to end the job"},
+	{"preemptible", "once", "a job that gives way would count as a run"},
 	{"replace", "for release", "it needs a command that lockersh can end; use --newest"},
 	{
 		"once guests reentrant on-lost-run exec wait-all kill-rest docker checkpoint checkpointable", "for release",
@@ -56,7 +58,7 @@ func firstInEffect(fs *pflag.FlagSet, options string) string {
 
 // checkRequest applies the limits and conflicts of a request to the finished settings.
 func (s *settings) checkRequest() error {
-	if !s.stdio && (s.locker.Replace || s.guests || s.locker.Failover > 0) {
+	if !s.stdio && (s.locker.Replace || s.locker.PreemptAfter > 0 || s.locker.Movable || s.guests || s.locker.Failover > 0) {
 		s.locker.Notice = s.endingTime()
 	}
 	o := s.locker

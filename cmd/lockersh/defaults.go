@@ -30,6 +30,7 @@ var defaultRules = map[string]defaultRule{
 	"on-lost":          {commandOnly: true}, // the signal could end a script that does not expect it
 	"verbose":          {commandOnly: true}, // its lines would mix with the output of --fence-fd 1
 	"once-retry":       {needs: "--once=1"},
+	"min-run":          {needs: "--preemptible"},
 	"checkpoint-every": {needs: "--checkpoint=/"},
 	"checkpoint-wait":  {needs: "--checkpoint=/"},
 	"checkpoint-zstd":  {needs: "--checkpoint=/"},

@@ -105,6 +105,8 @@ type raw struct {
 	grace, connectDelay    getopt.Seconds
 	amounts                amounts.Flags
 	newest, replace        bool
+	preemptible            bool
+	minRun                 getopt.Seconds
 	guests                 bool
 	reason, ticket         string
 	printEnv               bool
@@ -151,6 +153,9 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.IntVar(&r.busyStatus, "busy-status", exitTempFail, "exit status `N` if --try or --timeout give up because others have the lock")
 	fs.BoolVar(&r.quiet, "quiet", false, "print no notices, and no message if the lock is busy; errors are still printed")
 	fs.IntVar(&r.priority, "priority", 0, "queue as if the request had come `N` minutes earlier; from -10000 to 10000")
+	fs.BoolVar(&r.preemptible, "preemptible", false, "give way to a waiter with a higher --priority, and to lockctl drain --move. With --checkpoint, the command is saved and waits again; otherwise it is ended, with status 82")
+	r.minRun = getopt.Seconds(minRunDefault)
+	fs.Var(&r.minRun, "min-run", "with --preemptible: work at least this long after each grant before giving way to a waiter")
 	fs.Var(&r.once, "once", "skip the command, and end with status 0, if another call with --once has started it within this time, or starts it while this call waits")
 	fs.BoolVar(&r.onceRetry, "once-retry", false, "with --once: count only runs that succeed. Wait for the current run, and run the command if that run fails")
 	fs.BoolVar(&r.reentrant, "reentrant", false, "if this lockersh runs inside another one that holds the lock, run the command at once under that hold")
@@ -196,6 +201,7 @@ func flags(r *raw) *pflag.FlagSet {
 	addFlockOptions(fs, r)
 	r.Add(fs)
 	getopt.Later(fs, "guests", "failover", "take", "ticket", "reason", "newest", "replace", "print-env", "stdio", "notice", "docker")
+	getopt.Later(fs, "preemptible", "min-run")
 	getopt.Original(fs, "dhost", "port", "lock", "locklist", "timeout", "verbose", "debug", "help", "version")
 	return fs
 }
@@ -303,6 +309,10 @@ func (at site) parse(args []string) (*settings, error) {
 		return nil, err
 	}
 	if err := s.readTerms(&r, fs, at); err != nil {
+		return nil, err
+	}
+	err = s.readYield(&r, fs)
+	if err != nil {
 		return nil, err
 	}
 	switch {

@@ -81,11 +81,15 @@ func (s *settings) runPart(ctx context.Context, h outerHold) (code int, err erro
 		o.Failover = 0
 	}
 	o.Newest, o.Record, part.onLostRun = false, false, ""
+	o.PreemptAfter = 0 // a part gives way with its outer job
 	return part.runLocked()
 }
 
 // lossText describes a loss. A guest whose parent is a job has no reservation that could be named.
 func lossText(loss client.Loss) string {
+	if loss.GivesWay() {
+		return "giving way, because " + givingWayTo(loss)
+	}
 	if loss.Cause == client.CauseUnreserved && loss.By == "" {
 		return "the job that this command belongs to has ended"
 	}

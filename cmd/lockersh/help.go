@@ -11,7 +11,7 @@ import (
 var optionGroups = []struct{ title, names string }{
 	{"Common options", "lock try timeout once shared reason local verbose quiet"},
 	{"Options for several locks and pools", "all name slots take ticket guests"},
-	{"Options for waiting", "busy-status priority newest replace once-retry reentrant fail-on-deadlock"},
+	{"Options for waiting", "busy-status priority preemptible min-run newest replace once-retry reentrant fail-on-deadlock"},
 	{"Options for dead hosts and lost locks", "failover lease hold on-lost on-lost-run grace"},
 	{"Options for the processes of the job", "docker wait-all kill-rest exec fence-fd"},
 	{"Options for a running script or program", "for release print-env stdio notice"},
@@ -139,6 +139,7 @@ Exit status: that of the command, 128+n if signal n ended it, or
    80  a newer request with --newest or --replace has come; nothing was run
    81  lockctl cancel has dropped the request, or the input of --stdio has
        ended during the wait; nothing was run
+   82  the command was ended to give way (--preemptible)
   126  the command cannot be executed
   127  the command does not exist
   169  the command was saved and ended, by signal 41 or at its own request

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/lockerd/lockerd/client"
@@ -40,8 +41,22 @@ func runAsChild(s *settings) (code int, err error) {
 	if code, err = prepareBatch(s); err != nil {
 		return code, err
 	}
-	r := &lockedJob{commonFence: s.commonFence, patience: releaseTime, grace: s.job.Grace, lostSignal: s.job.LostSignal, anyEnd: s.job.AnyEnd, onLost: lostHook{command: s.onLostRun}}
-	signals := s.batch.notify(s, r.paused.Load)
+	var current atomic.Pointer[lockedJob]
+	signals := s.batch.notify(s, func() bool { return current.Load().paused.Load() })
+	for first := client.Clock(); ; s.locker.Seniority = client.Clock() - first {
+		r := &lockedJob{commonFence: s.commonFence, patience: releaseTime, grace: s.job.Grace, lostSignal: s.job.LostSignal, anyEnd: s.job.AnyEnd, onLost: lostHook{command: s.onLostRun}}
+		current.Store(r)
+		code, err = r.run(s, signals)
+		if err != nil || !r.waitsAgain(s, code) {
+			return code, err
+		}
+		s.notice("the command has given way, and waits for the lock %s again", s.shownNames())
+	}
+}
+
+// run runs the command under one hold.
+func (r *lockedJob) run(s *settings, signals <-chan os.Signal) (code int, err error) {
+	r.saveToGiveWay(s)
 	s.job.Shepherd = true
 	if s.locker.Failover > 0 {
 		s.job.Pause = func(paused bool) {
@@ -67,11 +82,12 @@ func runAsChild(s *settings) (code int, err error) {
 	// If the shepherd is killed, our copy of the anchor keeps the hold until we have released it.
 	defer func() { _ = r.anchor.Close() }()
 	hasJob.Store(true)
-	r.cancels = notifyCancels()
+	r.cancels, r.fence = notifyCancels(), r.lock.Fence()
 	if code, err := r.start(s, signals); err != nil {
 		return code, err
 	}
-	s.batch.startSignals()
+	stopSignals := s.batch.startSignals()
+	defer stopSignals()
 	r.warn = func() { s.batch.warnOfLoss(r.job, s.job.LostSignal) }
 	exit := r.keep()
 	if exit.Interrupted {

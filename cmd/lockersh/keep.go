@@ -60,6 +60,14 @@ type lockedJob struct {
 	client      atomic.Pointer[handoff.Client] // one that ran at the last look
 	abandoned   *handoff.Client                // one that ran when the job was cut short
 
+	// See yield.go.
+	giveWay   <-chan client.Loss                     // nil unless the job is saved to give way
+	save      func(client.Loss) (most time.Duration) // begins that checkpoint
+	saving    bool                                   // save was called
+	preempted bool                                   // the job was ended to give way, without a checkpoint
+	cancelled bool                                   // a signal has come from cancels
+	fence     uint64
+
 	commonFence uint64 // see settings.jobFence
 	mustRelease bool   // see keptLock.MustRelease
 	lossKnown   bool   // the loss has been reported
@@ -84,6 +92,9 @@ func (r *lockedJob) keep() job.Exit {
 	}
 	if exit.Lost {
 		exit.Code, exit.Interrupted = exitLost, false
+	}
+	if exit.Lost && r.preempted {
+		exit.Code = exitGaveWay
 	}
 	if exit.Left > 0 {
 		fmt.Fprintf(stderr, "lockersh: cannot end %s, even with SIGKILL; the next holder of %s may run beside it\n", r.running(), names)
@@ -119,7 +130,7 @@ func (r *lockedJob) watch() (exit job.Exit, left bool) {
 		r.describeRest(ctx)
 	})
 	duties.Go(func() { r.watchClients(ctx) })
-	var leaveAt <-chan time.Time
+	var leaveAt, savedBy <-chan time.Time
 	for lost, said := r.lock.Lost(), r.heir; ; {
 		select {
 		case <-r.job.Done():
@@ -130,10 +141,17 @@ func (r *lockedJob) watch() (exit job.Exit, left bool) {
 				r.endSignal = syscall.SIGTERM
 			}
 			return r.awaitContainers(exit, lost)
+		case why := <-r.giveWay:
+			r.giveWay, r.saving, savedBy = nil, true, time.After(r.save(why))
+		case <-savedBy:
+			fmt.Fprintf(stderr, "lockersh: the command was not saved in time to give way on the lock %s; ending it\n", r.names())
+			r.warn()
+			r.job.Lost()
 		case sig := <-r.cancels:
+			r.cancelled = true
 			r.cutShort(syscall.SIGTERM, sig == syscall.SIGTERM)
 		case loss := <-lost:
-			lost, leaveAt = nil, nil
+			lost, leaveAt, r.giveWay, r.preempted = nil, nil, nil, loss.GivesWay()
 			r.reportLoss(loss)
 			if r.warn != nil {
 				r.warn()
@@ -146,12 +164,13 @@ func (r *lockedJob) watch() (exit job.Exit, left bool) {
 			// then kills the shepherd too, and only a node would free the lock. So without a node, we
 			// stay until a further signal comes.
 			switch {
+			case r.saving: // this process must wait for the lock again
 			case said:
 				leaveAt = time.After(0)
 			case watched:
 				leaveAt = time.After(r.stayTime())
 			}
-			if !said {
+			if !said && !r.saving {
 				r.reportRest(exit)
 			}
 			said = true

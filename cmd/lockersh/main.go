@@ -38,6 +38,7 @@ const (
 	exitSuspended   = 79
 	exitReplaced    = 80
 	exitCancelled   = 81
+	exitGaveWay     = 82
 	exitInternal    = 70
 )
 

@@ -78,6 +78,10 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 		}
 		if h.Ending != nil {
 			say("  %s", ending(h.Hold))
+		} else if h.PreemptIn > 0 {
+			say("  it gives way to a priority above %d, but may first work for another %s", h.Priority, Duration(h.PreemptIn))
+		} else if h.Preemptible {
+			say("  it gives way to a priority above %d, if that makes enough room", h.Priority)
 		}
 	}
 	if why.Holds == 0 {
@@ -121,6 +125,10 @@ func ending(h api.Hold) string {
 	e := h.Ending
 	reason := Name(e.Cause) + " by " + Name(e.By)
 	switch {
+	case e.Cause == "preempted":
+		reason = "it gives way to " + Name(e.By) + ", which has a higher priority"
+	case e.Cause == "drained":
+		reason = "it gives way, because " + Name(e.By) + " has drained its host"
 	case e.Cause == "limit":
 		reason = "its time limit has passed"
 	case e.Cause == "unreserved" && e.By == "" && h.Under != 0:

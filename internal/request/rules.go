@@ -22,7 +22,8 @@ const (
 	MaxTake     = 4096 // slots, in all locks together
 	MaxNotice   = 3_600_000
 	MaxFailover = 7 * 24 * 3_600_000
-	MinLease    = 2000 // leaves time for an election between two renewals; also the shortest failover time
+	MaxSpan     = 3650 * 24 * 3_600_000 // of PreemptAfter and Seniority
+	MinLease    = 2000                  // leaves time for an election between two renewals; also the shortest failover time
 )
 
 // Amount is the part of one pool that a request takes.
@@ -46,6 +47,9 @@ type Terms struct {
 	Guests           bool // the hold gets a ticket, but is not a reservation
 
 	Once, Notice, Lease, Failover uint64
+
+	PreemptAfter, Seniority uint64
+	Movable                 bool
 }
 
 // Check returns an error of one line if no cluster would accept the request.
@@ -81,6 +85,8 @@ func (t Terms) checkLimits() error {
 		return fmt.Errorf("a notice of %d ms is too long; at most %d are allowed", t.Notice, MaxNotice)
 	case t.Failover > MaxFailover:
 		return fmt.Errorf("a failover time of %d ms is out of range: use at most a week", t.Failover)
+	case max(t.PreemptAfter, t.Seniority) > MaxSpan:
+		return errors.New("a least time to work or a seniority can be at most ten years")
 	case t.Inside > MaxInside:
 		return fmt.Errorf("%d inherited holds are named; at most %d are allowed", t.Inside, MaxInside)
 	case t.taken() > MaxTake:
@@ -124,6 +130,10 @@ func (t Terms) conflict() string {
 		return "a request to replace a job must also drop older waiters, and needs a notice"
 	case t.Replace && (!whole || !t.All && t.Locks > 1 || t.Once != 0):
 		return "a request to replace a job must take all its locks in exclusive mode, and cannot run once"
+	case (t.PreemptAfter != 0 || t.Movable) && t.Notice == 0:
+		return "a request that gives way needs a notice"
+	case (t.PreemptAfter != 0 || t.Movable) && (t.Once != 0 || t.Guest || t.Reserve && !t.Guests):
+		return "a request that gives way cannot run once, be a reservation or run under another hold"
 	case t.Guests && (t.Guest && t.Take == 0 && !named || t.Notice == 0):
 		return "a request that admits guests needs a notice, and cannot be a guest itself unless it takes a part"
 	case (t.Reserve && !t.Guests || t.Guest) && (t.Replace || t.Once != 0 || t.Shared):

@@ -87,6 +87,58 @@ func (p *webPort) reclaim(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// vacate answers POST /v1/vacate.
+func (p *webPort) vacate(w http.ResponseWriter, r *http.Request) {
+	var req api.PauseRequest
+	who, ok := p.readAdminRequest(w, r, &req)
+	if !ok {
+		return
+	}
+	ctx, cancel := context.WithTimeoutCause(r.Context(), httpWait, fmt.Errorf("no answer within %v", httpWait))
+	defer cancel()
+	c, err := p.readPause(ctx, req)
+	if err == nil && c.Scope != fsm.ScopeHost {
+		err = errors.New(`"scope" must be "host"`)
+	}
+	if err != nil {
+		fail(w, http.StatusBadRequest, err)
+		return
+	}
+	c.By = orderedBy(who)
+	holds, err := p.vacateHost(ctx, c)
+	p.log.Info("vacate", "name", transport.Excerpt(c.Name), "who", who.String(), "from", who.From, "error", err)
+	if err != nil {
+		failAdmin(w, err)
+		return
+	}
+	p.note(who, fsm.Note{Action: "vacate", Host: c.Name})
+	answer(w, http.StatusOK, holds)
+}
+
+// vacateHost asks the holds under a drain to give way, and describes them.
+func (p *webPort) vacateHost(ctx context.Context, drain fsm.Pause) (api.Locks, error) {
+	res, err := p.node.Submit(ctx, fsm.Vacate{Host: drain.Name, By: drain.By})
+	switch {
+	case err != nil:
+		return api.Locks{}, err
+	case res.Code == fsm.Refused:
+		return api.Locks{}, Refusal(res.Reason)
+	case res.Code == fsm.NotHeld:
+		return api.Locks{}, noSuchPause(drain)
+	}
+	t, err := p.node.Table(ctx, false)
+	if err != nil {
+		return api.Locks{}, err
+	}
+	under, v := api.Locks{Holds: []api.Hold{}, Waiters: []api.Waiter{}}, view.Of(t)
+	for i, h := range t.Holds {
+		if t.Sites.Covering(fsm.Pauses{{Pause: drain}}, nil, h.Process.Origin()) != nil {
+			under.Holds = append(under.Holds, v.Hold(i))
+		}
+	}
+	return under, nil
+}
+
 func noSuchPause(c fsm.Pause) error {
 	return Refusal(fmt.Sprintf("there is no pause of the %v %q: lockctl pauses lists them", c.Scope, transport.Excerpt(c.Name)))
 }

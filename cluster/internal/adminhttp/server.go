@@ -148,6 +148,7 @@ func (p *webPort) routes() http.Handler {
 	m.HandleFunc("POST /v1/pause", p.pause)
 	m.HandleFunc("POST /v1/resume", p.pause)
 	m.HandleFunc("POST /v1/reclaim", p.reclaim)
+	m.HandleFunc("POST /v1/vacate", p.vacate)
 	m.HandleFunc("GET /v1/orders", p.orders)
 	m.HandleFunc("POST /v1/orders", p.openOrder)
 	m.HandleFunc("POST /v1/orders/thaw", p.thawOrders)

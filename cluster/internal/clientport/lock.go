@@ -473,6 +473,7 @@ func acquireCommand(q *transport.Request) fsm.Acquire {
 		Autounlock: q.Autounlock,
 		Returned:   q.Returned,
 		Guests:     q.Guests,
+		Yield:      fsm.Yield{PreemptAfter: millis(q.PreemptAfter), Movable: q.Movable, Seniority: millis(q.Seniority)},
 		Extras: fsm.Extras{
 			Priority: q.Priority, Record: q.Record, Once: millis(q.Once), Retry: q.Retry, NoDeadlock: q.NoDeadlock,
 			Notice: millis(q.Notice), Failover: millis(q.Failover), Command: q.Command,

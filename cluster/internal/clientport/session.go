@@ -469,6 +469,10 @@ func causeWord(c fsm.Cause) string {
 		return "undelivered"
 	case fsm.CauseReplaced:
 		return "replaced"
+	case fsm.CausePreempted:
+		return "preempted"
+	case fsm.CauseDrained:
+		return "drained"
 	case fsm.CauseUnreserved:
 		return "unreserved"
 	case fsm.CauseResumed:

@@ -79,6 +79,8 @@ func (r *Record) Failed() bool {
 	switch r.Cause {
 	case fsm.CauseBroken, fsm.CauseLimit, fsm.CauseLease, fsm.CauseFailover:
 		return r.Kind == Hold && !r.Reserved // a time limit is an ordinary end of a reservation
+	case fsm.CausePreempted, fsm.CauseDrained:
+		return false
 	}
 	return status != 0
 }

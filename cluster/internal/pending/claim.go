@@ -22,6 +22,7 @@ type Claim struct {
 	fence       fsm.Fence     // the hold's fence, or 0 if this node has seen no grant
 	renewed     bool          // the latest request is a Renew, so withdrawing it would not end the hold
 	noticed     bool          // the client has been told that its hold is ending
+	givesWay    bool          // the client has been asked to give way
 	called      fsm.Millis    // the time of the latest EventRollCall
 	ended       bool          // the client gets no more events
 	cancelled   bool          // the client has gone or given up, so the request is undone
@@ -269,8 +270,12 @@ func (p *Requests) applyEvent(c *Claim, e fsm.Event) bool {
 		return tell
 	case fsm.EventEnding:
 		// If the grant was missed, Reconcile delivers it, and then this event.
-		tell := c.fence != 0 && !c.noticed
-		c.noticed = c.noticed || tell
+		told := &c.noticed
+		if e.Cause.GivesWay() {
+			told = &c.givesWay
+		}
+		tell := c.fence != 0 && !c.noticed && !*told
+		*told = *told || tell
 		return tell
 	case fsm.EventReleased, fsm.EventWithdrawn, fsm.EventSuperseded, fsm.EventSuspended:
 		p.endClaim(c)

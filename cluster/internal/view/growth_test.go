@@ -37,6 +37,9 @@ func pauseOf(scope fsm.Scope, name string) func(*crowd) {
 	return func(c *crowd) {
 		c.do(fsm.Pause{Scope: scope, Name: name, By: "root"})
 		c.do(fsm.Reclaim{Scope: scope, Name: name})
+		if scope == fsm.ScopeHost {
+			c.do(fsm.Vacate{Host: name, By: "root"})
+		}
 		c.do(fsm.Unpause{Scope: scope, Name: name})
 	}
 }
@@ -88,7 +91,7 @@ var works = []work{
 	{"NodesAway NodesBack NodeReturned", "crowd", flat, func(c *crowd) { c.reconnect(); c.fromNode(fsm.NodeReturned{}) }},
 	{"NodeGone NodeJoin", "crowd", flat, func(c *crowd) { c.do(fsm.NodeGone{Node: c.node}); c.do(fsm.NodeJoin{Name: "new", Nonce: [16]byte{2}}) }},
 	{"Forget", "crowd", flat, func(c *crowd) { c.do(fsm.Forget{Origins: []fsm.Origin{mine.Origin()}, Fence: c.part}) }},
-	{"Pause Reclaim Unpause a host", "crowd", flat, pauseOf(fsm.ScopeHost, "mine")},
+	{"Pause Reclaim Vacate Unpause a host", "crowd", flat, pauseOf(fsm.ScopeHost, "mine")},
 	{"Pause a lock", "crowd", flat, pauseOf(fsm.ScopeLock, "licence")},
 	{"SetSlots", "crowd", flat, func(c *crowd) { c.do(fsm.SetSlots{Lock: "licence", Count: 3}) }},
 	{"FindDeadlocks", "crowd", flat, func(c *crowd) { c.DeadlocksChanged(); c.do(fsm.FindDeadlocks{}) }},

@@ -88,6 +88,10 @@ func (v *View) Hold(i int) api.Hold {
 	d.Slots, d.Used, d.Numbers = pool.Count, pool.Used, detail.Numbers
 	d.Takes = detail.Takes
 	d.Stranded = h.Stranded()
+	d.Preemptible, d.Priority, d.Movable = detail.PreemptAfter != 0, detail.Priority, detail.Movable
+	if d.Preemptible && !detail.Ripe {
+		d.PreemptIn = max(1, int64(detail.PreemptAfter)-int64(now-h.Granted))
+	}
 	if d.Stranded {
 		d.KeptBy = transport.ToUTF8(strings.TrimPrefix(detail.Outside, explain.WithCommand))
 	} else if d.KeptBy == "" {
@@ -129,7 +133,7 @@ func (v *View) Waiter(i int) api.Waiter {
 	}
 	terms := w.Request.Wants()
 	return api.Waiter{
-		Take: terms.Take, Takes: Takes(w.Request.Amounts), Newest: terms.Newest, Reason: transport.ToUTF8(terms.Reason),
+		Displaces: w.Displaces, Take: terms.Take, Takes: Takes(w.Request.Amounts), Newest: terms.Newest, Reason: transport.ToUTF8(terms.Reason),
 		Locks: transport.ListToUTF8(w.Request.Locks), Owner: transport.ToUTF8(w.Request.Owner), Ticket: uint64(w.Ticket),
 		Place: v.places[i], Away: v.table.Away[w.Ticket], Priority: w.Request.Priority, Deadlocked: v.cycles[w.Ticket] != nil,
 		Mode: w.Request.ShownMode().String(), Choice: choice,

@@ -1,0 +1,254 @@
+package fsm
+
+import (
+	"cmp"
+	"math"
+	"slices"
+)
+
+// urgency orders the waiters that may displace holders: by priority alone, and then by ticket. It is also
+// the rank of a waiter with Displaces, and lies before all other ranks.
+func (w *Wait) urgency() rank {
+	return rank{math.MinInt64/2 - int64(w.Request.Priority), w.Ticket}
+}
+
+// byUrgency returns the line's index by urgency. It is built at the first use, since most lines need none.
+func (q *line) byUrgency() *rankTree {
+	if q.urgent == nil {
+		q.urgent = new(rankTree)
+		for s := q.head; s != nil; s = s.next {
+			q.urgent.count(s.claim.wait.urgency(), s, 1)
+		}
+	}
+	return q.urgent
+}
+
+// press makes displace examine a lock whose holders or waiters have changed.
+func (m *Machine) press(l *lock) {
+	if m.preemptible > 0 && l.queue.head != nil && !l.pressed {
+		l.pressed, m.pressed = true, append(m.pressed, l)
+	}
+}
+
+func (m *Machine) pressAll(c *claim) {
+	for _, s := range c.seats() {
+		m.press(s.lock)
+	}
+}
+
+// displace makes holders give way to urgent waiters, the most urgent first. It runs after each command.
+func (m *Machine) displace() {
+	for len(m.pressed) > 0 {
+		c, victims := m.nextDisplacement(m.pressed)
+		if c == nil {
+			break
+		}
+		for _, v := range victims {
+			m.giveNotice(v, CausePreempted, c.wait.Request.Owner)
+		}
+		m.promote(c)
+		m.grantWaiters()
+		m.grantParts()
+	}
+	m.forgetPressed()
+}
+
+func (m *Machine) forgetPressed() {
+	for _, l := range m.pressed {
+		l.pressed = false
+	}
+	m.pressed = nil
+}
+
+// nextDisplacement returns the most urgent waiter of the locks for which something is to be done, or nil,
+// and the holders that must give way to it.
+func (m *Machine) nextDisplacement(locks []*lock) (best *claim, victims []*claim) {
+	for _, l := range locks {
+		if m.preemptible == 0 || l.queue.head == nil {
+			continue
+		}
+		for _, c := range m.pretenders(l) {
+			if best != nil && !c.wait.urgency().before(best.wait.urgency()) {
+				continue
+			}
+			if list, ok := m.victimsFor(c); ok && (len(list) > 0 || !c.wait.Displaces) {
+				best, victims = c, list
+			}
+		}
+	}
+	return best, victims
+}
+
+// promote puts a waiter before all waiters that displace nobody. Otherwise the room that is made for it
+// could go to an older waiter, or back to the job that has given way.
+func (m *Machine) promote(c *claim) {
+	w := *c.wait
+	w.Displaces = true
+	for i := range c.seats() {
+		s := &c.seats()[i]
+		s.lock.queue.leave(s)
+		s.lock.countTerms(s, -1)
+	}
+	m.replaceWait(c, &w)
+	for i := range c.seats() {
+		s := &c.seats()[i]
+		s.lock.queue.join(s)
+		s.lock.countTerms(s, 1)
+	}
+	m.markAllDirty(c)
+}
+
+// forecast sums up the claims that will have a lock once the leaving holders are gone.
+type forecast struct {
+	modes [Slots + 1]int
+	load
+}
+
+func (f *forecast) count(s Share, n int) {
+	f.modes[s.Mode] += n
+	f.used = uint32(int(f.used) + n*int(s.Take))
+	f.counts.count(s.Count, n)
+}
+
+func (f *forecast) admits(d demand) bool {
+	all := f.modes[Exclusive] + f.modes[Shared] + f.modes[Slots]
+	return all == 0 || all == f.modes[d.mode] && (d.mode == Shared || d.mode == Slots && d.fits(f.used, f.counts.smallest()))
+}
+
+// foresee adds up the holders of l that stay, and then the waiters with Displaces, by urgency, as long as
+// they fit. It stops at the waiter until, or at the first waiter that has no room secured, and returns that one.
+func (m *Machine) foresee(l *lock, until *claim) (*forecast, *claim) {
+	f := new(forecast)
+	for s := l.holders.head; s != nil; s = s.next {
+		if h := s.claim.hold; h.Under() == 0 && !h.leaving() {
+			f.count(s.share(), 1)
+		}
+	}
+	index := l.queue.byUrgency()
+	for s := index.first(); s != nil; s = index.after(s.claim.wait.urgency()) {
+		if w := s.claim.wait; s.claim == until || !w.Displaces || !f.admits(m.demand(&w.Request, l.name)) {
+			return f, s.claim
+		}
+		f.count(s.share(), 1)
+	}
+	return f, nil
+}
+
+// pretenders returns the waiters that may displace holders after a change of l. One is the most urgent waiter
+// that has no room secured. The others have Displaces, and may need more room in another of their locks.
+func (m *Machine) pretenders(l *lock) (list []*claim) {
+	for s := l.queue.head; s != nil && s.claim.wait.Displaces; s = s.next {
+		if s.claim.several != nil {
+			list = append(list, s.claim)
+		}
+	}
+	c := l.queue.byUrgency().first().claim
+	if c.wait.Displaces {
+		_, c = m.foresee(l, nil)
+	}
+	if c != nil {
+		list = append(list, c)
+	}
+	return list
+}
+
+// outranks reports whether a preemptible holder of l has a lower priority than the request.
+func (a *Acquire) outranks(l *lock) bool {
+	return l.ripe.n > 0 && l.ripe.smallest() < level(a.Priority)
+}
+
+// byDispensability orders holds by priority, the lowest first, and then the newest first.
+func byDispensability(a, b *claim) int {
+	return cmp.Or(cmp.Compare(a.hold.Detail.Priority, b.hold.Detail.Priority), cmp.Compare(b.hold.Fence, a.hold.Fence))
+}
+
+// opening is a lock that has room for a waiter if some holders give way.
+type opening struct {
+	lock    string
+	demand  demand
+	stayers *forecast // without victims
+	victims []*claim  // by dispensability
+	needed  []*claim  // those that must go for this lock alone; set only for a choice of locks
+}
+
+// victimsFor returns the holders that must give way to a waiter. ok is false if the waiter outranks no
+// holder, or would lack room even so.
+func (m *Machine) victimsFor(c *claim) (victims []*claim, ok bool) {
+	a := &c.wait.Request
+	if !slices.ContainsFunc(c.seats(), func(s seat) bool { return a.outranks(s.lock) }) {
+		return nil, false
+	}
+	var openings []*opening
+	for _, s := range c.seats() {
+		if o := m.openingFor(c, s.lock); o != nil {
+			openings = append(openings, o)
+		}
+	}
+	if len(openings) < a.names() || !slices.ContainsFunc(openings, func(o *opening) bool { return a.outranks(m.locks[o.lock]) }) {
+		return nil, false
+	}
+	if len(openings) > a.names() {
+		for _, o := range openings {
+			alone := m.openingFor(c, m.locks[o.lock])
+			o.needed = spare([]*opening{alone}, alone.victims)
+		}
+		slices.SortStableFunc(openings, byCost)
+		openings = openings[:a.names()]
+	}
+	for _, o := range openings {
+		victims = append(victims, o.victims...)
+	}
+	slices.SortFunc(victims, byDispensability)
+	return spare(openings, slices.Compact(victims)), true
+}
+
+// openingFor returns l without all the holders that the waiter may displace, or nil if that is of no use.
+func (m *Machine) openingFor(c *claim, l *lock) *opening {
+	stayers, next := m.foresee(l, c)
+	if next != c || m.paused(l.name) {
+		return nil
+	}
+	a := &c.wait.Request
+	o := &opening{lock: l.name, demand: m.demand(a, l.name), stayers: stayers}
+	for s := l.holders.head; s != nil; s = s.next {
+		// A request that runs inside the hold would end itself.
+		if h := s.claim.hold; h.preemptible() && !h.leaving() && h.Detail.Priority < a.Priority && !slices.Contains(a.Inside, Outer{h.Fence, h.ID}) {
+			o.victims = append(o.victims, s.claim)
+			stayers.count(s.share(), -1)
+		}
+	}
+	if !stayers.admits(o.demand) {
+		return nil
+	}
+	slices.SortFunc(o.victims, byDispensability)
+	return o
+}
+
+// byCost orders openings by their least dispensable victim. Those without a victim come first.
+func byCost(a, b *opening) int {
+	if len(a.needed) == 0 || len(b.needed) == 0 {
+		return cmp.Compare(len(a.needed), len(b.needed))
+	}
+	return byDispensability(a.needed[len(a.needed)-1], b.needed[len(b.needed)-1])
+}
+
+// spare lets each victim stay that leaves room in all openings, beginning with the least dispensable one.
+// It returns the others.
+func spare(openings []*opening, victims []*claim) (needed []*claim) {
+	for _, v := range slices.Backward(victims) {
+		count := func(n int) {
+			for _, o := range openings {
+				if _, found := slices.BinarySearchFunc(o.victims, v, byDispensability); found {
+					o.stayers.count(v.shareOf(o.lock), n)
+				}
+			}
+		}
+		count(1)
+		if slices.ContainsFunc(openings, func(o *opening) bool { return !o.stayers.admits(o.demand) }) {
+			count(-1)
+			needed = append(needed, v)
+		}
+	}
+	slices.Reverse(needed)
+	return needed
+}
