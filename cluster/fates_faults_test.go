@@ -33,6 +33,8 @@ var fateFaults = []fateFault{
 	{"reboot", (*fates).reboot},
 	{"power-switch", (*fates).powerSwitch},
 	{"operator", (*fates).operator},
+	{"preemption", (*fates).preempt},
+	{"vacate", (*fates).vacate},
 	{"storm", (*fates).storm},
 }
 

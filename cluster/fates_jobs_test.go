@@ -20,6 +20,9 @@ type holderKind struct {
 	library bool        // it uses client.Client, and not lockersh
 	take    uint32      // slots
 	guest   *holderKind // of the jobs that it starts with its ticket
+
+	priority int32
+	minRun   time.Duration // not 0 if it is preemptible
 }
 
 const fateSlots = 2
@@ -134,6 +137,7 @@ func (j *fateJob) lockershOptions(p *fateProcess) client.Options {
 	o.Autounlock, o.HoldLimit, o.Notice, o.Record = true, client.NoLimit, 20*time.Second, j.parent == nil
 	o.Lease, o.Failover, o.Guests, o.Take = j.times.Lease, j.times.Failover, j.guest != nil, j.take
 	o.Hooks.Renewed = func(until time.Duration) { j.extend(until - j.times.Term()) }
+	o.Priority, o.PreemptAfter = j.priority, j.minRun
 	o.Hooks.Pinned = j.reportPin
 	return o
 }
@@ -199,13 +203,13 @@ func (j *fateJob) work(lost <-chan error) {
 			j.wrapper.awaitTurn()
 			f.locked(func() { f.judgeLoss(j, cause) })
 			if !j.library {
-				time.Sleep(time.Duration(j.rng.IntN(3000)) * time.Millisecond)
+				time.Sleep(j.endingTime(cause))
 			}
 			left = 0
 		case <-time.After(time.Second):
 			j.holder.awaitTurn()
 			f.locked(func() {
-				if j.works() && j.holderKind != residentJob {
+				if j.works() && j.holderKind != residentJob && j.minRun == 0 {
 					left--
 				}
 			})

@@ -14,6 +14,8 @@ type excuses struct {
 	leases    bool        // all leases may run out
 	broken    *fateJob
 	switchOff *fateHost
+	urgent    bool // preemptible jobs may give way
+	vacated   *fateHost
 
 	// A request that begins near the end of an outage cannot know of that outage. It leaves holders
 	// only a few seconds. So a fault that keeps them away for longer lets some hosts start no jobs.
@@ -51,7 +53,7 @@ func (j *fateJob) excludes(other *fateJob) bool {
 // judgeLoss checks that somebody has asked for the end of a job, or that the job has agreed to it.
 func (f *fates) judgeLoss(j *fateJob, cause error) {
 	f.noteLocked(j.lock, "%s has lost its lock: %v", j, cause)
-	if j.alive() && !f.mayLose(j) && (j.parent == nil || !j.parent.ended && !f.mayLose(j.parent)) {
+	if j.alive() && !f.mayLose(j) && !f.givesWay(j, cause) && (j.parent == nil || !j.parent.ended && !f.mayLose(j.parent)) {
 		f.failLocked(j.lock, "KILLED: %s has lost its lock without need: %v", j, cause)
 	}
 }

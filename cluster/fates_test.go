@@ -25,6 +25,7 @@ import (
 //	fates_jobs_test.go    the kinds of holders
 //	fates_faults_test.go  the faults, each with the losses that it excuses
 //	fates_ties_test.go    the ties and children of programs, and the fault that kills a program
+//	fates_yield_test.go   jobs that give way, and the faults that ask them to
 //	fates_judge_test.go   the checks: no two jobs, no job killed without an excuse, no stuck lock
 
 const (
