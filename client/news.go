@@ -15,7 +15,7 @@ type news struct {
 }
 
 // Obstacles returns the holds of which the server has told a waiting [Locker.Lock], without sending a
-// request. For each lock, that is one hold that may never end, because its host is silent or unwatched.
+// request. For each lock, that is one hold whose host is silent, or that may never end because it is unwatched.
 // If Options.Request is set, the list begins with the holds that Options.PID has of the locks. It has at most
 // [transport.MaxNews] entries, each for one lock, and may be 15 s old.
 //

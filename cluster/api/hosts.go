@@ -19,6 +19,7 @@ type Host struct {
 	Unwatched   int    `json:"unwatched_holds,omitempty"`
 	SelfFreeing int    `json:"self_freeing_holds,omitempty"` // those with a lease, or with a failover time and no pin
 	Overdue     int    `json:"overdue_holds,omitempty"`
+	Left        int64  `json:"left_ms,omitempty"` // of a silent host: the time until all its self-freeing holds come free
 	Waiters     int    `json:"waiters"`
 	Note        string `json:"note,omitempty"` // why a silent host is not switched off
 }
@@ -27,6 +28,7 @@ type Host struct {
 type Doubt struct {
 	State string `json:"state"`                   // of its host: silent or unwatched
 	Heard int64  `json:"heard_unix_ms,omitempty"` // the last contact with a silent host
+	Left  int64  `json:"left_ms,omitempty"`       // the time until the hold comes free, if its holder stays silent; absent if silence does not end it
 }
 
 // ForgetRequest is the body of POST /v1/forget. The answer is a Locks with the holds and waiters that

@@ -31,8 +31,9 @@ const breaksAtOnce = 64
 // with more time left than that.
 const noticeLook = 2 * time.Second
 
-// guestPatience is the time after which a break says that it waits for a guest without a time limit.
-const guestPatience = 15 * time.Second
+// breakPatience is the time after which a break says that it waits for a job. On a terminal, or for
+// a silent host, it says so at its first look.
+const breakPatience = 15 * time.Second
 
 // breaker has the arguments of lockctl break.
 type breaker struct {
@@ -190,9 +191,13 @@ func (b *breaker) watchNotices(ctx context.Context) (stop func() []string) {
 	notices := make(map[uint64]notice)
 	hasTime := func(_ uint64, n notice) bool { return time.Now().Before(n.end) }
 	ctx, cancel := context.WithCancel(ctx)
+	patience := breakPatience
+	if columns.TerminalWidth(b.errs) > 0 {
+		patience = 0
+	}
 	var watching sync.WaitGroup
 	watching.Go(func() {
-		began, told := time.Now(), false
+		began, told := time.Now(), make(map[uint64]bool) // by fence: whether the host was silent
 		for {
 			select {
 			case <-ctx.Done():
@@ -206,12 +211,16 @@ func (b *breaker) watchNotices(ctx context.Context) (stop func() []string) {
 			}
 			maps.DeleteFunc(notices, hasTime)
 			for _, h := range holds {
-				switch {
-				case h.Ending == nil || h.Reserved:
-				case h.Ending.Awaits == api.AwaitsCommand && !told && asked.Sub(began) > guestPatience:
-					fmt.Fprintf(b.errs, "lockctl: waiting for the guest %s to end; if its host is dead, use %s\n", names([]string{h.Owner}), explain.BreakNowCommand(h))
-					told = true
-				case h.Ending.Awaits == "":
+				if h.Ending == nil {
+					continue
+				}
+				silent := explain.Silent(h)
+				wasSilent, known := told[h.Fence]
+				if known && silent && !wasSilent || !known && len(told) < maxAdvice && (silent || asked.Sub(began) > patience) {
+					told[h.Fence] = silent
+					fmt.Fprintf(b.errs, "lockctl: %s%s\n", waitingFor(h), nowHint(h))
+				}
+				if !h.Reserved && h.Ending.Awaits == "" {
 					notices[h.Fence] = notice{h.Owner, asked.Add(time.Duration(h.Ending.Left) * time.Millisecond)}
 				}
 			}
@@ -227,6 +236,13 @@ func (b *breaker) watchNotices(ctx context.Context) (stop func() []string) {
 		slices.Sort(owners)
 		return slices.Compact(owners)
 	}
+}
+
+func nowHint(h api.Hold) string {
+	if !explain.Silent(h) || explain.Stuck(h) {
+		return ""
+	}
+	return "; if the host is certainly down, use --now"
 }
 
 func (b *breaker) request(r api.BreakRequest) question[api.BreakAnswer] {

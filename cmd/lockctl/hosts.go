@@ -47,12 +47,16 @@ func (p *program) printHosts(list []api.Host) {
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%d\n", plain(h.Name), orDash(h.Boot), plain(h.State), contact, h.Holds, h.Waiters)
 		if h.Holds > 0 && (h.State == api.HostSilent || h.State == api.HostUnwatched) {
-			state := strings.TrimSuffix(plain(h.State+"; "+h.Note), "; ")
-			advice = append(advice, fmt.Sprintf("%s is %s; %s", plain(h.Name), state, explain.HostAdvice(h)))
+			advice = append(advice, explain.HostWait(h))
 		}
 	}
 	w.Flush()
 	p.printAdvice(advice)
+}
+
+// waitingFor says what a command that has ended a hold waits for.
+func waitingFor(h api.Hold) string {
+	return "waiting for " + names(h.Locks) + ": " + explain.Wait(h)
 }
 
 // printDoubts says what to do about the holds that may have outlived their jobs.
@@ -128,14 +132,15 @@ func (p *program) forget(req api.ForgetRequest) question[api.Locks] {
 		if err != nil || req.DryRun {
 			return t, err
 		}
+		var last api.Hold
 		var longest int64
 		for _, h := range t.Holds {
-			if h.Ending != nil {
-				longest = max(longest, h.Ending.Left)
+			if h.Ending != nil && h.Ending.Left > longest {
+				last, longest = h, h.Ending.Left
 			}
 		}
 		if longest > 0 {
-			fmt.Fprintf(p.errs, "lockctl: waiting up to %s, until the jobs with --failover must have paused; if %s is certainly down, use --now\n", duration(longest), plain(req.Host))
+			fmt.Fprintf(p.errs, "lockctl: %s; if %s is certainly down, use --now\n", waitingFor(last), plain(req.Host))
 		}
 		err = c.AwaitForgotten(ctx, t)
 		if err != nil {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -151,26 +152,7 @@ func reasonCell(reason string) string {
 }
 
 func holdMode(h api.Hold) string {
-	mode := explain.Mode(h)
-	if h.Doubt != nil {
-		mode += ", " + h.Doubt.State
-	}
-	if h.Pinned {
-		mode += ", pinned"
-	}
-	if h.Vouched {
-		mode += ", vouched"
-	}
-	if h.Ending != nil {
-		mode += ", ending"
-	}
-	if h.Suspended != nil {
-		mode += ", suspended"
-		if h.Suspended.Ending {
-			mode += " (job ending)"
-		}
-	}
-	return plain(mode)
+	return strings.Join(append([]string{explain.Mode(h)}, explain.Words(h)...), ", ")
 }
 
 func printWaiter(w io.Writer, v api.Waiter) {

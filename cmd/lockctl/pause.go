@@ -97,20 +97,20 @@ func (p *program) addPauseAction(host bool, c *cobra.Command) *cobra.Command {
 }
 
 func pauseRequest(arg string, host bool) (api.PauseRequest, error) {
-	prefix, isPrefix := strings.CutSuffix(arg, "*")
+	name := parsePattern(arg)
 	switch {
 	case arg == "":
 		return api.PauseRequest{}, errors.New("the name is empty")
-	case host && isPrefix:
+	case host && name.isPrefix:
 		return api.PauseRequest{}, errors.New("the name of a node cannot end in *: give one node or host")
-	case strings.Contains(prefix, "*"):
-		return api.PauseRequest{}, errors.New("* can only stand at the end: give the part before it as a prefix")
+	case name.hasInnerStar():
+		return api.PauseRequest{}, errors.New(innerStar)
 	case host:
-		return api.PauseRequest{Scope: api.ScopeHost, Name: transport.ToUTF8(arg)}, nil
-	case isPrefix:
-		return api.PauseRequest{Scope: api.ScopePrefix, Name: transport.ToUTF8(prefix)}, nil
+		return api.PauseRequest{Scope: api.ScopeHost, Name: name.text}, nil
+	case name.isPrefix:
+		return api.PauseRequest{Scope: api.ScopePrefix, Name: name.text}, nil
 	}
-	return api.PauseRequest{Scope: api.ScopeLock, Name: transport.ToUTF8(arg)}, nil
+	return api.PauseRequest{Scope: api.ScopeLock, Name: name.text}, nil
 }
 
 // checkLive returns an error unless a live node has this name, or runs on a host of this name.

@@ -28,6 +28,17 @@ func whyOf(lock, user string) question[api.Why] {
 	return func(c *admin.Client, ctx context.Context) (api.Why, error) { return c.Why(ctx, lock, user) }
 }
 
+// knownOr fails with a complaint, unless that is empty or the cluster knows the lock.
+func knownOr(complaint string, q question[api.Why]) question[api.Why] {
+	return func(c *admin.Client, ctx context.Context) (api.Why, error) {
+		why, err := q(c, ctx)
+		if err == nil && complaint != "" && why.Holds+why.Queue+len(why.Runs) == 0 && why.Slots == 0 {
+			err = errors.New(complaint)
+		}
+		return why, err
+	}
+}
+
 func (p *program) whyCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "why LOCK",
@@ -36,7 +47,7 @@ func (p *program) whyCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p.findAdminSocket(cmd, sameNode) // only administrators see the arguments of a holder's command
 			user := "_" + account.Word()     // a default owner name ends like this: see client.DefaultUser
-			_, err := show(cmd, p, whyOf(args[0], user), func(why api.Why) {
+			_, err := show(cmd, p, knownOr(noPrefix("why", args...), whyOf(args[0], user)), func(why api.Why) {
 				for _, line := range explain.Lines(why, func(owner string) bool { return isYours(owner, user) }) {
 					fmt.Fprintln(p.out, line)
 				}
@@ -84,7 +95,7 @@ func (p *program) runsCommand() *cobra.Command {
 		Args:  oneLock,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p.findAdminSocket(cmd, sameNode) // a lock rule may hide the lock, but not at the admin socket
-			_, err := show(cmd, p, whyOf(args[0], ""), p.printRuns)
+			_, err := show(cmd, p, knownOr(noPrefix("runs", args...), whyOf(args[0], "")), p.printRuns)
 			return err
 		},
 	}

@@ -66,6 +66,9 @@ func summary(why api.Why, owner string) string {
 		if why.Holds > 1 {
 			line += fmt.Sprintf(" and %d more", why.Holds-1)
 		}
+		if wait := explain.Wait(h.Hold); wait != "" && h.Doubt == nil { // watchHolders reports a doubt
+			line += "; " + wait
+		}
 	case why.Paused != nil:
 		line += " is paused (see lockctl pauses)"
 	default:

@@ -22,6 +22,7 @@ import (
 	"github.com/lockerd/lockerd/internal/batch"
 	"github.com/lockerd/lockerd/internal/product"
 	"github.com/lockerd/lockerd/internal/threads"
+	"github.com/lockerd/lockerd/internal/timespan"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -48,6 +49,7 @@ var program = getopt.Program{Name: "lockersh", Version: version}
 func init() { runtime.LockOSThread() }
 
 func main() {
+	_ = timespan.UseTZ() // like date, it takes UTC for an unknown zone
 	threads.Limit(1)
 	runtime.UnlockOSThread()
 	job.AtGate()

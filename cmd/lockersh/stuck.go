@@ -16,7 +16,7 @@ import (
 // asked. Later waiters then look less often, so that a long queue causes little load.
 const stuckEvery = 3 * time.Second
 
-// watchHolders prints one line if the wait is behind a hold that may never end. An unwatched hold is
+// watchHolders prints one line if the wait is behind a silent host, or a hold that may never end. An unwatched hold is
 // usual on hosts without a node, so it counts only if the user sees explanations of waits.
 func (s *settings) watchHolders(ctx context.Context, l *client.Locker, explains bool) {
 	for pause := stuckEvery; sleepFor(ctx, pause); {
@@ -49,7 +49,7 @@ func (s *settings) watchHolders(ctx context.Context, l *client.Locker, explains 
 // reportStuck explains why the command has not run, if a hold that may never end is in its way. It
 // ignores --quiet, because a schedule would otherwise stop for good without a word.
 func (s *settings) reportStuck(ctx context.Context, l *client.Locker) {
-	if h, _, _ := s.stuckHolder(ctx, l); h != nil {
+	if h, _, _ := s.stuckHolder(ctx, l); h != nil && explain.Stuck(*h) {
 		fmt.Fprintln(os.Stderr, "lockersh: not run:", stuckText(h))
 	}
 }
@@ -58,7 +58,7 @@ func stuckText(h *api.Hold) string {
 	return fmt.Sprintf("%s is held by %s, but %s", explain.Name(h.Lock), explain.Name(h.Owner), explain.Doubt(*h))
 }
 
-// mostStuck returns a hold that may never end, or nil. It prefers a hold whose host is silent.
+// mostStuck returns a hold that may never end, or else one whose host is silent, or nil.
 func mostStuck(holds []client.HoldInfo) (stuck *api.Hold) {
 	for _, h := range holds {
 		h.Lock, h.Owner = transport.ToUTF8(h.Lock), transport.ToUTF8(h.Owner)
@@ -68,7 +68,16 @@ func mostStuck(holds []client.HoldInfo) (stuck *api.Hold) {
 }
 
 func moreStuck(stuck *api.Hold, h api.Hold) *api.Hold {
-	if explain.Stuck(h) && (stuck == nil || explain.Silent(h)) {
+	rank := func(h api.Hold) (n int) {
+		if explain.Stuck(h) {
+			n += 2
+		}
+		if explain.Silent(h) {
+			n++
+		}
+		return n
+	}
+	if rank(h) > 0 && (stuck == nil || rank(h) > rank(*stuck)) {
 		return &h
 	}
 	return stuck

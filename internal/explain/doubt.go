@@ -10,7 +10,7 @@ import (
 
 // Stuck reports whether a hold may have outlived its job, and would then need a person to end it.
 func Stuck(h api.Hold) bool {
-	return (h.Doubt != nil || h.Stranded) && h.ReturnIn == 0 && h.Lease == 0 && (h.Failover == 0 || h.Pinned)
+	return (h.Doubt != nil || h.Stranded) && h.ReturnIn == 0 && !endsInTime(h) && h.Lease == 0 && (h.Failover == 0 || h.Pinned)
 }
 
 // Doubt says why a hold may have outlived its job, and which command helps. h.Doubt, h.ReturnIn or
@@ -26,17 +26,7 @@ func Doubt(h api.Hold) string {
 		return fmt.Sprintf("the hold is unwatched: no node on %s would report the end of its job; if the job has ended, run %s",
 			Name(h.Host), BreakCommand(h.Fence, h.Lock))
 	}
-	text := fmt.Sprintf("host %s has been silent since %s", Name(h.Host), Time(h.Doubt.Heard))
-	if !Stuck(h) && h.Under != 0 { // the lock stays with the parent, and with its other guests
-		return text + "; this hold gives way by itself"
-	}
-	if !Stuck(h) {
-		return text + "; the lock comes free by itself"
-	}
-	if h.Pinned {
-		text += ", and the hold is " + Pin(h.PinnedBy)
-	}
-	return text + "; if it is down, run " + ForgetCommand(h.Host)
+	return silentHold(h)
 }
 
 // Silent reports whether the host of a hold has stopped answering.
@@ -49,14 +39,6 @@ func stranded(h api.Hold) string {
 	}
 	return fmt.Sprintf("its job was killed, and %s may still run on %s; %s, and then run %s",
 		Name(h.KeptBy), Name(h.Host), stop, BreakCommand(h.Fence, h.Lock))
-}
-
-// HostAdvice says how the locks of a silent or unwatched host come free.
-func HostAdvice(h api.Host) string {
-	if h.SelfFreeing == h.Holds {
-		return "its locks come free by themselves"
-	}
-	return "if it is down, run " + ForgetCommand(h.Name)
 }
 
 // Pin says what pins a hold.

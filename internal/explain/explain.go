@@ -1,9 +1,8 @@
-// Package explain describes why a lock is not granted. lockersh and lockctl share it.
+// Package explain describes holds, and why a lock is not granted. lockersh, lockctl and the console share it.
 package explain
 
 import (
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
@@ -32,7 +31,7 @@ func Duration[T int64 | uint64](ms T) string {
 func Time(unixMS int64) string { return time.UnixMilli(unixMS).Format(time.DateTime) }
 
 // Lines describes the holders of a lock, its pauses, and how long a run usually takes. It also
-// gives the place in the queue of each of the user's own waiters. The function yours reports
+// gives the places of the user's own waiters, in one line. The function yours reports
 // whether an owner is the user.
 func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 	say := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
@@ -43,45 +42,11 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 	for _, h := range why.Holders {
 		say("%s is %s by %s since %s (%s ago)", lock, Held(h.Hold), Name(h.Owner), Time(h.Began), Duration(h.GrantedAgo))
 		lines = append(lines, holdDetails(h.Hold)...)
-		switch {
-		case h.Suspended != nil:
-			say("  its job is saved in %s, and waits for lockctl restart", Name(h.Suspended.Context))
-		case h.KeptBy == Heirs:
-			say("  its program no longer answers; unless it is stopped, it has ended, and the lock is kept for a child or daemon that it has started")
-		case h.Stranded && !Silent(h.Hold): // see below
-		case h.KeptBy != "" && !strings.HasPrefix(h.KeptBy, WithCommand):
-			say("  its command has ended, but the lock is kept by %s", Name(h.KeptBy))
-		case h.Command != "":
+		if h.Command != "" && runsCommand(h.Hold) {
 			say("  its command is %s", transport.Printable(h.Command))
 		}
-		if parts, ok := strings.CutPrefix(h.KeptBy, WithCommand); ok {
-			say("  its job includes %s", Name(parts))
-		}
-		switch {
-		case h.Stranded:
-		case h.Pinned:
-			say("  the hold is %s: its job has a process that cannot be paused, so the lock does not fail over", Pin(h.PinnedBy))
-		case h.Vouched:
-			say("  only its node vouches for the hold: its job is stopped, or paused because it cannot reach the cluster, as with a refused key")
-		case h.Overdue && h.Under != 0:
-			say("  the hold is overdue: its host has been silent for over %s, so it gives way to the next job that needs its place", Duration(h.Failover))
-		case h.Overdue:
-			say("  the hold is overdue: its host has been silent for over %s, so the next job can take the lock", Duration(h.Failover))
-		case h.Failover > 0:
-			say("  the lock fails over if its host is silent for %s", Duration(h.Failover))
-		}
-		if h.Doubt != nil || h.Stranded || h.ReturnIn > 0 {
-			say("  %s", Doubt(h.Hold))
-		}
-		if h.Unsure != "" {
-			say("  %s", unsure(h.Hold))
-		}
-		if h.Ending != nil {
-			say("  %s", ending(h.Hold))
-		} else if h.PreemptIn > 0 {
-			say("  it gives way to a priority above %d, but may first work for another %s", h.Priority, Duration(h.PreemptIn))
-		} else if h.Preemptible {
-			say("  it gives way to a priority above %d, if that makes enough room", h.Priority)
+		for _, s := range States(h.Hold) {
+			say("  %s", s.Text)
 		}
 	}
 	if why.Holds == 0 {
@@ -103,10 +68,8 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 	if why.Usual != nil {
 		say("a run usually takes %s", Duration(*why.Usual))
 	}
-	for _, w := range why.Waiters {
-		if yours(transport.FromUTF8(w.Owner)) {
-			say("your place is %d of %d (%s)", w.Place, why.Queue, Name(w.Owner))
-		}
+	if own := places(why, yours); own != "" {
+		say("%s", own)
 	}
 	return lines
 }

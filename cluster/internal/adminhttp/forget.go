@@ -19,7 +19,7 @@ func (p *webPort) listHosts(w http.ResponseWriter, r *http.Request) {
 	case t.Format < fsm.FormatHosts:
 		failNode(w, fsm.ErrFormat)
 	default:
-		answer(w, http.StatusOK, hosts.List(t.Hosts, t.Origins()))
+		answer(w, http.StatusOK, hosts.List(t))
 	}
 }
 

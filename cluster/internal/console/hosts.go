@@ -24,11 +24,12 @@ type hostRow struct {
 	api.Host
 	Bad     bool
 	Contact string
+	Advice  string // printable
 	Command string // printable
 	Forget  *action
 }
 
-func (p *page) host(g *hosts.Group) hostRow {
+func (p *page) host(g *hosts.Group, left hosts.Left) hostRow {
 	r := hostRow{Host: g.Describe(p.table.Hosts)}
 	switch r.State {
 	case api.HostConnected, api.HostPolled:
@@ -39,12 +40,21 @@ func (p *page) host(g *hosts.Group) hostRow {
 	if r.Bad = g.Record.State >= fsm.HostUnwatched && r.Holds > 0; r.Bad {
 		if r.SelfFreeing < r.Holds {
 			r.Command = explain.ForgetCommand(r.Name)
+		} else {
+			r.Left = left.Of(g)
+			r.Advice = explain.HostAdvice(r.Host)
 		}
 		r.Forget = p.action("Forget", fmt.Sprintf("Is %s really down? Its holds (%d) end, and other jobs get the locks. A hold with --failover lasts until its job must have paused.", explain.Name(r.Name), r.Holds),
 			"/v1/forget", api.ForgetRequest{Host: r.Name, Boot: r.Boot})
 	}
 	r.Name = transport.FromUTF8(r.Name)
 	return r
+}
+
+// hostRows returns the function that describes a host.
+func (p *page) hostRows() func(*hosts.Group) hostRow {
+	left := hosts.LeftIn(p.table)
+	return func(g *hosts.Group) hostRow { return p.host(g, left) }
 }
 
 // hostList builds the list of hosts. By default, the worst state comes first.
@@ -56,9 +66,9 @@ func hostList(_ context.Context, p *page) any {
 	var by string
 	by, p.Sorts = p.choose("sort", "state", "state", "name", "holds", "waiters")
 	if by == "state" {
-		return describe(groups, maxHosts, p.host)
+		return describe(groups, maxHosts, p.hostRows())
 	}
-	rows := describe(groups, len(groups), p.host).Rows
+	rows := describe(groups, len(groups), p.hostRows()).Rows
 	slices.SortStableFunc(rows, func(a, b hostRow) int {
 		switch by {
 		case "holds":
@@ -85,7 +95,7 @@ func (c *Console) host(ctx context.Context, p *page) any {
 			here[o] = true
 		}
 	}
-	b := hostPage{Boots: describe(groups, maxRows, p.host)}
+	b := hostPage{Boots: describe(groups, maxRows, p.hostRows())}
 	b.Holders, b.Waiters = p.sorted(
 		keep(p.table.Holds, func(h *fsm.Hold) bool { return here[h.Process.Origin()] }),
 		keep(p.table.Waits, func(w *fsm.Wait) bool { return here[w.Request.Process.Origin()] }))

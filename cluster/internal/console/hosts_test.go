@@ -16,3 +16,11 @@ func TestSilentHostIsMarkedAndHasAPage(t *testing.T) {
 	s.check("/console/hosts", "", page, "silent", "lockctl forget &#39;&lt;n7&gt;&#39;", "0ther", "!/v1/forget")
 	s.check(page, s.Token("admin"), "silent", "/v1/forget", "stuck", "!elsewhere", "!<n7>")
 }
+
+func TestPagesSayWhenTheLockOfASilentHostMoves(t *testing.T) {
+	s := serve(t)
+	s.Apply(fsm.Acquire{Owner: "ann", Locks: []string{"db"}, Process: fsm.Process{Host: "n7", PID: 1}, Extras: fsm.Extras{Failover: 330_000}})
+	s.Apply(fsm.NoteHosts{Set: []fsm.Host{{Origin: fsm.Origin{Host: "n7"}, State: fsm.HostSilent}}})
+	s.check("/console/lock?name=db", "", "host n7 has been silent for", "the lock comes free by itself in 5m")
+	s.check("/console/hosts", "", "its locks come free by themselves in 5m")
+}

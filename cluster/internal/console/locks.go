@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/view"
@@ -27,9 +26,10 @@ type party struct {
 	Command string // printable
 	For     span
 	Fence   fsm.Fence
-	Note    string   // printable
-	Labels  []string // printable
-	Program string   // as the client has named it
+	Note    string          // of a waiter; printable
+	States  []explain.State // of a hold: those that need attention
+	Labels  []string        // printable
+	Program string          // as the client has named it
 	End     *holdEnd
 	Reason  string
 	Doubt   *fsm.Host // set if the hold may have outlived its job
@@ -38,23 +38,11 @@ type party struct {
 
 func (p *page) holder(h *fsm.Hold) *party {
 	r := &party{Locks: first(h.Locks, maxNames), Owner: h.Owner, Process: h.Process, For: span(p.table.Age(h.Granted)), Fence: h.Fence}
-	switch {
-	case h.Suspended != nil:
-		r.Note = "suspended by " + transport.Excerpt(h.Suspended.By)
-	case h.Ending != nil:
-		r.Note = explain.Outcome(api.Record{Cause: h.Ending.Cause.String(), By: transport.ToUTF8(h.Ending.By)})
-	case h.Overdue(p.table.Now):
-		r.Note = "overdue"
-	case h.Pin.Pinned:
-		r.Note = explain.Pin(transport.ToUTF8(h.PinnedBy()))
-	case h.Contact == fsm.ContactWatched:
-		r.Note = "only its node vouches for it"
-	}
+	t := p.table
+	alone := fsm.Table{Now: t.Now, Clock: t.Clock, Hosts: t.Hosts, Sites: t.Sites, Holds: []*fsm.Hold{h}}
+	r.States = keep(explain.States(view.Of(alone).Hold(0)), func(s explain.State) bool { return s.Word != "" })
 	r.Reason, r.Labels, r.Program, r.End = h.Details().Reason, p.holdLabels(h), view.Program(h.Command), p.endOf(h)
 	r.Doubt = p.table.Hosts.Doubt(h)
-	if h.KeptBy() != "" {
-		r.Note = strings.TrimPrefix(r.Note+"; kept by "+transport.Printable(h.KeptBy()), "; ")
-	}
 	label, path, effect := "Break", "/v1/break", "Its process may go on running."
 	switch {
 	case h.Ending != nil:

@@ -251,7 +251,8 @@ func TestEndingHoldShowsItsCauseAndItsProcesses(t *testing.T) {
 	s.Apply(fsm.Acquire{Owner: "alice", Locks: []string{"a"}, Extras: fsm.Extras{Notice: fsm.MaxNotice}})
 	s.Apply(fsm.KeptBy{Fence: 1, Text: "<cc1> (4711)"})
 	s.Apply(fsm.Break{Locks: []string{"a"}, By: "ops"})
-	s.await("/console/lock?name=a", "", "ending: broken by ops; kept by &lt;cc1&gt; (4711)")
+	s.await("/console/lock?name=a", "", "ending (broken by ops)")
+	s.check("/console/lock?name=a", "", "kept by &lt;cc1&gt; (4711)")
 }
 
 func TestRecorderEndsWithServer(t *testing.T) {

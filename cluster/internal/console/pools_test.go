@@ -108,3 +108,11 @@ func TestIdlePoolIsListedBehindManyOtherNames(t *testing.T) {
 	}
 	s.await(pools, "", "2 of 2 free")
 }
+
+func TestTimeBeforeTheHistoryIsNoGap(t *testing.T) {
+	s := serve(t)
+	s.SkipEntries()
+	s.run(fsm.Acquire{Owner: "ci", Locks: []string{"a"}, Mode: fsm.Slots, Slots: 2}, 0, 0)
+	s.await(pools, "", "Usage in the last")
+	s.check(pools, "", "!gaps")
+}

@@ -50,11 +50,23 @@ func (c *Console) usage(ctx context.Context, p *page, locks []string, back time.
 		all := make(map[string]sum)
 		for _, name := range locks {
 			q := history.Query{Lock: []byte(name), Since: time.Now().Add(-back).UnixMilli(), Stale: stale}
-			u, err := history.Source(node.History).Usage(ctx, q, func(locks []string) bool { return c.access.Sees(who, locks) })
+			u, err := sinceItsStart(node.History).Usage(ctx, q, func(locks []string) bool { return c.access.Sees(who, locks) })
 			all[name] = sum{&u, err}
 		}
 		return all
 	})
+}
+
+// sinceItsStart lets a period begin where the history does. A cluster that was upgraded or restored has no
+// earlier records, and that is no gap in its history.
+func sinceItsStart(src history.Source) history.Source {
+	return func(ctx context.Context, q history.Query) (history.Page, error) {
+		p, err := src(ctx, q)
+		if p.Gap != nil && p.Done && p.Gap.To < p.Now {
+			p.Since, p.Gap = max(p.Since, p.Gap.To), nil
+		}
+		return p, err
+	}
 }
 
 // sums caches figures. Summing up a long history takes longer than a page may wait, so a goroutine

@@ -2,7 +2,6 @@ package health
 
 import (
 	"slices"
-	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
@@ -27,7 +26,7 @@ func (f *Facts) checkHosts(p *findings) {
 				note = "; " + h.Note
 			}
 			p.add(api.Warning, "silent-host", "start its node; "+explain.HostAdvice(h),
-				"host %s has been silent for %v (holds: %d)%s", name, max(time.Since(time.UnixMilli(h.Heard)), 0).Round(time.Second), h.Holds, note)
+				"%s (holds: %d)%s", explain.Silence(h.Name, h.Heard), h.Holds, note)
 			fallthrough
 		default:
 			blocking = append(blocking, name)

@@ -4,6 +4,7 @@ package hosts
 
 import (
 	"slices"
+	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
@@ -132,24 +133,35 @@ func (g *Group) Describe(records fsm.Hosts) api.Host {
 }
 
 // List describes all hosts.
-func List(records fsm.Hosts, tallies []fsm.Tally) []api.Host {
-	list := []api.Host{}
+func List(t fsm.Table) []api.Host { return list(t.Hosts, t.Origins(), LeftIn(t)) }
+
+func list(records fsm.Hosts, tallies []fsm.Tally, left Left) []api.Host {
+	all := []api.Host{}
 	for _, g := range Groups(records, tallies) {
-		list = append(list, g.Describe(records))
+		d := g.Describe(records)
+		d.Left = left.Of(g)
+		all = append(all, d)
 	}
-	return list
+	return all
 }
 
 // InDoubt describes the hosts that have silent or unwatched holds.
 func InDoubt(view func(func(*fsm.Machine))) []api.Host {
 	var records fsm.Hosts
 	var tallies []fsm.Tally
+	left := Left{}
 	view(func(m *fsm.Machine) {
 		if slices.ContainsFunc(m.Hosts(), func(r *fsm.Host) bool { return r.State >= fsm.HostUnwatched }) {
 			records, tallies = m.Hosts(), m.Origins()
+			now := m.NowAt(fsm.Millis(time.Now().UnixMilli()))
+			for _, u := range tallies {
+				if r := records.Find(u.Origin); r != nil && r.State == fsm.HostSilent && u.SelfFreeing == u.Holds {
+					left.add(records, m.HoldsFrom(u.Origin), now)
+				}
+			}
 		}
 	})
-	return slices.DeleteFunc(List(records, tallies), func(h api.Host) bool {
+	return slices.DeleteFunc(list(records, tallies, left), func(h api.Host) bool {
 		return h.Unwatched == 0 && (h.State != api.HostSilent || h.Holds == 0)
 	})
 }

@@ -41,7 +41,7 @@ func TestBootIsOverOnlyOnEvidence(t *testing.T) {
 		s.elect()
 		s.pass(10)
 		s.wantOver("1:true")
-		if got := hosts.List(s.m.Hosts(), s.m.Origins()); len(got) > 0 {
+		if got := hosts.Groups(s.m.Hosts(), s.m.Origins()); len(got) > 0 {
 			s.Errorf("the list of hosts shows %v", got)
 		}
 		s.boot("n", "1", computer) // the operator was wrong

@@ -109,7 +109,7 @@ func (v *View) Hold(i int) api.Hold {
 		d.ReturnIn = max(1, int64(by)-int64(now))
 	}
 	if r := v.table.Hosts.Doubt(h); r != nil {
-		d.Doubt = &api.Doubt{State: r.State.String(), Heard: int64(r.Heard)}
+		d.Doubt = &api.Doubt{State: r.State.String(), Heard: int64(r.Heard), Left: int64(h.SilenceLeft(now))}
 	}
 	if e := h.Ending; e != nil {
 		d.Ending = &api.Ending{Cause: e.Cause.String(), By: transport.ToUTF8(e.By), Left: max(0, int64(h.EndingTime())-int64(now-e.At))}

@@ -10,7 +10,7 @@ import (
 )
 
 // Concern selects holds of one lock that a waiter should know of. With a PID, these are the holds of that
-// process. Otherwise it is one hold that may never end, preferably of a silent host.
+// process. Otherwise it is one hold in doubt: see doubtedHold.
 type Concern struct {
 	Lock string `json:"lock"` // encoded by transport.ToUTF8
 	Host string `json:"host,omitempty"`
@@ -28,7 +28,7 @@ func Obstacles(m *fsm.Machine, now fsm.Millis, concerns []Concern) [][]api.Hold 
 		if c.PID != 0 {
 			holds = holdsOfProcess(m, c, name)
 		} else if doubts {
-			holds = stuckHold(m, name)
+			holds = doubtedHold(m, name)
 		}
 		if holds == nil {
 			continue
@@ -51,16 +51,18 @@ func holdsOfProcess(m *fsm.Machine, c Concern, lock string) (holds []*fsm.Hold) 
 	return holds
 }
 
-func stuckHold(m *fsm.Machine, lock string) (one []*fsm.Hold) {
+// doubtedHold prefers a hold of a silent host that may never end, then another one of a silent host, and then
+// an unwatched one that may never end.
+func doubtedHold(m *fsm.Machine, lock string) (one []*fsm.Hold) {
+	silent := false
 	for _, h := range m.Holders(lock) {
-		if h.EndsBySilence() {
-			continue
-		}
 		switch host := m.Hosts().Doubt(h); {
 		case host == nil:
-		case host.State == fsm.HostSilent:
+		case host.State == fsm.HostSilent && !h.EndsBySilence():
 			return []*fsm.Hold{h}
-		case one == nil:
+		case host.State == fsm.HostSilent && !silent:
+			one, silent = []*fsm.Hold{h}, true
+		case one == nil && !h.EndsBySilence():
 			one = []*fsm.Hold{h}
 		}
 	}

@@ -1,0 +1,56 @@
+package explain
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/api"
+)
+
+func TestWaitSaysForWhatAndUntilWhen(t *testing.T) {
+	silent := &api.Doubt{State: api.HostSilent, Heard: time.Now().Add(-time.Hour).UnixMilli(), Left: 278_000}
+	broken := &api.Ending{Cause: "broken", By: "ann", Left: 20_000}
+	for want, h := range map[string]api.Hold{
+		"by itself in 4m38s, unless its job answers":  {Doubt: silent, Failover: 300_000},
+		"by itself when a job asks for it":            {Doubt: silent, Failover: 1000, Overdue: true},
+		"by itself in 20s":                            {Doubt: silent, Pinned: true, Ending: broken},
+		"pinned; if it is down, run lockctl forget n": {Doubt: silent, Failover: 1000, Pinned: true},
+		"its job has at most 20s left":                {Ending: broken},
+	} {
+		h.Host = "n"
+		got := Wait(h)
+		if !strings.HasSuffix(got, want) || Silent(h) != strings.HasPrefix(got, "host n has been silent for 1h") {
+			t.Errorf("got %q, want the end %q", got, want)
+		}
+	}
+}
+
+func TestEachStateOfAHoldHasAWord(t *testing.T) {
+	for want, h := range map[string]api.Hold{
+		"":             {Failover: 1000, KeptBy: WithCommand + "container a"},
+		"stranded":     {Stranded: true, KeptBy: "container a"},
+		"unsure":       {Unsure: "no pidfd"},
+		"kept":         {KeptBy: Heirs},
+		"disconnected": {ReturnIn: 1},
+		"overdue":      {Overdue: true},
+		"pinned silent ending": {
+			Pinned: true, Doubt: &api.Doubt{State: api.HostSilent}, Ending: &api.Ending{},
+		},
+	} {
+		if got := strings.Join(Words(h), " "); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestOwnWaitersTakeOneLine(t *testing.T) {
+	why := api.Why{Lock: "a", Queue: 15}
+	for i := range why.Queue {
+		why.Waiters = append(why.Waiters, api.Waiter{Owner: "ann", Place: i + 1})
+	}
+	got := strings.Join(Lines(why, func(string) bool { return true }), "\n")
+	if want := "a is not held\nyour places are 1-15 of 15"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

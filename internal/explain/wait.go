@@ -1,0 +1,82 @@
+package explain
+
+import (
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/api"
+)
+
+// Wait says what a wait for the end of a hold waits for, and until when. It returns "" while the hold's job
+// simply runs.
+func Wait(h api.Hold) string {
+	switch {
+	case h.Ending != nil && !Silent(h):
+		return ending(h)
+	case h.Doubt != nil || h.Stranded || h.ReturnIn > 0:
+		return Doubt(h)
+	}
+	return ""
+}
+
+// Silence names a silent host. heard is the Unix time of its last contact, in milliseconds.
+func Silence(host string, heard int64) string {
+	return "host " + Name(host) + " has been silent for " + seconds(time.Now().UnixMilli()-heard)
+}
+
+// silentHold says when the lock of a silent host moves.
+func silentHold(h api.Hold) string {
+	text, moves := Silence(h.Host, h.Doubt.Heard), "; the lock comes free by itself"
+	if h.Under != 0 { // the lock stays with the parent, and with its other guests
+		moves = "; this hold gives way by itself"
+	}
+	switch {
+	case endsInTime(h):
+		return text + moves + within(h.Ending.Left)
+	case Stuck(h) && h.Pinned:
+		return text + ", and the hold is " + Pin(h.PinnedBy) + "; if it is down, run " + ForgetCommand(h.Host)
+	case Stuck(h):
+		return text + "; if it is down, run " + ForgetCommand(h.Host)
+	case h.Overdue:
+		return text + moves + " when a job asks for it"
+	case h.Doubt.Left == 0:
+		return text + moves
+	}
+	return text + moves + within(h.Doubt.Left) + ", unless its job answers"
+}
+
+// HostWait is like [Wait], for all holds of a silent or unwatched host.
+func HostWait(h api.Host) string {
+	text := "host " + Name(h.Name) + " is " + Name(h.State)
+	if h.State == api.HostSilent {
+		text = Silence(h.Name, h.Heard)
+	}
+	if h.Note != "" {
+		text += "; " + Name(h.Note)
+	}
+	return text + "; " + HostAdvice(h)
+}
+
+// HostAdvice says how and when the locks of a silent or unwatched host come free.
+func HostAdvice(h api.Host) string {
+	switch {
+	case h.SelfFreeing < h.Holds:
+		return "if it is down, run " + ForgetCommand(h.Name)
+	case h.Left == 0:
+		return "its locks come free by themselves"
+	}
+	return "its locks come free by themselves" + within(h.Left) + ", unless their jobs answer"
+}
+
+func endsInTime(h api.Hold) bool { return h.Ending != nil && h.Ending.Awaits == "" }
+
+// within returns "" for a time that has passed, or that an older node has not sent.
+func within(ms int64) string {
+	if ms <= 0 {
+		return ""
+	}
+	return " in " + seconds(max(ms, 1000))
+}
+
+func seconds(ms int64) string {
+	return (time.Duration(max(ms, 0)) * time.Millisecond).Round(time.Second).String()
+}
