@@ -34,9 +34,9 @@ func TestExamplesForJavaAndNode(t *testing.T) {
 	testenv.Slow(t)
 	t.Parallel()
 	page := must1(os.ReadFile("../docs/guides/clients.md"))(t)
-	for _, c := range []struct{ language, tool, file, build, guide, checks, name string }{
-		{"java", "javac", "Export.java", `javac -Xlint:all,-try -Werror -d . "$EXAMPLES/Lockerd.java" Export.java "$CHECKS/Checks.java"`, "java Export", "java Checks", "java"},
-		{"js", "node", "export.mjs", `cp "$EXAMPLES/lockerd.mjs" "$CHECKS/checks.mjs" .`, "node export.mjs", "node checks.mjs", "node export.mjs"},
+	for _, c := range []struct{ language, tool, file, build, guide, checks, name, more string }{
+		{"java", "javac", "Export.java", `javac -Xlint:all,-try -Werror -d . "$EXAMPLES/Lockerd.java" Export.java "$CHECKS/Checks.java"`, "java Export", "java Checks", "java", ""},
+		{"js", "node", "export.mjs", `cp "$EXAMPLES/lockerd.mjs" "$CHECKS/checks.mjs" .`, "node export.mjs", "node checks.mjs", "node export.mjs", `limit\n`},
 	} {
 		t.Run(c.language, func(t *testing.T) {
 			t.Parallel()
@@ -52,7 +52,7 @@ func TestExamplesForJavaAndNode(t *testing.T) {
 			d.expect(0, "^$", c.build)
 			d.expect(0, `^(export \w+ with fence [1-9]\d*\n){2}$`, c.guide)
 			d.expect(0, `"status": ?0`, awaitFunction+`history() { lockctl history --json nightly | grep -q '"`+c.name+`"'; }; await history; lockctl history --json nightly`)
-			d.expect(0, `^\[ ?0, 1 ?\]\nbusy\nwithdrawn\nlimit\nbusy\nlimit\nfailed\nfailed\n$`, c.checks)
+			d.expect(0, `^\[ ?0, 1 ?\]\nbusy\nwithdrawn\nlimit\nbusy\nlimit\nfailed\nfailed\n`+c.more+`$`, c.checks)
 		})
 	}
 }
@@ -85,6 +85,7 @@ func TestStdioOutlastsAnOutage(t *testing.T) {
 	d.expect(0, "", awaitFunction+"await grep -qs granted plain.events; await grep -qs granted leased.events")
 	f.Nodes[0].Kill()
 	d.expect(0, "", awaitFunction+"await grep -q unconfirmed plain.events")
+	d.expect(0, "within 10s; lockersh keeps trying", "cat plain.events")
 	must(t, f.Nodes[0].Start())
 	d.expect(0, "", "lockersh --lock plain --timeout 60 touch end")
 	must(t, caller.Wait())

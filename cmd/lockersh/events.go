@@ -93,9 +93,11 @@ func (in *input) read(r *bufio.Reader, refuse func(error)) {
 		text := strings.TrimSpace(strings.TrimPrefix(string(line), "\ufeff"))
 		status, err := strconv.ParseUint(text, 10, 8)
 		switch {
-		case err == nil && !long:
+		case long:
+			refuse(fmt.Errorf("a line of %d or more bytes is too long for an exit status, and has no effect; to release the lock, close the input", maxInputLine))
+		case err == nil:
 			in.status, in.hasStatus = uint8(status), true
-		case text != "" || long:
+		case text != "":
 			refuse(fmt.Errorf("the line %s is not an exit status from 0 to 255, and has no effect; to release the lock, close the input", transport.Excerpt(text)))
 		}
 		for long {

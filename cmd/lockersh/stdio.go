@@ -154,6 +154,9 @@ func (in *input) release(l *client.Locker, loss client.Loss) int {
 		err = l.Unlock(ctx)
 	}
 	switch {
+	case !isReleased(err) && errors.Is(err, context.DeadlineExceeded):
+		emit(event{Event: "unconfirmed", Message: fmt.Sprintf("no server has confirmed the release within %v; lockersh keeps trying", releaseTime)})
+		return exitUnavailable
 	case !isReleased(err):
 		emit(event{Event: "unconfirmed", Message: fmt.Sprint("no server has confirmed the release: ", err)})
 		return exitUnavailable

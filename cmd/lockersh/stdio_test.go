@@ -86,6 +86,19 @@ func TestOptionsOfStdio(t *testing.T) {
 	}
 }
 
+// Only the beginning of a long line is read, so a message that quoted it would describe another line.
+func TestLongLineIsRefusedForItsLength(t *testing.T) {
+	blanks := strings.Repeat(" ", maxInputLine)
+	for _, line := range []string{"0" + blanks + "x", blanks + "0", strings.Repeat("7", 100*maxInputLine)} {
+		var in input
+		var said []string
+		in.read(bufio.NewReaderSize(strings.NewReader(line+"\n"), maxInputLine), func(err error) { said = append(said, err.Error()) })
+		if in.hasStatus || len(said) != 1 || !strings.Contains(said[0], "too long") {
+			t.Errorf("%.10q: got %+v and %q, want no status, and one error about the length", line, in, said)
+		}
+	}
+}
+
 func FuzzInput(f *testing.F) {
 	f.Add("0\r\n\nrelease\n" + strings.Repeat("0", 2*maxInputLine))
 	f.Fuzz(func(t *testing.T, text string) {

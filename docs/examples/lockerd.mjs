@@ -57,7 +57,8 @@ export async function withLock(name, work, { options = [], signal } = {}) {
     } catch (error) {
       lockersh.stdin.end("1\n");
       await last;
-      throw error;
+      // Node's own functions wrap the signal's reason in an AbortError, which would hide the loss.
+      throw error?.name === "AbortError" && error.cause instanceof LockError ? error.cause : error;
     }
     const { event, cause, message } = await last;
     if (cause) throw new LockError(cause, `the lock ${name} was lost: ${cause}`);

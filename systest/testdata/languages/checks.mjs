@@ -2,6 +2,7 @@
 
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
+import { setTimeout as sleep } from "node:timers/promises";
 import { withLock } from "./lockerd.mjs";
 
 const name = 'a:"fence":';
@@ -30,3 +31,5 @@ const killLockersh = async ({ signal }) => {
   await printLoss(signal);
 };
 await printFailure(withLock("b", killLockersh));
+
+await printFailure(withLock("c", ({ signal }) => sleep(60_000, null, { signal }), { options: ["--hold", "0.2"] }));
