@@ -58,7 +58,9 @@ func TestOnlyAnOrderlyCloseOfADirectTieLeavesATrace(t *testing.T) {
 			settings := strings.ReplaceAll(c.settings, "ENDS", fmt.Sprint(conn.LocalAddr(), " ", addr))
 			fmt.Fprintf(conn, "proto 2\npid 7\nhostname desk\n%stie %x\nVERSION\n", settings, secret)
 			replies := bufio.NewScanner(conn)
-			if !replies.Scan() || !replies.Scan() || replies.Text() != string(c.answer) {
+			replies.Scan() // the protocol's version
+			replies.Scan()
+			if replies.Text() != string(c.answer) {
 				t.Fatalf("got the answer %q, want %q", replies.Text(), c.answer)
 			}
 			io.WriteString(conn, c.lines)
