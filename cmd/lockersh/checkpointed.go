@@ -39,6 +39,7 @@ type batchCommand struct {
 	passSignals func(context.Context)
 	giveWay     chan struct{} // asks passSignals to have the command saved and ended
 	terminated  atomic.Bool
+	aside       time.Duration // the last pause of standAside
 }
 
 // readBatch reads the options for a command that can be checkpointed. Without them it leaves
@@ -137,6 +138,10 @@ func restorable(f *os.File) error {
 	}
 	switch {
 	case st.Mode&unix.S_IFMT == unix.S_IFREG && st.Nlink > 0:
+		// A more privileged process, such as systemd or the shell around sudo, may have opened the file.
+		if err := unix.Access(procfs.Self.FDPath(int(f.Fd())), unix.W_OK); errors.Is(err, unix.EACCES) {
+			return fmt.Errorf("%s is a file that you may not write, so a restart cannot open it again: redirect the output to a file of your own", f.Name())
+		}
 		return nil
 	case st.Mode&unix.S_IFMT == unix.S_IFCHR && unix.Major(uint64(st.Rdev)) == 1: // /dev/null and similar devices: mem(4)
 		return nil

@@ -46,7 +46,14 @@ func runAsChild(s *settings) (code int, err error) {
 	for first := client.Clock(); ; s.locker.Seniority = client.Clock() - first {
 		r := &lockedJob{commonFence: s.commonFence, patience: releaseTime, grace: s.job.Grace, lostSignal: s.job.LostSignal, anyEnd: s.job.AnyEnd, onLost: lostHook{command: s.onLostRun}}
 		current.Store(r)
+		began := time.Now()
 		code, err = r.run(s, signals)
+		if err == nil && s.batch.notHere(code) && !r.cancelled {
+			if code, err = s.standAside(time.Since(began), signals); code != 0 || err != nil {
+				return code, err
+			}
+			continue
+		}
 		if err != nil || !r.waitsAgain(s, code) {
 			return code, err
 		}
@@ -57,6 +64,7 @@ func runAsChild(s *settings) (code int, err error) {
 // run runs the command under one hold.
 func (r *lockedJob) run(s *settings, signals <-chan os.Signal) (code int, err error) {
 	r.saveToGiveWay(s)
+	r.batch = s.batch
 	s.job.Shepherd = true
 	if s.locker.Failover > 0 {
 		s.job.Pause = func(paused bool) {

@@ -42,6 +42,7 @@ const (
 type lockedJob struct {
 	job      *job.Job
 	lock     *client.Locker
+	batch    *batchCommand // nil in the shepherd, and without checkpoints
 	onLost   lostHook
 	patience time.Duration // how long to try to release the lock
 	grace    time.Duration // --grace; 0 in the shepherd
@@ -103,7 +104,12 @@ func (r *lockedJob) keep() job.Exit {
 		fmt.Fprintln(stderr, "lockersh: the job has ended during its pause")
 		r.patience = cutOffReleaseTime
 	}
-	err := releaseBy(r.lock, r.patience, func(ctx context.Context) error { return r.lock.Finish(ctx, uint8(exit.Code)) })
+	err := releaseBy(r.lock, r.patience, func(ctx context.Context) error {
+		if r.batch.notHere(exit.Code) {
+			return r.lock.Undo(ctx)
+		}
+		return r.lock.Finish(ctx, uint8(exit.Code))
+	})
 	switch {
 	case errors.Is(err, client.ErrSuspended):
 		fmt.Fprintf(stderr, "lockersh: the command was saved to disk, and the lock %s is kept for it: see lockctl locks\n", names)

@@ -286,6 +286,8 @@ func (r *runner) end() int {
 	switch {
 	case r.state == saved:
 		return 128 + int(batch.SaveAndEnd)
+	case r.series != nil && os.Geteuid() != 0 && (r.status.ExitStatus() == batch.ExitNotHere || 128+int(r.status.Signal()) == batch.ExitNotHere):
+		return 128 + int(syscall.SIGKILL) // lockersh would otherwise restore the command again and again
 	case r.status.Signaled():
 		job.EndBy(r.status.Signal())
 	}

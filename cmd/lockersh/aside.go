@@ -1,0 +1,44 @@
+package main
+
+import (
+	"os"
+	"syscall"
+	"time"
+
+	"github.com/lockerd/lockerd/internal/batch"
+)
+
+// The pause before lockersh asks again for a job that it could not restore. It doubles each time.
+const (
+	firstAside = 2 * time.Second
+	lastAside  = time.Minute
+)
+
+// notHere reports whether the runner's exit status says that a pid of the saved job is in use. Root's
+// runner uses a pid namespace in that case.
+func (b *batchCommand) notHere(code int) bool {
+	return b.restores() && code == batch.ExitNotHere && os.Geteuid() != 0
+}
+
+// standAside pauses after notHere, so that another host gets the lock. waited is how long the last
+// request took. If lockersh should not ask again, code or err says how it ends.
+func (s *settings) standAside(waited time.Duration, signals <-chan os.Signal) (code int, err error) {
+	b, o := s.batch, &s.locker
+	b.aside = min(max(2*b.aside, firstAside), lastAside)
+	switch {
+	case b.terminated.Load():
+		return 0, signalled(syscall.SIGTERM)
+	case o.Try || o.WaitLimit > 0 && o.WaitLimit <= waited+b.aside:
+		return exitTempFail, nil
+	case o.WaitLimit > 0:
+		o.WaitLimit -= waited + b.aside
+	}
+	o.Newest, o.Replace = false, false // the host that continues the job must keep the lock
+	s.notice("leaving the lock %s to other hosts for %v", s.shownNames(), b.aside)
+	select {
+	case <-time.After(b.aside):
+		return 0, nil
+	case sig := <-signals:
+		return 0, signalled(sig.(syscall.Signal))
+	}
+}
