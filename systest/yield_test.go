@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/systest/farm"
 )
@@ -66,6 +67,23 @@ func TestPreemptibleJobsGiveWay(t *testing.T) {
 	d.eventually("^0\n0\n$", "cat plain.status drain.status")
 }
 
+func TestBreakReachesAJobThatGivesWay(t *testing.T) {
+	d := newDesk(t)
+	f := d.start(farm.Options{Servers: 1, Agents: 1})
+	awaitLatestFormat(t, f)
+	d.use(f.Nodes[0])
+	o := noticeOptions("a", f.Nodes[1])
+	o.PreemptAfter = time.Millisecond
+	o.Hooks.GiveWay = func(why client.Loss) { _ = os.WriteFile(d.path("asked"), []byte(why.Cause), 0o600) } // the test misses the file
+	l := holdWith(t, o)
+	d.background("urgent", "lockersh --lock a --priority 1 true")
+	d.eventually(`(?s)^preempted.*it gives way to \S+, which has a higher priority.*holders give way`, "cat asked; lockctl why a")
+	d.background("break", "lockctl break --by bob a")
+	wantNotice(t, l, "broken by bob")
+	wantErrorIs(t, l.Unlock(t.Context()), client.ErrLost)
+	d.eventually("^0\n0\n$", "cat urgent.status break.status")
+}
+
 func needCheckpoints(tb testing.TB) {
 	_, err := checkpoint.Find(tb.Context())
 	if err != nil || os.Geteuid() != 0 {
@@ -101,6 +119,13 @@ func TestCheckpointedJobContinuesAfterGivingWay(t *testing.T) {
 	d.eventually(`(?s)passed over.*passed over`, "lockctl why "+lock)
 	d.expect(0, "Resumed", "touch end; lockctl resume --node "+node)
 	d.eventually("^7\n0\n1\n$", "cat job.status later.status; grep -c begun job.log")
+
+	// A job that cannot be saved runs again, even if it answers TERM with the status 0.
+	d.background("unsaved", "lockersh --lock "+lock+` --preemptible --min-run 0 --checkpoint saved --checkpoint-trust --checkpoint-wait 0.2 -- sh -c \
+		'trap : 41; trap exit\ 0 TERM; echo begun; while :; do sleep 0.1; done'`)
+	d.eventually("begun", "cat unsaved.log")
+	d.expect(0, "^$", "lockersh --lock "+lock+" --priority 1 true")
+	d.eventually(`(?s)without a checkpoint.*waits for the lock.*begun`, "cat unsaved.log")
 }
 
 // BenchmarkUrgentStart compares two times for a job of 1 GB: from signal 41 to the end of its lockersh, which
