@@ -10,17 +10,20 @@ import (
 
 // Stuck reports whether a hold may have outlived its job, and would then need a person to end it.
 func Stuck(h api.Hold) bool {
-	return (h.Doubt != nil || h.Stranded) && h.ReturnIn == 0 && !endsInTime(h) && h.Lease == 0 && (h.Failover == 0 || h.Pinned)
+	return (h.Doubt != nil || h.Stranded || h.Unsure != "") && h.ReturnIn == 0 && !endsInTime(h) && h.Lease == 0 && (h.Failover == 0 || h.Pinned)
 }
 
-// Doubt says why a hold may have outlived its job, and which command helps. h.Doubt, h.ReturnIn or
-// h.Stranded must be set.
+// Doubt says why a hold may have outlived its job, and which command helps. h.Doubt, h.ReturnIn,
+// h.Stranded or h.Unsure must be set.
 func Doubt(h api.Hold) string {
 	if h.ReturnIn > 0 {
 		return "its program has closed its connection; the lock comes free in " + Duration(h.ReturnIn)
 	}
 	if h.Stranded && !Silent(h) {
 		return stranded(h)
+	}
+	if h.Doubt == nil && h.Unsure != "" {
+		return unsure(h)
 	}
 	if !Silent(h) {
 		return fmt.Sprintf("the hold is unwatched: no node on %s would report the end of its job; if the job has ended, run %s",

@@ -1,0 +1,19 @@
+package explain
+
+import (
+	"testing"
+
+	"github.com/lockerd/lockerd/cluster/api"
+)
+
+// lockersh reports a run that it misses behind a stuck hold, and lockctl locks gives advice for it.
+func TestUnsureHoldIsStuckUnlessItFailsOver(t *testing.T) {
+	h := api.Hold{Lock: "db", Fence: 3, Unsure: "node w1 cannot tell"}
+	if want := "node w1 cannot tell; if the job has ended, run lockctl break --fence 3 db"; !Stuck(h) || Doubt(h) != want {
+		t.Errorf("got stuck %v and %q, want %q", Stuck(h), Doubt(h), want)
+	}
+	h.Failover = 8000
+	if Stuck(h) {
+		t.Error("a hold that fails over counts as stuck")
+	}
+}
