@@ -7,6 +7,7 @@ import (
 )
 
 func init() {
+	clienthost.Deputize = deputize
 	clienthost.Options = func(p *clienthost.Process) any { return Options{simulated: p, PID: p.PID} }
 	clienthost.NewClient = func(p *clienthost.Process, servers []string) (any, error) {
 		return newClient(Options{simulated: p, PID: p.PID, Hosts: servers})

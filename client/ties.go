@@ -16,11 +16,7 @@ func (c *commons) newKeeper(o *Options) *tie.Keeper {
 	if o.Dial != nil || !o.tied && !sole {
 		return nil
 	}
-	k := &tie.Keeper{Config: tie.Config{
-		Names: c.servers.Names, Resolve: addressesOf, Dial: o.dialTie, Home: c.home.name,
-		Process:   fmt.Sprintf("pid %d\nhostname %s\nstart %d\nboot %s\n", o.PID, c.host, c.start, c.boot),
-		Unsettled: func() bool { return c.unsettled.count() > 0 },
-	}}
+	k := &tie.Keeper{Config: c.tieConfig(o)}
 	if !sole {
 		k.NewEstate = func() tie.Estate { return new(tie.Descriptors) }
 	}
@@ -33,6 +29,25 @@ func (c *commons) newKeeper(o *Options) *tie.Keeper {
 		k.NewEstate = p.NewEstate
 	}
 	return k
+}
+
+func (c *commons) tieConfig(o *Options) tie.Config {
+	return tie.Config{
+		Names: c.servers.Names, Resolve: addressesOf, Dial: o.dialTie, Home: c.home.name,
+		Process:   fmt.Sprintf("pid %d\nhostname %s\nstart %d\nboot %s\n", o.PID, c.host, c.start, c.boot),
+		Unsettled: func() bool { return c.unsettled.count() > 0 },
+	}
+}
+
+// deputize implements clienthost.Deputize.
+func deputize(ctx context.Context, options any, secret tie.Secret) {
+	l, err := New(options.(Options))
+	if err != nil || l.opts.Dial != nil {
+		return
+	}
+	k := &tie.Keeper{Config: l.tieConfig(&l.opts)}
+	k.Deputy = &secret
+	k.Begin(ctx) // this use never ends, so the ties stay
 }
 
 // addressesOf returns nothing if the lookup fails. The requests report that.
@@ -64,8 +79,11 @@ func (o *Options) dialTie(ctx context.Context, name, addr string) (net.Conn, err
 
 // beginTies covers the next request with ties, if the Locker has any. Ties need to choose the request's id.
 func (l *Locker) beginTies(ctx context.Context) *tie.Use {
-	if l.ties == nil || l.opts.Request != [16]byte{} {
+	switch {
+	case l.opts.Request != [16]byte{}:
 		return nil
+	case l.ties == nil:
+		return tie.Delegated()
 	}
 	return l.ties.Begin(ctx)
 }

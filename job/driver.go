@@ -27,13 +27,16 @@ type driver struct {
 	tracer *tracer     // nil outside a pause
 
 	roles map[int]podmanRole // a cache for our children, which are listed after each end of one
+
+	stoppers map[int]func() // by pid: what to do if that child fails
+	retired  map[int]bool   // by the pid of the monitor
 }
 
 // podmanRole has the fields of herd.Child that follow from the name of a process.
-type podmanRole struct{ monitor, removes, idle bool }
+type podmanRole struct{ monitor, removes, idle, stoppable bool }
 
 func newDriver(j *Job, terms herd.Terms) *driver {
-	d := &driver{job: j, epoch: time.Now(), roles: make(map[int]podmanRole)}
+	d := &driver{job: j, epoch: time.Now(), roles: make(map[int]podmanRole), stoppers: make(map[int]func()), retired: make(map[int]bool)}
 	d.Terms, d.Command = terms, j.command
 	return d
 }
@@ -59,6 +62,11 @@ func (d *driver) handle(e herd.Event) {
 func (d *driver) postTick() { d.job.post(func() { d.handle(herd.Tick{}) }) }
 
 func (d *driver) reaped(c change) {
+	if otherwise := d.stoppers[c.pid]; otherwise != nil && c.status != 0 && !d.Held {
+		otherwise()
+	}
+	delete(d.stoppers, c.pid)
+	delete(d.retired, c.pid)
 	delete(d.roles, c.pid)
 	d.handle(herd.Reaped{PID: c.pid, Status: c.status, BySignal: BySignal(c.status)})
 }
@@ -106,6 +114,10 @@ func (d *driver) perform(a herd.Action) (answer herd.Event) {
 		if !seized {
 			return herd.Refused{PID: a.Process.PID}
 		}
+	case herd.Stop:
+		d.stopContainer(a.Process.PID, a.Signal)
+	case herd.Retire:
+		d.retireContainer(a.Process.PID)
 	case herd.Await:
 		awaitStop(a.Process)
 	case herd.Release:
@@ -155,5 +167,8 @@ func (d *driver) child(pid int) herd.Child {
 		d.roles[pid] = podmanRoleOf(pid)
 	}
 	role := d.roles[pid]
-	return herd.Child{PID: pid, Session: sessionOf(pid), Monitor: role.monitor, Removes: role.removes, Idle: role.idle}
+	return herd.Child{
+		PID: pid, Session: sessionOf(pid), Monitor: role.monitor, Removes: role.removes, Idle: role.idle,
+		Stoppable: role.stoppable, Stopper: d.stoppers[pid] != nil,
+	}
 }

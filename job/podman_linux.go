@@ -16,9 +16,10 @@ func podmanRoleOf(pid int) podmanRole {
 	dir := procfs.Of(pid)
 	name := dir.Name()
 	return podmanRole{
-		monitor: name == "conmon",
-		removes: name == "conmon" && slices.Contains(dir.Args(), "--rm"), // an argument of its exit command
-		idle:    slices.Contains(podmanHelpers, name) || name == "catatonit" && slices.Equal(dir.Args(), []string{"catatonit", "-P"}),
+		monitor:   name == "conmon",
+		removes:   name == "conmon" && slices.Contains(dir.Args(), "--rm"), // an argument of its exit command
+		stoppable: name == "conmon" && isStoppable(dir.Args()),
+		idle:      slices.Contains(podmanHelpers, name) || name == "catatonit" && slices.Equal(dir.Args(), []string{"catatonit", "-P"}),
 	}
 }
 

@@ -38,4 +38,7 @@ func awaitStop(herd.Process)            {}
 func podmanRoleOf(int) podmanRole { return podmanRole{} }
 func isAttached(int) bool         { return false }
 
+func (*driver) stopContainer(int, syscall.Signal) {}
+func (*driver) retireContainer(int)               {}
+
 func adopted(int) []int { return children() }

@@ -9,6 +9,7 @@ import (
 	"github.com/lockerd/lockerd/internal/testhost"
 	"github.com/lockerd/lockerd/internal/testjob"
 	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/systest/farm"
 )
 
 // marksScript begins a script whose containers have its directory as /w. "sh /w/work NAME" creates the
@@ -113,6 +114,36 @@ lockersh --lock $1 --try true`},
 	}
 }
 
+// TestAKilledUnitWithoutANode kills lockersh together with its relay, where only ties can tell the cluster.
+func TestAKilledUnitWithoutANode(t *testing.T) {
+	needEngines(t)
+	t.Parallel()
+	if !inside(t, syscall.CLONE_NEWNET) {
+		return
+	}
+	f := newJobFarm(t, farm.Options{Servers: 1, Bare: 1}, "cut")
+	f.startDocker()
+	f.prepareMarks()
+	must(t, f.host.Run(testhost.AsRoot(limited(t, 2*time.Minute), marksScript+`
+mkdir "$2/unit"
+sh -c 'echo 0 >"$0/cgroup.procs" && exec "$@"' "$2/unit" lockersh --docker --lock $1 -- $run --name unit job sh /w/work unit 2>log &
+await test -e unit
+await sh -c 'lockctl why unit | grep "includes container unit"'
+echo 1 >"$2/unit/cgroup.kill"
+if lockersh --lock $1 --timeout $3 true; then fail 'the lock is held'; fi
+lockctl why $1 >log
+grep 'container unit may still run' log || fail 'why names the container'
+docker stop unit
+$(grep -o 'lockctl break .*' log)
+lockersh --lock $1 --try true`, "unit", f.cgroup, (2*failoverTime).String())))
+
+	// Ties that fall silent prevent no failover.
+	awaitWorkers(t, dockerEngine.startJob(f, "cut"))
+	next := f.queueNext("cut", testjob.Probe)
+	f.cutHost()
+	f.awaitTurn(next)
+}
+
 // TestScriptsWithPodman uses the network that a rootless Podman has by default.
 func TestScriptsWithPodman(t *testing.T) {
 	needEngines(t)
@@ -121,12 +152,10 @@ func TestScriptsWithPodman(t *testing.T) {
 	if !inside(t, syscall.CLONE_NEWNET) {
 		return
 	}
-	f := podmanEngine.newFarm(t, "failover")
+	f := newJobFarm(t, farm.Options{Servers: 1, Agents: 1}, "failover")
+	f.asRoot(f.host, tunScript)
+	f.setUpPodman()
 	f.prepareMarks()
-	asUser := func(t *testing.T, name, script string) {
-		const run = `run="podman run --cgroups disabled --pull never -v $PWD:/w"` + "\n"
-		must(t, f.host.Run(testhost.AsUser(limited(t, 2*time.Minute), podmanEnv+marksScript+run+script, name)))
-	}
 	for _, c := range []struct{ name, script string }{
 		{"service", `
 lockersh --kill-rest --lock $1 "$run -d job sh /w/work service && sleep 4 && touch up && exec sleep 100" 2>log &
@@ -145,7 +174,7 @@ for driver in k8s-file passthrough; do
 	lockersh --lock $1 --timeout 30 test -e $driver.got || fail "$driver has ended"
 done`},
 	} {
-		t.Run(c.name, func(t *testing.T) { asUser(t, c.name, c.script) })
+		t.Run(c.name, func(t *testing.T) { f.runWithPodman(t, c.name, c.script) })
 	}
 
 	e := podmanEngine
@@ -157,5 +186,65 @@ done`},
 	f.awaitTurn(next)
 	f.healHost()
 	testwait.Within(t, time.Minute, "the end of the first job", isTrue(func() bool { return first.Exit() != nil }))
-	asUser(t, "name", "$run --rm --name once --network none job true")
+	f.runWithPodman(t, "name", "$run --rm --name once --network none job true")
+}
+
+func (f *jobFarm) runWithPodman(t *testing.T, name, script string) {
+	const run = `run="podman run --cgroups disabled --pull never -v $PWD:/w"` + "\n"
+	must(t, f.host.Run(testhost.AsUser(limited(t, 2*time.Minute), podmanEnv+marksScript+run+script, name)))
+}
+
+func TestStopsOfPodman(t *testing.T) {
+	needEngines(t)
+	t.Parallel()
+	if !inside(t, syscall.CLONE_NEWNET) {
+		return
+	}
+	f := podmanEngine.newFarm(t)
+	f.prepareMarks()
+	for _, c := range []struct{ name, script string }{
+		// The container ends with 1, which its policy would answer with a restart.
+		{"signal", `
+lockersh --grace 60 --lock $1 -- $run --network none --name signal --restart always --stop-signal USR1 job sh /w/work signal 2>log &
+await test -e signal
+rm signal
+kill -KILL $!
+lockersh --lock $1 --timeout 30 true
+want "$(cat signal.got) $(podman inspect -f '{{.State.Status}}' signal)" "USR1 exited"
+[ ! -e signal ] || fail 'the container has stayed down'`},
+
+		// A stand-in for podman shows the request that only newer releases obey.
+		{"policy", `
+mkdir -p bundle
+echo '{"annotations": {"org.opencontainers.image.stopSignal": "10"}}' >bundle/config.json
+printf '#!/bin/sh\necho "$*" >>%s/calls; exit 125\n' "$PWD" >podman
+cat >conmon <<'END'
+#!/bin/sh
+sh -c 'trap "echo >got; exit" USR1; echo $$ >pid; until [ -e end ]; do sleep 0.1; done'
+exit
+END
+chmod 755 podman conmon
+lockersh --grace 60 --lock $1 "setsid -f ./conmon -c ID -b bundle -p pid --exit-command $PWD/podman $(
+	printf -- '--exit-command-arg %s ' --root "''" container cleanup ID); exec sleep 100" 2>log &
+await test -s pid
+kill -KILL $!
+await test -e got
+await grep -x -e '--root  update --restart no ID' calls`},
+
+		// Its client only passes TERM on, which a container's first process ignores by default.
+		{"deaf", `
+lockersh --grace 1 --lock $1 -- $run --rm --network none job sh -c 'echo >/w/deaf; until [ -e /w/end ]; do sleep 0.1; done' 2>log &
+await test -e deaf
+kill $!
+lockersh --lock $1 --timeout 30 true`},
+
+		{"removed", `
+lockersh --lock $1 -- $run --rm --network none --stop-signal USR1 job sh /w/work removed 2>log &
+await test -e removed
+kill $!
+lockersh --lock $1 --timeout 30 true
+grep USR1 removed.got`},
+	} {
+		t.Run(c.name, func(t *testing.T) { f.runWithPodman(t, c.name, c.script) })
+	}
 }

@@ -47,13 +47,11 @@ tail /run/docker.log
 exit 1`
 
 	// A user may mount a new /proc only if an existing one has no mounts on top, such as the host's boot id.
-	// crun needs cgroups of one version. slirp4netns needs /dev/net/tun with the mode that udev gives it.
+	// crun needs cgroups of one version.
 	podmanScript = `umask 022
 mkdir -p /run/proc /run/nobody/.config/containers
 mount -n -t proc proc /run/proc
 mount -n -t tmpfs none /dev/shm
-mount -n -t tmpfs -o mode=755 none /dev/net
-mknod -m 666 /dev/net/tun c 10 200
 touch /etc/resolv.conf
 mount -n -t tmpfs none /sys/fs/cgroup
 unshare -C mount -n -t cgroup2 none /sys/fs/cgroup
@@ -61,6 +59,10 @@ cd /run/nobody/.config/containers
 printf '[storage]\ndriver="vfs"\n' >storage.conf
 printf '[engine]\ncgroup_manager="cgroupfs"\nevents_logger="none"\nruntime="crun"\n' >containers.conf
 chown -R nobody:nogroup /run/nobody`
+
+	// slirp4netns needs /dev/net/tun with the mode that udev gives it.
+	tunScript = `mount -n -t tmpfs -o mode=755 none /dev/net
+mknod -m 666 /dev/net/tun c 10 200`
 )
 
 func needEngines(t *testing.T) {

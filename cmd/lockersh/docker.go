@@ -22,6 +22,7 @@ import (
 	"github.com/lockerd/lockerd/cmd/internal/holdref"
 	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/tie"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -82,6 +83,7 @@ func (s *settings) startRelay(j *job.Job) (*containers, error) {
 		c.Dir, err = os.MkdirTemp(socketDir(), "lockersh-docker-")
 	}
 	if err == nil {
+		c.Ties = tie.Delegate()
 		err = c.launch()
 	}
 	if err != nil {

@@ -1,5 +1,5 @@
-// Package clienthost lets a simulation run the real package client on hosts of its own making. It is
-// below internal, so that users get no such option.
+// Package clienthost lets a simulation run the real package client on hosts of its own making, and lets
+// our own programs keep ties for each other. It is below internal, so that users get no such options.
 package clienthost
 
 import (
@@ -30,4 +30,7 @@ var (
 	Options func(*Process) any
 	// NewClient returns the *client.Client of a process, for a list of servers.
 	NewClient func(p *Process, servers []string) (any, error)
+	// Deputize opens the ties of a deputy, to the servers of some client.Options: see tie.Delegate. It waits briefly
+	// for the first ones. They are kept until this process ends, unless a node watches it.
+	Deputize func(ctx context.Context, options any, secret tie.Secret)
 )

@@ -79,6 +79,9 @@ func newFamily(c *Config) *family {
 		due: make(map[string]time.Time), reaching: make(map[string]bool), pause: firstPause,
 	}
 	rand.Read(f.secret[:])
+	if c.Deputy != nil {
+		f.secret = *c.Deputy
+	}
 	f.key = f.secret.Key()
 	f.setReady = sync.OnceFunc(func() { close(f.ready) })
 	f.ctx, f.stop = context.WithCancel(context.Background())
@@ -188,7 +191,7 @@ func (f *family) tellServers() {
 	f.offered = living(f.offered)
 	for _, l := range f.links {
 		lacks := func(g generation) bool { return !slices.Contains(g.links, l) }
-		whole := !f.untracked && !slices.ContainsFunc(f.offered, lacks)
+		whole := f.Deputy == nil && !f.untracked && !slices.ContainsFunc(f.offered, lacks)
 		if whole == l.whole {
 			continue
 		}
@@ -252,11 +255,12 @@ func (f *family) plan() (pause, look time.Duration, over bool) {
 	}
 	f.tellServers()
 	pause, look = f.pause, longPause
-	if slices.ContainsFunc(f.links, func(l *link) bool { return !l.whole }) {
+	lacking := func(l *link) bool { return !l.whole && f.Deputy == nil }
+	if slices.ContainsFunc(f.links, lacking) {
 		look = heirsPause
 	}
 	missing := slices.ContainsFunc(f.Names(), func(name string) bool { return !time.Now().Before(f.due[name]) })
-	if missing && !f.watched.Load() && !slices.ContainsFunc(f.links, func(l *link) bool { return l.whole }) {
+	if missing && !f.watched.Load() && !slices.ContainsFunc(f.links, func(l *link) bool { return !lacking(l) }) {
 		pause = min(pause, shortPause)
 	}
 	return pause, look, false

@@ -20,6 +20,8 @@ type Config struct {
 	Process string
 	// NewEstate is nil if no child can outlive the program.
 	NewEstate func() Estate
+	// Deputy, if not nil, makes the ties those of another process's requests: see [Delegate].
+	Deputy *Secret
 	// Unsettled reports whether the cluster may still have a request that has called [Use.End].
 	Unsettled func() bool
 }

@@ -63,3 +63,11 @@ func Judge(s Sight, h Holder) Verdict {
 	}
 	return Unknown
 }
+
+// settling is how long the holder must be gone for Abandoned. The shortest failover takes several times as long.
+const settling = 500 * time.Millisecond
+
+// Abandoned reports whether a deputy has ended on a living host, and the holder is not there to replace it.
+func Abandoned(s Sight, h Holder) bool {
+	return s.Open == None && s.Closed != None && !h.Connected && h.Quiet >= settling
+}

@@ -42,7 +42,15 @@ func (e TiesSeen) apply(s *step) {
 			if h == nil || h.Ask != asked.Ask || !awaitsEnd(h) {
 				continue
 			}
-			verdict := s.ties.judge(h.Fence, r, s.now)
+			holder := s.ties.holder(h.Fence, r, s.now)
+			if h.Details().Outside != "" && tie.Abandoned(r.Sight, holder) { // this strands the hold
+				s.out.Batch = append(s.out.Batch, fsm.ProcessGone{Process: h.Process, Fences: []fsm.Fence{h.Fence}})
+				continue
+			}
+			verdict := tie.Judge(r.Sight, holder)
+			if verdict == tie.Deserted && h.Details().OutsideTurn != 0 { // a deputy's ties say nothing about children
+				verdict = tie.Unknown
+			}
 			s.out.Batch = appendConclusions(s.out.Batch, h, verdict, r.Sight.Grace)
 			if !h.NeedsWatcher() || verdict == tie.Ended {
 				continue
@@ -110,7 +118,8 @@ func (t *ties) choose(m *fsm.Machine, boots []*boot) (holds []*fsm.Hold) {
 	return holds
 }
 
-func (t *ties) judge(f fsm.Fence, r TieReport, now time.Time) tie.Verdict {
+// holder completes r.Holder with the time for which there has been no connection.
+func (t *ties) holder(f fsm.Fence, r TieReport, now time.Time) tie.Holder {
 	since, known := t.gone[f]
 	switch {
 	case r.Holder.Connected || r.Sight == tie.Sight{}:
@@ -122,7 +131,7 @@ func (t *ties) judge(f fsm.Fence, r TieReport, now time.Time) tie.Verdict {
 	default:
 		t.gone[f] = now
 	}
-	return tie.Judge(r.Sight, r.Holder)
+	return r.Holder
 }
 
 // appendConclusions adds the commands that a verdict calls for.

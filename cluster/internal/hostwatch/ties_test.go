@@ -26,3 +26,28 @@ func TestTiesShowWhatKeepsAHold(t *testing.T) {
 		s.want("a")
 	})
 }
+
+func TestTheEndOfADeputyOnlyStrands(t *testing.T) {
+	closed := tie.Sight{Closed: tie.Partial}
+	for name, c := range map[string]struct {
+		report   evidence.TieReport
+		work     string
+		stranded bool
+	}{
+		"all are killed":       {evidence.TieReport{Sight: closed}, "container", true},
+		"no work is left":      {evidence.TieReport{Sight: closed}, "", false},
+		"the holder lives":     {evidence.TieReport{Sight: closed, Holder: tie.Holder{Connected: true}}, "container", false},
+		"the host is cut off":  {evidence.TieReport{Sight: tie.Sight{Open: tie.Partial}}, "container", false},
+		"the ties were broken": {evidence.TieReport{}, "container", false},
+	} {
+		scene(t, name, func(s *site) {
+			s.take("a", "desk", "1")
+			s.apply(fsm.NoteOutside{Owner: "desk1", Fence: 1, Turn: 1, Text: c.work})
+			s.ties = map[fsm.Fence]evidence.TieReport{1: c.report}
+			s.pass(10)
+			if h := s.m.Hold(1); h == nil || h.Stranded() != c.stranded || h.KeptBy() == explain.Heirs {
+				s.Errorf("got the hold %+v, want one that is stranded: %v", h, c.stranded)
+			}
+		})
+	}
+}

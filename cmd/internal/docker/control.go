@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cmd/internal/holdref"
+	"github.com/lockerd/lockerd/internal/tie"
 )
 
 const (
@@ -51,6 +52,7 @@ type Setup struct {
 	Pause  bool // at the deadline, containers are paused instead of killed
 	All    bool // detached containers are part of the job, unless it ends by itself
 
+	Ties tie.Secret   // the relay is lockersh's deputy: see tie.Delegate
 	Hold *holdref.Ref // nil until the lock is granted
 }
 

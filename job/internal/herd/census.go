@@ -52,7 +52,7 @@ func (s *step) takeCensus() {
 		// The shepherd of an inner job only looks like a daemon, and so does an attached container.
 		detached := child.Leaderless || child.PID == session && !child.Shepherd
 		own := child.PID == s.Command || session == c.session || slices.Contains(c.claimed, session)
-		if !detached || own || child.Attached || c.detached[session] != 0 || len(c.detached) == maxDaemons {
+		if !detached || own || child.Attached || child.Stopper || c.detached[session] != 0 || len(c.detached) == maxDaemons {
 			continue
 		}
 		c.detached[session] = cmp.Or(before[session], s.now)

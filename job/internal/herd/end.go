@@ -34,6 +34,7 @@ func (e Reaped) apply(s *step) {
 	if isCommand {
 		s.Ended, s.Status, s.BySignal = true, e.Status, e.BySignal
 	}
+	s.stops.forget(e.PID)
 	s.pause.passAt = s.now // a hidden process may have left us its children
 	s.tellRevealed()
 	s.countRest()
@@ -72,6 +73,9 @@ func (o Order) apply(s *step) {
 	}
 	if o.Lose {
 		s.lose()
+	}
+	if o.Cancel == syscall.SIGTERM {
+		s.stopAttached()
 	}
 	command := Process{PID: s.Command}
 	switch {
@@ -141,7 +145,7 @@ func (s *step) end(sig syscall.Signal, grace time.Duration) {
 }
 
 func (s *step) tell(workers []Process) {
-	s.send(s.ending.signal, workers...)
+	s.send(s.ending.signal, s.stopContainers(workers, s.ending.signal)...)
 	s.send(syscall.SIGCONT, workers...) // a stopped process acts on a signal only when it is continued
 	if s.ending.told != nil {
 		for _, p := range workers {
@@ -177,7 +181,11 @@ func (s *step) killWhenDue() {
 	if e.stuckAt == 0 { // counted from now, because this process may have been stopped
 		e.stuckAt = s.now + KillPatience
 		for _, c := range s.view.Children() {
-			if c.Monitor && c.PID == c.Session && (!s.Held || c.Removes && s.pause.outer == 0) { // others may restart their container
+			if c.Stoppable && !c.Removes && !s.isDaemon(c.Session) {
+				s.do(Retire, Process{PID: c.PID})
+			}
+			cleans := c.Monitor || c.Stopper
+			if cleans && c.PID == c.Session && (!s.Held || c.Removes && s.pause.outer == 0) { // others may restart their container
 				e.monitors = append(e.monitors, c.Session)
 			}
 		}

@@ -50,6 +50,8 @@ type Child struct {
 	Attached     bool // a client is attached to that container
 	Removes      bool // the monitor removes its container at the end
 	Idle         bool // it only serves the containers of a rootless Podman, for example with a network
+	Stoppable    bool // the monitor has a whole container, and not an exec, so [Stop] and [Retire] apply
+	Stopper      bool // it carries out a [Stop]
 }
 
 // State is the result of [View.State].
@@ -122,4 +124,6 @@ const (
 	Seize               // stop the process so that SIGCONT cannot continue it, or answer Refused
 	Await               // wait briefly until the process has come to a stop
 	Release             // undo each Seize, and answer Released; a thread in a system call may not be ready
+	Stop                // give a monitor's container its own stop signal, or the signal if that is not SIGTERM; and Retire
+	Retire              // keep a monitor's container from being restarted
 )

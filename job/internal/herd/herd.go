@@ -13,6 +13,7 @@ type Herd struct {
 	hasContainer bool // after Ended: a container is left that is not a daemon
 	census       census
 	ending       ending
+	stops        stops
 	pause        pause
 }
 
@@ -88,7 +89,7 @@ func (h *Herd) finished() bool {
 
 // Next returns when the herd needs a [Tick], or 0 if it needs none.
 func (h *Herd) Next() (next time.Duration) {
-	for _, at := range []time.Duration{h.census.at, h.ending.killAt, h.pause.abortAt, h.pause.checkAt, h.pause.passAt} {
+	for _, at := range []time.Duration{h.census.at, h.ending.killAt, h.stops.killAt, h.pause.abortAt, h.pause.checkAt, h.pause.passAt} {
 		if at != 0 && (next == 0 || at < next) {
 			next = at
 		}
@@ -105,6 +106,7 @@ func (h *Herd) Step(e Event, view View) []Action {
 	}
 	s.keepDeadline()
 	s.endRest()
+	s.killStopped()
 	s.killWhenDue()
 	s.takeCensus()
 	return s.actions

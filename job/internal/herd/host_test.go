@@ -21,7 +21,7 @@ type simProcess struct {
 	watched                     bool // its parent would see a SIGSTOP
 	stubborn                    bool // it ignores all signals that it can
 	shepherd, monitor, attached bool
-	removes, idle               bool // see Child
+	removes, idle, stoppable    bool // see Child
 	busy                        bool // it is in a system call, so it neither stops nor can be released
 	forksOnStop                 bool // it forks just before it is seized
 
@@ -117,7 +117,7 @@ func (h *host) step(e Event) {
 		switch p := h.find(a.Process.PID); {
 		case a.Verb == Release:
 			h.release()
-		case p == nil || p.Barred:
+		case p == nil || p.Barred || a.Verb == Stop || a.Verb == Retire:
 		case a.Verb == Send:
 			h.signal(p, a.Signal)
 		case a.Verb == Await:
@@ -200,7 +200,7 @@ func (h *host) PinConfirmed() bool { return h.confirmed }
 func (h *host) Children() (children []Child) {
 	for _, p := range h.all {
 		if p.Parent == reaper {
-			children = append(children, Child{p.PID, p.Session, h.find(p.Session) == nil, p.shepherd, p.monitor, p.attached, p.removes, p.idle})
+			children = append(children, Child{p.PID, p.Session, h.find(p.Session) == nil, p.shepherd, p.monitor, p.attached, p.removes, p.idle, p.stoppable, false})
 		}
 	}
 	for _, z := range h.zombies {
@@ -239,6 +239,10 @@ func describe(a Action) string {
 		return fmt.Sprint(unix.SignalName(a.Signal)[len("SIG"):], " ", a.Process.PID)
 	case Seize:
 		return fmt.Sprint("seize ", a.Process.PID)
+	case Stop:
+		return fmt.Sprint("stop ", a.Process.PID, " by ", unix.SignalName(a.Signal))
+	case Retire:
+		return fmt.Sprint("retire ", a.Process.PID)
 	case Await:
 		return fmt.Sprint("await ", a.Process.PID)
 	}

@@ -36,7 +36,7 @@ import (
 //	looks                             how often the herd has read the tree or a state since the last "looks"
 //
 // After a line that ends with "unnoticed", the herd gets no event. The traits are untraceable, hidden,
-// barred, traced, watched, stubborn, shepherd, monitor, attached, removes, idle, busy and forks: see simProcess. The output has the
+// barred, traced, watched, stubborn, shepherd, monitor, attached, removes, idle, stoppable, busy and forks: see simProcess. The output has the
 // events that cause actions or change the progress.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
@@ -82,6 +82,7 @@ func traitsOf(has func(string) bool) simProcess {
 		Process:     Process{Hidden: has("hidden"), Barred: has("barred"), Traced: has("traced")},
 		untraceable: has("untraceable"), stubborn: has("stubborn"), shepherd: has("shepherd"), busy: has("busy"), forksOnStop: has("forks"),
 		monitor: has("monitor"), attached: has("attached"), removes: has("removes"), idle: has("idle"), watched: has("watched"),
+		stoppable: has("stoppable"),
 	}
 }
 
