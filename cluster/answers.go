@@ -125,6 +125,7 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 		peerwire.AskSigns:  inJSON(srv.answerSigns),
 
 		peerwire.AskHistory: inJSON(srv.readHistory),
+		peerwire.AskJobs:    inJSON(srv.listJobs),
 		peerwire.AskRecords: inJSON(srv.history.Scan),
 	}
 }

@@ -47,30 +47,44 @@ func (n webNode) History(ctx context.Context, q history.Query) (history.Page, er
 	if n.server != nil {
 		return n.server.readHistory(ctx, q)
 	}
+	return decoded[history.Page](n.askHistorian(ctx, peerwire.AskHistory, mustJSON(q)))
+}
+
+// askHistorian asks a server. Without a leader, any server will do.
+func (n webNode) askHistorian(ctx context.Context, method byte, question []byte) ([]byte, error) {
 	if n.router.leaderLink() == nil {
 		for _, l := range n.router.allLinks() {
 			if l.up() {
-				return decoded[history.Page](l.ask(ctx, peerwire.AskHistory, mustJSON(q)))
+				return l.ask(ctx, method, question)
 			}
 		}
 	}
-	return decoded[history.Page](n.router.askServer(ctx, peerwire.AskHistory, mustJSON(q)))
+	return n.router.askServer(ctx, method, question)
 }
 
 func (srv *server) readHistory(ctx context.Context, q history.Query) (history.Page, error) {
 	if q.Cursor == (history.Cursor{}) && !q.Stale {
-		ctx, cancel := context.WithTimeout(ctx, historyLeaderWait)
-		defer cancel()
-		_, err := srv.catchUp(ctx)
-		q.Stale = err != nil
+		q.Stale = srv.lacksLeader(ctx)
 	}
+	return srv.historyReader().Page(ctx, q)
+}
+
+// lacksLeader waits until this server is up to date, and reports whether no leader has confirmed that.
+func (srv *server) lacksLeader(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, historyLeaderWait)
+	defer cancel()
+	_, err := srv.catchUp(ctx)
+	return err != nil
+}
+
+func (srv *server) historyReader() history.Reader {
 	r := history.Reader{Store: srv.history, Table: srv.replica.Exclusive}
 	for _, l := range srv.router.allLinks() {
 		r.Others = append(r.Others, func(ctx context.Context, q history.Query) (history.Page, error) {
 			return decoded[history.Page](l.ask(ctx, peerwire.AskRecords, mustJSON(q)))
 		})
 	}
-	return r.Page(ctx, q)
+	return r
 }
 
 // Note adds an administrator's action to the history.

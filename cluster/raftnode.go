@@ -87,6 +87,7 @@ func (srv *server) openRaft(mux *transport.Mux) error {
 		}
 	})
 	srv.life.run(func() { srv.watchLeadership(notify) })
+	srv.life.run(srv.indexJobs)
 	return nil
 }
 

@@ -173,7 +173,7 @@ func (r *reader) proposal() Proposal {
 	r.version()
 	kind := r.byte()
 	if kind > kindForget && kind != kindNoteOutside && kind != kindVacate && (kind < kindOrderOpen || kind > kindOrderEnd) && (kind < kindSetSlots || kind > kindNote) &&
-		(kind < kindAcquireTagged || kind > kindReclaim) && (kind < kindCancel || kind > kindNoteTies) && kind != kindUnsure && kind != kindSettle {
+		(kind < kindAcquireTagged || kind > kindReclaim) && (kind < kindCancel || kind > kindNoteTies) && kind != kindOutput && kind != kindUnsure && kind != kindSettle {
 		r.failNewer("command kind %d is not known here", kind)
 	}
 	body := r.sub(MaxCommand, "command")
@@ -265,6 +265,8 @@ func kindOf(c Command) byte {
 		return kindNoteTies
 	case Unsure:
 		return kindUnsure
+	case Output:
+		return kindOutput
 	case Settle:
 		return kindSettle
 	case Vacate:
@@ -324,6 +326,8 @@ func appendCommand(b []byte, c Command) []byte {
 		b = appendString(appendProcess(appendUvarints(b, c.Fence), c.Process), c.Text)
 	case Vacate:
 		b = appendString(appendString(b, c.Host), c.By)
+	case Output:
+		b = appendOutput(b, c)
 	case Settle:
 		b = appendUvarints(b, c.Fence)
 	case Release:
@@ -432,6 +436,8 @@ func (r *reader) command(kind byte) Command {
 		return Unsure{Fence: Fence(r.uvarint()), Process: r.process(), Text: r.text(MaxKeptBy, "doubt of a node")}
 	case kindVacate:
 		return Vacate{Host: r.text(MaxHost, "host name"), By: r.text(MaxOwner, "user name")}
+	case kindOutput:
+		return r.output()
 	case kindSettle:
 		return Settle{Fence(r.uvarint())}
 	case kindHangUp:

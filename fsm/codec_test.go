@@ -99,6 +99,7 @@ func fullCommands() []Command {
 		HangUp{Ask{3, 300}, 30000},
 		NoteTies{[]Fence{3, 300}, true},
 		Settle{300},
+		Output{Owner: "o", Locks: []string{"a"}, Fence: 300, Path: "/l", Ended: true, Size: 5000, Tail: "x\n\xff"},
 		Acquire{Locks: []string{"a"}, Guests: true, Extras: Extras{Terms: &Terms{Take: 1, Pass: Pass{3, Seal{1}}, OwnSeal: Seal{2}}}},
 		Unsure{300, fullProcess(), "node n1 cannot tell"},
 		NoteOutside{Owner: "ann", Fence: 300, Turn: 301, Text: "container db"},

@@ -32,6 +32,7 @@ import (
 // A suspended hold keeps its failover time and its notice for [Resume].
 // A waiter that was passed over gives respite to a forfeit hold too.
 // And it adds [Yield], Wait.Displaces and [Vacate].
+// And it adds [Output].
 const LatestFormat = 8
 
 // formatLateTags is the first format with the tags from firstLateTag on.
@@ -96,6 +97,8 @@ func FormatOf(c Command) uint64 {
 		return formatUnsure
 	case kindVacate:
 		return formatYield
+	case kindOutput:
+		return formatOutput
 	case kindSettle:
 		return formatSettle
 	case kindNoteOutside:

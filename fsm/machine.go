@@ -257,6 +257,7 @@ func (m *Machine) execute(ask Ask, c Command) Result {
 		return m.noteHosts(c)
 	case Forget:
 		return m.forget(c)
+	case Output: // it is only for the history
 	case Note:
 		m.notes = append(m.notes, c)
 	case SetSlots:

@@ -186,6 +186,7 @@ type Event struct {
 	Hold  *Hold  `json:"-"` // for an event of a hold
 	Wait  *Wait  `json:"-"` // for an event of a waiter, and with Waited
 	Exit  Exit   `json:"-"` // EventReleased
+	Unix  Millis `json:"-"` // Entry.Unix; the table leaves it to its caller to set this
 	Count uint32 `json:"-"` // for a hold: the count of its first lock; see [Machine.Slots]
 }
 

@@ -101,6 +101,8 @@ func Validate(c Command) error {
 		return c.validate()
 	case Forget:
 		return c.validate()
+	case Output:
+		return c.validate()
 	case Note:
 		return c.validate()
 	case SetSlots:

@@ -262,7 +262,7 @@ var ErrGateEnded = errors.New("the process that waited to execute the command ha
 func gateEnded(err error) error { return fmt.Errorf("%w: %w", ErrGateEnded, err) }
 
 // forkGate starts the process that waits at the gate. It inherits the socket sock.
-func forkGate(sock int, path string, argv []string) (pid int, err error) {
+func forkGate(sock int, path string, argv []string, files []uintptr) (pid int, err error) {
 	argv = append([]string{gateName, strconv.Itoa(sock), strconv.Itoa(os.Getpid()), path}, argv...)
-	return syscall.ForkExec(ownProgram, argv, &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}})
+	return syscall.ForkExec(ownProgram, argv, &syscall.ProcAttr{Env: os.Environ(), Files: files})
 }

@@ -42,8 +42,18 @@ type Options struct {
 	// [Job.Pinned] is paused only in part, or not at all: see [Job.ExtendPinned]. SIGTERM or SIGINT kills
 	// a job that stays paused for Grace.
 	Pause func(paused bool)
+	// If Output is not nil, it is the standard output and error of the command, and of the shepherd.
+	Output *os.File
 	// AnyEnd applies Rest after any end of the command, and to daemons too.
 	AnyEnd bool
+}
+
+// files returns the standard descriptors of the command.
+func (o *Options) files() []uintptr {
+	if o.Output == nil {
+		return []uintptr{0, 1, 2}
+	}
+	return []uintptr{0, o.Output.Fd(), o.Output.Fd()}
 }
 
 func (o *Options) terms() herd.Terms {

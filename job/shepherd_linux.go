@@ -21,7 +21,7 @@ import (
 
 // forkShepherd starts a shepherd. Its arguments are the descriptors of its socket and its deadline,
 // and the name of its desk.
-func forkShepherd(sock int) (pid int, d *deadline, err error) {
+func forkShepherd(sock int, files []uintptr) (pid int, d *deadline, err error) {
 	if d, err = newDeadline(); err != nil {
 		return 0, nil, err
 	}
@@ -29,7 +29,7 @@ func forkShepherd(sock int) (pid int, d *deadline, err error) {
 	if err == nil {
 		defer unix.Close(timer)
 		argv := []string{procfs.ShepherdName, strconv.Itoa(sock), strconv.Itoa(timer), strconv.FormatUint(rand.Uint64(), 16)}
-		pid, err = syscall.ForkExec(ownProgram, argv, &syscall.ProcAttr{Env: threads.Environ(""), Files: []uintptr{0, 1, 2}})
+		pid, err = syscall.ForkExec(ownProgram, argv, &syscall.ProcAttr{Env: threads.Environ(""), Files: files})
 	}
 	if err != nil {
 		d.close()
@@ -188,7 +188,7 @@ func forkThroughGate(path string, argv, changes []string) (pid int, err error) {
 		return 0, err
 	}
 	defer gate.Close()
-	pid, err = forkGate(sock, path, argv)
+	pid, err = forkGate(sock, path, argv, []uintptr{0, 1, 2})
 	_ = unix.Close(sock)
 	if err != nil {
 		return 0, err

@@ -85,7 +85,7 @@ func (j *Job) fork(path string, sock int) (tether *os.File, err error) {
 		err = fmt.Errorf("macOS cannot wait for all descendants (Options.WaitAll): %w", errors.ErrUnsupported)
 	}
 	if err == nil {
-		j.pid, err = forkGate(sock, path, j.opts.Argv)
+		j.pid, err = forkGate(sock, path, j.opts.Argv, j.opts.files())
 	}
 	_ = unix.Close(sock)
 	if err != nil || bsdproc.FollowsDescendants {

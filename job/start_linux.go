@@ -22,9 +22,9 @@ func (j *Job) wait(path string, sock int, started chan<- error) {
 
 	var err error
 	if j.link != nil {
-		j.pid, j.deadline, err = forkShepherd(sock)
+		j.pid, j.deadline, err = forkShepherd(sock, j.opts.files())
 	} else {
-		j.pid, err = forkGate(sock, path, j.opts.Argv)
+		j.pid, err = forkGate(sock, path, j.opts.Argv, j.opts.files())
 	}
 	_ = unix.Close(sock)
 	j.forker.Store(int32(unix.Gettid()))

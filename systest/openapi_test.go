@@ -162,6 +162,7 @@ func TestNodesAnswerAsOpenAPIDescribes(t *testing.T) {
 		}
 		return nil
 	})
+	newUser(t, f).start(agent, "lockersh --lock nightly --log log -- echo done").want(0, "")
 	nothing := func() {}
 	readAll := func() {
 		for route := range routes {

@@ -55,6 +55,7 @@ type Extras struct {
 	NoDeadlock bool    // fail if waiting would cause a deadlock
 
 	Exit   Exit   // for an UNLOCK
+	Output Output // for an OUTPUT
 	OnHost string // for HOLDS: list only the holds and waiters of this host
 
 	Notice    time.Duration // for a LOCK: how long the hold may outlast a break or its limit
@@ -199,7 +200,7 @@ func (x *Extras) appendTo(dst []byte) []byte {
 	if x.TieSecret != "" {
 		dst = appendLine(dst, "tie", x.TieSecret)
 	}
-	dst = x.appendPools(dst)
+	dst = x.Output.appendTo(x.appendPools(dst))
 	switch {
 	case x.Exit.Known:
 		dst = appendLine(dst, "exit", strconv.Itoa(int(x.Exit.Status)))
@@ -319,6 +320,8 @@ func (x *Extras) take(key string, rest []byte) (fault *Fault) {
 		x.OnHost, fault = host(firstWord(rest))
 	case "instance":
 		x.Instance, fault = name("node's instance", firstWord(rest))
+	case "log", "tail":
+		fault = x.Output.take(key, rest)
 	case "exit":
 		v := firstWord(rest)
 		n, err := strconv.ParseUint(v, 10, 8)

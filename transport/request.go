@@ -37,6 +37,7 @@ const (
 	VerbUnreserve
 	VerbWatch
 	VerbExtend
+	VerbOutput
 )
 
 var verbNames = [...]string{
@@ -65,6 +66,7 @@ var verbNames = [...]string{
 	VerbUnreserve: "UNRESERVE",
 	VerbWatch:     "WATCH",
 	VerbExtend:    "EXTEND",
+	VerbOutput:    "OUTPUT",
 }
 
 // String returns the verb as clients send it.

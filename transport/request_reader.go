@@ -166,7 +166,7 @@ func (r *Reader) take(line []byte) Verb {
 				return VerbNone
 			}
 			r.set.Proto = 2
-		case VerbRenew, VerbPing, VerbCancel, VerbHolds, VerbAnchor, VerbFeatures, VerbWhy, VerbMove, VerbKeptBy, VerbHere, VerbReserve, VerbUnreserve, VerbExtend:
+		case VerbRenew, VerbPing, VerbCancel, VerbHolds, VerbAnchor, VerbFeatures, VerbWhy, VerbMove, VerbKeptBy, VerbHere, VerbReserve, VerbUnreserve, VerbExtend, VerbOutput:
 			if r.set.Proto < 2 {
 				return VerbNone
 			}
@@ -274,6 +274,7 @@ var settingsOf = [...][]int{
 	VerbAnchor:  {setUser, setFence, setHost, setPID, setStart, setBoot, setExtras},
 	VerbMove:    {setUser, setFence, setHost, setPID, setStart, setBoot},
 	VerbKeptBy:  {setUser, setFence, setExtras},
+	VerbOutput:  {setUser, setLocks, setFence, setExtras},
 	VerbWatch:   {setWatched},
 	VerbWhy:     {setUser, setLocks},
 
@@ -307,6 +308,8 @@ func (r *Reader) request(verb Verb) Request {
 		}
 	case (verb == VerbReserve || verb == VerbUnreserve || verb == VerbExtend) && q.Ticket.Fence == 0:
 		q.Fault = Faultf(WordBadRequest, "%v needs a ticket", verb)
+	case verb == VerbOutput && (q.Fence == 0 || q.User == "" || len(q.Locks) == 0 || q.Output.Path == ""):
+		q.Fault = Faultf(WordBadRequest, "OUTPUT needs the fence, the user and the locks of a hold, and a log")
 	case verb == VerbKeptBy && (q.Fence == 0 || q.User == ""):
 		q.Fault = Faultf(WordBadRequest, "KEPT_BY needs the fence and the user of a hold")
 	case (verb == VerbAnchor || verb == VerbMove) && (q.Fence == 0 || q.PID == 0 || q.Host == ""):

@@ -14,6 +14,7 @@ type HistoryQuery struct {
 	Prefix string // only the locks whose names begin with this
 	Host   string
 	User   string // as the owner, or as the user who has acted
+	Failed bool   // only the holds that have failed; an older node ignores this
 
 	Since, Until time.Time // only the records that overlap this time
 
@@ -24,7 +25,7 @@ type HistoryQuery struct {
 // History returns one page of past and running holds, of waits that got no lock, and of administrators'
 // actions. Repeat the query with the page's Next as its Cursor, until Next is empty.
 func (c *Client) History(ctx context.Context, q HistoryQuery) (api.History, error) {
-	return call[api.History](ctx, c, get("/v1/history", "lock", q.Lock, "prefix", q.Prefix, "host", q.Host, "user", q.User,
+	return call[api.History](ctx, c, get("/v1/history", "lock", q.Lock, "prefix", q.Prefix, "host", q.Host, "user", q.User, "failed", flag(q.Failed),
 		"since", moment(q.Since), "until", moment(q.Until), "limit", strconv.Itoa(q.Limit), "cursor", q.Cursor))
 }
 

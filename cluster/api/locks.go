@@ -34,6 +34,8 @@ type Hold struct {
 	PreemptIn   int64 `json:"preempt_in_ms,omitempty"` // what is left of its least time to work
 	Movable     bool  `json:"movable,omitempty"`       // it gives way to POST /v1/vacate
 
+	Program string `json:"program,omitempty"` // the name of the program, as its client has given it
+
 	Stranded bool `json:"stranded,omitempty"` // its processes have ended, but the work in KeptBy may still run, such as a container
 
 	On     string `json:"on,omitempty"`     // the host around its container, if Host is another name
@@ -94,6 +96,7 @@ type Waiter struct {
 	Waited int64    `json:"waited_ms"`
 	On     string   `json:"on,omitempty"` // as in Hold
 
+	Program    string   `json:"program,omitempty"` // as in Hold
 	Priority   int32    `json:"priority,omitempty"`
 	Displaces  bool     `json:"displaces,omitempty"`  // holders give way to it, so it goes first
 	Deadlocked bool     `json:"deadlocked,omitempty"` // part of a known deadlock, which GET /v1/why describes
@@ -129,5 +132,11 @@ type Event struct {
 	Reason     string   `json:"reason,omitempty"`
 	ReasonText string   `json:"reason_text,omitempty"`
 
-	AtMS uint64 `json:"at_ms"` // when it happened, in milliseconds on the table's own clock; not Unix time
+	AtMS uint64 `json:"at_ms"`                  // when it happened, in milliseconds on the table's own clock; not Unix time
+	Time int64  `json:"time_unix_ms,omitempty"` // the same on the leader's wall clock
+
+	// Only the event released has these, as in Record.
+	Status *int  `json:"status,omitempty"` // the exit status; absent if it was never reported
+	Failed bool  `json:"failed,omitempty"`
+	Took   int64 `json:"took_ms,omitempty"`
 }

@@ -46,6 +46,7 @@ type Run struct {
 	Began  int64  `json:"began_unix_ms"`
 	Took   int64  `json:"took_ms"`
 	Status *int   `json:"status,omitempty"` // the exit status; absent if it was never reported
+	Failed bool   `json:"failed,omitempty"` // as in Record
 	Cause  string `json:"cause"`            // why the hold ended, as in Event
 	By     string `json:"by,omitempty"`     // the user who ended it, if not its owner
 	Once   bool   `json:"once,omitempty"`   // the run counts for lockersh --once

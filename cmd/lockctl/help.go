@@ -13,7 +13,9 @@ const helpStart = `lockctl shows and administers a lock cluster. To run a comman
 const helpExamples = `  lockctl status                             is the cluster healthy?
   lockctl locks                              which locks are held?
   lockctl why build                          who holds it, and who waits?
-  lockctl history nightly --since yesterday  did the job run?
+  lockctl jobs                               did my jobs run, and which failed?
+  lockctl logs nightly                       what did the last run write?
+  lockctl history nightly --since yesterday  who has held the lock?
   lockctl break build                        end the job that holds it
   lockctl break gpu --fence 4711             end only one job of a pool
   lockctl drain n7 --wait                    empty a host for maintenance
@@ -64,7 +66,7 @@ func (p *program) addCommands(root *cobra.Command) {
 		}
 	}
 	group("Daily commands",
-		p.statusCommand(), p.locksCommand(), p.whyCommand(), p.runsCommand(), p.historyCommand(), p.watchCommand(), p.consoleCommand())
+		p.statusCommand(), p.jobsCommand(), p.logsCommand(), p.locksCommand(), p.whyCommand(), p.runsCommand(), p.historyCommand(), p.watchCommand(), p.consoleCommand())
 	group("Commands for ending and holding back jobs",
 		p.breakCommand(), p.cancelCommand(), p.pauseCommand(), p.resumeCommand(), p.pausesCommand())
 	group("Commands for pools and reservations",

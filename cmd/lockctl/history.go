@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -119,7 +120,7 @@ and then the records that ended last. A hold is listed if any part of it lies in
 			case when.since == "" && !cmd.Flags().Changed("limit"):
 				q.Limit = tableRecords
 			}
-			return p.listHistory(cmd.Context(), q, p.historyTable)
+			return p.listHistory(cmd.Context(), q, func(list []api.Record, first, _ bool) { p.historyTable(list, first, q.Failed) })
 		},
 	}
 	when.declare(c, "")
@@ -127,6 +128,7 @@ and then the records that ended last. A hold is listed if any part of it lies in
 	f.StringVar(&q.Lock, "lock", "", "list only the lock with exactly this `name`")
 	f.StringVar(&q.Host, "host", "", "list only the host with this `name`")
 	f.StringVar(&q.User, "user", "", "list only what the user with this `name` has held, ended or done")
+	f.BoolVar(&q.Failed, "failed", false, "list only the holds that have failed or were taken away, with their fences")
 	f.IntVar(&q.Limit, "limit", 0, "list at most this `number` of records, or all with 0 (default 100 for a table without --since)")
 	f.BoolVar(&asCSV, "csv", false, "print CSV, for spreadsheets")
 	return c
@@ -145,6 +147,9 @@ func (p *program) listHistory(ctx context.Context, q admin.HistoryQuery, print f
 		}
 		if page.Stale {
 			fmt.Fprintln(p.errs, staleNote)
+		}
+		if q.Failed { // an older node sends all records
+			page.Records = slices.DeleteFunc(page.Records, func(r api.Record) bool { return !r.Failed && r.Kind != api.RecordGap })
 		}
 		count, q.Cursor = count+len(page.Records), page.Next
 		last := page.Next == "" || limit > 0 && count >= limit
@@ -169,7 +174,7 @@ func (p *program) listHistory(ctx context.Context, q admin.HistoryQuery, print f
 	return nil
 }
 
-func (p *program) historyTable(list []api.Record, first, _ bool) {
+func (p *program) historyTable(list []api.Record, first, withFences bool) {
 	if len(list) == 0 {
 		if first {
 			fmt.Fprintln(p.out, "The history has no such records.")
@@ -177,6 +182,12 @@ func (p *program) historyTable(list []api.Record, first, _ bool) {
 		return
 	}
 	w, headed := p.columns(), false
+	fence := func(cell any) string {
+		if !withFences {
+			return ""
+		}
+		return fmt.Sprint(cell) + "\t"
+	}
 	for _, r := range list {
 		if r.Kind == api.RecordGap {
 			w.Flush()
@@ -186,7 +197,7 @@ func (p *program) historyTable(list []api.Record, first, _ bool) {
 		}
 		if !headed {
 			// A table never shortens a heading, so the blanks keep the times whole.
-			fmt.Fprintf(w, "%-*s\tLOCK\tUSER\tHOST\tWAIT\tHELD\tRESULT\tCOMMAND\n", len(time.DateTime), "START")
+			fmt.Fprintf(w, "%-*s\tLOCK\tUSER\tHOST\tWAIT\tHELD\tRESULT\t%sCOMMAND\n", len(time.DateTime), "START", fence("FENCE"))
 			headed = true
 		}
 		lock, waited, held, what := lockNames(r), "-", "-", plain(r.Command)
@@ -206,7 +217,7 @@ func (p *program) historyTable(list []api.Record, first, _ bool) {
 			what = strings.TrimSpace(what + " (" + plain(r.Reason) + ")")
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", explain.Time(r.Began), cmp.Or(lock, "-"), orDash(cmp.Or(r.User, r.By)), orDash(r.Host),
-			waited, held, explain.Outcome(r), cmp.Or(what, "-"))
+			waited, held, explain.Outcome(r), fence(r.Fence)+cmp.Or(what, "-"))
 	}
 	w.Flush()
 }

@@ -19,7 +19,8 @@ func (p *program) watchCommand() *cobra.Command {
 		Use:   "watch",
 		Short: "Print events as they happen",
 		Long: `watch prints one line for each new event, until it is interrupted. Events include grants, waits and
-releases of locks, and freezes and thaws of orders. With --json, each line is a JSON object.`,
+releases of locks, and freezes and thaws of orders. With --json, each line is a JSON object.
+The event released has the exit status, and says whether the run has failed.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p.findAdminSocket(cmd, sameNode) // the admin socket also shows the locks that lock rules hide
@@ -82,6 +83,9 @@ func (p *program) printEvent(e api.Event, line []byte) error {
 			text += " by " + plain(e.By)
 		}
 		text += ")"
+	}
+	if e.Status != nil {
+		text += fmt.Sprint("  exit ", *e.Status)
 	}
 	_, err := fmt.Fprintln(p.out, text)
 	return err

@@ -91,7 +91,11 @@ func prepareBatch(s *settings) (code int, err error) {
 	if err := job.Find(s.job.Argv); err != nil {
 		return job.StartCode(err), err
 	}
-	for _, f := range []*os.File{os.Stdout, os.Stderr} {
+	outputs := []*os.File{os.Stdout, os.Stderr}
+	if s.job.Output != nil {
+		outputs = []*os.File{s.job.Output}
+	}
+	for _, f := range outputs {
 		if err := restorable(f); err != nil {
 			return exitUsage, err
 		}

@@ -24,6 +24,8 @@ var conflicts = []struct{ options, modes, reason string }{
 	{"exec wait-all kill-rest docker checkpoint checkpointable", "stdio", "such options need a command"},
 	{"for release fence-fd", "stdio", "the hold belongs to the calling program, which gets events"},
 	{"print-env", "release", "there is no hold to describe"},
+	{"log", "for release stdio", "it needs a command"},
+	{"log", "exec", "lockersh has to keep running to report the output; use >>FILE 2>&1"},
 	{"once-retry", "exec", "lockersh has to keep running to report the exit status"},
 	{"kill-rest", "exec", "lockersh has to keep running to know the command's processes"},
 	{"checkpoint checkpointable", "exec", "lockersh has to keep running to make the checkpoints"},

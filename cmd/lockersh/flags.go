@@ -45,6 +45,9 @@ type settings struct {
 	job     job.Options
 	fenceFD int // -1 for none
 
+	logPath string  // the value of --log
+	log     *jobLog // nil without --log
+
 	batch   *batchCommand // nil for a command that is not checkpointed
 	exec    bool
 	process int32 // the process that gets the lock; 0 if the command gets it
@@ -108,7 +111,7 @@ type raw struct {
 	preemptible            bool
 	minRun                 getopt.Seconds
 	guests                 bool
-	reason, ticket         string
+	reason, ticket, log    string
 	printEnv               bool
 	fenceFD, connectTries  int
 	onLost                 string
@@ -146,6 +149,7 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.StringVar(&r.ticket, "ticket", "", "run under the `TICKET` of lockctl reserve or --guests. @FILE reads it from a file, - from the first line of the input, and env from LOCKER_TICKET")
 	fs.BoolVar(&r.guests, "guests", false, "let the job run commands on other hosts under its lock, with the ticket in LOCKER_TICKET. They are ended with the job, and the lock is free after the last one")
 	fs.StringVar(&r.reason, "reason", "", "`TEXT` that tells waiters why you need the lock")
+	fs.StringVar(&r.log, "log", "", "append the command's output and errors to `FILE`. lockctl logs shows the last 4 KiB of each run, on any host")
 	fs.BoolVar(&r.newest, "newest", false, "drop the older waiters that gave --newest or --replace; they end with status 80")
 	fs.BoolVar(&r.replace, "replace", false, "like --newest, and also end a running job that gave --replace")
 	fs.BoolVar(&r.try, "try", false, "do not wait: if the lock is busy, end with status 75")
@@ -201,7 +205,7 @@ func flags(r *raw) *pflag.FlagSet {
 	addFlockOptions(fs, r)
 	r.Add(fs)
 	getopt.Later(fs, "guests", "failover", "take", "ticket", "reason", "newest", "replace", "print-env", "stdio", "notice", "docker")
-	getopt.Later(fs, "preemptible", "min-run")
+	getopt.Later(fs, "preemptible", "min-run", "log")
 	getopt.Original(fs, "dhost", "port", "lock", "locklist", "timeout", "verbose", "debug", "help", "version")
 	return fs
 }
@@ -239,7 +243,7 @@ func (at site) parse(args []string) (*settings, error) {
 		return nil, suggest.Or(err, ", see lockersh --help")
 	}
 	s := &settings{Standard: r.Standard, list: r.list, json: r.json, verbose: r.verbose, quiet: r.quiet, ignoreDefaults: r.ignoreDefaults, fenceFD: -1}
-	s.docker, s.stdio = r.docker, r.stdio
+	s.docker, s.stdio, s.logPath = r.docker, r.stdio, r.log
 	s.config = clientconfig.Config{Servers: at.Servers, Keys: at.Keys}
 	if s.Asked() {
 		return s, nil

@@ -59,7 +59,7 @@ func (s *settings) runInside(ctx context.Context, h outerHold, g *client.Grant) 
 	if s.stdio {
 		return s.lendToCaller(*g), nil
 	}
-	err = writeFence(s.fenceFD, h.common)
+	err = errors.Join(writeFence(s.fenceFD, h.common), s.log.redirect())
 	if err != nil {
 		return exitInternal, err
 	}

@@ -35,6 +35,7 @@ type keptLock struct {
 	// MustRelease says that the end of the process cannot replace a release: no node watches the
 	// process, or --once-retry needs the exit status.
 	MustRelease bool
+	Log         *jobLog       // nil without --log
 	Docker      *docker.Setup // nil without a relay
 	containers  *containers   // decode makes it from Docker
 
@@ -52,7 +53,7 @@ func (s *settings) describe(l *client.Locker, pid int) *keptLock {
 		Ref: holdref.Of(l, o, s.config, s.local),
 		PID: pid, Common: s.commonFence, Request: g.ID, Slots: g.Slots, Takes: g.Takes,
 		Since: g.Since, Limit: o.HoldLimit, Once: o.Once, Lease: o.Lease, Failover: o.Failover, Notice: o.Notice,
-		OnLostRun:  transport.ToUTF8(s.onLostRun),
+		OnLostRun: transport.ToUTF8(s.onLostRun), Log: s.log,
 		LostSignal: s.job.LostSignal, Grace: s.job.Grace, WaitAll: s.job.WaitAll,
 	}
 }
@@ -123,6 +124,7 @@ func inherit(j *job.Job, will []byte) {
 			r.patience = longReleaseTime
 		}
 		r.containers, r.lostSignal, r.lossKnown = k.containers, k.LostSignal, j.Losing()
+		r.log = k.Log.inherited()
 		r.cutShort(syscall.SIGTERM, true)
 		r.keep()
 		r.onLost.wait(nil)

@@ -127,6 +127,8 @@ func (r *lockedJob) takeLock(s *settings, signals <-chan os.Signal) (code int, e
 	if term := max(o.Lease, o.Failover); term > 0 {
 		o.Hooks.Renewed(r.lock.Grant().Since + term)
 	}
+	r.log = s.log
+	r.log.begin()
 	will := s.describe(r.lock, o.PID)
 	if r.containers != nil {
 		r.containers.follow(will.Ref)

@@ -48,6 +48,7 @@ type lockedJob struct {
 	grace    time.Duration // --grace; 0 in the shepherd
 	paused   atomic.Bool
 	heir     bool     // this process is the shepherd
+	log      *jobLog  // nil without --log
 	anchor   *os.File // nil if no node watches the job
 	warn     func()   // if not nil, it is called before the job is ended after a loss
 
@@ -104,6 +105,7 @@ func (r *lockedJob) keep() job.Exit {
 		fmt.Fprintln(stderr, "lockersh: the job has ended during its pause")
 		r.patience = cutOffReleaseTime
 	}
+	r.log.report(r.lock, r.patience)
 	err := releaseBy(r.lock, r.patience, func(ctx context.Context) error {
 		if r.batch.notHere(exit.Code) {
 			return r.lock.Undo(ctx)
@@ -136,6 +138,9 @@ func (r *lockedJob) watch() (exit job.Exit, left bool) {
 		r.describeRest(ctx)
 	})
 	duties.Go(func() { r.watchClients(ctx) })
+	if r.log != nil && !r.heir {
+		duties.Go(func() { r.log.announce(ctx, r.lock) })
+	}
 	var leaveAt, savedBy <-chan time.Time
 	for lost, said := r.lock.Lost(), r.heir; ; {
 		select {

@@ -31,16 +31,17 @@ var version = product.Version
 
 // Exit statuses of lockersh itself. If sysexits(3) has a status for a case, lockersh uses it.
 const (
-	exitUsage       = 64
-	exitUnavailable = 69
-	exitTempFail    = 75
-	exitLost        = 76
-	exitDeadlock    = 77
-	exitSuspended   = 79
-	exitReplaced    = 80
-	exitCancelled   = 81
-	exitGaveWay     = 82
-	exitInternal    = 70
+	exitUsage        = 64
+	exitUnavailable  = 69
+	exitCannotCreate = 73
+	exitTempFail     = 75
+	exitLost         = 76
+	exitDeadlock     = 77
+	exitSuspended    = 79
+	exitReplaced     = 80
+	exitCancelled    = 81
+	exitGaveWay      = 82
+	exitInternal     = 70
 )
 
 var program = getopt.Program{Name: "lockersh", Version: version}
@@ -96,6 +97,10 @@ func run(args []string) int {
 	}
 	for _, line := range s.warnings {
 		fmt.Fprintln(os.Stderr, "lockersh:", line)
+	}
+	err = s.openLog()
+	if err != nil {
+		return failed(exitCannotCreate, err)
 	}
 	if s.ticket != "" && !s.release {
 		if err := s.findReservation(); err != nil {

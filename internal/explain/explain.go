@@ -68,6 +68,9 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 	if why.Usual != nil {
 		say("a run usually takes %s", Duration(*why.Usual))
 	}
+	if len(why.Runs) > 0 {
+		say("%s", lastRun(why.Runs[0]))
+	}
 	if own := places(why, yours); own != "" {
 		say("%s", own)
 	}

@@ -9,7 +9,6 @@ import (
 	"net/netip"
 	"os"
 	"strconv"
-	"strings"
 
 	"github.com/lockerd/lockerd/internal/account"
 	"github.com/lockerd/lockerd/internal/keys"
@@ -68,16 +67,7 @@ func (c Caller) Claiming(user string) Caller {
 
 // UserOf returns USER for an owner of the form HOST_PID_USER, which clients use by default, and
 // otherwise the whole owner.
-func UserOf(owner string) string {
-	_, rest, more := strings.Cut(owner, "_")
-	for more {
-		var part string
-		if part, rest, more = strings.Cut(rest, "_"); more && part != "" && strings.TrimLeft(part, "0123456789") == "" {
-			return rest
-		}
-	}
-	return owner
-}
+func UserOf(owner string) string { return account.OfOwner(owner) }
 
 // At returns a caller of which only the address is known.
 func At(addr string) Caller {

@@ -33,10 +33,13 @@ const (
 
 // historyRead is a request to read the history.
 type historyRead struct {
-	source history.Source
-	query  history.Query
-	admin  bool
-	sees   func(locks []string) bool
+	request *http.Request
+	who     access.Caller
+	recent  bool
+	source  history.Source
+	query   history.Query
+	admin   bool
+	sees    func(locks []string) bool
 }
 
 // readHistory returns a handler that checks a request, and answers with the result of f.
@@ -47,6 +50,8 @@ func (p *webPort) readHistory(wait time.Duration, f func(context.Context, histor
 			return
 		}
 		q, err := historyQuery(r)
+		recent, badFlag := flag(r, "recent")
+		err = cmp.Or(err, badFlag)
 		node, ok := p.node.(console.Historian)
 		switch {
 		case err != nil:
@@ -72,7 +77,11 @@ func (p *webPort) readHistory(wait time.Duration, f func(context.Context, histor
 			failNode(w, context.Cause(ctx))
 			return
 		}
-		v, err := f(ctx, historyRead{source: node.History, query: q, admin: who.IsAdmin(), sees: sees})
+		v, err := f(ctx, historyRead{request: r, who: who, recent: recent, source: node.History, query: q, admin: who.IsAdmin(), sees: sees})
+		if errors.Is(err, history.ErrNoRun) {
+			fail(w, http.StatusNotFound, err)
+			return
+		}
 		if errors.Is(err, history.ErrTooManyLocks) {
 			fail(w, http.StatusBadRequest, err)
 			return
@@ -89,7 +98,8 @@ func (p *webPort) readHistory(wait time.Duration, f func(context.Context, histor
 func historyPage(ctx context.Context, h historyRead) (any, error) {
 	page, size, began := api.History{Records: []api.Record{}}, 0, time.Now()
 	all, err := h.source.Walk(ctx, h.query, func(r *history.Record) bool {
-		seen, n := h.sees(r.Locks), len(page.Records)
+		// An older server ignores Query.Failed.
+		seen, n := h.sees(r.Locks) && (!h.query.Failed || r.Kind == history.Gap || r.Failed()), len(page.Records)
 		if r.Kind == history.Gap && n > 0 && page.Records[n-1].Kind == api.RecordGap && page.Records[n-1].Began <= r.Ended {
 			page.Records[n-1].Began = r.Began
 		} else if seen {
@@ -139,11 +149,22 @@ func historyQuery(r *http.Request) (q history.Query, err error) {
 			return q, fmt.Errorf("cursor: %w", err)
 		}
 	}
+	q.Failed, err = flag(r, "failed")
+	if err != nil {
+		return q, err
+	}
+	if r.URL.Path == "/v1/output" {
+		fence, err := strconv.ParseUint(cmp.Or(r.URL.Query().Get("fence"), "0"), 10, 64)
+		if err != nil {
+			return q, errors.New("fence: wants the fence of a run")
+		}
+		q.Fence = fsm.Fence(fence)
+	}
 	q.Limit, err = strconv.Atoi(cmp.Or(r.URL.Query().Get("limit"), "0"))
 	switch {
 	case err != nil || q.Limit < 0 || q.Limit > history.MaxLimit:
 		return q, fmt.Errorf("limit: wants a number up to %d", history.MaxLimit)
-	case lock == "" && r.URL.Path == "/v1/usage":
+	case lock == "" && (r.URL.Path == "/v1/usage" || r.URL.Path == "/v1/output"):
 		return q, errors.New(`"lock" is missing: give the name of a lock`)
 	case lock != "" && r.URL.Path == "/v1/usages":
 		return q, errors.New("give a prefix, or ask /v1/usage for one lock")

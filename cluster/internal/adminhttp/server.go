@@ -106,7 +106,7 @@ func New(node Node, control *access.Control, log hclog.Logger, names ...string) 
 		orderStreams: make(chan struct{}, maxOrderStreams),
 		historyReads: make(chan struct{}, maxHistoryReads),
 	}
-	p.console = console.New(node, control, p.identify)
+	p.console = console.New(node, control, p.identifyViewer)
 	return p.attachConsole(&http.Server{
 		Handler:           p.routes(),
 		BaseContext:       p.noteSocket,
@@ -131,6 +131,8 @@ func (p *webPort) routes() http.Handler {
 	m.HandleFunc("GET /v1/locks", p.locks)
 	m.HandleFunc("GET /v1/why", p.why)
 	m.HandleFunc("GET /v1/history", p.readHistory(httpWait, historyPage))
+	m.HandleFunc("GET /v1/jobs", p.readHistory(httpWait, p.jobs))
+	m.HandleFunc("GET /v1/output", p.readHistory(httpWait, p.output))
 	m.HandleFunc("GET /v1/usage", p.readHistory(usageWait, usage))
 	m.HandleFunc("GET /v1/usages", p.readHistory(usageWait, p.usages))
 	m.HandleFunc("GET /v1/hosts", p.listHosts)

@@ -94,6 +94,8 @@ func (s *session) execute(q *transport.Request) bool {
 			return s.amend(q, fsm.NoteOutside{Owner: q.User, Fence: fsm.Fence(q.Fence), Turn: q.Outside, Text: q.Processes})
 		}
 		return s.amend(q, fsm.KeptBy{Owner: q.User, Fence: fsm.Fence(q.Fence), Text: q.Processes})
+	case transport.VerbOutput:
+		return s.storeOutput(q)
 	case transport.VerbReserve:
 		return s.useTicket(q, fsm.Reserve{Pass: passOf(q.Ticket)})
 	case transport.VerbExtend:
@@ -373,6 +375,22 @@ func (s *session) amend(q *transport.Request, c fsm.Command) bool {
 		return s.refuse(refusedFault(res))
 	}
 	return s.answer(transport.Status{Owner: q.User, Locked: true, Locks: res.Locks, Fence: q.Fence})
+}
+
+// storeOutput answers OUTPUT. The hold may have ended, so the answer says nothing about it.
+func (s *session) storeOutput(q *transport.Request) bool {
+	if s.flush() != nil {
+		return false
+	}
+	o := q.Output
+	res, err := s.node.Submit(s.ctx, fsm.Output{Owner: q.User, Locks: q.Locks, Fence: fsm.Fence(q.Fence), Path: o.Path, Ended: o.Ended, Size: o.Size, Tail: o.Tail})
+	switch {
+	case err != nil:
+		return s.refuse(fault(err))
+	case res.Code == fsm.Refused:
+		return s.refuse(refusedFault(res))
+	}
+	return s.answer(transport.Status{})
 }
 
 // cancelLast answers a CANCEL that arrives while no LOCK waits. The client has sent it while the

@@ -10,7 +10,7 @@
 //   - The console changes nothing. Its buttons call the HTTP API, which checks the token itself.
 //   - A page is built only from the holds, waiters, pauses and records that its viewer may list.
 //     The charts and the stream reveal only totals, which the status shows to everybody.
-//   - Only an administrator sees the arguments of a command.
+//   - Only an administrator sees the arguments of a command. Only a run's user and administrators see its output.
 //   - Users' text reaches a page only through html/template.
 //   - Every list on a page, and the memory for history, has a fixed limit.
 //   - A page waits only a short time for the leader. Then it shows what this node knows.
@@ -47,7 +47,7 @@ const (
 )
 
 // Node is what the console needs of a node. The methods are documented at adminhttp.Node. A node
-// may also be a [Commander], a [Historian] and a [Stopper].
+// may also be a [Commander], a [Historian], a [JobLister] and a [Stopper].
 type Node interface {
 	Report(ctx context.Context, digest bool) (api.Status, error)
 	Members(ctx context.Context) ([]api.Member, error)
@@ -104,6 +104,8 @@ func (c *Console) Register(m *http.ServeMux) {
 	m.HandleFunc("GET /{$}", c.serve("overview", "", c.overview))
 	m.HandleFunc("GET /console/lock", c.serve("lock", "name", c.lock))
 	m.HandleFunc("GET /console/search", c.serve("search", "q", c.search))
+	m.HandleFunc("GET /console/jobs", c.serve("jobs", "", c.jobList))
+	m.HandleFunc("GET /console/job", c.serve("job", "name", c.job))
 	m.HandleFunc("GET /console/pools", c.serve("pools", "", c.poolList))
 	m.HandleFunc("GET /console/hosts", c.serve("hosts", "", hostList))
 	m.HandleFunc("GET /console/host", c.serve("host", "name", c.host))
@@ -159,7 +161,7 @@ func (c *Console) serve(kind, param string, body func(context.Context, *page) an
 			HasTable: s.hasTable, Recording: c.changes.running(), state: s, params: url.Values{}, zone: zoneOf(r), Relayed: isRelayed(r),
 		}
 		for name, values := range r.URL.Query() {
-			if len(values[0]) <= fsm.MaxName && slices.Contains([]string{param, "pool", "prefix", "sort", "last", "show"}, name) {
+			if len(values[0]) <= fsm.MaxName && slices.Contains([]string{param, "pool", "prefix", "sort", "last", "show", "fence"}, name) {
 				p.params.Set(name, values[0])
 			}
 		}

@@ -46,13 +46,14 @@ func verdictOf(s api.Status) verdict {
 
 // overviewPage is the body of the first page.
 type overviewPage struct {
-	Waits  some[waitRow]
-	Orders []orderRow
-	Pauses some[pauseRow]
-	Settle span
-	Nodes  some[nodeRow]
-	Charts []chart
-	Holds  some[*party]
+	Failures some[jobRow]
+	Waits    some[waitRow]
+	Orders   []orderRow
+	Pauses   some[pauseRow]
+	Settle   span
+	Nodes    some[nodeRow]
+	Charts   []chart
+	Holds    some[*party]
 }
 
 type waitRow struct {
@@ -76,6 +77,7 @@ func (c *Console) overview(ctx context.Context, p *page) any {
 		Nodes:  first(nodesOf(p.state), topNodes),
 		Holds:  describe(top(p.table.Holds, topHolds, func(a, b *fsm.Hold) int { return cmp.Compare(b.Fence, a.Fence) }), topHolds, p.holder),
 	}
+	b.Failures = c.recentFailures(ctx, p)
 	b.Holds.More = len(p.table.Holds) - len(b.Holds.Rows)
 	c.commands.fill(ctx, c.node, holders, p.Who.IsAdmin())
 

@@ -11,6 +11,7 @@ type tab struct {
 }
 
 var tabs = []tab{
+	{Label: "Jobs", URL: "/console/jobs", kind: "jobs", detail: "job"},
 	{Label: "Locks", URL: "/console/search", kind: "search", detail: "lock"},
 	{Label: "Pools", URL: "/console/pools", kind: "pools"},
 	{Label: "Hosts", URL: "/console/hosts", kind: "hosts", detail: "host"},

@@ -16,6 +16,8 @@ import (
 var helpers = template.FuncMap{
 	"text":    transport.Excerpt,
 	"name":    func(s string) string { return transport.Excerpt(transport.FromUTF8(s)) },
+	"path":    func(s string) string { return transport.Printable(transport.FromUTF8(s)) },
+	"one":     func(r *jobRow) []jobRow { return []jobRow{*r} },
 	"whole":   transport.Printable,
 	"user":    func(owner string) string { return transport.Excerpt(history.UserOf(owner)) },
 	"lockURL": lockURL,

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -29,9 +30,16 @@ func (s *Store) Apply(m *fsm.Machine, index uint64, appended time.Time, e fsm.En
 	for _, n := range o.Notes {
 		s.addNote(n, now)
 	}
-	for i := 0; i < len(o.Results) && len(s.lacksExit) > 0; i++ {
-		if c, ok := e.Proposals[i].Command.(fsm.Release); ok && o.Results[i].Code == fsm.NotHeld {
-			s.addExit(c)
+	for i, result := range o.Results {
+		switch c := e.Proposals[i].Command.(type) {
+		case fsm.Release:
+			if result.Code == fsm.NotHeld {
+				s.addExit(c)
+			}
+		case fsm.Output:
+			if result.Code == fsm.Done {
+				s.add(outputRecord(c, now))
+			}
 		}
 	}
 	b := s.open
@@ -87,7 +95,7 @@ func holdRecord(h *fsm.Hold, sites fsm.Sites, now fsm.Moment) Record {
 	d := h.Details()
 	return Record{
 		Locks: h.Locks, Began: min(began, int64(now.Unix)), Ended: int64(now.Unix), Waited: int64(h.Waited),
-		Fence: h.Fence, Mode: h.ShownMode(), Slots: d.Numbers, Takes: d.Takes, Reserved: d.Reserved && !h.Lingers(), Under: h.Under(),
+		Fence: h.Fence, Mode: h.ShownMode(), Slots: d.Numbers, Takes: d.Takes, Reserved: d.Reserved && !h.Lingers(), Under: h.Under(), Run: view.IsRun(h),
 		Owner: h.Owner, Host: h.Process.Host, PID: h.Process.PID, Command: h.Command, Reason: d.Reason, On: sites.HostOf(h.Process.Origin()),
 	}
 }
@@ -125,6 +133,9 @@ func (s *Store) addExit(c fsm.Release) {
 	if run, ok := s.lacksExit[c.Fence]; ok && run.owner == c.Owner && c.Exit != fsm.ExitUnknown {
 		binary.LittleEndian.PutUint16(s.open.data[run.offset+exitOffset:], uint16(c.Exit))
 		delete(s.lacksExit, c.Fence)
+		if len(s.lateExits) < maxLateExits {
+			s.lateExits = append(s.lateExits, c)
+		}
 		s.touch()
 	}
 }

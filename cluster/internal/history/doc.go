@@ -6,6 +6,9 @@
 // the log it covers. A span without a readable block is a gap, so no failure has to be recorded.
 // A [Reader] asks the other servers for such spans.
 //
+// A run's output is a record of its own. The list of jobs comes from an index in memory, which reads the records
+// as a query does.
+//
 // # Invariants
 //
 //   - Store.Apply never waits for the disk, and no error of this package stops a server.
@@ -13,5 +16,6 @@
 //   - A record has the same [Position] on all servers, and after a replay of the log.
 //   - A query moves through the positions in one direction. So it returns no record twice, even where
 //     blocks overlap.
+//   - Only Source.Output asks for the records with output, and only after its caller has accepted the run.
 //   - A hold that exists when a query begins is returned once, as running or as ended.
 package history

@@ -26,11 +26,15 @@ type Query struct {
 	Lock         []byte // empty for all records
 	Prefix       bool   // Lock is the beginning of a name
 	Host, User   []byte
-	Since, Until int64 // a record must overlap this time; 0 is no limit
-	Distinct     bool  // a page needs only the latest ended hold for each list of locks
-	Pools        bool  // with Distinct: and only if that hold had slots of a single pool
-	Stale        bool  // do not ask the leader how far the log goes
-	Limit        int   // records in a page; 0 means MaxLimit
+	Since, Until int64     // a record must overlap this time; 0 is no limit
+	Distinct     bool      // a page needs only the latest ended hold for each list of locks
+	Pools        bool      // with Distinct: and only if that hold had slots of a single pool
+	Fence        fsm.Fence // only the records with this fence
+	Runs         bool      // only the holds under which a command has run
+	Failed       bool      // only the holds that have failed
+	Outputs      bool      // only the records of the kind Output
+	Stale        bool      // do not ask the leader how far the log goes
+	Limit        int       // records in a page; 0 means MaxLimit
 
 	Cursor Cursor
 	After  Position // earlier records are left out
@@ -139,6 +143,9 @@ func (q *Query) wantsTime(began, ended int64) bool {
 
 // wants checks all conditions but the locks.
 func (q *Query) wants(r *Record) bool {
+	if q.Outputs != (r.Kind == Output) || q.Fence != 0 && q.Fence != r.Fence || q.Runs && !r.IsRun() || q.Failed && !r.Failed() {
+		return false
+	}
 	if !q.wantsTime(r.Began, r.Ended) || len(q.Host) > 0 && !fsm.MeansHost(string(q.Host), r.Host) && !fsm.MeansHost(string(q.Host), r.On) {
 		return false
 	}

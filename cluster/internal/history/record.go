@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/request"
 )
@@ -41,6 +42,10 @@ const (
 	PrefixAction             // an Action for all locks that begin with Locks[0]
 	Running                  // a hold that has not ended; never stored
 	Gap                      // records that ended between Began and Ended may be missing; never stored
+
+	// Output is the output of the run with this Fence. Command is the path, Reason the last bytes, and Waited the
+	// size, or -1 while the run goes on. Only a query with Outputs gets such records.
+	Output
 )
 
 // Record is a line of the history. Times are Unix times on the leader's clock, in milliseconds.
@@ -55,6 +60,7 @@ type Record struct {
 	Takes        []uint32 // see fsm.Detail
 	Count        uint32   // of the first lock, when the hold ended
 	Reserved     bool
+	Run          bool      // see view.IsRun; earlier releases did not store it
 	Under        fsm.Fence // the reservation whose locks the hold has used
 	PID          int32
 	Cause        fsm.Cause
@@ -75,14 +81,13 @@ func (r *Record) SlotsOf(lock string) []uint32 {
 
 // Failed reports whether a hold's command has failed, or the hold was taken away.
 func (r *Record) Failed() bool {
-	status, _ := r.Exit.Status()
-	switch r.Cause {
-	case fsm.CauseBroken, fsm.CauseLimit, fsm.CauseLease, fsm.CauseFailover:
-		return r.Kind == Hold && !r.Reserved // a time limit is an ordinary end of a reservation
-	case fsm.CausePreempted, fsm.CauseDrained:
-		return false
-	}
-	return status != 0
+	return r.Kind == Hold && view.Failed(r.Cause, r.Exit, r.Reserved)
+}
+
+// IsRun reports whether a command has run under a hold.
+func (r *Record) IsRun() bool {
+	_, known := r.Exit.Status()
+	return r.IsHold() && !r.Reserved && r.Exit != fsm.ExitNotRun && (r.Run || r.Command != "" || known)
 }
 
 // A stored record begins with its size in four bytes, its Exit in two, and its Kind in one. The locks
@@ -94,18 +99,24 @@ const (
 	locksOffset = 7
 )
 
+// A record stores in one number what its hold was for.
+const useReserved, useRun = 1, 2
+
 var errDamaged = errors.New("the data is damaged")
 
 func appendRecord(b []byte, at Position, r *Record) []byte {
-	start, reserved := len(b), uint64(0)
-	if r.Reserved {
-		reserved = 1
+	start, use := len(b), uint64(0)
+	switch {
+	case r.Reserved:
+		use = useReserved
+	case r.Run:
+		use = useRun
 	}
 	b = append(b, 0, 0, 0, 0, byte(r.Exit), byte(r.Exit>>8), byte(r.Kind))
 	b = appendTexts(binary.AppendUvarint(b, uint64(len(r.Locks))), r.Locks...)
 	for _, n := range [...]uint64{
 		at.Index, at.Seq, uint64(r.Ended), uint64(r.Ended - r.Began), uint64(r.Waited),
-		uint64(r.Fence), uint64(r.Mode), uint64(r.PID), uint64(r.Cause), reserved, uint64(r.Under), uint64(r.Count), uint64(len(r.Slots)),
+		uint64(r.Fence), uint64(r.Mode), uint64(r.PID), uint64(r.Cause), use, uint64(r.Under), uint64(r.Count), uint64(len(r.Slots)),
 	} {
 		b = binary.AppendUvarint(b, n)
 	}
@@ -178,7 +189,8 @@ func (e encoded) decode() (r Record, at Position, err error) {
 	at.Index, at.Seq, r.Ended = d.number(), d.number(), int64(d.number())
 	r.Began, r.Waited = r.Ended-int64(d.number()), int64(d.number())
 	r.Fence, r.Mode, r.PID, r.Cause = fsm.Fence(d.number()), fsm.Mode(d.number()), int32(d.number()), fsm.Cause(d.number())
-	r.Reserved, r.Under, r.Count = d.number() == 1, fsm.Fence(d.number()), uint32(d.number())
+	use := d.number()
+	r.Reserved, r.Run, r.Under, r.Count = use == useReserved, use == useRun, fsm.Fence(d.number()), uint32(d.number())
 	for range d.count() {
 		r.Slots = append(r.Slots, uint32(d.number()))
 	}

@@ -40,6 +40,8 @@ type Store struct {
 	cfg     Config
 	started int64
 
+	jobs *index
+
 	loaded  chan struct{}      // closed when stored has the blocks of earlier processes
 	flushes chan chan struct{} // the writer closes each of these channels after a write
 	stop    chan struct{}
@@ -56,6 +58,7 @@ type Store struct {
 	err    error      // why records do not reach the disk
 
 	lacksExit    map[fsm.Fence]lateExit // runs in open
+	lateExits    []fsm.Release          // the index may have read their records before they came
 	waits, holds Histogram
 }
 
@@ -65,7 +68,7 @@ func New(c Config) *Store {
 	return &Store{
 		cfg: c, started: now, open: newBlock(origin, now), lacksExit: map[fsm.Fence]lateExit{},
 		loaded: make(chan struct{}), flushes: make(chan chan struct{}), stop: make(chan struct{}), stopped: make(chan struct{}),
-		scans: make(chan struct{}, maxScans),
+		scans: make(chan struct{}, maxScans), jobs: newIndex(),
 	}
 }
 

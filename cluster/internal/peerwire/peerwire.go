@@ -135,6 +135,7 @@ const (
 
 	AskHistory = 'Y' // history.Query -> history.Page
 	AskRecords = 'R' // the same, with only that server's own records
+	AskJobs    = 'J' // history.JobQuery -> api.Jobs
 
 	AskOrders    = 'w' // []orders.Word -> []orders.Word; answered by the leader
 	AskOrderList = 'l' // flag to include closed orders -> []OrderInfo

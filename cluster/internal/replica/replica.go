@@ -88,6 +88,9 @@ func (r *Replica) Apply(l *raft.Log) any {
 	}
 	r.mu.Lock()
 	o := r.machine.Apply(e)
+	for i := range o.Events {
+		o.Events[i].Unix = e.Unix
+	}
 	r.ended.Note(o.Events)
 	if r.History != nil {
 		r.History.Apply(r.machine, l.Index, l.AppendedAt, e, o)

@@ -65,6 +65,7 @@ var works = []work{
 		c.do(fsm.Release{Fence: c.part})
 		c.ask(want("rack"), c.guest, slot)
 	}},
+	{"Output", "crowd", flat, func(c *crowd) { c.do(fsm.Output{Owner: "o", Locks: []string{"a"}, Fence: 1, Path: "/l"}) }},
 	{"Settle", "crowd", flat, func(c *crowd) { c.do(fsm.Settle{Fence: 1}) }},
 	{"Withdraw", "crowd", flat, func(c *crowd) { c.do(fsm.Withdraw{Ask: c.waiter.Ask}) }},
 	{"Cancel", "crowd", flat, func(c *crowd) {

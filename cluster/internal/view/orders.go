@@ -16,7 +16,7 @@ const unknown = "unknown"
 // Event describes an event to watchers.
 func Event(e fsm.Event) api.Event {
 	if e.OfOrder() {
-		d := api.Event{Kind: e.Kind.String(), Order: uint64(e.Order.ID), Action: e.Order.Action, By: e.Order.By, AtMS: uint64(e.At)}
+		d := api.Event{Kind: e.Kind.String(), Order: uint64(e.Order.ID), Action: e.Order.Action, By: e.Order.By, AtMS: uint64(e.At), Time: int64(e.Unix)}
 		for _, p := range e.Order.Parts {
 			d.Nodes = append(d.Nodes, p.Name)
 		}
@@ -28,7 +28,10 @@ func Event(e fsm.Event) api.Event {
 	d := api.Event{
 		Kind: e.Kind.String(), Locks: transport.ListToUTF8(e.Locks), Owner: transport.ToUTF8(e.Owner), Fence: uint64(e.Fence), Ticket: uint64(e.Ticket),
 		Mode: e.Mode.String(), Host: e.Process.Host, PID: e.Process.PID, By: transport.ToUTF8(e.By), Context: e.Context, AtMS: uint64(e.At),
-		Numbers: e.Slots, Takes: e.Takes,
+		Numbers: e.Slots, Takes: e.Takes, Time: int64(e.Unix),
+	}
+	if e.Kind == fsm.EventReleased && e.Hold != nil {
+		addResult(&d, e)
 	}
 	if e.Cause != fsm.CauseNone {
 		d.Cause = e.Cause.String()

@@ -107,6 +107,7 @@ func describeRun(r *fsm.Run) api.Run {
 	d := api.Run{
 		Fence: uint64(r.Fence), Owner: transport.ToUTF8(r.Owner), Host: r.Host,
 		Began: int64(r.At.Unix), Took: int64(r.Took), Cause: r.Cause.String(), By: transport.ToUTF8(r.By), Once: r.Once,
+		Failed: Failed(r.Cause, r.Exit, false),
 	}
 	if status, known := r.Exit.Status(); known {
 		d.Status = new(int(status))

@@ -41,7 +41,7 @@ ip netns exec server sh -c 'mount -t tmpfs run /run && exec "$@"' sh \
 `
 
 // The desk has no node. lockctl and Chromium run there as an ordinary user, who has only the client's key.
-func TestUserAtADeskOpensThePools(t *testing.T) {
+func TestUserAtADeskOpensPoolsAndJobs(t *testing.T) {
 	dir := os.Getenv(deskVariable)
 	if dir == "" {
 		runAtDesk(t)
@@ -85,6 +85,20 @@ func TestUserAtADeskOpensThePools(t *testing.T) {
 	if b.shows("Sign in") {
 		t.Error("the page offers to sign in, although lockctl passes on no token")
 	}
+	shell(deskUser, `cd
+		for status in 0 0 3; do lockersh --lock nightly --log log "echo '<b>disk</b> is full'; exit $status" || true; done
+		USER=bob lockersh --lock report --log log -- echo for bob only`)
+	b.open("")
+	b.await("Recent failures")
+	b.do(chromedp.Navigate(eval[string](b, `document.querySelector("nav a[href$=jobs]").href`)))
+	b.await("1 of 3 failed")
+	b.do(chromedp.Navigate(eval[string](b, `document.querySelector(".strip .failed").href`)))
+	b.await("<b>disk</b> is full")
+	b.open("console/job?name=report")
+	b.await("Only the job's user")
+	if b.shows("for bob only") {
+		t.Error("the page shows the output of another user")
+	}
 	got := shell(otherUser, "curl -sS "+b.url)
 	if !strings.Contains(got, "belongs to another user") {
 		t.Errorf("another user who knows the address got %s", got)
@@ -111,7 +125,7 @@ func runAtDesk(t *testing.T) {
 	}
 	defer os.RemoveAll(dir)
 	// As in testenv.Build, but in the main module: this one lacks the programs' dependencies.
-	const build = `chmod 755 "$0"; cd ../../../..; for name in lockerd lockctl; do go run -exec cp ./cmd/$name "$0/$name"; done`
+	const build = `chmod 755 "$0"; cd ../../../..; for name in lockerd lockctl lockersh; do go run -exec cp ./cmd/$name "$0/$name"; done`
 	out, err := exec.Command("sh", "-ec", build, dir).CombinedOutput()
 	if err != nil {
 		t.Fatalf("cannot build the programs: %v: %s", err, out)

@@ -150,6 +150,10 @@ func (n *Node) History(ctx context.Context, q history.Query) (history.Page, erro
 	return history.Reader{Store: n.past, Table: func(f func(*fsm.Machine)) { n.With(func(*Facts) { f(n.m) }) }}.Page(ctx, q)
 }
 
+func (n *Node) Jobs(ctx context.Context, q history.JobQuery) (api.Jobs, error) {
+	return history.Reader{Store: n.past, Table: func(f func(*fsm.Machine)) { n.With(func(*Facts) { f(n.m) }) }}.Jobs(ctx, q)
+}
+
 func (n *Node) Runs() *history.Runs {
 	r := new(history.Runs)
 	r.Waits, r.Holds = n.past.Durations()

@@ -1,0 +1,185 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/history"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/transport"
+)
+
+const (
+	// The first page shows at most topFailures jobs. A failure stays there for failureAge, or until the
+	// job's next run if that comes later.
+	topFailures = 10
+	failureAge  = 24 * time.Hour
+
+	// jobPages is how many pages of jobs a page of the console reads for one query.
+	jobPages = 5
+)
+
+var errOthersRun = errors.New("the run belongs to another user")
+
+// JobLister is a node that can list jobs.
+type JobLister interface {
+	Jobs(context.Context, history.JobQuery) (api.Jobs, error)
+}
+
+// jobsPage is the body of the list of jobs.
+type jobsPage struct {
+	Prefix  string
+	Filters []option
+	Jobs    some[jobRow]
+	Cut     bool // more jobs match than were read
+}
+
+type jobRow struct {
+	api.Job
+	Name                   string
+	Result, Success, Fault *runRow
+	Strip                  []runRow // the oldest first
+}
+
+type runRow struct {
+	api.Record
+	Outcome, Class, Time, URL string
+	Ago, Held                 span
+}
+
+// jobPage is the body of the page of one job, with the output of one run.
+type jobPage struct {
+	Job     *jobRow
+	Run     *runRow
+	Output  api.Output
+	Text    string
+	Refusal string // why there is no Run
+}
+
+// jobs returns the jobs that the viewer may see, the failures first. cut says that there are more.
+func (c *Console) jobs(ctx context.Context, p *page, q history.JobQuery, pages int) (list []api.Job, cut bool) {
+	node, ok := c.node.(JobLister)
+	if !ok {
+		return nil, false
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, clusterWait, fmt.Errorf("no answer within %v", clusterWait))
+	defer cancel()
+	q.Stale = p.Status.LeaderID == ""
+	for range pages {
+		got, err := history.JobSource(node.Jobs).Visible(ctx, q, func(locks []string) bool { return c.access.Sees(p.Who, locks) }, p.Who.IsAdmin())
+		if err != nil {
+			p.noteOnce("Cannot list the jobs: " + err.Error() + ".")
+			break
+		}
+		if got.Gaps && p.Kind != "overview" {
+			p.noteOnce("Some runs may be missing, because no reachable server has a part of the history.")
+		}
+		list, cut, q.After = append(list, got.Jobs...), got.Next != "", []byte(transport.FromUTF8(got.Next))
+		if !cut {
+			break
+		}
+	}
+	explain.SortJobs(list)
+	return list, cut
+}
+
+func (p *page) noteOnce(note string) {
+	if !slices.Contains(p.Notes, note) {
+		p.Notes = append(p.Notes, note)
+	}
+}
+
+func (c *Console) jobList(ctx context.Context, p *page) any {
+	b := jobsPage{Prefix: p.params.Get("prefix")}
+	var show string
+	show, b.Filters = p.choose("show", "all", "all", "failed")
+	q := history.JobQuery{Lock: []byte(b.Prefix), Prefix: true, Failed: true, Recent: true}
+	list, cut := c.jobs(ctx, p, q, jobPages)
+	if show == "all" {
+		q.Failed = false
+		others, more := c.jobs(ctx, p, q, 1)
+		list, cut = append(list, keep(others, func(j api.Job) bool { return j.Failures == 0 && !j.Overdue })...), cut || more
+	}
+	b.Jobs, b.Cut = describe(list, 2*maxRows, p.job), cut
+	return b
+}
+
+// recentFailures returns the jobs for the first page.
+func (c *Console) recentFailures(ctx context.Context, p *page) some[jobRow] {
+	list, _ := c.jobs(ctx, p, history.JobQuery{Prefix: true, Failed: true}, jobPages)
+	return describe(keep(list, func(j api.Job) bool {
+		return j.NeedsAttention() || time.Since(time.UnixMilli(j.LastFailure.Ended)) < failureAge
+	}), topFailures, p.job)
+}
+
+func (c *Console) job(ctx context.Context, p *page) any {
+	var b jobPage
+	list, _ := c.jobs(ctx, p, history.JobQuery{Lock: []byte(p.Query), Recent: true}, 1)
+	if len(list) > 0 {
+		b.Job = new(p.job(list[0]))
+	}
+	node, ok := c.node.(Historian)
+	fence, err := strconv.ParseUint(cmp.Or(p.params.Get("fence"), "0"), 10, 64)
+	if !ok || err != nil {
+		b.Refusal = "The fence must be a number."
+		return b
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, 4*clusterWait, fmt.Errorf("no answer within %v", 4*clusterWait))
+	defer cancel()
+	b.Output, err = history.Source(node.History).Output(ctx,
+		history.Query{Lock: []byte(p.Query), Fence: fsm.Fence(fence), Stale: p.Status.LeaderID == ""},
+		func(locks []string) bool { return c.access.Sees(p.Who, locks) },
+		func(r *history.Record) error {
+			b.Run = p.run(p.Query, new(r.Describe(p.Who.IsAdmin())))
+			if !p.Who.ReadsOutputOf(r.Owner) {
+				return errOthersRun
+			}
+			return nil
+		}, p.Who.IsAdmin())
+	switch {
+	case errors.Is(err, history.ErrNoRun):
+		b.Refusal = "The history has no such run."
+	case errors.Is(err, errOthersRun):
+		b.Refusal = "Only the job's user and administrators may read its output. Open the console with lockctl console, or sign in."
+	case err != nil:
+		b.Refusal = "Cannot read the output: " + err.Error() + "."
+	}
+	b.Text = explain.OutputText(b.Output)
+	return b
+}
+
+func (p *page) job(j api.Job) jobRow {
+	name := transport.FromUTF8(j.Lock)
+	r := jobRow{Job: j, Name: name, Result: p.run(name, j.Last), Success: p.run(name, j.LastSuccess), Fault: p.run(name, j.LastFailure)}
+	for _, v := range slices.Backward(j.Recent) {
+		r.Strip = append(r.Strip, *p.run(name, &v))
+	}
+	return r
+}
+
+// run returns nil for a nil record.
+func (p *page) run(lock string, r *api.Record) *runRow {
+	if r == nil {
+		return nil
+	}
+	at := time.UnixMilli(cmp.Or(r.Ended, r.Began))
+	row := &runRow{
+		Record: *r, Outcome: explain.Outcome(*r), Class: "unknown", Time: at.In(p.zone).Format(time.DateTime + " MST"),
+		URL: fmt.Sprint("/console/job?name=", url.QueryEscape(lock), "&fence=", r.Fence), Ago: span(time.Since(at).Milliseconds()), Held: span(r.Took),
+	}
+	switch {
+	case r.Failed:
+		row.Class = "failed"
+	case r.Status != nil && *r.Status == 0:
+		row.Class = "succeeded"
+	}
+	return row
+}

@@ -1,0 +1,83 @@
+package console_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/internal/access"
+	"github.com/lockerd/lockerd/cluster/internal/nodetest"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/keys"
+)
+
+// logged runs a job that reports its output.
+func (s site) logged(user, lock, text string, status uint8) fsm.Fence {
+	a := fsm.Acquire{Owner: "h_1_" + user, Locks: []string{lock}, Process: fsm.Process{Host: "h", PID: 1}, Extras: fsm.Extras{Record: true, Command: "sh private.sh"}}
+	fence := s.Apply(a).Fence
+	o := fsm.Output{Owner: a.Owner, Locks: a.Locks, Fence: fence, Path: "/" + text}
+	s.Apply(o)
+	s.Advance(time.Second)
+	o.Ended, o.Size, o.Tail = true, uint64(len(text)), text
+	s.Apply(o)
+	s.Apply(fsm.Release{Fence: fence, Exit: fsm.Exited(status)})
+	return fence
+}
+
+func TestPagesShowFailedJobsAndTheirOutputAsText(t *testing.T) {
+	s := serve(t, access.Rule{Prefix: "hr/", List: []string{"role:admin"}})
+	s.Backdate(time.Hour)
+	s.logged("ann", "backup", "fine", 0)
+	s.check("/", "", "!Recent failures")
+	first := s.logged("ann", "nightly", "<script>\x1b]0;title\a\xff", 3)
+	s.logged("ann", "nightly", "second", 4)
+	s.logged("ann", "hr/pay", "hidden", 1)
+	s.check("/", "", "Recent failures", ">nightly<", "exit 4", "!backup", "!hr/pay")
+	s.check("/console/jobs", "", ">nightly<", `class="failed"`, `class="failed"`, "2 of 2 failed", ">backup<", `class="succeeded"`, "!hr/pay")
+	s.check("/console/jobs?show=failed", "", ">nightly<", "!backup")
+	s.check("/v1/jobs?recent=1", "", "nightly", "!hr/pay", "!private.sh")
+	ann := s.Token(keys.Reader)
+	s.check("/console/job?name=nightly", ann, "exit 4", "second")
+	s.check(fmt.Sprint("/console/job?name=nightly&fence=", first), ann, `&lt;script&gt;\x1b]0;title\a\xff`, "!<script>", "!\x1b")
+	s.check("/console/job?name=hr/pay", ann, "no such run", "!/hidden")
+}
+
+func TestAnotherUserReadsNoOutputThroughAnyRoute(t *testing.T) {
+	s := serve(t)
+	s.Backdate(time.Hour)
+	const secret = "hunter2"
+	fence := s.logged("bob", "a", secret, 1)
+	s.logged("ann", "b", "mine", 1)
+
+	text, err := os.ReadFile("../../../docs/openapi.json")
+	nodetest.Must(t, err)
+	var doc struct{ Paths map[string]map[string]any }
+	nodetest.Must(t, json.Unmarshal(text, &doc))
+	paths := strings.Fields("/ /console/lock /console/search /console/pools /console/hosts /console/host /console/graph /console/jobs /console/job")
+	for path, methods := range doc.Paths {
+		// The fake node has no answer for these. They come from the table, which never has the output.
+		if methods["get"] != nil && !strings.Contains("/v1/events /v1/why /v1/hosts /readyz", path) {
+			paths = append(paths, path)
+		}
+	}
+	for _, token := range []string{"", s.Token(keys.Reader), s.Token(keys.Operator)} {
+		for _, path := range paths {
+			for _, query := range []string{"", "lock=a&name=a", "lock=b&name=b&fence=%d", "lock=a&name=a&fence=%d&user=bob&failed=1&recent=1&outputs=1", "prefix=a&q=a&recent=1"} {
+				target := path + "?" + strings.ReplaceAll(query, "%d", fmt.Sprint(fence))
+				if _, body := s.get(target, token); strings.Contains(body, secret) {
+					t.Errorf("%s shows the output of another user: %s", target, body)
+				}
+			}
+		}
+		if code, body := s.get("/v1/output?lock=a", token); code != 403 {
+			t.Errorf("got %d %s, want 403", code, body)
+		}
+	}
+	s.check("/v1/output?lock=b", s.Token(keys.Reader), "mine")
+	for _, path := range []string{"/v1/output?lock=a", "/console/job?name=a"} {
+		s.check(path, s.Token(keys.Admin), secret)
+	}
+}

@@ -1,0 +1,171 @@
+package history
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/fsm"
+)
+
+func (s *server) indexReader() Reader {
+	return Reader{Store: s.Store, Others: s.others, Table: func(f func(*fsm.Machine)) { f(s.m) }}
+}
+
+func command(user, lock string) fsm.Acquire {
+	a := take(user, lock)
+	a.Record = true
+	return a
+}
+
+func (s *server) finish(a fsm.Acquire, status uint8) {
+	s.do(fsm.Release{Fence: s.do(a).Fence, Exit: fsm.Exited(status)})
+}
+
+// wantJobs compares the jobs with lines of the form NAME FAILURES/RUNS, followed by their state.
+func (s *server) wantJobs(q JobQuery, want string) api.Jobs {
+	s.t.Helper()
+	q.Prefix = true
+	p, err := s.indexReader().Jobs(context.Background(), q)
+	s.must(err)
+	var got []string
+	for _, j := range p.Jobs {
+		got = append(got, fmt.Sprintf("%s %d/%d", j.Lock, j.Failures, j.Runs)+strings.Repeat(" running", j.Running)+strings.Repeat(" waiting", j.Waiters))
+		if j.NeedsAttention() {
+			got[len(got)-1] += "!"
+		}
+	}
+	if text := strings.Join(got, ", "); text != want {
+		s.t.Errorf("%+v: got %q, want %q", q, text, want)
+	}
+	return p
+}
+
+func TestJobsHaveTheirLastResultsAlsoAfterARestart(t *testing.T) {
+	simulate(t, func(_ *testing.T, s *server) {
+		s.finish(command("ann", "ci/a"), 1)
+		s.wantJobs(JobQuery{}, "ci/a 1/1!")
+		s.finish(command("bob", "ci/a"), 0)
+		s.finish(command("bob", "db"), 0)
+		s.do(fsm.Release{Fence: s.do(take("bob", "plain")).Fence})
+		s.do(fsm.Release{Fence: s.do(command("bob", "undone")).Fence, Exit: fsm.ExitNotRun})
+		s.do(command("ann", "ci/b"), fsm.Break{Locks: []string{"ci/b"}, By: "root"})
+		s.do(command("ann", "ci/0"))
+		queued := command("bob", "ci/0")
+		queued.Block = true
+		s.do(queued)
+		for _, snapshot := range []int{0, len(s.log), 3} {
+			s.wantJobs(JobQuery{}, "ci/0 0/0 running waiting, ci/a 1/2, ci/b 1/1!, db 0/1")
+			s.wantJobs(JobQuery{Lock: []byte("ci/"), After: []byte("ci/a")}, "ci/b 1/1!")
+			s.wantJobs(JobQuery{Failed: true}, "ci/a 1/2, ci/b 1/1!")
+			s.wantJobs(JobQuery{User: []byte("bob")}, "ci/a 0/1, db 0/1")
+			s.restart(snapshot)
+		}
+		time.Sleep(3 * time.Hour)
+		s.wantJobs(JobQuery{}, "ci/0 0/0 running waiting")
+	})
+}
+
+func TestJobGetsAnExitStatusThatComesAfterItsHold(t *testing.T) {
+	simulate(t, func(_ *testing.T, s *server) {
+		a := command("ann", "a")
+		a.Autounlock = true
+		fence := s.do(a).Fence
+		s.do(fsm.ProcessGone{Process: a.Process, Fences: []fsm.Fence{fence}})
+		s.wantJobs(JobQuery{}, "a 0/1")
+		s.do(fsm.Release{Owner: a.Owner, Locks: a.Locks, Fence: fence, Exit: fsm.Exited(2)})
+		s.wantJobs(JobQuery{}, "a 1/1!")
+	})
+}
+
+func TestScheduleIsOverdueAlsoBeyondTheHistory(t *testing.T) {
+	simulate(t, func(_ *testing.T, s *server) {
+		a := command("ann", "nightly")
+		a.Once = 60_000
+		for range 2 {
+			s.finish(a, 0)
+			time.Sleep(24 * time.Hour)
+		}
+		s.wantJobs(JobQuery{Failed: true}, "")
+		time.Sleep(3 * time.Hour)
+		s.wantJobs(JobQuery{Failed: true}, "nightly 0/2!")
+		s.finish(command("ann", "nightly"), 0)
+		s.wantJobs(JobQuery{Failed: true}, "")
+	}, func(c *Config) { c.Age = 10 * time.Minute })
+}
+
+func TestJobsOfAGapComeFromAnotherServerLater(t *testing.T) {
+	simulate(t, func(t *testing.T, s *server) {
+		late := newServer(t)
+		s.finish(command("ann", "a"), 1)
+		late.install(s.log[1:])
+		late.finish(command("ann", "a"), 0)
+		if !late.wantJobs(JobQuery{}, "a 0/1").Gaps {
+			t.Error("the answer does not mention the gap")
+		}
+		late.others = []Source{s.Scan}
+		late.indexReader().UpdateIndex(t.Context())
+		if late.wantJobs(JobQuery{}, "a 1/2").Gaps {
+			t.Error("the gap has stayed")
+		}
+	})
+}
+
+// Earlier releases stored no mark for a run.
+func TestRecordsOfEarlierReleasesAreRuns(t *testing.T) {
+	x := newIndex()
+	var p Page
+	for _, r := range []Record{{Locks: []string{"a"}, Command: "make", Cause: fsm.CauseFailover}, {Locks: []string{"b"}, Exit: fsm.Exited(0)}, {Locks: []string{"plain"}}} {
+		p.Data = appendRecord(p.Data, Position{}, &r)
+	}
+	if x.addPage(p, origin); x.all.Len() != 2 || x.failing.Len() != 1 {
+		t.Errorf("got %d jobs, of which %d fail; want 2 and 1", x.all.Len(), x.failing.Len())
+	}
+}
+
+func TestPagesOfJobsNameNoHiddenLock(t *testing.T) {
+	simulate(t, func(t *testing.T, s *server) {
+		for i := range 250 {
+			s.finish(command("ann", fmt.Sprintf("%03d", i)), 0)
+		}
+		sees := func(locks []string) bool { return locks[0] == "007" || locks[0] == "240" }
+		q := JobQuery{Prefix: true, Recent: true}
+		for _, want := range []string{"007 007", "240 "} {
+			p, err := JobSource(s.indexReader().Jobs).Visible(t.Context(), q, sees, false)
+			if s.must(err); len(p.Jobs) != 1 || p.Jobs[0].Lock+" "+p.Next != want {
+				t.Fatalf("got %+v, want the job and the cursor %q", p, want)
+			}
+			q.After = []byte(p.Next)
+		}
+	})
+}
+
+// BenchmarkJobs lists 10 and 1,000 jobs by their prefix, while the history has more and more other names.
+func BenchmarkJobs(b *testing.B) {
+	s, names := newServer(b), 0
+	for _, total := range []int{10_000, 100_000} {
+		for ; names < total; names++ {
+			s.finish(command("ann", fmt.Sprintf("ci/%06d", names)), uint8(min(names%10, 1)^1))
+		}
+		s.Flush()
+		began := time.Now()
+		s.indexReader().UpdateIndex(b.Context())
+		b.Logf("the index has caught up with %d names in %v", total, time.Since(began))
+		for _, c := range []struct {
+			prefix string
+			jobs   int
+		}{{"ci/00123", 10}, {"ci/001", 1000}} {
+			b.Run(fmt.Sprintf("names=%d/answer=%d", total, c.jobs), func(b *testing.B) {
+				for b.Loop() {
+					p, err := s.indexReader().Jobs(b.Context(), JobQuery{Lock: []byte(c.prefix), Prefix: true})
+					if err != nil || len(p.Jobs) != c.jobs {
+						b.Fatalf("got %d jobs, %v", len(p.Jobs), err)
+					}
+				}
+			})
+		}
+	}
+}

@@ -1,0 +1,106 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lockerd/lockerd/client/admin"
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/transport"
+)
+
+func (p *program) logsCommand() *cobra.Command {
+	var fence uint64
+	var failed bool
+	c := &cobra.Command{
+		Use:   "logs NAME",
+		Short: "Print the last lines of a job's output, and say where the rest is",
+		Long: `logs prints the last 4 KiB that a run with lockersh --log has written. It takes the run that ended last.
+A line on standard error names the run, its host and its file. Only the job's user and administrators may
+read the output. Control characters are escaped; --json has the exact bytes.`,
+		Example: `  lockctl logs nightly
+  lockctl logs build --fence 4711
+  lockctl logs --failed 'ci/*'`,
+		Args: oneLock,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if cmd.Flags().Changed("fence") && (fence == 0 || failed) {
+				return errors.New("--fence wants the fence of a run, and cannot be used with --failed")
+			}
+			p.findAdminSocket(cmd, sameNode)
+			if failed {
+				return p.printFailedOutputs(cmd.Context(), parsePattern(args[0]))
+			}
+			err := p.printOutput(cmd.Context(), transport.ToUTF8(args[0]), fence)
+			if err != nil && parsePattern(args[0]).isPrefix {
+				fmt.Fprintln(p.errs, "lockctl: logs takes a prefix only with --failed")
+			}
+			return err
+		},
+	}
+	c.Flags().Uint64Var(&fence, "fence", 0, "take the run with this `fence`; lockctl runs and history --failed list fences")
+	c.Flags().BoolVar(&failed, "failed", false, "take all failed runs among the last 50; NAME can then be 'PREFIX*'")
+	return c
+}
+
+// printFailedOutputs goes on after a run whose output is missing, or belongs to another user.
+func (p *program) printFailedOutputs(ctx context.Context, name pattern) (status error) {
+	q := admin.JobQuery{Failed: true, Recent: true}
+	q.Lock, q.Prefix = name.query()
+	all, err := p.allJobs(ctx, q)
+	if err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(all.Jobs, func(j api.Job) bool { return j.Failures > 0 }) {
+		fmt.Fprintln(p.errs, "lockctl: no recent run of such a job has failed; lockctl jobs lists the names")
+		return exitStatus(exitRefused)
+	}
+	for _, j := range all.Jobs {
+		for _, r := range slices.Backward(j.Recent) {
+			if !r.Failed {
+				continue
+			}
+			switch err := p.printOutput(ctx, j.Lock, r.Fence); {
+			case errors.Is(err, errRefused):
+				fmt.Fprintf(p.errs, "lockctl: %s, fence %d: %s\n", plain(j.Lock), r.Fence, transport.Printable(err.Error()))
+				status = exitStatus(exitRefused)
+			case errors.As(err, new(exitStatus)):
+				status = err
+			case err != nil:
+				return err
+			}
+		}
+	}
+	return status
+}
+
+// printOutput prints the output of one run. It takes the name as the HTTP API has it.
+func (p *program) printOutput(ctx context.Context, lock string, fence uint64) error {
+	o, err := ask(ctx, p, func(c *admin.Client, ctx context.Context) (api.Output, error) { return c.Output(ctx, lock, fence) })
+	if err != nil {
+		return err
+	}
+	if p.json {
+		return p.printJSON(o)
+	}
+	r, host := o.Run, orDash(o.Run.Host)
+	run := fmt.Sprintf("lockctl: %s, fence %d, started %s on %s: %s", plain(lock), r.Fence, explain.Time(r.Began), host, explain.Outcome(r))
+	switch {
+	case o.Path == "":
+		fmt.Fprintf(p.errs, "%s; it has reported no output: use lockersh --log FILE\n", run)
+		return exitStatus(exitRefused)
+	case !o.Ended:
+		fmt.Fprintf(p.errs, "%s; it has not reported its last lines: see %s:%s\n", run, host, plain(o.Path))
+		return exitStatus(exitRefused)
+	case o.Size > int64(len(transport.FromUTF8(o.Tail))):
+		fmt.Fprintf(p.errs, "%s; the end of its %d bytes in %s:%s\n", run, o.Size, host, plain(o.Path))
+	default:
+		fmt.Fprintf(p.errs, "%s; its %d bytes in %s:%s\n", run, o.Size, host, plain(o.Path))
+	}
+	fmt.Fprint(p.out, explain.OutputText(o))
+	return nil
+}

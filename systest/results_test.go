@@ -1,0 +1,49 @@
+package systest
+
+import (
+	"syscall"
+	"testing"
+
+	"github.com/lockerd/lockerd/systest/farm"
+)
+
+func TestFailedJobsAndTheirLastLinesAreFoundFromAnotherHost(t *testing.T) {
+	t.Parallel()
+	if !inside(t, syscall.CLONE_NEWNET) {
+		return
+	}
+	f := start(t, farm.Options{Servers: 1, Agents: 1, Hosts: true})
+	server, agent, u := f.Nodes[0], f.Nodes[1], newUser(t, f)
+	u.until(server, "lockctl status --json", `"format": ([89]|\d\d)`)
+	u.start(agent, "lockersh --lock ci --log none/log -- touch ran; echo $?; test ! -e ran").want(0, "lockersh: --log: cannot open none/log: no such .*\n73\n")
+	u.start(agent, "mkfifo fifo; lockersh --lock ci --log fifo true").want(73, ".*not a regular file\n")
+
+	events := u.start(agent, "exec lockctl watch --json")
+	u.start(agent, `lockersh --lock ci --log log 'seq 5000; test -f /dev/stdout && printf "\033[31mred\033[0m\033c\n" >&2; exit 3'`).want(3, "")
+	u.start(server, "lockctl logs ci").want(0, `lockctl: ci, fence \d+, .* on `+agent.Hostname()+`: exit 3; the end of its \d+ bytes in .*/log\n(\d*\n)+5000\nred\\x1bc\n$`)
+	u.start(server, "lockctl why ci").want(0, `(?s).*the last run failed \(exit 3\) on .*`)
+	u.start(server, "lockctl jobs --check").want(1, `(?s)NOT OK: 1 of 1 .*\nci +FAILED +0 +0 +exit 3 .*`)
+	u.start(server, "lockersh --lock ci --log log -- echo mine; head -1 log; stat -c %a log").want(0, "1\n600\n")
+	u.start(agent, "lockctl logs ci").want(0, "lockctl: .*exit 0; its 5 bytes .*\nmine\n$")
+	u.start(agent, "lockctl jobs c --check").want(0, "OK: .*\n")
+	u.start(agent, "lockctl jobs typo --check").want(1, "NOT OK: .*\n")
+	u.start(agent, "lockctl logs --failed 'c*' | tail -2").want(0, `lockctl: .*exit 3.*\n5000\nred.*\n$`)
+	u.start(agent, "lockctl history --failed").want(0, `START .* FENCE +COMMAND\n.* ci .* exit 3 +\d+ .*\n$`)
+
+	// The path is known while the job runs, and the last lines after a break.
+	held := u.start(agent, "lockersh --lock long --log long -- sh -c 'echo begun; exec sleep 600'")
+	u.until(server, "lockctl logs long || true", `running; it has not reported its last lines: see .*/long\n`)
+	u.until(agent, "cat long", "begun")
+	u.start(server, "lockctl break long").want(0, "(?s).*")
+	held.want(76, "lockersh: lost the lock.*\n")
+	u.start(server, "lockctl logs long").want(0, "lockctl: .*broken by .*\nbegun\n$")
+
+	// The shepherd reports the output of a job whose lockersh was killed.
+	u.start(agent, `lockersh --lock left --log left --kill-rest 'echo orphan; exec sleep 600' & until test -s left; do sleep 0.05; done; kill -9 $!`).want(0, "(?s).*")
+	u.until(server, "lockctl logs left || true", "\norphan\n")
+
+	u.start(agent, "lockersh --lock last 'exit 4'").want(4, "")
+	events.shows(`"kind":"released","locks":\["last"\].*"time_unix_ms":\d{13},"status":4,"failed":true`)
+	must(t, events.Process.Signal(syscall.SIGTERM))
+	events.want(0, "(?s).*")
+}
