@@ -23,6 +23,7 @@ releases of locks, and freezes and thaws of orders. With --json, each line is a 
 The event released has the exit status, and says whether the run has failed.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			p.noteNoPrefix("watch", lock)
 			p.findAdminSocket(cmd, sameNode) // the admin socket also shows the locks that lock rules hide
 			if err := p.watch(cmd.Context(), lock); cmd.Context().Err() == nil {
 				return err
