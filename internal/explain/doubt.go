@@ -19,7 +19,7 @@ func Doubt(h api.Hold) string {
 	if h.ReturnIn > 0 {
 		return "its program has closed its connection; the lock comes free in " + Duration(h.ReturnIn)
 	}
-	if h.Stranded && !Silent(h) {
+	if h.Stranded {
 		return stranded(h)
 	}
 	if h.Doubt == nil && h.Unsure != "" {
@@ -39,6 +39,9 @@ func stranded(h api.Hold) string {
 	stop := "end it there"
 	if strings.HasPrefix(h.KeptBy, "container ") {
 		stop += " with docker stop"
+	}
+	if Silent(h) { // a living host without a node falls silent too, when its last job is killed
+		stop = "if that host is down, run " + ForgetCommand(h.Host) + "; otherwise " + stop
 	}
 	return fmt.Sprintf("its job was killed, and %s may still run on %s; %s, and then run %s",
 		Name(h.KeptBy), Name(h.Host), stop, BreakCommand(h.Fence, h.Lock))

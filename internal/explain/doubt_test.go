@@ -15,3 +15,12 @@ func TestSilentGuestDoesNotPromiseAFreeLock(t *testing.T) {
 		}
 	}
 }
+
+func TestAStrandedHoldKeepsItsAdviceOnASilentHost(t *testing.T) {
+	h := api.Hold{Host: "c1", Lock: "db", Fence: 7, Stranded: true, KeptBy: "container a", Pinned: true, Doubt: &api.Doubt{State: api.HostSilent}}
+	for _, want := range []string{"container a may still run", "lockctl forget c1", "docker stop", "lockctl break --fence 7 db"} {
+		if got := Wait(h); !strings.Contains(got, want) {
+			t.Errorf("%q lacks %q", got, want)
+		}
+	}
+}

@@ -25,7 +25,7 @@ func States(h api.Hold) (list []State) {
 		add("suspended", "its job is saved in %s, and waits for lockctl restart (suspended by %s)", Name(h.Suspended.Context), Name(h.Suspended.By))
 	case h.KeptBy == Heirs:
 		add("kept", "its program no longer answers; unless it is stopped, it has ended, and the lock is kept for a child or daemon that it has started")
-	case h.Stranded && !Silent(h): // Doubt names the work
+	case h.Stranded: // Doubt names the work
 	case hasCommand:
 		add("", "its job includes %s", Name(parts))
 	case h.KeptBy != "":
@@ -47,7 +47,7 @@ func States(h api.Hold) (list []State) {
 	switch {
 	case h.ReturnIn > 0:
 		add("disconnected", "%s", Doubt(h))
-	case h.Stranded && !Silent(h):
+	case h.Stranded:
 		add("stranded", "%s", Doubt(h))
 	case h.Doubt != nil:
 		add(Name(h.Doubt.State), "%s", Doubt(h))
