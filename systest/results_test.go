@@ -33,6 +33,8 @@ func TestFailedJobsAndTheirLastLinesAreFoundFromAnotherHost(t *testing.T) {
 	// The path is known while the job runs, and the last lines after a break.
 	held := u.start(agent, "lockersh --lock long --log long -- sh -c 'echo begun; exec sleep 600'")
 	u.until(server, "lockctl logs long || true", `running; it has not reported its last lines: see .*/long\n`)
+	u.start(server, "lockctl locks --user ann").want(0, `LOCK .* COMMAND\nlong .* \w+\n$`)
+	u.start(server, "lockctl locks --user bob").want(0, "Nothing is held.\n")
 	u.until(agent, "cat long", "begun")
 	u.start(server, "lockctl break long").want(0, "(?s).*")
 	held.want(76, "lockersh: lost the lock.*\n")

@@ -13,7 +13,9 @@ import (
 
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/account"
 	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/transport"
 )
 
 // If the user names a lock that is not in use, lockctl suggests a similar name. It skips that
@@ -23,7 +25,7 @@ const maxCompared = 10_000
 const notHeld = "(not held)"
 
 func (p *program) locksCommand() *cobra.Command {
-	var lock, host string
+	var lock, host, user string
 	var stale bool
 	c := &cobra.Command{
 		Use:   "locks [NAME|'PREFIX*']",
@@ -41,8 +43,8 @@ func (p *program) locksCommand() *cobra.Command {
 				q.Lock, q.Prefix = parsePattern(lock).query()
 			}
 			p.findAdminSocket(cmd, sameNode) // the admin socket also shows the locks that lock rules hide
-			if host != "" {
-				return p.showLocksOn(cmd.Context(), q, host)
+			if host != "" || user != "" {
+				return p.showLocksOf(cmd.Context(), q, host, user)
 			}
 			t, err := show(cmd, p, with((*admin.Client).Locks, q), func(t api.Locks) { p.printLocks(t, notHeld) })
 			if err == nil && len(args) == 1 && !stale && !p.json && len(t.Holds)+len(t.Waiters) == 0 {
@@ -54,23 +56,43 @@ func (p *program) locksCommand() *cobra.Command {
 	}
 	c.Flags().StringVar(&lock, "lock", "", "show only the lock with exactly this `name`")
 	c.Flags().StringVar(&host, "host", "", "show only the holds and waiters of the host with this `name`")
+	c.Flags().StringVar(&user, "user", "", "show only the holds and waiters of the user with this `name`")
 	c.Flags().BoolVar(&stale, "stale", false, "show this node's copy of the table, even if it is out of date because there is no leader")
 	return c
 }
 
-func (p *program) showLocksOn(ctx context.Context, q admin.LockQuery, host string) error {
+// showLocksOf shows the holds and waiters of a host, a user, or both.
+func (p *program) showLocksOf(ctx context.Context, q admin.LockQuery, host, user string) error {
 	t, err := ask(ctx, p, with((*admin.Client).Locks, q))
 	if err != nil {
 		return err
 	}
-	if t = onHost(t, host); p.json {
+	vacant := "(not held there)"
+	if host != "" {
+		t = onHost(t, host)
+	}
+	if user != "" {
+		t, vacant = ofUser(t, user), "(not held by this user)"
+	}
+	if p.json {
 		return p.printJSON(t)
 	}
-	p.printLocks(t, "(not held there)")
-	if len(t.Holds)+len(t.Waiters) == 0 {
+	p.printLocks(t, vacant)
+	if len(t.Holds)+len(t.Waiters) == 0 && user == "" {
 		fmt.Fprintf(p.errs, "lockctl: found nothing for the host %s; lockctl hosts lists the names\n", plain(host))
 	}
 	return nil
+}
+
+// ofUser keeps the holds and waiters of one user.
+func ofUser(t api.Locks, user string) api.Locks {
+	isOther := func(owner string) bool {
+		owner = transport.FromUTF8(owner)
+		return owner != user && account.OfOwner(owner) != account.AsWord(user)
+	}
+	t.Holds = slices.DeleteFunc(t.Holds, func(h api.Hold) bool { return isOther(h.Owner) })
+	t.Waiters = slices.DeleteFunc(t.Waiters, func(w api.Waiter) bool { return isOther(w.Owner) })
+	return t
 }
 
 // printLocks prints the whole answer. vacant stands in for the owner of a lock that has only waiters.
@@ -121,15 +143,20 @@ func (p *program) printTable(t api.Locks, vacant string) {
 	}
 	w := p.columns()
 	head := "LOCK\tOWNER\tFENCE\tMODE\tPROCESS\tTIME\tLEFT\tQUEUE"
+	programCell := func(string) string { return "" }
+	if slices.ContainsFunc(t.Holds, func(h api.Hold) bool { return h.Program != "" }) || slices.ContainsFunc(t.Waiters, func(v api.Waiter) bool { return v.Program != "" }) {
+		head += "\tCOMMAND"
+		programCell = func(name string) string { return "\t" + orDash(name) }
+	}
 	if slices.ContainsFunc(t.Holds, func(h api.Hold) bool { return h.Reason != "" }) || slices.ContainsFunc(t.Waiters, func(v api.Waiter) bool { return v.Reason != "" }) {
 		head += "\tREASON"
 	}
 	fmt.Fprintln(w, head)
 	for i, h := range t.Holds {
 		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s\t%s\t%d%s\n",
-			names(h.Locks), plain(h.Owner), h.Fence, holdMode(h), process(h.Host, h.PID), duration(h.GrantedAgo), timeLeft(h.Left), h.Waiters, reasonCell(h.Reason))
+			names(h.Locks), plain(h.Owner), h.Fence, holdMode(h), process(h.Host, h.PID), duration(h.GrantedAgo), timeLeft(h.Left), h.Waiters, programCell(h.Program)+reasonCell(h.Reason))
 		for _, v := range after[i] {
-			printWaiter(w, v)
+			printWaiter(w, v, programCell(v.Program))
 		}
 	}
 	slices.SortStableFunc(unheld, func(a, b api.Waiter) int { return cmp.Compare(names(a.Locks), names(b.Locks)) })
@@ -137,7 +164,7 @@ func (p *program) printTable(t api.Locks, vacant string) {
 		if i == 0 || !slices.Equal(v.Locks, unheld[i-1].Locks) {
 			fmt.Fprintf(w, "%s\t%s\n", names(v.Locks), vacant)
 		}
-		printWaiter(w, v)
+		printWaiter(w, v, programCell(v.Program))
 	}
 	w.Flush()
 	p.printSuspended(t.Holds)
@@ -155,7 +182,7 @@ func holdMode(h api.Hold) string {
 	return strings.Join(append([]string{explain.Mode(h)}, explain.Words(h)...), ", ")
 }
 
-func printWaiter(w io.Writer, v api.Waiter) {
+func printWaiter(w io.Writer, v api.Waiter, programCell string) {
 	what := "waits"
 	if v.Away {
 		what = "passed over"
@@ -166,7 +193,7 @@ func printWaiter(w io.Writer, v api.Waiter) {
 	if v.Deadlocked {
 		what += " (deadlock)"
 	}
-	fmt.Fprintf(w, "  %s\t%s\t-\t%s\t%s\t%s\t-\t#%d%s\n", what, plain(v.Owner), explain.Wish(v), process(v.Host, v.PID), duration(v.Waited), v.Place, reasonCell(v.Reason))
+	fmt.Fprintf(w, "  %s\t%s\t-\t%s\t%s\t%s\t-\t#%d%s\n", what, plain(v.Owner), explain.Wish(v), process(v.Host, v.PID), duration(v.Waited), v.Place, programCell+reasonCell(v.Reason))
 }
 
 func (p *program) printSuspended(holds []api.Hold) {
