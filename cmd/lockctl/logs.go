@@ -91,7 +91,7 @@ func (p *program) printOutput(ctx context.Context, lock string, fence uint64) er
 	run := fmt.Sprintf("lockctl: %s, fence %d, started %s on %s: %s", plain(lock), r.Fence, explain.Time(r.Began), host, explain.Outcome(r))
 	switch {
 	case o.Path == "":
-		fmt.Fprintf(p.errs, "%s; it has reported no output: use lockersh --log FILE\n", run)
+		fmt.Fprintf(p.errs, "%s; it has reported no output, which needs lockersh --log FILE and a fully upgraded cluster\n", run)
 		return exitStatus(exitRefused)
 	case !o.Ended:
 		fmt.Fprintf(p.errs, "%s; it has not reported its last lines: see %s:%s\n", run, host, plain(o.Path))
