@@ -108,7 +108,7 @@ func TestCheckpointedJobContinuesAfterGivingWay(t *testing.T) {
 	d.background("job", "lockersh --lock "+lock+" --preemptible --min-run 0.5 --checkpoint saved --checkpoint-trust 'echo begun; until [ -e end ]; do sleep 0.1; done; exit 7'")
 	d.eventually("begun", "cat job.log")
 	d.background("later", "lockersh --lock "+lock+" 'test -e end'")
-	d.eventually("PLACE", "lockctl why "+lock)
+	d.eventually(`(?s)its command is (/bin/)?sh\b.*PLACE`, "lockctl why "+lock)
 
 	// The job keeps its place before the later one, and still after a second time.
 	for round := range 2 {
@@ -117,6 +117,8 @@ func TestCheckpointedJobContinuesAfterGivingWay(t *testing.T) {
 	}
 	d.expect(0, "Staying: 0", "lockctl drain "+node+" --move --wait")
 	d.eventually(`(?s)passed over.*passed over`, "lockctl why "+lock)
+	d.eventually(`(?s)drained by \S+, saved.*preempted by \S+, saved`, "lockctl history "+lock)
+	d.expect(0, ` saved `, "lockctl runs "+lock)
 	d.expect(0, "Resumed", "touch end; lockctl resume --node "+node)
 	d.eventually("^7\n0\n1\n$", "cat job.status later.status; grep -c begun job.log")
 
@@ -126,6 +128,28 @@ func TestCheckpointedJobContinuesAfterGivingWay(t *testing.T) {
 	d.eventually("begun", "cat unsaved.log")
 	d.expect(0, "^$", "lockersh --lock "+lock+" --priority 1 true")
 	d.eventually(`(?s)without a checkpoint.*waits for the lock.*begun`, "cat unsaved.log")
+}
+
+func TestJobThatIsSavedOnRequestHasNotFailed(t *testing.T) {
+	needCheckpoints(t)
+	d := newDesk(t)
+	f := d.start(farm.Options{Servers: 1})
+	awaitLatestFormat(t, f)
+	d.use(f.Nodes[0])
+	d.env = append(d.env, "LOCKERD_ADMIN="+f.Nodes[0].Admin(), "LOCKERD_CRIU="+os.Getenv("LOCKERD_CRIU"))
+	d.expect(0, "^$", "mkdir -m 700 saved")
+	for _, c := range []struct{ signal, options string }{{"15", "--checkpoint saved --checkpoint-trust"}, {"41", "--checkpointable"}} {
+		lock := fmt.Sprintf("saved%d-%s", os.Getpid(), c.signal)
+		d.background(lock, fmt.Sprintf(`sh -c 'echo $$ >pid; exec lockersh --lock %s %s "echo begun; while :; do sleep 0.1; done" </dev/null'`, lock, c.options))
+		d.eventually("begun", "cat "+lock+".log")
+		d.expect(0, "^$", "kill -"+c.signal+" $(cat pid)")
+		d.eventually("the last run", "lockctl why "+lock)
+		d.expect(0, "the last run ended", "lockctl why "+lock)
+	}
+
+	// For any other job, the status of a saved one is a failure.
+	d.expect(169, "^$", "lockersh --lock plain 'exit 169'")
+	d.expect(0, "the last run failed", "lockctl why plain")
 }
 
 // BenchmarkUrgentStart compares two times for a job of 1 GB: from signal 41 to the end of its lockersh, which

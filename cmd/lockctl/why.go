@@ -128,6 +128,8 @@ func (p *program) printRuns(why api.Why) {
 	}
 	for _, r := range why.Runs {
 		switch {
+		case explain.Saved(r.Cause, r.Status):
+			row(r, "saved")
 		case r.Status != nil:
 			row(r, strconv.Itoa(*r.Status))
 		case r.Cause == "owner" || r.Cause == "process":

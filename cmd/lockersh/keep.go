@@ -15,6 +15,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/handoff"
+	"github.com/lockerd/lockerd/internal/batch"
 	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
@@ -107,8 +108,11 @@ func (r *lockedJob) keep() job.Exit {
 	}
 	r.log.report(r.lock, r.patience)
 	err := releaseBy(r.lock, r.patience, func(ctx context.Context) error {
-		if r.batch.notHere(exit.Code) {
+		switch {
+		case r.batch.notHere(exit.Code):
 			return r.lock.Undo(ctx)
+		case r.batch != nil && !r.saving && exit.Code == 128+int(batch.SaveAndEnd):
+			return r.lock.Unlock(ctx) // a saved job has no result yet, and this status would count as a failure
 		}
 		return r.lock.Finish(ctx, uint8(exit.Code))
 	})

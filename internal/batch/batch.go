@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint/fencefile"
+	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/internal/product"
 )
 
@@ -21,7 +22,7 @@ const (
 	// Without a command, the program only checks whether checkpoints work. If they do, it prints
 	// the Job with Ended filled in, and lockersh passes this Job back when it runs the command. If
 	// not, the program prints the reason to its standard error.
-	Name = "lockersh-batch"
+	Name = procfs.RunnerName
 )
 
 // Signals to the process of lockersh-checkpoint. All three ask for a checkpoint. They are

@@ -13,6 +13,14 @@ var causes = map[string]string{
 	"undelivered": "client gone", "node": "node gone", "order": "order closed",
 }
 
+// statusSaved is the exit status with which lockersh reports that it has saved and ended a job.
+const statusSaved = 169
+
+// Saved reports whether a run with this cause and status has given way with a checkpoint.
+func Saved(cause string, status *int) bool {
+	return (cause == "preempted" || cause == "drained") && status != nil && *status == statusSaved
+}
+
 // Outcome says in a few words how a record of the history has ended.
 func Outcome(r api.Record) string {
 	cause := cmp.Or(causes[r.Cause], Name(r.Cause))
@@ -35,6 +43,8 @@ func Outcome(r api.Record) string {
 		return "not run"
 	case r.Status == nil:
 		return cause
+	case Saved(r.Cause, r.Status):
+		return cause + ", saved"
 	case voluntary:
 		return fmt.Sprint("exit ", *r.Status)
 	}

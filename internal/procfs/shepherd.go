@@ -7,6 +7,10 @@ const ShepherdName = "job-shepherd"
 // DecoyName is the name of the process that a hold names when lockersh or its shepherd has ended.
 const DecoyName = "job-decoy"
 
+// RunnerName is argv[0] of the process between a shepherd and a command that can be saved: see package
+// batch. Its first argument has its settings, and the others are the command.
+const RunnerName = "lockersh-batch"
+
 // Worker returns the process that does the work of a holder. That is pid itself, unless pid is a
 // shepherd. Then it is the eldest child: the command, or after the command's end one of the
 // processes that keep the lock. It is 0 if the shepherd has no child. A decoy stands for its parent.

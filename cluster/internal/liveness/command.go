@@ -15,6 +15,7 @@ import (
 const (
 	maxCommand  = 512  // bytes of a command line
 	maxCommands = 1000 // processes in one call
+	maxSettings = 8192 // bytes that a runner has before its command
 )
 
 // Commands returns the beginnings of the command lines of processes, with blanks between the
@@ -31,13 +32,25 @@ func (p Place) Commands(list []fsm.Process) []string {
 		if err != nil {
 			continue
 		}
-		b, _ := io.ReadAll(io.LimitReader(f, maxCommand))
+		b, _ := io.ReadAll(io.LimitReader(f, maxSettings+maxCommand))
 		_ = f.Close()
+		b = withoutRunner(b)
+		b = b[:min(len(b), maxCommand)]
 		if pidprobe.Check(Probed(q)) != pidprobe.Dead { // if q is dead, b may be from a process that reused its pid
 			lines[i] = string(bytes.ToValidUTF8(bytes.ReplaceAll(bytes.TrimRight(b, "\x00"), []byte{0}, []byte(" ")), []byte("?")))
 		}
 	}
 	return lines
+}
+
+// withoutRunner returns the user's command if cmdline is that of a runner, and otherwise cmdline.
+func withoutRunner(cmdline []byte) []byte {
+	args, isRunner := bytes.CutPrefix(cmdline, []byte(procfs.RunnerName+"\x00"))
+	if !isRunner {
+		return cmdline
+	}
+	_, command, _ := bytes.Cut(args, []byte{0})
+	return command
 }
 
 // CommandReader calls [Place.Commands] with a time limit. The kernel makes the read of a command
