@@ -2,6 +2,8 @@ module github.com/lockerd/lockerd/cluster/internal/console/browsertest
 
 go 1.26.0
 
+toolchain go1.26.8
+
 replace github.com/lockerd/lockerd => ../../../..
 
 require (
