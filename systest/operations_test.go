@@ -42,26 +42,43 @@ func inMemory(t *testing.T) string {
 	return dir
 }
 
-// operator carries out the tasks of docs/reference/operations.md in a cluster of three servers and an agent.
+// operator carries out the tasks of the guides for operators in a cluster of three servers and an agent.
 type operator struct {
 	*desk
 	farm   *farm.Farm
 	tasks  map[string][]string // the commands of each task that have not run yet
-	places *strings.Replacer   // from the names and paths in the docs to ours
+	places *strings.Replacer   // from the names and paths in the tasks to ours
 	extra  map[*farm.Node][]string
 }
 
 const newAddress = "10.83.0.77"
 
-func newOperator(t *testing.T) *operator {
-	o := &operator{desk: newDesk(t), tasks: make(map[string][]string), extra: make(map[*farm.Node][]string)}
-	for line := range strings.Lines(string(must1(os.ReadFile("../docs/reference/operations.md"))(t))) {
-		if cells := strings.Split(line, " | "); len(cells) == 3 {
-			for _, m := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(cells[1], -1) {
-				o.tasks[cells[0][2:]] = append(o.tasks[cells[0][2:]], m[1])
-			}
-		}
+// operatorTasks returns the commands of each task. A command that begins with "lockerd" has the settings that the
+// guides put into the configuration file.
+func operatorTasks() map[string][]string {
+	return map[string][]string{
+		"check the health":                   {"lockctl status", "lockctl doctor n2"},
+		"add a server":                       {"lockerd --join n1:1754"},
+		"remove a server":                    {"lockctl remove n3"},
+		"replace a server":                   {"lockctl remove n2", "lockerd --join n1:1754"},
+		"renumber a server":                  {"lockerd --advertise 192.0.2.7 --peer 192.0.2.7:1753 --gossip 192.0.2.7:1754"},
+		"change a port":                      {"lockerd --peer 0.0.0.0:2753"},
+		"move to new hosts":                  {"lockerd --join n2:1754", "lockctl remove n1"},
+		"upgrade":                            {"systemctl restart lockerd", "lockctl status"},
+		"back up":                            {"lockctl snapshot save locks.backup", "lockctl snapshot inspect locks.backup"},
+		"restore":                            {"lockctl snapshot restore locks.backup --data-dir /var/lib/lockerd", "systemctl restart lockerd"},
+		"recover from a lost majority":       {"lockctl recover --data-dir /var/lib/lockerd", "systemctl restart lockerd"},
+		"rotate the key":                     {"lockctl keygen >>server.key", "systemctl reload lockerd", "lockctl members"},
+		"rotate the log":                     {"cp lockerd.log lockerd.log.1 && truncate -s 0 lockerd.log"},
+		"stop new grants":                    {"lockctl pause 'db/*' --wait", "lockctl resume 'db/*'"},
+		"empty a host":                       {"lockctl drain n2 --wait", "lockctl resume --node n2"},
+		"find out why a lock is not granted": {"lockctl locks db/main", "lockctl pauses"},
+		"see who froze what":                 {"lockctl orders --all"},
 	}
+}
+
+func newOperator(t *testing.T) *operator {
+	o := &operator{desk: newDesk(t), tasks: operatorTasks(), extra: make(map[*farm.Node][]string)}
 	o.farm = o.start(farm.Options{Servers: 3, Agents: 1, Hosts: true, Args: []string{"--executors", "procs"}, Run: inMemory(t)})
 	n := o.farm.Nodes
 	o.places = strings.NewReplacer(
@@ -160,7 +177,7 @@ func TestAgentShowsTimePassingInAnIdleCluster(t *testing.T) {
 	d.awaitOutput(`"ms_ago": [0-9]{4}`, "lockctl pauses --json")
 }
 
-// TestDocumentedTasksWorkUnderLoad runs every command of the table in docs/reference/operations.md.
+// TestDocumentedTasksWorkUnderLoad runs every command of operatorTasks.
 func TestDocumentedTasksWorkUnderLoad(t *testing.T) {
 	t.Parallel()
 	if !inside(t, syscall.CLONE_NEWNET|syscall.CLONE_NEWNS) {
