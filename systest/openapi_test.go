@@ -112,7 +112,9 @@ func (d *openAPI) try(t *testing.T, network, addr, route string, want int, meanw
 	method, path, _ := strings.Cut(route, " ")
 	op, query := d.Paths[path][method], url.Values{}
 	for _, p := range op.Parameters {
-		if p.Example != nil {
+		if inPath := fmt.Sprintf("{%v}", p.Name); strings.Contains(path, inPath) {
+			path = strings.Replace(path, inPath, fmt.Sprint(p.Example), 1)
+		} else if p.Example != nil {
 			query.Set(fmt.Sprint(p.Name), fmt.Sprint(p.Example))
 		}
 	}

@@ -67,7 +67,7 @@ func TestOpenAPIHasTheRoutesOfServerAndClient(t *testing.T) {
 	for _, m := range regexp.MustCompile(`\.Handle(?:Func)?\("([^"]+)"`).FindAllStringSubmatch(server, -1) {
 		routes[m[1]] = true
 	}
-	for _, m := range regexp.MustCompile(`(?:Query\(\)\.Get\(|flag\(r, )"(\w+)"`).FindAllStringSubmatch(server, -1) {
+	for _, m := range regexp.MustCompile(`(?:Query\(\)\.Get\(|PathValue\(|(?:flag|boundedNumber)\(r, )"(\w+)"`).FindAllStringSubmatch(server, -1) {
 		routes["?"+m[1]] = true
 	}
 	for path, methods := range paths {
@@ -77,7 +77,7 @@ func TestOpenAPIHasTheRoutesOfServerAndClient(t *testing.T) {
 				described["?"+p.Name] = true
 			}
 		}
-		if !strings.Contains(client, `"`+path+`"`) {
+		if !strings.Contains(client, `"`+path+`"`) && !strings.HasPrefix(path, "/debug/") { // profiles are for go tool pprof
 			t.Errorf("client/admin lacks %s", path)
 		}
 	}

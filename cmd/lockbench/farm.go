@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"os"
 	"runtime/debug"
+	"slices"
 	"sync"
 	"time"
 
@@ -66,9 +68,10 @@ The phases:
   restart   all agents restart, eight at a time, and their waiters ask again
   election  the leader is killed; the phase lasts until every job has renewed
 
-Processor time is shown in percent of a core, for the leader and the busiest
-follower. Memory is the highest peak of a server so far. Disk writes are those of
-the busiest server.
+Processor time is shown in percent of a core, for the leader, the busiest
+follower, and all agents with their jobs. They all share this machine. Memory is
+the highest peak of a server so far. Disk writes are those of the busiest server.
+If a phase fails, lockbench still prints the phases before it.
 
 Goals: no job pauses, no grant or renewal takes %[2]v, and the steady phase needs
 under a third of a core on the leader. Beside the queues, 99 of 100 grants take at
@@ -96,19 +99,20 @@ type farmResult struct {
 	Servers  int   `json:"servers"`
 	Hosts    int   `json:"hosts"`
 	Jobs     int   `json:"jobs"`
-	Start    phase `json:"start"`
-	Steady   phase `json:"steady"`
-	Burst    phase `json:"burst"`
-	Arrival  phase `json:"arrival"`
-	Queues   phase `json:"queues"`
-	Restart  phase `json:"restart"`
-	Election phase `json:"election"`
+	Start    phase `json:"start,omitzero"`
+	Steady   phase `json:"steady,omitzero"`
+	Burst    phase `json:"burst,omitzero"`
+	Arrival  phase `json:"arrival,omitzero"`
+	Queues   phase `json:"queues,omitzero"`
+	Restart  phase `json:"restart,omitzero"`
+	Election phase `json:"election,omitzero"`
 }
 
 type phase struct {
 	Seconds  float64        `json:"seconds"`
 	Leader   float64        `json:"leader_cores"`
 	Follower float64        `json:"follower_cores"`
+	Agents   float64        `json:"agents_cores"`
 	Memory   int64          `json:"peak_resident_bytes"`
 	Disk     float64        `json:"disk_bytes_per_second"`
 	Entries  float64        `json:"entries_per_second"`
@@ -121,22 +125,29 @@ type phase struct {
 
 func (r *farmResult) table() [][]any {
 	tenths := func(f float64) string { return fmt.Sprintf("%.1f", f) }
-	row := func(name string, p phase) []any {
-		return []any{
-			name, tenths(p.Seconds), tenths(100 * p.Leader), tenths(100 * p.Follower), p.Memory / megabyte,
+	rows := [][]any{
+		{"phase", "s", "leader %", "follower %", "agents %", "MB", "disk MB/s", "entries/s", "grants", "p50 ms", "p99 ms", "worst ms", "worst renewal", "paused", "waiting"},
+	}
+	for i, p := range r.finished() {
+		rows = append(rows, []any{
+			phaseNames[i], tenths(p.Seconds), tenths(100 * p.Leader), tenths(100 * p.Follower), tenths(100 * p.Agents), p.Memory / megabyte,
 			tenths(p.Disk / megabyte), math.Round(p.Entries), p.Grant.Count, p.Grant, p.Renewal.Worst, p.Paused, p.Waiting,
-		}
+		})
 	}
-	return [][]any{
-		{"phase", "s", "leader %", "follower %", "MB", "disk MB/s", "entries/s", "grants", "p50 ms", "p99 ms", "worst ms", "worst renewal", "paused", "waiting"},
-		row("start", r.Start), row("steady", r.Steady), row("burst", r.Burst), row("arrival", r.Arrival),
-		row("queues", r.Queues), row("restart", r.Restart), row("election", r.Election),
-	}
+	return rows
+}
+
+var phaseNames = [...]string{"start", "steady", "burst", "arrival", "queues", "restart", "election"}
+
+// finished returns the phases that have been measured, in the order of phaseNames.
+func (r *farmResult) finished() []phase {
+	all := []phase{r.Start, r.Steady, r.Burst, r.Arrival, r.Queues, r.Restart, r.Election}
+	return slices.DeleteFunc(all, func(p phase) bool { return p == phase{} })
 }
 
 func (r *farmResult) missed() (missed []string) {
 	paused, worst := 0, loadgen.Millis(0)
-	for _, p := range []phase{r.Start, r.Steady, r.Burst, r.Arrival, r.Queues, r.Restart, r.Election} {
+	for _, p := range r.finished() {
 		paused, worst = paused+p.Paused, max(worst, p.Grant.Worst, p.Renewal.Worst)
 	}
 	missed = tooSlow("the slowest answer", worst, seek.LocalPatience)
@@ -188,7 +199,7 @@ func (m *farmLoad) run(ctx context.Context, p *program) (_ result, err error) {
 	}
 	hosts.TakeTally()
 	r := &farmResult{Servers: m.servers, Hosts: m.hosts, Jobs: m.jobs}
-	for _, step := range []struct {
+	for i, step := range []struct {
 		into *phase
 		do   func(lead *farm.Node) error
 	}{
@@ -207,7 +218,7 @@ func (m *farmLoad) run(ctx context.Context, p *program) (_ result, err error) {
 		}},
 	} {
 		if *step.into, err = c.measure(ctx, hosts, step.do); err != nil {
-			return nil, err
+			return nil, unfinished{fmt.Errorf("phase %s: %w", phaseNames[i], err), r}
 		}
 	}
 	return r, nil
@@ -222,12 +233,13 @@ func scrape(ctx context.Context, servers []*farm.Node) {
 	}
 }
 
-// reading is the state of the servers at one moment.
+// reading is the state of the farm at one moment.
 type reading struct {
 	at     time.Time
 	lead   *farm.Node
 	commit uint64
 	used   map[*farm.Node]usage
+	agents time.Duration // the processor time of lockbench, in which the agents run
 }
 
 func (c *cluster) read(ctx context.Context) (r reading, err error) {
@@ -242,6 +254,9 @@ func (c *cluster) read(ctx context.Context) (r reading, err error) {
 		if err == nil {
 			r.used[n], err = usageOf(n)
 		}
+	}
+	if err == nil {
+		r.agents, err = processorTime(os.Getpid())
 	}
 	return r, err
 }
@@ -261,7 +276,7 @@ func (c *cluster) measure(ctx context.Context, hosts *simhost.Farm, do func(lead
 	}
 	span, seen := to.at.Sub(from.at), hosts.TakeTally()
 	p := phase{
-		Seconds: span.Seconds(), Entries: loadgen.Rate(int(to.commit-from.commit), span),
+		Seconds: span.Seconds(), Agents: float64(to.agents-from.agents) / float64(span), Entries: loadgen.Rate(int(to.commit-from.commit), span),
 		Grant: seen.Grants.Spread(), Renewal: seen.Renewals.Spread(), Paused: seen.Paused, Waiting: seen.Waiting, Killed: seen.Killed,
 	}
 	for n, u := range to.used {

@@ -174,6 +174,12 @@ type measurement interface {
 	run(ctx context.Context, p *program) (result, error)
 }
 
+// unfinished is the error of a measurement that has a part of its result.
+type unfinished struct {
+	error
+	result result
+}
+
 // bind makes the command c run the measurement m, and returns c. c takes options, but no arguments.
 func (p *program) bind(c *cobra.Command, m measurement) *cobra.Command {
 	c.Args = cobra.NoArgs
@@ -185,6 +191,9 @@ func (p *program) bind(c *cobra.Command, m measurement) *cobra.Command {
 			return err
 		}
 		r, err := m.run(c.Context(), p)
+		if part := (unfinished{}); errors.As(err, &part) {
+			err = errors.Join(err, p.report(part.result))
+		}
 		if err != nil {
 			return fmt.Errorf("%w: %w", errFailed, err)
 		}

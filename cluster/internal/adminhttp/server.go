@@ -154,6 +154,7 @@ func (p *webPort) routes() http.Handler {
 	m.HandleFunc("GET /v1/orders", p.orders)
 	m.HandleFunc("POST /v1/orders", p.openOrder)
 	m.HandleFunc("POST /v1/orders/thaw", p.thawOrders)
+	m.HandleFunc("GET /debug/pprof/{name}", p.profile)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
 		h.Set("X-Content-Type-Options", "nosniff")
