@@ -1,6 +1,8 @@
 package account
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -51,8 +53,9 @@ func askGetent(uid string) (*user.User, error) {
 	cmd := exec.CommandContext(ctx, "/usr/bin/getent", "passwd", uid)
 	cmd.WaitDelay = time.Second
 	out, err := cmd.Output()
-	if err != nil {
-		return nil, err
+	// A program that reaps all its children, as lockersh does, may take the exit status. So only the answer counts.
+	if !bytes.HasSuffix(out, []byte("\n")) {
+		return nil, cmp.Or(err, errNoUser)
 	}
 	return parseEntry(string(out), uid)
 }

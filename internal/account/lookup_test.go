@@ -3,6 +3,7 @@ package account
 import (
 	"os"
 	"os/exec"
+	"os/signal"
 	"os/user"
 	"strconv"
 	"strings"
@@ -13,6 +14,25 @@ import (
 
 	"github.com/lockerd/lockerd/internal/testenv"
 )
+
+// With SIGCHLD ignored, wait4(2) finds no child, as if another thread had reaped it.
+func TestNameIsFoundWithoutTheExitStatus(t *testing.T) {
+	testenv.NeedProgram(t, "/usr/bin/getent")
+	if os.Getenv("ACCOUNT_TEST_INSIDE") == "" {
+		cmd := exec.Command(os.Args[0], "-test.run", t.Name())
+		cmd.Env = append(os.Environ(), "ACCOUNT_TEST_INSIDE=1")
+		out, err := cmd.CombinedOutput()
+		if err != nil {
+			t.Errorf("%v: %s", err, out)
+		}
+		return
+	}
+	signal.Ignore(syscall.SIGCHLD)
+	u, err := askGetent("0")
+	if err != nil || u.Username != "root" {
+		t.Errorf("got %+v, %v; want root", u, err)
+	}
+}
 
 // The NSS module extrausers stands in for LDAP.
 func TestUserFromADirectory(t *testing.T) {
