@@ -1,15 +1,6 @@
 package account
 
-import "strings"
+import "github.com/lockerd/lockerd/internal/ident"
 
-// OfOwner returns USER for an owner of the form HOST_PID_USER, and otherwise the whole owner.
-func OfOwner(owner string) string {
-	_, rest, more := strings.Cut(owner, "_")
-	for more {
-		var part string
-		if part, rest, more = strings.Cut(rest, "_"); more && part != "" && strings.TrimLeft(part, "0123456789") == "" {
-			return rest
-		}
-	}
-	return owner
-}
+// OfOwner is [ident.UserOf].
+func OfOwner(owner string) string { return ident.UserOf(owner) }
