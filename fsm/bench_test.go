@@ -54,6 +54,24 @@ func BenchmarkAcquireRelease(b *testing.B) {
 	}
 }
 
+// BenchmarkCodec encodes and decodes the commands of every job.
+func BenchmarkCodec(b *testing.B) {
+	locks := []string{"a"}
+	for _, c := range []Command{Acquire{Owner: "ann", Locks: locks}, Release{Owner: "ann", Locks: locks}, Renew{Owner: "ann", Fence: 1}, Tick{}} {
+		b.Run(reflect.TypeOf(c).Name(), func(b *testing.B) {
+			b.ReportAllocs()
+			var buf []byte
+			for b.Loop() {
+				buf = AppendProposal(buf[:0], Proposal{Command: c})
+				_, _, err := DecodeProposal(buf)
+				if err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
+	}
+}
+
 var benchNames = func() (names [1000]string) {
 	for i := range names {
 		names[i] = fmt.Sprint("bench/", i)

@@ -13,7 +13,7 @@ type Cancel struct {
 	By      string
 }
 
-func (Cancel) isCommand() {}
+func (Cancel) kind() byte { return kindCancel }
 
 func (c Cancel) validate() error {
 	switch {

@@ -179,6 +179,25 @@ func TestEncodingsNeverChange(t *testing.T) {
 	}
 }
 
+// Each row of the table needs a sample, so that its bytes stand in testdata/golden.txt.
+func TestEveryKindHasASample(t *testing.T) {
+	var sampled [256]bool
+	for _, c := range fullCommands() {
+		sampled[kindOf(c)] = true
+	}
+	for kind, s := range commands {
+		if sampled[kind] != (s != nil) {
+			t.Errorf("kind %d: has a row: %v, has a sample in fullCommands: %v", kind, s != nil, sampled[kind])
+		}
+	}
+	for _, c := range []Command{nil, &Tick{}, &Acquire{Locks: []string{"a"}}, Paused{}} {
+		err := Validate(c)
+		if !errors.Is(err, errCommand) {
+			t.Errorf("%T: got %v, want %v", c, err, errCommand)
+		}
+	}
+}
+
 func TestDecodeRefuses(t *testing.T) {
 	long := strings.Repeat("x", MaxName+1)
 	encoded := func(c Command) []byte { return AppendEntry(nil, Entry{Proposals: []Proposal{{Command: c}}}) }

@@ -58,7 +58,10 @@ const (
 )
 
 // Command is a command for the lock table. Only types of this package implement it.
-type Command interface{ isCommand() }
+type Command interface {
+	// kind selects the row in the table of commands.
+	kind() byte
+}
 
 // Acquire asks for locks. The claimant is (Owner, ID). The package comment has the exact rules.
 //
@@ -181,17 +184,56 @@ type NodesAway struct{ Nodes []Incarnation }
 // incarnation has the same effect.
 type NodesBack struct{ Nodes []Incarnation }
 
-func (Acquire) isCommand()     {}
-func (Release) isCommand()     {}
-func (Withdraw) isCommand()    {}
-func (Break) isCommand()       {}
-func (ProcessGone) isCommand() {}
-func (Renew) isCommand()       {}
-func (Tick) isCommand()        {}
-func (NodeJoin) isCommand()    {}
-func (NodeGone) isCommand()    {}
-func (NodesAway) isCommand()   {}
-func (NodesBack) isCommand()   {}
+func (a Acquire) kind() byte {
+	switch {
+	case tagsOf(&a) != nil:
+		return kindAcquireTagged
+	case a.needsNotice():
+		return kindAcquireNotice
+	case !a.isZero():
+		return kindAcquireExtras
+	}
+	return kindAcquire
+}
+
+func (c Release) kind() byte {
+	if c.Exit != ExitUnknown {
+		return kindReleaseExit
+	}
+	return kindRelease
+}
+
+func (Withdraw) kind() byte { return kindWithdraw }
+
+func (c Break) kind() byte {
+	if c.Now {
+		return kindBreakNow
+	}
+	return kindBreak
+}
+
+func (c ProcessGone) kind() byte {
+	if c.Unwatched {
+		return kindProcessGoneUnwatched
+	}
+	return kindProcessGone
+}
+
+func (c Renew) kind() byte {
+	switch {
+	case c.PinnedBy != "":
+		return kindRenewPinnedBy
+	case c.Pin != Pin{}:
+		return kindRenewPin
+	}
+	return kindRenew
+}
+
+func (Tick) kind() byte      { return kindTick }
+func (NodeJoin) kind() byte  { return kindNodeJoin }
+func (NodeGone) kind() byte  { return kindNodeGone }
+func (NodesAway) kind() byte { return kindNodesAway }
+func (NodesBack) kind() byte { return kindNodesBack }
 
 // Proposal is a command as a node sent it. The node Ask.Node has received the answers to all its
 // requests with a Seq below Floor. The table may forget those answers.

@@ -32,7 +32,7 @@ type Link struct {
 // no waiter of a deadlock knows of it, one gets an [EventDeadlock].
 type FindDeadlocks struct{}
 
-func (FindDeadlocks) isCommand() {}
+func (FindDeadlocks) kind() byte { return kindFindDeadlocks }
 
 // waiter returns the waiter that has been told of the deadlock.
 func (c *Cycle) waiter() Ticket { return c.Links[0].Ticket }

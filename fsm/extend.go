@@ -9,7 +9,7 @@ type Extend struct {
 	For  Millis
 }
 
-func (Extend) isCommand() {}
+func (Extend) kind() byte { return kindExtend }
 
 func (c Extend) validate() error {
 	if c.For == 0 || c.For > maxTime {

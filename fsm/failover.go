@@ -73,9 +73,9 @@ type Reclaim struct {
 	Name  string
 }
 
-func (Reclaim) isCommand()  {}
-func (Vouch) isCommand()    {}
-func (Reprieve) isCommand() {}
+func (Reclaim) kind() byte  { return kindReclaim }
+func (Vouch) kind() byte    { return kindVouch }
+func (Reprieve) kind() byte { return kindReprieve }
 
 // Overdue reports whether the hold's host has been silent for longer than Failover.
 func (h *Hold) Overdue(now Millis) bool {

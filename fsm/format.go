@@ -92,35 +92,9 @@ func FormatOf(c Command) uint64 {
 	if a, ok := c.(Acquire); ok && ident.ParseBoot(a.Process.Boot).ByName() && tagsOf(&a) == nil {
 		return FormatHosts
 	}
-	switch kindOf(c) {
-	case kindUnsure:
-		return formatUnsure
-	case kindVacate:
-		return formatYield
-	case kindOutput:
-		return formatOutput
-	case kindSettle:
-		return formatSettle
-	case kindNoteOutside:
-		return formatOutside
-	case kindAcquireTagged:
-		return formatTags
-	case kindCancel, kindExtend:
-		return formatAmounts
-	case kindHangUp, kindNoteTies:
-		return FormatHangups
-	case kindNodeReturned, kindRenewPinnedBy, kindForgetWait, kindReclaim:
-		return FormatOutages
-	case kindNoteHosts, kindForget:
-		return FormatHosts
-	case kindSetSlots, kindReserve, kindUnreserve, kindNote:
-		return FormatPools
-	case kindFindDeadlocks:
-		return FormatQueues
-	case kindAcquireExtras, kindReleaseExit:
-		return FormatRuns
-	case kindAcquireNotice, kindBreakNow, kindProcessGoneUnwatched, kindMove, kindKeptBy, kindRenewPin, kindVouch, kindReprieve:
-		return FormatNotice
+	s := commands[kindOf(c)]
+	if s != nil {
+		return s.format()
 	}
 	return 1
 }
@@ -188,7 +162,7 @@ func ForFormat(c Command, format uint64) (Command, error) {
 // know the format stops when it reads this command.
 type UseFormat struct{ Format uint64 }
 
-func (UseFormat) isCommand() {}
+func (UseFormat) kind() byte { return kindUseFormat }
 
 func (c UseFormat) validate() error {
 	if c.Format < 2 || c.Format > LatestFormat { // the first format needs no command

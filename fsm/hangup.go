@@ -16,7 +16,7 @@ type HangUp struct {
 	Grace Millis
 }
 
-func (HangUp) isCommand() {}
+func (HangUp) kind() byte { return kindHangUp }
 
 func (c HangUp) validate() error {
 	if c.Grace == 0 || c.Grace > maxTime {
@@ -25,14 +25,15 @@ func (c HangUp) validate() error {
 	return nil
 }
 
-func (m *Machine) hangUp(c HangUp) {
+func (m *Machine) hangUp(c HangUp) Result {
 	cl := m.asks[c.Ask]
 	if cl == nil || cl.hold == nil || !cl.hold.Autounlock || cl.hold.Resumed != nil || cl.hold.ReturnBy() != 0 {
-		return
+		return Result{}
 	}
 	h := *cl.hold
 	h.setReturnBy(m.now + c.Grace)
 	m.replaceHold(cl, &h)
+	return Result{}
 }
 
 // ReturnBy returns the end of the grace time of a [HangUp], or 0.
@@ -59,7 +60,7 @@ type NoteTies struct {
 	Tied   bool
 }
 
-func (NoteTies) isCommand() {}
+func (NoteTies) kind() byte { return kindNoteTies }
 
 func (c NoteTies) validate() error {
 	if len(c.Fences) > MaxNamed {
@@ -68,7 +69,7 @@ func (c NoteTies) validate() error {
 	return nil
 }
 
-func (m *Machine) noteTies(c NoteTies) {
+func (m *Machine) noteTies(c NoteTies) Result {
 	for _, f := range c.Fences {
 		cl := m.holds.byKey[uint64(f)]
 		if cl == nil || !cl.hold.NeedsWatcher() {
@@ -79,6 +80,7 @@ func (m *Machine) noteTies(c NoteTies) {
 		h.Detail = d.orNil()
 		m.replaceHold(cl, &h)
 	}
+	return Result{}
 }
 
 // Tied returns what the latest [NoteTies] has said about the hold.

@@ -97,8 +97,14 @@ type Forget struct {
 	Wait bool `json:",omitempty"`
 }
 
-func (NoteHosts) isCommand() {}
-func (Forget) isCommand()    {}
+func (NoteHosts) kind() byte { return kindNoteHosts }
+
+func (c Forget) kind() byte {
+	if c.Wait {
+		return kindForgetWait
+	}
+	return kindForget
+}
 
 func (m *Machine) noteHosts(c NoteHosts) Result {
 	list, renamed := slices.Clone(m.records), false
@@ -214,37 +220,6 @@ func (r *reader) host() (h Host) {
 	h.State, h.Heard = HostState(r.upTo(uint64(HostSilent), "state of a host")), r.millis()
 	h.Node, h.Below, h.Cloned = r.bool(), r.bool(), r.bool()
 	return h
-}
-
-func appendOrigins(b []byte, list []Origin) []byte {
-	b = appendUvarints(b, uint64(len(list)))
-	for _, o := range list {
-		b = appendString(appendString(b, o.Host), o.Boot)
-	}
-	return b
-}
-
-func (r *reader) origins(bound int) (list []Origin) {
-	for range r.count(bound, 2, "hosts") {
-		list = append(list, Origin{r.text(MaxHost, "host name"), r.text(MaxHost, "boot id")})
-	}
-	return list
-}
-
-func appendNoteHosts(b []byte, c NoteHosts) []byte {
-	b = appendUvarints(appendOrigins(b, c.Drop), uint64(len(c.Set)))
-	for i := range c.Set {
-		b = appendHost(b, &c.Set[i])
-	}
-	return b
-}
-
-func (r *reader) noteHosts() NoteHosts {
-	c := NoteHosts{Drop: r.origins(MaxNoted)}
-	for range r.count(MaxNoted, leastHost, "hosts") {
-		c.Set = append(c.Set, r.host())
-	}
-	return c
 }
 
 func (r *reader) records(m *Machine) {

@@ -217,99 +217,15 @@ func (m *Machine) propose(p Proposal) Result {
 
 // execute validates a command and carries it out.
 func (m *Machine) execute(ask Ask, c Command) Result {
-	if err := Validate(c); err != nil {
-		return refused(err.Error())
-	}
-	c, err := ForFormat(c, m.format)
+	err := Validate(c)
 	if err != nil {
 		return refused(err.Error())
 	}
-	switch c := c.(type) {
-	case Acquire:
-		return m.acquire(ask, c)
-	case Release:
-		return m.release(c)
-	case Withdraw:
-		return m.withdraw(c)
-	case Break:
-		return m.breakLocks(c)
-	case ProcessGone:
-		return m.processGone(c)
-	case Renew:
-		return m.renew(ask, c)
-	case Move:
-		return m.move(c)
-	case KeptBy:
-		return m.keptBy(c)
-	case NoteOutside:
-		return m.noteOutside(c)
-	case Vouch:
-		return m.vouch(c)
-	case FindDeadlocks:
-		return m.findDeadlocks()
-	case Reprieve:
-		return m.reprieve()
-	case NodeReturned:
-		m.nodeReturned(ask.Node)
-	case Reclaim:
-		return m.reclaim(c)
-	case NoteHosts:
-		return m.noteHosts(c)
-	case Forget:
-		return m.forget(c)
-	case Output: // it is only for the history
-	case Note:
-		m.notes = append(m.notes, c)
-	case SetSlots:
-		return m.setSlots(c)
-	case Cancel:
-		return m.cancel(c)
-	case Extend:
-		return m.extend(c)
-	case HangUp:
-		m.hangUp(c)
-	case NoteTies:
-		m.noteTies(c)
-	case Unsure:
-		m.unsure(c)
-	case Settle:
-		m.settle(c)
-	case Reserve:
-		return m.reserve(c.Pass, nil)
-	case Unreserve:
-		return m.unreserve(c)
-	case Suspend:
-		return m.suspend(c)
-	case Resume:
-		return m.resume(ask, c)
-	case NodeJoin:
-		return m.nodeJoin(c)
-	case NodeGone:
-		return m.nodeGone(c)
-	case NodesAway:
-		return m.nodesAway(c)
-	case NodesBack:
-		return m.nodesBack(c.Nodes...)
-	case RemoveServer:
-		return m.removeServer(c)
-	case UseFormat:
-		return m.useFormat(c)
-	case RevokeToken:
-		return m.revokeToken(c)
-	case Pause:
-		return m.pause(c)
-	case Vacate:
-		return m.vacate(c)
-	case Unpause:
-		return m.unpause(c)
-	case OrderOpen:
-		return m.orderOpen(ask, c)
-	case OrderReport:
-		return m.orderReport(c)
-	case OrderEnd:
-		return m.orderEnd(c)
+	c, err = ForFormat(c, m.format)
+	if err != nil {
+		return refused(err.Error())
 	}
-	return Result{} // Tick: the entry has already advanced the time, and there is nothing else to do
+	return specOf(c).apply(m, ask, c)
 }
 
 // expire ends every hold whose deadline has come, earliest first, and then every expired

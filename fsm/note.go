@@ -11,7 +11,7 @@ type Note struct {
 	Host, Text string
 }
 
-func (Note) isCommand() {}
+func (Note) kind() byte { return kindNote }
 
 func (n *Note) texts() []*string { return []*string{&n.Action, &n.By, &n.Lock, &n.Host, &n.Text} }
 
@@ -30,17 +30,7 @@ func (n Note) validate() error {
 	return nil
 }
 
-func appendNote(b []byte, n Note) []byte {
-	for _, s := range n.texts() {
-		b = appendString(b, *s)
-	}
-	return appendBool(b, n.Prefix)
-}
-
-func (r *reader) note() (n Note) {
-	for _, s := range n.texts() {
-		*s = r.text(MaxName, "note")
-	}
-	n.Prefix = r.bool()
-	return n
+func (m *Machine) note(n Note) Result {
+	m.notes = append(m.notes, n)
+	return Result{}
 }

@@ -57,8 +57,8 @@ type KeptBy struct {
 	Text  string
 }
 
-func (Move) isCommand()   {}
-func (KeptBy) isCommand() {}
+func (Move) kind() byte   { return kindMove }
+func (KeptBy) kind() byte { return kindKeptBy }
 
 func (c Move) validate() error {
 	switch {

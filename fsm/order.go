@@ -240,9 +240,9 @@ type OrderEnd struct {
 	Reason OrderReason
 }
 
-func (OrderOpen) isCommand()   {}
-func (OrderReport) isCommand() {}
-func (OrderEnd) isCommand()    {}
+func (OrderOpen) kind() byte   { return kindOrderOpen }
+func (OrderReport) kind() byte { return kindOrderReport }
+func (OrderEnd) kind() byte    { return kindOrderEnd }
 
 var (
 	errOrderNonce   = errors.New("an order needs a nonce")

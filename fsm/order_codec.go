@@ -30,18 +30,6 @@ func (r *reader) flags(known byte) byte {
 	return v
 }
 
-func appendOrderOpen(b []byte, c OrderOpen) []byte {
-	b = append(b, c.Nonce[:]...)
-	b = appendString(b, c.By)
-	b = appendString(b, c.Action)
-	b = appendString(b, c.Spec)
-	b = appendStrings(b, c.Nodes)
-	b = binary.AppendUvarint(b, uint64(c.Timeout))
-	b = binary.AppendUvarint(b, uint64(c.Fence))
-	flags := flagIf(c.ReleaseLock, orderRelease) | flagIf(c.Attached, orderAttached) | flagIf(c.AllNodes, orderAll)
-	return appendOrderFlags(b, flags, c.Within)
-}
-
 // appendOrderFlags writes the flags. Unless within is 0, it adds the flag orderWithin, and then writes within.
 func appendOrderFlags(b []byte, flags byte, within Millis) []byte {
 	if within == 0 {
@@ -59,49 +47,6 @@ func (r *reader) within(flags byte) Millis {
 		r.fail("an order whose time limit for freezing is 0")
 	}
 	return t
-}
-
-func (r *reader) orderOpen() OrderOpen {
-	var c OrderOpen
-	copy(c.Nonce[:], r.bytes(len(c.Nonce)))
-	c.By = r.text(MaxOwner, "user name")
-	c.Action = r.text(MaxOrderAction, "action")
-	c.Spec = r.blob(MaxOrderSpec, "spec")
-	for range r.count(MaxOrderNodes, 1, "nodes") {
-		c.Nodes = append(c.Nodes, r.text(MaxHost, "node name"))
-	}
-	c.Timeout = r.orderTime()
-	c.Fence = Fence(r.uvarint())
-	flags := r.flags(orderRelease | orderAttached | orderAll | orderWithin)
-	c.ReleaseLock, c.Attached, c.AllNodes = flags&orderRelease != 0, flags&orderAttached != 0, flags&orderAll != 0
-	c.Within = r.within(flags)
-	return c
-}
-
-func appendOrderReport(b []byte, c OrderReport) []byte {
-	b = binary.AppendUvarint(b, uint64(c.Order))
-	b = binary.AppendUvarint(b, uint64(c.Node))
-	b = append(b, byte(c.State), byte(c.Cause))
-	b = appendString(b, c.Text)
-	return binary.AppendUvarint(b, uint64(c.Took))
-}
-
-func (r *reader) orderReport() OrderReport {
-	return OrderReport{
-		Order: OrderID(r.uvarint()), Node: Incarnation(r.uvarint()),
-		State: PartState(r.byte()), Cause: ThawCause(r.byte()),
-		Text: r.text(MaxOrderText, "report"), Took: r.orderTime(),
-	}
-}
-
-func appendOrderEnd(b []byte, c OrderEnd) []byte {
-	b = binary.AppendUvarint(b, uint64(c.Order))
-	b = appendString(b, c.By)
-	return append(b, byte(c.Reason))
-}
-
-func (r *reader) orderEnd() OrderEnd {
-	return OrderEnd{Order: OrderID(r.uvarint()), By: r.text(MaxOwner, "user name"), Reason: OrderReason(r.byte())}
 }
 
 func appendOrder(b []byte, o *Order) []byte {

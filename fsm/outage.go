@@ -9,7 +9,7 @@ import (
 // takes. So its clients were out of contact until now. It needs [FormatOutages].
 type NodeReturned struct{}
 
-func (NodeReturned) isCommand() {}
+func (NodeReturned) kind() byte { return kindNodeReturned }
 
 func (m *Machine) nodeReturned(n Incarnation) {
 	if s := m.session(n); s != nil {

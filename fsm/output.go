@@ -14,8 +14,6 @@ const (
 // formatOutput is the first format with [Output].
 const formatOutput = 8
 
-const kindOutput byte = 144
-
 // Output says where a run writes its output, and at its end what it has written last. It changes nothing in the
 // table: each server copies it from the log to its history. The hold may have ended. It needs format 8.
 type Output struct {
@@ -28,23 +26,11 @@ type Output struct {
 	Tail  string
 }
 
-func (Output) isCommand() {}
+func (Output) kind() byte { return kindOutput }
 
 func (o Output) validate() error {
 	if len(o.Path) > maxOutputPath || len(o.Tail) > maxOutputTail {
 		return fmt.Errorf("an output can have a path of %d bytes, and %d bytes of text", maxOutputPath, maxOutputTail)
 	}
 	return cmp.Or(checkText("owner", o.Owner, MaxOwner), checkNames(o.Locks))
-}
-
-func appendOutput(b []byte, o Output) []byte {
-	b = appendUvarints(appendStrings(appendString(b, o.Owner), o.Locks), uint64(o.Fence), o.Size)
-	return appendBool(appendString(appendString(b, o.Path), o.Tail), o.Ended)
-}
-
-func (r *reader) output() Output {
-	return Output{
-		Owner: r.text(MaxOwner, "owner"), Locks: r.names(), Fence: Fence(r.uvarint()), Size: r.uvarint(),
-		Path: r.string(maxOutputPath, "path"), Tail: r.string(maxOutputTail, "output"), Ended: r.bool(),
-	}
 }

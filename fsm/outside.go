@@ -24,7 +24,7 @@ type NoteOutside struct {
 	Text  string
 }
 
-func (NoteOutside) isCommand() {}
+func (NoteOutside) kind() byte { return kindNoteOutside }
 
 func (c NoteOutside) keptBy() KeptBy { return KeptBy{Owner: c.Owner, Fence: c.Fence, Text: c.Text} }
 

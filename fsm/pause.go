@@ -62,8 +62,8 @@ type Unpause struct {
 	Name  string
 }
 
-func (Pause) isCommand()   {}
-func (Unpause) isCommand() {}
+func (Pause) kind() byte   { return kindPause }
+func (Unpause) kind() byte { return kindUnpause }
 
 // Paused is a pause that is in effect.
 type Paused struct {
@@ -267,20 +267,6 @@ func (m *Machine) markQueuesDirty() {
 	}
 }
 
-func appendPause(b []byte, c Pause) []byte {
-	b = appendString(append(b, byte(c.Scope)), c.Name)
-	return appendString(appendString(b, c.By), c.Reason)
-}
-
-func (r *reader) pause() Pause {
-	c := r.unpause()
-	return Pause{Scope: c.Scope, Name: c.Name, By: r.text(MaxOwner, "user name"), Reason: r.text(MaxPauseReason, "reason")}
-}
-
-func (r *reader) unpause() Unpause {
-	return Unpause{Scope: Scope(r.upTo(uint64(ScopeHost), "scope")), Name: r.text(max(MaxName, MaxHost), "name of a pause")}
-}
-
 // appendPauses writes the section of a snapshot that format 4 added.
 func (s *Snapshot) appendPauses(b []byte) []byte {
 	if s.format < FormatPauses {
@@ -288,7 +274,7 @@ func (s *Snapshot) appendPauses(b []byte) []byte {
 	}
 	b = appendUvarints(b, s.floor, uint64(s.settled), uint64(len(s.pauses)))
 	for _, p := range s.pauses {
-		b = binary.AppendUvarint(appendPause(b, p.Pause), uint64(p.Since))
+		b = binary.AppendUvarint(appendFields(b, p.Pause, (*Pause).fields), uint64(p.Since))
 	}
 	return b
 }
@@ -299,7 +285,7 @@ func (r *reader) pauses(m *Machine) {
 	}
 	m.floor, m.settled = r.uvarint(), r.millis()
 	for range r.count(maxPauses, leastPause, "pauses") {
-		m.pauses = append(m.pauses, Paused{Pause: r.pause(), Since: r.millis()})
+		m.pauses = append(m.pauses, Paused{Pause: readFields(r, (*Pause).fields), Since: r.millis()})
 	}
 }
 

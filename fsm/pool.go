@@ -25,7 +25,7 @@ type SetSlots struct {
 	By    string // only for people to read
 }
 
-func (SetSlots) isCommand() {}
+func (SetSlots) kind() byte { return kindSetSlots }
 
 func (c SetSlots) validate() error {
 	if c.Count > MaxSlots {
@@ -250,17 +250,9 @@ func (m *Machine) checkPools() error {
 	return nil
 }
 
-func appendSetSlots(b []byte, c *SetSlots) []byte {
-	return appendString(appendUvarints(appendString(b, c.Lock), uint64(c.Count)), c.By)
-}
-
-func (r *reader) setSlots() SetSlots {
-	return SetSlots{Lock: r.text(MaxName, "lock name"), Count: uint32(r.upTo(MaxSlots, "slots")), By: r.text(MaxOwner, "user name")}
-}
-
 func (r *reader) pools(m *Machine) {
 	for range r.count(maxPools, 4, "stored counts") {
-		m.pools = append(m.pools, new(r.setSlots()))
+		m.pools = append(m.pools, new(readFields(r, (*SetSlots).fields)))
 	}
 }
 

@@ -53,8 +53,8 @@ func TestPackageIsDeterministic(t *testing.T) {
 			if d, ok := decl.(*ast.GenDecl); ok && d.Tok == token.VAR {
 				for _, spec := range d.Specs {
 					for _, name := range spec.(*ast.ValueSpec).Names {
-						if !strings.HasPrefix(name.Name, "err") && !strings.HasPrefix(name.Name, "Err") {
-							t.Errorf("%s: package variable %s, want only errors", path, name.Name)
+						if !strings.HasPrefix(name.Name, "err") && !strings.HasPrefix(name.Name, "Err") && name.Name != "commands" {
+							t.Errorf("%s: package variable %s, want only errors and the table of commands", path, name.Name)
 						}
 					}
 				}

@@ -55,7 +55,7 @@ type Settle struct {
 	Fence Fence // of the holder, or 0 for a node; a fence that this table has given out shows nothing
 }
 
-func (Settle) isCommand() {}
+func (Settle) kind() byte { return kindSettle }
 
 const (
 	formatSettle = 8
@@ -73,9 +73,9 @@ func (m *Machine) MaySettle() bool {
 	return m.format >= formatSettle && m.floor == 0 && m.fence < liftedFence && (m.now <= newFor || m.fence == 0)
 }
 
-func (m *Machine) settle(c Settle) {
+func (m *Machine) settle(c Settle) Result {
 	if !m.MaySettle() || c.Fence != 0 && c.Fence <= m.fence {
-		return
+		return Result{}
 	}
 	floor := m.liftCounters(max(uint64(min(m.unix/1000, math.MaxUint32))*fencesPerSecond, uint64(liftedFence)))
 	hasTicket := func(c *claim) bool { return c.hold.Details().Pass.Reserves() }
@@ -83,6 +83,7 @@ func (m *Machine) settle(c Settle) {
 		m.floor = floor
 	}
 	m.settled, _ = expiry(m.now, settleTime)
+	return Result{}
 }
 
 // Settled returns the time from which a recovered table grants locks again. It is 0 if the table

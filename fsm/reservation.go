@@ -29,8 +29,8 @@ type Unreserve struct {
 	By    string
 }
 
-func (Reserve) isCommand()   {}
-func (Unreserve) isCommand() {}
+func (Reserve) kind() byte   { return kindReserve }
+func (Unreserve) kind() byte { return kindUnreserve }
 
 // ReasonStale is the Reason for a Pass that fits no reservation.
 const ReasonStale = "its reservation has ended, or it is not a ticket of this cluster"

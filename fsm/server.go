@@ -31,7 +31,7 @@ type RemoveServer struct {
 	Out  bool
 }
 
-func (RemoveServer) isCommand() {}
+func (RemoveServer) kind() byte { return kindRemoveServer }
 
 func (c RemoveServer) validate() error {
 	if c.ID == "" {
@@ -69,20 +69,6 @@ func (m *Machine) removeServer(c RemoveServer) Result {
 // The caller must not change the list.
 func (m *Machine) Removed() []RemoveServer { return m.removed }
 
-func appendRemoveServer(b []byte, c RemoveServer) []byte {
-	b = appendString(b, c.ID)
-	b = appendString(b, c.Name)
-	b = appendString(b, c.Addr)
-	return appendBool(b, c.Out)
-}
-
-func (r *reader) removeServer() RemoveServer {
-	return RemoveServer{
-		ID: r.text(maxServerText, "server's id"), Name: r.text(maxServerText, "server's name"),
-		Addr: r.text(maxServerText, "server's address"), Out: r.bool(),
-	}
-}
-
 // leastRemoved is how many bytes a removed server takes at least.
 const leastRemoved = 5
 
@@ -95,7 +81,7 @@ func appendRemoved(b []byte, list []RemoveServer) []byte {
 	}
 	b = binary.AppendUvarint(append(b, 0), uint64(len(list)))
 	for _, c := range list {
-		b = appendRemoveServer(b, c)
+		b = appendFields(b, c, (*RemoveServer).fields)
 	}
 	return b
 }
@@ -112,7 +98,7 @@ func (r *reader) removed(m *Machine) {
 		r.fail("the list of removed servers is empty")
 	}
 	for range n {
-		c := r.removeServer()
+		c := readFields(r, (*RemoveServer).fields)
 		if r.err != nil {
 			return
 		}

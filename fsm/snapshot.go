@@ -186,7 +186,7 @@ func (s *Snapshot) Encode(write func([]byte) error) error {
 		writeList(w, s.records, appendHost)
 	}
 	if s.format >= FormatPools {
-		writeList(w, s.pools, appendSetSlots)
+		writeList(w, s.pools, func(b []byte, c *SetSlots) []byte { return appendFields(b, *c, (*SetSlots).fields) })
 		writeList(w, s.arrivals, appendArrival)
 	}
 	w.b = appendUvarints(w.b, uint64(s.now), uint64(s.fence), uint64(s.ticket), uint64(s.incarnation))

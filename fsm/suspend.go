@@ -59,8 +59,8 @@ type Resume struct {
 	Autounlock bool
 }
 
-func (Suspend) isCommand() {}
-func (Resume) isCommand()  {}
+func (Suspend) kind() byte { return kindSuspend }
+func (Resume) kind() byte  { return kindResume }
 
 const (
 	// formatMoves is the first format in which a suspended hold keeps its failover time and its notice.
@@ -237,40 +237,6 @@ func (m *Machine) checkSuspended(h *Hold) error {
 		return fmt.Errorf("I18: fence %d: %w", h.Fence, err)
 	}
 	return nil
-}
-
-func appendSuspend(b []byte, c Suspend) []byte {
-	b = binary.AppendUvarint(b, uint64(c.Fence))
-	b = appendString(b, c.By)
-	b = appendString(b, c.Context)
-	b = appendString(b, c.ContextID)
-	return appendBool(b, c.Ended)
-}
-
-func (r *reader) suspend() Suspend {
-	return Suspend{
-		Fence: Fence(r.uvarint()), By: r.text(MaxOwner, "user name"), Context: r.text(MaxContext, "context"),
-		ContextID: r.text(MaxContextID, "context id"), Ended: r.bool(),
-	}
-}
-
-func appendResume(b []byte, c Resume) []byte {
-	b = binary.AppendUvarint(b, uint64(c.Fence))
-	b = appendString(b, c.ContextID)
-	b = appendString(b, c.By)
-	b = appendString(b, c.Owner)
-	b = appendID(b, c.ID)
-	b = binary.AppendUvarint(b, uint64(c.Limit))
-	b = binary.AppendUvarint(b, uint64(c.Lease))
-	b = appendProcess(b, c.Process)
-	return appendBool(b, c.Autounlock)
-}
-
-func (r *reader) resume() Resume {
-	return Resume{
-		Fence: Fence(r.uvarint()), ContextID: r.text(MaxContextID, "context id"), By: r.text(MaxOwner, "user name"), Owner: r.text(MaxOwner, "owner"), ID: r.id(),
-		Limit: r.millis(), Lease: r.millis(), Process: r.process(), Autounlock: r.bool(),
-	}
 }
 
 func appendSuspension(b []byte, s *Suspension) []byte {

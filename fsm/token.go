@@ -18,7 +18,7 @@ const maxRevoked = 65_536
 // check [Machine.Format] before it proposes the command.
 type RevokeToken struct{ ID uint64 }
 
-func (RevokeToken) isCommand() {}
+func (RevokeToken) kind() byte { return kindRevokeToken }
 
 // revokeToken keeps the ids sorted. It makes a new list, since snapshots share the old one.
 func (m *Machine) revokeToken(c RevokeToken) Result {

@@ -16,7 +16,7 @@ type Unsure struct {
 	Text    string
 }
 
-func (Unsure) isCommand() {}
+func (Unsure) kind() byte { return kindUnsure }
 
 func (c Unsure) validate() error {
 	if c.Fence == 0 {
@@ -25,10 +25,10 @@ func (c Unsure) validate() error {
 	return cmp.Or(checkProcess(c.Process), checkText("doubt of a node", c.Text, MaxKeptBy))
 }
 
-func (m *Machine) unsure(c Unsure) {
+func (m *Machine) unsure(c Unsure) Result {
 	cl := m.holds.byKey[uint64(c.Fence)]
 	if cl == nil || !cl.endsWith(c.Process) {
-		return
+		return Result{}
 	}
 	h := *cl.hold
 	// A hold that was vouched for needs its whole Failover. One that can be vouched for again gets it too, and
@@ -38,6 +38,7 @@ func (m *Machine) unsure(c Unsure) {
 	}
 	h.setUnsure(c.Text)
 	m.replaceHold(cl, &h)
+	return Result{}
 }
 
 // Unsure returns the Text of the latest [Unsure] about the hold's process.

@@ -45,105 +45,62 @@ var (
 // is invalid. The error is one line for the user. Nodes validate commands before they propose
 // them; the table refuses invalid ones, too.
 func Validate(c Command) error {
-	switch c := c.(type) {
-	case Acquire:
-		return c.Validate()
-	case Release:
-		if c.Exit > maxExit {
-			return errors.New("the exit status is above 255")
-		}
-		return cmp.Or(checkText("owner", c.Owner, MaxOwner), checkNames(c.Locks))
-	case Break:
-		return cmp.Or(checkText("user name", c.By, MaxOwner), checkNames(c.Locks))
-	case ProcessGone:
-		if len(c.Fences) > MaxNamed || len(c.Tickets) > MaxNamed {
-			return fmt.Errorf("more than %d holds or waits of one process", MaxNamed)
-		}
-		if c.Process.Host == "" || c.Process.PID == 0 {
-			return errNoPID
-		}
-		return checkProcess(c.Process)
-	case Renew:
-		if c.Fence == 0 {
-			return errFence
-		}
-		return cmp.Or(checkText("owner", c.Owner, MaxOwner), checkText("list of processes", c.PinnedBy, MaxKeptBy))
-	case Reclaim:
-		return Unpause(c).validate()
-	case NodeReturned:
-		return nil
-	case NodeJoin:
-		switch {
-		case c.Name == "":
-			return errNodeName
-		case c.Nonce == [16]byte{}:
-			return errNonce
-		}
-		return checkText("node name", c.Name, MaxHost)
-	case NodesAway:
-		return checkNodes(c.Nodes)
-	case NodesBack:
-		return checkNodes(c.Nodes)
-	case RemoveServer:
-		return c.validate()
-	case Move:
-		return c.validate()
-	case NoteOutside:
-		return c.validate()
-	case KeptBy:
-		return c.validate()
-	case Vouch:
-		if len(c.Fences) > MaxNamed {
-			return fmt.Errorf("more than %d holds", MaxNamed)
-		}
-		return nil
-	case NoteHosts:
-		return c.validate()
-	case Forget:
-		return c.validate()
-	case Output:
-		return c.validate()
-	case Note:
-		return c.validate()
-	case SetSlots:
-		return c.validate()
-	case Cancel:
-		return c.validate()
-	case Vacate:
-		return c.validate()
-	case Unsure:
-		return c.validate()
-	case NoteTies:
-		return c.validate()
-	case HangUp:
-		return c.validate()
-	case Extend:
-		return c.validate()
-	case Reserve:
-		return c.Pass.validate()
-	case Unreserve:
-		return c.validate()
-	case Suspend:
-		return c.validate()
-	case Resume:
-		return c.validate()
-	case UseFormat:
-		return c.validate()
-	case Pause:
-		return c.validate()
-	case Unpause:
-		return c.validate()
-	case OrderOpen:
-		return c.validate()
-	case OrderReport:
-		return c.validate()
-	case OrderEnd:
-		return c.validate()
-	case Withdraw, Tick, NodeGone, RevokeToken, Reprieve, FindDeadlocks, Settle:
-		return nil
+	s := specOf(c)
+	if s == nil {
+		return errCommand
 	}
-	return errCommand
+	return s.validate(c)
 }
+
+func (c Release) validate() error {
+	if c.Exit > maxExit {
+		return errors.New("the exit status is above 255")
+	}
+	return cmp.Or(checkText("owner", c.Owner, MaxOwner), checkNames(c.Locks))
+}
+
+func (c Break) validate() error {
+	return cmp.Or(checkText("user name", c.By, MaxOwner), checkNames(c.Locks))
+}
+
+func (c ProcessGone) validate() error {
+	if len(c.Fences) > MaxNamed || len(c.Tickets) > MaxNamed {
+		return fmt.Errorf("more than %d holds or waits of one process", MaxNamed)
+	}
+	if c.Process.Host == "" || c.Process.PID == 0 {
+		return errNoPID
+	}
+	return checkProcess(c.Process)
+}
+
+func (c Renew) validate() error {
+	if c.Fence == 0 {
+		return errFence
+	}
+	return cmp.Or(checkText("owner", c.Owner, MaxOwner), checkText("list of processes", c.PinnedBy, MaxKeptBy))
+}
+
+func (c NodeJoin) validate() error {
+	switch {
+	case c.Name == "":
+		return errNodeName
+	case c.Nonce == [16]byte{}:
+		return errNonce
+	}
+	return checkText("node name", c.Name, MaxHost)
+}
+
+func (c Vouch) validate() error {
+	if len(c.Fences) > MaxNamed {
+		return fmt.Errorf("more than %d holds", MaxNamed)
+	}
+	return nil
+}
+
+func (c Reclaim) validate() error   { return Unpause(c).validate() }
+func (c Reserve) validate() error   { return c.Pass.validate() }
+func (c NodesAway) validate() error { return checkNodes(c.Nodes) }
+func (c NodesBack) validate() error { return checkNodes(c.Nodes) }
 
 func checkNodes(nodes []Incarnation) error {
 	if len(nodes) > MaxNamed {

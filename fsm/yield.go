@@ -30,7 +30,7 @@ type Vacate struct {
 	By   string
 }
 
-func (Vacate) isCommand() {}
+func (Vacate) kind() byte { return kindVacate }
 
 func (c Vacate) validate() error {
 	return cmp.Or(Unpause{ScopeHost, c.Host}.validate(), checkText("user name", c.By, MaxOwner))
