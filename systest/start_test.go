@@ -53,7 +53,7 @@ func exitCode(err error) int {
 }
 
 // TestExamplesOfTheManuals runs lockerd without any argument, which gives a cluster of one
-// server. The example in the manual of IPC::Locker, and the one for one node in README.md, must
+// server. The example in the manual of IPC::Locker, and the one for one node in getting-started.md, must
 // work with it.
 func TestExamplesOfTheManuals(t *testing.T) {
 	a := address(t)
@@ -122,7 +122,7 @@ func TestExamplesOfTheManuals(t *testing.T) {
 		t.Errorf("lockersh with a free lock: got %q, %v; want the command's output", out, err)
 	}
 
-	// This is the example for one node in README.md.
+	// This is the example for one node in getting-started.md.
 	began := time.Now()
 	sleeps := shell("--lock", "one_sleep_runs", "sleep", "10")
 	must(t, sleeps.Start())
