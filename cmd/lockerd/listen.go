@@ -135,8 +135,10 @@ func listenSocket(ctx context.Context, path string) (net.Listener, error) {
 		return nil, fmt.Errorf("--socket: %w (create the directory for the user that lockerd runs as)", err)
 	}
 	info, err := os.Stat(dir)
-	if err == nil && info.Mode()&0o022 != 0 {
+	if err == nil && othersCanWrite(info) {
 		return nil, usagef("--socket: other users can write to %s, and could pose as this node: choose another directory", dir)
 	}
 	return listenUnix(ctx, "--socket", path)
 }
+
+func othersCanWrite(dir os.FileInfo) bool { return dir.Mode()&0o022 != 0 }

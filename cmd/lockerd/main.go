@@ -97,6 +97,15 @@ func run(args []string, getenv func(string) string, signals <-chan os.Signal, st
 		log.Warn("unknown LOCKERD_ variables in the environment: are they misspelled?", "names", names)
 	}
 
+	o.warnOfContainer(pidprobe.Here(), log)
+	if inPod(getenv) && !o.check {
+		o.dropSocketInVolume(log)
+		goOn := o.awaitPodName(ctx, signals, log)
+		if !goOn {
+			return exitOK
+		}
+	}
+
 	if err := o.chooseAdvertised(ctx); err != nil {
 		return printError(stderr, err)
 	}

@@ -15,7 +15,7 @@ const NoConfig = "LOCKERD_CLIENT_CONFIG=off"
 var (
 	// settings matches the variables that change what the programs do. LOCKER_* and LOCKERSH_* are
 	// set if the tests themselves run under lockersh. The last two come from systemd.
-	settings = regexp.MustCompile(`^((IPCLOCKER|LOCKERD|LOCKER|LOCKERSH|FREEZEFS)_.*|NOTIFY_SOCKET|RUNTIME_DIRECTORY)$`)
+	settings = regexp.MustCompile(`^((IPCLOCKER|LOCKERD|LOCKER|LOCKERSH|FREEZEFS)_.*|KUBERNETES_SERVICE_HOST|NOTIFY_SOCKET|RUNTIME_DIRECTORY)$`)
 	// forTests matches those of them that a developer sets for the tests.
 	forTests = regexp.MustCompile(`^LOCKERD_(CRIU|(REQUIRE|SIM|TEST)_.*)$`)
 )
