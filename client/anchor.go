@@ -8,6 +8,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/seek"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -78,7 +79,7 @@ func (l *Locker) anchorVia(ctx context.Context, c *conn, fence uint64, p process
 			return failure
 		}
 		// The failure is not wrapped: errAgain would make the caller ask the other servers in vain.
-		err = fmt.Errorf("%w: %v, and the node of this host gave no anchor: %v", ErrElsewhere, c.at, failure)
+		err = fmt.Errorf("%w: %v, and %w: %v", ErrElsewhere, c.at, seek.ErrWatcherAway, failure)
 	}
 	if errors.Is(err, ErrElsewhere) && l.isAway(c.at) {
 		return fmt.Errorf("%w, and %w", ErrNodeDown, err)

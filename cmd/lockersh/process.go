@@ -143,6 +143,9 @@ func (s *settings) awaitNode(signals <-chan os.Signal, ask func(context.Context)
 		ctx, cancel := context.WithTimeout(context.Background(), anchorTime)
 		err := ask(ctx)
 		cancel()
+		if errors.Is(err, seek.ErrWatcherAway) && ident.ParseBoot(pidprobe.Here()).InContainer() {
+			return nil // the node watches this container from outside, and --for needs no more than that
+		}
 		down := errors.Is(err, client.ErrNodeDown) || errors.Is(err, syscall.ECONNREFUSED)
 		if !down || s.locker.HoldLimit != client.NoLimit || time.Now().After(giveUp) {
 			return err
