@@ -5,6 +5,7 @@
 # make apidiff compares the exported Go names with those of the last release
 # make jepsen breaks real clusters on purpose, for a few minutes, as root
 # make vmtest tests the Debian packages in a booted guest, as root
+# make kubetest tests deploy/kubernetes on real kubelets, as root
 # make versus compares the speed with that of other products: see bench/README.md
 # make pgo    renews the profile with which lockerd is optimized; PGO=off builds sooner without it
 # make vulncheck fails if the code reaches a known vulnerability
@@ -123,7 +124,7 @@ vulncheck:
 sbom:
 	@scripts/sbom $(CYCLONEDX)
 
-.PHONY: programs install deb debtest rpm rpmtest vmtest dist distcheck ports
+.PHONY: programs install deb debtest rpm rpmtest vmtest kubetest dist distcheck ports
 
 # install copies the results of the last make build, so that root needs no Go.
 install:
@@ -145,6 +146,10 @@ rpmtest: build
 # For example: make vmtest STEPS='start install init cron'
 vmtest: build
 	scripts/vmtest/run $(VERSION) $(STEPS)
+
+# For example: make kubetest STEPS='install killed'
+kubetest:
+	scripts/kubetest/run $(STEPS)
 
 dist: build sbom
 	scripts/dist $(VERSION)
