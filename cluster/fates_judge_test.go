@@ -71,6 +71,7 @@ type complaint struct{ lock, text string }
 func (f *fates) await(limit time.Duration, look func(held map[*fateJob]*fsm.Hold) complaint) {
 	for end := time.Now().Add(limit); ; time.Sleep(time.Second) {
 		c, held := complaint{text: "no server leads"}, f.holdsInTable()
+		records := f.hostsInTable()
 		f.locked(func() {
 			if held != nil {
 				c = look(held)
@@ -80,6 +81,9 @@ func (f *fates) await(limit time.Duration, look func(held map[*fateJob]*fsm.Hold
 					if j.lock == c.lock {
 						f.noteLocked(c.lock, "%s holds fence %d: alive %v, %v, pinned %v", j, h.Fence, j.alive(), h.Contact, h.Pin.Pinned)
 					}
+				}
+				for _, r := range records {
+					f.noteLocked(c.lock, "the table says of %s: %v %s", r.Host, r.State, r.Note)
 				}
 				f.failLocked(c.lock, "STUCK for %v: %s", limit, c.text)
 			}
@@ -91,6 +95,14 @@ func (f *fates) await(limit time.Duration, look func(held map[*fateJob]*fsm.Hold
 			return
 		}
 	}
+}
+
+func (f *fates) hostsInTable() (records fsm.Hosts) {
+	_, leader := f.leading()
+	if leader != nil {
+		leader.server.replica.View(func(m *fsm.Machine) { records = m.Hosts() })
+	}
+	return records
 }
 
 // holdsInTable returns nil if no server leads.

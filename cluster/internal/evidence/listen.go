@@ -80,17 +80,18 @@ func (e HoldersHeard) apply(s *step) {
 	q.asked = s.now
 }
 
-// hearHolders takes a message to a node as a sign of life, and also a new hold.
+// hearHolders takes a message to a node as a sign of life, and also the request for a new hold. The grant
+// itself is no sign: a waiter's turn also comes after its host has died.
 func (b *boot) hearHolders(holds []*fsm.Hold, ages map[fsm.Fence]time.Duration, asked time.Time) {
 	known := b.newest
 	for _, h := range holds {
 		if age, ok := ages[h.Fence]; ok {
 			b.holder = latest(b.holder, asked.Add(-age))
 		}
+		if known != 0 && h.Fence > known {
+			b.holder = latest(b.holder, asked.Add(-time.Duration(h.Waited)*time.Millisecond))
+		}
 		b.newest = max(b.newest, h.Fence)
-	}
-	if known != 0 && b.newest > known {
-		b.holder = asked
 	}
 }
 

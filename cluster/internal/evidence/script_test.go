@@ -21,6 +21,7 @@ import (
 //
 //	connect HOST, lose HOST     its node comes or goes; all boots of a name are one computer
 //	take LOCK HOST [failover]   a request, which waits if it must; failover is 10 s
+//	take LOCK HOST direct       the same, but not through the host's node
 //	release LOCK
 //	speaks HOST VOICE           a holder, a waiter or the node there answers some server; "none" ends that
 //	wait TIME                   with all events of the leader's loops once a second
@@ -139,7 +140,7 @@ func (s *scene) play(script string) {
 			delete(s.nodes, o.Boot)
 			s.links[s.numbers[o.Boot]] = Link{Heard: s.now}
 		case "take":
-			s.take(words[1], originOf(words[2]), words[3] == "failover")
+			s.take(words[1], originOf(words[2]), words[3])
 		case "release":
 			s.apply(fsm.Ask{}, fsm.Break{Locks: words[1:2], Now: true})
 		case "speaks":
@@ -174,13 +175,13 @@ func (s *scene) connect(o fsm.Origin) {
 	}
 }
 
-func (s *scene) take(lock string, o fsm.Origin, failover bool) {
+func (s *scene) take(lock string, o fsm.Origin, how string) {
 	a := fsm.Acquire{Owner: o.Boot, Locks: []string{lock}, Block: true, Autounlock: true, Process: fsm.Process{Host: o.Host, Boot: o.Boot, PID: 7}}
-	if failover {
+	if how == "failover" {
 		a.Failover = 10_000
 	}
 	var ask fsm.Ask
-	if node := s.numbers[o.Boot]; node != 0 {
+	if node := s.numbers[o.Boot]; node != 0 && how != "direct" {
 		s.requests++
 		ask = fsm.Ask{Node: node, Seq: s.requests}
 	}
