@@ -128,7 +128,7 @@ func (r *lockedJob) takeLock(s *settings, signals <-chan os.Signal) (code int, e
 		o.Hooks.Renewed(r.lock.Grant().Since + term)
 	}
 	r.log = s.log
-	r.log.begin()
+	r.log.begin(s.batch != nil)
 	will := s.describe(r.lock, o.PID)
 	if r.containers != nil {
 		r.containers.follow(will.Ref)
@@ -208,9 +208,14 @@ func releaseBy(l *client.Locker, timeout time.Duration, unlock func(context.Cont
 	defer cancel()
 	names := transport.Printable(strings.Join(l.LockNames(), ":"))
 	err := unlock(ctx)
-	if !isReleased(err) {
-		fmt.Fprintf(stderr, "lockersh: cannot release the lock %s: %v; the cluster will release it when it notices the end of the command or of the lease\n", names, err)
+	if isReleased(err) {
+		return err
 	}
+	cause := err.Error()
+	if errors.Is(err, context.DeadlineExceeded) {
+		cause = "no lock server has answered within " + timeout.String()
+	}
+	fmt.Fprintf(stderr, "lockersh: cannot release the lock %s: %s; the cluster will release it when it notices the end of the command or of the lease\n", names, cause)
 	return err
 }
 

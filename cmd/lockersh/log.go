@@ -26,6 +26,9 @@ type jobLog struct {
 	Path  string // absolute, and in the form of transport.ToUTF8
 	Start int64  // the size of the file when the run began
 
+	// Reopened is set for a job that may be restored from a checkpoint. It then opens the file anew.
+	Reopened bool
+
 	file *os.File // shares its offset with the job's output
 }
 
@@ -65,8 +68,9 @@ func (g *jobLog) redirect() error {
 }
 
 // begin notes where the output of a run will start.
-func (g *jobLog) begin() {
+func (g *jobLog) begin(reopened bool) {
 	if g != nil {
+		g.Reopened = reopened
 		g.Start, _ = g.file.Seek(0, io.SeekEnd) // it cannot fail for a regular file
 	}
 }
@@ -96,7 +100,7 @@ func (g *jobLog) report(l *client.Locker, patience time.Duration) {
 }
 
 // tail reads the end of the run's output. The offset of the open file is just behind the job's last
-// write, even if others have appended more since then.
+// write, even if others have appended more since then. A reopened log has only its size to go by.
 func (g *jobLog) tail() (transport.Output, error) {
 	o := transport.Output{Path: transport.FromUTF8(g.Path), Ended: true}
 	end, err := g.file.Seek(0, io.SeekCurrent)
@@ -106,6 +110,9 @@ func (g *jobLog) tail() (transport.Output, error) {
 	info, err := g.file.Stat()
 	if err != nil {
 		return o, err
+	}
+	if g.Reopened {
+		end = info.Size()
 	}
 	start := g.Start
 	if end < start || info.Size() < end { // the file was truncated, as by logrotate
