@@ -180,10 +180,12 @@ func TestAgentShowsTimePassingInAnIdleCluster(t *testing.T) {
 // TestDocumentedTasksWorkUnderLoad runs every command of operatorTasks.
 func TestDocumentedTasksWorkUnderLoad(t *testing.T) {
 	t.Parallel()
-	if !inside(t, syscall.CLONE_NEWNET|syscall.CLONE_NEWNS) {
+	if !inside(t, syscall.CLONE_NEWNET|syscall.CLONE_NEWNS|syscall.CLONE_NEWUTS) {
 		return
 	}
 	o := newOperator(t)
+	// All nodes share our kernel. Under a name of our own, we would count as a container of the drained one.
+	must(t, syscall.Sethostname([]byte(o.farm.Nodes[0].Hostname())))
 	load := startTraffic(t, o.farm, o.path("client.key"))
 	for _, tasks := range []func(){o.look, o.pause, o.rotate, o.changeServers} {
 		tasks()
