@@ -4,13 +4,15 @@ import (
 	"runtime"
 	"testing"
 	"testing/synctest"
+
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // rounds returns how many of the n rounds of a simulation are run. Under the race detector a
 // simulation has one processor and takes several times as long, so only a fifth of the rounds
 // is run. A few rounds are enough to find races, and for the quick tier.
 func rounds(n int) int {
-	if raceDetector || testing.Short() {
+	if !testenv.Thorough() {
 		return n / 5
 	}
 	return n
@@ -23,7 +25,7 @@ func rounds(n int) int {
 // context.
 func bubble(t *testing.T, f func(*testing.T)) {
 	t.Helper()
-	if raceDetector {
+	if testenv.Race {
 		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	}
 	synctest.Test(t, f)

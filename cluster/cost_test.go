@@ -17,7 +17,7 @@ import (
 // speed of the machine. The figures are for the client and a cluster of one server together.
 func TestCostOfAPair(t *testing.T) {
 	testenv.Slow(t)
-	if raceDetector {
+	if testenv.Race {
 		t.Skip("the race detector allocates memory of its own")
 	}
 	var addr string

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/transport"
 	"github.com/lockerd/lockerd/transport/pipenet"
 )
@@ -60,7 +61,7 @@ func TestSimulatedFates(t *testing.T) {
 	client.FQDN()                                   // may ask a name server, which must not happen in virtual time
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // the goroutines mostly wake each other
 	first, last := uint64(1), uint64(len(fateFaults)+faultsPerSeed-1)/faultsPerSeed
-	if !raceDetector && !testing.Short() {
+	if testenv.Thorough() {
 		last *= 12
 	}
 	if n := seedSetting(t, "LOCKERD_SIM_SEEDS"); n > 0 {

@@ -37,7 +37,7 @@ func (c *chaos) transfer(n *Node, to string) {
 func TestSimulatedTransfers(t *testing.T) {
 	testenv.Slow(t)
 	rounds := 60
-	if raceDetector {
+	if testenv.Race {
 		rounds = 12 // the race detector is slow in a bubble
 	}
 	bubble(t, func(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/internal/testwait"
 )
 
@@ -165,7 +166,7 @@ func TestFSGuardKnowsItsOwnThaw(t *testing.T) {
 					t.Errorf("%s is frozen: %v, %v; want true", f, frozen, err)
 				}
 			})
-			if n != 0 && !raceEnabled {
+			if n != 0 && !testenv.Race {
 				t.Errorf("%s: a probe makes %v allocations, want 0", f, n)
 			}
 		}

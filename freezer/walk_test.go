@@ -16,13 +16,14 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // processCount returns how many processes the big tests start. The number is smaller under the
 // race detector, because each fork then has to copy many times as much memory.
 func processCount() int {
-	if raceEnabled {
+	if testenv.Race {
 		return 300
 	}
 	return 5000

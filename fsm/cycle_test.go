@@ -2,9 +2,12 @@ package fsm
 
 import (
 	"fmt"
+	"iter"
 	"math/rand"
 	"reflect"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // nestedCommand returns a command for a table in which many jobs wait inside holds.
@@ -34,10 +37,26 @@ func nestedCommand(rng *rand.Rand, m *Machine) Command {
 	return a
 }
 
+// randomSeeds yields the seeds below n, or only each eleventh of them, unless the run is thorough.
+func randomSeeds(n int64) iter.Seq[int64] {
+	step := int64(11)
+	if testenv.Thorough() {
+		step = 1
+	}
+	return func(yield func(int64) bool) {
+		for seed := int64(0); seed < n; seed += step {
+			more := yield(seed)
+			if !more {
+				return
+			}
+		}
+	}
+}
+
 // The table searches only when DeadlocksChanged asks for it. The twin searches after every step.
 func TestEveryStepThatClosesACycleIsNoticed(t *testing.T) {
 	closers := map[string]int{}
-	for seed := range int64(150) {
+	for seed := range randomSeeds(150) {
 		rng, m, simple := rand.New(rand.NewSource(seed)), New(), newTwin()
 		m.format, simple.format = FormatQueues, FormatQueues
 		find := Entry{Proposals: []Proposal{{Command: FindDeadlocks{}}}}
@@ -66,7 +85,7 @@ func TestEveryStepThatClosesACycleIsNoticed(t *testing.T) {
 		compareTables(t, m, simple)
 	}
 	for _, kind := range []string{"fsm.Acquire", "fsm.Unpause", "fsm.SetSlots"} {
-		if closers[kind] < 2 {
+		if closers[kind] < 2 && testenv.Thorough() {
 			t.Errorf("got %v: too few cycles that a %s closes", closers, kind)
 		}
 	}

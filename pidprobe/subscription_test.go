@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/internal/testwait"
 )
 
@@ -264,7 +265,7 @@ func TestSubscribeRate(t *testing.T) {
 }
 
 func TestAnswersDoNotAllocate(t *testing.T) {
-	if raceEnabled {
+	if testenv.Race {
 		t.Skip("the race detector allocates")
 	}
 	s := serve(t, "127.0.0.1", ServerConfig{Rate: -1, SourceRate: -1})

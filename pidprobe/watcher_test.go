@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/internal/testwait"
 )
 
@@ -189,7 +190,7 @@ func TestTenThousandProcessesAreWatched(t *testing.T) {
 	// The test watches each process several times, with different host names. Such a watch
 	// costs as much as one of a new process, but starting a new process would take far longer.
 	processes, names := 2000, 5
-	if testing.Short() || raceEnabled {
+	if !testenv.Thorough() {
 		processes = 200
 	}
 	n := processes * names
@@ -215,7 +216,7 @@ func TestTenThousandProcessesAreWatched(t *testing.T) {
 	idle := cpuTime(t) - before
 	rss := residentMB(t)
 	t.Logf("%d watched within %v: %d MB resident, %v of processor time in 300 ms", n, took, rss, idle)
-	if rss > 50 && !raceEnabled {
+	if rss > 50 && !testenv.Race {
 		t.Errorf("%d MB resident, want at most 50", rss)
 	}
 	if idle > 30*time.Millisecond {

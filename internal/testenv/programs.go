@@ -13,11 +13,12 @@ import (
 // The go command needs the module and its caches, also after a test has changed its directory or HOME.
 var (
 	startDir, _ = os.Getwd()
-	startEnv    = os.Environ()
+	startEnv    = append(os.Environ(), "CGO_ENABLED=0")
 )
 
 // Build puts programs into dir. A name is a folder of cmd, such as "lockerd", or a package relative
-// to the test's own, such as "./testdata/beat". The programs have no race detector.
+// to the test's own, such as "./testdata/beat". They are compiled as by make build, so they have
+// no race detector, and need no second compilation.
 func Build(dir string, names ...string) error {
 	for _, name := range names {
 		pkg := name
@@ -26,7 +27,7 @@ func Build(dir string, names ...string) error {
 		}
 		// Unlike go build, go run keeps the linked program in Go's cache, so all packages and later
 		// runs share it. With -exec, it runs "cp PROGRAM TARGET" instead of the program.
-		cmd := exec.Command("go", "run", "-exec", "cp", pkg, filepath.Join(dir, path.Base(name)))
+		cmd := exec.Command("go", "run", "-trimpath", "-exec", "cp", pkg, filepath.Join(dir, path.Base(name)))
 		cmd.Dir, cmd.Env = startDir, startEnv
 		if out, err := cmd.CombinedOutput(); err != nil {
 			return fmt.Errorf("build %s: %w\n%s", name, err, out)

@@ -18,6 +18,10 @@ func Slow(t testing.TB) {
 	}
 }
 
+// Thorough reports whether a random test or a search runs all its rounds, as in make sim. The quick
+// tier has no time for that, and the race detector makes a round several times slower.
+func Thorough() bool { return !testing.Short() && !Race }
+
 // NeedRoot skips a test, with the given reason, unless root runs the full tier. So the quick tier
 // passes also for the root of a container, which may not mount or create namespaces.
 func NeedRoot(t testing.TB, why string) {

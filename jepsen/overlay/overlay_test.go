@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 func TestApply(t *testing.T) {
@@ -48,6 +50,9 @@ func TestVariantsMatchTheSources(t *testing.T) {
 // TestVariantsCompile puts as many variants as possible into each build. Only variants that
 // replace the same text need separate builds.
 func TestVariantsCompile(t *testing.T) {
+	if !testenv.Thorough() {
+		t.Skip("it is part of make jepsen")
+	}
 	root, err := filepath.Abs("../..")
 	if err != nil {
 		t.Fatal(err)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/holdtime"
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // The search tries all orders of events for one holder with failover and two waiters. One waiter asks
@@ -148,7 +149,7 @@ func (w world) key(tables *tables) world {
 // TestAllOrdersOfEvents takes another bound from LOCKERD_SEARCH_SURPRISES.
 func TestAllOrdersOfEvents(t *testing.T) {
 	maxSurprises := 4
-	if testing.Short() || raceDetector {
+	if !testenv.Thorough() {
 		maxSurprises = 2
 	}
 	if n, err := strconv.Atoi(os.Getenv("LOCKERD_SEARCH_SURPRISES")); err == nil {

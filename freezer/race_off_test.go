@@ -1,5 +1,0 @@
-//go:build !race
-
-package freezer
-
-const raceEnabled = false

@@ -1,5 +1,0 @@
-//go:build !race
-
-package pidprobe
-
-const raceEnabled = false
