@@ -1,3 +1,4 @@
+# make try    builds only lockerd and lockersh, and runs a job under a lock
 # make        builds every program into bin/
 # make test   runs the quick tests of every package; it needs only Go, and no root
 # make test-all runs the linters and all tests: see docs/testing.md
@@ -7,7 +8,6 @@
 # make vmtest tests the Debian packages in a booted guest, as root
 # make kubetest tests deploy/kubernetes on real kubelets, as root
 # make versus compares the speed with that of other products: see bench/README.md
-# make pgo    renews the profile with which lockerd is optimized; PGO=off builds sooner without it
 # make vulncheck fails if the code reaches a known vulnerability
 # make sbom   writes the dependencies to bin/sbom.json, and prints them
 # make install, make deb, make rpm, make dist and make distcheck: see docs/guides/install.md
@@ -32,24 +32,29 @@ PREFIX      ?= /usr/local
 ARCH        ?= $(shell go env GOHOSTARCH)
 BIN         := bin
 PROGRAMS    := ./cmd/...
-# Go would use a profile named default.pgo in tests too, and compile all packages twice for them.
-PROFILE     := cmd/lockerd/cpu.pgo
-PGO         ?= $(PROFILE)
+
+# All targets compile in the same way, so that each package is compiled once. Only the race detector needs cgo.
+export CGO_ENABLED := 0
+# Some tests run programs, and Go's cache of results does not notice when these change. make lint runs vet.
+TEST := go test -trimpath -vet=off -count=1
 
 # The targets run ordinary commands, such as go build and go test. You can also type them by hand.
-.PHONY: build test test-all lint apidiff python ruff mypy race sim browser fuzz jepsen demo bench versus pgo vulncheck sbom clean
+.PHONY: build try test test-all lint apidiff python ruff mypy race sim browser fuzz jepsen demo bench versus vulncheck sbom clean
 
 build: programs
-	CGO_ENABLED=0 go build -trimpath -o bin/tools/ ./scripts/manpages
+	go build -trimpath -o bin/tools/ ./scripts/manpages
 
 programs:
-	CGO_ENABLED=0 go build -trimpath $(STAMP) -o $(BIN)/ $$(go list $(PROGRAMS) | grep -v '/cmd/lockerd$$')
-	CGO_ENABLED=0 go build -trimpath $(STAMP) -pgo $(PGO) -o $(BIN)/ ./cmd/lockerd
+	go build -trimpath $(STAMP) -o $(BIN)/ $(PROGRAMS)
+
+try: PROGRAMS := ./cmd/lockerd ./cmd/lockersh
+try: programs
+	$(BIN)/lockersh --local --lock hello -- echo it works
 
 # Most tests wait more than they compute, so more packages run at a time than a small machine has
-# processors. The longest begin first. For -count and -vet, see the target race.
+# processors. The longest begin first.
 test:
-	go test -short -vet=off -count=1 -p 4 ./cluster ./client ./cmd/lockersh ./systest ./...
+	$(TEST) -short -p 4 ./cluster ./client ./cmd/lockersh ./systest ./...
 
 test-all: lint race sim browser fuzz
 
@@ -75,31 +80,28 @@ ruff:
 mypy:
 	mypy --strict --cache-dir /dev/null client/python/src/lockerd client/python/bundle.py
 
-# Some tests run programs, and the test cache does not notice when these change, so
-# -count=1 turns it off. The race detector makes each program sleep for a second before it
-# exits, so GORACE shortens this to 10 ms. The tests that wait most begin first, and
-# three packages run at a time, because two leave a third of two cores idle. The
-# timeout leaves room for a machine that is busy with other work. make lint runs vet, so
-# go test need not analyze every dependency again for the race detector's build.
+# The race detector makes each program sleep for a second before it exits, so GORACE shortens this
+# to 10 ms. The tests that wait most begin first, and three packages run at a time, because two
+# leave a third of two cores idle. The timeout leaves room for a machine that is busy with other work.
 race:
-	GORACE=atexit_sleep_ms=10 go test -vet=off -race -count=1 -p 3 -timeout 40m ./systest ./...
+	CGO_ENABLED=1 GORACE=atexit_sleep_ms=10 $(TEST) -race -exec 'env CGO_ENABLED=0' -p 3 -timeout 40m ./systest ./...
 
-# These tests run again without the race detector. Then the tests of ./cluster use all
+# Without the race detector, the random tests run all their rounds, those of ./cluster use all
 # processors, and those of ./freezer start 5,000 processes instead of 300.
 sim:
-	go test -count=1 -run 'Simulated|Cost|AllOrders' ./cluster ./cluster/internal/evidence
-	go test -count=1 -run '^(TestMachine|TestForkBombsDoNotEscape|TestRepeatedlyForkingProcessIsStopped)$$' ./freezer
+	$(TEST) -run 'Simulated|Cost|AllOrders|SimpleModel|ClosesACycle' ./cluster ./cluster/internal/evidence ./fsm
+	$(TEST) -run '^(TestMachine|TestForkBombsDoNotEscape|TestRepeatedlyForkingProcessIsStopped)$$' ./freezer
 
 # The console in a real Chromium. With -v, the test says so if it is skipped.
 browser:
-	cd $(BROWSERTEST) && go test -count=1 -v .
+	cd $(BROWSERTEST) && $(TEST) -v .
 
 fuzz:
 	scripts/fuzz $(FUZZTIME)
 
 jepsen:
-	go test -count=1 -tags jepsen -p 1 ./jepsen/run ./jepsen/versus
-	go build -o bin/jx ./jepsen/cmd/jx
+	$(TEST) -tags jepsen -p 1 ./jepsen/overlay ./jepsen/run ./jepsen/versus
+	go build -trimpath -o bin/jx ./jepsen/cmd/jx
 	bin/jx ci
 
 demo: build
@@ -110,13 +112,8 @@ bench:
 
 # For example: make versus ARGS='--etcd /opt/etcd --rounds 20'
 versus: build
-	cd bench && go build -o ../bin/versus .
+	cd bench && go build -trimpath -o ../bin/versus .
 	bin/versus --out bin/versus.svg $(ARGS)
-
-pgo:
-	mkdir -p bin
-	go test -trimpath -run '^$$' -bench '^BenchmarkClients$$' -benchtime 10x -o bin/cluster.test -cpuprofile bin/cpu.pgo ./cluster
-	mv bin/cpu.pgo $(PROFILE)
 
 vulncheck:
 	@scripts/vulncheck $(GOVULNCHECK)

@@ -59,7 +59,7 @@ func (f *farm) pairs(b *testing.B, clients int) {
 }
 
 // BenchmarkClients runs the whole path of a request, from Go clients to three servers. One iteration is
-// a second. "make pgo" profiles it.
+// a second.
 func BenchmarkClients(b *testing.B) {
 	var addrs []string
 	newFarm(b, 3, func(c *Config) {

@@ -213,8 +213,9 @@ func build(ctx context.Context, dir, name, program string, patches []overlay.Pat
 		return "", err
 	}
 	args := []string{"build", "-o", path}
+	cgo := "CGO_ENABLED=0"
 	if race {
-		args = append(args, "-race")
+		args, cgo = append(args, "-race"), "CGO_ENABLED=1"
 	}
 	if len(patches) > 0 {
 		// The copies must not be in the source tree, where other tools would find them.
@@ -230,7 +231,7 @@ func build(ctx context.Context, dir, name, program string, patches []overlay.Pat
 		args = append(args, more...)
 	}
 	cmd := exec.CommandContext(ctx, "go", append(args, "./cmd/"+program)...)
-	cmd.Dir = root
+	cmd.Dir, cmd.Env = root, append(os.Environ(), cgo)
 	if b, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build %s: %w: %s", name, err, b)
 	}
