@@ -15,6 +15,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
+	"github.com/lockerd/lockerd/internal/replacing"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -40,8 +41,13 @@ type Config struct {
 	// BootstrapExpect is the number of servers that form a new cluster. With 1, the default, a server
 	// without data creates a cluster of its own at once, unless Join is set. With a larger number, it
 	// waits until exactly that many servers, all with the same BootstrapExpect, have found each other.
-	// A node that already belongs to a cluster ignores BootstrapExpect.
+	// A node that already belongs to a cluster uses BootstrapExpect only for ReplaceAfter.
 	BootstrapExpect int
+
+	// ReplaceAfter lets this server, while it leads, remove a server that has been silent for this time,
+	// once a new server has taken its place. The cluster keeps BootstrapExpect voters, which must be at
+	// least 3. The minimum is 10 s. By default, only an operator removes a server.
+	ReplaceAfter time.Duration
 
 	// Join lists gossip addresses (host:port) of other nodes. It is enough if one of them answers.
 	Join []string
@@ -244,6 +250,8 @@ func (c Config) withDefaults() (Config, error) {
 		return c, fmt.Errorf("config: pidstat port %d is not a port: the largest is %d", c.PidstatPort, math.MaxUint16)
 	case c.BootstrapExpect < 0 || c.BootstrapExpect > maxExpect:
 		return c, fmt.Errorf("config: a cluster cannot have %d servers: it has 1 to %d", c.BootstrapExpect, maxExpect)
+	case c.ReplaceAfter != 0 && (c.ReplaceAfter < replacing.MinSilence || c.BootstrapExpect < replacing.MinServers):
+		return c, fmt.Errorf("config: to replace servers, a cluster needs at least %d of them, and a silence of at least %v", replacing.MinServers, replacing.MinSilence)
 	case c.HeartbeatTimeout < minHeartbeat:
 		return c, fmt.Errorf("config: heartbeat timeout %v is below the minimum of %v: a busy machine would hold one election after another", c.HeartbeatTimeout, minHeartbeat)
 	case c.OrderGrace < minGrace:

@@ -119,6 +119,8 @@
 //	bootstrap.go, gossip.go, roster.go forming a new cluster, and finding live nodes
 //	departures.go                      agents that have stopped, or are silent
 //	members.go, remove.go, transfer.go adding and removing servers, changing the leader
+//	replace.go                         removing dead servers that new ones have replaced
+//	refused.go                         callers that were refused, for the health checks
 //	admin.go                           code that remove.go and transfer.go share
 //	retire.go                          how a removed server learns of its removal, and stops
 //	format.go                          switching to a newer format after all nodes are upgraded

@@ -3,8 +3,6 @@ package cluster
 import (
 	"maps"
 	"slices"
-	"sync"
-	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/fsm"
@@ -15,41 +13,11 @@ import (
 // run. The new cluster can learn that only from the nodes and holders that call it: see fsm.Settle. This file
 // is about the nodes. The client port reports the holders.
 
-const (
-	// callerMemory is far longer than the pause between two calls of a node that is refused.
-	callerMemory = 30 * time.Second
-	maxCallers   = 64
-)
-
 // formerCallers are the nodes that take this server for one of another cluster.
 type formerCallers struct {
-	mu   sync.Mutex
-	last map[string]time.Time // the latest call, by the node's name
+	refusedCallers
 
 	reported bool // the log says that the cluster settles; used only by keepLinks
-}
-
-func (c *formerCallers) note(name string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.last == nil {
-		c.last = make(map[string]time.Time)
-	}
-	c.expire()
-	if _, known := c.last[name]; known || len(c.last) < maxCallers {
-		c.last[name] = time.Now()
-	}
-}
-
-func (c *formerCallers) names() []string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.expire()
-	return slices.Collect(maps.Keys(c.last))
-}
-
-func (c *formerCallers) expire() {
-	maps.DeleteFunc(c.last, func(_ string, at time.Time) bool { return time.Since(at) > callerMemory })
 }
 
 // isFormer reports whether another cluster may be one that this cluster has replaced without its data.
@@ -61,7 +29,7 @@ func (srv *server) isFormer(cluster string) bool {
 // noteCaller is called for a node that is refused because it belongs to another cluster.
 func (srv *server) noteCaller(cluster, name string) {
 	if srv.isFormer(cluster) {
-		srv.callers.note(transport.Excerpt(name))
+		srv.callers.note(transport.Excerpt(name), "", callerMemory)
 		srv.settleForFormer(srv.router.leading.Load())
 	}
 }
@@ -69,7 +37,7 @@ func (srv *server) noteCaller(cluster, name string) {
 // formerNodes returns the names of the nodes that look for a former cluster here, sorted. A node calls the
 // addresses of its servers until gossip has lost these, and then joins our gossip.
 func (srv *server) formerNodes() []string {
-	names := srv.callers.names()
+	names := slices.Collect(maps.Keys(srv.callers.reasons()))
 	if srv.roster.gossip != nil {
 		for _, m := range srv.roster.gossip.Stranded() {
 			if srv.isFormer(m.Cluster) {

@@ -32,6 +32,9 @@ func (n *Node) openGossip() (err error) {
 		}
 	}
 	n.secureGossip(&c)
+	if count := c.Refused; count != nil && n.server != nil {
+		c.Refused = func(from, why string) { count(from, why); n.server.noteWrongKey(from) }
+	}
 	n.roster.gossip, err = gossip.Open(c)
 	return err
 }

@@ -26,9 +26,10 @@ const (
 // membership is the leader's job of adding live servers to Raft's configuration. A new server
 // begins as a learner, without a vote. It gets a vote when it has stayed connected and has
 // caught up with the log. A disconnected server stays in the configuration until an operator
-// removes it. If an earlier leader has begun a removal, membership completes it.
+// or the replacer removes it. If an earlier leader has begun a removal, membership completes it.
 type membership struct {
-	lead *leaderTerm
+	lead     *leaderTerm
+	replacer replacer
 
 	since       map[raft.ServerID]time.Time // since when each learner has been connected
 	commit      uint64                      // the previous round's commit index, which a learner must reach
@@ -37,6 +38,7 @@ type membership struct {
 
 func (lead *leaderTerm) reconcileMembers(ctx context.Context) {
 	m := &membership{lead: lead, since: make(map[raft.ServerID]time.Time), lastWarning: make(map[string]string)}
+	m.replacer = replacer{after: lead.cfg.ReplaceAfter, voters: lead.cfg.BootstrapExpect}
 	t := time.NewTicker(membersEvery)
 	defer t.Stop()
 	for {
@@ -47,6 +49,7 @@ func (lead *leaderTerm) reconcileMembers(ctx context.Context) {
 		}
 		m.finishRemovals(ctx)
 		m.addServers(ctx)
+		m.replaceDead(ctx)
 		lead.useLatestFormat(ctx)
 	}
 }
@@ -93,7 +96,7 @@ func (m *membership) addServers(ctx context.Context) {
 		i := slices.IndexFunc(servers, func(s raft.Server) bool { return s.ID == id })
 		switch {
 		case i < 0 && blocked[g.ID] != "":
-			m.warnOnce(g.ID, fmt.Sprintf("%s has come back without its data: run lockctl remove %s to let it join again", g.Name, blocked[g.ID]), "id", g.ID, "addr", addr)
+			m.warnOnce(g.ID, g.Name+" "+lead.cfg.wipedAdvice(blocked[g.ID]), "id", g.ID, "addr", addr)
 		case i < 0 && lead.peers.byID(g.ID) == nil: // it is not connected yet, or was refused
 		case i < 0 && (g.Cluster == "" || g.Cluster == own):
 			lead.log.Info("adding a server", "name", g.Name, "id", id, "addr", addr)

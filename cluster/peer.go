@@ -176,16 +176,21 @@ func (srv *server) admit(conn net.Conn, hello peerwire.Hello) peerwire.Welcome {
 	}
 	switch {
 	case err != nil:
+		srv.noteRefused(hello, health.NoServerKey)
 		w.Error = err.Error()
 	case hello.Protocol != peerwire.Version:
+		srv.noteRefused(hello, health.OtherProtocol)
 		w.Error = fmt.Sprintf("node %s speaks peer protocol %d, yours is %d: upgrade the older one", w.Name, peerwire.Version, hello.Protocol)
 	case hello.Cluster != "" && w.Cluster != "" && hello.Cluster != w.Cluster:
 		srv.noteCaller(hello.Cluster, hello.Name)
 		w.Error = fmt.Sprintf("node %s belongs to cluster %s, yours to %s: correct --join; only to leave your cluster for good, give your node an empty --data-dir", w.Name, w.Cluster, hello.Cluster)
 	case max(hello.Format, 1) < srv.format():
+		srv.noteRefused(hello, health.TooOld)
 		w.Error = fmt.Sprintf("your release is too old: all other nodes were upgraded, and the cluster now uses format %d for its log and messages; upgrade this node", srv.format())
 	case srv.removed().IsComplete(hello.ID):
 		w.Error, w.Removed = ErrRemoved.Error(), true
+	default:
+		srv.refused.forget(transport.Excerpt(hello.Name))
 	}
 	return w
 }

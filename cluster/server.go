@@ -47,6 +47,9 @@ type server struct {
 	callers formerCallers
 	answers map[byte]answerer // functions that answer the questions of other nodes, by method
 
+	refused   refusedCallers // nodes of this cluster, by name
+	wrongKeys refusedCallers // senders of gossip, by IP address
+
 	replica       *replica.Replica
 	history       *history.Store
 	raft          *raft.Raft

@@ -3,7 +3,6 @@ package cluster
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -80,6 +79,8 @@ func (srv *server) describe(s *api.Status, f *health.Facts) {
 
 	f.Outdated, f.Reports[srv.self.id] = s.Outdated, srv.ownReport()
 	f.Former = srv.formerNodes()
+	f.ReplaceAfter, f.Expect = srv.cfg.ReplaceAfter, srv.cfg.BootstrapExpect
+	srv.addRefused(f)
 	srv.annotate(f.Members)
 	if srv.raft.LastIndex() == 0 {
 		waiting, _ := srv.bootstrapWait.Load().(string)
@@ -154,7 +155,7 @@ func (srv *server) annotate(list []api.Member) {
 func (srv *server) notes() map[string]string {
 	notes := make(map[string]string)
 	for id, old := range blockedServers(srv.raftServers(), srv.roster.liveServers()) {
-		notes[id] = fmt.Sprintf("has come back without its data: run lockctl remove %s to let it join again", old)
+		notes[id] = srv.cfg.wipedAdvice(old)
 	}
 	for _, c := range srv.removed() {
 		notes[c.ID] = "is being removed"

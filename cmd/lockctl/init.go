@@ -12,11 +12,12 @@ import (
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/account"
 	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/replacing"
 )
 
 func (p *program) initCommand() *cobra.Command {
 	var site sitefiles.Site
-	var dir, failover string
+	var dir, failover, replaceAfter string
 	var executors []string
 	c := &cobra.Command{
 		Use:   "init SERVER...",
@@ -37,6 +38,13 @@ the new folders on the hosts that need them.`,
 		RunE: func(_ *cobra.Command, args []string) (err error) {
 			if site.Servers, err = sitefiles.ParseServers(args); err != nil {
 				return err
+			}
+			err = site.ReplaceAfter.Set(replaceAfter)
+			if err != nil {
+				return fmt.Errorf("--replace-after %s %w", getopt.Quote(replaceAfter), err)
+			}
+			if site.ReplaceAfter != 0 && len(site.Servers) < replacing.MinServers {
+				return fmt.Errorf("--replace-after needs at least %d servers: with fewer, a dead server ends the majority", replacing.MinServers)
 			}
 			site.Failover, err = sitefiles.ParseFailover(failover)
 			if err != nil {
@@ -76,6 +84,7 @@ the new folders on the hosts that need them.`,
 	c.Flags().StringVar(&dir, "dir", "lockerd-cluster", "`directory` for the three folders")
 	c.Flags().BoolVar(&site.IPCLocker, "ipc-locker", false, "admit clients without a key, such as those of IPC::Locker, and turn pidstat on")
 	c.Flags().StringVar(&failover, "failover", sitefiles.DefaultFailover, "the default of lockersh --failover: a silent host's locks move on after this `time`; or off")
+	c.Flags().StringVar(&replaceAfter, "replace-after", "off", "a new server replaces one that has been silent for this `time`; or off")
 	c.Flags().StringArrayVar(&executors, "executors", nil, "`list` of what orders may do on the nodes: procs (freeze processes), fs (freeze file systems), checkpoint")
 	return c
 }

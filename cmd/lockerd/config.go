@@ -23,6 +23,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster"
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/replacing"
 	"github.com/lockerd/lockerd/internal/services"
 	"github.com/lockerd/lockerd/internal/suggest"
 	"github.com/lockerd/lockerd/internal/tomlfile"
@@ -171,6 +172,10 @@ func (o *options) validate(ctx context.Context) error {
 		return usagef("--agent needs a cluster to join: give the gossip address of one or more nodes with --join")
 	case o.agent && o.expect != 0:
 		return usagef("an agent cannot form a new cluster, because it has no vote: leave --bootstrap-expect out")
+	case o.agent && o.replaceAfter != 0:
+		return usagef("--replace-after has no effect on an agent: give it to every server")
+	case o.replaceAfter != 0 && o.expect < replacing.MinServers:
+		return usagef("--replace-after needs the number of voters to keep, at least %d: give it with --bootstrap-expect", replacing.MinServers)
 	case o.agent && o.set["peer"] != "":
 		return usagef("an agent accepts no connections from other nodes: leave out %s", o.set["peer"])
 	case o.expect == 1 && len(o.join) > 0:

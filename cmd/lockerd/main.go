@@ -141,11 +141,12 @@ func run(args []string, getenv func(string) string, signals <-chan os.Signal, st
 func (o *options) cluster(ports listeners, log hclog.Logger) cluster.Config {
 	cfg := cluster.Config{
 		Name:            o.name,
-		Version:         version,
+		Version:         product.Build(),
 		DataDir:         o.dataDir,
 		LogStore:        o.logStore,
 		Agent:           o.agent,
 		BootstrapExpect: o.expect,
+		ReplaceAfter:    time.Duration(o.replaceAfter),
 		Join:            o.join,
 		Advertise:       o.advertise,
 		PeerListener:    ports.peer,

@@ -16,6 +16,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/product"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -31,7 +32,7 @@ var Checks = []string{
 	"certificate", "limit", "snapshot", "rules", "keys",
 	"stopped", "bootstrap", "majority", "disk", "client-port", "server", "slow-disk", "clock", "members", "clusters",
 	"upgrade", "backup", "freeze", "wait", "deadlock", "settle", "pause",
-	"silent-host", "unwatched", "vouched", "history",
+	"silent-host", "unwatched", "vouched", "history", "refused", "stuck",
 }
 
 // Local are the facts that decide whether a node is ready.
@@ -75,6 +76,12 @@ type Facts struct {
 	Backup    error         // says that the latest automatic backup or the removal of old ones failed, and why
 	LongWait  time.Duration // a wait of this length is a problem; 0 turns the check off
 	Table     Table
+
+	Refused  map[string]string // why this server refuses nodes of its cluster, by their names
+	WrongKey []string          // addresses from which gossip comes that this server cannot decrypt
+
+	ReplaceAfter time.Duration // see cluster.Config
+	Expect       int           // the number of voters that ReplaceAfter keeps
 }
 
 // Table is what the checks need of the lock table. An agent has the zero value.
@@ -88,6 +95,7 @@ type Table struct {
 	Clock     fsm.Clock
 	Deadlocks int
 	Vouched   Vouched
+	Stuck     []api.Hold
 }
 
 // TableOf extracts a Table from the state machine. The parameter now is the replicated time.
@@ -95,7 +103,7 @@ func TableOf(m *fsm.Machine, now fsm.Millis) Table {
 	open, _ := m.Orders()
 	return Table{
 		Now: max(now, m.Now()), Oldest: m.OldestWait(), Orders: open, Pauses: m.Pauses(), Settled: m.Settled(),
-		Clock: m.Clock(), Deadlocks: len(m.Deadlocks()), Vouched: vouchedOf(m),
+		Clock: m.Clock(), Deadlocks: len(m.Deadlocks()), Vouched: vouchedOf(m), Stuck: stuckOf(m, max(now, m.Now())),
 	}
 }
 
@@ -157,7 +165,10 @@ func (f *Facts) Problems() []api.Problem {
 	f.checkNode(&p)
 	f.checkLimits(&p)
 	f.checkServers(&p)
+	f.checkVotes(&p)
+	f.checkRefused(&p)
 	f.checkHosts(&p)
+	f.checkStuck(&p)
 	f.checkMembers(&p)
 	f.checkTable(&p)
 	f.addLeaders(&p)
@@ -224,7 +235,11 @@ func (f *Facts) checkServers(p *findings) {
 			name, arg = fmt.Sprintf("%s (%s)", name, s.ID), s.ID
 		}
 		if !s.Reachable && f.NoLeader == nil {
-			p.add(api.Warning, "server", "start it; if it is lost for good, run lockctl remove "+arg, "server %s is not reachable", name)
+			do := "start it; if it is lost for good, run lockctl remove " + arg
+			if f.ReplaceAfter > 0 {
+				do = fmt.Sprintf("start it, or start a new server, which replaces it when it has been silent for %v", f.ReplaceAfter)
+			}
+			p.add(api.Warning, "server", do, "server %s is not reachable", name)
 		}
 		if r.DiskLow && s.ID != f.ID { // checkNode reports this node's disk
 			p.add(api.Warning, "disk", makeRoom, "the disk of server %s is nearly full", name)
@@ -241,6 +256,38 @@ func (f *Facts) checkServers(p *findings) {
 				"the clock of server %s is %v %s that of %s", name, r.Ahead.Abs().Round(time.Second), map[bool]string{true: "ahead of", false: "behind"}[r.Ahead > 0], f.Name)
 		}
 	}
+}
+
+// checkVotes warns before dead servers outvote the living ones.
+func (f *Facts) checkVotes(p *findings) {
+	voters, reachable := 0, 0
+	for _, s := range f.Servers {
+		if s.Voter {
+			voters++
+		}
+		if s.Voter && s.Reachable {
+			reachable++
+		}
+	}
+	switch {
+	case f.NoLeader != nil:
+	case reachable < voters && reachable == voters/2+1:
+		do := "stop no other server; a dead server keeps its vote until lockctl remove or lockerd --replace-after removes it"
+		if f.ReplaceAfter > 0 {
+			do = "stop no other server until the missing ones are back or replaced"
+		}
+		p.add(api.Warning, "server", do, "only %d of %d voters are reachable: the loss of one more would end the majority", reachable, voters)
+	case f.ReplaceAfter > 0 && reachable > f.Expect:
+		p.add(api.Notice, "server", "stop the servers that were replaced, or raise --bootstrap-expect on all servers",
+			"there are %d voters, and --replace-after keeps only %d if some fall silent", voters, f.Expect)
+	}
+}
+
+// mixed reports whether there are different builds among the versions.
+func mixed(versions []string) bool {
+	return slices.ContainsFunc(versions, func(a string) bool {
+		return slices.ContainsFunc(versions, func(b string) bool { return product.Differ(a, b) })
+	})
 }
 
 func (f *Facts) checkMembers(p *findings) {
@@ -280,7 +327,7 @@ func (f *Facts) checkMembers(p *findings) {
 	switch {
 	case len(f.Outdated) > 0 && f.NoLeader == nil && f.Bootstrap == "":
 		p.add(api.Notice, "upgrade", "upgrade or start these nodes, or remove them", "the upgrade is not complete: the cluster waits for %s", listed(f.Outdated))
-	case len(versions) > 1:
+	case mixed(slices.Collect(maps.Keys(versions))):
 		var parts []string
 		for _, v := range slices.Sorted(maps.Keys(versions)) {
 			parts = append(parts, v+" on "+listed(versions[v]))

@@ -92,6 +92,14 @@ func TestEachTroubleIsFoundAndExplained(t *testing.T) {
 		{"clusters", api.Warning, "a, b, c, d, e and 2 more", func(f *Facts) { f.Foreign = strings.Fields("a b c d e f g") }},
 		{"upgrade", api.Notice, "waits for n2 (2.0)", func(f *Facts) { f.Outdated = []string{"n2 (2.0)"} }},
 		{"upgrade", api.Notice, "1.0.0 on n1; 1.1.0 on n2", func(f *Facts) { f.Members[1].Version = "1.1.0" }},
+		{"upgrade", api.Notice, "1.0.0 on n1; 1.0.0+0123456789ab on n2", func(f *Facts) { f.Members[1].Version = "1.0.0+0123456789ab" }},
+		{"refused", api.Warning, "too old: a, b / upgrade", func(f *Facts) { f.Refused = map[string]string{"b": TooOld, "a": TooOld} }},
+		{"refused", api.Notice, "comes from 192.0.2.7", func(f *Facts) { f.WrongKey = []string{"192.0.2.7"} }},
+		{"stuck", api.Warning, "run lockctl break --fence 7 LOCK", func(f *Facts) { f.Table.Stuck = []api.Hold{{Lock: "db", Fence: 7, Stranded: true}} }},
+		{"server", api.Warning, "replaces it when it has been silent for 1m0s", func(f *Facts) { f.ReplaceAfter, f.Servers[1].Reachable = time.Minute, false }},
+		{"server", api.Notice, "2 voters, and --replace-after keeps only 1", func(f *Facts) {
+			f.ReplaceAfter, f.Expect, f.Servers[0].Voter, f.Servers[1].Voter = time.Minute, 1, true, true
+		}},
 		{"history", api.Warning, "EIO", func(f *Facts) { f.History = errors.New("EIO") }},
 		{"backup", api.Warning, "no space", func(f *Facts) { f.Backup = errors.New("no space") }},
 		{"freeze", api.Warning, "lockctl fsthaw 7", func(f *Facts) { *f.Table.Orders[0] = fsm.Order{ID: 7, Action: "fsfreeze", State: fsm.OrderFrozen} }},

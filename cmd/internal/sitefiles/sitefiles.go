@@ -21,6 +21,7 @@ import (
 	"github.com/lockerd/lockerd/internal/atomicfile"
 	"github.com/lockerd/lockerd/internal/clientconfig"
 	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/replacing"
 )
 
 //go:embed templates
@@ -36,6 +37,8 @@ type Site struct {
 	IPCLocker bool       // admit clients without a key, and use pidstat
 	Failover  string     // from ParseFailover
 	Executors []string   // from ParseExecutors
+
+	ReplaceAfter replacing.Silence
 }
 
 // ParseServers returns the host names and addresses in args. An argument may be a list, as in

@@ -1,6 +1,7 @@
 package sitefiles
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -70,6 +71,19 @@ func TestExistingFolderStopsAllWriting(t *testing.T) {
 		err := Site{Servers: []string{"a"}, Keys: []keys.Key{keys.New()}}.Write(dir)
 		if left, _ := filepath.Glob(dir + "/*/*"); err == nil || len(left) != 1 || filepath.Base(left[0]) != "old" {
 			t.Errorf("%s exists: got %v and %q, want an error and no change", role, err, left)
+		}
+	}
+}
+
+func TestOnlyServersGetReplaceAfter(t *testing.T) {
+	dir, site := t.TempDir(), Site{Servers: []string{"a", "b", "c"}, Keys: []keys.Key{keys.New()}}
+	if err := errors.Join(site.ReplaceAfter.Set("2 min"), site.Write(dir)); err != nil {
+		t.Fatal(err)
+	}
+	for role, want := range map[string]bool{"server": true, "agent": false} {
+		b, err := os.ReadFile(filepath.Join(dir, role, "lockerd.toml"))
+		if err != nil || strings.Contains(string(b), "\nreplace-after = \"2m0s\"\n") != want {
+			t.Errorf("%s: got %v and\n%s", role, err, b)
 		}
 	}
 }
