@@ -304,7 +304,7 @@ func (m *Machine) checkSessions() error {
 			if a.seq < s.floor || i > 0 && a.seq <= s.answers[i-1].seq {
 				return fmt.Errorf("I10: answer %d of incarnation %d is out of order", a.seq, n.Incarnation)
 			}
-			if !m.upToDate(Ask{n.Incarnation, a.seq}, a.result) {
+			if !m.upToDate(Ask{n.Incarnation, a.seq}, new(a.value())) {
 				return fmt.Errorf("I10: answer %d of incarnation %d is out of date", a.seq, n.Incarnation)
 			}
 		}

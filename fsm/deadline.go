@@ -66,3 +66,16 @@ func (m *Machine) firstDeadline() (Millis, *claim) {
 	}
 	return m.deadlines[0].at, m.deadlines[0].claim
 }
+
+// postpone moves the timer of a hold whose deadline may have become later.
+func (m *Machine) postpone(c *claim) {
+	switch at, ok := c.hold.Deadline(); {
+	case c.timer == noTimer:
+	case ok:
+		m.deadlines[c.timer].at = at
+		m.deadlines.fix(c.timer)
+	default:
+		m.deadlines.remove(c.timer)
+		c.timer = noTimer
+	}
+}

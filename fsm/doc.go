@@ -440,9 +440,10 @@
 // can be passed. TestWorkDoesNotGrowWithQueues in package view counts the steps of every command.
 // While a waiter outranks a ripe hold of a pool, a change of that pool visits all its holders.
 //
-// Holds and waits are never changed once they are in the table. Snapshots share the pages of their
+// Holds and waits never change once the table has shown them. Snapshots share the pages of their
 // lists with the table, so it costs almost nothing to take a [Snapshot]. After that, the first
-// change to each page copies one page of pointers.
+// change to each page copies one page of pointers. A Renew copies its hold only if a reader, an event or a
+// snapshot has got the hold since the last Renew.
 //
 // Some commands cost more. A RevokeToken with a new id copies the list of revoked tokens, which has
 // at most 512 KiB. Pause and Unpause copy the list of pauses. For a host they visit all origins, and the

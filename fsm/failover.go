@@ -275,7 +275,7 @@ func (m *Machine) reprieve() Result {
 func (m *Machine) Unrenewed() []*Hold {
 	holds := make([]*Hold, 0, len(m.unrenewed))
 	for _, c := range m.unrenewed {
-		holds = append(holds, c.hold)
+		holds = append(holds, m.lend(c))
 	}
 	return holds
 }

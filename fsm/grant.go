@@ -243,6 +243,7 @@ func (m *Machine) supersede(c *claim, ask Ask) {
 }
 
 func (m *Machine) holdEvent(kind EventKind, h *Hold) Event {
+	m.lendFence(h.Fence)
 	e := Event{
 		Kind: kind, Ask: h.Ask, Owner: h.Owner, ID: h.ID, Locks: h.Locks,
 		Fence: h.Fence, Mode: h.ShownMode(), Process: h.Process, Autounlock: h.Autounlock, At: m.now, Hold: h,

@@ -23,10 +23,15 @@ func (h *heap[T]) remove(i int) T {
 	clear((*h)[last:])
 	*h = (*h)[:last]
 	if i != last {
-		h.down(i)
-		h.up(i)
+		h.fix(i)
 	}
 	return v
+}
+
+// fix restores the order after element i has changed.
+func (h heap[T]) fix(i int) {
+	h.down(i)
+	h.up(i)
 }
 
 func (h heap[T]) up(i int) {
@@ -41,20 +46,20 @@ func (h heap[T]) up(i int) {
 }
 
 func (h heap[T]) down(i int) {
-	for {
-		child := 2*i + 1
-		if child >= len(h) {
-			return
-		}
+	v := h[i]
+	for child := 2*i + 1; child < len(h); child = 2*i + 1 {
 		if child+1 < len(h) && h[child+1].before(h[child]) {
 			child++
 		}
-		if !h[child].before(h[i]) {
-			return
+		if !h[child].before(v) {
+			break
 		}
-		h.swap(i, child)
+		h[i] = h[child]
+		h[i].movedTo(i)
 		i = child
 	}
+	h[i] = v
+	v.movedTo(i)
 }
 
 func (h heap[T]) swap(i, j int) {

@@ -2,8 +2,8 @@ package fsm
 
 import "slices"
 
-// Hold is one grant. Its fields are never changed once it is in the table: a
-// renewal puts a new Hold in its place, so a snapshot only copies pointers.
+// Hold is one grant. Its fields never change once a method, an event or a snapshot has shown it: the
+// table then puts a new Hold in its place, so a snapshot only copies pointers.
 type Hold struct {
 	Fence      Fence
 	Ask        Ask // the latest request that was given this hold
@@ -125,6 +125,8 @@ type Machine struct {
 	dirty  heap[candidate] // locks whose first waiter may be granted now
 	events []Event
 	notes  []Note
+
+	renewed *Hold // as the latest Renew has left it
 }
 
 // New returns an empty table.
@@ -155,7 +157,10 @@ func New() *Machine {
 // deadline has come end. Then the proposals take effect one after the other. Apply never
 // fails: if a proposal is invalid, its result says why. The table keeps the slices of the
 // commands; the caller must not change them afterwards.
-func (m *Machine) Apply(e Entry) Outcome {
+func (m *Machine) Apply(e Entry) Outcome { return m.ApplyInto(e, make([]Result, len(e.Proposals))) }
+
+// ApplyInto is like [Machine.Apply], but Outcome.Results uses the memory of spare if that is large enough.
+func (m *Machine) ApplyInto(e Entry, spare []Result) Outcome {
 	m.now, m.unix = max(m.now, e.Now), e.Unix
 	m.events = slices.Grow(m.events, likelyEvents(e))
 	m.syncClock()
@@ -163,7 +168,7 @@ func (m *Machine) Apply(e Entry) Outcome {
 	m.expire()
 	m.grantParts()
 	m.displace()
-	out := Outcome{Results: make([]Result, len(e.Proposals))}
+	out := Outcome{Results: slices.Grow(spare[:0], len(e.Proposals))[:len(e.Proposals)]}
 	for i, p := range e.Proposals {
 		out.Results[i] = m.propose(p)
 		m.grantParts()
@@ -172,7 +177,7 @@ func (m *Machine) Apply(e Entry) Outcome {
 	if len(m.events) > 0 {
 		out.Events = m.events
 	}
-	m.events = nil
+	m.events, m.renewed = nil, nil
 	out.Notes, m.notes = m.notes, nil
 	return out
 }
@@ -210,8 +215,13 @@ func (m *Machine) propose(p Proposal) Result {
 	if len(s.answers) >= maxAnswers {
 		return refused("too many unconfirmed requests from one node")
 	}
+	m.renewed = nil
 	r := m.execute(p.Ask, p.Command)
-	s.remember(p.Ask.Seq, r)
+	if m.renewed != nil {
+		s.put(answer{seq: p.Ask.Seq, renewed: m.renewed})
+	} else {
+		s.remember(p.Ask.Seq, r)
+	}
 	return r
 }
 

@@ -124,6 +124,22 @@ func (m *Machine) removeOrigin(c *claim) {
 	}
 }
 
+// moveToHead moves a claim to the head of its origin's list.
+func (m *Machine) moveToHead(c *claim) {
+	if c.originPrev == nil {
+		return
+	}
+	c.originPrev.originNext = c.originNext
+	if c.originNext != nil {
+		c.originNext.originPrev = c.originPrev
+	}
+	o, _ := c.origin()
+	list := m.origins[o]
+	c.originPrev, c.originNext, list.head.originPrev = nil, list.head, c
+	list.head = c
+	m.origins[list.Origin] = list
+}
+
 // Origins returns the origins that have claims, sorted.
 func (m *Machine) Origins() []Tally {
 	all := make([]Tally, 0, len(m.origins))
@@ -176,7 +192,7 @@ func (t Table) Origins() (all []Tally) {
 func (m *Machine) HoldsFrom(o Origin) iter.Seq[*Hold] {
 	return func(yield func(*Hold) bool) {
 		for c := m.origins[o].head; c != nil; c = c.originNext {
-			if c.hold != nil && !yield(c.hold) {
+			if c.hold != nil && !yield(m.lend(c)) {
 				return
 			}
 		}
@@ -184,7 +200,7 @@ func (m *Machine) HoldsFrom(o Origin) iter.Seq[*Hold] {
 }
 
 // From returns the holds of some origins, sorted by fence, and their waiters, sorted by ticket.
-func (m *Machine) From(origins []Origin) ([]*Hold, []*Wait) { return split(m.claimsFrom(origins)) }
+func (m *Machine) From(origins []Origin) ([]*Hold, []*Wait) { return m.split(m.claimsFrom(origins)) }
 
 func (m *Machine) claimsFrom(origins []Origin) (all []*claim) {
 	for _, o := range slices.Compact(slices.SortedFunc(slices.Values(origins), Origin.Compare)) {

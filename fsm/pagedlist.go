@@ -1,5 +1,7 @@
 package fsm
 
+import "sync/atomic"
+
 // pagedList contains all holds or all waits of the table, in no order. Row i points to the Hold or
 // Wait of claims[i]. The rows are stored in pages, which are copied on write: a snapshot shares the
 // pages with the table, and the first later change to a page copies that page. So taking a snapshot
@@ -18,6 +20,10 @@ const pageRows = 256
 type page[T any] struct {
 	age  uint64
 	rows [pageRows]*T
+
+	// One bit for each row whose value only the table has seen. Readers clear these bits, and several
+	// may read at once. The bits decide whether a value is copied, and never what a command does.
+	private [pageRows / 64]atomic.Uint64
 }
 
 func newPagedList[T any]() pagedList[T] { return pagedList[T]{byKey: make(map[uint64]*claim)} }
@@ -37,6 +43,33 @@ func (r *pagedList[T]) set(row int, v *T) {
 		r.pages[row/pageRows] = p
 	}
 	p.rows[row%pageRows] = v
+	r.lend(row)
+}
+
+func (r *pagedList[T]) privateBit(row int) (word *atomic.Uint64, bit uint64) {
+	return &r.pages[row/pageRows].private[row%pageRows/64], 1 << (row % 64)
+}
+
+// setPrivate is set for a value that nobody else points to.
+func (r *pagedList[T]) setPrivate(row int, v *T) {
+	r.set(row, v)
+	word, bit := r.privateBit(row)
+	word.Or(bit)
+}
+
+// isPrivate reports whether a value may be changed in place: neither a reader nor a snapshot has got
+// it since setPrivate.
+func (r *pagedList[T]) isPrivate(row int) bool {
+	word, bit := r.privateBit(row)
+	return r.pages[row/pageRows].age == r.age && word.Load()&bit != 0
+}
+
+// lend makes a value immutable.
+func (r *pagedList[T]) lend(row int) {
+	word, bit := r.privateBit(row)
+	if word.Load()&bit != 0 {
+		word.And(^bit)
+	}
 }
 
 func (r *pagedList[T]) add(key uint64, v *T, c *claim) {

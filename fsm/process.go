@@ -44,14 +44,14 @@ func (m *Machine) onHost(name string, match func(Process) bool) ([]*Hold, []*Wai
 			}
 		}
 	}
-	return split(all)
+	return m.split(all)
 }
 
-func split(all []*claim) (holds []*Hold, waits []*Wait) {
+func (m *Machine) split(all []*claim) (holds []*Hold, waits []*Wait) {
 	slices.SortFunc(all, byAge)
 	for _, c := range all {
 		if c.hold != nil {
-			holds = append(holds, c.hold)
+			holds = append(holds, m.lend(c))
 		} else {
 			waits = append(waits, c.wait)
 		}

@@ -154,31 +154,6 @@ func (m *Machine) processGone(c ProcessGone) Result {
 	return Result{}
 }
 
-func (m *Machine) renew(ask Ask, c Renew) Result {
-	cl, notHeld := m.usable(c.Owner, c.Fence)
-	if cl == nil {
-		return notHeld
-	}
-	updated := *cl.hold
-	updated.refresh(m.now)
-	updated.setReturnBy(0)
-	if updated.Failover != 0 && c.Pin.Turn > updated.Pin.Turn && !updated.Stranded() {
-		updated.setPin(c.Pin, c.PinnedBy)
-	}
-	updated.Resumed, updated.Run = nil, m.confirm(updated.Run)
-	confirmed := updated.Run != cl.hold.Run
-	if c.Attach {
-		m.supersede(cl, ask)
-		updated.Ask, updated.Attached = ask, true
-	}
-	m.replaceHold(cl, &updated)
-	if confirmed {
-		m.skipWaiters(updated.Locks[0])
-		m.grantWaiters()
-	}
-	return Result{Fence: updated.Fence, Locks: updated.Locks, Slots: updated.Details().Numbers, Takes: updated.Details().Takes, Ending: updated.Ending}
-}
-
 // names collects distinct strings for a Result, up to maxResultNames and maxResultBytes. The events
 // still report the strings that do not fit.
 type names struct {

@@ -17,8 +17,16 @@ type session struct {
 // answer is the remembered result of a request. The result is never changed, so snapshots may
 // share it.
 type answer struct {
-	seq    uint64
-	result *Result
+	seq     uint64
+	result  *Result // nil if renewed stands for it
+	renewed *Hold   // saves the memory of a Result for a Renew
+}
+
+func (a answer) value() Result {
+	if a.result == nil {
+		return a.renewed.renewalResult()
+	}
+	return *a.result
 }
 
 func (m *Machine) sessionIndex(n Incarnation) (int, bool) {
@@ -50,19 +58,26 @@ func (s *session) find(seq uint64) (int, bool) {
 
 func (s *session) answer(seq uint64) *Result {
 	if i, ok := s.find(seq); ok {
-		return s.answers[i].result
+		return new(s.answers[i].value())
 	}
 	return nil
 }
 
 func (s *session) remember(seq uint64, r Result) {
 	r.Place = 0 // the place in the queue was correct only in the first answer
-	i, ok := s.find(seq)
+	s.put(answer{seq: seq, result: &r})
+}
+
+func (s *session) put(a answer) {
+	i, ok := s.find(a.seq)
 	if !ok {
 		s.answers = slices.Insert(s.answers, i, answer{})
 	}
-	s.answers[i] = answer{seq: seq, result: &r}
+	s.answers[i] = a
 }
+
+// keptAnswers is the largest list of answers that a session uses again.
+const keptAnswers = 512
 
 // forget drops the answers below floor.
 func (s *session) forget(floor uint64) {
@@ -71,6 +86,10 @@ func (s *session) forget(floor uint64) {
 	}
 	s.floor = floor
 	n, _ := s.find(floor)
+	if n >= len(s.answers)/2 && cap(s.answers) <= keptAnswers {
+		s.answers = slices.Delete(s.answers, 0, n)
+		return
+	}
 	clear(s.answers[:n])
 	s.answers = s.answers[n:]
 }
@@ -89,10 +108,10 @@ func (m *Machine) updateAnswer(ask Ask, r Result) {
 	}
 	if i, ok := s.find(ask.Seq); ok {
 		now := r
-		if was := s.answers[i].result; was.Code == Done {
+		if was := s.answers[i].value(); was.Code == Done {
 			now = Result{Code: NotHeld, Fence: was.Fence}
 		}
-		s.answers[i].result = &now
+		s.answers[i] = answer{seq: ask.Seq, result: &now}
 	}
 }
 

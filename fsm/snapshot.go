@@ -270,7 +270,7 @@ func writeSessions(w *chunkWriter, sessions []sessionCopy) {
 }
 
 func appendAnswer(b []byte, a answer) []byte {
-	return appendResult(binary.AppendUvarint(b, a.seq), *a.result)
+	return appendResult(binary.AppendUvarint(b, a.seq), a.value())
 }
 
 func (s *Snapshot) appendWait(b []byte, w *Wait) []byte {

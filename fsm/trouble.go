@@ -53,7 +53,11 @@ func (h *Hold) troubles() trouble {
 }
 
 func (h *Hold) setTrouble(t trouble) {
-	if h.trouble = nil; t != (trouble{}) {
+	switch t {
+	case h.troubles(): // an unchanged pointer shows renew that nothing has changed
+	case trouble{}:
+		h.trouble = nil
+	default:
 		h.trouble = new(t)
 	}
 }

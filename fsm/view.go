@@ -64,7 +64,7 @@ func (m *Machine) Status(owner string, locks []string) Result {
 // Claim returns the current hold or waiter of a request. At most one result is not nil.
 func (m *Machine) Claim(a Ask) (*Hold, *Wait) {
 	if c := m.asks[a]; c != nil {
-		return c.hold, c.wait
+		return m.lend(c), c.wait
 	}
 	return nil, nil
 }
@@ -95,7 +95,7 @@ func (m *Machine) Heir(f Fence, owner string, id RequestID, locks []string) (ask
 // Hold returns the hold with a fence, or nil if it has ended.
 func (m *Machine) Hold(f Fence) *Hold {
 	if c := m.holds.byKey[uint64(f)]; c != nil {
-		return c.hold
+		return m.lend(c)
 	}
 	return nil
 }
@@ -108,7 +108,7 @@ func (m *Machine) Holders(name string) []*Hold {
 	}
 	holds := make([]*Hold, 0, l.holders.n)
 	for s := l.holders.head; s != nil; s = s.next {
-		holds = append(holds, s.claim.hold)
+		holds = append(holds, m.lend(s.claim))
 	}
 	return holds
 }

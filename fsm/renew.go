@@ -1,0 +1,92 @@
+package fsm
+
+// Most commands of a farm are renewals that change only two numbers of a hold: Renewed and Pin.Turn. Such
+// a plain renewal writes them in place, and leaves the indexes alone. Holds must still be immutable for all who
+// have got them. So it changes only a private hold: a copy that an earlier plain renewal has made, and that
+// no snapshot, event or reader has seen since. Each hold that leaves the table passes through lend.
+
+func (m *Machine) renew(ask Ask, c Renew) Result {
+	cl, notHeld := m.usable(c.Owner, c.Fence)
+	if cl == nil {
+		return notHeld
+	}
+	updated := *cl.hold
+	updated.refresh(m.now)
+	updated.setReturnBy(0)
+	if updated.Failover != 0 && c.Pin.Turn > updated.Pin.Turn && !updated.Stranded() {
+		updated.setPin(c.Pin, c.PinnedBy)
+	}
+	updated.Resumed, updated.Run = nil, m.confirm(updated.Run)
+	if !c.Attach && isPlainRenewal(cl.hold, &updated) {
+		m.renewInPlace(cl, updated.Pin.Turn)
+		m.renewed = cl.hold
+		return m.renewed.renewalResult()
+	}
+	confirmed := updated.Run != cl.hold.Run
+	if c.Attach {
+		m.supersede(cl, ask)
+		updated.Ask, updated.Attached = ask, true
+	}
+	m.renewed = new(updated)
+	m.replaceHold(cl, m.renewed)
+	if confirmed {
+		m.skipWaiters(updated.Locks[0])
+		m.grantWaiters()
+	}
+	return m.renewed.renewalResult()
+}
+
+// isPlainRenewal compares all other fields that renew sets. An ending hold needs replaceHold for its parts.
+func isPlainRenewal(old, h *Hold) bool {
+	return h.Contact == old.Contact && h.Pin.Pinned == old.Pin.Pinned && h.trouble == old.trouble && h.Detail == old.Detail &&
+		h.Resumed == old.Resumed && h.Run == old.Run && h.Ending == nil
+}
+
+func (m *Machine) renewInPlace(c *claim, turn uint64) {
+	if !m.holds.isPrivate(c.pos) {
+		c.hold = new(*c.hold)
+		m.holds.setPrivate(c.pos, c.hold)
+	}
+	c.hold.Renewed, c.hold.Pin.Turn = m.now, turn
+	m.moveToHead(c)
+	m.postpone(c)
+}
+
+// renewalResult reads no field that renewInPlace writes, so a snapshot may call it on a private hold.
+func (h *Hold) renewalResult() Result {
+	r := Result{Fence: h.Fence, Locks: h.Locks, Ending: h.Ending}
+	if h.Detail != nil {
+		r.Slots, r.Takes = h.Detail.Numbers, h.Detail.Takes
+	}
+	return r
+}
+
+// lend returns the hold of a claim, or nil, for use outside the table. That hold never changes again.
+func (m *Machine) lend(c *claim) *Hold {
+	if c.hold != nil {
+		m.holds.lend(c.pos)
+	}
+	return c.hold
+}
+
+// lendFence is lend for a hold that may have ended.
+func (m *Machine) lendFence(f Fence) {
+	if c := m.holds.byKey[uint64(f)]; c != nil {
+		m.lend(c)
+	}
+}
+
+// Timing has the fields of a [Hold] that say how urgent its renewal is.
+type Timing struct {
+	Granted, Renewed, Failover Millis
+}
+
+// Timing returns the zero value if the hold has ended. Unlike after [Machine.Hold], the next renewal needs
+// no copy of the hold.
+func (m *Machine) Timing(f Fence) Timing {
+	c := m.holds.byKey[uint64(f)]
+	if c == nil {
+		return Timing{}
+	}
+	return Timing{c.hold.Granted, c.hold.Renewed, c.hold.Failover}
+}

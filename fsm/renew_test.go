@@ -1,0 +1,141 @@
+package fsm
+
+import (
+	"bytes"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// renewals returns an entry that renews all holds of a table.
+func renewals(m *Machine, now Millis, seq *uint64) Entry {
+	e := Entry{Now: now}
+	for _, h := range m.Snapshot().Holds() {
+		*seq++
+		pin := Pin{Turn: h.Pin.Turn + *seq%3, Pinned: h.Pin.Pinned != (*seq%41 == 0)}
+		e.Proposals = append(e.Proposals, Proposal{Command: Renew{Owner: h.Owner, Fence: h.Fence, Pin: pin}})
+	}
+	return e
+}
+
+// One table shows its holds all the time, so it must copy them. The other one is left alone.
+func TestRenewalInPlaceIsInvisible(t *testing.T) {
+	private := 0
+	for seed := range int64(24) {
+		shown, alone, seq := New(), New(), uint64(0)
+		shown.format, alone.format = LatestFormat, LatestFormat
+		s := &script{b: randomBytes(seed, 2000), table: shown, extras: true, failover: true, outages: seed%2 == 0, pools: seed%3 == 0, guests: seed%4 == 1}
+		var got, want []Outcome
+		for !s.done() {
+			for _, e := range []Entry{s.entry(), renewals(shown, s.now+1, &seq)} {
+				got, want = append(got, alone.Apply(e)), append(want, shown.Apply(e))
+			}
+			for row := range alone.holds.claims {
+				if alone.holds.isPrivate(row) {
+					private++
+				}
+			}
+		}
+		mustCheck(t, alone)
+		if !reflect.DeepEqual(got, want) || !bytes.Equal(encode(t, alone), encode(t, shown)) {
+			t.Fatalf("seed %d: the tables or their outcomes differ", seed)
+		}
+	}
+	if private < 1000 {
+		t.Errorf("only %d holds were private, so the test proves little", private)
+	}
+}
+
+func TestReadersKeepTheirHolds(t *testing.T) {
+	p := Process{Host: "h", PID: 4}
+	origins := []Origin{p.Origin()}
+	first := func(holds []*Hold, _ []*Wait) *Hold { return holds[0] }
+	readers := map[string]func(*Machine) *Hold{
+		"Hold":      func(m *Machine) *Hold { return m.Hold(1) },
+		"Claim":     func(m *Machine) *Hold { h, _ := m.Claim(Ask{1, 1}); return h },
+		"Holders":   func(m *Machine) *Hold { return m.Holders("a")[0] },
+		"HoldsFrom": func(m *Machine) *Hold { return slices.Collect(m.HoldsFrom(origins[0]))[0] },
+		"From":      func(m *Machine) *Hold { return first(m.From(origins)) },
+		"ByProcess": func(m *Machine) *Hold { return first(m.ByProcess("h", 4)) },
+		"OnHost":    func(m *Machine) *Hold { return first(m.OnHost("h")) },
+		"Around":    func(m *Machine) *Hold { return m.Around(origins, 0).Holds[0] },
+		"Snapshot":  func(m *Machine) *Hold { return m.Snapshot().Holds()[0] },
+		"Apply":     func(m *Machine) *Hold { return m.holdEvent(EventLate, m.holds.at(0)).Hold },
+		"Unrenewed": func(m *Machine) *Hold { m.Apply(Entry{Now: 9000}); return m.Unrenewed()[0] },
+	}
+	for method := range reflect.TypeFor[*Machine]().Methods() {
+		if readers[method.Name] == nil && strings.Contains(method.Type.String(), "fsm.Hold") {
+			t.Errorf("Machine.%s returns holds: pass them through lend, and add it to this test", method.Name)
+		}
+	}
+	for name, read := range readers {
+		m := New()
+		m.format = LatestFormat
+		apply(m, NodeJoin{Name: "n1", Nonce: [16]byte{1}})
+		m.Apply(benchEntry(t, 1, 0, Acquire{Owner: "ann", Locks: []string{"a"}, Process: p, Autounlock: true, Extras: Extras{Failover: 10_000}}))
+		renew := func() {
+			m.Apply(Entry{Now: m.Now() + 1, Proposals: []Proposal{{Command: Renew{Owner: "ann", Fence: 1}}}})
+		}
+		renew()
+		h := read(m)
+		was := h.Renewed
+		renew()
+		renew()
+		if h.Renewed != was || m.Hold(1).Renewed != m.Now() {
+			t.Errorf("%s: the reader's hold was renewed at %d and then at %d, the table's at %d", name, was, h.Renewed, m.Hold(1).Renewed)
+		}
+	}
+}
+
+// renewingFarm returns a table with 100 holds for each host, and a function that renews those of the next host.
+func renewingFarm(hosts int) (m *Machine, renewHost func()) {
+	const each = 100
+	m = New()
+	m.format = LatestFormat
+	entries := make([]Entry, hosts)
+	for i := range hosts {
+		apply(m, NodeJoin{Name: fmt.Sprint(i), Nonce: [16]byte{1, byte(i), byte(i >> 8)}})
+	}
+	for i := range hosts * each {
+		p, e := Process{Host: fmt.Sprintf("node%04d.farm.test", i%hosts), PID: int32(i + 1)}, &entries[i%hosts]
+		owner := fmt.Sprintf("%s_%d_batch", p.Host, p.PID)
+		apply(m, Acquire{Owner: owner, Locks: []string{fmt.Sprint("job/", i)}, Process: p, Autounlock: true, Extras: Extras{Failover: 60_000}})
+		e.Proposals = append(e.Proposals, Proposal{Ask: Ask{Node: Incarnation(i%hosts + 1)}, Command: Renew{Owner: owner, Fence: Fence(i + 1), Pin: Pin{Turn: 1}}})
+	}
+	turn := 0
+	renewHost = func() {
+		turn++
+		e := entries[turn%hosts]
+		e.Now = m.Now() + 1
+		for i := range e.Proposals {
+			e.Proposals[i].Ask.Seq, e.Proposals[i].Floor = uint64(turn*each+i), uint64(turn*each)
+		}
+		m.Apply(e)
+	}
+	for range hosts {
+		renewHost()
+	}
+	return m, renewHost
+}
+
+func TestRenewalsMakeNoGarbage(t *testing.T) {
+	m, renewHost := renewingFarm(3)
+	if n := testing.AllocsPerRun(9, renewHost); n > 1 {
+		t.Errorf("100 renewals make %v allocations, want only the list of results", n)
+	}
+	if got := m.Timing(1).Renewed; got+3 <= m.Now() {
+		t.Errorf("the first hold was renewed at %d, and the time is %d", got, m.Now())
+	}
+	mustCheck(t, m)
+}
+
+// BenchmarkRenew renews the 100 holds of one host among 1,000.
+func BenchmarkRenew(b *testing.B) {
+	_, renewHost := renewingFarm(1000)
+	b.ReportAllocs()
+	for b.Loop() {
+		renewHost()
+	}
+}
