@@ -58,11 +58,13 @@ type proposer struct {
 	refuse  veto
 	commits health.Mean
 
-	routine   func(fsm.Command) bool // see renewals.go; may be nil
-	wakesSoon atomic.Bool
+	routine func(fsm.Command) bool // see renewals.go; may be nil
 
 	mu     sync.Mutex
 	queue  []proposal
+	spare  []proposal  // the emptied list of the last batch, for the next queue
+	soon   *time.Timer // see wakeSoon; nil until it is needed
+	waits  bool        // soon is running
 	closed bool
 	wake   chan struct{} // signalled when a command is queued
 }
@@ -158,13 +160,25 @@ func (pr *proposer) take() []proposal {
 		n++
 	}
 	batch := pr.queue[:n:n]
-	pr.queue = pr.queue[n:]
-	if len(pr.queue) == 0 {
-		pr.queue = nil
+	if n == len(pr.queue) {
+		batch = pr.queue // with its capacity, for recycle
+		pr.queue, pr.spare = pr.spare, nil
+		pr.cancelWake()
 	} else {
+		pr.queue = pr.queue[n:]
 		signal(pr.wake)
 	}
 	return batch
+}
+
+// recycle keeps the list of a batch that has been answered.
+func (pr *proposer) recycle(batch []proposal) {
+	clear(batch)
+	pr.mu.Lock()
+	defer pr.mu.Unlock()
+	if cap(batch) > cap(pr.spare) && cap(batch) <= maxBatch {
+		pr.spare = batch[:0]
+	}
 }
 
 // run commits one batch after the other until ctx ends. Commands pile up during a commit, so a slower
@@ -181,9 +195,11 @@ func (pr *proposer) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case <-pr.wake:
-			if batch := pr.take(); len(batch) > 0 {
+			batch := pr.take()
+			if len(batch) > 0 {
 				pr.commit(batch)
 			}
+			pr.recycle(batch)
 		}
 	}
 }

@@ -28,8 +28,8 @@ func failoverRenewal(c fsm.Command) (r fsm.Renew, ok bool) {
 func (lead *leaderTerm) isRoutine(c fsm.Command) (routine bool) {
 	if r, ok := failoverRenewal(c); ok {
 		lead.replica.View(func(m *fsm.Machine) {
-			h, now := m.Hold(r.Fence), lead.now()
-			routine = h != nil && now > h.Granted+routineAfter && now < h.Renewed+h.Failover/2
+			h, now := m.Timing(r.Fence), lead.now()
+			routine = now > h.Granted+routineAfter && now < h.Renewed+h.Failover/2
 		})
 	}
 	return routine
@@ -37,10 +37,24 @@ func (lead *leaderTerm) isRoutine(c fsm.Command) (routine bool) {
 
 // wakeSoon makes the proposer look at its queue within routineWait.
 func (pr *proposer) wakeSoon() {
-	if !pr.wakesSoon.Swap(true) {
-		time.AfterFunc(routineWait, func() {
-			pr.wakesSoon.Store(false)
-			signal(pr.wake)
-		})
+	pr.mu.Lock()
+	defer pr.mu.Unlock()
+	if pr.waits || len(pr.queue) == 0 {
+		return
+	}
+	pr.waits = true
+	if pr.soon == nil {
+		pr.soon = time.AfterFunc(routineWait, func() { signal(pr.wake) })
+	} else {
+		pr.soon.Reset(routineWait)
+	}
+}
+
+// cancelWake is for an empty queue. Otherwise the timer would cause an entry for later routine commands,
+// which can still wait. The caller holds pr.mu.
+func (pr *proposer) cancelWake() {
+	if pr.waits {
+		pr.waits = false
+		pr.soon.Stop()
 	}
 }
