@@ -14,8 +14,9 @@ func (m *Machine) Blocking(match func(*Hold) bool) (holds []*Hold) {
 				continue
 			}
 			for holder := s.lock.holders.head; holder != nil; holder = holder.next {
-				if match(holder.claim.hold) {
-					holds = append(holds, holder.claim.hold)
+				h := m.lend(holder.claim)
+				if match(h) {
+					holds = append(holds, h)
 				}
 			}
 		}

@@ -63,6 +63,10 @@ func TestReadersKeepTheirHolds(t *testing.T) {
 		"Around":    func(m *Machine) *Hold { return m.Around(origins, 0).Holds[0] },
 		"Snapshot":  func(m *Machine) *Hold { return m.Snapshot().Holds()[0] },
 		"Apply":     func(m *Machine) *Hold { return m.holdEvent(EventLate, m.holds.at(0)).Hold },
+		"Blocking": func(m *Machine) *Hold {
+			apply(m, Acquire{Owner: "bob", Locks: []string{"a"}, Block: true})
+			return m.Blocking(func(*Hold) bool { return true })[0]
+		},
 		"Unrenewed": func(m *Machine) *Hold { m.Apply(Entry{Now: 9000}); return m.Unrenewed()[0] },
 	}
 	for method := range reflect.TypeFor[*Machine]().Methods() {
