@@ -141,13 +141,23 @@ func (a *agent) linkUp(w peerwire.Welcome) {
 	a.heardFormat.Store(0) // ask again: a cluster restored from an old backup may use an older format
 	a.heardLeader(w.Leader)
 	a.router.reroute()
-	a.resync.reload() // the old connection may have lost events
+	if !w.Marks {
+		a.resync.reload() // the old connection may have lost events
+	}
 }
 
 // heardLeader ignores a message that names no leader: the sender has lost contact with the leader, but
 // other servers may not have.
 func (a *agent) heardLeader(p peerwire.Leader) {
-	if p.ID != "" && a.router.setLeader(p) {
+	if p.ID == "" || !a.router.setLeader(p) {
+		return
+	}
+	l := a.router.link(p.ID)
+	if l == nil {
+		return // linkUp will follow
+	}
+	l.introduce()
+	if l.lacksMarks() {
 		a.resync.reload() // a new leader does not send the events that it applied before it began to lead
 	}
 }

@@ -279,7 +279,9 @@ func TestAnchorClosesWithItsHold(t *testing.T) {
 		if !n.isAnchored(fence) {
 			t.Error("the anchor is gone after a renewal")
 		}
-		n.resync.reloadOwned(n.life.ctx)
+		if err := n.resync.reloadOwned(n.life.ctx); err != nil {
+			t.Fatal(err)
+		}
 		if !n.isAnchored(fence) {
 			t.Error("the anchor is gone after a comparison with the table")
 		}

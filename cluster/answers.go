@@ -8,6 +8,7 @@ import (
 	"net"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/orders"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
@@ -52,14 +53,7 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 			r, err := lead.readIndex(ctx)
 			return binary.AppendUvarint(binary.AppendUvarint(nil, r.index), uint64(r.now)), err
 		},
-		peerwire.AskTable: func(ctx context.Context, payload []byte) (b []byte, err error) {
-			_, snap, err := srv.capture(ctx, len(payload) == 1 && payload[0] == 1)
-			if err != nil {
-				return nil, err
-			}
-			err = snap.Encode(func(chunk []byte) error { b = append(b, chunk...); return nil })
-			return b, err
-		},
+		peerwire.AskTable: srv.answerTable,
 		peerwire.AskStatus: func(ctx context.Context, payload []byte) ([]byte, error) {
 			q, err := decoded[peerwire.StatusQuery](payload, nil)
 			if err != nil {
@@ -68,14 +62,16 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 			res, err := n.Status(ctx, transport.FromUTF8(q.Owner), transport.ListFromUTF8(q.Locks))
 			return fsm.AppendResult(nil, res), err
 		},
-		peerwire.AskClaimStates: inJSON(func(ctx context.Context, list []pending.ClaimState) ([]pending.ClaimState, error) {
+		peerwire.AskClaimStates: srv.comparison(peerwire.AskClaimStates, inJSON(func(_ context.Context, list []pending.ClaimState) ([]pending.ClaimState, error) {
 			list = recoded(list, transport.ListFromUTF8)
-			err := srv.readClaimStates(ctx, list)
-			return recoded(list, transport.ListToUTF8), err
-		}),
+			srv.replica.View(func(m *fsm.Machine) { fillClaimStates(m, list) })
+			return recoded(list, transport.ListToUTF8), nil
+		})),
+		peerwire.AskOwned: srv.comparison(peerwire.AskOwned, inJSON(func(_ context.Context, p liveness.Place) ([]liveness.Hold, error) {
+			return srv.ownedNow(p), nil
+		})),
 		peerwire.AskEnded:   inJSON(n.Ended),
 		peerwire.AskVoters:  inJSON(func(ctx context.Context, _ nothing) (map[string]bool, error) { return srv.voterIDs(ctx), nil }),
-		peerwire.AskOwned:   inJSON(srv.owned),
 		peerwire.AskDead:    inJSON(func(ctx context.Context, p fsm.Process) (nothing, error) { return nothing{}, n.Dead(ctx, p) }),
 		peerwire.AskAnchors: inJSON(srv.anchored),
 		peerwire.AskInvite:  inJSON(func(_ context.Context, i peerwire.Invitation) (nothing, error) { return nothing{}, srv.invited(i) }),

@@ -17,6 +17,9 @@ const (
 	vouchEvery = 250 * time.Millisecond
 
 	nodeCheckEvery = time.Second
+
+	// maxRoundPause is short, because a disconnected node can still be granted locks until the next round.
+	maxRoundPause = 20 * time.Millisecond
 )
 
 func (lead *leaderTerm) newEvidence() *evidence.Leader {
@@ -90,7 +93,9 @@ func (lead *leaderTerm) trackConnections(ctx context.Context) {
 		case <-t.C:
 		case <-graceTimer.C:
 		}
+		began := time.Now()
 		out := lead.weigh(lead.links())
+		took := time.Since(began)
 		for _, node := range out.GivenUp {
 			lead.log.Info("node disconnected for too long: withdrawing its waiters", "node", node.Name, "incarnation", node.Incarnation)
 		}
@@ -98,6 +103,8 @@ func (lead *leaderTerm) trackConnections(ctx context.Context) {
 		for _, inc := range out.Ended {
 			lead.tellGivenUp(inc)
 		}
+		// A round looks at every node. If all nodes restart, there must not be a round for each.
+		pause(ctx, min(10*took, maxRoundPause))
 	}
 }
 

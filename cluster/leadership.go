@@ -106,6 +106,8 @@ func (srv *server) serveTerms(notices <-chan bool) {
 
 // serveTerm serves one term as leader, from the term's first entry until ctx ends.
 func (srv *server) serveTerm(ctx context.Context) {
+	ready := srv.opening.begin()
+	defer ready()
 	// Until an entry of this term is applied, the table may lack commands that earlier leaders
 	// have committed and answered.
 	if err := raftnet.BeginTerm(ctx, srv.raft.Barrier); errors.Is(err, raftnet.ErrTransferStuck) {
@@ -131,12 +133,36 @@ func (srv *server) serveTerm(ctx context.Context) {
 	}
 	jobs.Go(func() { lead.hosts.Run(ctx) })
 	srv.settleForFormer(lead) // before the first request
+	srv.peers.setLeading(true)
 	srv.router.setTerm(lead)
+	ready()
 	srv.log.Info("leading", "term", lead.term)
 	<-ctx.Done()
 	srv.router.setTerm(nil)
+	srv.peers.setLeading(false)
 	jobs.Wait()
 	srv.log.Info("no longer leading", "term", lead.term)
+}
+
+// maxOpening is far below pingTimeout, because a peer answers no ping while its command waits.
+const maxOpening = time.Second
+
+// opening is the time from a server's election until it accepts commands. The commands of other nodes
+// wait for its end. If they were bounced, all nodes would repeat them again and again, and so prolong that time.
+type opening struct {
+	over atomic.Pointer[context.Context]
+}
+
+func (o *opening) begin() (end func()) {
+	ctx, cancel := context.WithTimeout(context.Background(), maxOpening)
+	o.over.Store(&ctx)
+	return cancel
+}
+
+func (o *opening) wait() {
+	if ctx := o.over.Load(); ctx != nil {
+		<-(*ctx).Done()
+	}
 }
 
 // noteGap lets the table see how much time it has missed since its last entry: see fsm.Clock.

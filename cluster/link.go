@@ -70,6 +70,9 @@ type link struct {
 	watches       *pidwatch.Channel // of the latest connection; only run's goroutine replaces it
 	serverWatches bool              // see peerwire.Welcome.Watches
 
+	marks  bool            // see peerwire.Welcome.Marks
+	pinged fsm.Incarnation // in the latest ping on this connection
+
 	mayRest  bool          // the server allows an idle agent to rest, that is, send fewer pings: see pings.go
 	rests    bool          // this node is resting: it sends a ping on this link only every restInterval
 	restOver chan struct{} // signalled when the rest is over
@@ -125,6 +128,13 @@ func (l *link) up() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.out != nil
+}
+
+// lacksMarks reports whether the server is connected, and is too old to send marks.
+func (l *link) lacksMarks() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.out != nil && !l.marks
 }
 
 // noteLeader notes whom the server follows.
@@ -245,6 +255,7 @@ func (l *link) connect(ctx context.Context) error {
 	l.name, l.ended = welcome.Name, false
 	l.leaderless = welcome.Leader.ID == ""
 	l.mayRest, l.rests = welcome.Rests, false
+	l.marks, l.pinged = welcome.Marks, 0
 	l.conn, l.out = conn, out
 	l.watches, l.serverWatches = watches, welcome.Watches
 	l.mu.Unlock()

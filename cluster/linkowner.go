@@ -86,6 +86,12 @@ func (n nodeForLinks) handle(l *link, kind byte, b []byte) error {
 		n.pending.Deliver(events)
 		n.role.heardEvents(events)
 		l.rest.end() // after liveness has noted the events
+	case peerwire.FrameMark:
+		m, err := peerwire.DecodeMark(b)
+		if err != nil {
+			return err
+		}
+		n.resync.heardMark(l.cluster(), m)
 	case peerwire.FrameOrders:
 		events, err := peerwire.DecodeEvents(b)
 		if err != nil {

@@ -390,7 +390,9 @@ func TestReusedPIDIsANewProcess(t *testing.T) {
 			u.hold("a", "first", old)
 			u.setPID(pid, 2, true)
 			u.hold("b", "second", old)
-			u.n.resync.reloadOwned(u.n.life.ctx)
+			if err := u.n.resync.reloadOwned(u.n.life.ctx); err != nil {
+				t.Fatal(err)
+			}
 			u.kill(pidprobe.Process{Host: host, PID: pid, Start: 1})
 			u.awaitFree("a")
 			u.wantOwner("b", "second")

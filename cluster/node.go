@@ -53,6 +53,7 @@ type env struct {
 	log  hclog.Logger
 	life *lifetime
 	self *identity
+	bulk bulk
 }
 
 // Node is one running node of the cluster.
@@ -110,7 +111,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 // newNode makes the parts of a node and connects them. It opens nothing, and starts no goroutine.
 func newNode(ctx context.Context, cfg Config, host string) *Node {
 	e := env{
-		cfg: &cfg, log: cfg.Logger, life: newLifetime(ctx, cfg.Logger),
+		cfg: &cfg, log: cfg.Logger, bulk: newBulk(), life: newLifetime(ctx, cfg.Logger),
 		self: &identity{cfg: &cfg, boot: datadir.NewID(), host: host, started: time.Now()},
 	}
 	n := &Node{
@@ -122,7 +123,7 @@ func newNode(ctx context.Context, cfg Config, host string) *Node {
 	n.liveness = n.newLiveness()
 	n.watches = n.newPidWatches()
 	n.orders = n.newOrders()
-	n.resync = &resync{env: e, pending: n.pending, liveness: n.liveness, endReload: func() {}}
+	n.resync = &resync{env: e, router: n.router, pending: n.pending, liveness: n.liveness, ownedDue: make(chan struct{}, 1)}
 	if cfg.Agent {
 		n.role = newAgent(n)
 	} else {
@@ -163,7 +164,7 @@ func (n *Node) open() error {
 	if n.roster.gossip != nil {
 		n.life.run(n.roster.gossip.Run) // only now, because it reads Raft's configuration
 	}
-	n.life.run(n.resync.recoverClaims)
+	n.resync.start()
 	n.life.run(n.reportReturns)
 	if x, ok := n.cfg.Executor.(Recoverer); ok {
 		n.life.run(func() { x.Recover(n.life.ctx, &TaskLocks{Table: tableForTasks{n}}) })

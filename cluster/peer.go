@@ -48,6 +48,7 @@ type peerOwner interface {
 	// admit answers a node's hello. If the node is refused, the welcome has an Error.
 	admit(conn net.Conn, hello peerwire.Hello) peerwire.Welcome
 	// propose is proposer.enqueueEncoded of the present term. Without a term, it calls done with an error.
+	// It blocks while a term begins: see opening.
 	propose(p fsm.Proposal, encoded []byte, done func(fsm.Result, error))
 	// asked makes the server answer a question of p. It does not block.
 	asked(p *peer, id uint64, method byte, payload []byte)
@@ -70,6 +71,7 @@ type peer struct {
 
 	watches *pidwatch.Channel
 
+	marks   marks
 	stopped bool // the agent has said goodbye; guarded by peers.mu
 
 	lowDisk atomic.Bool // the node reports that its disk is nearly full
@@ -168,7 +170,7 @@ func (srv *server) admit(conn net.Conn, hello peerwire.Hello) peerwire.Welcome {
 	w := peerwire.Welcome{
 		Protocol: peerwire.Version, Cluster: srv.self.clusterID(), ID: srv.self.id, Name: srv.cfg.Name,
 		Boot: srv.self.boot, Version: srv.cfg.Version, Leader: srv.router.leader(), Place: srv.liveness.Watches(),
-		Rests: true, Watches: true,
+		Rests: true, Watches: true, Marks: true,
 	}
 	var err error
 	if !hello.Agent {
@@ -196,6 +198,9 @@ func (srv *server) admit(conn net.Conn, hello peerwire.Hello) peerwire.Welcome {
 }
 
 func (srv *server) propose(p fsm.Proposal, encoded []byte, done func(fsm.Result, error)) {
+	if srv.router.leading.Load() == nil {
+		srv.opening.wait()
+	}
 	if lead := srv.router.leading.Load(); lead != nil {
 		lead.enqueueEncoded(p, encoded, done)
 	} else {

@@ -27,6 +27,9 @@ type peers struct {
 	departed      []departure                   // the oldest first
 	losses        int                           // how many connections have ended
 	closed        bool
+
+	leads bool   // events and marks are sent: see setLeading
+	index uint64 // the last log entry whose events are in the marks of the peers
 }
 
 func newPeers() *peers {
@@ -50,6 +53,7 @@ func (ps *peers) add(p *peer) error {
 		return fmt.Errorf("%d nodes are connected, which is the maximum", maxPeers)
 	}
 	ps.all[p] = struct{}{}
+	p.marks.last = ps.index
 	for _, key := range p.hello.Place.Keys() {
 		ps.byPlace[key] = append(ps.byPlace[key], p)
 	}
@@ -107,7 +111,10 @@ func (ps *peers) noteConnected(p *peer, inc fsm.Incarnation) {
 	if ps.byIncarnation[inc] == nil {
 		ps.signalChange()
 	}
-	ps.byIncarnation[inc] = p
+	if ps.byIncarnation[inc] != p {
+		ps.byIncarnation[inc], p.marks.known = p, ps.index
+		ps.addMark(p) // it goes with the answer to the ping or the proposal
+	}
 	ps.lastContact[inc] = time.Now()
 }
 
@@ -132,16 +139,28 @@ func (ps *peers) changes() int {
 // push sends each event to the nodes that need it. An event about a request goes to the node of
 // the client. If the request has Autounlock, the event also goes to the agents that watch the
 // request's process. A server that watches the process gets the event from its own log.
-func (ps *peers) push(events []fsm.Event) {
+//
+// index is that of the events' log entry. A server that does not lead only notes it: see marks.go.
+func (ps *peers) push(index uint64, events []fsm.Event) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	if len(ps.byIncarnation)+len(ps.byPlace) == 0 {
+	ps.index = index
+	if len(events) == 0 || len(ps.byIncarnation)+len(ps.byPlace) == 0 {
 		return
 	}
 	frames := make(map[*peer][]byte)
+	add := func(p *peer, e *fsm.Event) {
+		if ps.leads {
+			frames[p] = fsm.AppendEvent(frames[p], *e)
+		} else {
+			p.marks.last = index
+		}
+	}
 	for _, e := range events {
 		if e.OfOrder() {
-			ps.pushOrder(e)
+			if ps.leads {
+				ps.pushOrder(e)
+			}
 			continue
 		}
 		var requester *peer
@@ -149,19 +168,22 @@ func (ps *peers) push(events []fsm.Event) {
 			requester = ps.byIncarnation[e.Ask.Node]
 		}
 		if requester != nil {
-			frames[requester] = fsm.AppendEvent(frames[requester], e)
+			add(requester, &e)
 		}
 		if len(ps.byPlace) == 0 || !concernsWatchers(e) {
 			continue
 		}
 		for _, p := range ps.byPlace[liveness.KeyOf(e.Process)] {
 			if p != requester && p.hello.Agent && p.hello.Place.Has(e.Process) {
-				frames[p] = fsm.AppendEvent(frames[p], e)
+				add(p, &e)
 			}
 		}
 	}
 	for p, b := range frames {
-		p.out.Send(peerwire.FrameEvents, b)
+		p.out.Add(peerwire.FrameEvents, b)
+		ps.addMark(p)
+		p.marks.last = index
+		p.out.Flush()
 	}
 }
 

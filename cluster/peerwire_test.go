@@ -41,6 +41,7 @@ func FuzzPeerFrames(f *testing.F) {
 	f.Add(byte(peerwire.FrameQueryReply), []byte("\x01[7]"))
 	f.Add(byte(peerwire.FrameCommandQuery), []byte("\x01[{\"PID\":1}]"))
 	f.Add(byte(peerwire.FrameReportQuery), []byte("\x01{}"))
+	f.Add(byte(peerwire.FrameMark), peerwire.Mark{Index: 9, Last: 7, Node: 1, LastOfNode: 8}.Append(nil))
 	f.Add(byte(peerwire.FramePong), []byte{1, 2, 3})
 	f.Add(byte(peerwire.FrameAnchorQuery), []byte("\x01[7,8]"))
 	f.Add(byte(peerwire.FrameReply), append(binary.AppendUvarint(nil, 1), peerwire.ReplyError, 'x'))

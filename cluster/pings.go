@@ -109,10 +109,11 @@ func (l *link) extendDeadline(conn net.Conn) {
 }
 
 func (l *link) sendPing(out *outbox.Outbox) {
+	inc, lowDisk := l.owner.pingState()
 	l.mu.Lock()
 	rests := l.rests
+	l.pinged = inc
 	l.mu.Unlock()
-	inc, lowDisk := l.owner.pingState()
 	b := binary.AppendUvarint(nil, uint64(inc))
 	flags := byte(0)
 	if lowDisk {
@@ -125,6 +126,18 @@ func (l *link) sendPing(out *outbox.Outbox) {
 		b = append(b, flags)
 	}
 	out.Send(peerwire.FramePing, b)
+}
+
+// introduce sends a ping now if the server does not know this node's incarnation yet. A leader passes
+// over the waiters of such a node, and sends it no events for its clients.
+func (l *link) introduce() {
+	inc, _ := l.owner.pingState()
+	l.mu.Lock()
+	out, known := l.out, l.pinged == inc
+	l.mu.Unlock()
+	if out != nil && !known {
+		l.sendPing(out)
+	}
 }
 
 // handlePing notes what another node's ping says, and answers it.
@@ -140,6 +153,7 @@ func (p *peer) handlePing(b []byte) error {
 	p.lowDisk.Store(flags&pingLowDisk != 0)
 	p.rests.Store(flags&pingRests != 0)
 	p.set.noteConnected(p, fsm.Incarnation(inc))
+	p.set.mark(p)
 	p.out.Send(peerwire.FramePong, p.owner.ownReport().Append(nil, time.Now()))
 	return nil
 }

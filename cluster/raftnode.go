@@ -170,16 +170,14 @@ func (srv *server) bootstrapAlone(conf *raft.Config, stores *raftstore.Stores, l
 // entryApplied passes on the events of an entry that was just applied. It runs on Raft's
 // goroutine, before the commands of the entry are answered.
 func (srv *server) entryApplied(o fsm.Outcome) {
+	lead := srv.router.leading.Load()
+	if lead != nil && slices.ContainsFunc(o.Events, func(e fsm.Event) bool { return e.Kind == fsm.EventOrderOpened }) {
+		// Each node must receive earlier orders before the new one. Resend the earlier ones,
+		// since the first messages may have been lost with a connection.
+		lead.resendOrders()
+	}
+	srv.peers.push(srv.replica.AppliedIndex(), o.Events)
 	if len(o.Events) > 0 {
-		lead := srv.router.leading.Load()
-		if lead != nil {
-			if slices.ContainsFunc(o.Events, func(e fsm.Event) bool { return e.Kind == fsm.EventOrderOpened }) {
-				// Each node must receive earlier orders before the new one. Resend the earlier ones,
-				// since the first messages may have been lost with a connection.
-				lead.resendOrders()
-			}
-			srv.peers.push(o.Events)
-		}
 		srv.pending.Deliver(o.Events)
 		srv.events.Publish(o.Events)
 		srv.liveness.Note(o.Events)
@@ -190,6 +188,13 @@ func (srv *server) entryApplied(o fsm.Outcome) {
 	}
 	signal(srv.applied)
 	srv.noteLate(o.Events)
+}
+
+// tableRestored is called when a snapshot has replaced the table, so that events were skipped.
+func (srv *server) tableRestored() {
+	srv.peers.skipTo(srv.replica.AppliedIndex())
+	srv.events.Skip()
+	srv.orders.Tell()
 }
 
 // watchLeader passes each new leader that Raft reports to setLeader, and each candidate to srv.elections.

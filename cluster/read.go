@@ -33,7 +33,9 @@ func (n *Node) Table(ctx context.Context, stale bool) (fsm.Table, error) {
 	if err != nil {
 		return fsm.Table{}, err
 	}
-	return snap.Table(now), nil
+	var t fsm.Table
+	err = n.bulk.listings.Do(ctx, func() { t = snap.Table(now) })
+	return t, err
 }
 
 func (srv *server) capture(ctx context.Context, stale bool) (fsm.Millis, *fsm.Snapshot, error) {
@@ -61,8 +63,10 @@ func (srv *server) locksOn(ctx context.Context, host string) (api.Locks, error) 
 		return api.Locks{}, err
 	}
 	var l api.Locks
-	srv.replica.View(func(m *fsm.Machine) { l = view.OfHost(m, r.now, host) })
-	return l, nil
+	err = srv.bulk.hosts.Do(ctx, func() {
+		srv.replica.View(func(m *fsm.Machine) { l = view.OfHost(m, r.now, host) })
+	})
+	return l, err
 }
 
 func (srv *server) obstacles(ctx context.Context, concerns []view.Concern) ([][]api.Hold, error) {
@@ -85,11 +89,13 @@ func (srv *server) view(ctx context.Context, f func(*fsm.Machine)) error {
 }
 
 func (srv *server) readClaimStates(ctx context.Context, list []pending.ClaimState) error {
-	return srv.view(ctx, func(m *fsm.Machine) {
-		for i := range list {
-			list[i].ReadFrom(m)
-		}
-	})
+	return srv.view(ctx, func(m *fsm.Machine) { fillClaimStates(m, list) })
+}
+
+func fillClaimStates(m *fsm.Machine, list []pending.ClaimState) {
+	for i := range list {
+		list[i].ReadFrom(m)
+	}
 }
 
 // recoded returns a copy of list with all owners and lock names converted by f. They may contain

@@ -2,91 +2,113 @@ package cluster
 
 import (
 	"context"
-	"sync"
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// resync brings a node up to date after it may have missed events of the table.
+// resync brings a node up to date after it has missed events of the table. It has two comparisons: that
+// of the clients' claims, and that of the holds and waiters of this host's processes.
 type resync struct {
 	env
 	table    tableReader
+	router   *router
 	pending  *pending.Requests
 	liveness *liveness.Watch
 
-	mu        sync.Mutex
-	endReload func() // cancels the work that the latest call of reload has started
+	cursor   cursor
+	ownedDue chan struct{} // like pending.Requests.ReconcileDue, for the other comparison
 }
 
-// reload compares this node's clients and processes with the table, after events were missed. It
-// cancels the previous comparison, which may still be waiting for a leader.
+func (rs *resync) start() {
+	rs.life.run(func() { rs.compareWhen(rs.pending.ReconcileDue(), rs.reloadClaims) })
+	rs.life.run(func() { rs.compareWhen(rs.ownedDue, rs.reloadOwned) })
+}
+
+// reload asks for both comparisons.
 func (rs *resync) reload() {
-	ctx, cancel := context.WithCancel(rs.life.ctx)
-	rs.mu.Lock()
-	endEarlier := rs.endReload
-	rs.endReload = cancel
-	rs.mu.Unlock()
-	endEarlier()
-	rs.life.run(func() { rs.reloadClaims(ctx) })
-	rs.life.run(func() { rs.reloadOwned(ctx) })
+	rs.pending.MissedEvents()
+	signal(rs.ownedDue)
 }
 
-// recoverClaims calls reloadClaims whenever the cluster has ended this node's incarnation, because
-// the node was disconnected for too long.
-func (rs *resync) recoverClaims() {
-	for {
+// heardMark asks for the comparisons that the leader's mark shows to be necessary.
+func (rs *resync) heardMark(cluster string, m peerwire.Mark) {
+	owned, claims := rs.cursor.advance(cluster, m, rs.pending.Incarnation())
+	if claims {
+		rs.pending.MissedEvents()
+	}
+	if owned {
+		signal(rs.ownedDue)
+	}
+}
+
+// compareWhen completes a comparison after each signal, until the node stops. Only one is under way at a
+// time, so a slow leader is not asked again.
+func (rs *resync) compareWhen(due <-chan struct{}, compare func(context.Context) error) {
+	for owed := false; rs.life.ctx.Err() == nil; {
+		if !owed {
+			select {
+			case <-due:
+			case <-rs.life.ctx.Done():
+				return
+			}
+		}
 		select {
-		case <-rs.life.ctx.Done():
-			return
-		case <-rs.pending.ReconcileDue():
-			rs.reloadClaims(rs.life.ctx)
+		case <-due: // this comparison serves that signal too
+		default:
 		}
+		ctx, cancel := rs.router.untilLeaderChanges(rs.life.ctx) // the old leader may never answer
+		err := compare(ctx)
+		owed = err != nil
+		if owed {
+			rs.log.Debug("cannot compare this node's requests and holds with the table yet", "error", err)
+			pause(ctx, pingInterval)
+		}
+		cancel()
 	}
 }
 
-// reloadClaims updates this node's Claims, which are the requests and holds of its clients, from the
-// table. It is called when the node may have missed events.
-func (rs *resync) reloadClaims(ctx context.Context) {
-	for ctx.Err() == nil {
-		list := rs.pending.ClaimStates()
-		if len(list) == 0 {
-			return
-		}
-		err := rs.table.readClaimStates(ctx, list)
-		if err == nil {
-			rs.pending.Reconcile(list)
-			return
-		}
-		rs.log.Debug("cannot compare the requests and holds of this node's clients with the table yet", "error", err)
-		pause(ctx, pingInterval)
+// reloadClaims updates this node's Claims, which are the requests and holds of its clients, from the table.
+func (rs *resync) reloadClaims(ctx context.Context) error {
+	list := rs.pending.ClaimStates()
+	if len(list) == 0 {
+		return nil
 	}
+	err := rs.table.readClaimStates(ctx, list)
+	if err == nil {
+		rs.pending.Reconcile(list)
+	}
+	return err
 }
 
 // reloadOwned reads the holds and waiters of this host's processes from the table, and updates
-// the copy in rs.liveness. It is called after events were missed.
-func (rs *resync) reloadOwned(ctx context.Context) {
+// the copy in rs.liveness.
+func (rs *resync) reloadOwned(ctx context.Context) error {
 	if rs.cfg.Processes == nil {
-		return
+		return nil
 	}
-	for ctx.Err() == nil {
-		fences, tickets := rs.liveness.Known()
-		list, err := rs.table.owned(ctx, rs.liveness.Place())
-		if err == nil {
-			rs.liveness.Adopt(list, fences, tickets)
-			return
-		}
-		rs.log.Debug("cannot compare the holds of processes with the table yet", "error", err)
-		pause(ctx, pingInterval)
+	fences, tickets := rs.liveness.Known()
+	list, err := rs.table.owned(ctx, rs.liveness.Place())
+	if err == nil {
+		rs.liveness.Adopt(list, fences, tickets)
 	}
+	return err
 }
 
-// owned must not walk the table: after an election, all agents ask at once.
 func (srv *server) owned(ctx context.Context, p liveness.Place) ([]liveness.Hold, error) {
+	_, err := srv.catchUp(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return srv.ownedNow(p), nil
+}
+
+// ownedNow must not walk the table: after an outage, all agents ask at once.
+func (srv *server) ownedNow(p liveness.Place) []liveness.Hold {
 	var holds []*fsm.Hold
 	var waits []*fsm.Wait
-	watched := func(o fsm.Origin) bool { return p.Has(fsm.Process{Host: o.Host, Boot: o.Boot, PID: 1}) }
-	err := srv.view(ctx, func(m *fsm.Machine) { holds, waits = m.From(m.FindOrigins(watched)) })
-	return liveness.HeldBy(p, holds, waits), err
+	srv.replica.View(func(m *fsm.Machine) { holds, waits = m.From(m.FindOrigins(p.Covers())) })
+	return liveness.HeldBy(p, holds, waits)
 }

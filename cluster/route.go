@@ -240,3 +240,17 @@ func (rt *router) leaderChanged() <-chan struct{} {
 	defer rt.mu.Unlock()
 	return rt.routeChanged
 }
+
+// untilLeaderChanges returns a context that also ends when this node's route to the leader changes.
+func (rt *router) untilLeaderChanges(parent context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(parent)
+	changed := rt.leaderChanged()
+	rt.life.run(func() {
+		select {
+		case <-changed:
+			cancel()
+		case <-ctx.Done():
+		}
+	})
+	return ctx, cancel
+}

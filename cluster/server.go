@@ -70,7 +70,8 @@ type server struct {
 	late      atomic.Bool    // a hold has become late: see vouch
 	adminBusy chan struct{}  // a semaphore: see serialize
 	verifying sync.WaitGroup // counts the calls that ask Raft whether this node leads
-	termsOver chan struct{}  // closed when this node will not lead again
+	opening   opening
+	termsOver chan struct{} // closed when this node will not lead again
 }
 
 func newServer(n *Node) *server {
@@ -87,7 +88,7 @@ func newServer(n *Node) *server {
 	}
 	srv.replica = replica.New(replica.Hooks{
 		Applied:  func(o fsm.Outcome, size int) { srv.entryApplied(o); srv.logWritten(size) },
-		Restored: func() { srv.events.Skip(); srv.orders.Tell(); n.resync.reload() },
+		Restored: func() { srv.tableRestored(); n.resync.reload() },
 		Halt:     srv.life.fail,
 	})
 	srv.history = newHistory(srv.cfg)

@@ -2,6 +2,7 @@ package liveness
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/ident"
@@ -37,6 +38,14 @@ func (p Place) boot() ident.Boot { return ident.ParseBoot(p.Boot) }
 func (p Place) Has(q fsm.Process) bool {
 	boot := ident.ParseBoot(q.Boot)
 	return p.Counts(q) || q.PID > 0 && p.Below && boot.SameKernel(p.boot()) && !boot.ByName()
+}
+
+// Covers returns a function like Has for origins. That is quick for the many origins of other boots.
+func (p Place) Covers() func(fsm.Origin) bool {
+	id := p.boot().ID()
+	return func(o fsm.Origin) bool {
+		return (o.Boot == "" || strings.HasPrefix(o.Boot, id)) && p.Has(fsm.Process{Host: o.Host, Boot: o.Boot, PID: 1})
+	}
 }
 
 // Counts reports whether q.PID is a pid of this node's pid namespace, in the current boot. If q

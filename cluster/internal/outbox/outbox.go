@@ -54,6 +54,27 @@ func (o *Outbox) Send(kind byte, payload []byte) { o.send(kind, payload, false) 
 // goes at once. The others go together, at most once in RoutinePause. A call of Send ends the burst.
 func (o *Outbox) SendRoutine(kind byte, payload []byte) { o.send(kind, payload, true) }
 
+// Add is Send for a frame that another one will follow at once. It waits for the next Send or Flush.
+func (o *Outbox) Add(kind byte, payload []byte) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if !o.closed {
+		o.buf = transport.AppendFrame(o.buf, kind, payload)
+	}
+}
+
+// Flush writes the frames that Add has added, unless too many bytes wait.
+func (o *Outbox) Flush() {
+	o.mu.Lock()
+	over := len(o.buf) > maxWaiting
+	o.mu.Unlock()
+	if over {
+		_ = o.conn.Close()
+	} else {
+		o.wakeWriter()
+	}
+}
+
 func (o *Outbox) send(kind byte, payload []byte, routine bool) {
 	o.mu.Lock()
 	waits := o.delay(routine)

@@ -36,6 +36,7 @@ const (
 	FrameResults      = 'r' // the answers to proposals, each with incarnation, request number and result
 	FrameBounced      = 'b' // the server could not commit a proposal, usually because it does not lead: send it again
 	FrameEvents       = 'e' // events about the node's clients; for an agent, also about its host's processes
+	FrameMark         = 'm' // a Mark, from the leader
 	FrameReply        = 'y' // id, status, payload
 	FrameRemoved      = 'x' // id of the cluster from which the node was removed
 	FrameGivenUp      = 'g' // an incarnation of the node that the leader has ended
@@ -75,6 +76,7 @@ type Hello struct {
 
 	Computer fsm.Computer `json:"computer,omitzero"`
 	Watches  bool         `json:"watches,omitempty"` // the node knows FrameWatch
+	Marks    bool         `json:"marks,omitempty"`   // the node wants FrameMark
 }
 
 // Welcome describes the server that answers. Boot changes with every start of that node's
@@ -93,6 +95,7 @@ type Welcome struct {
 	Rests    bool           `json:"rests,omitempty"` // an idle agent may rest, which means that it sends fewer pings: see cluster/pings.go
 
 	Watches bool `json:"watches,omitempty"` // the server knows FrameWatch
+	Marks   bool `json:"marks,omitempty"`   // the server sends FrameMark while it leads
 }
 
 // Leader names the leader that a server follows; without one, ID is empty.

@@ -89,7 +89,8 @@ func (c *Claim) Withdraw(ctx context.Context) {
 }
 
 func (c *Claim) awaitsNumber() bool {
-	return slices.ContainsFunc(c.pending.unnumbered, func(next *Call) bool { return next.Claim == c })
+	own := func(next *Call) bool { return next.Claim == c }
+	return slices.ContainsFunc(c.pending.unnumbered, own) || slices.ContainsFunc(c.pending.held, own)
 }
 
 // undo asks the cluster to end the hold or the waiter of a claim. It sends a Withdraw with the number

@@ -28,6 +28,11 @@ import (
 // commands, so maxOpen must stay below the table's limit (fsm's maxAnswers).
 const maxOpen = 32 << 10
 
+// maxReturning is how many returning waiters of a node are unanswered at a time. After a restart or an
+// outage they all come at once, and other commands must not queue behind them at the leader. They wait here,
+// without a number, because the leader must keep the order of a node's commands.
+const maxReturning = 64
+
 // ResendPause is the pause before a bounced command is sent again. A node that does not lead bounces
 // commands, that is, tells the sender to retry. A newly elected leader needs about this long before it
 // accepts commands.
@@ -49,8 +54,16 @@ type Call struct {
 	Stalled chan<- struct{}
 
 	seq      uint64
+	paced    bool // it counts in Requests.returning
 	repeated bool // a copy with an earlier number may have taken effect
 	sent     int  // how often it was sent
+}
+
+// returns reports whether the command asks again for a place in a queue. Other commands may overtake it. That is safe
+// only for a request with a turn, by which the table recognizes a late copy.
+func (c *Call) returns() bool {
+	a, ok := c.Command.(fsm.Acquire)
+	return ok && a.Block && c.Claim != nil && !c.Claim.ended && (a.Turn > 1 || a.Turn == 1 && c.repeated)
 }
 
 // Requests keeps every command that this node has made until it is answered, and every claim
@@ -76,9 +89,11 @@ type Requests struct {
 	floor        uint64             // all commands with lower numbers are answered
 	open         map[uint64]*Call   // the commands that have a number and no answer yet, by number
 	unnumbered   []*Call            // commands that cannot be sent yet: the node has no incarnation, or too many are open
+	held         []*Call            // returning waiters that wait for one of the others to be answered
+	returning    int                // the returning waiters in open
 	claims       map[uint64]*Claim  // the claims of this incarnation, by the number of their latest request
 	pastClaims   map[fsm.Ask]*Claim // the claims of earlier incarnations, until they are compared with the table
-	reconcileDue chan struct{}      // signalled when pastClaims may have claims to compare
+	reconcileDue chan struct{}      // see ReconcileDue
 	resendSet    bool               // a timer will send the open commands again, if the route is still resendRoute
 	resendRoute  Route
 }
@@ -93,7 +108,7 @@ func New(name string) *Requests {
 // reset prepares to join anew: the node then has no incarnation, no numbered commands and no claims.
 func (p *Requests) reset() {
 	copy(p.nonce[:], datadir.NewID())
-	p.node, p.next, p.floor = 0, 1, 1
+	p.node, p.next, p.floor, p.returning = 0, 1, 1, 0
 	p.open = make(map[uint64]*Call)
 	p.claims = make(map[uint64]*Claim)
 }
@@ -122,12 +137,17 @@ func (c *Call) stall() {
 // number moves commands from unnumbered to open, gives each a number and sends it, until the send
 // window is full. It does nothing while the node has no incarnation.
 func (p *Requests) number() {
-	for len(p.unnumbered) > 0 && p.node != 0 && p.next-p.floor < maxOpen {
-		c := p.unnumbered[0]
-		p.unnumbered[0] = nil
-		p.unnumbered = p.unnumbered[1:]
+	for p.node != 0 && p.next-p.floor < maxOpen {
+		c := p.nextCall()
+		if c == nil {
+			return
+		}
 		if c.Claim != nil && c.Claim.ended && !c.repeated {
 			continue // the client has gone before the request was sent
+		}
+		c.paced = c.returns()
+		if c.paced {
+			p.returning++
 		}
 		c.seq = p.next
 		p.next++
@@ -140,6 +160,28 @@ func (p *Requests) number() {
 		}
 		p.send(c)
 	}
+}
+
+// nextCall takes the command that gets the next number, or returns nil.
+func (p *Requests) nextCall() *Call {
+	if len(p.held) > 0 && p.returning < maxReturning {
+		return shift(&p.held)
+	}
+	for len(p.unnumbered) > 0 {
+		c := shift(&p.unnumbered)
+		if p.returning < maxReturning || !c.returns() {
+			return c
+		}
+		p.held = append(p.held, c)
+	}
+	return nil
+}
+
+func shift(list *[]*Call) *Call {
+	c := (*list)[0]
+	(*list)[0] = nil
+	*list = (*list)[1:]
+	return c
 }
 
 // Abandon drops a command, so that no later leader gets it.
@@ -181,7 +223,7 @@ func (p *Requests) SetRoute(r Route) {
 		for _, c := range p.open {
 			c.stall()
 		}
-		for _, c := range p.unnumbered {
+		for _, c := range slices.Concat(p.held, p.unnumbered) {
 			c.stall()
 		}
 	}
@@ -318,6 +360,9 @@ func (c *Call) Unsure(res fsm.Result) bool {
 // close removes c from the open commands, and advances floor.
 func (p *Requests) close(c *Call) {
 	delete(p.open, c.seq)
+	if c.paced {
+		p.returning--
+	}
 	for p.floor < p.next && p.open[p.floor] == nil {
 		p.floor++
 	}
@@ -395,17 +440,14 @@ func (p *Requests) rejoin() (tell []func()) {
 		}
 		again = append(again, c)
 	}
-	p.unnumbered = append(again, p.unnumbered...)
+	p.unnumbered, p.held = slices.Concat(again, p.held, p.unnumbered), nil
 	for _, c := range p.claims {
 		p.pastClaims[c.ask] = c
 	}
 	p.past = p.node
 	p.reset()
 	p.sendJoin()
-	select {
-	case p.reconcileDue <- struct{}{}:
-	default: // a signal is already waiting
-	}
+	p.MissedEvents()
 	return tell
 }
 
@@ -424,7 +466,7 @@ func (p *Requests) Leaderless() time.Duration {
 func (p *Requests) Idle() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.node != 0 && p.route != nil && len(p.open)+len(p.unnumbered)+len(p.claims)+len(p.pastClaims) == 0
+	return p.node != 0 && p.route != nil && len(p.open)+len(p.unnumbered)+len(p.held)+len(p.claims)+len(p.pastClaims) == 0
 }
 
 // Incarnation returns this node's incarnation, or 0 while the node has not joined.
@@ -450,7 +492,7 @@ func (p *Requests) State() State {
 	defer p.mu.Unlock()
 	s := State{
 		Next: fsm.Ask{Node: p.node, Seq: p.next}, Floor: p.floor,
-		Unnumbered: len(p.unnumbered), Claims: len(p.claims), HasRoute: p.route != nil,
+		Unnumbered: len(p.unnumbered) + len(p.held), Claims: len(p.claims), HasRoute: p.route != nil,
 	}
 	for _, seq := range p.openSeqs() {
 		s.Open = append(s.Open, *p.open[seq])

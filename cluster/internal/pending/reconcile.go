@@ -7,9 +7,17 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// ReconcileDue returns a channel that is signalled when this node's incarnation has ended. The claims
-// of that incarnation then wait for Reconcile.
+// ReconcileDue returns a channel that is signalled when claims wait for Reconcile: after MissedEvents, and
+// when this node's incarnation has ended.
 func (p *Requests) ReconcileDue() <-chan struct{} { return p.reconcileDue }
+
+// MissedEvents notes that the claims may differ from the table.
+func (p *Requests) MissedEvents() {
+	select {
+	case p.reconcileDue <- struct{}{}:
+	default: // a signal is already waiting
+	}
+}
 
 // ClaimStates returns this node's view of each claim whose request has been answered. The caller
 // completes the list from the table (ClaimState.ReadFrom), and passes it to Reconcile.

@@ -231,6 +231,9 @@ func (r *Replica) AppliedIndex() uint64 {
 
 // WaitFor waits until the entry with that index has been applied here.
 func (r *Replica) WaitFor(ctx context.Context, index uint64) error {
+	if r.AppliedIndex() >= index {
+		return nil // without the write lock, which would wait for all readers and hold up Apply
+	}
 	for {
 		r.mu.Lock()
 		if r.index >= index {
