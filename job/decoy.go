@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/reexec"
 	"github.com/lockerd/lockerd/job/internal/herd"
 )
 
@@ -24,7 +25,7 @@ func (j *Job) Decoy() (pid int, killed <-chan struct{}, err error) {
 		return 0, nil, err
 	}
 	argv := []string{procfs.DecoyName, strconv.Itoa(sock), strconv.Itoa(os.Getpid())}
-	pid, _, err = outsiders.start(ownProgram, argv, os.Environ(), nil)
+	pid, _, err = outsiders.start(reexec.Program, argv, os.Environ(), nil)
 	_ = unix.Close(sock)
 	if err == nil {
 		_, err = io.ReadFull(ours, []byte{0})
@@ -63,5 +64,5 @@ func decoyMain(sock int, parent string) int {
 	return 0
 }
 
-// setName sets the name that ps and top show. A process that was started as ownProgram is called "exe".
+// setName sets the name that ps and top show. A process that was started as reexec.Program is called "exe".
 func setName(name string) { _ = os.WriteFile(procfs.Self.Path("comm"), []byte(name), 0) }

@@ -10,10 +10,9 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-)
 
-// launchName is the name (argv[0]) of the launcher: see awaitLauncher.
-const launchName = "job-launch"
+	"github.com/lockerd/lockerd/internal/reexec"
+)
 
 // Detach starts this program again, with name as argv[0], in its own session. The new process is an
 // orphan, and not our child. Of our descriptors, it inherits only one end of a socket, and the
@@ -25,50 +24,14 @@ func Detach(name string, args ...string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	argv := append([]string{launchName, strconv.Itoa(sock), name, strconv.Itoa(sock)}, args...)
-	pid, err := syscall.ForkExec(ownProgram, argv, &syscall.ProcAttr{
-		Env:   os.Environ(),
-		Files: []uintptr{0, 1, 2},
-	})
+	argv := append([]string{name, strconv.Itoa(reexec.FirstFile)}, args...)
+	err = reexec.Detach(reexec.Helper{Argv: argv, Env: os.Environ(), Files: []uintptr{uintptr(sock)}})
 	_ = unix.Close(sock)
-	if err == nil {
-		err = awaitLauncher(pid)
-	}
 	if err != nil {
 		_ = ours.Close()
 		return nil, fmt.Errorf("start %s: %w", name, err)
 	}
 	return ours, nil
-}
-
-// awaitLauncher waits for the launcher, the child that starts the detached process and exits. It
-// returns an error if the launcher has failed.
-func awaitLauncher(pid int) error {
-	status, err := reap(pid)
-	if err != nil {
-		return err
-	}
-	if code := exitCode(status); code != 0 {
-		return fmt.Errorf("the launcher process exited with status %d", code)
-	}
-	return nil
-}
-
-// launch is the main function of the launcher. It starts the detached process and exits.
-func launch(sock int, argv []string) int {
-	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
-	if err != nil || closeOthersOnExec(sock) != nil {
-		return 1
-	}
-	_, err = syscall.ForkExec(ownProgram, argv, &syscall.ProcAttr{
-		Env:   os.Environ(),
-		Files: []uintptr{null.Fd(), null.Fd(), null.Fd()},
-		Sys:   &syscall.SysProcAttr{Setsid: true},
-	})
-	if err != nil {
-		return 1
-	}
-	return 0
 }
 
 // reap waits for the end of a child.

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/reexec"
 )
 
 // This file implements the gate. The caller may need the command's pid before the command runs, for
@@ -52,6 +53,7 @@ const firstInherited = 51
 // helper processes by running the same program again. In such a process, AtGate runs the helper and
 // does not return.
 func AtGate() {
+	reexec.AtLauncher()
 	if len(os.Args) < 3 {
 		return
 	}
@@ -67,8 +69,6 @@ func AtGate() {
 			return
 		}
 		os.Exit(waitAtGate(sock, parent, args[2], args[3:]))
-	case name == launchName:
-		os.Exit(launch(sock, args[1:]))
 	case name == procfs.DecoyName:
 		os.Exit(decoyMain(sock, args[1]))
 	case name == guardName:
@@ -264,5 +264,5 @@ func gateEnded(err error) error { return fmt.Errorf("%w: %w", ErrGateEnded, err)
 // forkGate starts the process that waits at the gate. It inherits the socket sock.
 func forkGate(sock int, path string, argv []string, files []uintptr) (pid int, err error) {
 	argv = append([]string{gateName, strconv.Itoa(sock), strconv.Itoa(os.Getpid()), path}, argv...)
-	return syscall.ForkExec(ownProgram, argv, &syscall.ProcAttr{Env: os.Environ(), Files: files})
+	return syscall.ForkExec(reexec.Program, argv, &syscall.ProcAttr{Env: os.Environ(), Files: files})
 }

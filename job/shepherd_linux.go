@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/reexec"
 	"github.com/lockerd/lockerd/internal/threads"
 	"github.com/lockerd/lockerd/job/internal/herd"
 )
@@ -29,7 +30,7 @@ func forkShepherd(sock int, files []uintptr) (pid int, d *deadline, err error) {
 	if err == nil {
 		defer unix.Close(timer)
 		argv := []string{procfs.ShepherdName, strconv.Itoa(sock), strconv.Itoa(timer), strconv.FormatUint(rand.Uint64(), 16)}
-		pid, err = syscall.ForkExec(ownProgram, argv, &syscall.ProcAttr{Env: threads.Environ(""), Files: files})
+		pid, err = syscall.ForkExec(reexec.Program, argv, &syscall.ProcAttr{Env: threads.Environ(""), Files: files})
 	}
 	if err != nil {
 		d.close()

@@ -6,18 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
-	"strconv"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/bsdproc"
+	"github.com/lockerd/lockerd/internal/reexec"
 )
-
-// ownProgram is the path by which this program starts itself again.
-var ownProgram, errOwnProgram = os.Executable()
 
 // receiveFlags is 0, because macOS has no MSG_CMSG_CLOEXEC. A received descriptor can therefore
 // leak into a child. That is harmless: the only descriptor that matters is the anchor of a lock, and
@@ -102,8 +98,9 @@ func (j *Job) fork(path string, sock int) (tether *os.File, err error) {
 // close-on-exec. It gets a high descriptor number, which leaves the low numbers to the command (see
 // firstInherited).
 func socketPair() (ours *os.File, child int, err error) {
-	if errOwnProgram != nil {
-		return nil, -1, fmt.Errorf("cannot find the file of this program: %w", errOwnProgram)
+	err = reexec.Check()
+	if err != nil {
+		return nil, -1, err
 	}
 	syscall.ForkLock.RLock() // macOS has no SOCK_CLOEXEC
 	defer syscall.ForkLock.RUnlock()
@@ -119,34 +116,4 @@ func socketPair() (ours *os.File, child int, err error) {
 		return nil, -1, fmt.Errorf("cannot copy a descriptor: %w; raise the limit with ulimit -n", err)
 	}
 	return os.NewFile(uintptr(pair[0]), "gate"), child, nil
-}
-
-// closeOthersOnExec sets close-on-exec on all descriptors except 0 to 2 and sock.
-func closeOthersOnExec(sock int) error {
-	for fd := range descriptorLimit(sock) {
-		if fd > 2 && fd != sock {
-			unix.CloseOnExec(fd)
-		}
-	}
-	return nil
-}
-
-// descriptorLimit returns a number above all our descriptors, which it reads from /dev/fd. But
-// without fdescfs(5), FreeBSD lists only 0 to 2 there. So if the list lacks the open descriptor
-// sock, the result is a guess. A descriptor above the guess leaks into the process that
-// [Detach] starts.
-func descriptorLimit(sock int) (limit int) {
-	var names []string
-	if dir, err := os.Open("/dev/fd"); err == nil {
-		names, _ = dir.Readdirnames(-1)
-		_ = dir.Close()
-	}
-	if !slices.Contains(names, strconv.Itoa(sock)) {
-		return 4096
-	}
-	for _, name := range names {
-		fd, _ := strconv.Atoi(name)
-		limit = max(limit, fd+1)
-	}
-	return limit
 }

@@ -1,14 +1,14 @@
 package job
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"runtime"
 	"syscall"
 
-	"github.com/lockerd/lockerd/internal/procfs"
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/reexec"
 )
 
 // wait forks the shepherd, or the child that will execute the command (see gate.go). Then it reaps
@@ -56,8 +56,9 @@ func (j *Job) reapChildren() {
 // close-on-exec. It gets a high descriptor number, which leaves the low numbers to the command
 // (see firstInherited).
 func socketPair() (ours *os.File, child int, err error) {
-	if _, err := os.Stat(ownProgram); err != nil {
-		return nil, -1, fmt.Errorf("/proc is not mounted: %w", errors.ErrUnsupported)
+	err = reexec.Check()
+	if err != nil {
+		return nil, -1, err
 	}
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -72,20 +73,6 @@ func socketPair() (ours *os.File, child int, err error) {
 	_ = unix.SetNonblock(pair[0], true) // then a read waits in the runtime's poller, and needs no thread
 	return os.NewFile(uintptr(pair[0]), "gate"), child, nil
 }
-
-// closeOthersOnExec sets close-on-exec on all descriptors except 0 to 2 and sock.
-func closeOthersOnExec(sock int) error {
-	fds, err := procfs.Self.FDs()
-	for _, fd := range fds {
-		if fd > 2 && fd != sock {
-			unix.CloseOnExec(fd)
-		}
-	}
-	return err
-}
-
-// ownProgram is the path by which this program starts itself again.
-const ownProgram = "/proc/self/exe"
 
 // receiveFlags makes a received descriptor close-on-exec.
 const receiveFlags = unix.MSG_CMSG_CLOEXEC

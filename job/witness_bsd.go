@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/reexec"
 )
 
 // A witness is a process in our group and session. It gets the signals that were sent to the
@@ -39,7 +41,7 @@ func newWitness() *witness {
 	if err != nil {
 		return nil
 	}
-	pid, err := syscall.ForkExec(ownProgram, []string{guardName, strconv.Itoa(sock), witnessRole}, &syscall.ProcAttr{})
+	pid, err := syscall.ForkExec(reexec.Program, []string{guardName, strconv.Itoa(sock), witnessRole}, &syscall.ProcAttr{})
 	_ = unix.Close(sock)
 	if err != nil {
 		_ = ours.Close()

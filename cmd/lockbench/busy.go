@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/internal/loadgen"
 	"github.com/lockerd/lockerd/systest/farm"
 )
@@ -44,7 +45,7 @@ func newBusy(name string, servers []loadgen.Port) *busy {
 func (b *busy) run(ctx context.Context) {
 	for i := 0; ctx.Err() == nil; i++ {
 		if i > 0 && i%len(b.servers) == 0 {
-			if pause(ctx, retryPause) != nil {
+			if ctxtime.Sleep(ctx, retryPause) != nil {
 				return
 			}
 		}
@@ -93,7 +94,7 @@ func (b *busy) lockAt(ctx context.Context, to loadgen.Port) error {
 		b.updateWorst()
 		b.began = time.Time{}
 		if b.pause > 0 {
-			_ = pause(ctx, b.pause)
+			_ = ctxtime.Sleep(ctx, b.pause)
 		}
 	}
 	return nil
@@ -147,14 +148,4 @@ func (l *load) await(done func(*busy) bool) error {
 		}
 		return nil
 	})
-}
-
-// pause waits for the time d. If the context ends first, pause returns the cause.
-func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }

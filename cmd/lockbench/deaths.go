@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/internal/loadgen"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/systest/farm"
@@ -135,7 +136,7 @@ func killHolder(ctx context.Context, lock string, home *farm.Node, named bool, h
 		return 0, err
 	}
 	// Wait for a random time, so that the kills come at different moments between heartbeats.
-	if err := pause(ctx, rand.N(50*time.Millisecond)); err != nil {
+	if err := ctxtime.Sleep(ctx, rand.N(50*time.Millisecond)); err != nil {
 		return 0, err
 	}
 	if err := next.SetReadDeadline(time.Now().Add(deathTime)); err != nil {

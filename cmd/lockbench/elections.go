@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/internal/loadgen"
 	"github.com/lockerd/lockerd/systest/farm"
 )
@@ -98,7 +99,7 @@ func (m *elections) run(ctx context.Context, p *program) (_ result, err error) {
 	began := time.Now()
 	l := startLoad(ctx, clients)
 	defer l.stop()
-	if err := pause(ctx, m.time); err != nil {
+	if err := ctxtime.Sleep(ctx, m.time); err != nil {
 		return nil, err
 	}
 	took := time.Since(began)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/internal/loadgen"
 	"github.com/lockerd/lockerd/systest/farm"
 )
@@ -142,7 +143,7 @@ func (m *failover) run(ctx context.Context, p *program) (_ result, err error) {
 		}
 		attached, walking = append(attached, a...), append(walking, w...)
 		if i < m.runs-1 {
-			if err := pause(ctx, time.Until(next)); err != nil {
+			if err := ctxtime.Sleep(ctx, time.Until(next)); err != nil {
 				return nil, err
 			}
 		}
@@ -176,7 +177,7 @@ func (m *failover) once(ctx context.Context, f *cluster) (attached, walking load
 		return nil, nil, err
 	}
 	// Wait for a random time, so that the kills come at different moments between heartbeats.
-	if err := pause(ctx, rand.N(200*time.Millisecond)); err != nil {
+	if err := ctxtime.Sleep(ctx, rand.N(200*time.Millisecond)); err != nil {
 		return nil, nil, err
 	}
 	killed := time.Now()

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lockerd/lockerd/cmd/lockbench/internal/simhost"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/internal/loadgen"
 	"github.com/lockerd/lockerd/internal/seek"
@@ -204,15 +205,15 @@ func (m *farmLoad) run(ctx context.Context, p *program) (_ result, err error) {
 		do   func(lead *farm.Node) error
 	}{
 		{&r.Start, func(*farm.Node) error { return hosts.Keep(m.jobs, m.jobTime) }},
-		{&r.Steady, func(*farm.Node) error { return pause(ctx, m.time) }},
+		{&r.Steady, func(*farm.Node) error { return ctxtime.Sleep(ctx, m.time) }},
 		{&r.Burst, func(*farm.Node) error { return hosts.Fire(max(m.jobs/10, 1), burstLength) }},
 		{&r.Arrival, func(*farm.Node) error { return pools.Add(m.waiters) }},
-		{&r.Queues, func(*farm.Node) error { return pause(ctx, m.time) }},
+		{&r.Queues, func(*farm.Node) error { return ctxtime.Sleep(ctx, m.time) }},
 		{&r.Restart, func(*farm.Node) error { return hosts.Restart() }},
 		{&r.Election, func(lead *farm.Node) (err error) {
 			lead.Kill()
 			for killed := time.Now(); err == nil && hosts.Unconfirmed(killed) > 0; {
-				err = pause(ctx, 250*time.Millisecond)
+				err = ctxtime.Sleep(ctx, 250*time.Millisecond)
 			}
 			return err
 		}},
@@ -226,7 +227,7 @@ func (m *farmLoad) run(ctx context.Context, p *program) (_ result, err error) {
 
 // scrape reads the servers' metrics as Prometheus would, until ctx ends.
 func scrape(ctx context.Context, servers []*farm.Node) {
-	for pause(ctx, scrapeEvery) == nil {
+	for ctxtime.Sleep(ctx, scrapeEvery) == nil {
 		for _, n := range servers {
 			_, _ = n.API().Metrics(ctx) // the server may have been killed
 		}

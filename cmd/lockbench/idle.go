@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/internal/procfs"
 )
 
@@ -53,7 +54,7 @@ func (w *wrapper) idle(ctx context.Context, span time.Duration) (_ *idleCost, er
 	}
 	var sums [2]idleCost
 	for i, wait := range []time.Duration{min(settleTime, span), span} {
-		err = pause(ctx, wait)
+		err = ctxtime.Sleep(ctx, wait)
 		if err == nil {
 			sums[i], err = usedBeside(cmd, job)
 		}

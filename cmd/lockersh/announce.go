@@ -10,6 +10,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -30,7 +31,7 @@ func isUsableTerminal(fd int) bool {
 
 // announceWait prints one line about a wait that has lasted for announceAfter.
 func (s *settings) announceWait(ctx context.Context, l *client.Locker) {
-	for sleepFor(ctx, announceAfter) {
+	for ctxtime.Sleep(ctx, announceAfter) == nil {
 		if l.InQueue() {
 			if reason := s.waitReason(ctx, l); ctx.Err() == nil {
 				s.notice("waiting: %s", reason)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/lockerd/lockerd/cmd/internal/docker"
 	"github.com/lockerd/lockerd/cmd/internal/handoff"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/job"
 )
 
@@ -63,7 +64,7 @@ func (r *lockedJob) watchClients(ctx context.Context) {
 		clients := findClients(r.job, r.containers)
 		pause = max(min(2*pause, lookInterval), min(restPerLook*time.Since(begun), lastNaming))
 		if len(clients) == 0 && r.client.Load() != nil {
-			sleepFor(ctx, firstLook) // if a signal has just killed the client, cutShort comes meanwhile
+			_ = ctxtime.Sleep(ctx, firstLook) // if a signal has just killed the client, cutShort comes meanwhile
 			r.client.Store(nil)
 		} else if len(clients) > 0 {
 			r.client.Store(&clients[0])

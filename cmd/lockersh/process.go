@@ -13,6 +13,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/internal/request"
@@ -266,7 +267,7 @@ func holders(ctx context.Context, l *client.Locker, locks []string) (holds []cli
 // without a release. The checks become rarer as the wait gets longer.
 func (s *settings) watchOwnHolds(ctx context.Context, l *client.Locker, earlier []uint64) error {
 	suspect := s.shellsHeld
-	for pause := 100 * time.Millisecond; sleepFor(ctx, pause); pause = min(2*pause, time.Minute) {
+	for pause := 100 * time.Millisecond; ctxtime.Sleep(ctx, pause) == nil; pause = min(2*pause, time.Minute) {
 		if !l.InQueue() {
 			continue
 		}

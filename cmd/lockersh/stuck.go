@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -19,7 +20,7 @@ const stuckEvery = 3 * time.Second
 // watchHolders prints one line if the wait is behind a silent host, or a hold that may never end. An unwatched hold is
 // usual on hosts without a node, so it counts only if the user sees explanations of waits.
 func (s *settings) watchHolders(ctx context.Context, l *client.Locker, explains bool) {
-	for pause := stuckEvery; sleepFor(ctx, pause); {
+	for pause := stuckEvery; ctxtime.Sleep(ctx, pause) == nil; {
 		if !l.InQueue() {
 			continue
 		}

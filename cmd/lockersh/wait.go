@@ -50,16 +50,6 @@ func offer[T any](c chan<- T, v T) {
 	}
 }
 
-// sleepFor sleeps, and returns false if ctx ends first.
-func sleepFor(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
 // withWaitLimit returns a context that ends after the time of --timeout, if there is one.
 func withWaitLimit(limit time.Duration) (context.Context, context.CancelFunc) {
 	if limit == 0 {

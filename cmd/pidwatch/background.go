@@ -8,30 +8,26 @@ import (
 	"io"
 	"log"
 	"os"
-	"os/exec"
 	"os/signal"
 	"strings"
 	"syscall"
 
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/clientconfig"
+	"github.com/lockerd/lockerd/internal/reexec"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
 // pidwatch replaces itself with the command by exec, so a background process, "the watch", has to
 // do the watching. The watch must not be our child: the command may be a shell, which would not
-// expect a child that it has not started. So pidwatch uses a double fork. It starts a copy of
-// itself with the environment variable stageEnv set to stageStart. That copy starts the watch, which
-// is another copy with stageWatch, and exits at once.
+// expect a child that it has not started. So it is a detached copy of pidwatch, which finds its task in
+// the environment.
 const (
-	stageEnv   = "PIDWATCH_STAGE"
-	taskEnv    = "PIDWATCH_TASK"
-	stageStart = "start"
-	stageWatch = "watch"
+	taskEnv = "PIDWATCH_TASK"
 
-	readyFD    = 3
-	startedFD  = 4
-	warningsFD = 5
+	readyFD    = reexec.FirstFile
+	startedFD  = readyFD + 1
+	warningsFD = readyFD + 2
 )
 
 // The watch reports to startWatch through a pipe. It writes either readyText or the text of an
@@ -56,7 +52,7 @@ func startWatch(t task, started *os.File) error {
 		return err
 	}
 	defer ready.Close()
-	failed := spawn(t, stageStart, string(text), tell, started, warnings).Run()
+	failed := spawn(t, string(text), tell, started, warnings)
 	tell.Close()
 	said, err := io.ReadAll(ready)
 	if err != nil {
@@ -82,24 +78,25 @@ type noHostError string
 func (e noHostError) Error() string        { return string(e) }
 func (e noHostError) Is(target error) bool { return target == pidprobe.ErrNoHost }
 
-// spawn returns the command for a background stage. text is t in JSON, and reaches the new
-// process through its environment. The arguments have no effect: they are only there for ps.
-func spawn(t task, stage, text string, tell, started, warnings *os.File) *exec.Cmd {
-	cmd := exec.Command(ownProgram)
-	cmd.Args = []string{"pidwatch", "--host", t.Host, "--pid", fmt.Sprint(t.PID), "--foreground", fmt.Sprint(t.Foreground)}
-	cmd.Env = append(os.Environ(), stageEnv+"="+stage, taskEnv+"="+text)
-	cmd.Dir = "/"
-	cmd.ExtraFiles = []*os.File{tell, started, warnings}
-	if t.Debug {
-		cmd.Stderr = os.Stderr
+// spawn starts the watch. text is t in JSON. The arguments have no effect: they are only there for ps.
+func spawn(t task, text string, tell, started, warnings *os.File) error {
+	h := reexec.Helper{
+		Argv:  []string{"pidwatch", "--host", t.Host, "--pid", fmt.Sprint(t.PID), "--foreground", fmt.Sprint(t.Foreground)},
+		Env:   append([]string{taskEnv + "=" + text}, os.Environ()...), // the first of two entries counts
+		Dir:   "/",
+		Files: []uintptr{tell.Fd(), started.Fd()},
 	}
-	return cmd
+	if warnings != nil {
+		h.Files = append(h.Files, warnings.Fd())
+	}
+	if t.Debug {
+		h.Stderr = os.Stderr
+	}
+	return reexec.Detach(h)
 }
 
-// runStage runs one of the two background stages.
-func runStage(stage string, stderr io.Writer) int {
-	text := os.Getenv(taskEnv)
-	os.Unsetenv(stageEnv)
+// runWatch is the main function of the watch.
+func runWatch(text string, stderr io.Writer) int {
 	os.Unsetenv(taskEnv)
 	ready, started := os.NewFile(readyFD, "pipe"), os.NewFile(startedFD, "pipe")
 	syscall.CloseOnExec(readyFD)
@@ -110,13 +107,6 @@ func runStage(stage string, stderr io.Writer) int {
 	if t.Warns {
 		warnings = os.NewFile(warningsFD, "standard error")
 		syscall.CloseOnExec(warningsFD)
-	}
-	if err == nil && stage == stageStart {
-		cmd := spawn(t, stageWatch, text, ready, started, warnings)
-		cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-		if err = cmd.Start(); err == nil {
-			return 0
-		}
 	}
 	if err != nil {
 		fmt.Fprint(ready, err)

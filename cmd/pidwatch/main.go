@@ -18,6 +18,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/reexec"
 	"github.com/lockerd/lockerd/internal/suggest"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/pidprobe"
@@ -114,8 +115,9 @@ type usageError struct{ error }
 func misuse(format string, args ...any) error { return usageError{fmt.Errorf(format, args...)} }
 
 func main() {
-	if stage := os.Getenv(stageEnv); stage != "" {
-		os.Exit(runStage(stage, os.Stderr))
+	reexec.AtLauncher()
+	if text := os.Getenv(taskEnv); text != "" {
+		os.Exit(runWatch(text, os.Stderr))
 	}
 	os.Exit(run(os.Args[1:], os.Stdout, os.Stderr))
 }

@@ -124,7 +124,7 @@ func TestCommandRunsAsWithoutPidwatch(t *testing.T) {
 		{[]string{"--cd", missing, "echo ran"}, 0, "ran\n", "pidwatch: cannot change the directory, so the command runs in the current one: chdir " + missing + ": no such file"},
 		{[]string{"-c", "/", "pwd"}, 0, "/\n", ""},
 		{[]string{"--host", "localhost", "read x; echo got $x"}, 0, "got input\n", ""},
-		{[]string{"echo $PIDWATCH_STAGE$PIDWATCH_TASK"}, 0, "\n", ""},
+		{[]string{"echo $PIDWATCH_TASK"}, 0, "\n", ""},
 		// The command has no children that it did not start itself.
 		{[]string{"cat /proc/$$/task/$$/children"}, 0, "", ""},
 	} {

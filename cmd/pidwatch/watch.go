@@ -125,7 +125,7 @@ func (t *task) end(ctx context.Context, fg pidprobe.Process, log *log.Logger) in
 		}
 		argv := []string{t.Killer, "-" + t.SignalName, strconv.Itoa(int(fg.PID))}
 		log.Printf("executing %s", strings.Join(argv, " "))
-		// runStage ignores these signals, and the killer would inherit that. signal.Reset does
+		// runWatch ignores these signals, and the killer would inherit that. signal.Reset does
 		// not undo signal.Ignore. So catch the signals instead: exec resets a caught signal to
 		// its default action.
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGPIPE)

@@ -15,8 +15,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/jepsen/history"
-	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
 	"github.com/lockerd/lockerd/jepsen/netns"
 )
 

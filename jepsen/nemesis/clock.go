@@ -8,8 +8,8 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/jepsen/db"
-	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
 )
 
 var errNoClock = errors.New("the nodes were built without adjustable clocks")

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/jepsen/check"
 	"github.com/lockerd/lockerd/jepsen/db"
-	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
 )
 
 // usageTries is how many times a node is asked, since it may answer slowly on a busy machine.

@@ -9,9 +9,9 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/jepsen/gen"
 	"github.com/lockerd/lockerd/jepsen/history"
-	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
 )
 
 // lifetime is how long a child sleeps if nobody kills it, in seconds. It is longer than any

@@ -4,9 +4,9 @@ import (
 	"context"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/jepsen/gen"
 	"github.com/lockerd/lockerd/jepsen/history"
-	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
 )
 
 // useOriginalProtocol performs an action like a client of IPC::Locker. Each hold gets a user of its

@@ -8,9 +8,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/jepsen/gen"
 	"github.com/lockerd/lockerd/jepsen/history"
-	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
 )
 
 // Breaker asks the node with the given index to break all holds of a lock, and returns their

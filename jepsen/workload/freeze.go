@@ -16,9 +16,9 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/jepsen/gen"
 	"github.com/lockerd/lockerd/jepsen/history"
-	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
 )
 
 // Site is a node as the workload "freeze" sees it. Each site has two targets that orders can

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
 // The workload "once" gives each lock a schedule of firings. A firing is a round in which every

@@ -6,9 +6,9 @@ import (
 	"strconv"
 	"sync"
 
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/jepsen/gen"
 	"github.com/lockerd/lockerd/jepsen/history"
-	"github.com/lockerd/lockerd/jepsen/internal/ctxtime"
 )
 
 // Register is the data that a lock protects: a set that clients read and write as a whole. If two

@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"sync"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
 const (
@@ -70,7 +72,7 @@ func (c *Console) record(ctx context.Context, stopped <-chan struct{}) {
 			c.sample(ctx)
 		case <-events:
 			cancel()
-			sleep(ctx, eventRest)
+			_ = ctxtime.Sleep(ctx, eventRest)
 			events, cancel = c.node.Subscribe(1)
 			c.changes.tell()
 		}
@@ -157,7 +159,7 @@ func (c *changes) stream(w http.ResponseWriter, r *http.Request) {
 		if out.SetWriteDeadline(time.Now().Add(streamWrite)) != nil {
 			return
 		}
-		if _, err := io.WriteString(w, line); err != nil || out.Flush() != nil || !sleep(r.Context(), streamRest) {
+		if _, err := io.WriteString(w, line); err != nil || out.Flush() != nil || ctxtime.Sleep(r.Context(), streamRest) != nil {
 			return
 		}
 		select {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
 const (
@@ -58,7 +59,7 @@ func (s *states) get(ctx context.Context) (*state, error) {
 	if s.began.After(asked) {
 		return s.last, nil
 	}
-	if !sleep(ctx, time.Until(s.next)) {
+	if ctxtime.Sleep(ctx, time.Until(s.next)) != nil {
 		return nil, context.Cause(ctx)
 	}
 	began := time.Now()
@@ -158,16 +159,4 @@ func ask[T any](ctx context.Context, method func(context.Context, bool) (T, erro
 	ctx, cancel := context.WithTimeoutCause(ctx, clusterWait, fmt.Errorf("no answer within %v", clusterWait))
 	defer cancel()
 	return method(ctx, arg)
-}
-
-// sleep returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

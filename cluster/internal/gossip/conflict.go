@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
 // memberlist refuses a second address for a member that it counts as alive. Usually the member has
@@ -79,7 +81,7 @@ func (g *Gossip) resolve(c *conflict) {
 	case g.confirms(c, other): // asked again, in case the member has moved between the two answers
 		g.log.Error("two running nodes have the same id, because a data directory was copied: stop the copy, and start it with an empty --data-dir",
 			"id", id, "addr", known, "other", other)
-		g.pause(duplicateEvery)
+		_ = ctxtime.Sleep(g.Context, duplicateEvery)
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
 // A node decrypts gossip with each of its keys, but encrypts with only one. So it must choose a key
@@ -141,7 +143,7 @@ func (g *Gossip) keepKeyed() {
 		if rekeyed {
 			g.Announce()
 		}
-		g.pause(choosePause)
+		_ = ctxtime.Sleep(g.Context, choosePause)
 	}
 }
 
@@ -229,7 +231,7 @@ func (g *Gossip) replaceList() bool {
 			g.log.Error("cannot open the gossip port again; will retry", "error", err)
 		}
 		g.replacing.Unlock()
-		g.pause(joinEvery)
+		_ = ctxtime.Sleep(g.Context, joinEvery)
 		if g.replacing.Lock(); g.closed {
 			break
 		}
@@ -246,12 +248,4 @@ func (g *Gossip) dropStale() {
 	maps.DeleteFunc(g.unproved, stale)
 	g.mu.Unlock()
 	signal(g.changed)
-}
-
-// pause waits for a time, or until the node stops.
-func (g *Gossip) pause(d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-g.Context.Done():
-	}
 }

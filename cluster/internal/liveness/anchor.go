@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
 // An anchor is a client connection that a process and all its descendants inherit. The connection
@@ -103,7 +104,7 @@ func (l *Watch) explainAnchored(w *watchedProcess) {
 		}
 		text := fmt.Sprintf("processes that pid %d has left behind", w.process.PID)
 		l.Run(func() {
-			l.pause(explainAfter)
+			_ = ctxtime.Sleep(l.Context, explainAfter)
 			l.mu.Lock()
 			kept := l.fences[f] == w && l.anchors[f] != nil
 			l.mu.Unlock()

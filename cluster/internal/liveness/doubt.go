@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -55,7 +56,7 @@ func (l *Watch) tellDoubt(w *watchedProcess) {
 	w.telling = true
 	l.Run(func() {
 		for d := minDoubtPause; l.Context.Err() == nil; d = min(2*d, maxDoubtPause) {
-			l.pause(d)
+			_ = ctxtime.Sleep(l.Context, d)
 			for {
 				c, more := l.nextDoubt(w)
 				if !more {

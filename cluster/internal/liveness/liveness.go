@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"time"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -435,11 +434,4 @@ func (l *Watch) Close() error {
 		return nil
 	}
 	return l.procs.Close()
-}
-
-func (l *Watch) pause(d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-l.Context.Done():
-	}
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -23,11 +24,11 @@ const (
 func (l *Watch) locateAgain(w *watchedProcess, ended bool) {
 	l.Run(func() {
 		if !ended {
-			l.pause(minLocatePause)
+			_ = ctxtime.Sleep(l.Context, minLocatePause)
 		}
 		for d := minLocatePause; l.Context.Err() == nil && !l.tryLocate(w, ended); {
 			d = min(2*d, maxLocatePause)
-			l.pause(d)
+			_ = ctxtime.Sleep(l.Context, d)
 		}
 	})
 }

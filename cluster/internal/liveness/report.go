@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
 const (
@@ -41,7 +42,7 @@ func (l *Watch) report(w *watchedProcess) {
 				// The anchors of all remaining holds are at another node of this host. That node
 				// reports the death when they close. Keep checking anyway: if that node dies,
 				// this node has to make the report.
-				l.pause(anchoredPause)
+				_ = ctxtime.Sleep(l.Context, anchoredPause)
 				continue
 			}
 			if err == nil {
@@ -53,7 +54,7 @@ func (l *Watch) report(w *watchedProcess) {
 					l.Log.Warn("cannot report the end of a process yet; will retry", "process", w.key, "error", err)
 				}
 				told = true
-				l.pause(reportPause)
+				_ = ctxtime.Sleep(l.Context, reportPause)
 				continue
 			}
 			l.dropReported(w, gone)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
 // thawPause is the pause before a failed thaw is tried again.
@@ -387,7 +388,7 @@ func (d *duty) report() {
 				return
 			}
 			s.Log.Debug("cannot report the state of an order yet; will retry", "order", d.order, "error", err)
-			pause(s.Context, submitPause)
+			_ = ctxtime.Sleep(s.Context, submitPause)
 		}
 	}
 }
@@ -408,10 +409,3 @@ func oneLine(s string) string {
 
 // submitPause is the pause before a command that found no leader is sent again.
 const submitPause = 100 * time.Millisecond
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-}

@@ -10,6 +10,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -170,6 +171,6 @@ func (l *TaskLocks) submitUntilAnswered(ctx context.Context, c fsm.Command) (fsm
 		if ctx.Err() != nil || l.Table.Closed() {
 			return res, fmt.Errorf("no answer from the cluster: %w", err)
 		}
-		pause(ctx, submitPause)
+		_ = ctxtime.Sleep(ctx, submitPause)
 	}
 }
