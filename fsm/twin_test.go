@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // twin is a second lock table, written as simply as possible. It keeps holds and waits in two
@@ -935,7 +937,7 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 	revoked, paused := 0, map[string]int{}
 	orders := map[OrderReason]int{} // ended orders, by reason; the zero reason counts orders that froze
 	extras := map[string]int{}
-	for seed := range int64(770) {
+	for seed := range randomSeeds(770) {
 		b := make([]byte, 6000)
 		rand.New(rand.NewSource(seed)).Read(b)
 		s, m, simple := &script{b: b}, New(), newTwin()
@@ -1050,6 +1052,9 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 		extras["respite"] += simple.respites
 		extras["failover of a part"] += simple.partsLost
 		extras["settled"] += int(min(simple.settled, 1))
+	}
+	if !testenv.Thorough() {
+		return
 	}
 	if granted < 3_000 || queued < 3_000 || reconnected < 500 {
 		t.Errorf("got %d grants, %d waits and %d waiters that were connected again: too few for a useful test", granted, queued, reconnected)
