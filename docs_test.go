@@ -86,6 +86,37 @@ func TestOptionsAreDocumented(t *testing.T) {
 	}
 }
 
+// One table explains every cause that a client can report for a lost lock.
+func TestCausesOfALossAreDocumented(t *testing.T) {
+	_, table, _ := strings.Cut(readText(t, "docs/reference/lockersh.md"), "\n| cause |")
+	table, _, _ = strings.Cut(table, "\n\n")
+	causes := regexp.MustCompile(`\bCause\w+ += "(\w+)"`).FindAllStringSubmatch(readText(t, "client/hold.go"), -1)
+	if len(causes) < 10 {
+		t.Errorf("found %d causes in the client's source, want at least 10", len(causes))
+	}
+	for _, m := range causes {
+		if !strings.Contains(table, "`"+m[1]+"`") {
+			t.Errorf("the table in docs/reference/lockersh.md lacks the cause %s", m[1])
+		}
+	}
+}
+
+// A reader must find every page for users from the manual's first page.
+func TestManualListsItsPages(t *testing.T) {
+	index := readText(t, "docs/README.md")
+	for _, pattern := range []string{"docs/guides/*.md", "docs/reference/*.md"} {
+		pages, err := filepath.Glob(pattern)
+		if err != nil || len(pages) == 0 {
+			t.Fatalf("found no %s: %v", pattern, err)
+		}
+		for _, page := range pages {
+			if !strings.Contains(index, "("+strings.TrimPrefix(page, "docs/")+")") {
+				t.Errorf("docs/README.md does not list %s", page)
+			}
+		}
+	}
+}
+
 // The docs and the Makefile select tests by "go test -run". Each name must match a test.
 func TestTestsNamedInDocsExist(t *testing.T) {
 	var tests []string
