@@ -205,6 +205,7 @@ func Open(c Config) (*Gossip, error) {
 	conf.Delegate = g
 	conf.Events = g
 	conf.Conflict = g
+	conf.Alive = g
 	conf.Logger = log.New(&memberlistLog{out: g.log.StandardWriter(&hclog.StandardLoggerOptions{InferLevels: true}), debug: g.log, refused: c.Refused}, "", 0)
 	if c.Keys != nil {
 		choices := g.choices()
@@ -234,6 +235,7 @@ func (g *Gossip) create() error {
 		return err
 	}
 	conf := *g.conf
+	port = newShield(port, &conf)
 	conf.Transport, conf.GossipVerifyOutgoing = port, g.sending != plaintext
 	list, err := memberlist.Create(&conf)
 	if err != nil {

@@ -2,8 +2,6 @@ package gossip
 
 import (
 	"bytes"
-	"crypto/aes"
-	"crypto/cipher"
 	"net"
 	"time"
 
@@ -97,11 +95,7 @@ func packet(kind byte, n news, ring *memberlist.Keyring) ([]byte, error) {
 	if err := codec.NewEncoder(buf, &codec.MsgpackHandle{}).Encode(n); err != nil || ring == nil {
 		return buf.Bytes(), err
 	}
-	block, err := aes.NewCipher(ring.GetPrimaryKey())
-	if err != nil {
-		return nil, err
-	}
-	gcm, err := cipher.NewGCMWithRandomNonce(block)
+	gcm, err := gcmOf(ring.GetPrimaryKey())
 	if err != nil {
 		return nil, err
 	}
