@@ -17,6 +17,7 @@ URL: https://github.com/lockerd/lockerd
 AutoReqProv: no
 Requires: lockerd-client = %{version}-%{release}
 Requires: /usr/bin/kill
+Requires(post): coreutils
 Requires(pre): /usr/bin/getent /usr/sbin/groupadd /usr/sbin/useradd
 
 %description
@@ -55,6 +56,8 @@ if ! getent passwd lockerd >/dev/null; then
 fi
 
 %post
+# The systemd of RHEL 7 ignores StateDirectory=.
+[ -e /var/lib/lockerd ] || install -d -m 700 -o lockerd -g lockerd /var/lib/lockerd
 # The first installation starts nothing. An unconfigured node would form a cluster of its own, and
 # two hosts could then hold the same lock.
 if [ -d /run/systemd/system ]; then

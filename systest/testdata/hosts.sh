@@ -24,7 +24,7 @@ END
 cat >systemctl <<'END'
 #!/bin/sh
 [ "$*" = "enable --now lockerd" ] || exit 64
-install -d -m 700 -o lockerd /var/lib/lockerd
+# Like the systemd of RHEL 7, this ignores StateDirectory=.
 chown lockerd /run/lockerd
 RUNTIME_DIRECTORY=/run/lockerd setpriv --reuid lockerd --regid lockerd --clear-groups \
 	$(sed -n 's|^ExecStart=[^ ]*/||p' /run/bin/lockerd.service) >"$HOME/../log" 2>&1 &
