@@ -48,7 +48,7 @@ func newLeaderTerm(srv *server) *leaderTerm {
 	lead := &leaderTerm{env: srv.env, proposer: newProposer(srv.raft, term, base), server: srv, replica: srv.replica, peers: srv.peers}
 	lead.wallClock = srv.cfg.wallClock
 	lead.writeUnixTime.Store(srv.format() >= fsm.FormatRuns)
-	lead.refuse, lead.routine = lead.refuseOnFullDisk, lead.isRoutine
+	lead.refuse, lead.routine, lead.answered = lead.refuseOnFullDisk, lead.isRoutine, srv.replica.Recycle
 	lead.reads = &readChecker{committed: lead.committed, verify: lead.verifyLeader, run: srv.life.run}
 	lead.evidence, lead.hosts = lead.newEvidence(), lead.newHostWatch()
 	return lead

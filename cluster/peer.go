@@ -70,6 +70,7 @@ type peer struct {
 	heard atomic.Int64 // the time of the last frame, in nanoseconds since began
 
 	watches *pidwatch.Channel
+	pongs   pongs // only the goroutine that reads conn uses it
 
 	marks   marks
 	stopped bool // the agent has said goodbye; guarded by peers.mu

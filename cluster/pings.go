@@ -12,7 +12,7 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// Each node sends a ping to every server once a second, and every server answers. This shows
+// Each node sends a ping to every server once a second, and every server answers (see pongs). This shows
 // both sides that the other one is alive. With thousands of agents, the pings would keep the
 // servers busy. So an agent that has nothing to do rests: it announces the rest in a ping, and
 // then sends pings only every restInterval. The agent stops resting at the next request, order or lock
@@ -153,9 +153,30 @@ func (p *peer) handlePing(b []byte) error {
 	p.lowDisk.Store(flags&pingLowDisk != 0)
 	p.rests.Store(flags&pingRests != 0)
 	p.set.noteConnected(p, fsm.Incarnation(inc))
+	now := time.Now()
+	if p.hello.Agent && !p.pongs.due(now, inc, flags) {
+		return nil
+	}
 	p.set.mark(p)
-	p.out.Send(peerwire.FramePong, p.owner.ownReport().Append(nil, time.Now()))
+	p.out.Send(peerwire.FramePong, p.owner.ownReport().Append(nil, now))
 	return nil
+}
+
+// pongs halves a server's answers to a busy agent, because a write costs more than all the rest of a
+// ping. The agent waits for pingTimeout, so it still bears a longer delay than the server does with peerSilence.
+type pongs struct {
+	lastPing time.Time
+	inc      uint64
+	flags    byte
+	skipped  bool // the last ping got no answer
+}
+
+// due reports whether a ping gets an answer. Only a ping in the usual rhythm, and without news, may go without.
+func (s *pongs) due(now time.Time, inc uint64, flags byte) bool {
+	gap := now.Sub(s.lastPing)
+	usual := gap > pingInterval/2 && gap < pingInterval*3/2 && inc == s.inc && flags == s.flags && flags&pingRests == 0
+	*s = pongs{lastPing: now, inc: inc, flags: flags, skipped: usual && !s.skipped}
+	return !s.skipped
 }
 
 // maxSilence returns how long the other node may be silent before its connection is closed.

@@ -55,8 +55,9 @@ type proposer struct {
 	wallClock     func() time.Time
 	writeUnixTime atomic.Bool // all servers can read entries with a Unix time
 
-	refuse  veto
-	commits health.Mean
+	refuse   veto
+	answered func([]fsm.Result) // gets the results of an entry after their last use
+	commits  health.Mean
 
 	routine func(fsm.Command) bool // see renewals.go; may be nil
 
@@ -71,12 +72,13 @@ type proposer struct {
 
 func newProposer(r *raft.Raft, term uint64, base fsm.Millis) *proposer {
 	return &proposer{
-		raft:   r,
-		term:   term,
-		base:   base,
-		from:   time.Now(),
-		refuse: func(fsm.Command) (string, bool) { return "", false },
-		wake:   make(chan struct{}, 1),
+		raft:     r,
+		term:     term,
+		base:     base,
+		from:     time.Now(),
+		refuse:   func(fsm.Command) (string, bool) { return "", false },
+		answered: func([]fsm.Result) {},
+		wake:     make(chan struct{}, 1),
 	}
 }
 
@@ -248,6 +250,7 @@ func (pr *proposer) commit(batch []proposal) {
 			p.done(outcome.Results[i], nil)
 		}
 	}
+	pr.answered(outcome.Results)
 }
 
 // close answers all queued commands, and all later ones, with errNotLeading.

@@ -23,7 +23,10 @@ type computers struct {
 }
 
 func (s *step) computers() *computers {
-	c := &computers{running: make(map[string]bool), known: make(map[string]*boot), bySystem: make(map[string][]*hosts.Node)}
+	c := &computers{
+		connected: make([]*hosts.Node, 0, len(s.nodes)), running: make(map[string]bool, len(s.nodes)),
+		known: make(map[string]*boot), bySystem: make(map[string][]*hosts.Node),
+	}
 	for i := range s.nodes {
 		if n := &s.nodes[i]; !n.Left {
 			c.connected = append(c.connected, n)

@@ -54,6 +54,7 @@ type Replica struct {
 	moved   chan struct{} // closed and replaced when index grows while WaitFor is waiting
 	waiting int
 	halted  bool
+	spare   []fsm.Result // see Recycle
 }
 
 // New returns a replica with an empty table.
@@ -87,7 +88,8 @@ func (r *Replica) Apply(l *raft.Log) any {
 		return err
 	}
 	r.mu.Lock()
-	o := r.machine.Apply(e)
+	o := r.machine.ApplyInto(e, r.spare)
+	r.spare = nil
 	for i := range o.Events {
 		o.Events[i].Unix = e.Unix
 	}
@@ -99,6 +101,14 @@ func (r *Replica) Apply(l *raft.Log) any {
 	r.mu.Unlock()
 	r.Hooks.Applied(o, len(l.Data))
 	return o
+}
+
+// Recycle lets the next entry use the memory of an outcome's results, which nobody may read any more.
+func (r *Replica) Recycle(results []fsm.Result) {
+	clear(results)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.spare = results
 }
 
 // advance notes that the table has all entries up to index. The caller holds r.mu.
