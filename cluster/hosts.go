@@ -29,6 +29,9 @@ const (
 	// For leftKept, an ended connection still describes its host. The leader can then record a host that
 	// has died within a second of its start, or together with the previous leader.
 	leftKept = 5 * time.Second
+
+	// formatLongSilent is the first format whose leaders all know api.ForgetRequest.SilentFor.
+	formatLongSilent = 8
 )
 
 // PowerOff lets the leader switch off a silent host whose locks are wanted.
@@ -132,6 +135,15 @@ type forgetReply struct {
 // Forget ends the holds and waiters of a host that is down, and returns them. If the host has only just
 // stopped answering, Forget waits a few seconds. If it still answers, the error is a [Refusal].
 func (n *Node) Forget(ctx context.Context, req api.ForgetRequest, by string) (api.Locks, error) {
+	if req.SilentFor > 0 {
+		format, err := n.role.usedFormat(ctx)
+		if err == nil && format < formatLongSilent {
+			err = Refusal(fsm.ErrFormat.Error())
+		}
+		if err != nil {
+			return api.Locks{}, err
+		}
+	}
 	var reply forgetReply
 	began := time.Now()
 	err := n.router.callLeader(ctx, func(own *leaderTerm, other *link) (err error) {
@@ -163,6 +175,7 @@ func (srv *server) forget(ctx context.Context, q forgetQuery) (reply forgetReply
 		ended.Now = max(ended.Now, lead.now())
 		l := view.Locks(ended.Table, "")
 		reply.Ended = api.Locks{Holds: append([]api.Hold{}, l.Holds...), Waiters: append([]api.Waiter{}, l.Waiters...), Boots: ended.Boots}
+		reply.Ended.Hosts, reply.Ended.Drains = transport.ListToUTF8(ended.Names), transport.ListToUTF8(ended.Drains)
 	}
 	return reply, nil
 }

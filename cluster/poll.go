@@ -25,7 +25,7 @@ func (lead *leaderTerm) poll(ctx context.Context) {
 	p := polls.New(polls.Config{
 		Log: lead.log, Liveness: lead.server.liveness, Open: lead.openRemote,
 		Table:   func() *fsm.Snapshot { _, table := lead.replica.Capture(); return table },
-		Watched: lead.peers.isWatched, Lost: lead.peers.lost, Hosts: lead.watchedHosts,
+		Watched: lead.peers.isWatched, Lost: lead.peers.lost, Hosts: lead.watchedHosts, Overdue: lead.overdueHolds,
 		Report: func(ctx context.Context, gone fsm.ProcessGone) error {
 			gone.Unwatched = lead.server.format() >= fsm.FormatNotice
 			_, err := lead.do(ctx, gone)
@@ -35,6 +35,16 @@ func (lead *leaderTerm) poll(ctx context.Context) {
 	lead.polls.Store(p)
 	defer lead.polls.Store(nil)
 	p.Run(ctx)
+}
+
+func (lead *leaderTerm) overdueHolds() map[fsm.Fence]bool {
+	var holds []*fsm.Hold
+	lead.replica.View(func(m *fsm.Machine) { holds = m.Unrenewed() })
+	overdue := make(map[fsm.Fence]bool, len(holds))
+	for _, h := range holds {
+		overdue[h.Fence] = h.Contact >= fsm.ContactUnwanted
+	}
+	return overdue
 }
 
 // notePolls passes the events of an entry to the polls, if they have begun.

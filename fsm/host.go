@@ -79,6 +79,15 @@ func (list Hosts) Doubt(h *Hold) *Host {
 // Hosts returns the leader's records.
 func (m *Machine) Hosts() Hosts { return m.records }
 
+// TallyOf counts the claims of one origin. It returns the zero value if there are none.
+func (m *Machine) TallyOf(o Origin) Tally {
+	list, found := m.origins[o]
+	if !found {
+		return Tally{}
+	}
+	return list.Tally
+}
+
 // NoteHosts deletes the records in Drop, and then stores those in Set, as far as there is room.
 type NoteHosts struct {
 	Drop []Origin

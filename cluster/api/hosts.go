@@ -38,4 +38,7 @@ type ForgetRequest struct {
 	Boot   string `json:"boot,omitempty"`    // as in Host; chooses among several boots with the same name
 	DryRun bool   `json:"dry_run,omitempty"` // change nothing
 	Now    bool   `json:"now,omitempty"`     // also end the holds whose jobs may not have paused yet
+
+	// With SilentFor, Host and Boot are empty. It means all hosts that have been silent for so many milliseconds.
+	SilentFor int64 `json:"silent_for_ms,omitempty"`
 }

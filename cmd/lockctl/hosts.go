@@ -1,12 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/spf13/cobra"
 
@@ -14,6 +16,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/timespan"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -96,34 +99,68 @@ func onHost(t api.Locks, host string) api.Locks {
 
 func (p *program) forgetCommand() *cobra.Command {
 	var req api.ForgetRequest
+	var silentFor string
 	c := &cobra.Command{
-		Use:   "forget HOST",
+		Use:   "forget [HOST]",
 		Short: "Free all locks of a host that is down",
-		Long: `forget says that this boot of HOST is over. It ends the host's holds and waiters, and lists them. It
+		Long: `forget says that this boot of HOST is over. It ends the host's holds, waiters and drain, and lists them. It
 refuses a host that still answers. It waits until jobs with --failover must have paused. For pidwatch, the host's processes have ended.
+With --silent-for, it forgets all hosts that have been silent for that time.
 
 Make sure that the host is down. If it is only cut off, its other jobs run beside the next ones until
 it returns. lockersh then ends them.`,
 		Example: `  lockctl forget n7 --dry-run
-  lockctl forget n7`,
-		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if req.Host = transport.ToUTF8(strings.TrimSpace(args[0])); req.Host == "" {
-				return errors.New("the name of the host is empty")
+  lockctl forget n7
+  lockctl forget --silent-for 1d`,
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if cmd.Flags().Changed("silent-for") {
+				req.SilentFor, err = readSilentFor(silentFor, len(args) > 0 || req.Boot != "")
+			} else {
+				req.Host, err = hostToForget(args)
+			}
+			if err != nil {
+				return err
 			}
 			p.findAdminSocket(cmd, sameCluster)
 			t, err := show(cmd, p, p.forget(req), func(t api.Locks) { p.printForgotten(t, req) })
-			if err == nil && len(t.Holds)+len(t.Waiters)+t.Boots == 0 {
+			if err == nil && req.Host != "" && forgetsNothing(t) {
 				err = fmt.Errorf("%w: %s has no holds and no waiters: see lockctl hosts", errRefused, strings.TrimSpace(plain(req.Host+" "+req.Boot)))
 			}
 			return err
 		},
 	}
+	c.Flags().StringVar(&silentFor, "silent-for", "", "forget all hosts that have been silent for this `time`, such as 1d")
 	c.Flags().BoolVar(&req.DryRun, "dry-run", false, "only show what would be freed")
 	c.Flags().BoolVar(&req.Now, "now", false, "do not wait until jobs with --failover must have paused")
 	c.Flags().StringVar(&req.Boot, "boot", "", "the `boot` that is over, as lockctl hosts shows it, if several have this name")
 	return c
 }
+
+func hostToForget(args []string) (string, error) {
+	if len(args) == 0 {
+		return "", errors.New("forget takes the name of one host, or --silent-for TIME")
+	}
+	host := transport.ToUTF8(strings.TrimSpace(args[0]))
+	if host == "" {
+		return "", errors.New("the name of the host is empty")
+	}
+	return host, nil
+}
+
+// readSilentFor returns milliseconds. It wants a unit, because 1 for a day would forget hosts after a second.
+func readSilentFor(text string, named bool) (int64, error) {
+	d, err := timespan.Parse(text)
+	switch {
+	case named:
+		return 0, errors.New("--silent-for means all such hosts: leave out the host's name and --boot")
+	case err != nil || d < time.Second || !strings.ContainsFunc(text, unicode.IsLetter):
+		return 0, fmt.Errorf("--silent-for wants a time of at least 1s with a unit, such as 12h or 1d, not %q", text)
+	}
+	return d.Milliseconds(), nil
+}
+
+func forgetsNothing(t api.Locks) bool { return len(t.Holds)+len(t.Waiters)+len(t.Drains)+t.Boots == 0 }
 
 // forget is like admin.Client.Forget, but announces its wait.
 func (p *program) forget(req api.ForgetRequest) question[api.Locks] {
@@ -140,7 +177,7 @@ func (p *program) forget(req api.ForgetRequest) question[api.Locks] {
 			}
 		}
 		if longest > 0 {
-			fmt.Fprintf(p.errs, "lockctl: %s; if %s is certainly down, use --now\n", waitingFor(last), plain(req.Host))
+			fmt.Fprintf(p.errs, "lockctl: %s; if %s is certainly down, use --now\n", waitingFor(last), plain(cmp.Or(req.Host, last.Host)))
 		}
 		err = c.AwaitForgotten(ctx, t)
 		if err != nil {
@@ -151,7 +188,10 @@ func (p *program) forget(req api.ForgetRequest) question[api.Locks] {
 }
 
 func (p *program) printForgotten(t api.Locks, req api.ForgetRequest) {
-	if len(t.Holds)+len(t.Waiters)+t.Boots == 0 {
+	if forgetsNothing(t) {
+		if req.Host == "" {
+			fmt.Fprintf(p.out, "No host has been silent for %s.\n", duration(req.SilentFor))
+		}
 		return
 	}
 	w := p.columns()
@@ -167,9 +207,17 @@ func (p *program) printForgotten(t api.Locks, req api.ForgetRequest) {
 		fmt.Fprintf(w, "%s\t%s\twaits\t%s\t%s\n", names(v.Locks), plain(v.Owner), process(v.Host, v.PID), duration(v.Waited))
 	}
 	w.Flush()
-	verb := "Forgotten"
+	forgot, undrained := "Forgotten", "No longer drained"
 	if req.DryRun {
-		verb = "Would forget"
+		forgot, undrained = "Would forget", "Would end the drain of"
 	}
-	fmt.Fprintf(p.out, "%s%s: %s (holds: %d, waiters: %d)\n", gap, verb, plain(req.Host), len(t.Holds), len(t.Waiters))
+	switch {
+	case req.Host != "":
+		fmt.Fprintf(p.out, "%s%s: %s (holds: %d, waiters: %d)\n", gap, forgot, plain(req.Host), len(t.Holds), len(t.Waiters))
+	case len(t.Hosts) > 0:
+		fmt.Fprintf(p.out, "%s%s: %s (hosts: %d, holds: %d, waiters: %d)\n", gap, forgot, names(t.Hosts), len(t.Hosts), len(t.Holds), len(t.Waiters))
+	}
+	if len(t.Drains) > 0 {
+		fmt.Fprintf(p.out, "%s: %s\n", undrained, names(t.Drains))
+	}
 }

@@ -5,12 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
+
+// maxSilentFor keeps api.ForgetRequest.SilentFor within a time.Duration.
+const maxSilentFor = 100 * 365 * 24 * time.Hour
 
 // listHosts answers GET /v1/hosts.
 func (p *webPort) listHosts(w http.ResponseWriter, r *http.Request) {
@@ -37,7 +41,11 @@ func (p *webPort) forget(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case !ok:
 		err = errors.New("this node cannot forget hosts")
-	case req.Host == "":
+	case req.SilentFor < 0 || req.SilentFor > maxSilentFor.Milliseconds():
+		err = fmt.Errorf(`"silent_for_ms" must be from 1 to %d`, maxSilentFor.Milliseconds())
+	case req.SilentFor > 0 && req.Host+req.Boot != "":
+		err = errors.New(`"silent_for_ms" means all such hosts: leave out "host" and "boot"`)
+	case req.SilentFor == 0 && req.Host == "":
 		err = errors.New(`"host" is missing: give the name of the host that is down`)
 	}
 	if err != nil {
@@ -49,14 +57,18 @@ func (p *webPort) forget(w http.ResponseWriter, r *http.Request) {
 	ended, err := node.Forget(ctx, req, orderedBy(who))
 	if !req.DryRun {
 		p.log.Info("forget", "host", transport.Excerpt(req.Host), "boot", transport.Excerpt(req.Boot), "who", who.String(), "from", who.From,
-			"holds", len(ended.Holds), "waiters", len(ended.Waiters), "error", forLog(err))
+			"silent_for_ms", req.SilentFor, "drains", len(ended.Drains), "holds", len(ended.Holds), "waiters", len(ended.Waiters), "error", forLog(err))
 	}
 	if err != nil {
 		failAdmin(w, err)
 		return
 	}
-	if !req.DryRun {
-		p.note(who, fsm.Note{Action: "forget", Host: transport.FromUTF8(req.Host)})
+	note := fsm.Note{Action: "forget", Host: transport.FromUTF8(req.Host)}
+	if req.SilentFor > 0 {
+		note.Text = fmt.Sprintf("silent for %v (hosts: %d)", time.Duration(req.SilentFor)*time.Millisecond, len(ended.Hosts))
+	}
+	if !req.DryRun && (req.SilentFor == 0 || len(ended.Hosts)+len(ended.Drains) > 0) { // cron may ask every few minutes
+		p.note(who, note)
 	}
 	answer(w, http.StatusOK, ended)
 }

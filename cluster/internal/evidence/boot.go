@@ -20,6 +20,7 @@ const (
 type boot struct {
 	hosts.Group
 	listed    bool       // it has a node or claims; otherwise only its departure is left
+	sleeps    bool       // see sleep.go
 	departure *departure // nil while its node is connected, and for most boots without a node
 	contact
 }
@@ -52,9 +53,10 @@ type Roster []hosts.Node
 
 func (nodes Roster) apply(s *step) {
 	s.nodes = slices.DeleteFunc(nodes, func(n hosts.Node) bool { return n.Place.Boot == "" || n.Record().Validate() != nil })
-	records, connected := s.describeNodes()
 	var tallies []fsm.Tally
-	s.View(func(m *fsm.Machine) { tallies = m.Origins() })
+	s.View(func(m *fsm.Machine) { tallies = s.awakeTallies(m) })
+	s.lastRoster = s.now
+	records, connected := s.describeNodes()
 	before := s.listed
 	s.listed = nil
 	stays := make(map[*boot]bool, len(before))

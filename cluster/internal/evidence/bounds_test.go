@@ -32,6 +32,45 @@ func TestNothingIsLeftOfAHostWithoutNodeOrClaims(t *testing.T) {
 	}
 }
 
+// sceneWithOverdueHolds has one such hold on each of n hosts, which have long been silent.
+func sceneWithOverdueHolds(t testing.TB, n int) *scene {
+	s := newScene(t)
+	for i := range n {
+		name := fmt.Sprint("vm", i)
+		a := fsm.Acquire{Owner: "ann", Locks: []string{name}, Autounlock: true, Process: fsm.Process{Host: name, Boot: name + "-1", PID: 7}}
+		a.Failover = 10_000
+		s.table.Apply(fsm.Entry{Proposals: []fsm.Proposal{{Command: a}}})
+	}
+	for range 5 {
+		s.table.Apply(fsm.Entry{Now: fsm.Millis(s.now.Sub(s.start).Milliseconds())})
+		s.leader.Step(s.now, Roster{})
+		s.leader.Step(s.now, Listened{})
+		for _, c := range s.leader.Step(s.now, RoundEnds{}).Commands {
+			s.table.Apply(fsm.Entry{Proposals: []fsm.Proposal{{Command: c}}})
+		}
+		s.now = s.now.Add(sleepAfter / 2)
+	}
+	return s
+}
+
+func TestRoundsDoNoWorkForOverdueHolds(t *testing.T) {
+	few, many := sceneWithOverdueHolds(t, 2), sceneWithOverdueHolds(t, 200)
+	if want, got := testing.AllocsPerRun(5, few.round), testing.AllocsPerRun(5, many.round); got > want+20 {
+		t.Errorf("a round makes %v allocations beside 200 overdue holds, and %v beside 2", got, want)
+	}
+	if len(many.table.Hosts()) != 200 {
+		t.Errorf("the table has %d records, want 200", len(many.table.Hosts()))
+	}
+}
+
+// The leader makes one round a second.
+func BenchmarkRoundBeside10000OverdueHolds(b *testing.B) {
+	s := sceneWithOverdueHolds(b, 10_000)
+	for b.Loop() {
+		s.round()
+	}
+}
+
 func TestManyTiedHoldsTakeTurns(t *testing.T) {
 	s := newScene(t)
 	const holds = 2*steadyPerRound + 1

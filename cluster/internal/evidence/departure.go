@@ -38,10 +38,10 @@ func (l *Leader) restore(records fsm.Hosts, now time.Time) {
 	}
 }
 
-// departed returns the boots that have a departure, the newest first.
+// departed returns the boots that have a departure, the newest first. It leaves out the sleepers.
 func (s *step) departed() (list []*boot) {
 	for _, b := range s.boots {
-		if b.departure != nil {
+		if b.departure != nil && !b.sleeps {
 			list = append(list, b)
 		}
 	}
@@ -91,14 +91,15 @@ func (s *step) declareOver(b *boot) {
 
 // withDepartures returns s.records with those of the departures, as far as the table has room.
 func (s *step) withDepartures() fsm.Hosts {
-	all := slices.Clone(s.records[:min(len(s.records), fsm.MaxHosts)])
+	room := max(fsm.MaxHosts-len(s.asleep.origins), 0)
+	all := slices.Clone(s.records[:min(len(s.records), room)])
 	for _, b := range s.departed() {
 		d := b.departure
 		if listed := s.records.Find(d.record.Origin); listed != nil && listed.Node && d.record.Node && !d.over {
 			continue // that record says enough, so the restart of a node writes nothing
 		}
 		r := hosts.DepartureRecord(d.record, d.over, d.at)
-		if len(all) < fsm.MaxHosts && r.Validate() == nil {
+		if len(all) < room && r.Validate() == nil {
 			all = append(all, &r)
 		}
 	}

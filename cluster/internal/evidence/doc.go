@@ -11,7 +11,9 @@
 //	TiesSeen                   ties.go       a program on a host without a node has ended
 //	RoundEnds                  reboot.go,    a later boot of the same computer ends the earlier one,
 //	                           records.go    and the table learns all states
-//	Forget                     forget.go     an operator says that a boot is over
+//	                           sleep.go      rounds leave out silent boots that block nobody
+//	Named, LongSilent, Forget  forget.go,    an operator says that a boot is over, or all that have
+//	                           gone.go       long been silent; their drains end too
 //	PowerCheck, LastLook, ...  poweroff.go   the power switch makes sure that a boot is over
 //
 // A [Witness] is the small part that every node has: it says when the node was out of contact itself.
@@ -32,7 +34,8 @@
 //     later boot of the same computer.
 //   - None of these ends a hold whose node is connected.
 //   - A host that any server hears is neither forgotten nor switched off.
-//   - A silence counts only from the start of the leader's term.
+//   - A silence counts only from the start of the leader's term. Only the time that an operator gives in
+//     LongSilent includes earlier terms.
 //   - The name of a host to switch off comes from its node, never from a client.
 //   - The table lists a boot only while its node is connected, it has claims, or a clone of it is connected.
 //     Then a bounded list remembers the node's departure, and whether the boot is over.

@@ -22,6 +22,7 @@ var ErrTooEarly = errors.New("the host has answered a moment ago")
 type Named struct{ Host, Boot string }
 
 func (e Named) apply(s *step) {
+	s.wakeAll()
 	means := func(b *boot) bool { return e.Boot == "" || e.Boot == b.ShortBoot() }
 	named := slices.DeleteFunc(slices.Clone(s.listed), func(b *boot) bool {
 		return !b.Named(e.Host) || !means(b) || !b.connected && len(b.Tallies) == 0
@@ -47,8 +48,8 @@ func (b *boot) isHost(name string) bool {
 	return b.IsHost(name) || b.departure != nil && (&hosts.Group{Record: b.departure.record}).IsHost(name)
 }
 
-// Forget is an operator's word that a host is down. It follows the answers to the Inquiry of Named. The
-// step sets Commands and Forgotten, or Err: an [api.Refusal], or [ErrTooEarly].
+// Forget is an operator's word that a host is down. It follows the answers to the Inquiry of Named, or of
+// LongSilent if the request has SilentFor. The step sets Commands, Batch and Forgotten, or Err: an [api.Refusal], or [ErrTooEarly].
 type Forget struct {
 	Inquiry *Inquiry
 	Request api.ForgetRequest
@@ -60,18 +61,31 @@ type Forget struct {
 // Forgotten has the claims that a Forget ends.
 type Forgotten struct {
 	fsm.Table
-	Boots int // how many boots are over
+	Boots  int      // how many boots are over
+	Names  []string // of the hosts that the request has not named itself
+	Drains []string // the names of the drains that end
 }
 
-func (e Forget) apply(s *step) {
+// choice is what a Forget means.
+type choice struct {
+	origins []fsm.Origin // their claims end
+	over    []*boot
+	shown   []string // see Forgotten.Names
+
+	names  []string // the drains of these hosts end
+	others []*boot  // the drains of these stay
+}
+
+func (e Forget) choose(s *step) (choice, error) {
+	if d := e.Request.SilentFor; d > 0 {
+		return s.chooseLongSilent(e.Inquiry.subjects, time.Duration(d)*time.Millisecond)
+	}
 	name := transport.FromUTF8(e.Request.Host)
 	down, err := s.chooseDown(e.Inquiry.subjects, name, e.Asked)
 	if err != nil {
-		s.out.Err = err
-		return
+		return choice{}, err
 	}
-	var origins []fsm.Origin
-	var over []*boot
+	c := choice{others: slices.DeleteFunc(slices.Clone(s.listed), func(b *boot) bool { return b.isHost(name) && slices.Contains(down, b) })}
 	// Without a node, a boot is known only by the name that its clients give. That name proves the end of
 	// their processes only if the operator has meant every boot that has it.
 	meansAll := e.Request.Boot == "" && len(down) == len(e.Inquiry.subjects)
@@ -79,17 +93,38 @@ func (e Forget) apply(s *step) {
 		wholeHost, knownByNode := b.isHost(name), b.Record.Node || b.departure != nil
 		for _, o := range b.Origins() {
 			if wholeHost || fsm.MeansHost(name, o.Host) {
-				origins = append(origins, o)
+				c.origins = append(c.origins, o)
 			}
 		}
+		if wholeHost {
+			c.names = append(c.names, b.names()...)
+		}
 		if wholeHost && (knownByNode || meansAll) {
-			over = append(over, b)
+			c.over = append(c.over, b)
 		}
 	}
-	ended := &Forgotten{Boots: len(over)}
+	if len(down) == 0 && meansAll { // only a drain may be left of the host
+		s.View(func(m *fsm.Machine) {
+			if len(m.Pauses().Covering(nil, name)) == 1 {
+				c.names = []string{name}
+			}
+		})
+	}
+	return c, nil
+}
+
+func (e Forget) apply(s *step) {
+	c, err := e.choose(s)
+	if err != nil {
+		s.out.Err = err
+		return
+	}
+	slices.Sort(c.shown)
+	ended := &Forgotten{Boots: len(c.over), Names: slices.Compact(c.shown)}
 	s.View(func(m *fsm.Machine) {
 		ended.Table = fsm.Table{Now: m.Now(), Clock: m.Clock(), Format: m.Format(), Hosts: m.Hosts()}
-		ended.Holds, ended.Waits = m.From(origins)
+		ended.Holds, ended.Waits = m.From(c.origins)
+		ended.Drains = c.endedDrains(m.Pauses())
 	})
 	ended.Holds = slices.DeleteFunc(ended.Holds, func(h *fsm.Hold) bool { return h.Fence > e.Fence })
 	s.out.Forgotten = ended
@@ -101,7 +136,10 @@ func (e Forget) apply(s *step) {
 	case wait && ended.Format < fsm.FormatOutages:
 		s.out.Err = api.Refusal("a job with --failover may still work there, and forget can wait for it only when all nodes are upgraded: end each hold with lockctl break --fence, or add --now if the host is certainly down")
 	default:
-		s.forget(over, fsm.Forget{Origins: origins, Fence: e.Fence, By: e.By, Wait: wait})
+		s.forget(c.over, fsm.Forget{Origins: c.origins, Fence: e.Fence, By: e.By, Wait: wait})
+		for _, name := range ended.Drains {
+			s.out.Batch = append(s.out.Batch, fsm.Unpause{Scope: fsm.ScopeHost, Name: name})
+		}
 	}
 }
 

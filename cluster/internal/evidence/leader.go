@@ -28,11 +28,14 @@ type Leader struct {
 	listed  []*boot      // those that the last Roster has found, by origin
 	nodes   []hosts.Node // of the last Roster
 	records fsm.Hosts    // what the table should list; before fsm.FormatHosts it cannot store them
+
+	asleep     sleepers
+	lastRoster time.Time
 }
 
 // New continues from the records that earlier leaders have left in the table.
 func New(c Config, now time.Time) *Leader {
-	l := &Leader{Config: c, boots: make(map[fsm.Origin]*boot)}
+	l := &Leader{Config: c, boots: make(map[fsm.Origin]*boot), asleep: sleepers{origins: make(map[fsm.Origin]bool)}}
 	c.View(func(m *fsm.Machine) { l.restore(m.Hosts(), now) })
 	return l
 }

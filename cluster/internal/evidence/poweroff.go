@@ -37,17 +37,16 @@ type Suspect struct {
 type PowerCheck struct{}
 
 func (PowerCheck) apply(s *step) {
-	var silent []*boot
+	silent := slices.DeleteFunc(slices.Clone(s.listed), func(b *boot) bool { return b.Record.State != fsm.HostSilent || b.Total().Holds == 0 })
+	if len(silent) == 0 {
+		return
+	}
 	var losses []time.Time // of the nodes whose hosts have holds
 	others := 0            // the remaining nodes
-	for _, b := range s.listed {
-		holds := b.Total().Holds > 0
-		if holds && b.Record.State == fsm.HostSilent {
-			silent = append(silent, b)
-		}
+	for _, b := range s.everyListed() {
 		switch {
 		case !b.Record.Node:
-		case holds && !b.connected:
+		case b.Total().Holds > 0 && !b.connected:
 			losses = append(losses, b.lost())
 		default:
 			others++
@@ -114,7 +113,7 @@ func (s *step) spares(b *boot) string {
 	case r.Cloned:
 		return "it has a clone"
 	}
-	for _, other := range s.listed {
+	for _, other := range s.everyListed() {
 		o := &other.Record
 		if other != b && o.Node && (fsm.MeansHost(r.Host, o.Host) || other.connected && o.BootID() == r.BootID()) {
 			return "another node has the same host name or kernel"
@@ -149,6 +148,7 @@ func (s *step) blocks(b *boot) (blocks bool) {
 type Examine struct{ *Suspect }
 
 func (e Examine) apply(s *step) {
+	s.wakeAll()
 	var boots []*boot
 	if b := s.boots[e.Origin]; b != nil {
 		boots = append(boots, b)

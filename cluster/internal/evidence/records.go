@@ -21,7 +21,10 @@ func (RoundEnds) apply(s *step) {
 	s.records = sorted(records)
 	s.noteDepartures(all)
 	s.endReboots(all)
-	s.store()
+	complete := s.store()
+	if complete {
+		s.lull()
+	}
 }
 
 func byOrigin(a, b *fsm.Host) int { return a.Compare(b.Origin) }
@@ -49,19 +52,20 @@ func (b *boot) addRecords(records map[fsm.Origin]*fsm.Host, all *computers) {
 	}
 }
 
-// store proposes the differences between the leader's records and the table's.
-func (s *step) store() {
+// store proposes the differences between the leader's records and the table's. It reports whether the
+// table has all records already.
+func (s *step) store() (complete bool) {
 	var stored fsm.Hosts
 	var format uint64
 	s.View(func(m *fsm.Machine) { stored, format = m.Hosts(), m.Format() })
 	if format < fsm.FormatHosts {
-		return
+		return false
 	}
 	wanted := s.withDepartures()
 	var drop []fsm.Origin
 	var set []fsm.Host
 	for _, r := range stored {
-		if wanted.Find(r.Origin) == nil {
+		if !s.asleep.origins[r.Origin] && wanted.Find(r.Origin) == nil {
 			drop = append(drop, r.Origin)
 		}
 	}
@@ -70,9 +74,11 @@ func (s *step) store() {
 			set = append(set, *r)
 		}
 	}
+	complete = len(set) == 0
 	for len(drop)+len(set) > 0 {
 		c := fsm.NoteHosts{Drop: drop[:min(len(drop), fsm.MaxNoted)], Set: set[:min(len(set), fsm.MaxNoted)]}
 		s.propose(c)
 		drop, set = drop[len(c.Drop):], set[len(c.Set):]
 	}
+	return complete
 }

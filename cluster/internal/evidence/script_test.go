@@ -26,7 +26,9 @@ import (
 //	speaks HOST VOICE           a holder, a waiter or the node there answers some server; "none" ends that
 //	wait TIME                   with all events of the leader's loops once a second
 //	elect                       a new leader
-//	forget NAME
+//	forget NAME, forget-silent TIME
+//	drain NAME
+//	sleepers                    how many boots sleep
 //	switch                      from now on, the leader may switch hosts off after 20 s
 //
 // The output has the leader's commands with their times, and what they did to holds.
@@ -41,7 +43,7 @@ func TestScripts(t *testing.T) {
 }
 
 type scene struct {
-	t          *testing.T
+	t          testing.TB
 	table      *fsm.Machine
 	leader     *Leader
 	start, now time.Time
@@ -56,7 +58,7 @@ type scene struct {
 	hasSwitch bool
 }
 
-func newScene(t *testing.T) *scene {
+func newScene(t testing.TB) *scene {
 	s := &scene{
 		t: t, table: fsm.New(), start: time.Unix(1e9, 0), now: time.Unix(1e9, 0),
 		nodes: map[string]hosts.Node{}, numbers: map[string]fsm.Incarnation{}, links: map[fsm.Incarnation]Link{}, voices: map[string]hosts.Voice{},
@@ -146,23 +148,34 @@ func (s *scene) play(script string) {
 		case "speaks":
 			s.voices[o.Boot] = hosts.Voice(strings.TrimPrefix(words[2], "none"))
 		case "wait":
-			d, err := time.ParseDuration(words[1])
-			if err != nil {
-				s.t.Fatal(err)
-			}
-			for range d / time.Second {
+			for range s.duration(words[1]) / time.Second {
 				s.second()
 			}
 		case "elect":
 			s.elect()
 		case "forget":
-			s.forget(words[1])
+			s.forget(Named{Host: words[1]}, api.ForgetRequest{Host: words[1]})
+		case "forget-silent":
+			d := s.duration(words[1])
+			s.forget(LongSilent(d), api.ForgetRequest{SilentFor: d.Milliseconds()})
+		case "drain":
+			s.apply(fsm.Ask{}, fsm.Pause{Scope: fsm.ScopeHost, Name: words[1]})
+		case "sleepers":
+			s.say("asleep: %d", len(s.leader.asleep.list))
 		case "switch":
 			s.hasSwitch = true
 		default:
 			s.t.Fatalf("unknown line %q", line)
 		}
 	}
+}
+
+func (s *scene) duration(text string) time.Duration {
+	d, err := time.ParseDuration(text)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return d
 }
 
 func (s *scene) connect(o fsm.Origin) {
@@ -240,8 +253,8 @@ func (s *scene) inquire(begin Event) *Inquiry {
 }
 
 // forget is a request that the operator has made five seconds ago.
-func (s *scene) forget(name string) {
-	e := Forget{Inquiry: s.inquire(Named{Host: name}), Request: api.ForgetRequest{Host: name}, By: "op", Asked: s.now.Add(-5 * time.Second), Fence: s.table.Counts().Fence}
+func (s *scene) forget(begin Event, req api.ForgetRequest) {
+	e := Forget{Inquiry: s.inquire(begin), Request: req, By: "op", Asked: s.now.Add(-5 * time.Second), Fence: s.table.Counts().Fence}
 	err := s.step(e).Err
 	if err != nil {
 		s.say("refused: %v", err)

@@ -9,6 +9,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
+const forgetAll = "lockctl forget --silent-for 1d clears all hosts that have been gone for a day"
+
 // checkHosts reports the holds that may have outlived their jobs.
 func (f *Facts) checkHosts(p *findings) {
 	var blocking, overdue, unwatched []string
@@ -33,10 +35,10 @@ func (f *Facts) checkHosts(p *findings) {
 		}
 	}
 	if len(blocking) > maxListed {
-		p.add(api.Warning, "silent-host", "check the network; see lockctl hosts", "more hosts with holds are silent: %s", listed(blocking[maxListed:]))
+		p.add(api.Warning, "silent-host", "check the network; see lockctl hosts; "+forgetAll, "more hosts with holds are silent: %s", listed(blocking[maxListed:]))
 	}
 	if len(overdue) > 0 {
-		p.add(api.Notice, "silent-host", "see lockctl hosts; the next jobs can take these locks", "silent hosts have only overdue holds: %s", listed(overdue))
+		p.add(api.Notice, "silent-host", "the next jobs can take these locks; "+forgetAll, "silent hosts have only overdue holds: %s", listed(overdue))
 	}
 	f.Table.Vouched.check(p)
 	if holds > 0 {

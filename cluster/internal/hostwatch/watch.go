@@ -174,7 +174,11 @@ func (w *Watch) forget(ctx context.Context, e evidence.Forget) (ended evidence.F
 		return ended, err
 	}
 	e.Fence = w.lastFence()
-	e.Inquiry, err = w.lookAgain(ctx, evidence.Named{Host: transport.FromUTF8(e.Request.Host), Boot: e.Request.Boot})
+	var begin evidence.Event = evidence.Named{Host: transport.FromUTF8(e.Request.Host), Boot: e.Request.Boot}
+	if e.Request.SilentFor > 0 {
+		begin = evidence.LongSilent(time.Duration(e.Request.SilentFor) * time.Millisecond)
+	}
+	e.Inquiry, err = w.lookAgain(ctx, begin)
 	if err != nil {
 		return ended, err
 	}

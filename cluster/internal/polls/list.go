@@ -189,10 +189,7 @@ func (p *Polls) dropIfUnused(t *polled) {
 		return
 	}
 	delete(p.all, t.process)
-	last := p.ring[len(p.ring)-1]
-	p.ring[t.ringIndex], last.ringIndex = last, t.ringIndex
-	p.ring[len(p.ring)-1] = nil
-	p.ring = p.ring[:len(p.ring)-1]
+	p.leaveRing(t)
 	pid := t.process.PID
 	p.pids[pid] = slices.DeleteFunc(p.pids[pid], func(u *polled) bool { return u == t })
 	if len(p.pids[pid]) == 0 {

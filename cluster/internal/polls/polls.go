@@ -52,6 +52,9 @@ type Config struct {
 	Lost    func() int             // how many connections of other nodes have ended so far
 	Hosts   func() []string        // the names of the hosts on which a node of this cluster runs
 
+	// Overdue returns the holds that the table would give to the next request. It may be nil.
+	Overdue func() map[fsm.Fence]bool
+
 	// Report asks the cluster to end the holds and waiters of a dead process.
 	Report func(context.Context, fsm.ProcessGone) error
 }
@@ -74,6 +77,7 @@ type Polls struct {
 	nodeHosts *nodeHosts
 	remote    Remote // nil until there is something to ask
 	failed    bool   // Open has failed; this is logged only once
+	sifted    time.Time
 
 	mu          sync.Mutex
 	filled      bool        // fill has added the result of the latest scan
@@ -82,7 +86,7 @@ type Polls struct {
 	scanned     time.Time
 	lost        int // the result of Lost at the last scan
 	all         map[fsm.Process]*polled
-	ring        []*polled // the processes in all, in the order in which the leader asks about them
+	ring        []*polled // the processes in all that do not rest, in the order in which the leader asks about them
 	turn        int       // index in ring of the next process to ask about
 	pids        map[int32][]*polled
 	fences      map[fsm.Fence]*polled
@@ -96,7 +100,7 @@ type Polls struct {
 type polled struct {
 	process   fsm.Process
 	host      *remoteHost
-	ringIndex int                     // index in Polls.ring
+	ringIndex int                     // index in Polls.ring, or resting
 	fences    map[fsm.Fence]time.Time // when the leader learned of each hold
 	tickets   map[fsm.Ticket]time.Time
 	asks      int                      // number of questions so far; selects the next address to ask
@@ -125,6 +129,7 @@ func (p *Polls) Run(ctx context.Context) {
 	rest := time.Duration(0)
 	for ctx.Err() == nil {
 		p.scan()
+		p.sift()
 		slot, end := context.WithTimeout(ctx, max(p.gap(), rest))
 		rest = 0
 		if !p.ask(ctx, lookups.Go) {
