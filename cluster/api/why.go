@@ -12,6 +12,7 @@ type Why struct {
 
 	Used  uint32 `json:"used,omitempty"`  // the slots that are held
 	Slots uint32 `json:"slots,omitempty"` // their count: see Pool
+	Kept  []Kept `json:"kept,omitempty"`  // why the lock is free, or has idle slots, although requests wait
 
 	// Usual is the median duration of Runs. If any of the runs succeeded, only the successful ones
 	// count.
@@ -50,4 +51,14 @@ type Run struct {
 	Cause  string `json:"cause"`            // why the hold ended, as in Event
 	By     string `json:"by,omitempty"`     // the user who ended it, if not its owner
 	Once   bool   `json:"once,omitempty"`   // the run counts for lockersh --once
+}
+
+// Kept names a waiter for which idle slots, or a free lock, are kept. At most one of Needs, Count and Also is set.
+type Kept struct {
+	Owner string   `json:"owner"`
+	Place int      `json:"place"`
+	Slots uint32   `json:"slots"`           // how many are kept for it
+	Needs uint32   `json:"needs,omitempty"` // it waits until so many slots are free
+	Count uint32   `json:"count,omitempty"` // its own count leaves no room beside the holders
+	Also  []string `json:"also,omitempty"`  // its other locks; absent if lock rules hide one
 }

@@ -54,6 +54,9 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 	} else if why.Holds > len(why.Holders) {
 		say("%s has %d holders in all", lock, why.Holds)
 	}
+	for _, k := range why.Kept {
+		say("%s", kept(k, why.Slots > 0))
+	}
 	if d := why.Deadlock; d != nil {
 		say("deadlock: %s; this lasts until one of these jobs ends or gives up", transport.Printable(d.Text))
 	}

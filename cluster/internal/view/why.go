@@ -64,7 +64,7 @@ func LockOf(m *fsm.Machine, now fsm.Millis, name, asker string) *Lock {
 func (l *Lock) Why(now time.Time, commands func([]fsm.Process) []string) api.Why {
 	name, list := transport.ToUTF8(l.name), Select(l.table, l.name, "")
 	why := api.Why{Lock: name, Holds: l.holds, Queue: l.queue, Holders: []api.Holder{}, Waiters: []api.Waiter{}, Runs: []api.Run{}, Usual: usual(l.runs)}
-	why.Used, why.Slots = l.used, l.slots
+	why.Used, why.Slots, why.Kept = l.used, l.slots, l.kept()
 	var processes []fsm.Process
 	for _, h := range l.table.Holds {
 		processes = append(processes, h.Process)
@@ -137,10 +137,16 @@ func HideArguments(why api.Why) {
 	}
 }
 
-// HideDeadlock removes the names from a deadlock, unless the caller may learn of all its locks.
+// HideDeadlock removes the names from a deadlock, and the other locks of a waiter in Why.Kept, unless the
+// caller may learn of them all.
 func HideDeadlock(why api.Why, mayLearn func(locks []string) bool) {
 	if d := why.Deadlock; d != nil && !mayLearn(transport.ListFromUTF8(d.Locks)) {
 		*d = api.Deadlock{Text: "the cycle has locks that the lock rules hide"}
+	}
+	for i, k := range why.Kept {
+		if !mayLearn(transport.ListFromUTF8(k.Also)) {
+			why.Kept[i].Also = nil
+		}
 	}
 }
 
