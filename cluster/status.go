@@ -3,9 +3,11 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/health"
@@ -31,6 +33,9 @@ func (n *Node) Report(ctx context.Context, digest bool) (api.Status, error) {
 	}
 	f := n.facts(s.Servers)
 	f.AtLeader = atLeader
+	own := f.Access[f.ID]
+	own.OldKeys = n.oldKeyHosts()
+	f.Access[f.ID] = own
 	if n.server != nil {
 		n.server.describe(&s, &f)
 		n.server.addLimits(&f)
@@ -42,6 +47,14 @@ func (n *Node) Report(ctx context.Context, digest bool) (api.Status, error) {
 	var err error
 	s.Index, s.Digest, err = n.server.replica.Digest(ctx)
 	return s, err
+}
+
+// oldKeyHosts implements health.Access.OldKeys. It gives addresses, because a status must not wait for a name server.
+func (n *Node) oldKeyHosts() (list []string) {
+	for _, use := range n.access.OldKeyUses() {
+		list = append(list, fmt.Sprintf("%v (%v ago)", use.IP, time.Since(use.At).Round(time.Second)))
+	}
+	return list
 }
 
 // describe adds what only a server knows to a status, and to the input of the health checks.

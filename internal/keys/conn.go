@@ -28,10 +28,21 @@ type Conn struct {
 	creds *Credentials
 	peer  Peer
 	chain []*x509.Certificate
+	lacks string
 }
 
 // Peer returns the identity of the other end.
 func (c *Conn) Peer() Peer { return c.peer }
+
+// LacksKey returns the id of the last key in the file, if the other end of an accepted connection has
+// only an earlier one. Otherwise it returns "".
+func (c *Conn) LacksKey() string { return c.lacks }
+
+// HasFixedName reports whether the other end's name was written into its certificate by [Export] or by a
+// site's authority. The owner of a key chooses its name itself.
+func (c *Conn) HasFixedName() bool {
+	return len(c.chain) > 0 && c.chain[0].Subject.CommonName != "" && (c.peer.Key == "" || len(c.chain[0].ExtKeyUsage) == 1)
+}
 
 // Close closes the socket, and sends no close_notify. Sending that alert can block for 5 s
 // (tls.Conn.Close). The alert would also end the connection for other processes that still have
@@ -98,6 +109,12 @@ func (c *Credentials) Accept(ctx context.Context, raw net.Conn, least Role) (*Co
 	cfg := config(func(chain []*x509.Certificate) error {
 		err := conn.check(l, chain, x509.ExtKeyUsageClientAuth, least)
 		conn.peer = conn.peer.withStatedUser(offered)
+		if conn.peer.Key != "" {
+			newest := l.keys[len(l.keys)-1].ID()
+			if conn.peer.Key != newest && !slices.Contains(offered, keyProtocol+newest) {
+				conn.lacks = newest
+			}
+		}
 		return err
 	})
 	cfg.ClientAuth = tls.RequestClientCert

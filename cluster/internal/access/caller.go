@@ -26,6 +26,10 @@ type Caller struct {
 	From string     // its address, or the path of a UNIX socket
 	IP   netip.Addr // 127.0.0.1 on a UNIX socket
 
+	// Account is the user that the kernel has named, as one word. It is empty for those who may speak for others.
+	Account string
+
+	named   bool   // a token or a certificate fixes User
 	proof   string // where Role or User comes from, for the log
 	tls     bool
 	unix    bool
@@ -89,6 +93,7 @@ func CallerOf(conn net.Conn) Caller {
 		c.tls = true
 		if p := s.Peer(); p.Role != keys.None {
 			c.Role, c.User, c.proof = p.Role.String(), p.Name, "certificate"
+			c.named = s.HasFixedName()
 			if p.Key != "" {
 				c.proof = "key " + p.Key
 			}
@@ -103,7 +108,7 @@ func (a *Control) ClientOf(conn net.Conn) Caller {
 	if c.unix && c.From == a.cfg.Socket {
 		c.Role = keys.Client.String()
 	}
-	return c
+	return c.WithLocalUser(conn)
 }
 
 // onSocket asks the kernel which user has connected.
@@ -113,8 +118,8 @@ func onSocket(conn *net.UnixConn) Caller {
 	if err != nil {
 		return c
 	}
-	uid := strconv.Itoa(int(cred.Uid))
-	c.User, c.proof = cmp.Or(account.NameOf(cred.Uid), "uid"+uid), "uid "+uid
+	c = c.withUID(cred.Uid)
+	c.User, c.proof = userOfUID(cred.Uid), "uid "+strconv.Itoa(int(cred.Uid))
 	if cred.Uid == 0 || int(cred.Uid) == os.Getuid() {
 		c.Role = keys.Admin
 	}
@@ -136,6 +141,7 @@ func (a *Control) WithToken(ctx context.Context, c Caller, text, what string) (C
 		return c, a.Refuse(c, BadToken, what, "%v", err)
 	}
 	bearer := c
+	bearer.named = true
 	bearer.Role, bearer.User, bearer.proof = t.Role, t.Name, t.String()
 	switch revoked, err := a.cluster.Token(ctx, TokenQuery{ID: uint64(t.ID)}); {
 	case err != nil:

@@ -84,6 +84,7 @@ type Control struct {
 	creds   *keys.Credentials // nil if the node has none
 	rules   atomic.Pointer[rules]
 	refused refusals
+	oldKeys oldKeys
 	lookup  func(ctx context.Context, network, host string) ([]netip.Addr, error)
 
 	setting sync.Mutex                // held while the rules are replaced

@@ -181,6 +181,9 @@ func (c *eitherConn) handshake(first []byte) error {
 	// client sent more data before it got the server's first reply.
 	below.in = c.Conn
 	c.tls.Store(s)
+	if newest := s.LacksKey(); newest != "" && s.Peer().Role == keys.Client {
+		c.port.control.oldKeys.note(newest, At(c.RemoteAddr().String()).IP)
+	}
 	return nil
 }
 

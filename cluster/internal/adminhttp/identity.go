@@ -50,11 +50,15 @@ func withConn(ctx context.Context, conn net.Conn) context.Context {
 // connected returns what the connection proves about the sender of a request.
 func connected(r *http.Request) access.Caller {
 	c := access.At(r.RemoteAddr)
-	if conn, ok := r.Context().Value(connKey{}).(net.Conn); ok {
+	conn, known := r.Context().Value(connKey{}).(net.Conn)
+	if known {
 		c = access.CallerOf(conn)
 	}
-	if proxied(r) {
+	switch {
+	case proxied(r):
 		return c.BehindProxy()
+	case known:
+		return c.WithLocalUser(conn)
 	}
 	return c
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 
 	"github.com/lockerd/lockerd/cluster/internal/access"
@@ -28,8 +27,7 @@ func (p *webPort) jobs(ctx context.Context, h historyRead) (any, error) {
 
 // output answers GET /v1/output.
 func (p *webPort) output(ctx context.Context, h historyRead) (any, error) {
-	who := withLocalUser(h.request, h.who)
-	o, err := h.source.Output(ctx, h.query, h.sees, func(r *history.Record) error { return p.access.MayReadOutput(who, r.Owner) }, h.admin)
+	o, err := h.source.Output(ctx, h.query, h.sees, func(r *history.Record) error { return p.access.MayReadOutput(h.who, r.Owner) }, h.admin)
 	if errors.Is(err, history.ErrNoRun) {
 		err = fmt.Errorf("%w of %s: lockctl jobs lists the names, and lockctl history --failed the fences", err, transport.Excerpt(string(h.query.Lock)))
 	}
@@ -38,18 +36,5 @@ func (p *webPort) output(ctx context.Context, h historyRead) (any, error) {
 
 // identifyViewer is [webPort.identify] for the console.
 func (p *webPort) identifyViewer(r *http.Request) (access.Caller, error) {
-	who, err := p.identify(r)
-	if r.URL.Path == "/console/job" {
-		who = withLocalUser(r, who)
-	}
-	return who, err
-}
-
-// withLocalUser is [access.Caller.WithLocalUser] for the sender of a request.
-func withLocalUser(r *http.Request, who access.Caller) access.Caller {
-	conn, ok := r.Context().Value(connKey{}).(net.Conn)
-	if !ok {
-		return who
-	}
-	return who.WithLocalUser(conn)
+	return p.identify(r)
 }

@@ -16,6 +16,8 @@ import (
 type Access struct {
 	Policy string // digest of its lock rules and --break
 	Due    int64  // Unix time from which its certificate is due for renewal, or 0
+
+	OldKeys []string // only of this node: the hosts whose clients lack the newest key, each with its last use
 }
 
 const renew = "renew it, and run systemctl reload lockerd"
@@ -60,6 +62,9 @@ func (f *Facts) checkAccess(p *findings) {
 	}
 	if len(keySets) > 1 {
 		p.add(api.Notice, "keys", "see lockctl members, and finish the rotation: a client may be refused at some nodes", "the keys differ between nodes: %v", keySets)
+	}
+	if hosts := f.Access[f.ID].OldKeys; len(hosts) > 0 {
+		p.add(api.Notice, "keys", "replace client.key and client.pem there, before you remove the old key", "clients on these hosts still use an old key at %s: %s", f.Name, listed(hosts))
 	}
 	if len(f.UnknownHosts) > 0 {
 		p.add(api.Warning, "rules", "correct the rules or the name server", "%d host names in the lock rules have no address, and match nobody; the log names them", len(f.UnknownHosts))
