@@ -104,6 +104,8 @@
 //	submit.go, route.go                requests of clients, on their way to the leader
 //	internal/pending                   unanswered commands, and the claims of clients
 //	resync.go                          catching up with the table after missed events
+//	marks.go                           how an agent learns whether it has missed any
+//	bulk.go, internal/pace             keeping comparisons and listings from delaying grants
 //	link.go, peer.go, pings.go         the two ends of a connection between nodes, and pings
 //	linkowner.go                       what the node does with the frames that a link receives
 //	internal/peerwire                  their protocol
