@@ -17,7 +17,7 @@ import (
 var pure = []string{
 	"bytes", "cmp", "container/heap", "encoding/binary", "errors", "fmt", "hash/crc32", "hash/fnv",
 	"iter", "maps", "math", "math/bits", "slices", "sort", "strconv", "strings", "unicode/utf8",
-	module + "/internal/ident", module + "/internal/request",
+	module + "/internal/ident", module + "/internal/request", module + "/internal/share",
 }
 
 // The lock table must depend only on the log's entries. Map order, goroutines, channels and
@@ -26,6 +26,7 @@ func TestFSMIsDeterministic(t *testing.T) {
 	checkDeterministic(t, "fsm")
 	checkDeterministic(t, "internal/ident")
 	checkDeterministic(t, "internal/request")
+	checkDeterministic(t, "internal/share")
 }
 
 func checkDeterministic(t *testing.T, dir string) {
@@ -95,6 +96,8 @@ var orderFree = map[string]string{
 	"subtract":     "sums do not depend on the order",
 	"FindOrigins":  "it sorts the result",
 	"sortedCycles": "it sorts the result",
+	"Equal":        "it only compares",
+	"largest":      "it breaks ties by name",
 	"suspects":     "it sorts the result",
 	"checkOrigins": "it only counts",
 	"checkIndexes": "it only adds up numbers",

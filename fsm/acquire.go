@@ -49,9 +49,12 @@ func (m *Machine) acquire(ask Ask, a Acquire) Result {
 		}
 		return m.rejoin(ask, a, waits[0])
 	}
+	if reason := m.overShare(&a, returned || len(waits) > 0); reason != "" {
+		return refused(reason)
+	}
 	var asked Moment
 	if a.Once != 0 {
-		if reason := m.schedule(a); reason != "" {
+		if reason := m.schedule(&a); reason != "" {
 			return refused(reason)
 		}
 	}

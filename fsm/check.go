@@ -42,7 +42,7 @@ func (m *Machine) check(indexes bool) error {
 	if err := m.checkIndexes(); err != nil {
 		return err
 	}
-	return cmp.Or(m.checkOrigins(), m.checkNesting())
+	return cmp.Or(m.checkOrigins(), m.checkNesting(), m.checkShares())
 }
 
 func checkPagedList[T any](r *pagedList[T], indexes bool, check func(c *claim, indexes bool) error) error {

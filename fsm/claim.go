@@ -93,6 +93,7 @@ func byAge(a, b *claim) int {
 func (m *Machine) addHold(h *Hold) *claim {
 	c := &claim{hold: h, timer: noTimer}
 	m.holds.add(uint64(h.Fence), h, c)
+	m.countShare(c, 1)
 	m.index(c)
 	m.addSeats(c, h.Locks)
 	m.countPreemptible(c, 1)
@@ -105,6 +106,7 @@ func (m *Machine) addHold(h *Hold) *claim {
 func (m *Machine) addWait(w *Wait) *claim {
 	c := &claim{wait: w, timer: noTimer, aside: w.Request.parent() != 0}
 	m.waits.add(uint64(w.Ticket), w, c)
+	m.countShare(c, 1)
 	m.index(c)
 	m.addSeats(c, w.Request.Locks)
 	m.pressAll(c)
@@ -117,7 +119,11 @@ func (m *Machine) addWait(w *Wait) *claim {
 func (m *Machine) replaceHold(c *claim, h *Hold) {
 	old := c.hold
 	rerated := old.preemptible() != h.preemptible() || old.leaving() != h.leaving()
+	resized := old.size() != h.size()
 	count := func(n int) {
+		if resized {
+			m.countShare(c, n)
+		}
 		if rerated {
 			m.countPreemptible(c, n)
 		}
@@ -150,6 +156,7 @@ func (m *Machine) replaceHold(c *claim, h *Hold) {
 func (m *Machine) replaceWait(c *claim, w *Wait) {
 	old := c.wait
 	count := func(n int) {
+		m.countShare(c, n)
 		if !slices.Equal(old.Request.Inside, w.Request.Inside) {
 			m.countNesting(m.nesting, c, n)
 		}
@@ -172,6 +179,7 @@ func (m *Machine) replaceWait(c *claim, w *Wait) {
 // remove takes a claim out of the table, and calls markDirty for its locks, since their waiters may
 // be granted now. The caller must call grantWaiters.
 func (m *Machine) remove(c *claim) {
+	m.countShare(c, -1)
 	m.countNesting(m.nesting, c, -1)
 	m.countGuest(c, -1)
 	m.unindex(c)

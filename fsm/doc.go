@@ -153,10 +153,20 @@
 // time, which the leader writes into each entry. The larger of the two ages counts.
 //
 // The table forgets a lock's runs with Once only when their window has passed. It remembers them
-// for at most 16,384 locks, and refuses Once for any further lock. From format 6 on, up to 8,192 of these
+// for a bounded number of locks (see Shares), and refuses Once for any further lock. From format 6 on, up to 8,192 of these
 // schedules are established before any is forgotten: first those with the most runs, and then the oldest.
 // A schedule with a single run qualifies only while fewer than 2,048 are established. An established
 // schedule is remembered until 100 days after its last window.
+//
+// # Shares
+//
+// After a [SetMemory], the holds, the waiters and the schedules each have a bound, and each user has a share of it:
+// see package internal/share. Holds and waiters count by an estimate of their bytes, and a schedule counts for the
+// user who has created it. Only an Acquire that would add a claim or a schedule is refused. So a holder can always
+// renew, repeat and release, a waiter can always rejoin, and a grant or a Resume never fails for lack of room.
+// Guests, nested requests and waiters that have lost their place may use a reserve beyond the share.
+//
+// Without a SetMemory, only the schedules have a bound: 16,384.
 //
 // # Deadlocks
 //
@@ -460,7 +470,7 @@
 // list with one pointer for each stored count, and a request with Newest a similar one.
 //
 // The table remembers the runs of 2,048 ordinary locks. When there are more such locks, the table
-// sorts them by their latest run, and forgets the oldest quarter. It also remembers 16,384 locks that
-// were requested with Once. At that limit, a request with Once for a new lock scans all remembered
-// locks.
+// sorts them by their latest run, and forgets the oldest quarter. If a request with Once for a new
+// lock finds no room, the table scans all remembered locks; after a SetMemory, at most once a second.
+// A DropSchedules scans them too.
 package fsm

@@ -33,6 +33,7 @@ import (
 // A waiter that was passed over gives respite to a forfeit hold too.
 // And it adds [Yield], Wait.Displaces and [Vacate].
 // And it adds [Output].
+// And it adds [SetMemory], with the shares of users, and [DropSchedules].
 const LatestFormat = 8
 
 // formatLateTags is the first format with the tags from firstLateTag on.

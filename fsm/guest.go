@@ -67,7 +67,11 @@ func (m *Machine) admitGuest(ask Ask, a Acquire, returned bool) Result {
 		return m.rejoinPart(ask, a, waits[0], returned)
 	case len(waits) > 0:
 		return refused(fmt.Sprintf("this owner already waits for %s with another request", brief(a.Locks[0])))
-	case a.divides():
+	}
+	if reason := m.overShare(&a, returned); reason != "" {
+		return refused(reason)
+	}
+	if a.divides() {
 		return m.acquirePart(ask, a, returned)
 	}
 	return m.grant(ask, a.inModeOf(parent), a.Locks, nil, parent).granted(m.blocker(a.Locks), nil)

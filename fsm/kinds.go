@@ -55,6 +55,8 @@ const (
 	kindNoteOutside          byte = 128
 	kindVacate               byte = 136
 	kindOutput               byte = 144
+	kindSetMemory            byte = 148
+	kindDropSchedules        byte = 149
 )
 
 // commands is the table of commands. It never changes. A row has these columns:
@@ -115,6 +117,8 @@ var commands = [256]spec{
 	kindNoteOutside:          describe(formatOutside, (*NoteOutside).fields, NoteOutside.validate, anyAsk((*Machine).noteOutside)),
 	kindVacate:               describe(formatYield, (*Vacate).fields, Vacate.validate, anyAsk((*Machine).vacate)),
 	kindOutput:               describe(formatOutput, (*Output).fields, Output.validate, nothing[Output]),
+	kindSetMemory:            describe(FormatShares, (*SetMemory).fields, SetMemory.validate, anyAsk((*Machine).setMemory)),
+	kindDropSchedules:        describe(FormatShares, (*DropSchedules).fields, DropSchedules.validate, anyAsk((*Machine).dropSchedules)),
 }
 
 // spec is a row of the table of commands. Its methods take only commands that it describes.

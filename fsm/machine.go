@@ -1,6 +1,10 @@
 package fsm
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/lockerd/lockerd/internal/share"
+)
 
 // Hold is one grant. Its fields never change once a method, an event or a snapshot has shown it: the
 // table then puts a new Hold in its place, so a snapshot only copies pointers.
@@ -112,6 +116,9 @@ type Machine struct {
 	parts        map[partQueue]*partLine // the waiters for parts of holds
 	divisions    map[divisionKey]*division
 	dirtyParents []Fence // grantParts may find work under these holds
+
+	memory        int64        // see SetMemory
+	held, waiting share.Counts // the sizes of the holds and of the waiters
 
 	preemptible int     // the number of such holds
 	pressed     []*lock // displace may find work in these locks

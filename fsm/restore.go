@@ -57,6 +57,7 @@ func restore(b []byte) (*Machine, error) {
 	r.runs = m.format >= FormatRuns
 	r.revoked(m)
 	r.pauses(m)
+	r.memory(m)
 	r.histories(m)
 	r.records(m)
 	if m.format >= FormatPools {

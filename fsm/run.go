@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+
+	"github.com/lockerd/lockerd/internal/share"
 )
 
 const (
@@ -12,10 +14,10 @@ const (
 
 	// The table remembers runs for at most this many locks.
 	maxHistories = 2048   // locks that were never requested with Once
-	maxSchedules = 16_384 // locks that were requested with Once
+	maxSchedules = 16_384 // locks that were requested with Once, until a SetMemory
 
 	// An established schedule is remembered until keepEstablished after its window. Names that have run
-	// only once get few of these places, because most of them never run again.
+	// only once get few of these places, because most of them never run again. A smaller table has fewer of both.
 	maxEstablished  = maxSchedules / 2
 	maxUnproven     = maxSchedules / 8
 	keepEstablished = Millis(100 * 24 * 3_600_000)
@@ -135,6 +137,7 @@ type history struct {
 	name   string
 	runs   []*Run // sorted by the time when they ended
 	window Millis // the longest Once that a request for this lock has had
+	user   string // the schedule counts for this user's share; empty without a SetMemory
 
 	// last is the latest run with Once, and good is the latest run with Once that succeeded. They
 	// have fields of their own, because later runs may push them out of the list, which keeps MaxRuns.
@@ -147,7 +150,8 @@ type history struct {
 // histories are the histories of all locks.
 type histories struct {
 	byName    map[string]*history
-	schedules int
+	users     share.Counts // of the schedules
+	nextSweep Millis       // see sweepEvery
 }
 
 // Runs returns the last runs of a lock that have ended, the latest one last. The caller must not
@@ -164,7 +168,7 @@ func (hs *histories) get(name string) history {
 
 func (hs *histories) put(h history) {
 	if h.window != 0 && hs.get(h.name).window == 0 {
-		hs.schedules++
+		hs.users.Add(h.user, 1)
 	}
 	hs.byName[h.name] = &h
 }
@@ -181,7 +185,7 @@ func (hs *histories) unsorted() []*history {
 // trim forgets the histories whose last runs are oldest, if there are too many. It forgets a
 // quarter at a time, so that it rarely has to sort. It keeps all schedules.
 func (hs *histories) trim() {
-	if len(hs.byName)-hs.schedules <= maxHistories {
+	if len(hs.byName)-hs.schedules() <= maxHistories {
 		return
 	}
 	list := slices.DeleteFunc(hs.unsorted(), func(h *history) bool { return h.window != 0 })
@@ -219,7 +223,8 @@ func (m *Machine) establish(all []*history) {
 			taken++
 		}
 	}
-	fits := func(h *history) bool { return taken < maxUnproven || len(h.runs) > 1 && taken < maxEstablished }
+	unproven, proven := min(maxUnproven, m.scheduleBound()/8), min(maxEstablished, m.scheduleBound()/2)
+	fits := func(h *history) bool { return taken < unproven || len(h.runs) > 1 && taken < proven }
 	var candidates []int
 	for i, h := range all {
 		if !h.established && len(h.runs) > 0 && fits(h) && !h.closedFor(keepEstablished, now) {
@@ -239,35 +244,6 @@ func (m *Machine) establish(all []*history) {
 		m.histories.put(h)
 		taken++
 	}
-}
-
-// schedule makes sure that the table can remember the run of a request with Once. If there are too
-// many schedules, it forgets all that mayForget allows. If that makes no room, it returns the reason to
-// refuse the request.
-func (m *Machine) schedule(a Acquire) (refusal string) {
-	hs := &m.histories
-	h := hs.get(a.Locks[0])
-	if h.window == 0 && hs.schedules >= maxSchedules {
-		all := hs.unsorted()
-		m.establish(all)
-		for _, old := range all {
-			if old.window != 0 && m.mayForget(old, m.ago(0)) {
-				delete(hs.byName, old.name)
-				hs.schedules--
-			}
-		}
-		if hs.schedules >= maxSchedules && m.format >= FormatQueues {
-			return fmt.Sprintf("the cluster remembers %d other locks that run once, and has no room for a new name: use fewer names or shorter windows", maxSchedules)
-		}
-		if hs.schedules >= maxSchedules {
-			return fmt.Sprintf("%d other locks have run once within their windows, and the cluster cannot remember more: use fewer names or shorter windows", maxSchedules)
-		}
-	}
-	if a.Once > h.window {
-		h.window = a.Once
-		hs.put(h)
-	}
-	return ""
 }
 
 // ranFor reports whether a request with Once must be skipped because of a run. If so, it also
@@ -387,7 +363,7 @@ func (m *Machine) checkHistories() error {
 			}
 		}
 	}
-	if schedules != hs.schedules || schedules > maxSchedules || len(hs.byName)-schedules > maxHistories {
+	if schedules != hs.schedules() || schedules > share.MaxSchedules || m.memory == 0 && schedules > maxSchedules || len(hs.byName)-schedules > maxHistories {
 		return fmt.Errorf("I21: there are %d histories, and %d of them are schedules", len(hs.byName), schedules)
 	}
 	return nil

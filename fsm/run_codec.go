@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"encoding/binary"
 	"slices"
+
+	"github.com/lockerd/lockerd/internal/share"
 )
 
 // Lower bounds for the size of an encoded run and history, in bytes.
@@ -70,6 +72,9 @@ func (s *Snapshot) sortedHistories() []*history {
 
 func (s *Snapshot) appendHistory(b []byte, h *history) []byte {
 	b = binary.AppendUvarint(appendString(b, h.name), uint64(h.window))
+	if s.memory != 0 && h.window != 0 {
+		b = appendString(b, h.user)
+	}
 	for _, run := range [...]*Run{h.last, h.good} {
 		if b = appendBool(b, run != nil); run != nil {
 			b = s.appendRun(b, run)
@@ -93,8 +98,11 @@ func (r *reader) histories(m *Machine) {
 		return
 	}
 	last := ""
-	for range r.count(maxHistories+maxSchedules, leastHistory, "histories") {
+	for range r.count(maxHistories+share.MaxSchedules, leastHistory, "histories") {
 		h := history{name: r.string(MaxName, "lock name"), window: r.millis()}
+		if m.memory != 0 && h.window != 0 {
+			h.user = r.text(MaxOwner, "user name")
+		}
 		for _, run := range [...]**Run{&h.last, &h.good} {
 			if r.bool() {
 				*run = r.run(m.format)

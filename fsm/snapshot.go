@@ -45,6 +45,8 @@ type Snapshot struct {
 	pools       Pools
 	arrivals    arrivals
 	histories   []*history // in no order
+	memory      int64
+	nextSweep   Millis
 	floor       uint64
 	settled     Millis
 	clock       Clock
@@ -83,6 +85,8 @@ func (m *Machine) Snapshot() *Snapshot {
 		pools:       m.pools,
 		arrivals:    m.arrivals,
 		histories:   m.histories.unsorted(),
+		memory:      m.memory,
+		nextSweep:   m.histories.nextSweep,
 		floor:       m.floor,
 		settled:     m.settled,
 		clock:       m.clock,
@@ -147,6 +151,7 @@ func (s *Snapshot) away() (away []Incarnation) {
 //	    format 4 on
 //	uvarint time when settling ends, or 0; only from format 4 on
 //	uvarint count, pauses by scope and name; only from format 4 on
+//	uvarints: the number of SetMemory, the time of the next sweep of schedules; only from format 8 on
 //	uvarint count, histories by name; only from format 5 on
 //	uvarint count, records of hosts by origin; only from format 6 on
 //	uvarint count, stored counts by lock; uvarint count, newest requests by lock; both from format 6 on
@@ -178,7 +183,7 @@ func (s *Snapshot) Encode(write func([]byte) error) error {
 	if s.format >= FormatTokens {
 		writeList(w, s.revoked, binary.AppendUvarint)
 	}
-	w.b = s.appendPauses(w.b)
+	w.b = s.appendMemory(s.appendPauses(w.b))
 	if s.format >= FormatRuns {
 		writeList(w, s.sortedHistories(), s.appendHistory)
 	}

@@ -7,27 +7,19 @@ type Usage struct {
 	Remedy    string
 }
 
-// Usage lists every part of the table that refuses commands when it is full. The parameter now is the
-// replicated time, which passes also while no entry is applied.
+// Usage lists every part of the table that refuses commands when it is full, except those of
+// [Machine.Fills]. The parameter now is the replicated time, which passes also while no entry is applied.
 func (m *Machine) Usage(now Millis) []Usage {
-	at := m.ago(0)
-	if idle := max(now, m.now) - m.now; at.Unix != 0 {
-		at = Moment{at.Table + idle, at.Unix + idle}
-	} else {
-		at.Table += idle
-	}
-	schedules, parts := 0, 0
-	for _, h := range m.histories.unsorted() {
-		if h.window != 0 && !m.mayForget(h, at) {
-			schedules++
-		}
-	}
+	parts := 0
 	for _, o := range m.orders.open {
 		parts += len(o.Parts)
 	}
 	prefixes, _ := m.pauses.find(ScopeLock, "")
-	return []Usage{
-		{"remembered names of --once", schedules, maxSchedules, "use fewer lock names or shorter windows"},
+	var list []Usage
+	if m.memory == 0 {
+		list = []Usage{{"remembered names of --once", len(m.neededSchedules(now)), maxSchedules, "use fewer lock names or shorter windows"}}
+	}
+	return append(list, []Usage{
 		{"registered nodes", len(m.sessions), maxSessions, "look for nodes that restart all the time"},
 		{"open orders", len(m.orders.open), MaxOpenOrders, "see lockctl orders, and end some"},
 		{"nodes in open orders", parts, maxOpenParts, "see lockctl orders, and end some"},
@@ -35,5 +27,5 @@ func (m *Machine) Usage(now Millis) []Usage {
 		{"paused prefixes", prefixes, maxPrefixes, "see lockctl pauses, and resume some"},
 		{"stored counts of slots", len(m.pools), maxPools, "see lockctl slots, and clear some"},
 		{"revoked tokens", len(m.revoked), maxRevoked, "rotate the key to end further tokens"},
-	}
+	}...)
 }

@@ -96,7 +96,7 @@ var works = []work{
 	{"Pause a lock", "crowd", flat, pauseOf(fsm.ScopeLock, "licence")},
 	{"SetSlots", "crowd", flat, func(c *crowd) { c.do(fsm.SetSlots{Lock: "licence", Count: 3}) }},
 	{"FindDeadlocks", "crowd", flat, func(c *crowd) { c.DeadlocksChanged(); c.do(fsm.FindDeadlocks{}) }},
-	{"Tick Vouch Reprieve Note NoteHosts RevokeToken RemoveServer", "crowd", flat, func(c *crowd) {
+	{"Tick Vouch Reprieve Note NoteHosts RevokeToken SetMemory DropSchedules RemoveServer", "crowd", flat, func(c *crowd) {
 		for _, cmd := range []fsm.Command{
 			fsm.Tick{},
 			fsm.Vouch{Fences: []fsm.Fence{c.board}},
@@ -104,6 +104,8 @@ var works = []work{
 			fsm.Note{Action: "test"},
 			fsm.NoteHosts{Set: []fsm.Host{{Origin: mine.Origin()}}},
 			fsm.RevokeToken{ID: 1},
+			fsm.SetMemory{Bytes: 1 << 40},
+			fsm.DropSchedules{User: "nobody"},
 			fsm.RemoveServer{ID: "1"},
 		} {
 			c.do(cmd)
@@ -127,6 +129,7 @@ var works = []work{
 		c.Origins()
 		c.Unrenewed()
 		c.Usage(0)
+		c.Fills(0)
 		c.Schedules()
 		c.Snapshot()
 	}},

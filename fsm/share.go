@@ -1,0 +1,203 @@
+package fsm
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/lockerd/lockerd/internal/share"
+)
+
+// FormatShares is the first format with [SetMemory] and [DropSchedules].
+const FormatShares = 8
+
+// MaxMemory is the largest value of SetMemory.Bytes.
+const MaxMemory = 1 << 50
+
+// SetMemory says how much memory the smallest server may use. The bounds of the table follow from this number,
+// so they are the same on all replicas: see Shares in the package comment. A lower number ends no claim.
+type SetMemory struct{ Bytes uint64 }
+
+func (SetMemory) kind() byte { return kindSetMemory }
+
+func (c *SetMemory) fields(f *fields) {
+	numberField(f, &c.Bytes)
+}
+
+func (c SetMemory) validate() error {
+	if c.Bytes == 0 || c.Bytes > MaxMemory {
+		return errors.New("the memory of the servers is 0, or too large")
+	}
+	return nil
+}
+
+func (m *Machine) setMemory(c SetMemory) Result {
+	if m.memory == 0 {
+		m.histories.assignUsers()
+	}
+	m.memory = int64(c.Bytes)
+	return Result{}
+}
+
+// Memory returns the number of the latest [SetMemory], or 0.
+func (m *Machine) Memory() int64 { return m.memory }
+
+// These estimates of the memory that a claim takes beside its texts and slot numbers are in bytes. They decide
+// which requests are refused, so a change needs a new format.
+const (
+	holdSize     = 700
+	waitSize     = 900
+	heldNameSize = 150
+	waitNameSize = 400 // a lock with a waiter has a crowd of its own
+	outerSize    = 100
+)
+
+func namesSize(names []string, each int) (n int) {
+	for _, name := range names {
+		n += each + len(name)
+	}
+	return n
+}
+
+func (h *Hold) size() int64 {
+	n := holdSize + len(h.Owner) + len(h.Command) + namesSize(h.Locks, heldNameSize)
+	if h.Detail != nil {
+		n += len(h.Detail.Reason) + 4*len(h.Detail.Numbers)
+	}
+	return int64(n)
+}
+
+// size is the size of the request's waiter. It includes the slots, so the hold that follows is no larger.
+func (a *Acquire) size() int64 {
+	n := int64(waitSize + len(a.Owner) + len(a.Command) + namesSize(a.Locks, waitNameSize) + outerSize*len(a.Inside))
+	if a.Terms != nil {
+		n += int64(len(a.Terms.Reason)) + 4*int64(min(a.Terms.Take, MaxTake))
+	}
+	for _, v := range a.Amounts {
+		n += 4 * int64(min(v.Take, MaxTake))
+	}
+	return n
+}
+
+// countShare adds a claim to its user's count if n is 1, and removes it if n is -1.
+func (m *Machine) countShare(c *claim, n int) {
+	if c.hold != nil {
+		m.held.Add(c.hold.UserName(), int64(n)*c.hold.size())
+	} else {
+		m.waiting.Add(c.wait.Request.UserName(), int64(n)*c.wait.Request.size())
+	}
+}
+
+// continues reports whether a request belongs to work that has begun: it comes from a running job, or from
+// a client that has lost its place.
+func (a *Acquire) continues() bool {
+	return a.parent() != 0 || len(a.Inside) > 0 || a.Block && a.Turn > 1
+}
+
+// overShare returns the reason to refuse a request that would add a claim, or "". A request that would wait also
+// needs room for its hold, because a grant is never refused.
+func (m *Machine) overShare(a *Acquire, returned bool) string {
+	if m.memory == 0 {
+		return ""
+	}
+	size := a.size()
+	fits := func(counts *share.Counts, table string) bool {
+		switch bound := share.Bound(table, m.memory); {
+		case counts.Roomy(size, bound):
+			return true
+		case returned || a.continues():
+			return counts.FitsReserve(a.UserName(), size, bound)
+		default:
+			return counts.Fits(a.UserName(), size, bound)
+		}
+	}
+	switch {
+	case !fits(&m.held, share.Holds):
+		return m.held.Refusal(share.Holds, a.UserName(), "release some")
+	case a.Block && !fits(&m.waiting, share.Waiters) && m.mayWait(a):
+		return m.waiting.Refusal(share.Waiters, a.UserName(), "queue fewer jobs at a time")
+	}
+	return ""
+}
+
+// mayWait reports false if a request is granted at once.
+func (m *Machine) mayWait(a *Acquire) bool {
+	if a.parent() != 0 {
+		return a.divides()
+	}
+	return m.grantable(&Wait{Ticket: m.ticket + 1, Since: m.now, Missed: m.clock.missed, Request: *a}, ContactForfeit) == nil
+}
+
+// Fills says how full the tables are that users share. It is empty without a [SetMemory]. For now, see [Machine.Usage].
+func (m *Machine) Fills(now Millis) []share.Fill {
+	if m.memory == 0 {
+		return nil
+	}
+	var schedules share.Counts
+	needed := m.neededSchedules(now)
+	for _, h := range needed {
+		schedules.Add(h.user, 1)
+	}
+	ofClaim := func(c *claim) (user, lock string) {
+		if c.hold != nil {
+			return c.hold.UserName(), c.hold.Locks[0]
+		}
+		return c.wait.Request.UserName(), c.wait.Request.Locks[0]
+	}
+	fill := func(counts *share.Counts, table string) share.Fill {
+		return counts.Fill(table, share.Bound(table, m.memory))
+	}
+	return []share.Fill{
+		withPrefix(fill(&m.held, share.Holds), m.holds.claims, ofClaim),
+		withPrefix(fill(&m.waiting, share.Waiters), m.waits.claims, ofClaim),
+		withPrefix(fill(&schedules, share.Schedules), needed, func(h *history) (user, lock string) { return h.user, h.name }),
+	}
+}
+
+// prefixSample is the number of entries from which withPrefix draws its conclusion.
+const prefixSample = 2048
+
+// withPrefix adds the prefix to a warning: of the user's entries, or of all if no single user is the cause.
+func withPrefix[T any](f share.Fill, entries []T, describe func(T) (user, lock string)) share.Fill {
+	if !f.Warns() {
+		return f
+	}
+	var locks []string
+	for some := range slices.Chunk(entries, len(entries)/prefixSample+1) {
+		user, lock := describe(some[0])
+		if user == f.User || !f.ShareIsNearlyFull() {
+			locks = append(locks, lock)
+		}
+	}
+	f.Prefix = share.Prefix(locks)
+	return f
+}
+
+func (m *Machine) checkShares() error {
+	var counted Machine
+	for _, c := range slices.Concat(m.holds.claims, m.waits.claims) {
+		counted.countShare(c, 1)
+	}
+	for _, h := range m.histories.unsorted() {
+		if h.window != 0 {
+			counted.histories.users.Add(h.user, 1)
+		}
+	}
+	if !m.held.Equal(&counted.held) || !m.waiting.Equal(&counted.waiting) || !m.histories.users.Equal(&counted.histories.users) {
+		return fmt.Errorf("I8: the counts of the users are wrong: the holds take %d bytes, and the waiters %d", counted.held.Total(), counted.waiting.Total())
+	}
+	return nil
+}
+
+func (s *Snapshot) appendMemory(b []byte) []byte {
+	if s.format < FormatShares {
+		return b
+	}
+	return appendUvarints(b, uint64(s.memory), uint64(s.nextSweep))
+}
+
+func (r *reader) memory(m *Machine) {
+	if m.format >= FormatShares {
+		m.memory, m.histories.nextSweep = int64(r.upTo(MaxMemory, "memory")), r.millis()
+	}
+}
