@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/account"
 	"github.com/lockerd/lockerd/internal/birth"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
@@ -119,7 +120,7 @@ func (w *processWatch) try(ctx context.Context, l *Locker) error {
 // sendWatches writes the requests, and then pings. It runs beside the reader, because a server stops
 // reading while its answers are not read. After a failure, the reader misses the pongs.
 func sendWatches(ctx context.Context, c *conn, births map[Process]string, age time.Duration) {
-	var requests []byte
+	requests := []byte("user " + account.Word() + "\n") // for the share of watches
 	for p, born := range births {
 		requests = transport.Watched{Host: p.Host, PID: p.PID, Birth: born, Age: age}.Append(requests)
 	}

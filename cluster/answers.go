@@ -77,7 +77,7 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 		peerwire.AskInvite:  inJSON(func(_ context.Context, i peerwire.Invitation) (nothing, error) { return nothing{}, srv.invited(i) }),
 		peerwire.AskHealth:  inJSON(func(context.Context, nothing) (logState, error) { return srv.logState(), nil }),
 
-		peerwire.AskEvents:   inJSON(relay.NewSource(n.Subscribe).Answer),
+		peerwire.AskEvents:   inJSON(relay.NewSource(n.Subscribe, n.streams).Answer),
 		peerwire.AskReport:   inJSON(n.answerReports()),
 		peerwire.AskWatchers: inJSON(func(_ context.Context, p fsm.Process) ([]transport.Watcher, error) { return n.knownWatchers(p), nil }),
 		peerwire.AskHolds:    inJSON(srv.holds),

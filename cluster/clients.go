@@ -15,6 +15,7 @@ import (
 func (n *Node) openClients() {
 	n.clients = clientport.Start(nodeForSessions{n}, n.cfg.Clients, clientport.Config{
 		MaxClients:  n.cfg.MaxClients,
+		Memory:      n.cfg.Memory,
 		Idle:        n.cfg.ClientIdle,
 		HangupGrace: n.cfg.HangupGrace,
 		Ties:        &n.ties,

@@ -15,6 +15,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
+	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/replacing"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
@@ -97,6 +98,10 @@ type Config struct {
 	// clients get an error, and their connections are closed. Default 200,000. The limit on open
 	// files may allow fewer connections.
 	MaxClients int
+
+	// Memory is how many bytes this node may use. The bounds of the tables that users share follow from it. In the
+	// lock table, the smallest value of all servers counts. With 0, the node bounds no holds and no waiters.
+	Memory int64
 
 	// ClientIdle is how long a client connection may go without a complete request while it
 	// has no hold, no anchor and no pending request. After that the node closes the
@@ -223,6 +228,7 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	c.BootstrapExpect = cmp.Or(c.BootstrapExpect, 1)
 	c.MaxClients = cmp.Or(c.MaxClients, 200_000)
+	c.Memory = min(max(c.Memory, 0), fsm.MaxMemory)
 	c.HangupGrace = cmp.Or(c.HangupGrace, 30*time.Second)
 	c.ClientIdle = cmp.Or(c.ClientIdle, 5*time.Minute)
 	c.HeartbeatTimeout = cmp.Or(c.HeartbeatTimeout, time.Second)

@@ -27,6 +27,7 @@ func (lead *leaderTerm) useLatestFormat(ctx context.Context) {
 	lead.writeUnixTime.Store(shared >= fsm.FormatRuns)
 	if _, err := lead.do(ctx, fsm.UseFormat{Format: shared}); err == nil {
 		lead.log.Info("all nodes know a later format, so the cluster uses it from now on", "format", shared)
+		lead.noteMemory(ctx)
 	} // after an error, the next round tries again
 }
 

@@ -66,14 +66,14 @@ func (n *Node) localFacts() health.Local {
 
 // ownReport returns the health report that this node sends to others.
 func (srv *server) ownReport() health.Report {
-	return health.Report{DiskLow: srv.space.IsLow(), DiskHangs: srv.diskHangs(), DiskWrite: srv.diskWrites.Value()}
+	return health.Report{DiskLow: srv.space.IsLow(), DiskHangs: srv.diskHangs(), DiskWrite: srv.diskWrites.Value(), Memory: srv.cfg.Memory}
 }
 
 // facts returns the input of the health checks that every node has. It asks no other node.
 func (n *Node) facts(servers []api.ServerStatus) health.Facts {
 	f := health.Facts{
 		Local: n.localFacts(), ID: n.self.id, Name: n.cfg.Name, Join: n.cfg.Join, Servers: servers,
-		Reports: map[string]health.Report{n.self.id: {}}, LongWait: n.cfg.LongWait,
+		Reports: map[string]health.Report{n.self.id: {}}, LongWait: n.cfg.LongWait, Fills: n.ownFills(),
 	}
 	f.Access, f.UnknownHosts = make(map[string]health.Access), n.access.UnknownHosts()
 	for _, m := range n.roster.all() {
@@ -106,7 +106,7 @@ func (srv *server) addLimits(f *health.Facts) {
 	}
 	f.History = srv.history.Err()
 	now := srv.replica.Now()
-	srv.replica.View(func(m *fsm.Machine) { f.Limits = m.Usage(now) })
+	srv.replica.View(func(m *fsm.Machine) { f.Limits, f.Fills = m.Usage(now), append(m.Fills(now), f.Fills...) })
 	f.Limits = append(f.Limits, fsm.Usage{What: "connected nodes", Used: len(srv.peers.ids()), Max: maxPeers, Remedy: "split the farm into several clusters"})
 }
 
@@ -118,5 +118,8 @@ func (n *Node) addHealth(s *api.Status, f health.Facts) {
 		s.Reason = err.Error()
 	}
 	s.Ready = s.Reason == ""
+	for _, v := range f.Fills {
+		s.Capacities = append(s.Capacities, api.Capacity{Table: v.Table, Used: v.Used, Max: v.Bound})
+	}
 	s.LongestWaitMS = f.Table.LongestWait().Milliseconds()
 }

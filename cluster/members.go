@@ -51,6 +51,7 @@ func (lead *leaderTerm) reconcileMembers(ctx context.Context) {
 		m.addServers(ctx)
 		m.replaceDead(ctx)
 		lead.useLatestFormat(ctx)
+		lead.noteMemory(ctx)
 	}
 }
 

@@ -17,11 +17,13 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/cluster/internal/feed"
+	"github.com/lockerd/lockerd/cluster/internal/ledger"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/orders"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/share"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -70,6 +72,7 @@ type Node struct {
 	watches      *pidWatches
 	orders       *orders.Duties
 	events       *feed.Feed
+	streams      *ledger.Ledger // the event streams of the HTTP port and of agents
 	access       *access.Control
 	policy       atomic.Value // a string: the access.Policy in use
 	mux          *transport.Mux
@@ -115,7 +118,7 @@ func newNode(ctx context.Context, cfg Config, host string) *Node {
 		self: &identity{cfg: &cfg, boot: datadir.NewID(), host: host, started: time.Now()},
 	}
 	n := &Node{
-		env: e, pending: pending.New(cfg.Name), events: feed.New(),
+		env: e, pending: pending.New(cfg.Name), events: feed.New(), streams: e.newLedger(share.Streams),
 		opened: make(chan struct{}), closed: make(chan struct{}),
 	}
 	n.router = newRouter(e, n.pending, nodeForLinks{n})

@@ -14,6 +14,7 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/share"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -42,6 +43,7 @@ func (n *Node) newPidWatches() *pidWatches {
 		toLeader: pidwatch.NewRelay(n.leaderSource), toHosts: pidwatch.NewRelay(n.hostSource),
 		local: pidwatch.NewLocal(n.cfg.Name, n.liveness.Place().Boot, open),
 	}
+	w.toLeader.Shares, w.toHosts.Shares = n.newLedger(share.Watches), n.newLedger(share.Watches)
 	if ident.ParseBoot(n.liveness.Place().Boot).InContainer() && procfs.HasHostsName() {
 		w.local.HostsName = n.self.host
 	}

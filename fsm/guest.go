@@ -61,6 +61,8 @@ func (m *Machine) admitGuest(ask Ask, a Acquire, returned bool) Result {
 	switch held, waits := m.claimsOf(claimant{a.Owner, a.ID}, a.Locks); {
 	case held != nil:
 		return m.reenter(ask, a.inModeOf(parent), held)
+	case len(waits) > 0 && m.format < formatGuests: // answers are part of the table, so this text cannot change
+		return refused(fmt.Sprintf("this owner already waits for %s without the ticket", brief(a.Locks[0])))
 	case m.heldBackByDrain(&a):
 		return refused(fmt.Sprintf("the host %s is drained: see lockctl pauses", brief(a.Process.Host)))
 	case len(waits) == 1 && a.Block && sameRequest(waits[0].wait.Request, a):

@@ -28,6 +28,8 @@ type Watched struct {
 	// Age is how long ago the wait for the process began. Without a birth, it rules out the processes that have
 	// started since. The wire has whole milliseconds.
 	Age time.Duration `json:"age,omitempty"`
+	// User is the user for whose share the watch counts. The client's node sets it for the other nodes.
+	User string `json:"user,omitempty"`
 }
 
 // ProcessState is what the cluster knows about a watched process.

@@ -1,11 +1,13 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"net/url"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/account"
 )
 
 const (
@@ -103,7 +105,7 @@ func (c *Client) Why(ctx context.Context, lock, user string) (api.Why, error) {
 // Watch follows the events of one lock, or with "" those of all locks and orders. The stream has every
 // event after Watch has returned. If it would miss one, it ends with an error.
 func (c *Client) Watch(ctx context.Context, lock string) (*Stream[api.Event], error) {
-	return openStream(ctx, c, get("/v1/events", "lock", lock), func(*api.Event) bool { return false })
+	return openStream(ctx, c, get("/v1/events", "lock", lock, "by", cmp.Or(c.options.User, account.Login())), func(*api.Event) bool { return false })
 }
 
 // Transfer makes another server the leader, and returns when it serves. It is for administrators.

@@ -2542,7 +2542,7 @@ class _Barrier:
 
         def greeting(conn: _Connection) -> str:
             conn.require("watch")
-            return "PING\n"
+            return f"user {_user_name()}\nPING\n"
 
         while self._births:
             optional = [] if self._configured else [key for key in self._shared if self._births.get(key) == "-"]

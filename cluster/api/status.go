@@ -17,6 +17,8 @@ type Status struct {
 
 	Problems []Problem `json:"problems,omitempty"` // the worst first; none if all is well
 
+	Capacities []Capacity `json:"capacities,omitempty"` // an agent lists only the tables that it has itself
+
 	LongestWaitMS int64   `json:"longest_wait_ms,omitempty"` // how long the oldest waiter has waited; 0 on an agent
 	CommitMS      float64 `json:"commit_ms,omitempty"`       // recent average time to commit a log entry; only on the leader
 	DiskWriteMS   float64 `json:"disk_write_ms,omitempty"`   // recent average time to write to the log on disk
@@ -59,6 +61,8 @@ type Problem struct {
 	Severity string `json:"severity"`
 	Text     string `json:"text"` // what is wrong
 	Do       string `json:"do"`   // what to do about it
+
+	Share *Share `json:"share,omitempty"` // only for viewers who may list all locks
 }
 
 // ServerStatus is a server as another node sees it.

@@ -39,8 +39,8 @@ const breakPatience = 15 * time.Second
 type breaker struct {
 	*program
 	api.BreakRequest
-	host, prefix     string
-	now, yes, dryRun bool
+	host, user, prefix string
+	now, yes, dryRun   bool
 }
 
 func (p *program) breakCommand() *cobra.Command {
@@ -53,15 +53,18 @@ next waiters get the locks. A lockersh first gets time to end its job. Other hol
 the lock at once, and their jobs may still run. With --fence, only the hold with this
 fence is broken, so that you cannot break a later hold by mistake.
 
-With --host, only that host's holds are broken: all of them, if you name no lock. For a host
-that is down, use lockctl forget. On a terminal, break asks before it ends several holds.`,
+With --host or --user, only the holds of that host or user are broken: all of them, if you
+name no lock. For a host that is down, use lockctl forget. On a terminal, break asks before
+it ends several holds.`,
 		RunE: func(cmd *cobra.Command, locks []string) error {
 			switch {
 			case len(locks) > 0 && b.prefix != "":
 				return errors.New("give either the names of locks, or --prefix")
+			case cmd.Flags().Changed("user") && b.user == "":
+				return errors.New("--user is empty; is a variable not set?")
 			case len(locks) == 0 && !b.searches():
 				return errors.New("break needs at least 1 argument: a lock, or --host")
-			case slices.Contains(locks, "") && (b.host != "" || b.dryRun):
+			case slices.Contains(locks, "") && (b.searches() || b.dryRun):
 				return errors.New("the name of a lock is empty")
 			case cmd.Flags().Changed("fence") && b.Fence == 0:
 				return errors.New("--fence 0: fences begin at 1")
@@ -77,6 +80,8 @@ that is down, use lockctl forget. On a terminal, break asks before it ends sever
 				return fmt.Errorf("%w: %s", errRefused, noPrefix("break", locks...))
 			case b.prefix != "":
 				return fmt.Errorf("%w: no lock that begins with %s has such a hold", errRefused, plain(b.prefix))
+			case b.user != "":
+				return fmt.Errorf("%w: the user %s has no such hold: see lockctl locks", errRefused, plain(b.user))
 			case b.host != "":
 				return fmt.Errorf("%w: %s has no such hold: see lockctl hosts", errRefused, plain(b.host))
 			}
@@ -85,6 +90,7 @@ that is down, use lockctl forget. On a terminal, break asks before it ends sever
 	}
 	c.Flags().Uint64Var(&b.Fence, "fence", 0, "break only the hold with this fence `number`")
 	c.Flags().StringVar(&b.host, "host", "", "break only the holds of the host with this `name`")
+	c.Flags().StringVar(&b.user, "user", "", "break only the holds of the user or owner with this `name`")
 	c.Flags().StringVar(&b.By, "by", userAtHost(), "`who` breaks the hold; the owner of the hold is told this name, and the history also has yours")
 	c.Flags().BoolVar(&b.now, "now", false, "free the locks at once, even if their jobs still run")
 	c.Flags().BoolVar(&b.yes, "yes", false, "do not ask before several holds are broken")
@@ -94,7 +100,7 @@ that is down, use lockctl forget. On a terminal, break asks before it ends sever
 }
 
 // searches reports whether lockctl has to find the holds, because a node knows only names and fences.
-func (b *breaker) searches() bool { return b.host != "" || b.prefix != "" }
+func (b *breaker) searches() bool { return b.host != "" || b.user != "" || b.prefix != "" }
 
 // mayBreak returns the error with which the node would refuse a break. An older node cannot tell.
 func (b *breaker) mayBreak(ctx context.Context, r api.BreakRequest) error {
@@ -291,6 +297,9 @@ func (b *breaker) holds(ctx context.Context) (holds []api.Hold, _ error) {
 		}
 		if b.host != "" {
 			t = onHost(t, b.host)
+		}
+		if b.user != "" {
+			t = ofUser(t, b.user)
 		}
 		begins := func(name string) bool { return strings.HasPrefix(transport.FromUTF8(name), b.prefix) } // an older node ignores the prefix
 		for _, h := range t.Holds {

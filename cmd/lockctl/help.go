@@ -68,7 +68,7 @@ func (p *program) addCommands(root *cobra.Command) {
 	group("Daily commands",
 		p.statusCommand(), p.jobsCommand(), p.logsCommand(), p.locksCommand(), p.whyCommand(), p.runsCommand(), p.historyCommand(), p.watchCommand(), p.consoleCommand())
 	group("Commands for ending and holding back jobs",
-		p.breakCommand(), p.cancelCommand(), p.pauseCommand(), p.resumeCommand(), p.pausesCommand())
+		p.breakCommand(), p.cancelCommand(), p.unscheduleCommand(), p.pauseCommand(), p.resumeCommand(), p.pausesCommand())
 	group("Commands for pools and reservations",
 		p.slotsCommand(), p.usageCommand(), p.reserveCommand(), p.extendCommand(), p.unreserveCommand())
 	group("Commands for hosts",

@@ -123,6 +123,7 @@ func run(args []string, getenv func(string) string, signals <-chan os.Signal, st
 	}
 	defer ports.close()
 	cfg := o.cluster(ports, log)
+	cfg.Memory = usableMemory(memlimit.FromSystem)
 	if cfg.Executor, err = o.openExecutor(ports, log); err != nil {
 		return printError(stderr, err)
 	}

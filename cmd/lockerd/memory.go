@@ -38,6 +38,20 @@ func tuneCollector(server bool, getenv func(string) string, cgroupLimit memlimit
 	}
 }
 
+// usableMemory returns how many bytes this process may use: the limit of its collector, but at most 80 % of the
+// host's memory. It returns 0 if neither is known. Call it after tuneCollector.
+func usableMemory(ofHost memlimit.Provider) int64 {
+	limit := debug.SetMemoryLimit(-1)
+	total, err := ofHost()
+	if err == nil {
+		return min(limit, int64(min(total, math.MaxInt64)/10*8))
+	}
+	if limit == math.MaxInt64 {
+		return 0
+	}
+	return limit
+}
+
 // paceCollector adapts the percentage of GOGC to the heap, now and after every collection.
 func paceCollector(was int) {
 	sizes := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}}

@@ -29,7 +29,7 @@ func (p *webPort) status(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
 	defer cancel()
 	if name := r.URL.Query().Get("node"); name != "" {
-		p.statusOf(ctx, w, name)
+		p.statusOf(ctx, w, r, name)
 		return
 	}
 	s, err := p.node.Report(ctx, digest)
@@ -38,11 +38,11 @@ func (p *webPort) status(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	s.AdminSocket = p.socketPath()
-	answer(w, http.StatusOK, s)
+	answer(w, http.StatusOK, p.forViewer(r, s))
 }
 
 // statusOf answers with the status of another node.
-func (p *webPort) statusOf(ctx context.Context, w http.ResponseWriter, name string) {
+func (p *webPort) statusOf(ctx context.Context, w http.ResponseWriter, r *http.Request, name string) {
 	node, ok := p.node.(interface {
 		ReportOf(ctx context.Context, name string) (api.Status, error)
 	})
@@ -59,7 +59,7 @@ func (p *webPort) statusOf(ctx context.Context, w http.ResponseWriter, name stri
 		failNode(w, err)
 		return
 	}
-	answer(w, http.StatusOK, s)
+	answer(w, http.StatusOK, p.forViewer(r, s))
 }
 
 // members answers GET /v1/members.

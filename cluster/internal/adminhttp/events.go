@@ -1,10 +1,10 @@
 package adminhttp
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"net/http"
 	"time"
@@ -17,7 +17,6 @@ import (
 )
 
 const (
-	maxWatches = 64   // event streams at a time
 	watchAhead = 4096 // events that are buffered for a slow client
 
 	// watchPulse is how often a stream carries an empty line, so that either
@@ -28,7 +27,7 @@ const (
 	watchWrite = 10 * time.Second
 )
 
-// events answers GET /v1/events[?lock=NAME]. It streams all future events as a server's replica
+// events answers GET /v1/events[?lock=NAME][&by=USER]. It streams all future events as a server's replica
 // applies them, one JSON object per line. Every watchPulse it also writes an empty line. The last
 // line of a stream that the server ends is {"error": ...}.
 func (p *webPort) events(w http.ResponseWriter, r *http.Request) {
@@ -45,12 +44,14 @@ func (p *webPort) events(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/x-ndjson")
 		return
 	}
-	select {
-	case p.watches <- struct{}{}:
-		defer func() { <-p.watches }()
-	default:
-		failNode(w, fmt.Errorf("this node already has %d event streams: try another node", maxWatches))
-		return
+	user, admin := transport.Excerpt(cmp.Or(who.Claiming(r.URL.Query().Get("by")).User, who.IP.String())), hasOwnRoom(r)
+	if !admin {
+		err = p.streams.Take(user)
+		if err != nil {
+			failNode(w, err)
+			return
+		}
+		defer p.streams.Return(user)
 	}
 	s := eventStream{
 		port: p, request: r, who: who, lock: r.URL.Query().Get("lock"),
@@ -62,7 +63,7 @@ func (p *webPort) events(w http.ResponseWriter, r *http.Request) {
 	} else {
 		ctx, cancel := context.WithTimeout(r.Context(), httpWait)
 		defer cancel()
-		if s.relayed, stop, err = agent.RelayEvents(ctx); err != nil {
+		if s.relayed, stop, err = agent.RelayEvents(ctx, user, admin); err != nil {
 			failNode(w, err)
 			return
 		}
@@ -172,7 +173,7 @@ func extendDeadline(out *http.ResponseController) error {
 
 // relayNode is an agent that can get the events of a server.
 type relayNode interface {
-	RelayEvents(ctx context.Context) (events <-chan api.Event, stop func(), err error)
+	RelayEvents(ctx context.Context, user string, admin bool) (events <-chan api.Event, stop func(), err error)
 }
 
 // asAgent returns nil if the node has a lock table, and so has events of its own.

@@ -70,9 +70,10 @@ func (p *webPort) readHistory(wait time.Duration, f func(context.Context, histor
 		sees := func(locks []string) bool { return !p.access.HidesLocks() || may(who, locks) }
 		ctx, cancel := context.WithTimeoutCause(r.Context(), wait, fmt.Errorf("cannot read the history within %v: retry, or ask for a shorter period", wait))
 		defer cancel()
+		reads := semaphoreFor(r, p.historyReads)
 		select {
-		case p.historyReads <- struct{}{}:
-			defer func() { <-p.historyReads }()
+		case reads <- struct{}{}:
+			defer func() { <-reads }()
 		case <-ctx.Done():
 			failNode(w, context.Cause(ctx))
 			return

@@ -30,6 +30,7 @@ var severities = map[string]float64{api.Notice: 1, api.Warning: 2, api.Critical:
 // nodeCollector turns the node's status into metrics.
 type nodeCollector struct {
 	node   Node
+	shown  func(api.Status) api.Status // removes what the scraper may not see
 	build  *prometheus.Desc
 	checks *prometheus.Desc
 	ended  *prometheus.Desc // only servers report this
@@ -93,6 +94,8 @@ func (c *nodeCollector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- c.build
 	ch <- c.checks
 	ch <- c.ended
+	ch <- capacityUsed
+	ch <- shareUsed
 	for _, m := range append(c.all, c.table...) {
 		ch <- m.desc
 	}
@@ -117,6 +120,7 @@ func (c *nodeCollector) Collect(ch chan<- prometheus.Metric) {
 		}
 		ch <- prometheus.MustNewConstMetric(c.checks, prometheus.GaugeValue, worst, check)
 	}
+	collectShares(ch, c.shown(s))
 	list := c.all
 	if s.Counts != nil {
 		list = append(list[:len(list):len(list)], c.table...)
@@ -138,9 +142,10 @@ func (p *webPort) metrics() http.Handler {
 			ConstLabels: prometheus.Labels{"reason": string(reason)},
 		}, func() float64 { return float64(p.access.Refusals(reason)) }))
 	}
-	r.MustRegister(newNodeCollector(p.node), collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	scrapes := make(chan struct{}, 4)
+	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	ofNode, allScrapes := newNodeCollector(p.node), make(chan struct{}, 4)
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		scrapes := semaphoreFor(req, allScrapes)
 		select {
 		case scrapes <- struct{}{}:
 			defer func() { <-scrapes }()
@@ -148,8 +153,9 @@ func (p *webPort) metrics() http.Handler {
 			http.Error(w, "too many scrapes at once: try again later", http.StatusServiceUnavailable)
 			return
 		}
-		runs := prometheus.NewRegistry()
-		runs.MustRegister(p.runMetrics(req))
+		node, runs := *ofNode, prometheus.NewRegistry()
+		node.shown = func(s api.Status) api.Status { return p.forViewer(req, s) }
+		runs.MustRegister(&node, p.runMetrics(req))
 		promhttp.HandlerFor(prometheus.Gatherers{r, runs}, promhttp.HandlerOpts{}).ServeHTTP(w, req)
 	})
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/console"
+	"github.com/lockerd/lockerd/cluster/internal/ledger"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -76,7 +77,7 @@ type webPort struct {
 	hosts   hostNames
 	origin  *http.CrossOriginProtection
 	socket  atomic.Pointer[string] // path of the admin socket; nil without one
-	watches chan struct{}          // semaphore that limits open event streams
+	streams *ledger.Ledger         // the open event streams
 
 	orderStreams chan struct{} // semaphore that limits the requests that wait for an order
 	historyReads chan struct{} // semaphore that limits the queries of the history
@@ -101,7 +102,7 @@ func New(node Node, control *access.Control, log hclog.Logger, names ...string) 
 		node: node, access: control, log: log,
 		hosts:   newHostNames(names),
 		origin:  http.NewCrossOriginProtection(),
-		watches: make(chan struct{}, maxWatches),
+		streams: streamsOf(node),
 
 		orderStreams: make(chan struct{}, maxOrderStreams),
 		historyReads: make(chan struct{}, maxHistoryReads),
@@ -140,6 +141,7 @@ func (p *webPort) routes() http.Handler {
 	m.HandleFunc("GET /v1/events", p.events)
 	m.HandleFunc("POST /v1/break", p.breakLocks)
 	m.HandleFunc("POST /v1/cancel", p.cancelWaiters)
+	m.HandleFunc("POST /v1/unschedule", p.unschedule)
 	m.HandleFunc("POST /v1/transfer", p.transfer)
 	m.HandleFunc("POST /v1/remove", p.remove)
 	m.HandleFunc("POST /v1/tokens/revoke", p.revoke)

@@ -391,12 +391,13 @@ func TestHTTPEventsOutlastTimeouts(t *testing.T) {
 
 func TestHTTPEventsAreBounded(t *testing.T) {
 	n, s := fakeWeb(t)
-	for range maxWatches {
+	for range 96 { // one user's share
 		nodetest.Watch(t, s.URL+"/v1/events")
 	}
-	if code, body := nodetest.Get(t, s.URL+"/v1/events"); code != 503 || !strings.Contains(body, "another node") {
+	if code, body := nodetest.Get(t, s.URL+"/v1/events"); code != 503 || !strings.Contains(body, "share") {
 		t.Errorf("one stream too many: got %d %s, want 503", code, body)
 	}
+	nodetest.Watch(t, s.URL+"/v1/events?by=bob")
 	n.role = "agent"
 	if code, body := nodetest.Get(t, s.URL+"/v1/events"); code != 501 || !strings.Contains(body, "ask a server") {
 		t.Errorf("events of an agent: got %d %s, want 501", code, body)

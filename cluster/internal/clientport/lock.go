@@ -56,6 +56,11 @@ func (s *session) lockUntil(q *transport.Request, end time.Time) bool {
 	if s.flush() != nil {
 		return false
 	}
+	// Only a first attempt is certainly new. Without a number, the request may repeat one that holds or waits.
+	noRoom := s.joinShare(q)
+	if noRoom != nil && q.Turn == 1 {
+		return s.refuse(noRoom)
+	}
 	s.waitEnd = end
 	if end.IsZero() && q.Wait > 0 {
 		s.waitEnd = time.Now().Add(q.Wait)
@@ -77,6 +82,10 @@ func (s *session) lockUntil(q *transport.Request, end time.Time) bool {
 	case fsm.Granted:
 		return s.answerGranted(h, res.Fence, res.Locks, res.Slots, res.Takes, false)
 	case fsm.Queued:
+		if noRoom != nil && res.Place > 0 { // a waiter that rejoins is told no place
+			s.withdraw(h.claim)
+			return s.refuse(noRoom)
+		}
 		place := 0
 		if q.Proto >= 2 {
 			place = res.Place

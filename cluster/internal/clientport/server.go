@@ -27,6 +27,9 @@ type Config struct {
 	// files may allow fewer connections. Streams need no file, so only MaxClients limits them.
 	MaxClients int
 
+	// Memory, if not 0, is how many bytes the node may use. Each user then has a share of the sessions.
+	Memory int64
+
 	// Idle is how long a connection may go without a complete request before the server ends it. It
 	// does not apply to a client that waits for a lock, to a proto 2 client that holds a lock, or
 	// to an anchor.
@@ -105,6 +108,7 @@ const (
 type Server struct {
 	cfg      Config
 	maxFiles int // the largest number of sessions that have a socket
+	shares   shares
 	node     Node
 	port     *access.Port
 	ctx      context.Context // ends when the server gives up waiting for its sessions
@@ -152,6 +156,7 @@ func Start(node Node, listeners []net.Listener, cfg Config) *Server {
 		refusals: make(chan struct{}, maxRefusals),
 		sessions: make(map[*session]struct{}),
 	}
+	s.shares = newShares(cfg.Memory, cfg.MaxClients, s.maxFiles)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	if cfg.Obstacles != nil {
 		s.serveNews()
@@ -206,8 +211,9 @@ func (s *Server) accept(ln net.Listener) {
 func (s *Server) admit(conn net.Conn) {
 	_ = transport.SetSilence(conn, clientProbe, transport.ClientSilence) // if it fails, the connection has ended
 	ss, files := newSession(s.ctx, conn, s.node, &s.cfg), 0
+	ss.shares.clients = s.shares.clients
 	if _, carried := conn.(*streams.Stream); !carried {
-		ss.admit, files = s.admit, 1
+		ss.admit, ss.shares.sockets, files = s.admit, s.shares.sockets, 1
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

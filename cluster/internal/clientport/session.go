@@ -82,6 +82,8 @@ type session struct {
 	client    *access.Caller             // nil until it is needed: see caller
 	standsIn  fsm.Fence                  // see Holders.noteStandIn
 	detached  []fsm.Fence                // see detach
+	shares    shares                     // those in which the session can count
+	countsFor string                     // the user for whom it counts there, or ""
 
 	began time.Time
 	spoke atomic.Int64 // the time of the last request, in nanoseconds since began
@@ -199,6 +201,7 @@ func (s *session) endOnError(err error) {
 // but send no more notices. A grant that was not reported is cancelled.
 func (s *session) end() {
 	s.in.Release()
+	s.leaveShare()
 	s.cfg.Holders.noteStandIn(s, 0)
 	if s.hangup != nil {
 		s.hangup.cancel(nil)

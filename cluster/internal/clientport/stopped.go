@@ -110,5 +110,6 @@ func (s *session) waitWhileStopped(h *sessionHold, stopped func() bool) bool {
 		}
 	}
 	q.Age += time.Since(h.arrived)
+	q.Returned = true // it has lost its place, so a full share must not refuse it
 	return s.lockUntil(&q, end)
 }

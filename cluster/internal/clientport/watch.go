@@ -86,7 +86,9 @@ func (s *watchSession) take(q *transport.Request) error {
 	}
 	w := &processWatch{report: transport.ProcessReport{Watched: *q.Watched}}
 	s.open[w] = struct{}{}
-	w.stop = s.cfg.Watches.Watch(*q.Watched, func(r pidwatch.Report) { s.heard(w, r) })
+	watched := *q.Watched
+	watched.User = s.shareUser(q)
+	w.stop = s.cfg.Watches.Watch(watched, func(r pidwatch.Report) { s.heard(w, r) })
 	return nil
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/share"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -58,6 +59,7 @@ type Facts struct {
 	Snapshot     error // why the last snapshot has failed
 	History      error // why the history loses records
 	Limits       []fsm.Usage
+	Fills        []share.Fill
 	Access       map[string]Access // by the id of the member
 	UnknownHosts []string          // names in the lock rules that have no address
 	AtLeader     []api.Problem     // only on an agent

@@ -13,12 +13,14 @@ var ownChecks = []string{"stopped", "bootstrap", "majority", "client-port", "ser
 func (f *Facts) addLeaders(p *findings) {
 	own := *p
 	for _, found := range f.AtLeader {
-		if slices.Contains(ownChecks, found.Check) || slices.ContainsFunc(own, func(o api.Problem) bool { return o.Check == found.Check }) {
+		same := func(o api.Problem) bool { return o.Check == found.Check && o.Share == nil && found.Share == nil }
+		if slices.Contains(ownChecks, found.Check) || slices.ContainsFunc(own, same) {
 			continue
 		}
 		if found.Severity == api.Critical {
 			found.Severity = api.Warning // critical would mean that this node is not ready
 		}
 		p.add(found.Severity, found.Check, found.Do, "the leader reports: %s", found.Text)
+		(*p)[len(*p)-1].Share = found.Share
 	}
 }

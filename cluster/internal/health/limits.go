@@ -43,6 +43,7 @@ func (f *Facts) checkLimits(p *findings) {
 	for _, u := range f.Limits {
 		near(api.Warning, u)
 	}
+	f.checkShares(p)
 	d := f.Disk
 	if !f.DiskLow && d.Free < max(d.MinFree+d.MinFree/4, min(d.Size/10, maxDiskWarning)) {
 		p.add(api.Warning, "disk", makeRoom, "the disk of %s has only %d MB free, and counts as full below %d MB", f.DataDir, d.Free>>20, d.MinFree>>20)

@@ -12,11 +12,12 @@ type Report struct {
 	DiskLow   bool
 	DiskHangs bool
 	DiskWrite time.Duration // recent average
+	Memory    int64         // how many bytes the server may use; 0 if it does not say
 	Ahead     time.Duration // how far the server's clock is ahead of the receiver's; the receiver computes it
 }
 
 // Append encodes a report. The first byte has DiskLow in bit 0, and DiskHangs in bit 1. Two
-// varints follow: DiskWrite and the Unix time, both in milliseconds.
+// varints follow: DiskWrite and the Unix time, both in milliseconds. A third has Memory, unless that is 0.
 func (r Report) Append(b []byte, now time.Time) []byte {
 	if b = append(b, 0); r.DiskLow {
 		b[len(b)-1] = 1
@@ -24,7 +25,11 @@ func (r Report) Append(b []byte, now time.Time) []byte {
 	if r.DiskHangs {
 		b[len(b)-1] |= 2
 	}
-	return binary.AppendVarint(binary.AppendVarint(b, r.DiskWrite.Milliseconds()), now.UnixMilli())
+	b = binary.AppendVarint(binary.AppendVarint(b, r.DiskWrite.Milliseconds()), now.UnixMilli())
+	if r.Memory != 0 {
+		b = binary.AppendVarint(b, r.Memory)
+	}
+	return b
 }
 
 // Heard keeps the latest reports that this node has received from one server. The zero value is
@@ -55,6 +60,7 @@ func (h *Heard) Note(b []byte, now time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.latest = Report{DiskLow: b[0]&1 != 0, DiskHangs: b[0]&2 != 0, DiskWrite: time.Duration(write) * time.Millisecond}
+	h.latest.Memory, _ = binary.Varint(b[1+n+k:])
 	h.ahead = append(h.ahead[max(len(h.ahead)-clockSamples+1, 0):], time.UnixMilli(clock).Sub(now))
 }
 

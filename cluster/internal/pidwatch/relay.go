@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster/internal/ledger"
 	"github.com/lockerd/lockerd/internal/birth"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -24,6 +25,8 @@ type Place struct {
 
 // A Relay is a Source that keeps each watch at the Source that can answer for it now.
 type Relay struct {
+	Shares *ledger.Ledger // counts the watches by user; may be nil, and must be set before the first watch
+
 	route func(Place) Source
 	wake  chan struct{}
 
@@ -62,6 +65,10 @@ func (r *Relay) Watch(p transport.Watched, tell func(Report)) (stop func()) {
 	if max(len(r.watches), len(r.changed)) >= MaxWatches {
 		return full.Watch(p, tell)
 	}
+	err := r.Shares.Take(p.User)
+	if err != nil {
+		return Unknown("%v", err).retried().Watch(p, tell)
+	}
 	place := Place{host: p.Host, pid: p.PID}
 	if born := birth.Parse(p.Birth); born.Tag == "" || born.Container == unsettled {
 		p.Birth = ""
@@ -83,6 +90,7 @@ func (r *Relay) end(w *relayed) {
 	if !w.stopped {
 		w.stopped = true
 		delete(r.watches, w)
+		r.Shares.Return(w.process.User)
 		r.enqueue(w)
 	}
 }

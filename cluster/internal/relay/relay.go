@@ -16,14 +16,16 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/ledger"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/share"
 )
 
 const (
-	maxStreams = 64   // at one server
-	ahead      = 4096 // events that the server keeps for a stream
-	maxBatch   = 200  // events
+	maxAdminStreams = 64   // at one server
+	ahead           = 4096 // events that the server keeps for a stream
+	maxBatch        = 200  // events
 
 	pollTime  = 5 * time.Second  // the server answers after this time, even without events
 	keepTime  = 30 * time.Second // the server drops a stream that gets no question for this long
@@ -34,6 +36,9 @@ const (
 type Query struct {
 	Stream string `json:"stream,omitempty"`
 	Close  bool   `json:"close,omitempty"`
+
+	User  string `json:"user,omitempty"`  // a new stream counts for this user's share
+	Admin bool   `json:"admin,omitempty"` // it is for the admin socket, and so has room of its own
 }
 
 // Batch is the answer to a Query.
@@ -46,7 +51,8 @@ var errLost = errors.New("events were lost")
 
 // Source is the server's side.
 type Source struct {
-	subscribe func(buffer int) (<-chan fsm.Event, func())
+	subscribe     func(buffer int) (<-chan fsm.Event, func())
+	users, admins *ledger.Ledger
 
 	mu      sync.Mutex
 	streams map[string]*stream
@@ -58,9 +64,9 @@ type stream struct {
 	expiry *time.Timer
 }
 
-// NewSource returns a Source of the events that subscribe delivers.
-func NewSource(subscribe func(buffer int) (<-chan fsm.Event, func())) *Source {
-	return &Source{subscribe: subscribe, streams: make(map[string]*stream)}
+// NewSource returns a Source of the events that subscribe delivers. It counts its streams in users.
+func NewSource(subscribe func(buffer int) (<-chan fsm.Event, func()), users *ledger.Ledger) *Source {
+	return &Source{subscribe: subscribe, users: users, admins: ledger.New(share.Streams, maxAdminStreams), streams: make(map[string]*stream)}
 }
 
 // Answer answers an agent's question.
@@ -70,7 +76,7 @@ func (s *Source) Answer(ctx context.Context, q Query) (b Batch, err error) {
 		s.drop(q.Stream)
 		return b, nil
 	case q.Stream == "":
-		return s.open()
+		return s.open(q)
 	}
 	s.mu.Lock()
 	st := s.streams[q.Stream]
@@ -95,15 +101,20 @@ func (s *Source) Answer(ctx context.Context, q Query) (b Batch, err error) {
 	return b, nil
 }
 
-func (s *Source) open() (Batch, error) {
+func (s *Source) open(q Query) (Batch, error) {
+	room := s.users
+	if q.Admin {
+		room = s.admins
+	}
+	err := room.Take(q.User)
+	if err != nil {
+		return Batch{}, fmt.Errorf("at the leader, %w", err)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.streams) == maxStreams {
-		return Batch{}, fmt.Errorf("the leader already sends %d event streams to agents: ask a server", maxStreams)
-	}
 	id := rand.Text() // a restarted server must not know it
 	events, cancel := s.subscribe(ahead)
-	s.streams[id] = &stream{events, cancel, time.AfterFunc(keepTime, func() { s.drop(id) })}
+	s.streams[id] = &stream{events, func() { cancel(); room.Return(q.User) }, time.AfterFunc(keepTime, func() { s.drop(id) })}
 	return Batch{Stream: id}, nil
 }
 

@@ -6,13 +6,15 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/feed"
+	"github.com/lockerd/lockerd/cluster/internal/ledger"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/share"
 )
 
 func TestStreamEndsRatherThanSkipAnEvent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := feed.New()
-		events, stop, err := Follow(t.Context(), NewSource(f.Subscribe).Answer)
+		events, stop, err := Follow(t.Context(), NewSource(f.Subscribe, nil).Answer)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -37,10 +39,16 @@ func TestStreamEndsRatherThanSkipAnEvent(t *testing.T) {
 func TestStreamsAreLimitedAndFreed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := feed.New()
-		s := NewSource(f.Subscribe)
+		const maxStreams = 6 // of one user
+		s := NewSource(f.Subscribe, ledger.New(share.Streams, 8))
 		for i := range maxStreams + 1 {
 			if _, err := s.Answer(t.Context(), Query{}); (err != nil) != (i == maxStreams) {
 				t.Fatalf("stream %d: got %v", i, err)
+			}
+		}
+		for _, q := range []Query{{User: "bob"}, {Admin: true}} {
+			if _, err := s.Answer(t.Context(), q); err != nil {
+				t.Errorf("%+v: got %v", q, err)
 			}
 		}
 		time.Sleep(keepTime + time.Second) // their agents have died

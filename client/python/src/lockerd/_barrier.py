@@ -13,7 +13,7 @@ from typing import Iterable, NamedTuple, NoReturn, Sequence
 from ._config import _find_cluster, _is_configured
 from ._connection import _Connection, _poll, _show
 from ._errors import Unavailable, _log
-from ._host import _has_ended, _hostname, _in_container, _is_born_here, _start_time
+from ._host import _has_ended, _hostname, _in_container, _is_born_here, _start_time, _user_name
 from ._search import _note_failure, _Search, _Servers, _Unwanted
 from ._times import _ANSWER_TIME, _DOUBT_AFTER, _LOCAL_POLL, _PING_INTERVAL, _STAGGER, _TICK, _check_timeout
 
@@ -88,7 +88,7 @@ class _Barrier:
 
         def greeting(conn: _Connection) -> str:
             conn.require("watch")
-            return "PING\n"
+            return f"user {_user_name()}\nPING\n"
 
         while self._births:
             optional = [] if self._configured else [key for key in self._shared if self._births.get(key) == "-"]

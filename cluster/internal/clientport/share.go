@@ -1,0 +1,71 @@
+package clientport
+
+import (
+	"cmp"
+
+	"github.com/lockerd/lockerd/cluster/internal/ledger"
+	"github.com/lockerd/lockerd/internal/share"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// A client that waits or holds costs its node more memory than its claim costs the table. So a session that has
+// asked for a lock counts for its user's share of the node. Without room, only a new request is refused.
+
+// shares count the sessions by user. Without Config.Memory, both are nil.
+type shares struct {
+	clients *ledger.Ledger
+	sockets *ledger.Ledger // the sessions that need a file
+}
+
+func newShares(memory int64, maxClients, maxFiles int) shares {
+	if memory == 0 {
+		return shares{}
+	}
+	return shares{
+		clients: ledger.New(share.Clients, min(share.Bound(share.Clients, memory), int64(maxClients))),
+		sockets: ledger.New(share.Connections, int64(maxFiles)),
+	}
+}
+
+// Fills says how many sessions have asked for locks.
+func (s *Server) Fills() []share.Fill {
+	if s.shares.clients == nil {
+		return nil
+	}
+	return []share.Fill{s.shares.clients.Fill(), s.shares.sockets.Fill()}
+}
+
+// shareUser returns the name under which a request counts. Released clients name no user in a WATCH.
+func (s *session) shareUser(q *transport.Request) string {
+	c := s.caller(q)
+	return cmp.Or(c.User, c.IP.String())
+}
+
+// joinShare counts the session, unless it counts already. It returns a refusal if there is no room, and if the
+// request is not part of a running job.
+func (s *session) joinShare(q *transport.Request) *transport.Fault {
+	if s.countsFor != "" || s.shares.clients == nil {
+		return nil
+	}
+	user := s.shareUser(q)
+	err := s.shares.clients.Take(user)
+	if err == nil {
+		err = s.shares.sockets.Take(user)
+		if err == nil {
+			s.countsFor = user
+			return nil
+		}
+		s.shares.clients.Return(user)
+	}
+	if len(s.held) > 0 || len(q.Inside) > 0 || lockPass(q).Fence != 0 || q.Returned || q.Turn > 1 {
+		return nil
+	}
+	return transport.Faultf(transport.WordRefused, "node %s: %v", s.node.Name(), err)
+}
+
+func (s *session) leaveShare() {
+	if s.countsFor != "" {
+		s.shares.clients.Return(s.countsFor)
+		s.shares.sockets.Return(s.countsFor)
+	}
+}
