@@ -27,7 +27,7 @@ show_logs() {
 # pod NAME NODE WORD... starts the pod of the example pool.yaml with another command, and with the folder /srv of all hosts.
 pod() {
 	k create --dry-run=client -o json -f deploy/kubernetes/examples/pool.yaml | jq --arg name "$1" --arg node "$2" \
-		--argjson command "$(printf '%s\0' "${@:3}" | jq -Rs 'split("\u0000")[:-1]')" '
+		--argjson command "$(printf '%s\n' "${@:3}" | jq -nR '[inputs]')" '
 		{apiVersion: "v1", kind: "Pod", metadata: {name: $name}, spec: .spec.template.spec} | .spec.nodeName = $node |
 		.spec.volumes += [{name: "srv", hostPath: {path: "/srv"}}] |
 		.spec.containers[0] |= (.command = $command | del(.args) | .volumeMounts += [{name: "srv", mountPath: "/srv"}])' | k create -f -
