@@ -208,6 +208,7 @@ func (m *Machine) renewWait(ask Ask, a Acquire, c *claim) {
 	m.supersede(c, ask)
 	updated := *c.wait
 	updated.Ask, updated.Request = ask, a
+	updated.Request.User = c.wait.Request.User // a repeat may come through a node that cannot tell
 	m.replaceWait(c, &updated)
 	m.events = append(m.events, m.waitEvent(EventRenewed, &updated))
 }

@@ -43,8 +43,10 @@ func (m *Machine) nodesBack(nodes ...Incarnation) Result {
 	return Result{}
 }
 
-// belongsAside reports whether a waiter is passed over, or waits for a part of a hold.
-func (m *Machine) belongsAside(w *Wait) bool { return w.Request.parent() != 0 || m.PassedOver(w) }
+// belongsAside reports whether a waiter is passed over, is at a cap, or waits for a part of a hold.
+func (m *Machine) belongsAside(w *Wait) bool {
+	return w.Request.parent() != 0 || m.PassedOver(w) || m.atCap(&w.Request)
+}
 
 // passOver sets waiters aside, with an event for each. The caller must call grantWaiters, since
 // the waiters behind them may be granted now.
@@ -72,19 +74,25 @@ func (c *claim) setAside() {
 // requeue puts waiters that were set aside back into their queues. The caller must
 // pass them sorted by ticket, because requeue makes their events in the order of the arguments.
 func (m *Machine) requeue(claims ...*claim) {
+	claims = slices.DeleteFunc(slices.Clone(claims), func(c *claim) bool { return m.atCap(&c.wait.Request) })
 	for _, c := range slices.SortedFunc(slices.Values(claims), byRank) {
-		m.want(&c.wait.Request)
-		for i := range c.seats() {
-			s := &c.seats()[i]
-			s.lock.aside.leave(s)
-			s.lock.queue.join(s)
-		}
-		c.aside = false
+		m.putBack(c)
 	}
 	for _, c := range claims {
 		m.events = append(m.events, m.waitEvent(EventBack, c.wait))
 		m.markAllDirty(c)
 	}
+}
+
+// putBack is the reverse of setAside.
+func (m *Machine) putBack(c *claim) {
+	m.want(&c.wait.Request)
+	for i := range c.seats() {
+		s := &c.seats()[i]
+		s.lock.aside.leave(s)
+		s.lock.queue.join(s)
+	}
+	c.aside = false
 }
 
 func (m *Machine) markAllDirty(c *claim) {

@@ -105,6 +105,8 @@ func fullCommands() []Command {
 		NoteOutside{Owner: "ann", Fence: 300, Turn: 301, Text: "container db"},
 		Acquire{Locks: []string{"a"}, Yield: Yield{PreemptAfter: 300, Movable: true, Seniority: 301}},
 		Vacate{Host: "h1", By: "root"},
+		SetSlots{Lock: "a", Count: 300, By: "root", PerUser: 4},
+		Acquire{Locks: []string{"a"}, User: "ann"},
 		SetMemory{Bytes: 1 << 30},
 		DropSchedules{User: "ann", Prefix: "import/", By: "root", DryRun: true},
 	}

@@ -85,6 +85,10 @@
 // Also from format 7 on, a request for slots passes up to 256 waiters for slots, if the pool has room for
 // the holders, these waiters and the request together. The smallest count among all of them applies.
 //
+// From format 8 on, a pool may have a cap for each user (SetSlots.PerUser): see cap.go. A request beyond the cap
+// can never fit. A waiter is set aside, without an event, while caps leave it too few of its locks. Each change of
+// such a pool visits its holders and waiters.
+//
 // # Newest wins
 //
 // A request with Newest ends the waiters of its locks that have Newest too, and inherits their time
@@ -393,7 +397,7 @@
 //	I11  The remembered turns are in the order of their times. None is too old or in
 //	     the future. No claimant has two.
 //	I12  A waiter is set aside if and only if its node is disconnected, its host
-//	     is drained, or it waits for a part of a hold.
+//	     is drained, its user is at a cap, or it waits for a part of a hold.
 //	I13  The table does not remember too many removed servers, and remembers each only once.
 //	I14  There are not too many open orders, and not too many remembered ones. Their
 //	     ids and nonces are unique, and no id is above the last one given out. The

@@ -197,7 +197,7 @@ func (m *Machine) chooseLocks(a *Acquire, from Contact, turn func(i int) (*lock,
 	without := func(from Contact) []string {
 		return a.choose(func(i int) bool {
 			l, next := turn(i)
-			return next && (l == nil || l.admitsWithout(from, m.demand(a, l.name))) && !m.paused(a.Locks[i])
+			return next && (l == nil || l.admitsWithout(from, m.demand(a, l.name))) && !m.paused(a.Locks[i]) && !m.exceedsCap(a, a.Locks[i])
 		})
 	}
 	if locks := without(contacts); locks != nil || len(m.unrenewed) == 0 {

@@ -33,6 +33,7 @@ import (
 // A waiter that was passed over gives respite to a forfeit hold too.
 // And it adds [Yield], Wait.Displaces and [Vacate].
 // And it adds [Output].
+// And it adds Acquire.User, and SetSlots.PerUser. Its snapshots list the caps after the stored counts.
 // And it adds [SetMemory], with the shares of users, and [DropSchedules].
 const LatestFormat = 8
 
@@ -108,6 +109,10 @@ func ForFormat(c Command, format uint64) (Command, error) {
 	}
 	if a, ok := c.(Acquire); ok && a.Movable && format < formatYield {
 		a.Movable = false
+		c = a
+	}
+	if a, ok := c.(Acquire); ok && a.User != "" && format < formatUsers {
+		a.User = ""
 		c = a
 	}
 	if format < formatLateTags && FormatOf(c) == formatLateTags {

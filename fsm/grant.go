@@ -29,7 +29,7 @@ func (m *Machine) markDirty(l *lock) {
 // are checked again.
 func (m *Machine) grantWaiters() {
 	var tried *claim // a waiter may head many queues, and a second try in a row would fail like the first
-	for len(m.dirty) > 0 {
+	for m.applyCaps(); len(m.dirty) > 0; m.applyCaps() {
 		next := m.dirty.remove(0)
 		l := next.lock
 		if next.passes {
@@ -154,7 +154,7 @@ func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, from *Hold)
 		h.Run = m.start(&a, w)
 	}
 	t := a.Wants()
-	d := Detail{Reason: t.Reason, Pass: t.Pass, OwnSeal: t.OwnSeal, Replace: t.Replace, Amounts: a.Amounts, Guests: a.Guests, Part: a.divides()}
+	d := Detail{Reason: t.Reason, Pass: t.Pass, OwnSeal: t.OwnSeal, Replace: t.Replace, Amounts: a.Amounts, Guests: a.Guests, Part: a.divides(), User: a.User}
 	d.setYield(&a)
 	d.Awaited = a.parent() != 0 && !t.Pass.inner() && m.format >= formatGuests
 	if from != nil {

@@ -54,6 +54,7 @@ const (
 	kindSettle               byte = 116
 	kindNoteOutside          byte = 128
 	kindVacate               byte = 136
+	kindSetSlotsPerUser      byte = 152
 	kindOutput               byte = 144
 	kindSetMemory            byte = 148
 	kindDropSchedules        byte = 149
@@ -99,6 +100,7 @@ var commands = [256]spec{
 	kindOrderReport:          describe(1, (*OrderReport).fields, OrderReport.validate, anyAsk((*Machine).orderReport)),
 	kindOrderEnd:             describe(1, (*OrderEnd).fields, OrderEnd.validate, anyAsk((*Machine).orderEnd)),
 	kindSetSlots:             describe(FormatPools, (*SetSlots).fields, SetSlots.validate, anyAsk((*Machine).setSlots)),
+	kindSetSlotsPerUser:      describe(formatCaps, (*SetSlots).cappedFields, SetSlots.validate, anyAsk((*Machine).setSlots)),
 	kindReserve:              describe(FormatPools, (*Reserve).fields, Reserve.validate, applyReserve),
 	kindUnreserve:            describe(FormatPools, (*Unreserve).fields, Unreserve.validate, anyAsk((*Machine).unreserve)),
 	kindFindDeadlocks:        describe(FormatQueues, nil, nil, applyFindDeadlocks),

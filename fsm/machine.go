@@ -103,6 +103,7 @@ type Machine struct {
 	records   Hosts
 	sites     Sites // follows from records and format
 	pools     Pools
+	caps      Pools // those of pools that have a cap
 	arrivals  arrivals
 	origins   map[Origin]originClaims
 	inner     map[Outer][]*claim // for each hold: the waiters that name it in Extras.Inside, sorted by ticket
@@ -178,6 +179,9 @@ func (m *Machine) ApplyInto(e Entry, spare []Result) Outcome {
 	out := Outcome{Results: slices.Grow(spare[:0], len(e.Proposals))[:len(e.Proposals)]}
 	for i, p := range e.Proposals {
 		out.Results[i] = m.propose(p)
+		if len(m.caps) > 0 { // a new waiter or a renewal may have put a user at the cap
+			m.grantWaiters()
+		}
 		m.grantParts()
 		m.displace()
 	}

@@ -23,11 +23,22 @@ type SetSlots struct {
 	Lock  string
 	Count uint32
 	By    string // only for people to read
+
+	// PerUser is the number of slots that one user may have, or 0 for any. It needs a Count, and format 8.
+	PerUser uint32 `json:",omitempty"`
 }
 
-func (SetSlots) kind() byte { return kindSetSlots }
+func (c SetSlots) kind() byte {
+	if c.PerUser != 0 {
+		return kindSetSlotsPerUser
+	}
+	return kindSetSlots
+}
 
 func (c SetSlots) validate() error {
+	if c.PerUser > MaxSlots || c.PerUser != 0 && c.Count == 0 {
+		return fmt.Errorf("a cap for each user needs a count, and can be at most %d", MaxSlots)
+	}
 	if c.Count > MaxSlots {
 		return fmt.Errorf("%d slots are too many; at most %d are allowed", c.Count, MaxSlots)
 	}
@@ -135,6 +146,9 @@ func (m *Machine) resolveTake(a *Acquire, earlier *claim) {
 
 // unfit says why a request could not be granted even if its locks were free, or returns "".
 func (m *Machine) unfit(a *Acquire) string {
+	if reason := m.beyondCap(a); reason != "" && a.parent() == 0 {
+		return reason
+	}
 	switch take := int(a.Wants().Take); {
 	case a.divides():
 		return m.unfitPart(a)
@@ -160,8 +174,10 @@ func (m *Machine) unfit(a *Acquire) string {
 
 func (m *Machine) setSlots(c SetSlots) Result {
 	i, found := m.pools.search(c.Lock)
-	rest := m.pools[i:]
+	rest, hadCap := m.pools[i:], m.caps.PerUser(c.Lock) != 0
 	switch {
+	case c.PerUser != 0 && !hadCap && len(m.caps) >= maxCaps:
+		return refused(fmt.Sprintf("cannot store the cap: %d pools have one already; remove some first", maxCaps))
 	case found:
 		rest = rest[1:]
 	case c.Count != 0 && len(m.pools) >= maxPools:
@@ -172,8 +188,14 @@ func (m *Machine) setSlots(c SetSlots) Result {
 	if c.Count != 0 {
 		entry, note.Text = Pools{&c}, fmt.Sprint("count ", c.Count)
 	}
+	if c.PerUser != 0 {
+		note.Text += fmt.Sprint(", per user ", c.PerUser)
+	}
 	m.notes = append(m.notes, note)
 	m.pools = slices.Concat(m.pools[:i], entry, rest)
+	if hadCap || c.PerUser != 0 {
+		m.caps = m.pools.capped()
+	}
 	var owners names
 	for _, w := range m.endangered(c) {
 		m.markPartsDirty(w.Request.parent())
@@ -183,6 +205,9 @@ func (m *Machine) setSlots(c SetSlots) Result {
 		}
 	}
 	if l := m.locks[c.Lock]; l != nil {
+		if hadCap || c.PerUser != 0 {
+			m.applyCap(l)
+		}
 		m.markDirty(l)
 	}
 	m.grantWaiters()
@@ -196,7 +221,7 @@ func (m *Machine) endangered(c SetSlots) []*Wait {
 		return nil
 	}
 	mayHaveParts := l.aside.n > 0 && len(m.parts) > 0
-	if !mayHaveParts && (l.pool == nil || l.pool.widest <= c.Count) {
+	if !mayHaveParts && c.PerUser == 0 && (l.pool == nil || l.pool.widest <= c.Count) {
 		return nil
 	}
 	return slices.Collect(m.Queue(c.Lock))
@@ -253,6 +278,9 @@ func (m *Machine) checkPools() error {
 func (r *reader) pools(m *Machine) {
 	for range r.count(maxPools, 4, "stored counts") {
 		m.pools = append(m.pools, new(readFields(r, (*SetSlots).fields)))
+	}
+	if m.format >= formatCaps {
+		r.caps(m)
 	}
 }
 

@@ -19,6 +19,10 @@ type pool struct {
 	used  uint32
 	taken slotSet
 	loads [contacts]load // by Contact
+
+	// These fields serve only pools with a cap.
+	byUser  map[string]uint32 // caches Machine.SlotsByUser; nil after a change of the holders
+	changed bool              // applyCaps must look at the waiters
 }
 
 // load sums up some holders of a pool.
@@ -46,6 +50,7 @@ func (l *lock) countSlots(s *seat, n int) {
 		l.ownCrowd().pool = &pool{agreed: count}
 	}
 	p, h := l.pool, s.claim.hold
+	p.changed = true
 	if p.seats += n; p.seats == 0 {
 		l.pool = nil
 	}
@@ -68,6 +73,7 @@ func (l *lock) countSlots(s *seat, n int) {
 // countLoad adds a holder to pool.loads if n is 1, and removes it if n is -1. p may be nil if the holder has no slots.
 func (p *pool) countLoad(s *seat, n int) {
 	if h, share := s.claim.hold, s.share(); share.Mode == Slots && h.Under() == 0 {
+		p.byUser, p.changed = nil, true
 		v := &p.loads[h.Contact]
 		v.used = uint32(int(v.used) + n*int(share.Take))
 		v.counts.count(share.Count, n)

@@ -15,7 +15,7 @@ func withTerms(owner string, t Terms) Acquire {
 func tableWithPools(t testing.TB) *Machine {
 	t.Helper()
 	m := New()
-	apply(m, UseFormat{FormatPools}, SetSlots{"gpu", 4, "root"},
+	apply(m, UseFormat{FormatPools}, SetSlots{Lock: "gpu", Count: 4, By: "root"},
 		withTerms("ann", Terms{Take: 2, Reason: "demo", Pass: Pass{Seal: Seal{1}}}), withTerms("step", Terms{Pass: Pass{1, Seal{1}}}),
 		withTerms("bob", Terms{Take: 1}), withTerms("cat", Terms{Take: 4, Newest: true}), withTerms("dan", Terms{Take: 1}))
 	mustCheck(t, m)

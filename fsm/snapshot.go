@@ -192,6 +192,9 @@ func (s *Snapshot) Encode(write func([]byte) error) error {
 	}
 	if s.format >= FormatPools {
 		writeList(w, s.pools, func(b []byte, c *SetSlots) []byte { return appendFields(b, *c, (*SetSlots).fields) })
+		if s.format >= formatCaps {
+			appendCaps(w, s.pools.capped())
+		}
 		writeList(w, s.arrivals, appendArrival)
 	}
 	w.b = appendUvarints(w.b, uint64(s.now), uint64(s.fence), uint64(s.ticket), uint64(s.incarnation))

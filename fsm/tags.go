@@ -18,6 +18,7 @@ func (a *Acquire) tagged(t *tags) {
 	t.number(40, (*uint64)(&a.PreemptAfter))
 	t.flag(41, &a.Movable)
 	t.number(42, (*uint64)(&a.Seniority))
+	t.text(60, &a.User, MaxOwner)
 }
 
 // A waiter continues the list of its request, so no field of Acquire can have a higher tag than these.
@@ -46,6 +47,7 @@ func (d *Detail) tagged(t *tags) {
 	t.flag(41, &d.Movable)
 	t.priority(42, &d.Priority)
 	t.flag(43, &d.Ripe)
+	t.text(60, &d.User, MaxOwner)
 }
 
 func (r *Result) tagged(t *tags) {

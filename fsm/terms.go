@@ -61,7 +61,8 @@ type Detail struct {
 	SavedFailover Millis `json:",omitempty"`
 	SavedNotice   Millis `json:",omitempty"`
 
-	OwnSeal Seal `json:",omitzero"` // as in the request
+	OwnSeal Seal   `json:",omitzero"`  // as in the request
+	User    string `json:",omitempty"` // as in the first request
 
 	// These fields need format 8: see [Yield].
 	PreemptAfter Millis `json:",omitempty"`

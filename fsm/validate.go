@@ -129,7 +129,7 @@ func (a Acquire) Validate() error {
 	case (a.Wants().OwnSeal != Seal{}) != (a.Guests && a.divides()), a.Guests && a.Wants().Pass.inner():
 		return errors.New("a part that admits guests needs a ticket and a new secret, and no other request can have both")
 	}
-	return cmp.Or(checkNames(a.Locks), checkText("owner", a.Owner, MaxOwner), checkProcess(a.Process), a.rules().Check(),
+	return cmp.Or(checkNames(a.Locks), checkText("owner", a.Owner, MaxOwner), checkText("user name", a.User, MaxOwner), checkProcess(a.Process), a.rules().Check(),
 		checkText("command", a.Command, MaxProgram), checkText("reason", a.Wants().Reason, MaxHoldReason))
 }
 

@@ -7,6 +7,7 @@ type Pool struct {
 	Count   uint32 `json:"count"`  // the stored count, or else the smallest among the holders, or else 0
 	Stored  bool   `json:"stored"` // Count is stored in the cluster
 	Waiters int    `json:"waiters"`
+	PerUser uint32 `json:"per_user,omitempty"` // the slots that one user may have; absent if any number
 }
 
 // SlotsRequest is the body of POST /v1/slots. It has either Count or Clear.
@@ -14,6 +15,8 @@ type SlotsRequest struct {
 	Lock  string `json:"lock"`
 	Count uint32 `json:"count,omitempty"`
 	Clear bool   `json:"clear,omitempty"` // delete the stored count
+
+	PerUser *uint32 `json:"per_user,omitempty"` // with Count: the slots that one user may have; 0 removes the cap, and no value keeps it
 }
 
 // SlotsAnswer describes a pool after its count has changed.

@@ -10,9 +10,11 @@ type Why struct {
 	Waiters []Waiter `json:"waiters"` // the first 20 waiters, and up to 20 later ones that belong to the asking user
 	Runs    []Run    `json:"runs"`    // the last 10 finished runs, the latest first
 
-	Used  uint32 `json:"used,omitempty"`  // the slots that are held
-	Slots uint32 `json:"slots,omitempty"` // their count: see Pool
-	Kept  []Kept `json:"kept,omitempty"`  // why the lock is free, or has idle slots, although requests wait
+	Used    uint32   `json:"used,omitempty"`     // the slots that are held
+	Slots   uint32   `json:"slots,omitempty"`    // their count: see Pool
+	PerUser uint32   `json:"per_user,omitempty"` // see Pool
+	AtCap   []string `json:"at_cap,omitempty"`   // the users of those Waiters that the cap holds back
+	Kept    []Kept   `json:"kept,omitempty"`     // why the lock is free, or has idle slots, although requests wait
 
 	// Usual is the median duration of Runs. If any of the runs succeeded, only the successful ones
 	// count.

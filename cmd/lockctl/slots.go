@@ -17,6 +17,7 @@ import (
 
 func (p *program) slotsCommand() *cobra.Command {
 	var req api.SlotsRequest
+	var perUser uint32
 	c := &cobra.Command{
 		Use:   "slots [NAME [COUNT]]",
 		Short: "Show how many slots are in use, or store the count of a lock",
@@ -24,11 +25,17 @@ func (p *program) slotsCommand() *cobra.Command {
 count overrules their --slots. Lowering it ends no running job, but refuses the waiters that take
 more than the new count. Without COUNT, slots lists one lock, 'PREFIX*', or all locks with slots.`,
 		Example: `  lockctl slots licence 20
+  lockctl slots gpu 8 --per-user 4
   lockctl slots
   lockctl slots licence --clear`,
 		Args: cobra.MaximumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if cmd.Flags().Changed("per-user") {
+				req.PerUser = &perUser
+			}
 			switch {
+			case req.PerUser != nil && len(args) != 2:
+				return errors.New("--per-user needs the lock and its count, as in lockctl slots gpu 8 --per-user 4")
 			case slices.Contains(args, ""):
 				return errors.New("an argument is empty; is a variable not set?")
 			case req.Clear && len(args) != 1:
@@ -50,6 +57,7 @@ more than the new count. Without COUNT, slots lists one lock, 'PREFIX*', or all 
 			return err
 		},
 	}
+	c.Flags().Uint32Var(&perUser, "per-user", 0, "let each user have at most this `number` of slots; 0 removes the cap")
 	c.Flags().BoolVar(&req.Clear, "clear", false, "delete the stored count, so that the jobs' --slots decide again")
 	return c
 }
@@ -57,6 +65,9 @@ more than the new count. Without COUNT, slots lists one lock, 'PREFIX*', or all 
 func (p *program) printCount(a api.SlotsAnswer) {
 	if a.Stored {
 		fmt.Fprintf(p.out, "%s: %d of %d slots are in use. Waiting: %d.\n", plain(a.Lock), a.Used, a.Count, a.Waiters)
+		if a.PerUser != 0 {
+			fmt.Fprintf(p.out, "Each user may have %d.\n", a.PerUser)
+		}
 		if strings.Contains(a.Lock, ":") {
 			fmt.Fprintln(p.errs, "lockctl: this count is for one lock with a colon in its name; lockersh splits names at colons, so store a count for each part")
 		}
@@ -90,6 +101,9 @@ func (p *program) listPools(cmd *cobra.Command, name pattern) error {
 			source = "stored"
 		} else if v.Count == 0 {
 			use, source = fmt.Sprint(v.Used), "cleared"
+		}
+		if v.PerUser != 0 {
+			source += fmt.Sprintf(", %d per user", v.PerUser)
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%d\n", plain(v.Lock), use, source, v.Waiters)
 	}

@@ -54,6 +54,9 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 	} else if why.Holds > len(why.Holders) {
 		say("%s has %d holders in all", lock, why.Holds)
 	}
+	for _, user := range why.AtCap {
+		say("%s waits at the cap of %d slots per user, and other users pass", Name(user), why.PerUser)
+	}
 	for _, k := range why.Kept {
 		say("%s", kept(k, why.Slots > 0))
 	}

@@ -27,6 +27,9 @@ func (p *webPort) setSlots(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	c := fsm.SetSlots{Lock: transport.FromUTF8(req.Lock), Count: req.Count, By: orderedBy(who)}
+	if req.PerUser != nil {
+		c.PerUser = *req.PerUser
+	}
 	err := fsm.Validate(c)
 	if req.Clear == (req.Count != 0) {
 		err = errors.New(`give either a "count" of 1 or more, or "clear"`)
@@ -37,7 +40,7 @@ func (p *webPort) setSlots(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithTimeoutCause(r.Context(), httpWait, fmt.Errorf("no answer within %v", httpWait))
 	defer cancel()
-	got, err := p.storeCount(ctx, c)
+	got, err := p.storeCount(ctx, c, req.PerUser == nil && !req.Clear)
 	p.log.Info("slots", "lock", transport.Excerpt(c.Lock), "count", c.Count, "who", who.String(), "from", who.From, "error", err)
 	if err != nil {
 		failAdmin(w, err)
@@ -46,7 +49,14 @@ func (p *webPort) setSlots(w http.ResponseWriter, r *http.Request) {
 	answer(w, http.StatusOK, got)
 }
 
-func (p *webPort) storeCount(ctx context.Context, c fsm.SetSlots) (a api.SlotsAnswer, err error) {
+func (p *webPort) storeCount(ctx context.Context, c fsm.SetSlots, keepCap bool) (a api.SlotsAnswer, err error) {
+	if keepCap {
+		t, err := p.node.Table(ctx, false)
+		if err != nil {
+			return a, err
+		}
+		c.PerUser = t.Pools.PerUser(c.Lock)
+	}
 	res, err := p.node.Submit(ctx, c)
 	switch {
 	case err != nil:

@@ -133,7 +133,7 @@ func (s *session) requestLock(h *sessionHold) (fsm.Result, error) {
 		ctx, stop = context.WithDeadlineCause(ctx, s.waitEnd, waitTimeout(h))
 		defer stop()
 	}
-	claim, res, err := s.node.Acquire(ctx, acquireCommand(&h.request), func(e fsm.Event) { s.notify(h, e) })
+	claim, res, err := s.node.Acquire(ctx, s.withUser(acquireCommand(&h.request), &h.request), func(e fsm.Event) { s.notify(h, e) })
 	if !w.timer.Stop() {
 		s.endWatch(w.over)
 		s.hangup = nil
@@ -471,6 +471,14 @@ func (s *session) addHold(h *sessionHold) {
 	s.held[h.fence] = h
 	s.cfg.Holders.add(h.fence, holder{s, h.tied})
 	s.detached = slices.DeleteFunc(s.detached, func(f fsm.Fence) bool { return f == h.fence })
+}
+
+// withUser makes a request count for the user that the kernel has named, whatever its owner says.
+func (s *session) withUser(a fsm.Acquire, q *transport.Request) fsm.Acquire {
+	if user := s.caller(q).Account; user != "" && user != a.UserName() {
+		a.User = user
+	}
+	return a
 }
 
 // acquireCommand converts a LOCK request to the command for the lock table.

@@ -23,7 +23,7 @@ func (l *Lock) kept() (list []api.Kept) {
 		if idle == 0 || l.places[i] != i+1 {
 			break
 		}
-		if l.table.Away[w.Ticket] || a.Wants().Pass.Fence != 0 { // a part waits for slots that its parent has
+		if l.table.Away[w.Ticket] || a.Wants().Pass.Fence != 0 || l.atCap(a) { // a part waits for slots that its parent has
 			continue
 		}
 		k := api.Kept{Owner: transport.ToUTF8(a.Owner), Place: l.places[i], Slots: idle}
@@ -44,4 +44,18 @@ func (l *Lock) kept() (list []api.Kept) {
 		list, idle = append(list, k), idle-k.Slots
 	}
 	return list
+}
+
+func (l *Lock) atCap(a *fsm.Acquire) bool {
+	return l.perUser != 0 && a.Wants().Pass.Fence == 0 && l.byUser[a.UserName()]+a.ShareOf(l.name).Take > l.perUser
+}
+
+// usersAtCap returns the users of the listed waiters that the cap holds back.
+func (l *Lock) usersAtCap() (users []string) {
+	for _, w := range l.table.Waits {
+		if user := transport.ToUTF8(w.Request.UserName()); l.atCap(&w.Request) && !slices.Contains(users, user) {
+			users = append(users, user)
+		}
+	}
+	return users
 }

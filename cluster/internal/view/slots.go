@@ -14,7 +14,7 @@ import (
 func Pools(t fsm.Table) []api.Pool {
 	pools := heldPools(t)
 	for _, stored := range t.Pools {
-		pools[stored.Lock] = api.Pool{Used: pools[stored.Lock].Used, Count: stored.Count, Stored: true}
+		pools[stored.Lock] = api.Pool{Used: pools[stored.Lock].Used, Count: stored.Count, Stored: true, PerUser: stored.PerUser}
 	}
 	waiters := make(map[string]int)
 	for _, w := range t.Waits {

@@ -26,6 +26,8 @@ type Lock struct {
 	places       []int
 	holds, queue int
 	used, slots  uint32
+	perUser      uint32
+	byUser       map[string]uint32 // nil without perUser
 	runs         []*fsm.Run
 	cycle        *fsm.Cycle
 }
@@ -45,6 +47,10 @@ func LockOf(m *fsm.Machine, now fsm.Millis, name, asker string) *Lock {
 	l.table.Clock, l.table.Deadlocks = m.Clock(), m.Deadlocks()
 	cycles := cyclesOf(l.table)
 	l.used, l.slots = m.Slots(name)
+	l.perUser = m.Pools().PerUser(name)
+	if l.perUser != 0 {
+		l.byUser = m.SlotsByUser(name)
+	}
 	for w := range m.Queue(name) {
 		l.cycle = cmp.Or(l.cycle, cycles[w.Ticket])
 		if l.queue++; l.queue <= maxListed || len(l.places) < 2*maxListed && asker != "" && strings.HasSuffix(w.Request.Owner, asker) {
@@ -65,6 +71,7 @@ func (l *Lock) Why(now time.Time, commands func([]fsm.Process) []string) api.Why
 	name, list := transport.ToUTF8(l.name), Select(l.table, l.name, "")
 	why := api.Why{Lock: name, Holds: l.holds, Queue: l.queue, Holders: []api.Holder{}, Waiters: []api.Waiter{}, Runs: []api.Run{}, Usual: usual(l.runs)}
 	why.Used, why.Slots, why.Kept = l.used, l.slots, l.kept()
+	why.PerUser, why.AtCap = l.perUser, l.usersAtCap()
 	var processes []fsm.Process
 	for _, h := range l.table.Holds {
 		processes = append(processes, h.Process)

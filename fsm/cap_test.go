@@ -1,0 +1,92 @@
+package fsm
+
+import (
+	"math/rand"
+	"slices"
+	"testing"
+)
+
+func TestAWaiterAtTheCapKeepsItsPlaceAndHoldsUpNobody(t *testing.T) {
+	m := New()
+	do := func(c Command) Result {
+		t.Helper()
+		r := m.Apply(Entry{Proposals: []Proposal{{Command: c}}}).Results[0]
+		mustCheck(t, m)
+		return r
+	}
+	take := func(owner string, n uint32, want Code) {
+		t.Helper()
+		r := do(Acquire{Owner: owner, Locks: []string{"gpu"}, Block: true, Extras: Extras{Terms: &Terms{Take: n}}})
+		if r.Code != want {
+			t.Fatalf("%s: got %+v, want %v", owner, r, want)
+		}
+	}
+	holds := func(owner string) bool { return m.Status(owner, []string{"gpu"}).Code == Granted }
+	do(UseFormat{LatestFormat})
+	do(SetSlots{Lock: "gpu", Count: 4, PerUser: 2})
+	take("h_1_ann", 2, Granted)
+	take("h_2_ann", 2, Queued)
+	take("h_3_ann", 3, Refused)
+	take("h_4_ann", 0, Refused) // the whole pool
+	take("h_5_bob", 2, Granted)
+	take("h_6_eve", 2, Queued)
+	do(Release{Owner: "h_1_ann", Locks: []string{"gpu"}})
+	if !holds("h_2_ann") || holds("h_6_eve") {
+		t.Fatal("the waiter at the cap has lost its place")
+	}
+	take("h_7_ann", 2, Queued)
+	do(Release{Owner: "h_5_bob", Locks: []string{"gpu"}})
+	do(Release{Owner: "h_6_eve", Locks: []string{"gpu"}})
+	if holds("h_7_ann") {
+		t.Fatal("a user has exceeded the cap")
+	}
+	do(SetSlots{Lock: "gpu", Count: 4})
+	if !holds("h_7_ann") {
+		t.Fatal("the cap is gone, but the waiter still waits")
+	}
+}
+
+// Check verifies that no waiter is left waiting, and that exactly those at a cap are set aside.
+func TestCapsHoldUnderRandomCommands(t *testing.T) {
+	atCap := 0
+	for seed := range int64(100) {
+		b := make([]byte, 6000)
+		rand.New(rand.NewSource(seed)).Read(b)
+		m := New()
+		m.format = LatestFormat
+		s := &script{b: b, table: m, extras: true, pools: true, amounts: seed%3 == 0, failover: seed%2 == 0, outages: seed%4 == 0, guests: seed%5 == 0, yields: seed%7 < 2}
+		for _, name := range []string{"a", "b", "c", "d"} {
+			m.Apply(Entry{Proposals: []Proposal{{Command: SetSlots{Lock: name, Count: 4, PerUser: 2}}}})
+		}
+		for !s.done() {
+			e := s.entry()
+			for i, p := range e.Proposals {
+				switch c := p.Command.(type) {
+				case SetSlots:
+					c.PerUser = min(c.Count, uint32(s.next(4)))
+					e.Proposals[i].Command = c
+				case Acquire:
+					terms := c.Wants()
+					if terms.Pass.Fence == 0 && c.Amounts == nil && !terms.Replace {
+						terms.Take = uint32(1 + s.next(2))
+						c.Mode, c.Slots, c.Terms, c.Once, c.Retry, c.ID = Slots, 4, &terms, 0, false, RequestID{byte(s.next(6))}
+					}
+					c.User = []string{"", "ann", "ann"}[s.next(3)]
+					e.Proposals[i].Command = c
+				}
+			}
+			m.Apply(e)
+			mustCheck(t, m)
+			if slices.ContainsFunc(m.waits.claims, func(c *claim) bool { return m.atCap(&c.wait.Request) }) {
+				atCap++
+			}
+		}
+		again, err := Restore(encode(t, m))
+		if err != nil || again.Digest() != m.Digest() {
+			t.Fatalf("seed %d: the restored table differs: %v", seed, err)
+		}
+	}
+	if atCap < 100 {
+		t.Errorf("a waiter was at a cap after %d entries: too few for a useful test", atCap)
+	}
+}
