@@ -2,6 +2,7 @@ package adminhttp
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/access"
+	"github.com/lockerd/lockerd/cluster/internal/pace"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
@@ -125,12 +127,16 @@ func (p *webPort) locks(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	// A table may be too long for one buffer, so each element is written by itself, on its own
 	// line.
+	var gate *pace.Gate
+	if node, ok := p.node.(interface{ Listings() *pace.Gate }); ok {
+		gate = node.Listings()
+	}
 	b := bufio.NewWriterSize(w, 64<<10)
 	e := json.NewEncoder(b)
 	io.WriteString(b, `{"holds":[`)
-	encodeList(b, e, list.Holds)
+	encodeList(r.Context(), gate, b, list.Holds)
 	io.WriteString(b, `],"waiters":[`)
-	encodeList(b, e, list.Waiters)
+	encodeList(r.Context(), gate, b, list.Waiters)
 	io.WriteString(b, "]")
 	if list.Paused != nil {
 		io.WriteString(b, `,"paused":`)
@@ -187,15 +193,20 @@ func (p *webPort) why(w http.ResponseWriter, r *http.Request) {
 }
 
 // encodeList writes the elements of a JSON list, each on its own line.
-func encodeList[T any](b *bufio.Writer, e *json.Encoder, list []T) {
-	for i := range list {
+// It stops early only if the client has gone.
+func encodeList[T any](ctx context.Context, gate *pace.Gate, w *bufio.Writer, list []T) {
+	var piece bytes.Buffer
+	e := json.NewEncoder(&piece)
+	_ = gate.Each(ctx, len(list), func(i int) (full bool) {
 		if i > 0 {
-			b.WriteByte(',')
+			piece.WriteByte(',')
 		}
-		if e.Encode(&list[i]) != nil {
-			return
-		}
-	}
+		_ = e.Encode(&list[i]) // the API's types can always be encoded
+		return piece.Len() >= w.Size() || i == len(list)-1
+	}, func() error {
+		_, err := piece.WriteTo(w)
+		return err
+	})
 }
 
 // flag reads a parameter that is on or off.

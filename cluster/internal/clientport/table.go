@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/pace"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -17,13 +18,13 @@ func (s *session) list(q *transport.Request) bool {
 	if err != nil {
 		return s.refuse(fault(err))
 	}
-	for _, h := range t.Holds {
-		for _, name := range h.Locks {
-			s.out = transport.AppendLock(s.out, name, h.Owner)
+	ok := s.sendPaced(len(t.Holds), func(i int) {
+		for _, name := range t.Holds[i].Locks {
+			s.out = transport.AppendLock(s.out, name, t.Holds[i].Owner)
 		}
-		if !s.flushIfFull() {
-			return false
-		}
+	})
+	if !ok {
+		return false
 	}
 	s.out = transport.AppendListEnd(s.out)
 	return s.flush() == nil
@@ -56,20 +57,22 @@ func (s *session) holdsOnHost(q *transport.Request) bool {
 
 // sendHolds describes one entry at a time, because a table may have millions.
 func (s *session) sendHolds(holds int, hold func(int) api.Hold, waiters int, waiter func(int) api.Waiter) bool {
-	for i := range holds {
-		s.out = transport.AppendHold(s.out, encode(hold(i)))
-		if !s.flushIfFull() {
-			return false
-		}
-	}
-	for i := range waiters {
-		s.out = transport.AppendWaiter(s.out, encode(waiter(i)))
-		if !s.flushIfFull() {
-			return false
-		}
+	ok := s.sendPaced(holds, func(i int) { s.out = transport.AppendHold(s.out, encode(hold(i))) }) &&
+		s.sendPaced(waiters, func(i int) { s.out = transport.AppendWaiter(s.out, encode(waiter(i))) })
+	if !ok {
+		return false
 	}
 	s.out = transport.AppendHoldsEnd(s.out)
 	return s.flush() == nil
+}
+
+// sendPaced sends the n elements that add appends to s.out, and reports whether the session goes on.
+func (s *session) sendPaced(n int, add func(i int)) bool {
+	var gate *pace.Gate
+	if node, ok := s.node.(interface{ Listings() *pace.Gate }); ok {
+		gate = node.Listings()
+	}
+	return gate.Each(s.ctx, n, func(i int) bool { add(i); return len(s.out) >= maxReply }, s.flush) == nil
 }
 
 // why answers WHY.
