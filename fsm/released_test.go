@@ -1,0 +1,314 @@
+package fsm
+
+import (
+	"bytes"
+	"encoding/hex"
+	"fmt"
+	"math/rand"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// A releasedTable is the reference for the formats that its release has added: a cluster stays at such a format
+// only while it has a node of that release.
+type releasedTable struct {
+	commit      string
+	first, last uint64 // formats
+}
+
+// releasedTables lists the releases, the latest first.
+var releasedTables = []releasedTable{{"61132102", 7, 7}, {"caae4efe", 6, 6}, {"6045cdd4", 1, 5}}
+
+// TestOldLogsReplayAsInTheirRelease applies random logs to this table and to those of the releases. Digests,
+// results and events must be equal after every entry: during an upgrade, both are replicas of one cluster.
+// LOCKERD_REPLAY_SEEDS sets the number of logs.
+func TestOldLogsReplayAsInTheirRelease(t *testing.T) {
+	seeds := 160
+	if testing.Short() {
+		seeds = 16
+	}
+	n, err := strconv.Atoi(os.Getenv("LOCKERD_REPLAY_SEEDS"))
+	if err == nil {
+		seeds = n
+	}
+	for i, old := range releasedTables {
+		t.Run(old.commit, func(t *testing.T) {
+			if i > 0 && testing.Short() {
+				t.Skip("not in the quick tier")
+			}
+			program := old.build(t)
+			for seed := range seeds {
+				old.compare(t, program, int64(seed))
+			}
+		})
+	}
+}
+
+func TestLatestReleaseIsReplayed(t *testing.T) {
+	b, err := os.ReadFile("../Makefile")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !bytes.Contains(b, []byte("= "+releasedTables[0].commit+"\n")) {
+		t.Error("releasedTables must begin with the RELEASE of the Makefile")
+	}
+}
+
+const replayProgram = `package main
+
+import "github.com/lockerd/lockerd/fsm"
+
+func main() { fsm.Replay() }
+`
+
+const replayLoop = `package fsm
+
+import ("bufio"; "fmt"; "os")
+
+func Replay() {
+	var r replayer
+	in, out := bufio.NewScanner(os.Stdin), bufio.NewWriter(os.Stdout)
+	in.Buffer(nil, 1<<26)
+	defer out.Flush()
+	for in.Scan() {
+		line, err := r.step(in.Text())
+		if err != nil {
+			fmt.Fprintln(out, err)
+			return
+		}
+		fmt.Fprintln(out, line)
+	}
+}
+`
+
+// build returns a program that replays its input with the table of the release.
+func (old releasedTable) build(t *testing.T) string {
+	err := exec.Command("git", "cat-file", "-e", old.commit+"^{commit}").Run()
+	if err != nil {
+		t.Skipf("needs git, and a clone whose history has the release %s", old.commit)
+	}
+	dir := t.TempDir()
+	run := func(in string, argv ...string) {
+		cmd := exec.Command(argv[0], argv[1:]...)
+		cmd.Dir = in
+		out, err := cmd.CombinedOutput()
+		if err != nil {
+			t.Fatalf("%s: %v\n%s", cmd, err, out)
+		}
+	}
+	run("..", "git", "archive", "-o", filepath.Join(dir, "old.tar"), old.commit, "go.mod", "go.sum", "fsm", "internal")
+	run(dir, "tar", "-x", "-f", "old.tar")
+	run(".", "cp", "replay_test.go", filepath.Join(dir, "fsm", "replayer.go"))
+	for name, text := range map[string]string{"main.go": replayProgram, "fsm/replay_loop.go": replayLoop} {
+		err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644)
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	// Without optimization, the compiler takes half the time.
+	run(dir, "go", "build", "-buildvcs=false", "-gcflags=github.com/lockerd/lockerd/fsm=-N -l", "-ldflags=-s -w", "-o", "replay", ".")
+	return filepath.Join(dir, "replay")
+}
+
+func (old releasedTable) compare(t *testing.T, program string, seed int64) {
+	log, got := old.randomLog(t, seed)
+	cmd := exec.Command(program)
+	cmd.Stdin, cmd.Stderr = strings.NewReader(strings.Join(log, "\n")), os.Stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("seed %d: %v", seed, err)
+	}
+	want := strings.Split(string(out), "\n")
+	for i := range got {
+		if got[i] != want[i] {
+			t.Errorf("seed %d, line %d: %s\n\ntoday: %s\n\nthe release: %s", seed, i, showLogLine(log[i]), showReplayed(got[i]), showReplayed(want[i]))
+			return
+		}
+	}
+}
+
+// randomLog returns the lines of a log, and what today's table makes of each. The log begins with a snapshot
+// of the format before the release, which in every other log is not empty. Further snapshots follow.
+func (old releasedTable) randomLog(t *testing.T, seed int64) (log, replayed []string) {
+	dice := rand.New(rand.NewSource(seed))
+	often := func() bool { return dice.Intn(3) != 0 }
+	s := &script{b: randomBytes(seed, 8000), extras: often(), failover: often(), pools: often()}
+	s.outages, s.amounts, s.guests = s.failover && often(), s.pools && !often(), old.last >= formatGuests && often()
+	s.parts = s.guests && often()
+	r, divides := replayer{New()}, seed%4 >= 2
+	step := func(what string, b []byte) {
+		line := what + " " + hex.EncodeToString(b)
+		out, err := r.step(line)
+		if err != nil {
+			t.Fatalf("seed %d: %v", seed, err)
+		}
+		log, replayed = append(log, line), append(replayed, out)
+	}
+	apply := func(format uint64) {
+		s.table = r.table
+		e := s.entry()
+		for i := range e.Proposals {
+			if divides && r.table.format >= formatGuests && dice.Intn(10) != 0 {
+				e.Proposals[i].Command = divide(r.table, dice)
+			}
+		}
+		step("entry", AppendEntry(nil, fitEntry(e, format, r.table, dice)))
+	}
+	r.table.format = max(1, old.first-1)
+	for range seed % 2 * 60 {
+		apply(r.table.format)
+	}
+	log, replayed = nil, nil
+	step("snapshot", encode(t, r.table))
+	format := old.last - uint64(dice.Intn(int(old.last-old.first)+1))
+	if format > 1 {
+		step("entry", AppendEntry(nil, Entry{Proposals: []Proposal{{Command: UseFormat{format}}}}))
+	}
+	for !s.done() {
+		apply(old.last)
+		if dice.Intn(100) != 0 {
+			continue
+		}
+		if dice.Intn(8) == 0 && r.table.format >= FormatPauses {
+			r.table.Recover(1, 100)
+		}
+		step("snapshot", encode(t, r.table))
+	}
+	return log, replayed
+}
+
+// fitEntry varies the commands of an entry, and takes out all that needs more than the given format.
+func fitEntry(e Entry, format uint64, m *Machine, dice *rand.Rand) Entry {
+	if m.format < FormatRuns {
+		e.Unix = 0
+	}
+	for i := range e.Proposals {
+		c := vary(e.Proposals[i].Command, m, dice)
+		if use, ok := c.(UseFormat); ok && use.Format > format {
+			c = Tick{}
+		}
+		c, err := ForFormat(c, format)
+		if err != nil || !decodes(c) {
+			c = Tick{}
+		}
+		e.Proposals[i].Command = c
+	}
+	return e
+}
+
+func decodes(c Command) bool {
+	_, _, err := DecodeProposal(AppendProposal(nil, Proposal{Command: c}))
+	return err == nil
+}
+
+// vary adds what a script leaves out, because the twin does not know it.
+func vary(c Command, m *Machine, dice *rand.Rand) Command {
+	origin := Origin{
+		Host: [...]string{"h1", "H1", "h1.example", "h2"}[dice.Intn(4)],
+		Boot: [...]string{"x", "x/4026531836", "x/7", "x" + ByName}[dice.Intn(4)],
+	}
+	switch a, isAcquire := c.(Acquire); {
+	case isAcquire && dice.Intn(4) == 0:
+		a.Process.Host, a.Process.Boot = origin.Host, origin.Boot
+		return a
+	case dice.Intn(20) != 0:
+		return c
+	}
+	samples := fullCommands()
+	c = samples[dice.Intn(len(samples))]
+	if FormatOf(c) > m.format {
+		c = Tick{}
+	}
+	recent := m.fence - min(m.fence, Fence(dice.Intn(4)))
+	return [...]Command{
+		c,
+		FindDeadlocks{},
+		NoteTies{[]Fence{recent}, dice.Intn(2) == 0},
+		NoteHosts{Set: []Host{{Origin: origin, Below: origin.Boot == "x/7"}}},
+		Forget{Origins: []Origin{origin}, Fence: recent},
+		Break{Fence: recent, By: "root"},
+	}[dice.Intn(6)]
+}
+
+// divide makes a command about deeply nested parts and their waiters, which a script rarely reaches.
+func divide(m *Machine, dice *rand.Rand) Command {
+	holds, waits := m.Snapshot().Holds(), m.Snapshot().Waits()
+	holds = slices.DeleteFunc(holds, func(h *Hold) bool { return h.Ending != nil || h.Locks[0] < "p" })
+	node := Incarnation(1 + dice.Intn(3))
+	a := Acquire{
+		Owner: "ann", ID: RequestID{1, byte(dice.Intn(256))}, Locks: []string{"p", "q"}, Choice: All, Block: dice.Intn(8) != 0,
+		Process: Process{Host: [...]string{"h1", "h2"}[dice.Intn(2)]}, Extras: Extras{Notice: 40, Failover: Millis(dice.Intn(4) / 3 * 4000)},
+	}
+	if len(holds) == 0 {
+		a.Guests, a.Block, a.Mode, a.Slots, a.Terms = true, false, Mode(dice.Intn(2))*Slots, 0, &Terms{Pass: Pass{Seal: Seal{1}}}
+		if a.Mode == Slots {
+			a.Slots, a.Terms.Take = 8, 4
+		}
+		return a
+	}
+	h := holds[dice.Intn(len(holds))]
+	switch n := dice.Intn(20); {
+	case n < 4 && h.Under() != 0:
+		return Release{Fence: h.Fence}
+	case n == 4 && len(waits) > 0:
+		a = waits[dice.Intn(len(waits))].Request
+		a.Returned = true
+		return a
+	case n == 5:
+		return NodesAway{[]Incarnation{node}}
+	case n == 6:
+		return NodeJoin{Name: "n", Nonce: [16]byte{9, byte(node)}}
+	case n == 7:
+		return SetSlots{Lock: "p", Count: uint32(dice.Intn(9))}
+	}
+	a.Locks, a.Choice = h.Locks[dice.Intn(len(h.Locks)):], Choice(dice.Intn(2))
+	a.Terms = &Terms{Take: uint32(dice.Intn(3)), Pass: Pass{h.Fence, Seal{1}}}
+	if dice.Intn(3) == 0 { // all that the parent has
+		a.Choice, a.Terms.Take, a.Amounts = All, 0, make([]Amount, len(a.Locks))
+		a.Amounts[0].Take = uint32(dice.Intn(2))
+	}
+	if h.Under() != 0 {
+		a.Terms.Pass.Seal, a.Inside = Seal{}, []Outer{{h.Fence, h.ID}}
+	}
+	return a
+}
+
+func showLogLine(line string) string {
+	digits, isEntry := strings.CutPrefix(line, "entry ")
+	if !isEntry {
+		return "a snapshot"
+	}
+	b, _ := hex.DecodeString(digits)
+	e, _ := DecodeEntry(b)
+	text := fmt.Sprint("an entry at ", e.Now)
+	for _, p := range e.Proposals {
+		text += fmt.Sprintf("\n%v %T%+[2]v", p.Ask, p.Command)
+		if a, ok := p.Command.(Acquire); ok {
+			text += fmt.Sprintf(" %+v", a.Wants())
+		}
+	}
+	return text
+}
+
+func showReplayed(line string) string {
+	parts := strings.Split(line, ",")
+	if len(parts) != 3 {
+		return line
+	}
+	return "digest " + parts[0] + showAll(parts[1], DecodeResult) + showAll(parts[2], DecodeEvent)
+}
+
+func showAll[T any](digits string, decode func([]byte) (T, []byte, error)) (text string) {
+	b, err := hex.DecodeString(digits)
+	for err == nil && len(b) > 0 {
+		var v T
+		v, b, err = decode(b)
+		text += fmt.Sprintf("\n%+v", v)
+	}
+	return text
+}
