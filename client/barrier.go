@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/internal/seek"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
@@ -187,7 +188,7 @@ func (w *barrierWait) askCluster(ctx context.Context, list []Process, shared map
 		for p := range watch.births {
 			watch.tell(p, doubt)
 		}
-		_ = sleep(ctx, pauses.Next()) // the loop checks ctx
+		_ = ctxtime.Sleep(ctx, pauses.Next()) // the loop checks ctx
 	}
 }
 

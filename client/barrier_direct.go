@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -44,7 +45,7 @@ func (d *directWatch) watch(ctx context.Context, p Process, tell func(ProcessSta
 			return
 		}
 		tell(ProcessStatus{Doubt: err})
-		_ = sleep(ctx, directRetry) // the loop checks ctx
+		_ = ctxtime.Sleep(ctx, directRetry) // the loop checks ctx
 	}
 }
 
@@ -67,7 +68,7 @@ func (d *directWatch) await(ctx context.Context, p Process, first pidprobe.Verdi
 			} else {
 				tell(answered)
 			}
-			_ = sleep(ctx, directCheck) // the loop checks ctx
+			_ = ctxtime.Sleep(ctx, directCheck) // the loop checks ctx
 		}
 	})
 	return d.probe.AwaitDeath(ctx, p.Host, p.PID)

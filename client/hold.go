@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/internal/holdtime"
 	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/internal/seek"
@@ -142,7 +143,7 @@ func (h *hold) awaitLimit(ctx context.Context) *Loss {
 		if left <= 0 {
 			return &loss
 		}
-		if sleep(ctx, min(left, time.Second)) != nil {
+		if ctxtime.Sleep(ctx, min(left, time.Second)) != nil {
 			return nil
 		}
 	}
@@ -220,7 +221,7 @@ func (h *hold) reattach(ctx context.Context) *Loss {
 			first = h.last // after an outage, the lookup of a name may outlast the head start
 		}
 		_, left = h.left(h.l.opts.now())
-		if sleep(ctx, min(backoff.Next(), left)) != nil {
+		if ctxtime.Sleep(ctx, min(backoff.Next(), left)) != nil {
 			return nil
 		}
 	}

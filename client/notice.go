@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -66,7 +67,7 @@ func (h *hold) advance(now time.Duration) (Loss, time.Duration) {
 func (h *hold) awaitConfirmation(ctx context.Context) {
 	const step = 5 * time.Millisecond
 	for range limitLag / step {
-		if !h.ending.Load() || h.confirmed.Load() || sleep(ctx, step) != nil {
+		if !h.ending.Load() || h.confirmed.Load() || ctxtime.Sleep(ctx, step) != nil {
 			return
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/clienthost"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/internal/seek"
 	"github.com/lockerd/lockerd/transport"
@@ -147,7 +148,7 @@ func (l *Locker) check(at endpoint, patience time.Duration) *check {
 			List: seek.NewList(l.servers.Names()), First: at, Patience: patience, Discard: func(struct{}) {},
 			Open: func(ctx context.Context, s endpoint) (_ struct{}, err error) {
 				if err = l.readAt(ctx, s); err == nil && s.Addr != at.Addr {
-					err = sleep(ctx, checkLead)
+					err = ctxtime.Sleep(ctx, checkLead)
 				}
 				return
 			},

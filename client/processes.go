@@ -13,6 +13,7 @@ import (
 
 	"github.com/lockerd/lockerd/internal/account"
 	"github.com/lockerd/lockerd/internal/birth"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -127,7 +128,7 @@ func sendWatches(ctx context.Context, c *conn, births map[Process]string, age ti
 	_ = c.nc.SetWriteDeadline(time.Time{}) // a long list may take long; the reader has a deadline
 	_, err := c.nc.Write(requests)
 	for err == nil {
-		err = sleep(ctx, watchPing)
+		err = ctxtime.Sleep(ctx, watchPing)
 		if err == nil {
 			err = c.send([]byte("PING\n"))
 		}

@@ -2,7 +2,6 @@ package client
 
 import (
 	"cmp"
-	"context"
 	"math/rand/v2"
 	"time"
 
@@ -84,15 +83,4 @@ func (r *retries) next() (pause time.Duration, report, ok bool) {
 		r.reportAt = now.Add(DefaultConnectDelay)
 	}
 	return r.backoff.Next(), report, now.Before(r.giveUp)
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/pidprobe"
 )
@@ -89,7 +90,7 @@ func hasNamesakes(list []liveness.Hold) bool {
 func (srv *server) awaitOrphans(ctx context.Context, fences []fsm.Fence) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Duration(fsm.MoveTime)*time.Millisecond)
 	defer cancel()
-	for ; ctx.Err() == nil; pause(ctx, 100*time.Millisecond) {
+	for ; ctx.Err() == nil; _ = ctxtime.Sleep(ctx, 100*time.Millisecond) {
 		orphans := false
 		err := srv.view(ctx, func(m *fsm.Machine) {
 			orphans = slices.ContainsFunc(fences, func(f fsm.Fence) bool { h := m.Hold(f); return h != nil && h.Orphaned() != nil })

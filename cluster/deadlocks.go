@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
 // deadlocksEvery is the shortest time between two searches of the table for deadlocks.
@@ -14,7 +15,7 @@ const deadlocksEvery = time.Second
 // to the log only if the deadlocks have changed.
 func (lead *leaderTerm) findDeadlocks(ctx context.Context) {
 	var searched uint64
-	for ; ctx.Err() == nil; pause(ctx, deadlocksEvery) {
+	for ; ctx.Err() == nil; _ = ctxtime.Sleep(ctx, deadlocksEvery) {
 		index := lead.replica.AppliedIndex()
 		if index == searched {
 			continue
@@ -31,6 +32,6 @@ func (lead *leaderTerm) findDeadlocks(ctx context.Context) {
 		} else {
 			searched = index
 		}
-		pause(ctx, min(100*took, 10*deadlocksEvery)) // a search delays grants, so long ones must be rare
+		_ = ctxtime.Sleep(ctx, min(100*took, 10*deadlocksEvery)) // a search delays grants, so long ones must be rare
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
 // Every agent has a connection to every server, so a server knows sooner than gossip when an agent is
@@ -127,7 +128,7 @@ func (ps *peers) correctAgents(list []api.Member) []api.Member {
 // sweepDeparted drops what this server and gossip remember of nodes that are gone, until the node stops.
 func (srv *server) sweepDeparted() {
 	var due map[string]time.Time
-	for ctx := srv.life.ctx; ctx.Err() == nil; pause(ctx, sweepEvery) {
+	for ctx := srv.life.ctx; ctx.Err() == nil; _ = ctxtime.Sleep(ctx, sweepEvery) {
 		inTable := make(map[fsm.Incarnation]bool)
 		srv.replica.View(func(m *fsm.Machine) {
 			for _, node := range m.Nodes() {

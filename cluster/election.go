@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
 // candidateGap is the time from one voter's election to the next voter's, after the leader has died. It
@@ -53,7 +55,7 @@ func (srv *server) awaitTurn(rank, voters int) {
 		if voters == 2 && srv.elections.RefusedWithin(candidateGap) {
 			return
 		}
-		pause(srv.life.ctx, 2*time.Millisecond)
+		_ = ctxtime.Sleep(srv.life.ctx, 2*time.Millisecond)
 	}
 }
 

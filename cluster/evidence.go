@@ -8,6 +8,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/evidence"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
 // These loops feed package evidence, which decides. The loop over the hosts is in internal/hostwatch.
@@ -50,7 +51,7 @@ func (lead *leaderTerm) writeFirstEntries(ctx context.Context) {
 
 // vouch reports the watching nodes after a hold has become late, or a node has come or gone.
 func (lead *leaderTerm) vouch(ctx context.Context) {
-	for seen := -1; ctx.Err() == nil; pause(ctx, vouchEvery) {
+	for seen := -1; ctx.Err() == nil; _ = ctxtime.Sleep(ctx, vouchEvery) {
 		changes, late := lead.peers.changes(), lead.server.late.Swap(false)
 		if !late && changes == seen {
 			continue
@@ -104,7 +105,7 @@ func (lead *leaderTerm) trackConnections(ctx context.Context) {
 			lead.tellGivenUp(inc)
 		}
 		// A round looks at every node. If all nodes restart, there must not be a round for each.
-		pause(ctx, min(10*took, maxRoundPause))
+		_ = ctxtime.Sleep(ctx, min(10*took, maxRoundPause))
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
 // A fateFault states its excuses, does its harm, and checks that locks move if they should. The caller
@@ -382,7 +383,7 @@ func (f *fates) asOperator(do func(context.Context, *Node) error) {
 	ctx, cancel := context.WithTimeout(f.ctx, failoverBound)
 	defer cancel()
 	var err error
-	for ; ctx.Err() == nil; pause(ctx, 2*time.Second) {
+	for ; ctx.Err() == nil; _ = ctxtime.Sleep(ctx, 2*time.Second) {
 		_, leader := f.leading()
 		err = do(ctx, leader.Node)
 		if err == nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/clienthost"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/internal/holdtime"
 )
 
@@ -87,7 +88,7 @@ func (f *fates) startUsers() {
 		for _, kind := range users.kinds {
 			rng := rand.New(rand.NewPCG(f.rng.Uint64(), 0))
 			f.tasks.Go(func() {
-				for ; f.ctx.Err() == nil; pause(f.ctx, time.Duration(rng.IntN(2000))*time.Millisecond) {
+				for ; f.ctx.Err() == nil; _ = ctxtime.Sleep(f.ctx, time.Duration(rng.IntN(2000))*time.Millisecond) {
 					j := f.startJob(kind, users.lock, pickOne(rng, f.jobHosts), nil, rng)
 					j.await()
 				}
@@ -297,7 +298,7 @@ func (j *fateJob) stopWrapper() {
 	ctx, cancel := context.WithCancel(f.ctx)
 	j.endStandIn = cancel
 	f.tasks.Go(func() {
-		pause(ctx, 500*time.Millisecond) // the shepherd has to notice the stop
+		_ = ctxtime.Sleep(ctx, 500*time.Millisecond) // the shepherd has to notice the stop
 		_ = client.StandIn(ctx, o, grant)
 	})
 }

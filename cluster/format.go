@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
 // useLatestFormat moves the cluster to a later format of its log and messages, once all nodes know
@@ -48,7 +49,7 @@ func (n *Node) fitFormat(ctx context.Context, c fsm.Command) (_ fsm.Command, ref
 	if n.role.format() >= fsm.FormatOf(c) {
 		return c, nil, nil
 	}
-	for until := time.Now().Add(formatWait); ; pause(ctx, formatWait/30) {
+	for until := time.Now().Add(formatWait); ; _ = ctxtime.Sleep(ctx, formatWait/30) {
 		format, err := n.role.usedFormat(ctx)
 		switch fitted, refusal := fsm.ForFormat(c, format); {
 		case err != nil: // the format is unknown, and a guess could drop a term of the request

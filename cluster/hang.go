@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
 // A server whose disk hangs acts as if it were cut off from the other servers. Its transport passes no
@@ -13,7 +14,7 @@ import (
 
 // watchHangs notices when the disk hangs. It makes no call that could wait for that disk.
 func (srv *server) watchHangs() {
-	for was := false; srv.life.ctx.Err() == nil; pause(srv.life.ctx, raftstore.CheckEvery) {
+	for was := false; srv.life.ctx.Err() == nil; _ = ctxtime.Sleep(srv.life.ctx, raftstore.CheckEvery) {
 		hung := srv.disk.Hung()
 		switch {
 		case hung && !was:
@@ -36,7 +37,7 @@ func (srv *server) serveUntilHang(ctx context.Context) {
 	defer end()
 	defer context.AfterFunc(srv.disk.Working(), end)()
 	srv.serveTerm(term)
-	for ; term.Err() != nil && ctx.Err() == nil; pause(ctx, time.Second) {
+	for ; term.Err() != nil && ctx.Err() == nil; _ = ctxtime.Sleep(ctx, time.Second) {
 		if srv.diskHangs() {
 			continue
 		}

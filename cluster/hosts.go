@@ -18,6 +18,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -170,7 +171,7 @@ func (srv *server) forget(ctx context.Context, q forgetQuery) (reply forgetReply
 		reply.Refused = err.Error()
 	case err != nil:
 		reply.AskNext = err.Error()
-		pause(ctx, forgetAgain)
+		_ = ctxtime.Sleep(ctx, forgetAgain)
 	default:
 		ended.Now = max(ended.Now, lead.now())
 		l := view.Locks(ended.Table, "")

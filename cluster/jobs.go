@@ -6,6 +6,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
 // Jobs is a [history.JobSource].
@@ -26,7 +27,7 @@ func (srv *server) indexJobs() {
 	if srv.cfg.Stores != nil { // such a server has no history
 		return
 	}
-	for pause(srv.life.ctx, history.IndexEvery); srv.life.ctx.Err() == nil; pause(srv.life.ctx, history.IndexEvery) {
+	for _ = ctxtime.Sleep(srv.life.ctx, history.IndexEvery); srv.life.ctx.Err() == nil; _ = ctxtime.Sleep(srv.life.ctx, history.IndexEvery) {
 		srv.historyReader().UpdateIndex(srv.life.ctx)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/raftnet"
 	"github.com/lockerd/lockerd/cluster/internal/replica"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
 // While some hold or order has a deadline, the leader writes its time to the log at least once
@@ -174,7 +175,7 @@ func (lead *leaderTerm) noteGap(ctx context.Context) {
 	if hasAges {
 		// The entries before and after the gap need different times. The table must not count
 		// time that has not passed.
-		pause(ctx, time.Millisecond)
+		_ = ctxtime.Sleep(ctx, time.Millisecond)
 		lead.base++
 		lead.writeEarly(fsm.Tick{})
 	}
@@ -205,7 +206,7 @@ func (lead *leaderTerm) tick(ctx context.Context) {
 					if ctx.Err() == nil && !errors.Is(err, errNotLeading) && !refusesAll(err) {
 						lead.log.Warn("cannot advance the replicated time: holds last longer than their limit until this succeeds", "error", err)
 					}
-					pause(ctx, pending.ResendPause) // during a transfer of the leadership, Raft refuses at once
+					_ = ctxtime.Sleep(ctx, pending.ResendPause) // during a transfer of the leadership, Raft refuses at once
 				}
 			}
 		}

@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"sync"
-	"time"
 
 	"github.com/hashicorp/go-hclog"
 )
@@ -79,16 +78,6 @@ func (l *lifetime) stop() {
 	l.stopped = true
 	l.mu.Unlock()
 	l.cancel(ErrClosed)
-}
-
-// pause waits for the time d, or until ctx ends.
-func pause(ctx context.Context, d time.Duration) {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
-	}
 }
 
 // signal wakes the receiver of ch, whose buffer must have size 1. It never blocks: signals that

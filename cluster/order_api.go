@@ -14,6 +14,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
 // followFor is how long a server waits for the next state of an order before it answers that
@@ -76,7 +77,7 @@ func (n *Node) submitOrder(ctx context.Context, c fsm.Command) (fsm.Result, erro
 		if err != nil {
 			// The order may still open. Submit c again to learn the order's id. c has a nonce, so it
 			// opens only one order.
-			pause(n.life.ctx, submitAgain)
+			_ = ctxtime.Sleep(n.life.ctx, submitAgain)
 			res = n.submitUntilAnswered(c)
 		}
 		if res.Order != 0 {

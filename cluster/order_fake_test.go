@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
 // fakeExecutor freezes nothing. It notes the times of the calls. A gate is a channel that blocks a
@@ -72,7 +74,7 @@ func (x *fakeExecutor) pass(ctx context.Context, step string) error {
 	}
 	x.mu.Unlock()
 	if err != nil || took > 0 {
-		pause(ctx, took)
+		_ = ctxtime.Sleep(ctx, took)
 		return cmp.Or(err, ctx.Err())
 	}
 	if gate == nil {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/polls"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
 // pollGrace is how long a new leader waits before it begins to poll. It polls only processes that no
@@ -21,7 +22,7 @@ func (lead *leaderTerm) poll(ctx context.Context) {
 	if lead.cfg.PidstatPort < 0 {
 		return
 	}
-	pause(ctx, pollGrace)
+	_ = ctxtime.Sleep(ctx, pollGrace)
 	p := polls.New(polls.Config{
 		Log: lead.log, Liveness: lead.server.liveness, Open: lead.openRemote,
 		Table:   func() *fsm.Snapshot { _, table := lead.replica.Capture(); return table },

@@ -7,6 +7,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
 // resync brings a node up to date after it has missed events of the table. It has two comparisons: that
@@ -64,7 +65,7 @@ func (rs *resync) compareWhen(due <-chan struct{}, compare func(context.Context)
 		owed = err != nil
 		if owed {
 			rs.log.Debug("cannot compare this node's requests and holds with the table yet", "error", err)
-			pause(ctx, pingInterval)
+			_ = ctxtime.Sleep(ctx, pingInterval)
 		}
 		cancel()
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
 // retireDelay is how long a server continues to run after it has learned of its removal. The delay
@@ -51,7 +52,7 @@ func (srv *server) retire() {
 		srv.log.Error("cannot save that this server was removed", "error", err)
 	}
 	srv.life.run(func() {
-		pause(srv.life.ctx, retireDelay)
+		_ = ctxtime.Sleep(srv.life.ctx, retireDelay)
 		srv.life.leave(removedFrom(srv.cfg.DataDir))
 	})
 }

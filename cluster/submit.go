@@ -10,6 +10,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
 // Claim is a client's request for locks and the hold that may follow. Its method Cancel undoes the
@@ -161,7 +162,7 @@ func (n *Node) submitUntilAnswered(c fsm.Command) fsm.Result {
 		if res, err := n.Submit(n.life.ctx, c); err == nil {
 			return res
 		}
-		pause(n.life.ctx, submitAgain)
+		_ = ctxtime.Sleep(n.life.ctx, submitAgain)
 	}
 	return fsm.Result{}
 }

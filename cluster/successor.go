@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
 // successor returns the id of the restored or recovered cluster that has replaced this node's cluster,
@@ -49,7 +50,7 @@ func (srv *server) yieldToSuccessor() {
 // watchPredecessor stops a restored or recovered server if the cluster that it replaces still has
 // a leader. It checks only during the settle time, in which the new cluster grants nothing yet.
 func (srv *server) watchPredecessor() {
-	for ; srv.life.ctx.Err() == nil; pause(srv.life.ctx, pingInterval/4) {
+	for ; srv.life.ctx.Err() == nil; _ = ctxtime.Sleep(srv.life.ctx, pingInterval/4) {
 		var settling bool
 		srv.replica.View(func(m *fsm.Machine) { settling = m.Settled() != 0 })
 		if !settling {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/evidence"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
 // offPatience is how long a host may take to count as silent after it was switched off.
@@ -13,7 +14,7 @@ const offPatience = time.Minute
 
 // switchOffHosts switches off one host after the other, until ctx ends.
 func (w *Watch) switchOffHosts(ctx context.Context) {
-	for sleep(ctx, evidence.RoundEvery) {
+	for ctxtime.Sleep(ctx, evidence.RoundEvery) == nil {
 		var suspect *evidence.Suspect
 		err := w.locked(ctx, func() error {
 			suspect = w.Step(evidence.PowerCheck{}).Suspect
@@ -66,7 +67,7 @@ func (w *Watch) forgetWhenSilent(ctx context.Context, off evidence.SwitchedOff) 
 		if err == nil || errors.Is(err, evidence.ErrAnswered) || time.Since(off.At) > offPatience {
 			return err
 		}
-		again := sleep(ctx, evidence.RoundEvery)
+		again := ctxtime.Sleep(ctx, evidence.RoundEvery) == nil
 		if !again {
 			return err
 		}

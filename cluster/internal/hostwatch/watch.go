@@ -15,6 +15,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/evidence"
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -59,20 +60,11 @@ func (w *Watch) Run(ctx context.Context) {
 	if w.SwitchOff != nil {
 		switching.Go(func() { w.switchOffHosts(ctx) })
 	}
-	for ok := true; ok; ok = sleep(ctx, evidence.RoundEvery) {
+	for ok := true; ok; ok = ctxtime.Sleep(ctx, evidence.RoundEvery) == nil {
 		err := w.locked(ctx, func() error { return w.round(ctx) })
 		if err != nil {
 			w.Log.Debug("cannot record the states of hosts; will retry", "error", err)
 		}
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
 

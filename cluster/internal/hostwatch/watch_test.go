@@ -18,6 +18,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
 // site is a real table and a real Watch, with scripted hosts and simulated time.
@@ -130,7 +131,7 @@ func (s *site) powerOff(ctx context.Context, host string) error {
 	}
 	s.off, s.offBusy = append(s.off, host), true
 	s.mu.Unlock()
-	sleep(ctx, 10*time.Second)
+	_ = ctxtime.Sleep(ctx, 10*time.Second)
 	s.mu.Lock()
 	s.offBusy = false
 	return s.offError
