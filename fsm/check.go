@@ -272,7 +272,7 @@ func (m *Machine) checkDeadlines() error {
 		}
 		timed++
 		switch {
-		case c.timer < 0 || c.timer >= len(m.deadlines) || m.deadlines[c.timer] != timer{at, c}:
+		case c.timer < 0 || c.timer >= len(m.deadlines) || m.deadlines[c.timer] != c.timerAt(at):
 			return fmt.Errorf("I7: the deadline of fence %d is misplaced", c.hold.Fence)
 		case at <= m.now:
 			return fmt.Errorf("I7: fence %d should have ended at %d", c.hold.Fence, at)

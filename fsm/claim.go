@@ -238,7 +238,7 @@ func (m *Machine) index(c *claim) {
 	if c.hold == nil {
 		m.addInner(c)
 	} else if at, ok := c.hold.Deadline(); ok {
-		m.deadlines.push(timer{at, c})
+		m.deadlines.push(c.timerAt(at))
 	}
 }
 

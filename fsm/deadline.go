@@ -50,11 +50,14 @@ const noTimer = -1
 // timer is one element of Machine.deadlines. Invariant: deadlines[i].claim.timer == i.
 type timer struct {
 	at    Millis
+	fence Fence // many deadlines are equal, and the way through the claim misses the cache
 	claim *claim
 }
 
+func (c *claim) timerAt(at Millis) timer { return timer{at, c.hold.Fence, c} }
+
 func (t timer) before(u timer) bool {
-	return t.at < u.at || t.at == u.at && t.claim.hold.Fence < u.claim.hold.Fence
+	return t.at < u.at || t.at == u.at && t.fence < u.fence
 }
 
 func (t timer) movedTo(i int) { t.claim.timer = i }

@@ -21,7 +21,7 @@ func TestHeapsAreSorted(t *testing.T) {
 		} else {
 			c := &claim{hold: &Hold{Fence: Fence(i)}}
 			at[c] = Millis(r.Intn(500))
-			d.push(timer{at[c], c})
+			d.push(c.timerAt(at[c]))
 			all = append(all, c)
 		}
 		for j := range d {
