@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"math/rand"
 	"slices"
 	"testing"
@@ -55,8 +56,17 @@ func TestCapsHoldUnderRandomCommands(t *testing.T) {
 		m := New()
 		m.format = LatestFormat
 		s := &script{b: b, table: m, extras: true, pools: true, amounts: seed%3 == 0, failover: seed%2 == 0, outages: seed%4 == 0, guests: seed%5 == 0, yields: seed%7 < 2}
+		simple := newTwin()
+		simple.format = m.format
+		apply := func(e Entry) {
+			m.Apply(e)
+			if !s.failover && !s.yields { // the twin does not model when a waiter that leaves a cap asks or displaces holders
+				simple.apply(e)
+				compareTables(t, m, simple)
+			}
+		}
 		for _, name := range []string{"a", "b", "c", "d"} {
-			m.Apply(Entry{Proposals: []Proposal{{Command: SetSlots{Lock: name, Count: 4, PerUser: 2}}}})
+			apply(Entry{Proposals: []Proposal{{Command: SetSlots{Lock: name, Count: 4, PerUser: 2}}}})
 		}
 		for !s.done() {
 			e := s.entry()
@@ -71,11 +81,14 @@ func TestCapsHoldUnderRandomCommands(t *testing.T) {
 						terms.Take = uint32(1 + s.next(2))
 						c.Mode, c.Slots, c.Terms, c.Once, c.Retry, c.ID = Slots, 4, &terms, 0, false, RequestID{byte(s.next(6))}
 					}
+					if !s.failover {
+						c.Failover = 0
+					}
 					c.User = []string{"", "ann", "ann"}[s.next(3)]
 					e.Proposals[i].Command = c
 				}
 			}
-			m.Apply(e)
+			apply(e)
 			mustCheck(t, m)
 			if slices.ContainsFunc(m.waits.claims, func(c *claim) bool { return m.atCap(&c.wait.Request) }) {
 				atCap++
@@ -89,4 +102,37 @@ func TestCapsHoldUnderRandomCommands(t *testing.T) {
 	if atCap < 100 {
 		t.Errorf("a waiter was at a cap after %d entries: too few for a useful test", atCap)
 	}
+}
+
+func (t *twin) perUser(name string) (limit uint32) {
+	for _, c := range t.counts {
+		if c.Lock == name {
+			limit = c.PerUser
+		}
+	}
+	return limit
+}
+
+func (t *twin) exceedsCap(a Acquire, name string) bool {
+	used := a.ShareOf(name).Take
+	if t.perUser(name) == 0 || used == 0 || a.parent() != 0 {
+		return false
+	}
+	for _, h := range t.holds {
+		if slices.Contains(h.Locks, name) && h.UserName() == a.UserName() && h.Under() == 0 && h.Contact < ContactUnwanted {
+			used += h.ShareOf(name).Take
+		}
+	}
+	return used > t.perUser(name)
+}
+
+func (t *twin) atCap(a Acquire) bool {
+	left := slices.DeleteFunc(slices.Clone(a.Locks), func(name string) bool { return t.exceedsCap(a, name) })
+	return len(left) < min(len(a.Locks), wantedNames(a))
+}
+
+func (t *twin) beyondCap(a Acquire) bool {
+	return a.parent() == 0 && slices.ContainsFunc(a.Locks, func(name string) bool {
+		return t.perUser(name) != 0 && cmp.Or(a.ShareOf(name).Take, t.stored(name)) > t.perUser(name)
+	})
 }

@@ -116,6 +116,9 @@ func mayRepeat(h Hold, terms Terms) bool {
 }
 
 func (t *twin) unfit(a Acquire) bool {
+	if t.beyondCap(a) {
+		return true
+	}
 	if p := t.hold(a.parent()); p != nil && (p.Mode == Shared || a.ShownMode() == Slots) {
 		return slices.ContainsFunc(a.Locks, func(name string) bool {
 			return p.ShareOf(name).Mode == Shared || len(t.stock(a, name)) < int(a.ShareOf(name).Take)
@@ -200,6 +203,7 @@ func (t *twin) addDetail(h *Hold, w Wait, waited bool, from Detail) {
 	h.Detail = Detail{Numbers: from.Numbers, Takes: from.Takes, Amounts: from.Amounts, Reason: cmp.Or(terms.Reason, from.Reason), Pass: terms.Pass, Replace: terms.Replace}.orNil()
 	d := h.Details()
 	d.setYield(&w.Request)
+	d.User = w.Request.User
 	h.Detail = d.orNil()
 	if terms.Pass != (Pass{}) {
 		h.Detail.Guests, h.Detail.Part, h.Detail.OwnSeal = w.Request.Guests, w.Request.divides(), terms.OwnSeal
@@ -265,6 +269,9 @@ func (t *twin) poolCommand(c Command) (r Result) {
 		text := fmt.Sprint("count ", c.Count)
 		if c.Count == 0 {
 			text = "cleared"
+		}
+		if c.PerUser != 0 {
+			text += fmt.Sprint(", per user ", c.PerUser)
 		}
 		t.notes = append(t.notes, Note{Action: "slots", By: c.By, Lock: c.Lock, Text: text})
 		for _, w := range t.queue() {

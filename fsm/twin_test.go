@@ -446,7 +446,7 @@ func (t *twin) resume(ask Ask, c Resume) Result {
 	e.Cause, e.By = CauseResumed, c.By
 	t.event(EventReleased, e)
 	t.grant(Wait{Ask: ask, Request: Acquire{
-		Owner: c.Owner, ID: c.ID, Mode: h.Mode, Slots: h.Slots, Limit: c.Limit, Lease: c.Lease, Process: c.Process, Autounlock: c.Autounlock,
+		Owner: c.Owner, User: h.Details().User, ID: c.ID, Mode: h.Mode, Slots: h.Slots, Limit: c.Limit, Lease: c.Lease, Process: c.Process, Autounlock: c.Autounlock,
 	}}, h.Locks, false, h.Details())
 	resumed := &t.holds[len(t.holds)-1]
 	resumed.Resumed, resumed.Run = h.Suspended, h.Run
@@ -475,7 +475,7 @@ func (t *twin) mark(away bool, nodes ...Incarnation) {
 	}
 	t.comeBack(queued, func(w Wait) bool { return changed[w.Ask.Node] })
 	for _, w := range t.waits {
-		if changed[w.Ask.Node] && w.Request.parent() == 0 && !t.drained(w.Request.Process) {
+		if changed[w.Ask.Node] && w.Request.parent() == 0 && !t.drained(w.Request.Process) && !t.atCap(w.Request) {
 			t.event(kind, waitEvent(w))
 		}
 		if changed[w.Ask.Node] {
@@ -556,7 +556,10 @@ func (t *twin) obstacle(a Acquire) string {
 }
 
 // away reports whether a waiter is outside the queues of its locks.
-func (t *twin) away(w Wait) bool {
+func (t *twin) away(w Wait) bool { return t.setAside(w) || t.atCap(w.Request) }
+
+// setAside is away without the caps, which cause no events.
+func (t *twin) setAside(w Wait) bool {
 	return w.Request.parent() != 0 || t.drained(w.Request.Process) || slices.ContainsFunc(t.nodes, func(n Node) bool { return n.Incarnation == w.Ask.Node && n.Away })
 }
 
@@ -648,6 +651,7 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 					t.supersede(w.Ask, waitEvent(w))
 				}
 				queued := t.queuedLocks()
+				a.User = r.User
 				t.waits[i].Ask, t.waits[i].Request = ask, a
 				if returned {
 					t.waits[i].Returned = t.now
@@ -715,7 +719,7 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 		for i, name := range a.Locks {
 			place := 0
 			for _, o := range t.waits {
-				if slices.Contains(o.Request.Locks, name) && (queueOrder(o, w) <= 0 || t.away(o) || t.away(w)) {
+				if slices.Contains(o.Request.Locks, name) && (queueOrder(o, w) <= 0 || t.away(o) || t.setAside(w)) {
 					place++
 				}
 			}
@@ -724,7 +728,9 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 			}
 		}
 		t.event(EventQueued, waitEvent(w))
-		t.noteAway(false, w)
+		if t.setAside(w) {
+			t.noteAway(false, w)
+		}
 	}
 	return r
 }
@@ -749,7 +755,7 @@ func (t *twin) readyWithout(w Wait, ignored ...Contact) []string {
 		for _, o := range t.waits {
 			free = free && (queueOrder(o, w) >= 0 || t.away(o) || !slices.Contains(o.Request.Locks, name))
 		}
-		if free && t.room(w.Request, name, ignored...) || !free && t.passes(w, name) {
+		if !t.exceedsCap(w.Request, name) && (free && t.room(w.Request, name, ignored...) || !free && t.passes(w, name)) {
 			locks = append(locks, name)
 		}
 	}
