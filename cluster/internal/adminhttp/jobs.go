@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 
-	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/console"
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/transport"
@@ -32,9 +30,4 @@ func (p *webPort) output(ctx context.Context, h historyRead) (any, error) {
 		err = fmt.Errorf("%w of %s: lockctl jobs lists the names, and lockctl history --failed the fences", err, transport.Excerpt(string(h.query.Lock)))
 	}
 	return o, err
-}
-
-// identifyViewer is [webPort.identify] for the console.
-func (p *webPort) identifyViewer(r *http.Request) (access.Caller, error) {
-	return p.identify(r)
 }

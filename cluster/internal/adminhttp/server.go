@@ -107,7 +107,7 @@ func New(node Node, control *access.Control, log hclog.Logger, names ...string) 
 		orderStreams: make(chan struct{}, maxOrderStreams),
 		historyReads: make(chan struct{}, maxHistoryReads),
 	}
-	p.console = console.New(node, control, p.identifyViewer)
+	p.console = console.New(node, control, p.identify)
 	return p.attachConsole(&http.Server{
 		Handler:           p.routes(),
 		BaseContext:       p.noteSocket,
