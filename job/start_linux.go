@@ -38,7 +38,8 @@ func (j *Job) reapChildren() {
 	defer close(j.changes)
 	for {
 		var status syscall.WaitStatus
-		pid, err := syscall.Wait4(-1, &status, syscall.WUNTRACED|syscall.WCONTINUED, nil)
+		// Before Linux 4.7, only WALL reports traced threads. A process cannot end until they are reaped.
+		pid, err := syscall.Wait4(-1, &status, syscall.WUNTRACED|syscall.WCONTINUED|syscall.WALL, nil)
 		if err == syscall.EINTR || err == nil && status.Stopped() && status>>16 == unix.PTRACE_EVENT_STOP {
 			continue // a pause causes such a stop for each thread of the job
 		}

@@ -1,0 +1,36 @@
+package job
+
+import (
+	"syscall"
+	"testing"
+)
+
+// startClone starts a child that ends at once, and without SIGCHLD.
+//
+//go:norace
+//go:nosplit
+func startClone() (int, syscall.Errno) {
+	pid, _, errno := syscall.RawSyscall6(syscall.SYS_CLONE, 0, 0, 0, 0, 0, 0)
+	if pid == 0 && errno == 0 {
+		_, _, _ = syscall.RawSyscall6(syscall.SYS_EXIT_GROUP, 0, 0, 0, 0, 0, 0)
+	}
+	return int(pid), errno
+}
+
+// Before Linux 4.7, wait4 treats a traced thread like such a clone.
+func TestClonesAreReaped(t *testing.T) {
+	pid, errno := startClone()
+	if errno != 0 {
+		t.Fatal(errno)
+	}
+	j := &Job{changes: make(chan change), resume: make(chan bool)}
+	go j.reapChildren()
+	reaped := false
+	for c := range j.changes {
+		reaped = c.pid == pid
+		j.resume <- !reaped
+	}
+	if !reaped {
+		t.Error("the clone was not reaped")
+	}
+}
