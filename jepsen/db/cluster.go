@@ -29,6 +29,9 @@ const (
 	httpPort   = "1755"
 )
 
+// otherPeerPort is the peer port of a server that has moved.
+const otherPeerPort = "1763"
+
 // Options describe the cluster to run.
 type Options struct {
 	Binary string
@@ -45,6 +48,9 @@ type Options struct {
 
 	// PowerOffAfter gives the servers a power switch for the job hosts, and is their --power-off-after.
 	PowerOffAfter time.Duration
+
+	// Replace gives three or more servers the shortest --replace-after.
+	Replace bool
 
 	// Volumes gives each node executors, and a second file system that they can freeze.
 	Volumes bool
@@ -111,13 +117,25 @@ type Node struct {
 	admin  string
 
 	clock string // file that controls its clock
+	moved bool   // it uses otherPeerPort
 }
 
 // Client returns the address of the node's client port.
 func (n *Node) Client() string { return net.JoinHostPort(n.Host.IP, clientPort) }
 
 // Peer returns the address of the node's peer port, by which the other nodes know it.
-func (n *Node) Peer() string { return net.JoinHostPort(n.Host.IP, peerPort) }
+func (n *Node) Peer() string {
+	if n.moved {
+		return net.JoinHostPort(n.Host.IP, otherPeerPort)
+	}
+	return net.JoinHostPort(n.Host.IP, peerPort)
+}
+
+// MovePeerPort gives a node that is down another peer address.
+func (n *Node) MovePeerPort() {
+	n.moved = !n.moved
+	n.Args[slices.Index(n.Args, "--peer")+1] = n.Peer()
+}
 
 // SetClock sets the rate of the node's monotonic clock and the offset of its wall clock. The
 // node must be built with an adjustable clock.
@@ -211,6 +229,9 @@ func New(o Options) (*Cluster, error) {
 		args = slices.Concat(args, access, switchArgs)
 		if o.Nodes > 1 {
 			args = append(args, "--bootstrap-expect", fmt.Sprint(o.Nodes), "--join", strings.Join(join, ","))
+		}
+		if o.Replace && o.Nodes >= 3 {
+			args = append(args, "--replace-after", "10s")
 		}
 		clock := filepath.Join(o.Disks, name+".clock")
 		n := &Node{

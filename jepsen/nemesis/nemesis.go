@@ -64,6 +64,7 @@ var kinds = map[string]fault{
 	"transfer":  transfer,
 	"member":    member,
 	"replace":   replace,
+	"autoscale": autoscale,
 	"bitflip":   bitflip,
 	"truncate":  truncate,
 	"snapflip":  snapFlip,
@@ -101,7 +102,7 @@ func NeedsFar(kind string) bool { return kind == "mute" }
 func NeedsFailover(kind string) bool { return strings.HasPrefix(kind, "host") }
 
 // Removes says whether a fault removes servers from the cluster.
-func Removes(kind string) bool { return kind == "member" || kind == "replace" }
+func Removes(kind string) bool { return kind == "member" || kind == "replace" || kind == "autoscale" }
 
 // Hastens says whether a fault changes the rate of clocks, by a factor of at most Fastest.
 func Hastens(kind string) bool { return kind == "clockrate" || kind == "slowlead" }

@@ -32,7 +32,7 @@ func TestServerFaultsTakeEffect(t *testing.T) {
 	goBuild(t, lockerd, slices.Concat(overlay.Snapshots, overlay.Clock, quickVotes))
 	goBuild(t, pidstatd, nil)
 	logs := t.TempDir()
-	c, err := db.New(db.Options{Binary: lockerd, Pidstatd: pidstatd, JobHosts: true, Nodes: 3, Disks: dir, Logs: logs})
+	c, err := db.New(db.Options{Binary: lockerd, Pidstatd: pidstatd, JobHosts: true, Replace: true, Nodes: 3, Disks: dir, Logs: logs})
 	if err != nil {
 		t.Fatal(err)
 	}

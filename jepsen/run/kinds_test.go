@@ -70,6 +70,7 @@ var onServers = map[string]faultTest{
 	"transfer":  transfersLeadership,
 	"member":    replacesMember,
 	"replace":   replacesServers("replace", 3),
+	"autoscale": replacesServers("autoscale", 1),
 	"rolling":   restartsAll,
 	"mute":      mutesPidstatd,
 	"clockjump": setsClocks("clockjump"),

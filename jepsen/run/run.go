@@ -84,6 +84,7 @@ func Run(ctx context.Context, c Config) (in check.Input, err error) {
 // clusterOptions describes the cluster of this run.
 func (s *session) clusterOptions() db.Options {
 	o := db.Options{Binary: s.Binary, Nodes: s.Nodes, Disks: s.dir, Logs: s.Store, JobHosts: s.work.Jobs, PowerOffAfter: s.work.PowerOffAfter}
+	o.Replace = slices.ContainsFunc(s.Nemesis, nemesis.NeedsReplaceAfter)
 	if s.work.Far {
 		o.Pidstatd = s.Pidstatd
 	}

@@ -56,7 +56,7 @@ var sets = [][]string{
 	{"kill", "killall"},
 	{"pause", "pauselead", "pauseall"},
 	{"restart", "rolling", "transfer"},
-	{"member", "replace"},
+	{"member", "replace", "autoscale"},
 	{"power", "powerall"},
 	{"stall", "full", "slowdisk", "ioerror"},
 	{"clockjump", "clockrate", "slowlead", "strobe"},
