@@ -195,7 +195,9 @@ func (m *Machine) endRun(c *claim, cause Cause, by string, exit Exit) {
 	if c.hold.Under() != 0 && m.Hold(c.hold.Fence) == nil {
 		return // an inner guest that has just ended with its parent
 	}
-	if e := c.hold.Ending; e != nil {
+	// A holder that fell silent or was broken has not given way, although it was asked to.
+	takenAway := c.hold.GivingWay() && (cause == CauseFailover || cause == CauseLease || cause == CauseBroken)
+	if e := c.hold.Ending; e != nil && !takenAway {
 		cause, by = e.Cause, e.By
 	}
 	stays := m.awaitGuests(c, cause, by, exit)

@@ -820,7 +820,7 @@ func (t *twin) dropRun(h Hold, cause Cause, by string, exit Exit) {
 		return
 	}
 	h = *t.hold(h.Fence)
-	if h.Ending != nil {
+	if h.Ending != nil && (!h.GivingWay() || !slices.Contains([]Cause{CauseFailover, CauseLease, CauseBroken}, cause)) {
 		cause, by = h.Ending.Cause, h.Ending.By
 	}
 	stays := t.awaitGuests(h, cause, by, exit)
