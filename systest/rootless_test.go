@@ -175,6 +175,11 @@ until_woken(time.sleep)' >>sleeper.log 2>&1 &
 until [ -s sleeper.log ]; do sleep 0.05; done; kill -STOP $!; sleep 0.1; kill -CONT $!; cr_checkpoint --kill -f sleeper.ckpt $!; touch woken`))
 	d.expect(0, "", asAnn("w2", "cr_restart sleeper.ckpt"))
 
+	// The history has what a job writes after its restore.
+	d.expect(0, "(?s)continues from its checkpoint.*last words", asAnn("w1", `lockersh --lock logged --checkpoint ckpt --preemptible --min-run 0 --log logged.log -- \
+sh -c 'touch began; until [ -e urgent ]; do sleep 0.05; done; echo last words' </dev/null >>lockersh.log 2>&1 &
+until [ -e began ]; do sleep 0.05; done; lockersh --lock logged --priority 5 touch urgent; wait; cat lockersh.log; lockctl logs logged`))
+
 	// A job that needs root is told why, and runs on.
 	d.expect(0, "hides its memory .*only root.*\n(?s:.*)runs on", asAnn("w1", `lockersh --lock hidden --checkpointable -- python3 -c 'import ctypes, subprocess
 ctypes.CDLL(None).prctl(4, 0) # PR_SET_DUMPABLE
