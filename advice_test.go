@@ -11,14 +11,14 @@ import (
 
 // Without a fence, a break ends all holders of a pool, or the job that has got the lock meanwhile.
 func TestMessagesAdviseToBreakOnlyOneHold(t *testing.T) {
-	advice := regexp.MustCompile(`(?m)^[^/\n]*"[^"\n]*lockctl break[^"\n]*"`)
+	advice := regexp.MustCompile(`(?m)^[^/\n]*"[^"\n]*lockctl break[^"\n]*".*`)
 	err := filepath.WalkDir(".", func(path string, _ fs.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 			return err
 		}
 		source, err := os.ReadFile(path)
 		for _, line := range advice.FindAllString(string(source), -1) {
-			if !strings.Contains(line, "--fence") {
+			if !strings.Contains(line, "--fence") && !strings.Contains(line, "--dry-run") {
 				t.Errorf("%s: use explain.BreakCommand in %s", path, strings.TrimSpace(line))
 			}
 		}

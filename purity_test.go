@@ -42,7 +42,9 @@ func checkDeterministic(t *testing.T, dir string) {
 		}
 		files = append(files, f)
 		for _, spec := range f.Imports {
-			if !slices.Contains(pure, strings.Trim(spec.Path.Value, `"`)) {
+			path := strings.Trim(spec.Path.Value, `"`)
+			readersMarks := path == "sync/atomic" && name == "fsm/pagedlist.go" // see TestRenewalInPlaceIsInvisible
+			if !slices.Contains(pure, path) && !readersMarks {
 				t.Errorf("%s imports %s, which is not known to be pure", name, spec.Path.Value)
 			}
 		}
@@ -60,7 +62,7 @@ func TestNondeterminismIsFound(t *testing.T) {
 import "errors"
 var ErrFine = errors.New("fine")
 var counter int
-func f(m map[int]int, c chan int) { for range m { counter++ }; go f(m, c) }`
+func f(m map[int]int, c chan int) { for range m { counter += 1.0 }; go f(m, c) }`
 	fset := token.NewFileSet()
 	f, err := parser.ParseFile(fset, "p.go", src, parser.SkipObjectResolution)
 	if err != nil {
@@ -70,13 +72,13 @@ func f(m map[int]int, c chan int) { for range m { counter++ }; go f(m, c) }`
 	for _, v := range nondeterminism(t, fset, []*ast.File{f}) {
 		got = append(got, v.what)
 	}
-	for _, want := range []string{"a goroutine", "a channel", "a range over a map in f", "a package variable: counter"} {
+	for _, want := range []string{"a goroutine", "a channel", "a floating-point number", "a range over a map in f", "a package variable: counter"} {
 		if !slices.ContainsFunc(got, func(s string) bool { return strings.HasPrefix(s, want) }) {
 			t.Errorf("got the violations %q, want %q among them", got, want)
 		}
 	}
-	if len(got) != 4 {
-		t.Errorf("got %d violations, want 4: %q", len(got), got)
+	if len(got) != 5 {
+		t.Errorf("got %d violations, want 5: %q", len(got), got)
 	}
 }
 
@@ -133,6 +135,10 @@ func nondeterminism(t *testing.T, fset *token.FileSet, files []*ast.File) []viol
 				found = append(found, violation{n.Pos(), "a goroutine"})
 			case *ast.ChanType:
 				found = append(found, violation{n.Pos(), "a channel"})
+			case *ast.BasicLit:
+				if n.Kind == token.FLOAT {
+					found = append(found, violation{n.Pos(), "a floating-point number"})
+				}
 			case *ast.RangeStmt:
 				if _, ok := info.Types[n.X].Type.Underlying().(*types.Map); ok && orderFree[in] == "" {
 					found = append(found, violation{n.Pos(), "a range over a map in " + in + ": sort its keys, or say in orderFree why the order does not matter"})
@@ -143,7 +149,7 @@ func nondeterminism(t *testing.T, fset *token.FileSet, files []*ast.File) []viol
 	}
 	for _, name := range pkg.Scope().Names() {
 		v, ok := pkg.Scope().Lookup(name).(*types.Var)
-		if ok && v.Type() != errorType {
+		if ok && v.Type() != errorType && name != "commands" { // Go has no constant tables
 			found = append(found, violation{v.Pos(), "a package variable: " + name})
 		}
 	}
