@@ -43,6 +43,8 @@ type report struct {
 	herd.Progress
 	Errno syscall.Errno // why the command could not be started
 
+	Wakes int // how often the shepherd has read a SIGCONT
+
 	Stops      int // how often a child has stopped
 	Stopped    int // the last of these children
 	StopStatus syscall.WaitStatus

@@ -80,6 +80,7 @@ type shepherd struct {
 	deadline *deadline
 	desk     *desk
 	signals  chan os.Signal
+	halts    chan os.Signal // see stops
 	will     atomic.Pointer[[]byte]
 	heir     Heir
 
@@ -117,6 +118,7 @@ func (s *shepherd) start(o *opening) (r report) {
 	for len(s.signals) > 0 { // the wrapper has decided what these signals mean for the wait
 		<-s.signals
 	}
+	s.halts = catch(make(chan os.Signal, 16), syscall.SIGCONT) // report.Wakes must miss none once the command runs
 	s.job = newJob(Options{Signals: s.signals})
 	s.job.pid, s.job.deadline = os.Getpid(), s.deadline
 	// The kernel kills the command when the forking thread ends. No thread of a shepherd does, because no
@@ -212,7 +214,7 @@ func (s *shepherd) follow(r report) {
 		defer cancel()
 		go s.standIn(ctx)
 	}
-	requests, changes, halts := messages[request](s.link), s.job.changes, notifyStops()
+	requests, changes, halts := messages[request](s.link), s.job.changes, catch(s.halts, stops...)
 	for sent, left := r, false; ; {
 		var news chan<- report
 		r.Progress = s.herd.Progress
@@ -254,6 +256,9 @@ func (s *shepherd) follow(r report) {
 			s.relay(sig.(syscall.Signal))
 		case sig := <-halts:
 			s.relay(sig.(syscall.Signal))
+			if sig == syscall.SIGCONT {
+				r.Wakes++
+			}
 		case call := <-s.job.calls:
 			call()
 		}

@@ -127,10 +127,11 @@ func (j *Job) Close() {
 func (s *supervisor) reported(r report) {
 	r.Cancelled, r.Lost = r.Cancelled || s.herd.Cancelled, r.Lost || s.herd.Lost // our order may still be on its way
 	s.herd.Progress = r.Progress
-	if s.woken && r.Paused { // by now, the shepherd has read our own SIGCONT
+	if s.woken && r.Wakes != s.wakes { // the shepherd has read our own SIGCONT
 		s.woken = false
 		s.link.send(request{Halted: true}, nil)
 	}
+	s.wakes = r.Wakes
 	if r.Ended && s.phase != phaseReaped {
 		s.commandEnded()
 	}

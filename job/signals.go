@@ -97,8 +97,12 @@ func Interrupt() {
 
 // notifyStops catches the signals in stops.
 func notifyStops() chan os.Signal {
-	ch := make(chan os.Signal, 16)
-	for _, s := range stops {
+	return catch(make(chan os.Signal, 16), stops...)
+}
+
+// catch adds the signals to ch, unless they are ignored.
+func catch(ch chan os.Signal, signals ...syscall.Signal) chan os.Signal {
+	for _, s := range signals {
 		if !signal.Ignored(s) {
 			signal.Notify(ch, s)
 		}

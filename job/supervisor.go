@@ -41,6 +41,7 @@ type supervisor struct {
 	shepherdStopped bool
 	covering        bool // its next call is scheduled
 	woken           bool // it has continued the shepherd, but not the command
+	wakes           int  // see report.Wakes
 
 	// These three are nil before phaseRunning.
 	witness *witness
