@@ -134,8 +134,17 @@ func (s *Snapshot) held() uint64 {
 		Check: "no hold is lost",
 		Patches: []Patch{{
 			"cluster/internal/liveness/liveness.go", "		l.watched[key] = w\n",
-			"		l.watched[key] = w\n		time.AfterFunc(200*time.Millisecond, func() { l.died(key) })\n",
-		}},
+			"		l.watched[key] = w\n		l.dieEarly(key)\n",
+		}, {"cluster/internal/liveness/zz_early.go", "", `package liveness
+
+import (
+	"time"
+
+	"github.com/lockerd/lockerd/pidprobe"
+)
+
+func (l *Watch) dieEarly(key pidprobe.Process) { time.AfterFunc(200*time.Millisecond, func() { l.died(key) }) }
+`}},
 		Workload: "autounlock", Nodes: 3,
 	},
 	{
@@ -272,8 +281,13 @@ func (p *Polls) silent(at netip.Addr, pid int32, q fsm.Process) []fsm.Process {
 		Check: "nothing outlasts its end",
 		Patches: []Patch{{
 			"cluster/internal/liveness/liveness.go", "func (l *Watch) died(key pidprobe.Process) {\n",
-			"func (l *Watch) died(key pidprobe.Process) {\n	time.AfterFunc(10*time.Second, func() { l.diedLate(key) })\n}\n\nfunc (l *Watch) diedLate(key pidprobe.Process) {\n",
-		}},
+			"func (l *Watch) died(key pidprobe.Process) {\n	later(func() { l.diedLate(key) })\n}\n\nfunc (l *Watch) diedLate(key pidprobe.Process) {\n",
+		}, {"cluster/internal/liveness/zz_late.go", "", `package liveness
+
+import "time"
+
+func later(f func()) { time.AfterFunc(10*time.Second, f) }
+`}},
 		Workload: "autounlock", Nodes: 3,
 	},
 	{
