@@ -2,11 +2,16 @@ package adminhttp
 
 import (
 	"encoding/json"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"regexp"
 	"strings"
 	"testing"
 
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/health"
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
@@ -17,6 +22,12 @@ import (
 func TestAlertsAndDashboardUseMetricsThatExist(t *testing.T) {
 	_, s := fakeWeb(t)
 	_, metrics := nodetest.Get(t, s.URL+"/metrics")
+	crowded := fixedStatus{&adminFake{Node: nodetest.New(t)}, api.Status{
+		Capacities: []api.Capacity{{Table: "holds"}}, Problems: []api.Problem{{Share: &api.Share{Table: "holds"}}},
+	}}
+	w := httptest.NewRecorder()
+	New(crowded, nil, hclog.NewNullLogger()).Handler.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://localhost/metrics", nil))
+	metrics += w.Body.String()
 	series, label := regexp.MustCompile(`(lockerd_\w+)(\{[^}]*\})?`), regexp.MustCompile(`\w+="[\w-]+"`)
 	for _, file := range []string{"deploy/prometheus-alerts.yml", "deploy/grafana-dashboard.json", "docs/reference/monitoring.md"} {
 		b, err := os.ReadFile("../../../" + file)
