@@ -482,3 +482,13 @@ func FuzzConfigFile(f *testing.F) {
 		}
 	})
 }
+
+func TestCommandLineTurnsReplacingOff(t *testing.T) {
+	file := configFile(t, `replace-after = "2m"`)
+	for _, value := range []string{"off", "0"} {
+		o, _, err := parse([]string{"--config", file, "--replace-after", value}, env())
+		if err != nil || o.replaceAfter != 0 {
+			t.Errorf("--replace-after %s: %v, or the file's value has stayed", value, err)
+		}
+	}
+}

@@ -72,7 +72,7 @@ func flags(o *options) *pflag.FlagSet {
 	fs.StringVar(&o.name, "name", "", "`name` of the node, unique in the cluster (default the host's name)")
 	fs.BoolVar(&o.agent, "agent", false, "run an agent: it serves clients, but has no vote and no log. Needs --join")
 	fs.IntVar(&o.expect, "bootstrap-expect", 0, "form a new cluster when this `number` of servers have found each other (default 1 without --join)")
-	fs.Var(&o.replaceAfter, "replace-after", "remove a server that has been silent for this `time`, once a new server has taken its place; the cluster keeps as many voters as --bootstrap-expect says (default off)")
+	fs.Var(&o.replaceAfter, "replace-after", "remove a server that has been silent for this `time`, once a new server has taken its place; the cluster keeps as many voters as --bootstrap-expect says")
 	fs.StringSliceVar(&o.join, "join", nil, "gossip `addresses` of other nodes, host:port[,...]; it is enough if one of them answers")
 	fs.StringVar(&o.peer, "peer", "127.0.0.1:1753", "`address` at which other nodes connect")
 	fs.StringVar(&o.gossip, "gossip", "127.0.0.1:1754", "`address` for gossip between nodes, over UDP and TCP; off for a cluster of one node")

@@ -38,10 +38,10 @@ func (s *Silence) Set(text string) error {
 	return nil
 }
 
-// String returns a text that Set accepts, or "" for off.
+// String returns a text that Set accepts.
 func (s Silence) String() string {
 	if s == 0 {
-		return ""
+		return "off"
 	}
 	return time.Duration(s).String()
 }
