@@ -103,11 +103,14 @@ func holdDetails(h api.Hold) (lines []string) {
 	return lines
 }
 
-// Obstacle returns the end of a line about a busy lock: its slots, and the first reason of a holder.
+// Obstacle returns the end of a line about a busy lock: its slots, its cap, and the first reason of a holder.
 // The text is empty, or begins with a semicolon.
 func Obstacle(why api.Why) (text string) {
 	if why.Used > 0 && why.Slots > 0 {
 		text = fmt.Sprintf("; %d of %d slots are in use", why.Used, why.Slots)
+		if why.PerUser > 0 {
+			text += fmt.Sprintf(", and each user may have %d", why.PerUser)
+		}
 	}
 	for _, h := range why.Holders {
 		if h.Reason != "" {
