@@ -238,7 +238,11 @@ func (f *Facts) checkServers(p *findings) {
 		}
 		if !s.Reachable && f.NoLeader == nil {
 			do := "start it; if it is lost for good, run lockctl remove " + arg
-			if f.ReplaceAfter > 0 {
+			_, reachable := f.votes()
+			switch {
+			case f.ReplaceAfter > 0 && f.Expect > 0 && reachable >= f.Expect:
+				do = fmt.Sprintf("wait: enough servers are there, so the leader removes it when it has been silent for %v", f.ReplaceAfter)
+			case f.ReplaceAfter > 0:
 				do = fmt.Sprintf("start it, or start a new server, which replaces it when it has been silent for %v", f.ReplaceAfter)
 			}
 			p.add(api.Warning, "server", do, "server %s is not reachable", name)
@@ -260,9 +264,8 @@ func (f *Facts) checkServers(p *findings) {
 	}
 }
 
-// checkVotes warns before dead servers outvote the living ones.
-func (f *Facts) checkVotes(p *findings) {
-	voters, reachable := 0, 0
+// votes counts all voters, and the reachable ones.
+func (f *Facts) votes() (voters, reachable int) {
 	for _, s := range f.Servers {
 		if s.Voter {
 			voters++
@@ -271,6 +274,12 @@ func (f *Facts) checkVotes(p *findings) {
 			reachable++
 		}
 	}
+	return voters, reachable
+}
+
+// checkVotes warns before dead servers outvote the living ones.
+func (f *Facts) checkVotes(p *findings) {
+	voters, reachable := f.votes()
 	switch {
 	case f.NoLeader != nil:
 	case reachable < voters && reachable == voters/2+1:

@@ -97,6 +97,9 @@ func TestEachTroubleIsFoundAndExplained(t *testing.T) {
 		{"refused", api.Notice, "comes from 192.0.2.7", func(f *Facts) { f.WrongKey = []string{"192.0.2.7"} }},
 		{"stuck", api.Warning, "run lockctl break --fence 7 LOCK", func(f *Facts) { f.Table.Stuck = []api.Hold{{Lock: "db", Fence: 7, Stranded: true}} }},
 		{"server", api.Warning, "replaces it when it has been silent for 1m0s", func(f *Facts) { f.ReplaceAfter, f.Servers[1].Reachable = time.Minute, false }},
+		{"server", api.Warning, "enough servers are there", func(f *Facts) {
+			f.ReplaceAfter, f.Expect, f.Servers[0].Voter, f.Servers[1].Reachable = time.Minute, 1, true, false
+		}},
 		{"server", api.Notice, "2 voters, and --replace-after keeps only 1", func(f *Facts) {
 			f.ReplaceAfter, f.Expect, f.Servers[0].Voter, f.Servers[1].Voter = time.Minute, 1, true, true
 		}},
