@@ -79,7 +79,7 @@ it ends several holds.`,
 			case noPrefix("break", locks...) != "":
 				return fmt.Errorf("%w: %s", errRefused, noPrefix("break", locks...))
 			case b.prefix != "":
-				return fmt.Errorf("%w: no lock that begins with %s has such a hold", errRefused, plain(b.prefix))
+				return fmt.Errorf("%w: no lock that begins with %s has such a hold%s", errRefused, plain(b.prefix), starHint(b.prefix))
 			case b.user != "":
 				return fmt.Errorf("%w: the user %s has no such hold: see lockctl locks", errRefused, plain(b.user))
 			case b.host != "":

@@ -70,3 +70,11 @@ func (p *program) noteNoPrefix(command string, args ...string) {
 		fmt.Fprintln(p.errs, "lockctl:", note)
 	}
 }
+
+// starHint ends the message about a --prefix that chose nothing. Other commands want a * after a prefix.
+func starHint(prefix string) string {
+	if !strings.HasSuffix(prefix, "*") {
+		return ""
+	}
+	return "; --prefix takes a * as a part of the name, so leave it out"
+}

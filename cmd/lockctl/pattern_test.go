@@ -31,3 +31,13 @@ func TestVersionNeedsNoNode(t *testing.T) {
 		t.Errorf("got status %d, %q and %q; want %q", code, out, errs, want)
 	}
 }
+
+func TestPrefixWithAStarGetsAHint(t *testing.T) {
+	addr := serve(t, &fake{code: 200, body: `{}`})
+	for _, command := range []string{"break", "unschedule"} {
+		code, _, errs := lockctl(t, addr, command+" --prefix db/*")
+		if code == 0 || !strings.Contains(errs, "leave it out") {
+			t.Errorf("%s: got status %d and %q", command, code, errs)
+		}
+	}
+}

@@ -35,7 +35,7 @@ waited for is spared. The history keeps its records. unschedule is for administr
 			p.findAdminSocket(cmd, sameCluster)
 			a, err := show(cmd, p, with((*admin.Client).Unschedule, req), func(a api.UnscheduleAnswer) { p.printUnscheduled(a, req.DryRun) })
 			if err == nil && a.Count == 0 {
-				return fmt.Errorf("%w: no such lock has run with --once, or all of them are in use: see lockctl jobs", errRefused)
+				return fmt.Errorf("%w: no such lock has run with --once, or all of them are in use: see lockctl jobs%s", errRefused, starHint(req.Prefix))
 			}
 			return err
 		},
