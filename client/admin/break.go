@@ -35,6 +35,11 @@ func (c *Client) Break(ctx context.Context, r api.BreakRequest) (api.BreakAnswer
 	return a, err
 }
 
+// BeginBreak is like [Client.Break], but does not wait. The holds in the answer's Ending end later, by themselves.
+func (c *Client) BeginBreak(ctx context.Context, r api.BreakRequest) (api.BreakAnswer, error) {
+	return call[api.BreakAnswer](ctx, c, request{path: "/v1/break", query: url.Values{"wait_ms": {"0"}}, body: r})
+}
+
 // BreakNow is like [Client.Break], but ends the holds at once. Their jobs may still run when the next
 // ones start.
 func (c *Client) BreakNow(ctx context.Context, r api.BreakRequest) (api.BreakAnswer, error) {

@@ -24,7 +24,7 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// breaksAtOnce bounds the requests of breakEach. Each may wait for a job to end.
+// breaksAtOnce bounds the requests of askEach. Each may wait for a job to end.
 const breaksAtOnce = 64
 
 // noticeLook is the time between two looks of watchNotices. A lockersh that answers releases its hold
@@ -339,6 +339,30 @@ func (b *breaker) confirm(ctx context.Context, holds []api.Hold) error {
 // breakEach names each hold by its fence, so that it cannot hit the next holder. After an error, the
 // answer has the holds that were broken all the same.
 func (b *breaker) breakEach(ctx context.Context, holds []api.Hold) (api.BreakAnswer, error) {
+	if b.now || len(holds) <= breaksAtOnce {
+		answers, err := b.askEach(ctx, holds, b.request)
+		return joinAnswers(answers), err
+	}
+	// All holders are told first. Otherwise each batch would wait out the grace time of the one before it.
+	answers, err := b.askEach(ctx, holds, func(r api.BreakRequest) question[api.BreakAnswer] {
+		return with((*admin.Client).BeginBreak, r)
+	})
+	var ending []api.Hold
+	for i, a := range answers {
+		if len(a.Ending) > 0 {
+			ending = append(ending, holds[i])
+		}
+	}
+	_, waitErr := b.askEach(ctx, ending, b.request)
+	if waitErr != nil {
+		// waitErr is not wrapped, because it could say that nothing was broken.
+		waitErr = fmt.Errorf("the locks are broken, but there is %w whether their jobs have ended: %v", admin.ErrNoAnswer, waitErr)
+	}
+	return joinAnswers(answers), cmp.Or(err, waitErr)
+}
+
+// askEach sends one request for each hold, and returns the answers in the order of the holds.
+func (b *breaker) askEach(ctx context.Context, holds []api.Hold, request func(api.BreakRequest) question[api.BreakAnswer]) ([]api.BreakAnswer, error) {
 	answers, errs := make([]api.BreakAnswer, len(holds)), make([]error, len(holds))
 	var requests sync.WaitGroup
 	slots := make(chan struct{}, breaksAtOnce)
@@ -346,14 +370,14 @@ func (b *breaker) breakEach(ctx context.Context, holds []api.Hold) (api.BreakAns
 		slots <- struct{}{}
 		requests.Go(func() {
 			defer func() { <-slots }()
-			answers[i], errs[i] = ask(ctx, b.program, b.request(b.requestFor(h)))
+			answers[i], errs[i] = ask(ctx, b.program, request(b.requestFor(h)))
 			if e, ok := errors.AsType[*admin.StatusError](errs[i]); ok && e.Code == http.StatusConflict {
 				errs[i] = nil // the hold has ended by itself
 			}
 		})
 	}
 	requests.Wait()
-	return joinAnswers(answers), cmp.Or(errs...)
+	return answers, cmp.Or(errs...)
 }
 
 func joinAnswers(answers []api.BreakAnswer) api.BreakAnswer {
