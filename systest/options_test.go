@@ -138,7 +138,7 @@ func TestLockershOptionsWorkAcrossHosts(t *testing.T) {
 			s.shows(fmt.Sprintf("your place is 1 of %d", i+1))
 			waiters = append(waiters, s)
 		}
-		waiters[0].shows("lockersh: gpu is held by " + owner(c) + " since .*\nlockersh:   its command is (cat|sh)\nlockersh: a run usually takes .*\n")
+		waiters[0].shows("lockersh: gpu is held by " + owner(c) + " since .*\nlockersh:   its command is \\w+\nlockersh: a run usually takes .*\n")
 		u.until(c, "lockctl why gpu", `(?s)its command is cat\n.*\n1 +`+owner(c)+` +exclusive +30 .*\n2 .* 0 .*\n3 .* -30 `)
 		end()
 		for _, s := range waiters {

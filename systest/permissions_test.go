@@ -59,7 +59,7 @@ func TestOnlyAdministratorsAdminister(t *testing.T) {
 			}
 			d.expect(0, "bob", "lockctl "+role+" locks")
 		}
-		d.expect(0, "(?s)command is sh\n.*command is sh -c .*secret", `IPCLOCKER_KEY_FILE=client.key lockersh --lock args -- sh -c 'for role in reader admin; do lockctl --token-file $role.token why args; done; true' secret`)
+		d.expect(0, "(?s)command is lockctl\n.*command is sh -c .*secret", `IPCLOCKER_KEY_FILE=client.key lockersh --lock args -- sh -c 'for role in reader admin; do lockctl --token-file $role.token why args; done; true' secret`)
 		d.refused(n, 1, "permission", "a reader cannot break", "lockctl --token-file reader.token break x")
 		d.refused(n, 1, "token", "has expired", "LOCKERD_TOKEN="+expired.Text()+" lockctl transfer")
 		d.refused(n, 69, "plaintext", "needs a key", "lockersh --lock y true")
@@ -189,7 +189,7 @@ func TestLockRulesKeepTeamsApart(t *testing.T) {
 	d.expect(0, "^$", ann+"lockersh --ticket @ticket true && "+ann+"lockctl unreserve --ticket @ticket")
 
 	// Only administrators see the arguments of a command.
-	d.expect(0, "(?s)(command is sh\n.*){2}command is sh -c .*secret", `lockersh --lock args -- sh -c 'lockersh --lock args --try --verbose true; lockctl --token-file reader.token why args; lockctl why args; true' secret`)
+	d.expect(0, "(?s)(command is lockersh\n.*){2}command is sh -c .*secret", `lockersh --lock args -- sh -c 'lockersh --lock args --try --verbose true; lockctl --token-file reader.token why args; lockctl why args; true' secret`)
 
 	n := f.Nodes[2]
 	both := must1(client.Acquire(t.Context(), client.Options{Hosts: []string{n.Client()}, KeyFile: d.path("server.key"), User: "u", Locks: []string{"a/z", "free"}, All: true}))(t)

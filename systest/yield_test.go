@@ -108,7 +108,7 @@ func TestCheckpointedJobContinuesAfterGivingWay(t *testing.T) {
 	d.background("job", "lockersh --lock "+lock+" --preemptible --min-run 0.5 --checkpoint saved --checkpoint-trust 'echo begun; until [ -e end ]; do sleep 0.1; done; exit 7'")
 	d.eventually("begun", "cat job.log")
 	d.background("later", "lockersh --lock "+lock+" 'test -e end'")
-	d.eventually(`(?s)its command is (/bin/)?sh\b.*PLACE`, "lockctl why "+lock)
+	d.eventually(`(?s)its command is ((/bin/)?sh|sleep)\b.*PLACE`, "lockctl why "+lock)
 
 	// The job keeps its place before the later one, and still after a second time.
 	for round := range 2 {

@@ -9,11 +9,15 @@ import (
 )
 
 var (
-	// preparations are the commands that come before the real program in a command line.
-	preparations = []string{"cd", "pushd", "export", "unset", "set", "source", ".", "umask", "ulimit", "trap", "module", "mkdir", "for"}
+	// preparations are the commands and words that surround the real program in a command line.
+	preparations = []string{
+		"cd", "pushd", "export", "unset", "set", "source", ".", "umask", "ulimit", "trap", "module", "mkdir", "for",
+		"test", "true", "false", ":", "read", "echo", "printf", "exit", "break", "continue", "wait",
+		"if", "while", "until", "then", "else", "elif", "fi", "do", "done", "{", "}",
+	}
 
 	// prefixes are the words that another command follows.
-	prefixes = []string{"exec", "env", "time", "nice", "nohup", "command", "{", "!", "if", "while", "until", "then", "do"}
+	prefixes = []string{"exec", "env", "time", "nice", "nohup", "command", "{", "!", "if", "while", "until", "then", "else", "elif", "do"}
 )
 
 // programName names a command for the history, which everybody may read. Arguments and variables may
@@ -34,6 +38,13 @@ func programName(words []string, literal bool) string {
 		}
 		if strings.ContainsAny(command[0], "=@<>") {
 			break
+		}
+		// Inside [[ ]], the word after && is a value, so a test that is split there ends the search.
+		if command[0] == "[" || command[0] == "[[" && command[len(command)-1] == "]]" {
+			command = []string{"test"}
+		}
+		if command[0] == "[[" {
+			return cmp.Or(firstPreparation, "test")
 		}
 		name, argument := filepath.Base(command[0]), ""
 		if len(command) > 1 {

@@ -137,10 +137,15 @@ func usual(runs []*fsm.Run) *int64 {
 }
 
 // HideArguments leaves only the name of the program in each holder's command. Arguments may contain
-// secrets, so only administrators get them.
+// secrets, so only administrators get them. For a shell, it takes the name that the client has reported,
+// as the list of locks and the history do.
 func HideArguments(why api.Why) {
-	for i := range why.Holders {
-		why.Holders[i].Command = Program(why.Holders[i].Command)
+	for i, h := range why.Holders {
+		why.Holders[i].Command = Program(h.Command)
+		first, _, _ := strings.Cut(h.Command, " ")
+		if h.Program != "" && slices.Contains([]string{"sh", "bash", "dash", "ksh", "zsh"}, path.Base(first)) {
+			why.Holders[i].Command = h.Program
+		}
 	}
 }
 
