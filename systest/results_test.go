@@ -28,6 +28,7 @@ func TestFailedJobsAndTheirLastLinesAreFoundFromAnotherHost(t *testing.T) {
 	u.start(agent, "lockctl jobs c --check").want(0, "OK: .*\n")
 	u.start(agent, "lockctl jobs typo --check").want(1, "NOT OK: .*\n")
 	u.start(agent, "lockctl logs --failed 'c*' | tail -2").want(0, `lockctl: .*exit 3.*\n5000\nred.*\n$`)
+	u.start(agent, "lockctl logs --failed | tail -2").want(0, `lockctl: .*exit 3.*\n5000\nred.*\n$`)
 	u.start(agent, "lockctl history --failed").want(0, `START .* FENCE +COMMAND\n.* ci .* exit 3 +\d+ .*\n$`)
 
 	// The path is known while the job runs, and the last lines after a break.

@@ -37,7 +37,7 @@ status 81, says who has cancelled it, and does not queue again. cancel needs the
 			p.findAdminSocket(cmd, sameCluster)
 			a, err := show(cmd, p, with((*admin.Client).Cancel, req), func(a api.CancelAnswer) { p.printCancelled(a, req.DryRun) })
 			if err == nil && len(a.Waiters) == 0 {
-				return fmt.Errorf("%w: %s", errRefused, cmp.Or(noPrefix("cancel", locks...), "no such request waits: see lockctl locks"))
+				return fmt.Errorf("%w: %s", errRefused, cmp.Or(noPrefix("cancel", locks...), "no such request waits, and cancel ends no running job: see lockctl locks"))
 			}
 			return err
 		},

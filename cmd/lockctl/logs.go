@@ -26,12 +26,23 @@ read the output. Control characters are escaped; --json has the exact bytes.`,
 		Example: `  lockctl logs nightly
   lockctl logs build --fence 4711
   lockctl logs --failed 'ci/*'`,
-		Args: oneLock,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if failed && len(args) == 0 {
+				return nil
+			}
+			if len(args) == 0 {
+				return errors.New("logs takes the name of one lock, or --failed for the failures of all jobs")
+			}
+			return oneLock(cmd, args)
+		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if cmd.Flags().Changed("fence") && (fence == 0 || failed) {
 				return errors.New("--fence wants the fence of a run, and cannot be used with --failed")
 			}
 			p.findAdminSocket(cmd, sameNode)
+			if len(args) == 0 {
+				args = []string{"*"}
+			}
 			if failed {
 				return p.printFailedOutputs(cmd.Context(), parsePattern(args[0]))
 			}
@@ -43,7 +54,7 @@ read the output. Control characters are escaped; --json has the exact bytes.`,
 		},
 	}
 	c.Flags().Uint64Var(&fence, "fence", 0, "take the run with this `fence`; lockctl runs and history --failed list fences")
-	c.Flags().BoolVar(&failed, "failed", false, "take all failed runs among the last 50; NAME can then be 'PREFIX*'")
+	c.Flags().BoolVar(&failed, "failed", false, "take all failed runs among the last 50; NAME can then be 'PREFIX*', or be left out")
 	return c
 }
 
