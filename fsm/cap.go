@@ -28,12 +28,14 @@ func (p Pools) capped() Pools {
 	return slices.DeleteFunc(slices.Clone(p), func(c *SetSlots) bool { return c.PerUser == 0 })
 }
 
+func (h *Hold) countsForCap() bool { return h.Under() == 0 && h.Contact < ContactUnwanted }
+
 // SlotsByUser returns how many slots of a lock count against the cap of each user.
 func (m *Machine) SlotsByUser(name string) map[string]uint32 {
 	used := make(map[string]uint32)
 	if l := m.locks[name]; l != nil {
 		for s := l.holders.head; s != nil; s = s.next {
-			if h := s.claim.hold; h.Under() == 0 && h.Contact < ContactUnwanted {
+			if h := s.claim.hold; h.countsForCap() {
 				used[h.UserName()] += s.share().Take
 			}
 		}

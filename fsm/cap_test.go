@@ -47,6 +47,23 @@ func TestAWaiterAtTheCapKeepsItsPlaceAndHoldsUpNobody(t *testing.T) {
 	}
 }
 
+func TestANestedRequestAtItsOwnCapIsADeadlock(t *testing.T) {
+	m := New()
+	take := func(owner string, inside ...Outer) Result {
+		a := Acquire{Owner: owner, Locks: []string{"gpu"}, Block: true, Extras: Extras{Terms: &Terms{Take: 1}, Inside: inside, NoDeadlock: true}}
+		return m.Apply(Entry{Proposals: []Proposal{{Command: a}}}).Results[0]
+	}
+	apply(m, UseFormat{LatestFormat}, SetSlots{Lock: "gpu", Count: 8, PerUser: 2})
+	first, second := take("h_1_ann"), take("h_2_ann")
+	if got := take("h_3_ann", Outer{Fence: first.Fence}); got.Code != Queued {
+		t.Errorf("while the user's other job can still end: got %+v, want a wait", got)
+	}
+	if got := take("h_4_ann", Outer{Fence: second.Fence}); got.Code != Deadlocked {
+		t.Errorf("when both jobs wait for a further slot: got %+v, want a deadlock", got)
+	}
+	mustCheck(t, m)
+}
+
 // Check verifies that no waiter is left waiting, and that exactly those at a cap are set aside.
 func TestCapsHoldUnderRandomCommands(t *testing.T) {
 	atCap := 0
@@ -124,6 +141,24 @@ func (t *twin) exceedsCap(a Acquire, name string) bool {
 		}
 	}
 	return used > t.perUser(name)
+}
+
+// cappers returns the user's holds that are not known to end, if these alone keep a request at the cap.
+func (t *twin) cappers(a Acquire, name string, ends map[twinClaim]bool) (list []twinClaim) {
+	used := a.ShareOf(name).Take
+	if used == 0 || used > t.perUser(name) {
+		return nil
+	}
+	for _, h := range t.holds {
+		c := twinClaim{fence: h.Fence}
+		if slices.Contains(h.Locks, name) && h.UserName() == a.UserName() && h.countsForCap() && h.ShareOf(name).Take > 0 && !ends[c] {
+			used, list = used+h.ShareOf(name).Take, append(list, c)
+		}
+	}
+	if used <= t.perUser(name) {
+		return nil
+	}
+	return list
 }
 
 func (t *twin) atCap(a Acquire) bool {

@@ -35,6 +35,8 @@ type stepKey struct {
 	seat   *seat  // for stepSeat and stepQueue; for stepHolders if the waiters ahead of it count like holders
 	lock   *lock  // for stepHolders
 	demand demand // for stepHolders
+	capped bool   // for stepHolders: the demand's count is a cap, so only the holds of user count
+	user   string
 }
 
 type stepKind uint8
@@ -177,6 +179,9 @@ func (m *Machine) explore(waiters []*claim, left int) (steps []*step, complete b
 // for s to be stuck. If add returns false, the two lists that can be long are cut short: the holders
 // of a lock, and the waiters and guests that run inside a hold.
 func (m *Machine) dependencies(s stepKey, add func(stepKey) bool) (need int) {
+	if s.kind == stepSeat {
+		m.addCapStep(s.seat, add)
+	}
 	switch {
 	case s.kind == stepClaim && s.claim.hold != nil:
 		h := s.claim.hold
@@ -191,6 +196,9 @@ func (m *Machine) dependencies(s stepKey, add func(stepKey) bool) (need int) {
 			add(stepKey{kind: stepSeat, seat: &s.claim.seats()[i]})
 		}
 		return len(s.claim.seats()) - s.claim.wait.Request.names() + 1
+	case s.kind == stepHolders && s.capped:
+		s.lock.cappingClaims(s.user, add)
+		return int(s.demand.count - s.demand.take + 1)
 	case s.kind == stepHolders:
 		s.lock.blockingClaims(s.demand, s.seat, add)
 		return int(s.demand.count - s.demand.take + 1)
@@ -225,6 +233,25 @@ func (l *lock) blockingClaims(d demand, passer *seat, add func(stepKey) bool) {
 	}
 	for s := l.queue.head; passer != nil && s != passer && more; s = s.next {
 		more = add(stepKey{claim: s.claim})
+	}
+}
+
+// addCapStep makes a waiter for a capped pool depend on the holds of its own user.
+func (m *Machine) addCapStep(s *seat, add func(stepKey) bool) {
+	a, name := &s.claim.wait.Request, s.lock.name
+	limit, take := m.caps.PerUser(name), a.ShareOf(name).Take
+	if limit != 0 && take != 0 && take <= limit {
+		add(stepKey{kind: stepHolders, lock: s.lock, capped: true, user: a.UserName(), demand: demand{Slots, true, take, limit}})
+	}
+}
+
+// cappingClaims adds the holds that count against a user's cap.
+func (l *lock) cappingClaims(user string, add func(stepKey) bool) {
+	more := true
+	for s := l.holders.head; s != nil && more; s = s.next {
+		if h := s.claim.hold; h.countsForCap() && s.share().Take > 0 && h.UserName() == user {
+			more = add(stepKey{claim: s.claim})
+		}
 	}
 }
 

@@ -158,6 +158,7 @@ func (t *twin) stuckBehind(ticket Ticket, isNew bool) []twinClaim {
 				if passing && t.mayFit(w.Request, name, found) {
 					found = nil
 				}
+				found = append(found, t.cappers(w.Request, name, ends)...)
 				if len(found) == 0 {
 					open++
 				}
