@@ -187,6 +187,12 @@ func (l *Locker) Undo(ctx context.Context) error {
 	return l.unlockWith(ctx, transport.Exit{NotRun: true})
 }
 
+// FailToStart is Undo for work that could not be started. The cluster lists a failure with this exit
+// status, which must not be 0. As after Undo, another request with Options.Once may still run.
+func (l *Locker) FailToStart(ctx context.Context, status uint8) error {
+	return l.unlockWith(ctx, transport.Exit{NotRun: true, Status: status})
+}
+
 func (l *Locker) unlockWith(ctx context.Context, exit transport.Exit) error {
 	if err := l.lockMutex(ctx); err != nil {
 		return err

@@ -35,6 +35,7 @@ import (
 // And it adds [Output].
 // And it adds Acquire.User, and SetSlots.PerUser. Its snapshots list the caps after the stored counts.
 // And it adds [SetMemory], with the shares of users, and [DropSchedules].
+// And it adds [Unstarted].
 const LatestFormat = 8
 
 // formatLateTags is the first format with the tags from firstLateTag on.
@@ -85,6 +86,9 @@ var ErrFormat = errors.New("this request needs all nodes upgraded and connected:
 // commands. While the cluster uses an earlier format, a node must pass the command through
 // [ForFormat], because the leader may be unable to read it.
 func FormatOf(c Command) uint64 {
+	if r, ok := c.(Release); ok && r.Exit.unstarted() {
+		return formatUnstarted
+	}
 	if a, ok := c.(Acquire); ok && formatOfTags(&a) == formatLateTags {
 		return formatLateTags
 	}
@@ -106,6 +110,10 @@ func FormatOf(c Command) uint64 {
 func ForFormat(c Command, format uint64) (Command, error) {
 	if note, ok := c.(NoteOutside); ok && format < formatOutside {
 		c = note.keptBy()
+	}
+	if r, ok := c.(Release); ok && r.Exit.unstarted() && format < formatUnstarted {
+		r.Exit = ExitNotRun
+		c = r
 	}
 	if a, ok := c.(Acquire); ok && a.Movable && format < formatYield {
 		a.Movable = false

@@ -158,6 +158,9 @@ func (s *script) addExit(c Release) Release {
 		}
 	}
 	c.Exit = Exit(s.next(4))
+	if c.Exit == Exited(1) && c.Fence%2 == 1 && s.table.Format() >= formatUnstarted {
+		c.Exit = Unstarted(127)
+	}
 	return c
 }
 

@@ -2,6 +2,51 @@ package fsm
 
 import "testing"
 
+// attempt runs the job "nightly" with a window of ten minutes. Its client has asked since the time asked.
+func attempt(m *Machine, asked, now Millis, exit Exit) {
+	m.Apply(Entry{Now: now})
+	a := Acquire{Owner: "ann", Locks: []string{"nightly"}, Extras: Extras{Record: true, Once: 600_000, Retry: true, Age: now - asked}}
+	apply(m, a)
+	apply(m, Release{Owner: "ann", Locks: a.Locks, Exit: exit})
+}
+
+func TestOnlyASecondWindowGivesAPeriod(t *testing.T) {
+	const day = Millis(24 * 3_600_000)
+	for _, c := range []struct{ attempts, each Millis }{{3, 1000}, {3, 1_800_000}, {3 * MaxRuns, 1000}} {
+		m := New()
+		apply(m, UseFormat{Format: LatestFormat})
+		for night := range Millis(2) {
+			for i := range c.attempts {
+				attempt(m, night*day, night*day+i*c.each, Exited(1))
+			}
+			if s := m.Schedules()[0]; s.Runs != int(night)+1 {
+				t.Errorf("%+v: night %d: got %+v", c, night+1, s)
+			}
+		}
+		for range MaxRuns {
+			attempt(m, 2*day, 2*day, Unstarted(127))
+		}
+		if s := m.Schedules()[0]; s.Runs < 2 || s.Period < day*9/10 {
+			t.Errorf("%+v: failures to start have hidden the period: %+v", c, s)
+		}
+	}
+}
+
+func TestFailureToStartIsRememberedFromItsFormatOnAndSkipsNobody(t *testing.T) {
+	for format, want := range map[uint64]int{formatUnstarted - 1: 0, formatUnstarted: 1} {
+		m := New()
+		apply(m, UseFormat{Format: format})
+		attempt(m, 0, 0, Unstarted(127))
+		if runs := m.Runs("nightly"); len(runs) != want {
+			t.Errorf("format %d: got %d runs, want %d", format, len(runs), want)
+		}
+		runOnce(m, "nightly", 600_000)
+		if len(m.Runs("nightly")) != want+1 {
+			t.Errorf("format %d: the next host has not run the job", format)
+		}
+	}
+}
+
 func TestPeriodCoversWeekendsUntilTheJobHasNone(t *testing.T) {
 	const hour, day, weekend = Millis(3_600_000), 24, 62
 	m := New()

@@ -48,7 +48,7 @@ func (m *Machine) ago(span Millis) Moment {
 	return Moment{Table: m.now - min(m.now, span), Unix: m.unix - min(m.unix, span)}
 }
 
-// Exit says how the command of a run has ended. It is one of the constants, or made by [Exited].
+// Exit says how the command of a run has ended. It is one of the constants, or made by [Exited] or [Unstarted].
 type Exit uint16
 
 const (
@@ -56,14 +56,27 @@ const (
 	ExitNotRun       // the command never started, so the hold does not count as a run
 
 	exitSuccess
-	maxExit = exitSuccess + 255
+	exitUnstarted = exitSuccess + 256
+	maxExit       = exitUnstarted + 255
 )
+
+// formatUnstarted is the first format with [Unstarted].
+const formatUnstarted = 8
 
 // Exited returns the Exit for an exit status.
 func Exited(status uint8) Exit { return exitSuccess + Exit(status) }
 
+// Unstarted returns the Exit for a command that could not be started, with a status such as 127. The
+// table remembers a run without Once, so the failure shows, and no request is skipped because of it.
+func Unstarted(status uint8) Exit { return exitUnstarted + Exit(status) }
+
+func (e Exit) unstarted() bool { return e >= exitUnstarted }
+
 // Status returns the exit status, if it is known.
 func (e Exit) Status() (status uint8, known bool) {
+	if e.unstarted() {
+		return uint8(e - exitUnstarted), true
+	}
 	return uint8(max(e, exitSuccess) - exitSuccess), e >= exitSuccess
 }
 
@@ -296,6 +309,9 @@ func (m *Machine) record(h *Hold, cause Cause, by string, exit Exit) {
 	run := &Run{Start: *h.Run, Fence: h.Fence, Owner: h.Owner, ID: h.ID, Host: h.Process.Host, Took: h.Run.At.Until(m.ago(0)), Cause: cause, Exit: exit}
 	if m.format >= FormatQueues {
 		run.By = by
+	}
+	if exit.unstarted() {
+		run.Start = Start{At: run.At}
 	}
 	for _, name := range h.Locks {
 		hist := m.histories.get(name)

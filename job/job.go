@@ -256,6 +256,11 @@ func (j *Job) Open(changes []string, inherited *os.File) error {
 // [Job.PID] still exists. So the caller can return a lock before a watcher of that process sees it
 // end. OpenOrUndo does not call undo if the error is [ErrGateEnded].
 func (j *Job) OpenOrUndo(changes []string, inherited *os.File, undo func()) error {
+	return j.OpenOrReport(changes, inherited, func(error) { undo() })
+}
+
+// OpenOrReport is like [Job.OpenOrUndo], and passes the [StartError] to undo.
+func (j *Job) OpenOrReport(changes []string, inherited *os.File, undo func(error)) error {
 	notifying.Wait()
 	select {
 	case j.opened <- struct{}{}:
@@ -275,7 +280,7 @@ func (j *Job) OpenOrUndo(changes []string, inherited *os.File, undo func()) erro
 		err = openGate(j.gate, append(renamePID(os.Getpid(), j.pid), changes...), inherited, func() { w = j.takeOver() })
 	}
 	if err != nil && !errors.Is(err, ErrGateEnded) {
-		undo()
+		undo(&StartError{Name: j.opts.Argv[0], Err: err})
 		_ = syscall.Kill(j.pid, syscall.SIGKILL)
 	}
 	if j.link == nil {

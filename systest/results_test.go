@@ -1,6 +1,8 @@
 package systest
 
 import (
+	"fmt"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -30,6 +32,27 @@ func TestFailedJobsAndTheirLastLinesAreFoundFromAnotherHost(t *testing.T) {
 	u.start(agent, "lockctl logs --failed 'c*' | tail -2").want(0, `lockctl: .*exit 3.*\n5000\nred.*\n$`)
 	u.start(agent, "lockctl logs --failed | tail -2").want(0, `lockctl: .*exit 3.*\n5000\nred.*\n$`)
 	u.start(agent, "lockctl history --failed").want(0, `START .* FENCE +COMMAND\n.* ci .* exit 3 +\d+ .*\n$`)
+
+	u.start(agent, "lockctl logs typo").want(1, "lockctl: the history has no such run of .*\n$")
+
+	// A command that cannot be started has failed, and leaves the window to another host.
+	u.start(agent, "touch plain").want(0, "")
+	for i, c := range []struct {
+		call   string
+		status int
+	}{{"--log start -- ./none", 127}, {"--log start -- ./plain", 126}, {"--log start -- not-in-path", 127}, {"--exec -- ./none", 127}, {"--exec -- not-in-path", 127}} {
+		name := fmt.Sprint("start", i)
+		u.start(agent, "lockersh --once 1h --lock "+name+" "+c.call).want(c.status, "lockersh: cannot run .*\n$")
+		u.start(server, "lockctl jobs --check "+name).want(1, fmt.Sprintf(`(?s)NOT OK: .* FAILED +0 +0 +exit %d .*`, c.status))
+		u.start(server, "lockctl runs "+name).want(0, fmt.Sprintf(`HOST .*\n.* %d +- .*\n$`, c.status))
+		if strings.HasPrefix(c.call, "--log") {
+			u.start(server, "lockctl logs "+name).want(0, "lockctl: .*\nlockersh: cannot run .*\n$")
+		}
+		u.start(server, "lockersh --once 1h --lock "+name+" echo ran").want(0, "ran\n")
+		u.start(agent, "lockersh --once 1h --lock "+name+" -- not-in-path").want(127, "lockersh: cannot run .*\n$")
+		u.start(server, "lockctl jobs --check "+name).want(0, "OK: .*\n")
+	}
+	u.start(agent, "for i in 1 2; do lockersh --lock again --once 1h --once-retry false; done; lockctl jobs again").want(0, `(?s).*again +FAILED +0 .*`)
 
 	// The path is known while the job runs, and the last lines after a break.
 	held := u.start(agent, "lockersh --lock long --log long -- sh -c 'echo begun; exec sleep 600'")

@@ -124,7 +124,7 @@ func ParseOuter(s string) (o Outer, ok bool) {
 type Exit struct {
 	Known  bool // the command has ended with Status
 	Status uint8
-	NotRun bool // the command never started
+	NotRun bool // the command never started; a Status other than 0 says that it could not be started
 }
 
 // appendTo writes the settings that are not zero.
@@ -204,6 +204,8 @@ func (x *Extras) appendTo(dst []byte) []byte {
 	switch {
 	case x.Exit.Known:
 		dst = appendLine(dst, "exit", strconv.Itoa(int(x.Exit.Status)))
+	case x.Exit.NotRun && x.Exit.Status != 0: // earlier releases read only the first word
+		dst = appendLine(dst, "exit", "none "+strconv.Itoa(int(x.Exit.Status)))
 	case x.Exit.NotRun:
 		dst = appendLine(dst, "exit", "none")
 	}
@@ -329,6 +331,12 @@ func (x *Extras) take(key string, rest []byte) (fault *Fault) {
 			return Faultf(WordBadRequest, "exit must be a status from 0 to 255, or none, not %s", quote(v))
 		}
 		x.Exit = Exit{Known: err == nil, Status: uint8(n), NotRun: err != nil}
+		if _, more := word(rest); x.Exit.NotRun {
+			n, err = strconv.ParseUint(firstWord(more), 10, 8)
+			if err == nil { // any other word is ignored, as after every setting
+				x.Exit.Status = uint8(n)
+			}
+		}
 	default:
 		return x.takePools(key, rest)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -92,6 +93,10 @@ func (p *program) printFailedOutputs(ctx context.Context, name pattern) (status 
 // printOutput prints the output of one run. It takes the name as the HTTP API has it.
 func (p *program) printOutput(ctx context.Context, lock string, fence uint64) error {
 	o, err := ask(ctx, p, func(c *admin.Client, ctx context.Context) (api.Output, error) { return c.Output(ctx, lock, fence) })
+	if e, ok := errors.AsType[*admin.StatusError](err); ok && e.Code == http.StatusNotFound {
+		fmt.Fprintf(p.errs, "lockctl: %s\n", transport.Printable(e.Message))
+		return exitStatus(exitRefused)
+	}
 	if err != nil {
 		return err
 	}

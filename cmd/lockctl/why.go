@@ -132,7 +132,9 @@ func (p *program) printRuns(why api.Why) {
 			row(r, "saved")
 		case r.Status != nil:
 			row(r, strconv.Itoa(*r.Status))
-		case r.Cause == "owner" || r.Cause == "process":
+		case r.Cause == "owner":
+			row(r, "released")
+		case r.Cause == "process":
 			row(r, "unknown")
 		default:
 			row(r, "lost: "+plain(r.Cause))

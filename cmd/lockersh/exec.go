@@ -29,6 +29,7 @@ const maxMessage = 8 << 20
 func runInPlace(s *settings) (code int, err error) {
 	// A mistyped command must fail at once, and not after the wait for the lock.
 	if err := job.Find(s.job.Argv); err != nil {
+		s.reportUnstarted(err)
 		return job.StartCode(err), err
 	}
 	signals := job.Notify()
@@ -45,8 +46,9 @@ func runInPlace(s *settings) (code int, err error) {
 	}
 	// From here on, we return only if the command cannot run. Print the reason first, because the
 	// release may take some time.
-	code = failed(executeUnder(l, s, signals, keeper, id))
-	release(l)
+	code, err = executeUnder(l, s, signals, keeper, id)
+	code = failed(code, err)
+	s.releaseUnstarted(l, err)
 	return code, nil
 }
 

@@ -76,6 +76,7 @@ func (r *lockedJob) run(s *settings, signals <-chan os.Signal) (code int, err er
 		s.notice("a killed command's processes may outlast the lock, and the lock cannot fail over, because %v", err)
 	}
 	if r.job, err = job.Prepare(s.job); err != nil {
+		s.reportUnstarted(err)
 		return job.StartCode(err), err
 	}
 	r.containers, err = s.startRelay(r.job)
@@ -157,12 +158,13 @@ func (r *lockedJob) start(s *settings, signals <-chan os.Signal) (code int, err 
 	if s.batch != nil {
 		inherited = nil // CRIU cannot save the connection
 	}
-	undo := sync.OnceFunc(func() { release(r.lock) })
-	err = r.job.OpenOrUndo(append(s.environment(r.lock, newID(), r.job.PID()), r.containers.environment()...), inherited, undo)
+	var once sync.Once
+	undo := func(cause error) { once.Do(func() { s.releaseUnstarted(r.lock, cause) }) }
+	err = r.job.OpenOrReport(append(s.environment(r.lock, newID(), r.job.PID()), r.containers.environment()...), inherited, undo)
 	if err == nil {
 		return 0, nil
 	}
-	undo()
+	undo(err)
 	sig := job.StartSignal(err)
 	if sig == 0 && errors.Is(err, job.ErrGateEnded) {
 		sig = delayedSignal(signals)

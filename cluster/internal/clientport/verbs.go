@@ -154,6 +154,8 @@ func exitOf(e transport.Exit) fsm.Exit {
 	switch {
 	case e.Known:
 		return fsm.Exited(e.Status)
+	case e.NotRun && e.Status != 0:
+		return fsm.Unstarted(e.Status)
 	case e.NotRun:
 		return fsm.ExitNotRun
 	}
