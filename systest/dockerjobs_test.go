@@ -88,7 +88,7 @@ lockersh --docker --lock $1 -- unshare -m sh -c 'mount -n -t tmpfs private /tmp 
 
 		{"socket", `
 lockersh --docker --lock $1 "$run"' -d --name reaper -v ${DOCKER_HOST#unix://}:/sock job true'
-want "$(docker inspect -f '{{index .HostConfig.Binds 1}}' reaper)" /var/run/docker.sock:/sock`},
+want "$(docker inspect -f '{{range .HostConfig.Binds}}{{println .}}{{end}}' reaper | grep :/sock)" /var/run/docker.sock:/sock`},
 
 		// The relay outlives a kill of the others, and has the proof that frees the lock.
 		{"orphan", `
