@@ -9,6 +9,7 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -233,7 +234,12 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 		return nil, err
 	}
 	defer mapped.close()
-	if dump, err = startCRIU(private, o.CRIU.Path, append(args, mapped.arguments()...), o.keepsFrozen() || mapped.needFreeze()); err != nil {
+	foreign, err := findForeignFiles(members)
+	if err != nil {
+		return nil, err
+	}
+	args = slices.Concat(args, mapped.external().arguments(), foreign.arguments())
+	if dump, err = startCRIU(private, o.CRIU.Path, args, o.keepsFrozen() || mapped.needFreeze()); err != nil {
 		return nil, err
 	}
 	warnings, err := o.awaitImages(ctx, dump)
@@ -246,6 +252,10 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 	}
 	if o.Copied != nil {
 		o.Copied()
+	}
+	_, err = foreign.name(private.images())
+	if err != nil {
+		return nil, err
 	}
 	r = &Report{Warnings: warnings, Pause: readPause(private.images())}
 	if r.Manifest, err = describe(private.images(), members); err != nil {

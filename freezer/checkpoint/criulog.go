@@ -112,6 +112,7 @@ var fileMessages = []struct {
 	{regexp.MustCompile(`^File /?(.*) has bad build-ID.*$`), "/$1 is another version of the program or library than at the time of the checkpoint (its build-ID differs)"},
 	{regexp.MustCompile(`^Can't open file /?(.*?)(?: on restore)?: (.*)$`), "open /$1: $2"},
 	{regexp.MustCompile(`^Can't create link remap for (.*)\. Use .*$`), "it uses the deleted file $1, which has another hard link or is on NFS: checkpoint when the job has closed the file, or give the job a local TMPDIR"},
+	{regexp.MustCompile(`^Can't lookup mount=-?\d+ for fd=([012]) path=(.*)$`), "its descriptor $1 is $2 of another mount namespace, and no path leads to that file here: redirect this stream inside the job's container or service"},
 	{regexp.MustCompile(`^Can't lookup mount=-?\d+ for fd=(\d+) path=(.*)$`), "it has $2 open as descriptor $1, on a mount that is not visible here, such as that of another container or service: close this descriptor when you start the job: in the shell, add $1>&- to its command"},
 	{regexp.MustCompile(`^Can't lookup mount=-?\d+ for fd=-\d+ path=(.*)$`), "it uses $1 on a mount that is not visible here, such as that of another container or service: start the job and the checkpoint where both see the same mounts"},
 }

@@ -30,6 +30,7 @@ func TestCRIULogErrorsAreExplained(t *testing.T) {
 		{"(00.01) Error (criu/page-xfer.c:1): page-xfer: Unable to spice data: Disk quota exceeded\n", Env, syscall.EDQUOT, "Disk quota exceeded"},
 		{"(00.01) Warn  (criu/a.c:1): odd\n(00.01) Error (criu/a.c:2): something else\n", Perm, syscall.EINVAL, "something else"},
 		{"(00.01) Error (criu/files-ext.c:1): Can't lookup mount=23 for fd=10 path=/dev/null\n", Env, syscall.EOPNOTSUPP, "it has /dev/null open as descriptor 10, on a mount that is not visible here, such as that of another container or service: close this descriptor when you start the job: in the shell, add 10>&- to its command"},
+		{"(00.01) Error (criu/files-reg.c:1): Can't lookup mount=23 for fd=1 path=/a/log\n", Env, syscall.EOPNOTSUPP, "redirect this stream inside the job's container or service"},
 		{"(00.01) Error (criu/files-reg.c:1): Can't lookup mount=23 for fd=-3 path=/bin/x\n", Env, syscall.EOPNOTSUPP, "start the job and the checkpoint where both see the same mounts"},
 		{"(00.01) Error (compel/src/lib/infect.c:1): Unseizable non-zombie 4711 found, state S, err -1/10\n", Temp, syscall.EBUSY, "end that program, or try again"},
 		{"", Perm, syscall.EINVAL, "did not say why"},

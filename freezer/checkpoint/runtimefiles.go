@@ -12,9 +12,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/checkpoint-restore/go-criu/v8/crit/images/fdinfo"
 	"golang.org/x/sys/unix"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/lockerd/lockerd/internal/procfs"
 )
@@ -146,7 +144,7 @@ func openMappedFile(pid int, m mapping, path string) *mappedFile {
 		closeAll(handle)
 		return nil
 	}
-	return &mappedFile{handle: handle, info: info, path: path, key: fmt.Sprintf("file[%x:%x]", mount, idOf(info).inode)}
+	return &mappedFile{handle: handle, info: info, path: path, key: externalKey(mount, info)}
 }
 
 func (files mappedFiles) close() {
@@ -161,32 +159,17 @@ func (files mappedFiles) needFreeze() bool {
 	return slices.ContainsFunc(files, func(f *mappedFile) bool { return inShmDir(f.path) })
 }
 
-func (files mappedFiles) arguments() (args []string) {
+func (files mappedFiles) external() externalFiles {
+	paths := externalFiles{}
 	for _, f := range files {
-		args = append(args, "--external", f.key)
+		paths[f.key] = f.path
 	}
-	return args
+	return paths
 }
 
 // save copies the files to the images in dir, and puts their paths into the images.
 func (files mappedFiles) save(dir string) (saved []RuntimeFile, err error) {
-	if len(files) == 0 {
-		return nil, nil
-	}
-	paths, inUse := map[string]string{}, map[string]bool{}
-	for _, f := range files {
-		paths[f.key] = f.path
-	}
-	err = editImage(filepath.Join(dir, "files.img"), func(e *fdinfo.FileEntry) bool {
-		r := e.GetReg()
-		key := r.GetName()
-		if !r.GetExt() || paths[key] == "" {
-			return false
-		}
-		inUse[key] = true
-		r.Name, r.Ext, r.MntId, r.Mode = proto.String(paths[key]), nil, proto.Int32(anyMount), nil
-		return true
-	})
+	inUse, err := files.external().name(dir)
 	if err != nil {
 		return nil, err
 	}
