@@ -110,6 +110,7 @@ func fullCommands() []Command {
 		Acquire{Locks: []string{"a"}, User: "ann"},
 		SetMemory{Bytes: 1 << 30},
 		DropSchedules{User: "ann", Prefix: "import/", By: "root", DryRun: true},
+		NoteWarning{Owner: "ann", Fence: 300, Turn: 301, Text: "disk full"},
 	}
 }
 

@@ -193,6 +193,13 @@ func (c *NoteOutside) fields(f *fields) {
 	f.text(&c.Text, MaxKeptBy, "list of work")
 }
 
+func (c *NoteWarning) fields(f *fields) {
+	f.text(&c.Owner, MaxOwner, "owner")
+	numberField(f, &c.Fence)
+	numberField(f, &c.Turn)
+	f.text(&c.Text, MaxKeptBy, "warning")
+}
+
 func (c *Vacate) fields(f *fields) {
 	f.text(&c.Host, MaxHost, "host name")
 	f.text(&c.By, MaxOwner, "user name")

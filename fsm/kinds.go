@@ -58,6 +58,7 @@ const (
 	kindOutput               byte = 144
 	kindSetMemory            byte = 148
 	kindDropSchedules        byte = 149
+	kindNoteWarning          byte = 172
 )
 
 // commands is the table of commands. It never changes. A row has these columns:
@@ -117,6 +118,7 @@ var commands = [256]spec{
 	kindUnsure:               describe(formatUnsure, (*Unsure).fields, Unsure.validate, anyAsk((*Machine).unsure)),
 	kindSettle:               describe(formatSettle, (*Settle).fields, nil, anyAsk((*Machine).settle)),
 	kindNoteOutside:          describe(formatOutside, (*NoteOutside).fields, NoteOutside.validate, anyAsk((*Machine).noteOutside)),
+	kindNoteWarning:          describe(formatWarning, (*NoteWarning).fields, NoteWarning.validate, anyAsk((*Machine).noteWarning)),
 	kindVacate:               describe(formatYield, (*Vacate).fields, Vacate.validate, anyAsk((*Machine).vacate)),
 	kindOutput:               describe(formatOutput, (*Output).fields, Output.validate, nothing[Output]),
 	kindSetMemory:            describe(FormatShares, (*SetMemory).fields, SetMemory.validate, anyAsk((*Machine).setMemory)),

@@ -28,6 +28,7 @@ import (
 //	gone host=H pid=N [start=N] [boot=B] [fences=N,...] [tickets=N,...] [unwatched]
 //	move owner=O fence=N host=H pid=N [boot=B]
 //	keptby [TEXT] [owner=O] fence=N
+//	warning [TEXT] owner=O fence=N turn=N
 //	outside [TEXT] owner=O fence=N turn=N
 //	renew owner=O fence=N [attach] [turn=N] [pinned]
 //	vouch fences=N,... [lost]
@@ -279,6 +280,8 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 		p.Command = Move{Owner: owner, Fence: fence, Process: a.process()}
 	case "outside":
 		p.Command = NoteOutside{Owner: owner, Fence: fence, Turn: a.number("turn"), Text: a.word(0)}
+	case "warning":
+		p.Command = NoteWarning{Owner: owner, Fence: fence, Turn: a.number("turn"), Text: a.word(0)}
 	case "vacate":
 		p.Command = Vacate{Host: a.word(0), By: "root"}
 	case "unsure":
@@ -398,6 +401,9 @@ func view(m *Machine, cmd string, a scriptArgs) (string, bool) {
 			}
 			if h.Stranded() {
 				fmt.Fprintf(&b, " stranded=%s", h.Detail.Outside)
+			}
+			if h.Warning() != "" {
+				fmt.Fprintf(&b, " warning=%s", h.Warning())
 			}
 			if h.KeptBy() != "" {
 				fmt.Fprintf(&b, " keptby=%s", h.KeptBy())

@@ -48,6 +48,8 @@ func (d *Detail) tagged(t *tags) {
 	t.priority(42, &d.Priority)
 	t.flag(43, &d.Ripe)
 	t.text(60, &d.User, MaxOwner)
+	t.text(80, &d.Warning, MaxKeptBy)
+	t.number(81, &d.WarningTurn)
 }
 
 func (r *Result) tagged(t *tags) {

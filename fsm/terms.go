@@ -57,6 +57,10 @@ type Detail struct {
 	OutsideTurn uint64 `json:",omitempty"`
 	Stranded    bool   `json:",omitempty"`
 
+	// These fields need format 8: see [NoteWarning].
+	Warning     string `json:",omitempty"`
+	WarningTurn uint64 `json:",omitempty"`
+
 	// A suspended hold keeps these for [Resume]. They need format 8.
 	SavedFailover Millis `json:",omitempty"`
 	SavedNotice   Millis `json:",omitempty"`

@@ -129,6 +129,21 @@ func (t *twin) noteOutside(c NoteOutside) Result {
 	return r
 }
 
+func (t *twin) noteWarning(c NoteWarning) Result {
+	h := t.hold(c.Fence)
+	switch {
+	case t.format < 8:
+		return Result{Code: Refused}
+	case h == nil || h.Suspended != nil || h.reserved() || h.Owner != c.Owner:
+		return Result{Code: NotHeld, Fence: c.Fence}
+	}
+	if d := h.Details(); c.Turn > d.WarningTurn {
+		d.Warning, d.WarningTurn = c.Text, c.Turn
+		h.Detail = &d
+	}
+	return Result{Fence: h.Fence, Locks: h.Locks}
+}
+
 func (t *twin) holderGone(h Hold) {
 	if h.Details().Outside == "" {
 		t.drop(h, CauseProcessGone, "")

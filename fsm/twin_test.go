@@ -140,6 +140,8 @@ func (t *twin) run(ask Ask, c Command) Result {
 		return t.acquire(ask, c)
 	case Move:
 		return t.move(c)
+	case NoteWarning:
+		return t.noteWarning(c)
 	case NoteOutside:
 		return t.noteOutside(c)
 	case KeptBy:

@@ -23,6 +23,7 @@ const (
 	FeatureAmounts   = "amounts"   // the setting amount, and the verb EXTEND
 	FeatureSubticket = "subticket" // the setting subticket
 	FeatureYield     = "yield"     // the settings preempt_after, movable and seniority
+	FeatureWarning   = "warning"   // the setting warning
 	featureTied      = "tied"      // the setting tied
 )
 
@@ -64,6 +65,7 @@ type Extras struct {
 	Now       bool          // for a BREAK_LOCK: give no notice
 	Processes string        // for KEPT_BY, and for a RENEW that pins: one line of text
 	Outside   uint64        // for KEPT_BY: Processes names work that outlives the holder; the highest value counts
+	Warning   uint64        // for KEPT_BY: Processes is a warning about the job; the highest value counts
 	Instance  string        // for an ANCHOR: only this node may accept it; see Watcher
 
 	Failover time.Duration // for a LOCK: after this time without a RENEW, another request may take the lock
@@ -171,6 +173,9 @@ func (x *Extras) appendTo(dst []byte) []byte {
 	}
 	if x.Outside != 0 {
 		dst = appendLine(dst, "outside", strconv.FormatUint(x.Outside, 10))
+	}
+	if x.Warning != 0 {
+		dst = appendLine(dst, "warning", strconv.FormatUint(x.Warning, 10))
 	}
 	if x.OnHost != "" {
 		dst = appendLine(dst, "on_host", x.OnHost)
@@ -313,11 +318,9 @@ func (x *Extras) take(key string, rest []byte) (fault *Fault) {
 	case "processes":
 		x.Processes, fault = freeText("processes", rest, MaxProcesses)
 	case "outside":
-		n, err := strconv.ParseUint(firstWord(rest), 10, 63)
-		if err != nil || n == 0 {
-			return Faultf(WordBadRequest, "outside needs a turn of 1 or more, not %s", quote(firstWord(rest)))
-		}
-		x.Outside = n
+		x.Outside, fault = noteTurn(key, rest)
+	case "warning":
+		x.Warning, fault = noteTurn(key, rest)
 	case "on_host":
 		x.OnHost, fault = host(firstWord(rest))
 	case "instance":
@@ -394,6 +397,14 @@ func (x *Extras) takePools(key string, rest []byte) (fault *Fault) {
 		}
 	}
 	return fault
+}
+
+func noteTurn(key string, rest []byte) (uint64, *Fault) {
+	n, err := strconv.ParseUint(firstWord(rest), 10, 63)
+	if err != nil || n == 0 {
+		return 0, Faultf(WordBadRequest, "%s needs a turn of 1 or more, not %s", key, quote(firstWord(rest)))
+	}
+	return n, nil
 }
 
 func freeText(what string, rest []byte, most int) (string, *Fault) {

@@ -25,10 +25,14 @@ type Job struct {
 
 	Period  int64 `json:"period_ms,omitempty"` // of a job with lockersh --once that has run twice
 	Overdue bool  `json:"overdue,omitempty"`   // such a job has not succeeded in its usual time
+
+	Warning string `json:"warning,omitempty"` // of one of its running holds: see Hold
 }
 
-// NeedsAttention reports whether the job's last run has failed, or its schedule is overdue.
-func (j Job) NeedsAttention() bool { return j.Overdue || j.Last != nil && j.Last.Failed }
+// NeedsAttention reports whether the job's last run has failed, its schedule is overdue, or it has a warning.
+func (j Job) NeedsAttention() bool {
+	return j.Overdue || j.Warning != "" || j.Last != nil && j.Last.Failed
+}
 
 // Output is the answer to GET /v1/output: what a run with lockersh --log has written.
 type Output struct {

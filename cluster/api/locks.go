@@ -37,6 +37,7 @@ type Hold struct {
 	Movable     bool  `json:"movable,omitempty"`       // it gives way to POST /v1/vacate
 
 	Program string `json:"program,omitempty"` // the name of the program, as its client has given it
+	Warning string `json:"warning,omitempty"` // from its holder: what is wrong with the job, such as failing checkpoints
 
 	Stranded bool `json:"stranded,omitempty"` // its processes have ended, but the work in KeptBy may still run, such as a container
 

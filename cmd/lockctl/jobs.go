@@ -22,10 +22,12 @@ func (p *program) jobsCommand() *cobra.Command {
 		Use:   "jobs [PREFIX]",
 		Short: "List the jobs with their last results, failures first",
 		Long: `jobs has a line for each lock under which commands have run. RECENT counts its last 50 runs. A job with
-lockersh --once is overdue if it has not succeeded in its usual time.
+lockersh --once is overdue if it has not succeeded in its usual time. A running job has a warning if
+its checkpoints fail.
 
-With --check, jobs lists only the jobs whose last run has failed, or that are overdue. The exit status is
-0 if there are none, 1 if there are some or no job matches, and 69 if the cluster cannot tell.`,
+With --check, jobs lists only the jobs whose last run has failed, that are overdue, or that have a warning.
+The exit status is 0 if there are none, 1 if there are some or no job matches,
+and 69 if the cluster cannot tell.`,
 		Example: `  lockctl jobs
   lockctl jobs ci/ --user alice --failed
   lockctl jobs nightly/ --check`,
@@ -59,8 +61,8 @@ With --check, jobs lists only the jobs whose last run has failed, or that are ov
 	f := c.Flags()
 	f.StringVar(&q.Lock, "lock", "", "list only the lock with exactly this `name`")
 	f.StringVar(&q.User, "user", "", "count only the runs and waiters of the user with this `name`")
-	f.BoolVar(&q.Failed, "failed", false, "list only the jobs that are overdue, or have a failure among their recent runs")
-	f.BoolVar(&check, "check", false, "for monitors: end with status 1 if the last run of a job has failed, or a job is overdue")
+	f.BoolVar(&q.Failed, "failed", false, "list only the jobs that are overdue, or have a warning or a failure among their recent runs")
+	f.BoolVar(&check, "check", false, "for monitors: end with status 1 if the last run of a job has failed, or a job is overdue or has a warning")
 	return c
 }
 
@@ -95,6 +97,8 @@ func (p *program) checkJobs(all api.Jobs) error {
 		return errors.Join(p.printJobs(bad, "NOT OK: no such job has run."), exitStatus(exitRefused))
 	case len(bad) == 0:
 		return p.printJobs(bad, fmt.Sprintf("OK: 0 of %d jobs have failed or are overdue.", total))
+	case !p.json && slices.ContainsFunc(bad, func(j api.Job) bool { return j.Warning != "" }):
+		fmt.Fprintf(p.out, "NOT OK: %d of %d jobs have failed, are overdue or have a warning.\n", len(bad), total)
 	case !p.json:
 		fmt.Fprintf(p.out, "NOT OK: %d of %d jobs have failed or are overdue.\n", len(bad), total)
 	}
@@ -125,6 +129,11 @@ func (p *program) printJobs(list []api.Job, none string) error {
 		fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%s\t%s\t%s\t%s\n", plain(j.Lock), jobState(j), j.Running, j.Waiters, result, host, ended, success, recent)
 	}
 	w.Flush()
+	for _, j := range list {
+		if j.Warning != "" {
+			fmt.Fprintf(p.out, "%s: %s\n", plain(j.Lock), explain.Warning(j.Warning))
+		}
+	}
 	if first := list[0]; first.Failures > 0 {
 		fmt.Fprintf(p.errs, "lockctl: to read the last lines of failed runs, use lockctl logs --failed %s\n", explain.Argument(first.Lock))
 	}
@@ -140,6 +149,8 @@ func jobState(j api.Job) string {
 		return "FAILED"
 	case j.Overdue:
 		return "OVERDUE"
+	case j.Warning != "":
+		return "WARNING"
 	case j.Last != nil && j.Last.Status != nil && *j.Last.Status == 0:
 		return "ok"
 	}

@@ -155,12 +155,24 @@ func (s *settings) endingTime() time.Duration {
 // start lets the command run. If that fails, the grant does not count as a run for --once.
 func (r *lockedJob) start(s *settings, signals <-chan os.Signal) (code int, err error) {
 	inherited := r.anchor
+	changes := append(s.environment(r.lock, newID(), r.job.PID()), r.containers.environment()...)
 	if s.batch != nil {
 		inherited = nil // CRIU cannot save the connection
 	}
+	if s.batch.restores() {
+		var change string
+		inherited, change, err = r.openWarnings()
+		defer inherited.Close()
+		if err != nil {
+			r.job.Abandon()
+			release(r.lock)
+			return exitInternal, fmt.Errorf("cannot make a socket for %s: %w", batch.Program, err)
+		}
+		changes = append(changes, change)
+	}
 	var once sync.Once
 	undo := func(cause error) { once.Do(func() { s.releaseUnstarted(r.lock, cause) }) }
-	err = r.job.OpenOrReport(append(s.environment(r.lock, newID(), r.job.PID()), r.containers.environment()...), inherited, undo)
+	err = r.job.OpenOrReport(changes, inherited, undo)
 	if err == nil {
 		return 0, nil
 	}

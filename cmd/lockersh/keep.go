@@ -51,6 +51,7 @@ type lockedJob struct {
 	heir     bool     // this process is the shepherd
 	log      *jobLog  // nil without --log
 	anchor   *os.File // nil if no node watches the job
+	warnings *os.File // from the runner of --checkpoint; nil in the shepherd
 	warn     func()   // if not nil, it is called before the job is ended after a loss
 
 	// See docker.go and handoff.go.
@@ -144,6 +145,9 @@ func (r *lockedJob) watch() (exit job.Exit, left bool) {
 	duties.Go(func() { r.watchClients(ctx) })
 	if r.log != nil && !r.heir {
 		duties.Go(func() { r.log.announce(ctx, r.lock) })
+	}
+	if r.warnings != nil {
+		duties.Go(func() { r.passWarnings(ctx) })
 	}
 	var leaveAt, savedBy <-chan time.Time
 	for lost, said := r.lock.Lost(), r.heir; ; {

@@ -55,6 +55,9 @@ func States(h api.Hold) (list []State) {
 	if h.Unsure != "" {
 		add("unsure", "%s", unsure(h))
 	}
+	if h.Warning != "" {
+		add("warning", "%s", Warning(h.Warning))
+	}
 	switch {
 	case h.Ending != nil:
 		add("ending", "%s", ending(h))
@@ -64,6 +67,11 @@ func States(h api.Hold) (list []State) {
 		add("preemptible", "it gives way to a priority above %d, if that makes enough room", h.Priority)
 	}
 	return list
+}
+
+// Warning makes the warning of a hold or a job safe to print, and marks it as the holder's own words.
+func Warning(text string) string {
+	return "its holder warns: " + transport.Printable(transport.FromUTF8(text))
 }
 
 // Words returns the words of a hold's states.

@@ -93,6 +93,9 @@ func (s *session) execute(q *transport.Request) bool {
 		if q.Outside != 0 {
 			return s.amend(q, fsm.NoteOutside{Owner: q.User, Fence: fsm.Fence(q.Fence), Turn: q.Outside, Text: q.Processes})
 		}
+		if q.Warning != 0 {
+			return s.amend(q, fsm.NoteWarning{Owner: q.User, Fence: fsm.Fence(q.Fence), Turn: q.Warning, Text: q.Processes})
+		}
 		return s.amend(q, fsm.KeptBy{Owner: q.User, Fence: fsm.Fence(q.Fence), Text: q.Processes})
 	case transport.VerbOutput:
 		return s.storeOutput(q)

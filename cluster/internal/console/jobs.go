@@ -106,7 +106,7 @@ func (c *Console) jobList(ctx context.Context, p *page) any {
 	if show == "all" {
 		q.Failed = false
 		others, more := c.jobs(ctx, p, q, 1)
-		list, cut = append(list, keep(others, func(j api.Job) bool { return j.Failures == 0 && !j.Overdue })...), cut || more
+		list, cut = append(list, keep(others, func(j api.Job) bool { return j.Failures == 0 && !j.NeedsAttention() })...), cut || more
 	}
 	b.Jobs, b.Cut = describe(list, 2*maxRows, p.job), cut
 	return b

@@ -32,7 +32,7 @@ type JobQuery struct {
 	Prefix bool   // Lock is the beginning of a name
 	After  []byte // only later names
 	User   []byte // only this user's runs and waiters count
-	Failed bool   // only the jobs that are overdue, or have a recent failure
+	Failed bool   // only the jobs that are overdue, or have a warning or a recent failure
 	Recent bool   // set Job.Recent
 	Stale  bool   // as in Query
 }
@@ -85,6 +85,7 @@ func hideArguments(j *api.Job) {
 type present struct {
 	running, waiters int
 	hasCommand       bool
+	warning          string
 	schedule         fsm.Schedule
 	runs             []*fsm.Run // of a schedule, whose period may be longer than the history
 }
@@ -111,7 +112,7 @@ func (r Reader) Jobs(ctx context.Context, q JobQuery) (api.Jobs, error) {
 		d := describeJob(name, j, table[name], &q, since, now)
 		wanted := d.Runs > 0 || table[name].hasCommand
 		if q.Failed {
-			wanted = d.Failures > 0 || d.Overdue
+			wanted = d.Failures > 0 || d.NeedsAttention()
 		}
 		if wanted {
 			p.Jobs = append(p.Jobs, d)
@@ -152,23 +153,24 @@ func (r Reader) presentJobs(q *JobQuery) map[string]present {
 			}
 		}
 	})
-	count := func(locks []string, running, waiters int, isCommand bool) {
+	count := func(locks []string, running, waiters int, isCommand bool, warning string) {
 		for _, name := range locks {
 			if q.wantsName(name) {
 				p := jobs[name]
 				p.running, p.waiters, p.hasCommand = p.running+running, p.waiters+waiters, p.hasCommand || isCommand
+				p.warning = cmp.Or(p.warning, warning)
 				jobs[name] = p
 			}
 		}
 	}
 	for _, h := range table.Holds() {
 		if view.IsRun(h) && q.wantsOwner(h.Owner) {
-			count(h.Locks, 1, 0, true)
+			count(h.Locks, 1, 0, true, h.Warning())
 		}
 	}
 	for _, w := range table.Waits() {
 		if q.wantsOwner(w.Request.Owner) {
-			count(w.Request.Locks, 0, 1, w.Request.Command != "")
+			count(w.Request.Locks, 0, 1, w.Request.Command != "", "")
 		}
 	}
 	return jobs
@@ -183,7 +185,7 @@ func describeJob(name string, j *job, p present, q *JobQuery, since, now int64) 
 			j.add(resultOf(&Record{Fence: r.Fence, Began: began, Ended: began + int64(r.Took), Exit: r.Exit, Cause: r.Cause, Owner: r.Owner, Host: r.Host, By: r.By}))
 		}
 	}
-	d := api.Job{Lock: transport.ToUTF8(name), Running: p.running, Waiters: p.waiters}
+	d := api.Job{Lock: transport.ToUTF8(name), Running: p.running, Waiters: p.waiters, Warning: transport.ToUTF8(p.warning)}
 	wanted := func(r result) bool {
 		return r.fence != 0 && (len(q.User) == 0 || r.actors.Value().user == string(q.User))
 	}

@@ -87,7 +87,7 @@ func (v *View) Hold(i int) api.Hold {
 	detail, pool := h.Details(), v.pools[h.Locks[0]]
 	d.Slots, d.Used, d.Numbers = pool.Count, pool.Used, detail.Numbers
 	d.Takes = detail.Takes
-	d.Stranded = h.Stranded()
+	d.Stranded, d.Warning = h.Stranded(), transport.ToUTF8(h.Warning())
 	d.Preemptible, d.Priority, d.Movable = detail.PreemptAfter != 0, detail.Priority, detail.Movable
 	if d.Preemptible && !detail.Ripe {
 		d.PreemptIn = max(1, int64(detail.PreemptAfter)-int64(now-h.Granted))

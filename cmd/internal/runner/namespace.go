@@ -25,6 +25,7 @@ func (r *runner) runInNewNamespace() (code int, err error) {
 	cmd.Args = append([]string{batch.Name, string(text)}, r.argv...)
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
+	r.warnings.bequeath()
 	if err := cmd.Start(); err != nil {
 		return batch.ExitOS, fmt.Errorf("start the command in a new pid namespace: %w", err)
 	}

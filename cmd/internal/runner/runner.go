@@ -68,9 +68,10 @@ type runner struct {
 	nextTime       <-chan time.Time     // fires when the next regular checkpoint is due
 	overdue        bool                 // nextTime fired while a checkpoint was being saved
 
-	toldToEnd bool   // the command got a signal that should end it
-	haveSaved bool   // a context has been written or restored
-	advice    string // the last Manifest.Advice that was printed, to avoid repeating it
+	toldToEnd bool      // the command got a signal that should end it
+	lastSaved time.Time // when the last context that was written or restored was made; zero if there is none
+	advice    string    // the last Manifest.Advice that was printed, to avoid repeating it
+	warnings  warnings
 }
 
 func (r *runner) say(format string, args ...any) {
@@ -116,6 +117,7 @@ func (r *runner) run() (code int, err error) {
 			return batch.ExitOS, err
 		}
 	}
+	r.warnings = findWarnings()
 	// The runner catches every signal that lockersh passes on. job.NotifyBut installs the handlers
 	// for real-time signals in the background. That is too late for the three checkpoint signals,
 	// so the loop below installs their handlers at once.
@@ -227,7 +229,7 @@ func (r *runner) restore(contexts []contextID) (code int, err error) {
 				r.say("the newest checkpoint cannot be restored: %v", first)
 			}
 			m := restored.Manifest
-			r.root, r.haveSaved = m.Root, true
+			r.root, r.lastSaved = m.Root, m.Created
 			r.say("the command continues from its checkpoint of %s on %s", m.Created.Format(time.RFC3339), m.Host)
 			if text := restored.Advice(); text != "" {
 				r.say("%s", text)
@@ -258,6 +260,7 @@ func (r *runner) start() (code int, err error) {
 		return batch.ExitInternal, err
 	}
 	defer null.Close()
+	_ = os.Unsetenv(batch.WarningsVariable)
 	if r.root, err = job.Spawn(r.argv, [3]*os.File{null, os.Stdout, os.Stderr}); err != nil {
 		return job.StartCode(err), err
 	}
@@ -274,7 +277,7 @@ func (r *runner) end() int {
 				r.say("%v", err)
 			}
 			checkpoint.Sweep(r.Dir) // the next checkpoint would also do this, but it may not come for a long time
-		} else if r.haveSaved {
+		} else if !r.lastSaved.IsZero() {
 			r.say("the last checkpoint is kept in %s; the next run of the command continues from it", r.Dir)
 		}
 	}

@@ -65,7 +65,7 @@ const restoreTimeout = 10 * time.Second
 
 // watch makes checkpoints until the command has ended.
 func (r *runner) watch() {
-	if r.haveSaved {
+	if !r.lastSaved.IsZero() {
 		r.schedule(r.Every)
 	} else {
 		r.schedule(min(r.Every, firstCheckpoint))
@@ -92,8 +92,10 @@ func (r *runner) watch() {
 			}
 		case <-r.askTimeout:
 			if r.state == asking {
-				r.say("declined: process %d handles signal %d, but did not ask for a checkpoint within %v",
+				cause := fmt.Sprintf("declined: process %d handles signal %d, but did not ask for a checkpoint within %v",
 					r.askedPID, int(min(r.why, batch.SaveAndEnd)), r.Wait)
+				r.say("%s", cause)
+				r.warnUnsaved(cause)
 				r.backToRunning()
 			}
 		case q := <-r.requests:
@@ -229,6 +231,7 @@ type attempt struct {
 	err    error
 	from   *commandRequest // the command's request for the checkpoint; nil if the runner wanted it
 	kills  bool            // the checkpoint ends the command if it succeeds
+	halted bool            // it was given up, so its error says nothing about the next one
 }
 
 // save begins a checkpoint. If the runner keeps a series of checkpoints, the new one goes to the
@@ -253,7 +256,7 @@ func (r *runner) save(why syscall.Signal, from *commandRequest) {
 	ctx, r.cancel = context.WithCancel(ctx)
 	go func() {
 		report, err := r.checkpoint(ctx, o, from != nil)
-		r.attempts <- attempt{report, err, from, o.Signal != 0}
+		r.attempts <- attempt{report, err, from, o.Signal != 0, ctx.Err() != nil}
 	}()
 }
 
@@ -299,7 +302,8 @@ func (r *runner) finished(a attempt) {
 	default:
 	}
 	if a.err == nil {
-		r.haveSaved, r.overdue = true, false
+		r.lastSaved, r.overdue = a.report.Manifest.Created, false
+		r.warnings.send("")
 		if text := a.report.Manifest.Advice(); text != "" && text != r.advice {
 			r.advice = text
 			r.say("%s", text)
@@ -309,6 +313,9 @@ func (r *runner) finished(a attempt) {
 		}
 	} else if !gone { // once the command has ended, a failed checkpoint does not matter
 		r.say("%v", a.err)
+		if !a.halted {
+			r.warnUnsaved(a.err.Error())
+		}
 	}
 	if a.from != nil {
 		a.from.answer <- a

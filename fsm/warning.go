@@ -1,0 +1,62 @@
+package fsm
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+)
+
+// formatWarning is the first format with [NoteWarning].
+const formatWarning = 8
+
+// NoteWarning sets the warning of a hold: its holder tells people what is wrong with a job that runs on.
+// An empty Text removes the warning. It affects no grant. As with [NoteOutside], only the note with the
+// highest Turn counts. The result is NotHeld as for a [Move]. It needs format 8.
+type NoteWarning struct {
+	Owner string
+	Fence Fence
+	Turn  uint64
+	Text  string
+}
+
+func (NoteWarning) kind() byte { return kindNoteWarning }
+
+func (c NoteWarning) validate() error {
+	switch {
+	case c.Fence == 0:
+		return errFence
+	case c.Turn == 0:
+		return errors.New("a warning needs a turn")
+	}
+	return cmp.Or(checkText("owner", c.Owner, MaxOwner), checkText("warning", c.Text, MaxKeptBy))
+}
+
+func (m *Machine) noteWarning(c NoteWarning) Result {
+	cl, notHeld := m.usable(c.Owner, c.Fence)
+	if cl == nil {
+		return notHeld
+	}
+	h, d := *cl.hold, cl.hold.Details()
+	if c.Turn > d.WarningTurn {
+		d.Warning, d.WarningTurn = c.Text, c.Turn
+		h.Detail = &d
+		m.replaceHold(cl, &h)
+	}
+	return Result{Fence: h.Fence, Locks: h.Locks}
+}
+
+// Warning returns the Text of the latest [NoteWarning]. It is empty if the hold has outlived its holder,
+// who can then no longer remove it.
+func (h *Hold) Warning() string {
+	if h.Detail == nil || h.Suspended != nil || h.Detail.Reserved || h.Detail.Stranded {
+		return ""
+	}
+	return h.Detail.Warning
+}
+
+func (m *Machine) checkWarning(h *Hold) error {
+	if d := h.Details(); d.WarningTurn != 0 && m.format < formatWarning || d.Warning != "" && d.WarningTurn == 0 {
+		return fmt.Errorf("I22: fence %d has a warning without a turn, or in format %d", h.Fence, m.format)
+	}
+	return nil
+}
