@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/internal/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
@@ -268,6 +269,11 @@ func TestBatchJobMovesOffAPartitionedHost(t *testing.T) {
 	r, cut := s.awaitRunning(0)
 	must(t, cut.Cut())
 	r, on := s.awaitRunning(r.fence)
+	jobs, err := s.farm.Nodes[0].AdminAPI().Jobs(t.Context(), admin.JobQuery{Lock: "steps"})
+	must(t, err)
+	if j := jobs.Jobs[0]; j.OpenFailures != 0 || j.Running != 1 || j.Last.MovedTo != on.Hostname() {
+		t.Errorf("got the job %+v with the last run %+v, want it moved to %s", j, j.Last, on.Hostname())
+	}
 	must(t, cut.Heal())
 	// Now stop lockersh, so that it cannot act when its lease ends.
 	must(t, syscall.Kill(s.lockershPID(on), syscall.SIGSTOP))

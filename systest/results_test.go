@@ -33,6 +33,18 @@ func TestFailedJobsAndTheirLastLinesAreFoundFromAnotherHost(t *testing.T) {
 	u.start(agent, "lockctl logs --failed | tail -2").want(0, `lockctl: .*exit 3.*\n5000\nred.*\n$`)
 	u.start(agent, "lockctl history --failed").want(0, `START .* FENCE +COMMAND\n.* ci .* exit 3 +\d+ .*\n$`)
 
+	u.start(agent, "lockctl runs --failed ci").want(0, `HOST .*\n.* exit 3 +\d+ +ann +seq\n$`)
+
+	// The runs of a pool are separate pieces of work, and the table's last ten have no failure.
+	u.start(agent, `for i in $(seq 13); do lockersh --lock pool --slots 4 --log pool$i "echo piece $i; test $i -gt 2"; done`).want(0, "")
+	u.start(server, "lockctl jobs --check pool").want(1, `(?s)NOT OK: 1 of 1 .*\npool +FAILED +0 +0 +exit 0 .* 2 of 13 failed\n.*`)
+	u.start(agent, "lockctl why pool").want(0, `(?s).*\n2 runs have failed in the last 24 hours: see lockctl runs --failed pool\n.*`)
+	u.start(agent, "lockctl runs --failed pool").want(0, `HOST .*\n(.* exit 1 .*\n){2}$`)
+	u.start(agent, "lockctl history --failed pool").want(0, `START .*\n(.* exit 1 .*\n){2}$`)
+	u.start(agent, "lockctl logs --failed pool 2>/dev/null").want(0, "piece 1\npiece 2\n$")
+	u.start(agent, "lockctl runs --failed typo; lockctl runs --failed typo --json").want(0, `No run of typo is known.\n\[\]\n$`)
+	u.start(agent, "lockctl runs --failed 'p*'").want(64, "(?s).*runs takes no prefix.*")
+
 	u.start(agent, "lockctl logs typo").want(1, "lockctl: the history has no such run of .*\n$")
 
 	// A command that cannot be started has failed, and leaves the window to another host.

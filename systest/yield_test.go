@@ -119,6 +119,8 @@ func TestCheckpointedJobContinuesAfterGivingWay(t *testing.T) {
 	d.eventually(`(?s)passed over.*passed over`, "lockctl why "+lock)
 	d.eventually(`(?s)drained by \S+, saved.*preempted by \S+, saved`, "lockctl history "+lock)
 	d.expect(0, ` saved `, "lockctl runs "+lock)
+	d.expect(0, ` moved, waiting .* waits to continue .* 0 of 5 failed`, "lockctl jobs "+lock)
+	d.expect(0, `(?s)its job waits to continue.*No recent run .*OK: `, fmt.Sprintf("lockctl why %s; lockctl runs --failed %[1]s; lockctl jobs --check %[1]s", lock))
 	d.expect(0, "Resumed", "touch end; lockctl resume --node "+node)
 	d.eventually("^7\n0\n1\n$", "cat job.status later.status; grep -c begun job.log")
 

@@ -12,7 +12,7 @@ type JobQuery struct {
 	Lock   string // only the lock with this name
 	Prefix string // only the locks whose names begin with this
 	User   string // count only the runs and waiters of this user
-	Failed bool   // only the jobs that are overdue, or have a failure among their recent runs
+	Failed bool   // only the jobs that need attention, or have a failure among their recent runs
 	Recent bool   // list the recent runs too
 	After  string // Next of the previous page
 }

@@ -48,6 +48,11 @@ type Record struct {
 	Cause  string `json:"cause,omitempty"`   // why it has ended, or is ending, as in Event
 	By     string `json:"by,omitempty"`      // the user who has ended it, or has acted
 
+	// Moved is set instead of Failed if the run has failed over, lost its lease or given way, and its job goes on. MovedTo is the
+	// host that has continued the job; it is absent while the job waits.
+	Moved   bool   `json:"moved,omitempty"`
+	MovedTo string `json:"moved_to,omitempty"`
+
 	Action string `json:"action,omitempty"` // named like the command of lockctl
 	Prefix bool   `json:"prefix,omitempty"` // the action is for all locks that begin with the name in Locks
 }

@@ -18,6 +18,14 @@ type Job struct {
 	Runs     int `json:"runs"`     // the recent runs that have ended: at most 50
 	Failures int `json:"failures"` // among these
 
+	// EarlierFailures counts up to 50 failures of a pool or a shared lock that came before these runs, but
+	// within the last 24 hours. LastFailure and Recent include them.
+	EarlierFailures int `json:"earlier_failures,omitempty"`
+
+	// OpenFailures counts the last run if it has failed. For a pool or a shared lock, it also counts the other
+	// failures of the last 24 hours.
+	OpenFailures int `json:"open_failures,omitempty"`
+
 	Last        *Record  `json:"last,omitempty"` // the run that ended last
 	LastSuccess *Record  `json:"last_success,omitempty"`
 	LastFailure *Record  `json:"last_failure,omitempty"` // among the recent runs
@@ -29,10 +37,8 @@ type Job struct {
 	Warning string `json:"warning,omitempty"` // of one of its running holds: see Hold
 }
 
-// NeedsAttention reports whether the job's last run has failed, its schedule is overdue, or it has a warning.
-func (j Job) NeedsAttention() bool {
-	return j.Overdue || j.Warning != "" || j.Last != nil && j.Last.Failed
-}
+// NeedsAttention reports whether the job has an open failure or a warning, or its schedule is overdue.
+func (j Job) NeedsAttention() bool { return j.Overdue || j.Warning != "" || j.OpenFailures > 0 }
 
 // Output is the answer to GET /v1/output: what a run with lockersh --log has written.
 type Output struct {

@@ -10,6 +10,8 @@ type Why struct {
 	Waiters []Waiter `json:"waiters"` // the first 20 waiters, and up to 20 later ones that belong to the asking user
 	Runs    []Run    `json:"runs"`    // the last 10 finished runs, the latest first
 
+	OpenFailures int `json:"open_failures,omitempty"` // as in Job; only the HTTP API sets it
+
 	Used    uint32   `json:"used,omitempty"`     // the slots that are held
 	Slots   uint32   `json:"slots,omitempty"`    // their count: see Pool
 	PerUser uint32   `json:"per_user,omitempty"` // see Pool
@@ -53,6 +55,10 @@ type Run struct {
 	Cause  string `json:"cause"`            // why the hold ended, as in Event
 	By     string `json:"by,omitempty"`     // the user who ended it, if not its owner
 	Once   bool   `json:"once,omitempty"`   // the run counts for lockersh --once
+
+	// Moved and MovedTo are as in Record. Only the HTTP API sets them.
+	Moved   bool   `json:"moved,omitempty"`
+	MovedTo string `json:"moved_to,omitempty"`
 }
 
 // Kept names a waiter for which idle slots, or a free lock, are kept. At most one of Needs, Count and Also is set.

@@ -21,13 +21,14 @@ func (p *program) jobsCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "jobs [PREFIX]",
 		Short: "List the jobs with their last results, failures first",
-		Long: `jobs has a line for each lock under which commands have run. RECENT counts its last 50 runs. A job with
-lockersh --once is overdue if it has not succeeded in its usual time. A running job has a warning if
-its checkpoints fail.
+		Long: `jobs has a line for each lock under which commands have run. RECENT counts its last 50 runs. A job is
+FAILED if its last run has failed. A pool or a shared lock also stays FAILED for 24 hours after each failure.
+A run that has failed over or given way is a failure only if the same user and program do not continue it.
+A job with lockersh --once is OVERDUE if it has not succeeded in its usual time. A running job has a WARNING
+if its checkpoints fail.
 
-With --check, jobs lists only the jobs whose last run has failed, that are overdue, or that have a warning.
-The exit status is 0 if there are none, 1 if there are some or no job matches,
-and 69 if the cluster cannot tell.`,
+With --check, jobs lists only the jobs in these three states. The exit status is
+0 if there are none, 1 if there are some or no job matches, and 69 if the cluster cannot tell.`,
 		Example: `  lockctl jobs
   lockctl jobs ci/ --user alice --failed
   lockctl jobs nightly/ --check`,
@@ -62,7 +63,7 @@ and 69 if the cluster cannot tell.`,
 	f.StringVar(&q.Lock, "lock", "", "list only the lock with exactly this `name`")
 	f.StringVar(&q.User, "user", "", "count only the runs and waiters of the user with this `name`")
 	f.BoolVar(&q.Failed, "failed", false, "list only the jobs that are overdue, or have a warning or a failure among their recent runs")
-	f.BoolVar(&check, "check", false, "for monitors: end with status 1 if the last run of a job has failed, or a job is overdue or has a warning")
+	f.BoolVar(&check, "check", false, "for monitors: end with status 1 if a job is FAILED or OVERDUE, or has a WARNING")
 	return c
 }
 
@@ -123,6 +124,9 @@ func (p *program) printJobs(list []api.Job, none string) error {
 			result, host, ended = explain.Outcome(*j.Last), orDash(j.Last.Host), explain.Time(j.Last.Ended)
 			recent = fmt.Sprintf("%d of %d failed", j.Failures, j.Runs)
 		}
+		if j.EarlierFailures > 0 {
+			recent += fmt.Sprintf(", and %d before", j.EarlierFailures)
+		}
 		if j.LastSuccess != nil {
 			success = max(time.Since(time.UnixMilli(j.LastSuccess.Ended)), 0).Round(time.Second).String() + " ago"
 		}
@@ -134,14 +138,14 @@ func (p *program) printJobs(list []api.Job, none string) error {
 			fmt.Fprintf(p.out, "%s: %s\n", plain(j.Lock), explain.Warning(j.Warning))
 		}
 	}
-	if first := list[0]; first.Failures > 0 {
+	if first := list[0]; first.LastFailure != nil {
 		fmt.Fprintf(p.errs, "lockctl: to read the last lines of failed runs, use lockctl logs --failed %s\n", explain.Argument(first.Lock))
 	}
 	return nil
 }
 
 func jobState(j api.Job) string {
-	failed := j.Last != nil && j.Last.Failed
+	failed := j.OpenFailures > 0
 	switch {
 	case failed && j.Overdue:
 		return "FAILED, OVERDUE"
@@ -151,6 +155,10 @@ func jobState(j api.Job) string {
 		return "OVERDUE"
 	case j.Warning != "":
 		return "WARNING"
+	case j.Last != nil && j.Last.MovedTo != "":
+		return "moved, running"
+	case j.Last != nil && j.Last.Moved:
+		return "moved, waiting"
 	case j.Last != nil && j.Last.Status != nil && *j.Last.Status == 0:
 		return "ok"
 	}

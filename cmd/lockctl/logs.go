@@ -55,7 +55,7 @@ read the output. Control characters are escaped; --json has the exact bytes.`,
 		},
 	}
 	c.Flags().Uint64Var(&fence, "fence", 0, "take the run with this `fence`; lockctl runs and history --failed list fences")
-	c.Flags().BoolVar(&failed, "failed", false, "take all failed runs among the last 50; NAME can then be 'PREFIX*', or be left out")
+	c.Flags().BoolVar(&failed, "failed", false, "take all recent runs that have failed; NAME can then be 'PREFIX*', or be left out")
 	return c
 }
 
@@ -67,7 +67,7 @@ func (p *program) printFailedOutputs(ctx context.Context, name pattern) (status 
 	if err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(all.Jobs, func(j api.Job) bool { return j.Failures > 0 }) {
+	if !slices.ContainsFunc(all.Jobs, func(j api.Job) bool { return j.LastFailure != nil }) {
 		fmt.Fprintln(p.errs, "lockctl: no recent run of such a job has failed; lockctl jobs lists the names")
 		return exitStatus(exitRefused)
 	}

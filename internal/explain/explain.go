@@ -77,6 +77,9 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 	if len(why.Runs) > 0 {
 		say("%s", lastRun(why.Runs[0]))
 	}
+	if failures := openFailures(why); failures != "" {
+		say("%s", failures)
+	}
 	if own := places(why, yours); own != "" {
 		say("%s", own)
 	}

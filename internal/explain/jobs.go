@@ -40,14 +40,32 @@ func lastRun(r api.Run) string {
 	if r.Failed {
 		verb = "failed"
 	}
-	text := fmt.Sprintf("the last run %s (%s)", verb, Outcome(api.Record{Ended: max(ended, 1), Status: r.Status, Cause: r.Cause, By: r.By}))
+	text := fmt.Sprintf("the last run %s (%s)", verb, howEnded(api.Record{Ended: max(ended, 1), Status: r.Status, Cause: r.Cause, By: r.By}))
 	if r.Host != "" {
 		text += " on " + Name(r.Host)
 	}
 	if r.Began != 0 {
 		text += " at " + Time(ended)
 	}
+	switch {
+	case r.MovedTo != "":
+		text += "; its job has moved to " + Name(r.MovedTo)
+	case r.Moved:
+		text += "; its job waits to continue"
+	}
 	return text
+}
+
+// openFailures mentions the failures that the line about the last run does not show.
+func openFailures(why api.Why) string {
+	count := fmt.Sprint(why.OpenFailures, " runs have")
+	switch {
+	case why.OpenFailures == 0, why.OpenFailures == 1 && len(why.Runs) > 0 && why.Runs[0].Failed:
+		return ""
+	case why.OpenFailures == 1:
+		count = "1 run has"
+	}
+	return count + " failed in the last 24 hours: see lockctl runs --failed " + Argument(why.Lock)
 }
 
 var colour = regexp.MustCompile("\x1b\\[[0-9;]*[mK]")

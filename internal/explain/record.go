@@ -23,6 +23,16 @@ func Saved(cause string, status *int) bool {
 
 // Outcome says in a few words how a record of the history has ended.
 func Outcome(r api.Record) string {
+	switch {
+	case r.MovedTo != "":
+		return howEnded(r) + ", continued on " + Name(r.MovedTo)
+	case r.Moved:
+		return howEnded(r) + ", waits to continue"
+	}
+	return howEnded(r)
+}
+
+func howEnded(r api.Record) string {
 	cause := cmp.Or(causes[r.Cause], Name(r.Cause))
 	if r.By != "" {
 		cause += " by " + Name(r.By)

@@ -185,6 +185,7 @@ func (p *webPort) why(w http.ResponseWriter, r *http.Request) {
 		failNode(w, err)
 		return
 	}
+	p.verdicts().Correct(ctx, &why)
 	if !who.IsAdmin() {
 		view.HideArguments(why)
 	}

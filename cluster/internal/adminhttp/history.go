@@ -33,13 +33,14 @@ const (
 
 // historyRead is a request to read the history.
 type historyRead struct {
-	request *http.Request
-	who     access.Caller
-	recent  bool
-	source  history.Source
-	query   history.Query
-	admin   bool
-	sees    func(locks []string) bool
+	request  *http.Request
+	who      access.Caller
+	recent   bool
+	source   history.Source
+	verdicts *history.Verdicts
+	query    history.Query
+	admin    bool
+	sees     func(locks []string) bool
 }
 
 // readHistory returns a handler that checks a request, and answers with the result of f.
@@ -78,7 +79,7 @@ func (p *webPort) readHistory(wait time.Duration, f func(context.Context, histor
 			failNode(w, context.Cause(ctx))
 			return
 		}
-		v, err := f(ctx, historyRead{request: r, who: who, recent: recent, source: node.History, query: q, admin: who.IsAdmin(), sees: sees})
+		v, err := f(ctx, historyRead{request: r, who: who, recent: recent, source: node.History, verdicts: p.verdicts(), query: q, admin: who.IsAdmin(), sees: sees})
 		if errors.Is(err, history.ErrNoRun) {
 			fail(w, http.StatusNotFound, err)
 			return
@@ -99,14 +100,19 @@ func (p *webPort) readHistory(wait time.Duration, f func(context.Context, histor
 func historyPage(ctx context.Context, h historyRead) (any, error) {
 	page, size, began := api.History{Records: []api.Record{}}, 0, time.Now()
 	all, err := h.source.Walk(ctx, h.query, func(r *history.Record) bool {
-		// An older server ignores Query.Failed.
-		seen, n := h.sees(r.Locks) && (!h.query.Failed || r.Kind == history.Gap || r.Failed()), len(page.Records)
-		if r.Kind == history.Gap && n > 0 && page.Records[n-1].Kind == api.RecordGap && page.Records[n-1].Began <= r.Ended {
-			page.Records[n-1].Began = r.Began
-		} else if seen {
-			page.Records = append(page.Records, r.Describe(h.admin))
+		if !h.sees(r.Locks) {
+			return false
 		}
-		return seen
+		d, n := h.verdicts.Describe(ctx, r, h.admin), len(page.Records)
+		switch {
+		case r.Kind == history.Gap && n > 0 && page.Records[n-1].Kind == api.RecordGap && page.Records[n-1].Began <= r.Ended:
+			page.Records[n-1].Began = r.Began
+		case !h.query.Failed || r.Kind == history.Gap || d.Failed:
+			page.Records = append(page.Records, d)
+		default:
+			return false
+		}
+		return true
 	}, func(p history.Page) bool {
 		size += len(p.Data)
 		return size < history.MaxPageBytes && time.Since(began) < pageTime

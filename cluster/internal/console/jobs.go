@@ -18,10 +18,9 @@ import (
 )
 
 const (
-	// The first page shows at most topFailures jobs. A failure stays there for failureAge, or until the
-	// job's next run if that comes later.
+	// The first page shows at most topFailures jobs. A failure stays there for history.FailureAge, or
+	// until the job's next run if that comes later.
 	topFailures = 10
-	failureAge  = 24 * time.Hour
 
 	// jobPages is how many pages of jobs a page of the console reads for one query.
 	jobPages = 5
@@ -106,7 +105,7 @@ func (c *Console) jobList(ctx context.Context, p *page) any {
 	if show == "all" {
 		q.Failed = false
 		others, more := c.jobs(ctx, p, q, 1)
-		list, cut = append(list, keep(others, func(j api.Job) bool { return j.Failures == 0 && !j.NeedsAttention() })...), cut || more
+		list, cut = append(list, keep(others, func(j api.Job) bool { return j.LastFailure == nil && !j.NeedsAttention() })...), cut || more
 	}
 	b.Jobs, b.Cut = describe(list, 2*maxRows, p.job), cut
 	return b
@@ -116,7 +115,7 @@ func (c *Console) jobList(ctx context.Context, p *page) any {
 func (c *Console) recentFailures(ctx context.Context, p *page) some[jobRow] {
 	list, _ := c.jobs(ctx, p, history.JobQuery{Prefix: true, Failed: true}, jobPages)
 	return describe(keep(list, func(j api.Job) bool {
-		return j.NeedsAttention() || time.Since(time.UnixMilli(j.LastFailure.Ended)) < failureAge
+		return j.NeedsAttention() || time.Since(time.UnixMilli(j.LastFailure.Ended)) < history.FailureAge
 	}), topFailures, p.job)
 }
 
@@ -138,7 +137,11 @@ func (c *Console) job(ctx context.Context, p *page) any {
 		history.Query{Lock: []byte(p.Query), Fence: fsm.Fence(fence), Stale: p.Status.LeaderID == ""},
 		func(locks []string) bool { return c.access.Sees(p.Who, locks) },
 		func(r *history.Record) error {
-			b.Run = p.run(p.Query, new(r.Describe(p.Who.IsAdmin())))
+			run := r.Describe(p.Who.IsAdmin())
+			if b.Job != nil && r.MayMove() {
+				history.CopyVerdict(&run, b.Job.Job)
+			}
+			b.Run = p.run(p.Query, &run)
 			if !p.Who.ReadsOutputOf(r.Owner) {
 				return errOthersRun
 			}
@@ -178,7 +181,7 @@ func (p *page) run(lock string, r *api.Record) *runRow {
 	switch {
 	case r.Failed:
 		row.Class = "failed"
-	case r.Status != nil && *r.Status == 0:
+	case !r.Moved && r.Status != nil && *r.Status == 0:
 		row.Class = "succeeded"
 	}
 	return row

@@ -45,6 +45,41 @@ func TestPagesShowFailedJobsAndTheirOutputAsText(t *testing.T) {
 	s.check("/console/job?name=hr/pay", ann, "no such run", "!/hidden")
 }
 
+func TestPagesAndRoutesAgreeOnPoolsAndMovedJobs(t *testing.T) {
+	s := serve(t)
+	s.Backdate(time.Hour)
+	request := func(host, lock string) fsm.Acquire {
+		return fsm.Acquire{Owner: host + "_1_ann", Locks: []string{lock}, Block: true, Process: fsm.Process{Host: host, PID: 1}, Extras: fsm.Extras{Record: true, Command: "work"}}
+	}
+	s.Apply(fsm.SetSlots{Lock: "gpu", Count: 4})
+	for _, status := range []uint8{1, 1, 0} {
+		a := request("h1", "gpu")
+		a.Terms = &fsm.Terms{Take: 1}
+		s.Apply(fsm.Release{Fence: s.Apply(a).Fence, Exit: fsm.Exited(status)})
+	}
+	a := request("h1", "render")
+	a.Failover = 60_000
+	s.Apply(a)
+	s.Apply(request("h2", "render"))
+	a = request("h3", "left")
+	a.Movable, a.Notice = true, 1000
+	s.Advance(time.Second)
+	fence := s.Apply(a).Fence
+	s.Apply(fsm.Pause{Scope: fsm.ScopeHost, Name: "h3"})
+	s.Apply(fsm.Vacate{Host: "h3"})
+	s.Apply(fsm.Release{Fence: fence, Exit: fsm.Exited(169)})
+	for range 30 {
+		s.Advance(10 * time.Second)
+	}
+	s.check("/", "", "Recent failures", ">left<", ">gpu<", "2 failed in 24 hours", "!job?name=render")
+	s.check("/console/jobs", "", ">gpu<", `tag bad">failed`, ">render<", "1 running", "failed over, continued on h2")
+	s.check("/console/jobs?show=failed", "", ">left<", ">gpu<", "!>render<")
+	s.check("/console/job?name=render", "", "<b>failed over, continued on h2</b>")
+	s.check("/v1/history?lock=render", "", "moved_to", `!"failed"`)
+	s.check("/v1/history?failed=1", "", `"left"`, `"gpu"`, "!render")
+	s.check("/v1/output?lock=render", s.Token(keys.Reader), "moved_to", `!"failed"`)
+}
+
 func TestAnotherUserReadsNoOutputThroughAnyRoute(t *testing.T) {
 	s := serve(t)
 	s.Backdate(time.Hour)

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// maxRecent is the number of results that the index keeps for a lock.
+	// maxRecent is the number of results that the index keeps for a lock. It keeps as many earlier failures of a pool.
 	maxRecent = 50
 
 	// maxIndexBytes limits the memory of the index, by the estimate of job.bytes.
@@ -57,7 +57,7 @@ type stretch struct {
 // job is an entry of the index.
 type job struct {
 	name   string
-	recent []result // the latest first; never empty
+	recent []result // the latest first; never empty. Only failures in a pool follow the first maxRecent
 	good   result   // the last success, or zero
 }
 
@@ -66,8 +66,10 @@ type result struct {
 	fence        fsm.Fence
 	began, ended int64
 	actors       unique.Handle[actors]
+	owner        uint32 // see ownerSum
 	exit         fsm.Exit
 	cause        fsm.Cause
+	pooled       bool // see Record.sharesLock
 }
 
 // actors are the texts that most runs of a job share.
@@ -78,8 +80,8 @@ func newIndex() *index {
 	return &index{turn: make(chan struct{}, 1), head: origin, all: btree.NewG(32, byName), failing: btree.NewG(32, byName)}
 }
 
-func resultOf(r *Record) result {
-	return result{r.Fence, r.Began, r.Ended, unique.Make(actors{UserOf(r.Owner), r.Host, r.Command, r.By}), r.Exit, r.Cause}
+func resultOf(r *Record, lock string) result {
+	return result{r.Fence, r.Began, r.Ended, unique.Make(actors{UserOf(r.Owner), r.Host, r.Command, r.By}), ownerSum(r.Owner), r.Exit, r.Cause, r.sharesLock(lock)}
 }
 
 func (r result) record() *Record {
@@ -89,7 +91,16 @@ func (r result) record() *Record {
 
 func (r result) failed() bool { return (&Record{Exit: r.exit, Cause: r.cause}).Failed() }
 
-func (r result) succeeded() bool { return r.exit == fsm.Exited(0) && !r.failed() }
+func (r result) mayFail() bool { return r.failed() || !r.pooled && interrupts(r.cause) }
+
+func (r result) succeeded() bool {
+	return r.exit == fsm.Exited(0) && !r.failed() && !interrupts(r.cause)
+}
+
+// staysOpen reports whether the result is a failure that no later run has ended at this time.
+func (r result) staysOpen(now int64) bool {
+	return r.pooled && r.failed() && now-r.ended < FailureAge.Milliseconds()
+}
 
 func latestFirst(a, b result) int {
 	return cmp.Or(cmp.Compare(b.ended, a.ended), cmp.Compare(b.fence, a.fence))
@@ -102,8 +113,12 @@ func (j *job) add(r result) {
 	i, found := slices.BinarySearchFunc(j.recent, r, latestFirst)
 	if found {
 		j.recent[i] = r
-	} else if i < maxRecent {
-		j.recent = slices.Insert(j.recent[:min(len(j.recent), maxRecent-1)], i, r)
+	} else {
+		j.recent = slices.Insert(j.recent, i, r)
+	}
+	if len(j.recent) > maxRecent {
+		earlier := slices.DeleteFunc(j.recent[maxRecent:], func(r result) bool { return !r.staysOpen(j.recent[0].ended) })
+		j.recent = j.recent[:maxRecent+min(len(earlier), maxRecent)]
 	}
 	if r.succeeded() && latestFirst(r, j.good) < 0 {
 		j.good = r
@@ -120,7 +135,7 @@ func (x *index) put(name string, r result) {
 		x.all.ReplaceOrInsert(j)
 	}
 	j.add(r)
-	if slices.ContainsFunc(j.recent, result.failed) {
+	if slices.ContainsFunc(j.recent, result.mayFail) {
 		x.failing.ReplaceOrInsert(j)
 	} else {
 		x.failing.Delete(j)
@@ -196,8 +211,13 @@ func (r Reader) catchUp(ctx context.Context, stale bool) error {
 		return context.Cause(ctx)
 	}
 	r.Store.mu.Lock()
-	head, late := r.Store.open.To, len(r.Store.lateExits)
+	head, exits := r.Store.open.To, r.Store.lateExits
+	r.Store.lateExits = nil
 	r.Store.mu.Unlock()
+	// An unread record has its late status already. The others get it before new runs can push them out.
+	for _, c := range exits {
+		x.addExit(c)
+	}
 	if stale { // after a restart without a leader, the files are ahead of the table
 		head = r.Store.end()
 	}
@@ -209,13 +229,6 @@ func (r Reader) catchUp(ctx context.Context, stale bool) error {
 		if err != nil {
 			return err
 		}
-	}
-	r.Store.mu.Lock()
-	exits := r.Store.lateExits[:late]
-	r.Store.lateExits = r.Store.lateExits[late:]
-	r.Store.mu.Unlock()
-	for _, c := range exits {
-		x.addExit(c)
 	}
 	return nil
 }
@@ -263,7 +276,7 @@ func (x *index) addPage(p Page, from Position) {
 			return
 		}
 		for _, name := range r.Locks {
-			x.put(name, resultOf(&r))
+			x.put(name, resultOf(&r, name))
 		}
 	})
 }

@@ -83,25 +83,26 @@ func hideArguments(j *api.Job) {
 
 // present is what the table knows of a job.
 type present struct {
-	running, waiters int
-	hasCommand       bool
-	warning          string
-	schedule         fsm.Schedule
-	runs             []*fsm.Run // of a schedule, whose period may be longer than the history
+	holds      []*fsm.Hold // only runs
+	waits      []*fsm.Wait
+	hasCommand bool
+	schedule   fsm.Schedule
+	runs       []*fsm.Run // of a schedule, whose period may be longer than the history
 }
 
 // Jobs is the [JobSource] of a server. Its cost depends on the answer and the table, not on the history.
 func (r Reader) Jobs(ctx context.Context, q JobQuery) (api.Jobs, error) {
+	// The table comes first, so a run that ends meanwhile is in at least one of the two.
+	now, table := time.Now().UnixMilli(), r.presentJobs(&q)
 	err := r.catchUp(ctx, q.Stale)
 	if err != nil {
 		return api.Jobs{}, fmt.Errorf("the server is still reading its history: %w", err)
 	}
-	table := r.presentJobs(&q)
 	limit := pageJobs
 	if q.Recent {
 		limit /= 10
 	}
-	now, x := time.Now().UnixMilli(), r.Store.jobs
+	x := r.Store.jobs
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	since := r.indexSince()
@@ -110,9 +111,9 @@ func (r Reader) Jobs(ctx context.Context, q JobQuery) (api.Jobs, error) {
 	add := func(name string) bool {
 		j, _ := x.all.Get(&job{name: name})
 		d := describeJob(name, j, table[name], &q, since, now)
-		wanted := d.Runs > 0 || table[name].hasCommand
+		wanted := d.Last != nil || table[name].hasCommand
 		if q.Failed {
-			wanted = d.Failures > 0 || d.NeedsAttention()
+			wanted = d.LastFailure != nil || d.NeedsAttention()
 		}
 		if wanted {
 			p.Jobs = append(p.Jobs, d)
@@ -142,35 +143,43 @@ func (r Reader) Jobs(ctx context.Context, q JobQuery) (api.Jobs, error) {
 }
 
 // presentJobs reads the holds and waiters from a snapshot, so that their number delays no grant.
+// A query for one lock reads only that lock.
 func (r Reader) presentJobs(q *JobQuery) map[string]present {
 	jobs := make(map[string]present)
 	var table *fsm.Snapshot
+	var holds []*fsm.Hold
+	var waits []*fsm.Wait
 	r.Table(func(m *fsm.Machine) {
-		table = m.Snapshot()
+		if q.Prefix {
+			table = m.Snapshot()
+		} else {
+			holds, waits = m.Holders(string(q.Lock)), slices.Collect(m.Queue(string(q.Lock)))
+		}
 		for _, s := range m.Schedules() {
 			if q.wantsName(s.Lock) {
 				jobs[s.Lock] = present{schedule: s, runs: m.Runs(s.Lock)}
 			}
 		}
 	})
-	count := func(locks []string, running, waiters int, isCommand bool, warning string) {
-		for _, name := range locks {
-			if q.wantsName(name) {
+	if table != nil {
+		holds, waits = table.Holds(), table.Waits()
+	}
+	for _, h := range holds {
+		for _, name := range h.Locks {
+			if view.IsRun(h) && q.wantsName(name) && q.wantsOwner(h.Owner) {
 				p := jobs[name]
-				p.running, p.waiters, p.hasCommand = p.running+running, p.waiters+waiters, p.hasCommand || isCommand
-				p.warning = cmp.Or(p.warning, warning)
+				p.holds, p.hasCommand = append(p.holds, h), true
 				jobs[name] = p
 			}
 		}
 	}
-	for _, h := range table.Holds() {
-		if view.IsRun(h) && q.wantsOwner(h.Owner) {
-			count(h.Locks, 1, 0, true, h.Warning())
-		}
-	}
-	for _, w := range table.Waits() {
-		if q.wantsOwner(w.Request.Owner) {
-			count(w.Request.Locks, 0, 1, w.Request.Command != "", "")
+	for _, w := range waits {
+		for _, name := range w.Request.Locks {
+			if q.wantsName(name) && q.wantsOwner(w.Request.Owner) {
+				p := jobs[name]
+				p.waits, p.hasCommand = append(p.waits, w), p.hasCommand || w.Request.Command != ""
+				jobs[name] = p
+			}
 		}
 	}
 	return jobs
@@ -182,41 +191,53 @@ func describeJob(name string, j *job, p present, q *JobQuery, since, now int64) 
 		j, since = new(job), 0
 		for _, r := range p.runs {
 			began := int64(r.At.Unix)
-			j.add(resultOf(&Record{Fence: r.Fence, Began: began, Ended: began + int64(r.Took), Exit: r.Exit, Cause: r.Cause, Owner: r.Owner, Host: r.Host, By: r.By}))
+			j.add(resultOf(&Record{Fence: r.Fence, Began: began, Ended: began + int64(r.Took), Exit: r.Exit, Cause: r.Cause, Owner: r.Owner, Host: r.Host, By: r.By}, name))
 		}
 	}
-	d := api.Job{Lock: transport.ToUTF8(name), Running: p.running, Waiters: p.waiters, Warning: transport.ToUTF8(p.warning)}
+	d := api.Job{Lock: transport.ToUTF8(name), Running: len(p.holds), Waiters: len(p.waits)}
+	for _, h := range p.holds {
+		d.Warning = cmp.Or(d.Warning, transport.ToUTF8(h.Warning()))
+	}
 	wanted := func(r result) bool {
 		return r.fence != 0 && (len(q.User) == 0 || r.actors.Value().user == string(q.User))
 	}
-	describe := func(r result) *api.Record {
-		v := r.record().Describe(true)
-		v.Owner, v.Mode, v.User = "", "", transport.ToUTF8(r.actors.Value().user)
-		return &v
+	describe := func(r result, v verdict) *api.Record {
+		d := r.record().Describe(true)
+		d.Owner, d.Mode, d.User = "", "", transport.ToUTF8(r.actors.Value().user)
+		d.Failed, d.Moved, d.MovedTo = v.failed, v.moved, transport.ToUTF8(v.movedTo)
+		return &d
 	}
-	for _, r := range j.recent {
-		if !wanted(r) || r.ended < since {
+	for i, r := range j.recent {
+		if !wanted(r) || r.ended < since || i >= maxRecent && !r.staysOpen(now) {
 			continue
 		}
-		d.Runs++
+		v := judge(r, j.recent[:i], p, now)
+		if v.failed && (d.Last == nil || r.staysOpen(now)) {
+			d.OpenFailures++
+		}
+		switch {
+		case i >= maxRecent:
+			d.EarlierFailures++
+		case v.failed:
+			d.Runs, d.Failures = d.Runs+1, d.Failures+1
+		default:
+			d.Runs++
+		}
 		if d.Last == nil {
-			d.Last = describe(r)
+			d.Last = describe(r, v)
 		}
-		if r.failed() {
-			d.Failures++
-		}
-		if r.failed() && d.LastFailure == nil {
-			d.LastFailure = describe(r)
+		if v.failed && d.LastFailure == nil {
+			d.LastFailure = describe(r, v)
 		}
 		if r.succeeded() && d.LastSuccess == nil {
-			d.LastSuccess = describe(r)
+			d.LastSuccess = describe(r, v)
 		}
 		if q.Recent {
-			d.Recent = append(d.Recent, *describe(r))
+			d.Recent = append(d.Recent, *describe(r, v))
 		}
 	}
 	if d.LastSuccess == nil && wanted(j.good) {
-		d.LastSuccess = describe(j.good)
+		d.LastSuccess = describe(j.good, verdict{})
 	}
 	if s := p.schedule; s.Runs > 1 && d.Runs > 0 {
 		d.Period, d.Overdue = int64(s.Period), isOverdue(s, max(int64(s.Succeeded), j.good.ended), now)

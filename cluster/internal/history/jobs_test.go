@@ -81,6 +81,117 @@ func TestJobGetsAnExitStatusThatComesAfterItsHold(t *testing.T) {
 	})
 }
 
+func inPool(user string) fsm.Acquire {
+	a := command(user, "pool")
+	a.Mode, a.Slots = fsm.Slots, 4
+	return a
+}
+
+func TestSuccessInAPoolHidesNoFailure(t *testing.T) {
+	shared := command("ann", "pool")
+	shared.Mode = fsm.Shared
+	for _, a := range []fsm.Acquire{inPool("ann"), shared} {
+		simulate(t, func(t *testing.T, s *server) {
+			run := func(n int, status uint8) {
+				for range n {
+					s.finish(a, status)
+				}
+			}
+			want := func(text string, open, earlier int) {
+				t.Helper()
+				for range 2 {
+					j := s.wantJobs(JobQuery{Failed: true, Recent: true}, text).Jobs[0]
+					if j.OpenFailures != open || j.EarlierFailures != earlier || len(j.Recent) != j.Runs+earlier {
+						t.Errorf("got %d open and %d earlier failures in %d records, want %d and %d", j.OpenFailures, j.EarlierFailures, len(j.Recent), open, earlier)
+					}
+					s.restart(len(s.log)) // the index then gets the latest record first
+				}
+			}
+			run(2, 1)
+			run(28, 0)
+			want("pool 2/30!", 2, 0)
+			run(200, 0)
+			want("pool 0/50!", 2, 2)
+			run(200, 1)
+			run(1, 0)
+			want("pool 49/50!", 99, 50)
+			time.Sleep(FailureAge)
+			want("pool 49/50", 0, 0)
+		}, func(c *Config) { c.Age = 48 * time.Hour })
+	}
+}
+
+func TestLateFailureInABusyPoolIsKept(t *testing.T) {
+	simulate(t, func(_ *testing.T, s *server) {
+		a := inPool("ann")
+		a.Autounlock = true
+		fence := s.do(a).Fence
+		s.do(fsm.ProcessGone{Process: a.Process, Fences: []fsm.Fence{fence}})
+		s.wantJobs(JobQuery{}, "pool 0/1")
+		s.do(fsm.Release{Owner: a.Owner, Locks: a.Locks, Fence: fence, Exit: fsm.Exited(2)})
+		for range maxRecent {
+			s.finish(inPool("bob"), 0)
+		}
+		s.wantJobs(JobQuery{}, "pool 0/50!")
+	})
+}
+
+func TestInterruptedRunFailsOnlyIfNothingContinuesIt(t *testing.T) {
+	request := func(host, user, program string) fsm.Acquire {
+		a := command(user, "a")
+		a.Owner, a.Process.Host, a.Command, a.Block = host+"_7_"+user, host, program, true
+		return a
+	}
+	for _, cause := range []fsm.Cause{fsm.CauseFailover, fsm.CauseLease, fsm.CauseDrained, fsm.CausePreempted} {
+		simulate(t, func(t *testing.T, s *server) {
+			want := func(text string, moved bool, to string) {
+				t.Helper()
+				list := s.wantJobs(JobQuery{Recent: true}, text).Jobs[0].Recent
+				if r := list[len(list)-1]; r.Cause != cause.String() || r.Moved != moved || r.MovedTo != to {
+					t.Errorf("%v, %s: got %+v, want moved %v to %q", cause, text, r, moved, to)
+				}
+			}
+			job, other := request("h1", "ann", "render"), request("h2", "bob", "render")
+			job.PreemptAfter, job.Notice, job.Failover = 1, 1000, 60_000
+			if cause == fsm.CauseLease {
+				job.Failover, job.Lease = 0, 60_000
+			}
+			fence := s.do(job).Fence
+			time.Sleep(time.Second)
+			switch cause {
+			case fsm.CauseFailover, fsm.CauseLease:
+				other = request("h2", "ann", "backup")
+				s.do(other)
+				for s.m.Hold(fence) != nil && time.Since(s.born) < time.Hour {
+					time.Sleep(10 * time.Second)
+					s.do(fsm.Tick{})
+				}
+			case fsm.CauseDrained:
+				s.do(fsm.Pause{Scope: fsm.ScopeHost, Name: "h1"}, fsm.Vacate{Host: "h1"}, fsm.Release{Fence: fence, Exit: fsm.Exited(169)})
+				s.do(other)
+			default:
+				other = request("h2", "ann", "render") // only its priority tells it from the job
+				other.Priority = 1
+				s.do(other)
+				s.do(fsm.Release{Fence: fence, Exit: fsm.Exited(169)})
+			}
+			want("a 0/1 running", false, "")
+			time.Sleep(returnTime)
+			want("a 1/1 running!", false, "")
+			s.wantJobs(JobQuery{Failed: true}, "a 1/1 running!")
+
+			s.do(request("h3", "ann", "render"))
+			want("a 0/1 running waiting", true, "")
+			s.do(fsm.Release{Fence: s.m.Holders("a")[0].Fence, Exit: fsm.Exited(0)})
+			want("a 0/2 running", true, "h3")
+			s.do(fsm.Release{Fence: s.m.Holders("a")[0].Fence, Exit: fsm.Exited(0)})
+			s.restart(len(s.log))
+			want("a 0/3", true, "h3")
+			s.wantJobs(JobQuery{Failed: true}, "")
+		})
+	}
+}
+
 func TestScheduleIsOverdueAlsoBeyondTheHistory(t *testing.T) {
 	simulate(t, func(_ *testing.T, s *server) {
 		a := command("ann", "nightly")

@@ -31,7 +31,7 @@ type Query struct {
 	Pools        bool      // with Distinct: and only if that hold had slots of a single pool
 	Fence        fsm.Fence // only the records with this fence
 	Runs         bool      // only the holds under which a command has run
-	Failed       bool      // only the holds that have failed
+	Failed       bool      // only the holds that have failed, or may have: see Verdicts
 	Outputs      bool      // only the records of the kind Output
 	Stale        bool      // do not ask the leader how far the log goes
 	Limit        int       // records in a page; 0 means MaxLimit
@@ -143,7 +143,7 @@ func (q *Query) wantsTime(began, ended int64) bool {
 
 // wants checks all conditions but the locks.
 func (q *Query) wants(r *Record) bool {
-	if q.Outputs != (r.Kind == Output) || q.Fence != 0 && q.Fence != r.Fence || q.Runs && !r.IsRun() || q.Failed && !r.Failed() {
+	if q.Outputs != (r.Kind == Output) || q.Fence != 0 && q.Fence != r.Fence || q.Runs && !r.IsRun() || q.Failed && !r.Failed() && !r.MayMove() {
 		return false
 	}
 	if !q.wantsTime(r.Began, r.Ended) || len(q.Host) > 0 && !fsm.MeansHost(string(q.Host), r.Host) && !fsm.MeansHost(string(q.Host), r.On) {

@@ -55,16 +55,18 @@ func takePictures(t *testing.T, browser context.Context) {
 	c.Attach(s.Config)
 	b := &tab{Node: n, t: t, ctx: browser, url: s.URL}
 	b.until("the recorder runs", n.Events.Watched)
-	n.Backdate(24*time.Hour + 48*time.Minute)
+	n.Backdate(25*time.Hour + 48*time.Minute)
 	inventDay(n)
+	inventJobs(n)
 	inventFarm(n)
 
-	b.picture("console.png", "/", "light", 1000, 925)
+	b.picture("console.png", "/", "light", 1000, 1065)
+	b.picture("console-jobs.png", "/console/jobs", "light", 1200, 460)
 	b.picture("console-phone.png", "/", "dark", 375, 700)
 	b.picture("console-lock.png", "/console/lock?name=gpu", "dark", 1000, 860)
-	b.picture("console-graph.png", "/console/graph", "light", 1000, 390)
+	b.picture("console-graph.png", "/console/graph", "light", 1000, 400)
 	inventLab(n)
-	b.picture("console-pools.png", "/console/pools", "light", 1100, 830)
+	b.picture("console-pools.png", "/console/pools", "light", 1100, 765)
 }
 
 func inventLab(n *consoletest.Node) {
@@ -102,6 +104,27 @@ func inventDay(n *consoletest.Node) {
 				n.Apply(fsm.Release{Fence: h.Fence, Exit: fsm.Exited(uint8(random.IntN(12) / 11))})
 			}
 		}
+	}
+}
+
+// inventJobs runs jobs for an hour. One fails, and one moves to another host.
+func inventJobs(n *consoletest.Node) {
+	request := func(host, user, lock string) fsm.Acquire {
+		return fsm.Acquire{
+			Owner: host + "_3012_" + user, Locks: []string{lock}, Block: true, Process: fsm.Process{Host: host, PID: 3012},
+			Extras: fsm.Extras{Record: true, Command: lock},
+		}
+	}
+	render := request("farm5", "dan", "render")
+	render.Failover = 300_000
+	n.Apply(render)
+	n.Apply(request("farm6", "dan", "render"))
+	for i := range 12 {
+		host := fmt.Sprint("farm", 1+i%3)
+		backup, report := n.Apply(request(host, "ci", "backup")).Fence, n.Apply(request(host, "bob", "report")).Fence
+		n.Advance(5 * time.Minute)
+		n.Apply(fsm.Release{Fence: backup, Exit: fsm.Exited(0)})
+		n.Apply(fsm.Release{Fence: report, Exit: fsm.Exited(uint8(i / 11 * 3))})
 	}
 }
 
