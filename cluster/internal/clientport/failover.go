@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/streams"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -37,12 +38,14 @@ func (s *session) beginRollCall(h *sessionHold) {
 	}
 }
 
-// endRollCall ends the roll call, if there is one.
+// endRollCall ends the roll call, if there is one. A connection with streams keeps its frequent
+// probes, because the roll call of another stream may depend on them.
 func (s *session) endRollCall() {
-	if s.rollCall != nil {
-		s.rollCall = nil
+	_, carried := s.conn.(*streams.Stream)
+	if s.rollCall != nil && !carried {
 		_ = transport.SetSilence(s.conn, clientProbe, transport.ClientSilence)
 	}
+	s.rollCall = nil
 }
 
 // isAbsent reports whether a roll call is waiting for a sign of life. It ends one that has got it.

@@ -3,6 +3,7 @@ package clientport
 import (
 	"io"
 	"net"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/internal/streams"
+	"github.com/lockerd/lockerd/transport"
 )
 
 // TestTranscriptsOverTCPAndUNIXSockets plays each transcript in five ways: over TCP, over a
@@ -81,4 +83,20 @@ func startTestServer(t testing.TB, n *nodetest.Node, network string, change func
 	s := Start(n, []net.Listener{ln}, cfg)
 	t.Cleanup(s.Close)
 	return s, ln.Addr()
+}
+
+func TestEndOfARollCallSparesThoseOfOtherStreams(t *testing.T) {
+	if runtime.GOOS == "darwin" {
+		t.Skip("macOS does not say when a packet has arrived")
+	}
+	t.Parallel()
+	node, dial := nodetest.New(t), streamDialer()
+	_, addr := startTestServer(t, node, "tcp", nil)
+	plain, other := &session{conn: dial(t, addr), node: node}, &session{conn: dial(t, addr), node: node}
+	nodetest.Must(t, nodetest.WaitUntil("the connection is quiet", func() bool { return transport.Silence(plain.conn) > 50*time.Millisecond }))
+	h := new(sessionHold)
+	plain.beginRollCall(h)
+	other.beginRollCall(h)
+	other.endRollCall()
+	nodetest.Must(t, nodetest.WaitUntil("the kernel answers the roll call", func() bool { return !plain.isAbsent(h) }))
 }
