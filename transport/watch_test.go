@@ -7,7 +7,7 @@ import (
 )
 
 func FuzzWatchComesBackInItsReport(f *testing.F) {
-	for _, seed := range []string{"w1 7", "::1 7 -", "w1 7 12.ab\r", "w1 0", "w/1 7", "w1 7 " + strings.Repeat("x", maxBirth+1)} {
+	for _, seed := range []string{"w1 7", "::1 7 -", "w1 7 12.ab\r", "w1 7 - 1500", "w1 0", "w/1 7", "w1 7 " + strings.Repeat("x", maxBirth+1)} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, words string) {
@@ -18,6 +18,7 @@ func FuzzWatchComesBackInItsReport(f *testing.F) {
 			return
 		}
 		want := ProcessReport{*q.Watched, ProcessUnknown, "two words"}
+		want.Age = 0 // a report has the birth instead
 		got, err := NewReplyReader(bytes.NewReader(want.Append(nil))).Next()
 		if err != nil || *got.Process != want || want.Validate() != nil || len(want.Birth) > maxBirth {
 			t.Errorf("got %+v, %v; want %+v", got.Process, err, want)
