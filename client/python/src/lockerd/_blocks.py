@@ -33,15 +33,18 @@ def _calling_frame() -> FrameType:
 class _Block:
     """One execution of a with statement."""
 
-    def __init__(self, frame: FrameType, statement: Callable[[], object] | None) -> None:
+    def __init__(self, frame: FrameType, statement: object = None) -> None:
         self.frame: FrameType | None = frame  # None after the block
         self.caller = _caller()
         self.use: _Use | None = None
         self.leaving = False
-        self.statement = statement
+        # The callback is C code, which no signal interrupts. is_open does not call the reference, because
+        # another thread would then keep the statement alive for a moment.
+        self._over: list[object] = []
+        self.statement = weakref.ref(statement, self._over.append) if statement else None
 
     def is_open(self) -> bool:
-        return self.frame is not None and (self.statement is None or self.statement() is not None)
+        return self.frame is not None and not self._over
 
     def leave(self) -> None:
         """Notes who ends the block. A generator may do that in another thread."""
@@ -95,6 +98,6 @@ class _TrackedExit:
         """Returns the block that frame enters. Only a lookup in the same line belongs to a with statement."""
         place, bound, end = _local.__dict__.pop("exit", (None, None, None))
         if place != (id(lock), id(frame), frame.f_lineno) or not bound():
-            return _Block(frame, None)
-        block = end().block = _Block(frame, bound)
+            return _Block(frame)
+        block = end().block = _Block(frame, bound())
         return block

@@ -300,7 +300,7 @@ class Lock:
         __exit__ = _TrackedExit(__exit__)
 
     async def __aenter__(self: _Self) -> _Self:
-        block = _Block(_calling_frame(), None)
+        block = _Block(_calling_frame())
         try:
             self._turns.blocks[block] = None
             await self.acquire_async()
