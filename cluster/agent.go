@@ -149,12 +149,16 @@ func (a *agent) linkUp(w peerwire.Welcome) {
 // heardLeader ignores a message that names no leader: the sender has lost contact with the leader, but
 // other servers may not have.
 func (a *agent) heardLeader(p peerwire.Leader) {
-	if p.ID == "" || !a.router.setLeader(p) {
+	if p.ID == "" {
 		return
 	}
-	l := a.router.link(p.ID)
+	changed, l := a.router.setLeader(p), a.router.link(p.ID)
 	if l == nil {
 		return // linkUp will follow
+	}
+	l.dialNow()
+	if !changed {
+		return
 	}
 	l.introduce()
 	if l.lacksMarks() {

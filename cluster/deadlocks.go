@@ -15,7 +15,7 @@ const deadlocksEvery = time.Second
 // to the log only if the deadlocks have changed.
 func (lead *leaderTerm) findDeadlocks(ctx context.Context) {
 	var searched uint64
-	for ; ctx.Err() == nil; _ = ctxtime.Sleep(ctx, deadlocksEvery) {
+	for ctxtime.Sleep(ctx, deadlocksEvery) == nil { // first the commands that have waited for this term
 		index := lead.replica.AppliedIndex()
 		if index == searched {
 			continue

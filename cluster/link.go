@@ -59,7 +59,7 @@ type link struct {
 	place     liveness.Place // says which processes the server watches; from the last welcome
 	nextID    uint64
 	asks      map[uint64]chan peerReply
-	redial    chan struct{} // signalled when the address changes, so that run dials at once
+	redial    chan struct{} // signalled when run should dial at once
 	refusal   string        // why the server refused the last connection; used only by run's goroutine
 
 	refuser   peerwire.Welcome // of the latest refusal
@@ -187,7 +187,7 @@ func (l *link) run(ctx context.Context) {
 			continue
 		}
 		atOnce = delay == 0
-		timer := time.NewTimer(delay)
+		timer := time.NewTimer(max(delay, l.patience(err)))
 		select {
 		case <-ctx.Done():
 		case <-l.redial:
@@ -196,6 +196,26 @@ func (l *link) run(ctx context.Context) {
 		timer.Stop()
 		delay = min(max(2*delay, redialMin), redialMax)
 		delay += rand.N(delay / 4)
+	}
+}
+
+// patience returns the least pause before the next dial. When a server dies, all agents lose it in the
+// same moment. Those that have another server leave the time to the election, and come back one by one.
+// If the server is named as the leader, dialNow ends the pause.
+func (l *link) patience(cause error) time.Duration {
+	switch {
+	case l.lastBoot() == "" || !l.owner.hasOtherServer():
+		return 0
+	case errors.Is(cause, syscall.ECONNREFUSED):
+		return redialMax/2 + rand.N(redialMax/2)
+	}
+	return redialMin + rand.N(redialMax/2)
+}
+
+// dialNow ends the pause between two dials, if the link is down.
+func (l *link) dialNow() {
+	if !l.up() {
+		signal(l.redial)
 	}
 }
 
@@ -259,6 +279,10 @@ func (l *link) connect(ctx context.Context) error {
 	l.conn, l.out = conn, out
 	l.watches, l.serverWatches = watches, welcome.Watches
 	l.mu.Unlock()
+	select {
+	case <-l.redial: // it was meant for this dial
+	default:
+	}
 	if replaced {
 		// The new process has started before this node could notice that the old one had ended.
 		l.owner.serverDied(l.id)

@@ -21,6 +21,8 @@ type linkOwner interface {
 	pingState() (inc fsm.Incarnation, lowDisk bool)
 	// idle reports whether the node may rest.
 	idle() bool
+	// hasOtherServer reports whether the node is an agent, and is connected to some server.
+	hasOtherServer() bool
 	// watchSource returns the source for the server's watches.
 	watchSource() pidwatch.Source
 
@@ -46,6 +48,11 @@ func (n nodeForLinks) idle() bool                { return n.role.idle() && n.wat
 func (n nodeForLinks) linkUp(w peerwire.Welcome) { n.role.linkUp(w) }
 func (n nodeForLinks) linkDown()                 { n.router.reroute() }
 func (n nodeForLinks) serverDied(id string)      { n.role.serverDied(id) }
+
+func (n nodeForLinks) hasOtherServer() bool {
+	up, _ := n.router.reachable()
+	return n.cfg.Agent && up > 0
+}
 
 func (n nodeForLinks) pingState() (fsm.Incarnation, bool) {
 	low, _ := n.role.diskSpace()

@@ -226,6 +226,21 @@ func (ps *peers) places() []liveness.Place {
 	return list
 }
 
+// nameLeader tells all nodes the leader. Only a server that has stepped down, or that accepts commands, has
+// urgent news. Any other message goes with the next pong, or with the mark that begins this server's
+// term. So an election costs one write for each agent.
+func (ps *peers) nameLeader(leader peerwire.Leader, steppedDown bool) {
+	payload := mustJSON(leader)
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	for p := range ps.all {
+		p.out.Add(peerwire.FrameLeader, payload)
+		if steppedDown || ps.leads {
+			p.out.Flush()
+		}
+	}
+}
+
 func (ps *peers) broadcast(kind byte, payload []byte) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()

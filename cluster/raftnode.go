@@ -234,11 +234,12 @@ func (srv *server) watchLeader() {
 // watchLeader changes a server's leader.
 func (srv *server) setLeader(p peerwire.Leader) {
 	// Note the loss first. serverDied must find the old leader either in the router or in srv.elections.
-	if old := srv.router.leader().ID; p.ID == "" && old != "" {
+	old := srv.router.leader().ID
+	if p.ID == "" && old != "" {
 		srv.elections.NoteLost(old)
 	}
 	if srv.router.setLeader(p) {
-		srv.peers.broadcast(peerwire.FrameLeader, mustJSON(p))
+		srv.peers.nameLeader(p, old == srv.self.id)
 	}
 }
 

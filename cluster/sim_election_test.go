@@ -23,6 +23,7 @@ import (
 type tappedAgent struct {
 	*Node
 	processes *fakeProcesses
+	dials     atomic.Int64
 
 	mu      sync.Mutex
 	streams []*bytes.Buffer // the frames that count has not seen yet
@@ -65,6 +66,7 @@ func (s *sim) startTapped(i int) *tappedAgent {
 		}
 		dial := cfg.Dial
 		cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+			a.dials.Add(1)
 			conn, err := dial(ctx, addr)
 			if err != nil {
 				return nil, err
@@ -286,6 +288,31 @@ func TestACommandIsNotRepeatedWhileANewLeaderBegins(t *testing.T) {
 		// One copy may go to the old leader, and one may reach the new one in the moment of its election.
 		if sum.proposals > 3 {
 			t.Errorf("the request was sent %d times", sum.proposals)
+		}
+	})
+}
+
+func TestAgentsLeaveADeadLeaderAloneDuringTheElection(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		s := newSim(t, 3)
+		defer s.close()
+		old := s.leader()
+		a := s.startTapped(1)
+		time.Sleep(2 * time.Second)
+		s.mustAcquire(a.Node, a.request(1, "before"), fsm.Granted, func(fsm.Event) {})
+		time.Sleep(2 * time.Second)
+		before, soon := a.dials.Load(), time.After(redialMax/2)
+		s.net.Kill(s.addr(old.Name()))
+		<-soon
+		if n := a.dials.Load() - before; n > 1 {
+			t.Errorf("the agent has dialled %d times in half a second", n)
+		}
+		s.crashServer(old)
+		s.mustAcquire(a.Node, a.request(2, "after"), fsm.Granted, func(fsm.Event) {})
+		s.start(old.Name())
+		time.Sleep(2 * redialMax)
+		if up, all := a.router.reachable(); up != all {
+			t.Errorf("after the server's restart, the agent has %d of %d servers", up, all)
 		}
 	})
 }
