@@ -20,7 +20,7 @@ const (
 	nodeCheckEvery = time.Second
 
 	// maxRoundPause is short, because a disconnected node can still be granted locks until the next round.
-	maxRoundPause = 20 * time.Millisecond
+	maxRoundPause = 50 * time.Millisecond
 )
 
 func (lead *leaderTerm) newEvidence() *evidence.Leader {
@@ -105,7 +105,7 @@ func (lead *leaderTerm) trackConnections(ctx context.Context) {
 			lead.tellGivenUp(inc)
 		}
 		// A round looks at every node. If all nodes restart, there must not be a round for each.
-		_ = ctxtime.Sleep(ctx, min(10*took, maxRoundPause))
+		_ = ctxtime.Sleep(ctx, min(50*took, maxRoundPause))
 	}
 }
 

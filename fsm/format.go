@@ -90,20 +90,26 @@ func FormatOf(c Command) uint64 {
 	if r, ok := c.(Release); ok && r.Exit.unstarted() {
 		return formatUnstarted
 	}
-	if a, ok := c.(Acquire); ok && formatOfTags(&a) == formatLateTags {
-		return formatLateTags
-	}
-	if a, ok := c.(Acquire); ok && a.divides() {
-		return formatGuests
-	}
-	if a, ok := c.(Acquire); ok && ident.ParseBoot(a.Process.Boot).ByName() && tagsOf(&a) == nil {
-		return FormatHosts
+	if a, ok := c.(Acquire); ok {
+		return formatOfAcquire(a)
 	}
 	s := commands[kindOf(c)]
 	if s != nil {
 		return s.format()
 	}
 	return 1
+}
+
+func formatOfAcquire(a Acquire) uint64 {
+	switch tagged := formatOfTags(&a); {
+	case tagged == formatLateTags:
+		return formatLateTags
+	case a.divides():
+		return formatGuests
+	case tagged == 0 && ident.ParseBoot(a.Process.Boot).ByName():
+		return FormatHosts
+	}
+	return commands[a.kind()].format()
 }
 
 // ForFormat converts c for a cluster that uses the given format. It drops the fields that such a

@@ -166,7 +166,7 @@ func Start(node Node, listeners []net.Listener, cfg Config) *Server {
 		s.ports = append(s.ports, p)
 		s.wg.Go(func() { s.accept(ln) })
 	}
-	if cfg.Reachable != nil {
+	if cfg.Reachable != nil && len(listeners) > 0 {
 		s.wg.Go(s.followLeader)
 	}
 	return s

@@ -17,7 +17,7 @@ const (
 	// limit. Such frames occur because an agent gets a whole lock table in one frame.
 	maxWaiting = 64 << 20
 
-	// KeepBuffer is the largest buffer kept for the next write.
+	// KeepBuffer is the largest buffer that is used again.
 	KeepBuffer = 256 << 10
 
 	writeTimeout = 10 * time.Second
@@ -26,14 +26,16 @@ const (
 	RoutinePause = 25 * time.Millisecond
 )
 
+// buffers is shared by all outboxes. Otherwise a server would keep the memory of each agent's largest burst.
+var buffers = sync.Pool{New: func() any { return new([]byte) }}
+
 // Outbox sends frames to a peer. Send adds a frame to a buffer, and returns at once. Run writes
 // the buffer to the connection.
 type Outbox struct {
 	conn net.Conn
 
 	mu     sync.Mutex
-	buf    []byte
-	spare  []byte // the emptied buffer of the last write, for reuse
+	buf    *[]byte // from buffers; nil while no frame waits
 	closed bool
 	wake   chan struct{}
 
@@ -59,14 +61,25 @@ func (o *Outbox) Add(kind byte, payload []byte) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if !o.closed {
-		o.buf = transport.AppendFrame(o.buf, kind, payload)
+		o.add(kind, payload)
 	}
 }
+
+// add appends a frame to the buffer. The caller holds o.mu.
+func (o *Outbox) add(kind byte, payload []byte) {
+	if o.buf == nil {
+		o.buf = buffers.Get().(*[]byte)
+	}
+	*o.buf = transport.AppendFrame(*o.buf, kind, payload)
+}
+
+// overflows reports whether too many bytes wait. The caller holds o.mu.
+func (o *Outbox) overflows() bool { return o.buf != nil && len(*o.buf) > maxWaiting }
 
 // Flush writes the frames that Add has added, unless too many bytes wait.
 func (o *Outbox) Flush() {
 	o.mu.Lock()
-	over := len(o.buf) > maxWaiting
+	over := o.overflows()
 	o.mu.Unlock()
 	if over {
 		_ = o.conn.Close()
@@ -78,9 +91,9 @@ func (o *Outbox) Flush() {
 func (o *Outbox) send(kind byte, payload []byte, routine bool) {
 	o.mu.Lock()
 	waits := o.delay(routine)
-	over := len(o.buf) > maxWaiting
+	over := o.overflows()
 	if !o.closed && !over {
-		o.buf = transport.AppendFrame(o.buf, kind, payload)
+		o.add(kind, payload)
 	}
 	o.mu.Unlock()
 	if over {
@@ -129,28 +142,31 @@ func (o *Outbox) Run() {
 	for range o.wake {
 		runtime.Gosched() // let other goroutines add their frames to this write
 		o.mu.Lock()
-		out := o.buf
-		o.buf, o.spare = o.spare[:0], nil
-		closed := o.closed
+		out, closed := o.buf, o.closed
+		o.buf = nil
 		o.mu.Unlock()
-		if len(out) > 0 {
-			err := o.conn.SetWriteDeadline(time.Now().Add(writeTimeout))
-			if err == nil {
-				_, err = o.conn.Write(out)
-			}
-			if err != nil {
-				_ = o.conn.Close()
-				o.Close()
-			}
+		if out != nil {
+			o.write(out)
 		}
 		if closed {
 			return
 		}
-		if cap(out) <= KeepBuffer {
-			o.mu.Lock()
-			o.spare = out[:0]
-			o.mu.Unlock()
-		}
+	}
+}
+
+// write writes a buffer, and gives it back.
+func (o *Outbox) write(out *[]byte) {
+	err := o.conn.SetWriteDeadline(time.Now().Add(writeTimeout))
+	if err == nil {
+		_, err = o.conn.Write(*out)
+	}
+	if err != nil {
+		_ = o.conn.Close()
+		o.Close()
+	}
+	if cap(*out) <= KeepBuffer {
+		*out = (*out)[:0]
+		buffers.Put(out)
 	}
 }
 

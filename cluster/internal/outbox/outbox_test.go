@@ -96,8 +96,8 @@ func TestFullOutboxEndsTheConnection(t *testing.T) {
 		if took := time.Since(began); took >= writeTimeout {
 			t.Errorf("the connection ended after %v, want before the write's timeout", took)
 		}
-		if len(o.buf) > maxWaiting+2*len(frame) {
-			t.Errorf("the outbox keeps %d bytes, want at most %d", len(o.buf), maxWaiting+2*len(frame))
+		if o.buf != nil && len(*o.buf) > maxWaiting+2*len(frame) {
+			t.Errorf("the outbox keeps %d bytes, want at most %d", len(*o.buf), maxWaiting+2*len(frame))
 		}
 		_ = far.Close()
 	})
