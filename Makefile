@@ -27,6 +27,7 @@ CYCLONEDX   := github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0
 APIDIFF     := golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5
 RELEASE     := 61132102
 FUZZTIME    ?= 3s
+RACE_TESTS  ?= $(shell n=$$(getconf _NPROCESSORS_ONLN); echo $$((n + 1)))
 BROWSERTEST := cluster/internal/console/browsertest
 PREFIX      ?= /usr/local
 ARCH        ?= $(shell go env GOHOSTARCH)
@@ -81,10 +82,11 @@ mypy:
 	mypy --strict --cache-dir /dev/null client/python/src/lockerd client/python/bundle.py
 
 # The race detector makes each program sleep for a second before it exits, so GORACE shortens this
-# to 10 ms. The tests that wait most begin first, and three packages run at a time, because two
-# leave a third of two cores idle. The timeout leaves room for a machine that is busy with other work.
+# to 10 ms. The tests that wait most begin first. Three packages run at a time, each with one test
+# more than there are processors, because the cores would otherwise be idle half of the time.
+# The timeout leaves room for a machine that is busy with other work.
 race:
-	CGO_ENABLED=1 GORACE=atexit_sleep_ms=10 $(TEST) -race -exec 'env CGO_ENABLED=0' -p 3 -timeout 40m ./systest ./...
+	CGO_ENABLED=1 GORACE=atexit_sleep_ms=10 $(TEST) -race -exec 'env CGO_ENABLED=0' -p 3 -parallel $(RACE_TESTS) -timeout 40m ./systest ./...
 
 # Without the race detector, the random tests run all their rounds, those of ./cluster use all
 # processors, and those of ./freezer start 5,000 processes instead of 300.
