@@ -433,7 +433,8 @@ func (s *session) closeGracefully() {
 		return
 	}
 	s.conn.SetReadDeadline(time.Now().Add(closingTime))
-	io.CopyN(io.Discard, struct{ io.Reader }{s.conn}, closingBytes)
+	// Thousands of refused clients may linger here, so do without the 8 KiB that io.Discard would take for each.
+	io.CopyBuffer(struct{ io.Writer }{io.Discard}, io.LimitReader(s.conn, closingBytes), make([]byte, 512))
 }
 
 // fault converts an error of the node to an error of the line protocol.
