@@ -43,6 +43,9 @@ func FuzzPeerFrames(f *testing.F) {
 	f.Add(byte(peerwire.FrameReportQuery), []byte("\x01{}"))
 	f.Add(byte(peerwire.FrameMark), peerwire.Mark{Index: 9, Last: 7, Node: 1, LastOfNode: 8}.Append(nil))
 	f.Add(byte(peerwire.FramePong), []byte{1, 2, 3})
+	for _, watch := range []string{`0`, `{"start":{}}`, `{"id":1,"start":{"host":"h","pid":7}}`, `{"id":1,"report":{}}`} {
+		f.Add(byte(peerwire.FrameWatch), []byte(watch))
+	}
 	f.Add(byte(peerwire.FrameAnchorQuery), []byte("\x01[7,8]"))
 	f.Add(byte(peerwire.FrameReply), append(binary.AppendUvarint(nil, 1), peerwire.ReplyError, 'x'))
 	for method := byte('A'); method <= 'z'; method++ {

@@ -2,8 +2,10 @@ package pidwatch
 
 import (
 	"encoding/json"
+	"fmt"
 	"sync"
 
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -57,7 +59,7 @@ func (c *Channel) Handle(b []byte) error {
 	var m message
 	err := json.Unmarshal(b, &m)
 	if err != nil {
-		return err
+		return fmt.Errorf("%w: %w", peerwire.ErrGarbage, err)
 	}
 	if m.Report != nil {
 		c.mu.Lock()
@@ -78,12 +80,13 @@ func (c *Channel) Handle(b []byte) error {
 	err = m.Start.Validate()
 	switch {
 	case err != nil:
+		return fmt.Errorf("%w: %w", peerwire.ErrGarbage, err)
 	case len(c.served) >= MaxWatches:
 		tell(full)
 	default:
 		c.served[m.ID] = c.source.Watch(*m.Start, tell)
 	}
-	return err
+	return nil
 }
 
 // Close stops the other node's watches. The connection's reader calls it when it ends.
