@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -229,9 +230,14 @@ func hint(fs *pflag.FlagSet, name string, negations bool) string {
 	return suggest.Hint("--"+name, known)
 }
 
-// Suggest adds the name of a similar option to pflag's error for an unknown option. It returns other
-// errors unchanged. It is for programs that do not use [Parse].
+// Suggest adds the name of a similar option to pflag's error for an unknown option, and puts its error
+// for a bad number into plain words. It returns other errors unchanged. It is for programs that do not use [Parse].
 func Suggest(fs *pflag.FlagSet, err error) error {
+	var bad *pflag.InvalidValueError
+	var number *strconv.NumError
+	if errors.As(err, &bad) && errors.As(err, &number) && number.Func != "ParseBool" {
+		return fmt.Errorf("--%s: %q is not a valid number here", bad.GetFlag().Name, number.Num)
+	}
 	var unknown *pflag.NotExistError
 	if errors.As(err, &unknown) && unknown.GetSpecifiedShortnames() == "" {
 		return fmt.Errorf("%w%s", err, hint(fs, unknown.GetSpecifiedName(), false))

@@ -127,7 +127,7 @@ type phase struct {
 func (r *farmResult) table() [][]any {
 	tenths := func(f float64) string { return fmt.Sprintf("%.1f", f) }
 	rows := [][]any{
-		{"phase", "s", "leader %", "follower %", "agents %", "MB", "disk MB/s", "entries/s", "grants", "p50 ms", "p99 ms", "worst ms", "worst renewal", "paused", "waiting"},
+		{"phase", "s", "leader %", "follower %", "agents %", "MB", "disk MB/s", "entries/s", "grants", "p50 ms", "p99 ms", "worst ms", "worst renewal ms", "paused", "waiting"},
 	}
 	for i, p := range r.finished() {
 		rows = append(rows, []any{

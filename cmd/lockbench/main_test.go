@@ -37,7 +37,7 @@ func TestBadArgumentsAreExplained(t *testing.T) {
 		{"fly", `unknown command "fly"`},
 		{"pairs stray", `unknown command "stray"`},
 		{"pairs --clients 0", "--clients 0: the value must be from 1 to 200000"},
-		{"pairs --clients x", "invalid argument"},
+		{"pairs --clients x", "is not a valid number"},
 		{"pairs --for 0s", "--for 0s"},
 		{"pairs --for 1000h", "--for 1000h"},
 		{"pairs --proto 3", "--proto 3: the value must be 1 or 2"},

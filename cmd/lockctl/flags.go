@@ -1,14 +1,12 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"math"
 	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"github.com/lockerd/lockerd/getopt"
 )
@@ -74,16 +72,10 @@ func (t *workTime) milliseconds() int64 {
 	return (time.Duration(t.Seconds) + time.Millisecond - 1).Milliseconds()
 }
 
-// flagError improves pflag's errors. It suggests a similar name for an unknown flag, and replaces
-// strconv's message for a bad number.
+// flagError improves pflag's errors: see getopt.Suggest.
 func flagError(cmd *cobra.Command, err error) error {
 	if !cmd.HasParent() && cmd.Flags().NArg() > 0 { // an unknown command came before the flag
 		return knownCommand(cmd, cmd.Flags().Args())
-	}
-	var bad *pflag.InvalidValueError
-	var number *strconv.NumError
-	if errors.As(err, &bad) && errors.As(err, &number) && number.Func != "ParseBool" {
-		return fmt.Errorf("--%s: %q is not a valid number here", bad.GetFlag().Name, number.Num)
 	}
 	return getopt.Suggest(cmd.Flags(), err)
 }
