@@ -162,12 +162,12 @@ func (r *lockedJob) start(s *settings, signals <-chan os.Signal) (code int, err 
 	if s.batch.restores() {
 		var change string
 		inherited, change, err = r.openWarnings()
-		defer inherited.Close()
 		if err != nil {
 			r.job.Abandon()
 			release(r.lock)
 			return exitInternal, fmt.Errorf("cannot make a socket for %s: %w", batch.Program, err)
 		}
+		defer inherited.Close()
 		changes = append(changes, change)
 	}
 	var once sync.Once

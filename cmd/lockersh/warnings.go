@@ -29,8 +29,11 @@ func (r *lockedJob) openWarnings() (theirs *os.File, change string, err error) {
 	syscall.CloseOnExec(pair[1])
 	var st syscall.Stat_t
 	err = errors.Join(syscall.SetNonblock(pair[0], true), syscall.Fstat(pair[1], &st))
+	if err != nil {
+		return nil, "", errors.Join(err, syscall.Close(pair[0]), syscall.Close(pair[1]))
+	}
 	r.warnings, theirs = os.NewFile(uintptr(pair[0]), "warnings"), os.NewFile(uintptr(pair[1]), "warnings")
-	return theirs, fmt.Sprintf("%s=socket:[%d]", batch.WarningsVariable, st.Ino), err
+	return theirs, fmt.Sprintf("%s=socket:[%d]", batch.WarningsVariable, st.Ino), nil
 }
 
 // passWarnings puts the runner's warnings on the hold, until ctx ends.
