@@ -15,7 +15,7 @@ const deadlocksEvery = time.Second
 // to the log only if the deadlocks have changed.
 func (lead *leaderTerm) findDeadlocks(ctx context.Context) {
 	var searched uint64
-	for ctxtime.Sleep(ctx, deadlocksEvery) == nil { // first the commands that have waited for this term
+	for ctxtime.Sleep(ctx, deadlocksEvery) == nil { // sleep first, so that no search delays the first grants of a term
 		index := lead.replica.AppliedIndex()
 		if index == searched {
 			continue

@@ -35,8 +35,7 @@ import (
 // And it adds [Output].
 // And it adds Acquire.User, and SetSlots.PerUser. Its snapshots list the caps after the stored counts.
 // And it adds [SetMemory], with the shares of users, and [DropSchedules].
-// And it adds [Unstarted].
-// And it adds [NoteWarning].
+// And it adds [Unstarted] and [NoteWarning].
 const LatestFormat = 8
 
 // formatLateTags is the first format with the tags from firstLateTag on.

@@ -4,10 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -16,7 +13,6 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/internal/account"
 	"github.com/lockerd/lockerd/internal/explain"
-	"github.com/lockerd/lockerd/transport"
 )
 
 // oneLock checks the arguments of a command that takes the name of a lock.
@@ -89,102 +85,4 @@ func (p *program) printQueue(why api.Why) {
 	if more := why.Queue - len(why.Waiters); more > 0 {
 		fmt.Fprintf(p.out, "and %d more: see lockctl locks\n", more)
 	}
-}
-
-func (p *program) runsCommand() *cobra.Command {
-	var failed bool
-	c := &cobra.Command{
-		Use:   "runs LOCK",
-		Short: "List the last runs of a lock: host, start, duration, exit status and owner",
-		Args:  oneLock,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p.findAdminSocket(cmd, sameNode) // a lock rule may hide the lock, but not at the admin socket
-			if failed {
-				return p.printFailedRuns(cmd.Context(), args[0])
-			}
-			_, err := show(cmd, p, knownOr(noPrefix("runs", args...), whyOf(args[0], "")), p.printRuns)
-			return err
-		},
-	}
-	c.Flags().BoolVar(&failed, "failed", false, "list only the recent runs that have failed, as jobs counts them")
-	return c
-}
-
-// printFailedRuns reads the list of jobs, because the table's ten runs would miss most failures of a pool.
-func (p *program) printFailedRuns(ctx context.Context, lock string) error {
-	name := transport.ToUTF8(lock)
-	all, err := p.allJobs(ctx, admin.JobQuery{Lock: name, Recent: true})
-	if err != nil {
-		return err
-	}
-	list := []api.Record{}
-	for _, j := range all.Jobs {
-		list = append(list, slices.DeleteFunc(j.Recent, func(r api.Record) bool { return !r.Failed })...)
-	}
-	complaint := noPrefix("runs", lock)
-	switch {
-	case len(all.Jobs) == 0 && complaint != "":
-		return errors.New(complaint)
-	case p.json:
-		return p.printJSON(list)
-	case len(all.Jobs) == 0:
-		fmt.Fprintf(p.out, "No run of %s is known.\n", plain(name))
-		return nil
-	case len(list) == 0:
-		fmt.Fprintf(p.out, "No recent run of %s has failed.\n", plain(name))
-		return nil
-	}
-	w := p.columns()
-	// A table never shortens a heading, so the blanks keep the times whole.
-	fmt.Fprintf(w, "HOST\t%-*s\tDURATION\tRESULT\tFENCE\tUSER\tCOMMAND\n", len(time.DateTime), "START")
-	for _, r := range list {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%s\t%s\n", orDash(r.Host), explain.Time(r.Began), duration(r.Took), explain.Outcome(r), r.Fence, orDash(r.User), orDash(r.Command))
-	}
-	w.Flush()
-	return nil
-}
-
-func (p *program) printRuns(why api.Why) {
-	if len(why.Runs)+len(why.Holders) == 0 {
-		fmt.Fprintf(p.out, "No run of %s is known.\n", plain(why.Lock))
-		return
-	}
-	w := p.columns()
-	fmt.Fprintln(w, "HOST\tSTART\tDURATION\tSTATUS\tONCE\tFENCE\tOWNER\tBY")
-	row := func(r api.Run, status string) {
-		once := "-"
-		if r.Once {
-			once = "yes"
-		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%d\t%s\t%s\n", orDash(r.Host), explain.Time(r.Began), duration(r.Took), status, once, r.Fence, plain(r.Owner), orDash(r.By))
-	}
-	var holds []api.Hold
-	for _, h := range why.Holders {
-		status := "running"
-		if holds = append(holds, h.Hold); h.Doubt != nil {
-			status = "host " + plain(h.Doubt.State)
-		}
-		if h.Suspended != nil {
-			status = "suspended"
-		}
-		row(api.Run{Owner: h.Owner, Host: h.Host, Began: h.Began, Took: h.GrantedAgo, Once: h.Once, Fence: h.Fence}, status)
-	}
-	for _, r := range why.Runs {
-		switch {
-		case explain.Saved(r.Cause, r.Status):
-			row(r, "saved")
-		case r.Moved:
-			row(r, "moved: "+plain(r.Cause))
-		case r.Status != nil:
-			row(r, strconv.Itoa(*r.Status))
-		case r.Cause == "owner":
-			row(r, "released")
-		case r.Cause == "process":
-			row(r, "unknown")
-		default:
-			row(r, "lost: "+plain(r.Cause))
-		}
-	}
-	w.Flush()
-	p.printDoubts(holds)
 }

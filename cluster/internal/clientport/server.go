@@ -166,7 +166,7 @@ func Start(node Node, listeners []net.Listener, cfg Config) *Server {
 		s.ports = append(s.ports, p)
 		s.wg.Go(func() { s.accept(ln) })
 	}
-	if cfg.Reachable != nil && len(listeners) > 0 {
+	if cfg.Reachable != nil && len(listeners) > 0 { // without a port to close, the ticker would only cost time
 		s.wg.Go(s.followLeader)
 	}
 	return s

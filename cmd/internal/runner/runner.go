@@ -69,7 +69,7 @@ type runner struct {
 	overdue        bool                 // nextTime fired while a checkpoint was being saved
 
 	toldToEnd bool      // the command got a signal that should end it
-	lastSaved time.Time // when the last context that was written or restored was made; zero if there is none
+	lastSaved time.Time // the time of the last good checkpoint, or zero
 	advice    string    // the last Manifest.Advice that was printed, to avoid repeating it
 	warnings  warnings
 }
