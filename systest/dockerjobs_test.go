@@ -144,7 +144,7 @@ lockersh --lock $1 --try true`, "unit", f.cgroup, (2*failoverTime).String())))
 	f.awaitTurn(next)
 }
 
-// TestScriptsWithPodman uses the network that a rootless Podman has by default.
+// TestScriptsWithPodman uses the network that a rootless Podman has by default, if the machine allows it.
 func TestScriptsWithPodman(t *testing.T) {
 	needEngines(t)
 	testenv.NeedProgram(t, "slirp4netns")
@@ -153,16 +153,21 @@ func TestScriptsWithPodman(t *testing.T) {
 		return
 	}
 	f := newJobFarm(t, farm.Options{Servers: 1, Agents: 1}, "failover")
-	f.asRoot(f.host, tunScript)
 	f.setUpPodman()
 	f.prepareMarks()
+	network, checkNetwork := "slirp4netns", "pgrep -x slirp4netns || fail 'the service has its network'"
+	err := f.host.Run(testhost.AsUser(limited(t, time.Minute), "exec 3<>/dev/net/tun"))
+	if err != nil {
+		t.Log("the containers run without a network, because an ordinary user cannot open /dev/net/tun; make vmtest tries the network")
+		network, checkNetwork = "none", ""
+	}
 	for _, c := range []struct{ name, script string }{
 		{"service", `
 lockersh --kill-rest --lock $1 "$run -d job sh /w/work service && sleep 4 && touch up && exec sleep 100" 2>log &
 await test -e up
 kill $!
 lockersh --lock $1 --timeout 30 true
-pgrep -x slirp4netns || fail 'the service has its network'
+` + checkNetwork + `
 touch service.end`},
 
 		{"attached", `
@@ -174,7 +179,7 @@ for driver in k8s-file passthrough; do
 	lockersh --lock $1 --timeout 30 test -e $driver.got || fail "$driver has ended"
 done`},
 	} {
-		t.Run(c.name, func(t *testing.T) { f.runWithPodman(t, c.name, c.script) })
+		t.Run(c.name, func(t *testing.T) { f.runWithPodman(t, c.name, `run="$run --network `+network+`"`+c.script) })
 	}
 
 	e := podmanEngine

@@ -59,10 +59,6 @@ cd /run/nobody/.config/containers
 printf '[storage]\ndriver="vfs"\n' >storage.conf
 printf '[engine]\ncgroup_manager="cgroupfs"\nevents_logger="none"\nruntime="crun"\n' >containers.conf
 chown -R nobody:nogroup /run/nobody`
-
-	// slirp4netns needs /dev/net/tun with the mode that udev gives it.
-	tunScript = `mount -n -t tmpfs -o mode=755 none /dev/net
-mknod -m 666 /dev/net/tun c 10 200`
 )
 
 func needEngines(t *testing.T) {

@@ -317,6 +317,25 @@ drop_executors() {
 	rm -r $units/lockerd.service.d # only backups are left
 }
 
+# The network of a rootless container needs /dev/net/tun with the mode that udev gives it.
+step_podman() {
+	local podman=(env XDG_RUNTIME_DIR=/run/batch podman --storage-driver vfs --cgroup-manager cgroupfs --events-backend none)
+	install -d -o batch -m 700 /run/batch
+	install -D /bin/busybox image/bin/sleep
+	tar c -C image . | as_batch "${podman[@]}" import -q - service
+	fresh deploy
+	service deploy -p KillMode=process --working-directory /home/batch lockersh --lock deploy -- \
+		sh -c '"$@" run -d --name service --pull never --cgroups disabled service /bin/sleep 1000 && exec job' - "${podman[@]}"
+	await runs deploy 1
+	sleep 6 # the age at which lockersh takes a process for a daemon
+	systemctl stop deploy
+	await free deploy
+	not lives deploy
+	pgrep -u batch -x slirp4netns
+	prints running as_batch "${podman[@]}" inspect -f '{{.State.Status}}' service
+	as_batch "${podman[@]}" rm -f -t 0 service
+}
+
 step_freeze() {
 	mount -o loop /media/volume /mnt
 	use_executors procs,fs
