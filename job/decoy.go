@@ -9,9 +9,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/internal/herd"
 	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/internal/reexec"
-	"github.com/lockerd/lockerd/job/internal/herd"
 )
 
 // Decoy starts an idle process that stands for the job when only one of wrapper and shepherd is left.

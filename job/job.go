@@ -11,8 +11,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/herd"
 	"github.com/lockerd/lockerd/internal/threads"
-	"github.com/lockerd/lockerd/job/internal/herd"
 )
 
 // Options says what to run and how to end it.

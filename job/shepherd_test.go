@@ -13,11 +13,11 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/internal/herd"
 	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/internal/testsig"
 	"github.com/lockerd/lockerd/internal/testwait"
-	"github.com/lockerd/lockerd/job/internal/herd"
 )
 
 // The program "wrap" normally has a shepherd, as lockersh has. freezethaw and lockctl have none.

@@ -4,9 +4,9 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/herd"
 	"github.com/lockerd/lockerd/internal/kernel"
 	"github.com/lockerd/lockerd/internal/procfs"
-	"github.com/lockerd/lockerd/job/internal/herd"
 )
 
 // treeOf lists the job below the subreaper root. If processes may be missing, the list ends with an

@@ -8,9 +8,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/internal/herd"
 	"github.com/lockerd/lockerd/internal/kernel"
 	"github.com/lockerd/lockerd/internal/procfs"
-	"github.com/lockerd/lockerd/job/internal/herd"
 )
 
 // A process that cannot be seized is paused by a signal. Two kinds of programs see a SIGSTOP of

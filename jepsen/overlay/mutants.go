@@ -408,7 +408,7 @@ func drift() Ticket {
 	{
 		Name: "left-workers", About: "lockersh releases the lock of a killed command while its workers run",
 		Check:    "one job at a time",
-		Patches:  []Patch{{"job/internal/herd/herd.go", "	return !h.Working\n", "	return true\n"}},
+		Patches:  []Patch{{"internal/herd/herd.go", "	return !h.Working\n", "	return true\n"}},
 		Lockersh: true, Workload: "jobs", Nodes: 3,
 	},
 	{
@@ -420,7 +420,7 @@ func drift() Ticket {
 	{
 		Name: "no-pause", About: "a job that has lost contact runs on",
 		Check:    "one job at a time",
-		Patches:  []Patch{{"job/internal/herd/pause.go", "(s.late || s.pause.outer > 0)", "s.pause.outer > 0"}},
+		Patches:  []Patch{{"internal/herd/pause.go", "(s.late || s.pause.outer > 0)", "s.pause.outer > 0"}},
 		Lockersh: true, Workload: "failover", Nemesis: []string{"hostcut"}, Nodes: 3, Time: 20 * time.Second,
 	},
 	{

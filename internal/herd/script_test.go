@@ -1,4 +1,4 @@
-package herd
+package herd_test
 
 import (
 	"cmp"
@@ -13,6 +13,9 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/herd"
+	"github.com/lockerd/lockerd/internal/herd/herdtest"
 )
 
 // TestScripts runs testdata/*.txt on the simulated host. Each case starts a job, whose command has the
@@ -36,20 +39,20 @@ import (
 //	looks                             how often the herd has read the tree or a state since the last "looks"
 //
 // After a line that ends with "unnoticed", the herd gets no event. The traits are untraceable, hidden,
-// barred, traced, watched, stubborn, shepherd, monitor, attached, removes, idle, stoppable, busy and forks: see simProcess. The output has the
+// barred, traced, watched, stubborn, shepherd, monitor, attached, removes, idle, stoppable, busy and forks: see herdtest.Process. The output has the
 // events that cause actions or change the progress.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			var actions []string
-			h := newHost(termsOf(d.HasArg), traitsOf(d.HasArg), func(a Action) { actions = append(actions, describe(a)) })
+			h := newHost(termsOf(d.HasArg), traitsOf(d.HasArg), func(a herd.Action) { actions = append(actions, herdtest.Describe(a)) })
 			var out strings.Builder
 			for line := range strings.Lines(d.Input) {
 				before, words := h.progress(), strings.Fields(line)
 				h.play(t, words)
 				result := summarize(actions)
 				if words[0] == "looks" {
-					result, h.looks = fmt.Sprint(" ", h.looks), 0
+					result, h.Looks = fmt.Sprint(" ", h.Looks), 0
 				}
 				if after := h.progress(); after != before {
 					result += " " + after
@@ -64,9 +67,16 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-func termsOf(has func(string) bool) Terms {
-	terms := Terms{LostSignal: syscall.SIGHUP, Grace: 2 * time.Second, Rest: AwaitRest, WaitAll: has("waitall"), AnyEnd: has("anyend"), Pause: !has("lease")}
-	for name, rest := range map[string]Rest{"leave": LeaveRest, "end": EndRest, "kill": KillRest} {
+// host plays the lines of a script.
+type host struct{ *herdtest.Host }
+
+func newHost(terms herd.Terms, first herdtest.Process, acted func(herd.Action)) host {
+	return host{herdtest.New(terms, first, acted)}
+}
+
+func termsOf(has func(string) bool) herd.Terms {
+	terms := herd.Terms{LostSignal: syscall.SIGHUP, Grace: 2 * time.Second, Rest: herd.AwaitRest, WaitAll: has("waitall"), AnyEnd: has("anyend"), Pause: !has("lease")}
+	for name, rest := range map[string]herd.Rest{"leave": herd.LeaveRest, "end": herd.EndRest, "kill": herd.KillRest} {
 		if has(name) {
 			terms.Rest = rest
 		}
@@ -77,67 +87,67 @@ func termsOf(has func(string) bool) Terms {
 	return terms
 }
 
-func traitsOf(has func(string) bool) simProcess {
-	return simProcess{
-		Process:     Process{Hidden: has("hidden"), Barred: has("barred"), Traced: has("traced")},
-		untraceable: has("untraceable"), stubborn: has("stubborn"), shepherd: has("shepherd"), busy: has("busy"), forksOnStop: has("forks"),
-		monitor: has("monitor"), attached: has("attached"), removes: has("removes"), idle: has("idle"), watched: has("watched"),
-		stoppable: has("stoppable"),
+func traitsOf(has func(string) bool) herdtest.Process {
+	return herdtest.Process{
+		Process:     herd.Process{Hidden: has("hidden"), Barred: has("barred"), Traced: has("traced")},
+		Untraceable: has("untraceable"), Stubborn: has("stubborn"), Shepherd: has("shepherd"), Busy: has("busy"), ForksOnStop: has("forks"),
+		Monitor: has("monitor"), Attached: has("attached"), Removes: has("removes"), Idle: has("idle"), Observed: has("watched"),
+		Stoppable: has("stoppable"),
 	}
 }
 
 // play carries out one line of a script.
-func (h *host) play(t *testing.T, words []string) {
+func (h host) play(t *testing.T, words []string) {
 	has := func(word string) bool { return slices.Contains(words[1:], word) }
 	words = append(slices.Clone(words), "", "")
 	pid, _ := strconv.Atoi(words[1])
 	code, _ := strconv.Atoi(words[2])
 	span, _ := time.ParseDuration(words[1])
 	sig := cmp.Or(unix.SignalNum("SIG"+words[1]), unix.SignalNum("SIG"+words[2]))
-	var event Event
-	switch p := h.find(pid); words[0] {
+	var event herd.Event
+	switch p := h.Find(pid); words[0] {
 	case "fork":
-		h.fork(pid, traitsOf(has), has("setsid"))
+		h.Fork(pid, traitsOf(has), has("setsid"))
 	case "setsid":
 		p.Session = pid
 	case "return":
-		p.busy = false
+		p.Busy = false
 	case "exit":
-		h.exit(p, syscall.WaitStatus(code<<8))
+		h.Exit(p, syscall.WaitStatus(code<<8))
 	case "kill":
-		h.signal(p, sig)
-		if sig == syscall.SIGCONT && p.Parent == reaper {
-			event = Continued{}
+		h.Signal(p, sig)
+		if sig == syscall.SIGCONT && p.Parent == herdtest.Reaper {
+			event = herd.Continued{}
 		}
 	case "cancel":
-		event = Order{Cancel: sig, Signal: sig}
+		event = herd.Order{Cancel: sig, Signal: sig}
 	case "pass":
-		event = Order{Signal: sig}
+		event = herd.Order{Signal: sig}
 	case "lose":
-		event = Order{Lose: true}
+		event = herd.Order{Lose: true}
 	case "late":
-		h.late, event = true, Tick{}
+		h.IsLate, event = true, herd.Tick{}
 	case "renew":
-		h.late, span = false, CheckInterval
+		h.IsLate, span = false, herd.CheckInterval
 	case "pin", "unpin":
-		h.confirmed, event = words[0] == "pin", Tick{}
+		h.Confirmed, event = words[0] == "pin", herd.Tick{}
 	case "continue":
-		p.seized = false
+		p.Seized = false
 	case "outer":
-		event = OuterPause{Begins: has("begins"), Killed: has("killed")}
+		event = herd.OuterPause{Begins: has("begins"), Killed: has("killed")}
 	case "reuse":
-		h.lastPID = pid - 1
+		h.LastPID = pid - 1
 	case "killed":
 		if has("reaping") {
-			h.zombies, h.herd.Ended = nil, true
+			h.Zombies, h.Herd.Ended = nil, true
 		}
 		if has("shepherd") {
-			h.killShepherd()
+			h.KillShepherd()
 		} else {
-			event = Survived{}
+			event = herd.Survived{}
 		}
 	case "sleep":
-		h.advance(h.now + span)
+		h.Advance(h.Clock + span)
 		span = 0
 	case "wait", "looks":
 	default:
@@ -147,25 +157,25 @@ func (h *host) play(t *testing.T, words []string) {
 		return
 	}
 	if event != nil {
-		h.step(event)
+		h.Step(event)
 	}
-	h.wait(span)
+	h.Wait(span)
 }
 
-func (h *host) progress() string {
+func (h host) progress() string {
 	var words []string
 	for _, name := range []string{"Ended", "Lost", "Expired", "Aborted", "Stuck", "Paused", "Releasing"} {
-		if reflect.ValueOf(h.herd.Progress).FieldByName(name).Bool() {
+		if reflect.ValueOf(h.Herd.Progress).FieldByName(name).Bool() {
 			words = append(words, strings.ToLower(name))
 		}
 	}
-	for _, session := range h.herd.Daemons {
+	for _, session := range h.Herd.Daemons {
 		words = append(words, fmt.Sprint("daemon=", session))
 	}
-	if slices.ContainsFunc(h.all, (*simProcess).Pins) {
+	if slices.ContainsFunc(h.All, (*herdtest.Process).Pins) {
 		words = append(words, "pinned")
 	}
-	if h.herd.Over() {
+	if h.Herd.Over() {
 		words = append(words, "over")
 	}
 	return fmt.Sprint(words)
@@ -189,26 +199,26 @@ func summarize(actions []string) (text string) {
 }
 
 func TestCensusIsBounded(t *testing.T) {
-	h := newHost(Terms{Rest: AwaitRest}, simProcess{}, func(Action) {})
-	for range maxDaemons + 1 {
-		h.fork(reaper, simProcess{}, true)
+	h := newHost(herd.Terms{Rest: herd.AwaitRest}, herdtest.Process{}, func(herd.Action) {})
+	for range herd.MaxDaemons + 1 {
+		h.Fork(herdtest.Reaper, herdtest.Process{}, true)
 	}
-	h.wait(CensusInterval + DaemonAge)
-	if got := len(h.herd.Daemons); got != maxDaemons {
-		t.Errorf("got %d daemons, want %d", got, maxDaemons)
+	h.Wait(herd.CensusInterval + herd.DaemonAge)
+	if got := len(h.Herd.Daemons); got != herd.MaxDaemons {
+		t.Errorf("got %d daemons, want %d", got, herd.MaxDaemons)
 	}
 }
 
 func TestOnlyLooseMembersSlowTheChecks(t *testing.T) {
 	const members = 300
-	for untraceable, want := range map[bool]time.Duration{false: CheckInterval, true: members * timePerLoose} {
-		h := newHost(Terms{Pause: true}, simProcess{}, func(Action) {})
+	for untraceable, want := range map[bool]time.Duration{false: herd.CheckInterval, true: members * herd.TimePerLoose} {
+		h := newHost(herd.Terms{Pause: true}, herdtest.Process{}, func(herd.Action) {})
 		for range members {
-			h.fork(command, simProcess{untraceable: untraceable}, false)
+			h.Fork(herdtest.Command, herdtest.Process{Untraceable: untraceable}, false)
 		}
 		h.play(t, []string{"late"})
-		h.wait(CheckInterval)
-		if got := h.herd.Next() - h.now; got != want {
+		h.Wait(herd.CheckInterval)
+		if got := h.Herd.Next() - h.Clock; got != want {
 			t.Errorf("untraceable %v: the next check is in %v, want %v", untraceable, got, want)
 		}
 	}
