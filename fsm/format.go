@@ -36,7 +36,11 @@ import (
 // And it adds Acquire.User, and SetSlots.PerUser. Its snapshots list the caps after the stored counts.
 // And it adds [SetMemory], with the shares of users, and [DropSchedules].
 // And it adds [Unstarted] and [NoteWarning].
-const LatestFormat = 8
+// Format 9 adds the tagged fields from tag 96 to tag 254.
+const LatestFormat = 9
+
+// formatHighTags is the first format with the tags from firstHighTag to lastHighTag.
+const formatHighTags = 9
 
 // formatLateTags is the first format with the tags from firstLateTag on.
 const formatLateTags = 8
@@ -101,8 +105,8 @@ func FormatOf(c Command) uint64 {
 
 func formatOfAcquire(a Acquire) uint64 {
 	switch tagged := formatOfTags(&a); {
-	case tagged == formatLateTags:
-		return formatLateTags
+	case tagged >= formatLateTags:
+		return tagged
 	case a.divides():
 		return formatGuests
 	case tagged == 0 && ident.ParseBoot(a.Process.Boot).ByName():
@@ -129,10 +133,11 @@ func ForFormat(c Command, format uint64) (Command, error) {
 		a.User = ""
 		c = a
 	}
-	if format < formatLateTags && FormatOf(c) == formatLateTags {
+	needed := FormatOf(c)
+	if needed >= formatLateTags && format < needed {
 		return nil, ErrFormat
 	}
-	if format < FormatOutages && FormatOf(c) == FormatOutages {
+	if format < FormatOutages && needed == FormatOutages {
 		switch v := c.(type) {
 		case Acquire:
 			v.Returned = false

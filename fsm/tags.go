@@ -8,6 +8,20 @@ import "math"
 // firstLateTag is the first tag of format 8. All lower tags belong to format 7.
 const firstLateTag = 16
 
+// These tags, and all between them, belong to format 9. The tag after them belongs to format 8.
+const firstHighTag, lastHighTag = 96, 254
+
+// formatOfTag returns the first format that has the tag.
+func formatOfTag(tag byte) uint64 {
+	switch {
+	case tag >= firstHighTag && tag <= lastHighTag:
+		return formatHighTags
+	case tag >= firstLateTag:
+		return formatLateTags
+	}
+	return formatTags
+}
+
 func (a *Acquire) tagged(t *tags) {
 	t.flag(1, &a.Returned)
 	t.amounts(2, &a.Amounts)
@@ -72,7 +86,7 @@ func (v *turn) tagged(t *tags) {
 // ends the list. Values have no length, because a replica must not skip a field: an unknown tag is [ErrNewer].
 type tags struct {
 	written []byte
-	last    byte // the highest tag that was written
+	format  uint64 // the first format that has all written tags, or 0 if there are none
 	reads   bool
 	r       reader
 }
@@ -85,15 +99,7 @@ type hasTags interface {
 func tagsOf[T hasTags](v *T) []byte { return writeTags(v).written }
 
 // formatOfTags returns the first format that can store the optional fields of v.
-func formatOfTags[T hasTags](v *T) uint64 {
-	switch last := writeTags(v).last; {
-	case last >= firstLateTag:
-		return formatLateTags
-	case last > 0:
-		return formatTags
-	}
-	return 0
-}
+func formatOfTags[T hasTags](v *T) uint64 { return writeTags(v).format }
 
 // writeTags uses a type switch, because a call through an interface would move every request and result to the heap.
 func writeTags[T hasTags](v *T) tags {
@@ -140,7 +146,7 @@ func (r *reader) someTags(tagged func(*tags)) {
 func (t *tags) begin(tag byte, set bool) (write, read bool) {
 	switch {
 	case !t.reads && set:
-		t.written, t.last = append(t.written, tag), tag
+		t.written, t.format = append(t.written, tag), max(t.format, formatOfTag(tag))
 		return true, false
 	case !t.reads || len(t.r.b) == 0 || t.r.b[0] != tag:
 		return false, false

@@ -34,3 +34,16 @@ func TestNoTaggedFieldIsSkipped(t *testing.T) {
 		}
 	}
 }
+
+func TestFieldsNeedTheLatestFormatOfTheirTags(t *testing.T) {
+	for written, want := range map[string]uint64{"": 0, "\x01\x0f": 7, "\x10\x5f": 8, "\x01\xff": 8, "\x60": 9, "\xfe\xff": 9} {
+		var list tags
+		set := true
+		for _, tag := range []byte(written) {
+			list.flag(tag, &set)
+		}
+		if list.format != want {
+			t.Errorf("the tags %v need format %d, want %d", []byte(written), list.format, want)
+		}
+	}
+}
