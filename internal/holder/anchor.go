@@ -1,0 +1,29 @@
+package holder
+
+import "time"
+
+// anchorInterval is the pause before each request for a new anchor.
+const anchorInterval = time.Second
+
+// anchor is the state of the holder's own copy of the anchor. While that copy is open, the node keeps the
+// hold even if the process that it names is killed.
+type anchor struct {
+	closed bool // the node has closed an anchor, so this host has a node
+	takeAt time.Duration
+}
+
+func (AnchorClosed) apply(s *step) { s.anchor = anchor{closed: true, takeAt: s.now + anchorInterval} }
+
+// The holder keeps asking a node that is restarting. On a host without a node, the shepherd asks only once.
+func (AnchorRefused) apply(s *step) {
+	if s.anchor.closed {
+		s.anchor.takeAt = s.now + anchorInterval
+	}
+}
+
+func (s *step) takeAnchorWhenDue() {
+	if s.due(s.anchor.takeAt) {
+		s.anchor.takeAt = 0
+		s.do(TakeAnchor{})
+	}
+}

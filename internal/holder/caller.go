@@ -1,0 +1,42 @@
+package holder
+
+import "cmp"
+
+// This file has the rules of --stdio. lockersh cannot end the work of its caller, so it only passes the
+// news on. It releases the lock when the caller closes the input, and at no other time.
+
+func (s *step) lostForCaller(ending bool) {
+	if ending {
+		s.do(Tell{News: LockEnding, Loss: s.loss})
+	} else {
+		s.do(Tell{News: LockLost, Loss: s.loss})
+	}
+}
+
+func (NoticeOver) apply(s *step) {
+	if s.role == proxy && s.phase == working {
+		s.do(Tell{News: LockLost, Loss: s.loss})
+	}
+}
+
+func (e InputEnded) apply(s *step) {
+	r := Release{As: NoResult, Patience: ReleaseTime}
+	if e.HasStatus {
+		r.As, r.Status = Finished, e.Status
+	}
+	s.beginRelease()
+	s.release(r)
+}
+
+func (s *step) releasedForCaller(outcome Outcome) {
+	switch outcome {
+	case Confirmed:
+		s.tell(LockReleased)
+		s.exit(0)
+	case AlreadyLost, Suspended:
+		s.do(Tell{News: LockReleased, Loss: Loss{Cause: cmp.Or(s.loss.Cause, CauseUnknown), By: s.loss.By}})
+		s.exit(StatusLost)
+	case Unconfirmed:
+		s.exit(StatusUnavailable)
+	}
+}

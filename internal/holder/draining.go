@@ -1,0 +1,106 @@
+package holder
+
+import (
+	"slices"
+	"syscall"
+	"time"
+)
+
+// This file has the rules for a job whose processes have ended. Its containers keep the lock until the
+// engine has confirmed their end.
+
+const (
+	// Containers usually end with their clients, so the polls begin at firstPoll, and then slow down.
+	firstPoll = time.Millisecond
+	briskPoll = 50 * time.Millisecond
+	lastPoll  = time.Second
+	// quietTime is how long containers may outlast the job's processes before the user is told.
+	quietTime = time.Second
+)
+
+// containers is the state of the phase draining.
+type containers struct {
+	since    time.Duration // the beginning of the phase, or a loss during it
+	interval time.Duration // between the last two polls
+	pollAt   time.Duration
+	told     Containers // the latest report that the user has seen
+	paused   bool       // the job's processes have ended during a pause
+}
+
+// drain begins the phase.
+func (s *step) drain(e JobEnded) {
+	s.phase, s.result = draining, e.Result
+	s.leaving.at, s.givingWay.savedBy = 0, 0
+	s.containers = containers{since: s.now, paused: e.Paused}
+	forced := e.Lost || e.bySignal() || e.Signalled
+	switch {
+	case forced:
+		s.cutShort(syscall.SIGTERM, true)
+	case s.terms.AnyEnd:
+		s.ending.signal = syscall.SIGTERM
+	}
+	s.poll()
+}
+
+func (s *step) poll() {
+	s.containers.pollAt = 0
+	s.do(PollContainers{Signal: s.ending.signal})
+}
+
+func (s *step) pollWhenDue() {
+	if s.due(s.containers.pollAt) {
+		s.poll()
+	}
+}
+
+func (e Containers) apply(s *step) {
+	if len(e.Running) == 0 {
+		s.releaseJob()
+		return
+	}
+	// docker exec exits with 0 at a signal, although its work is not done.
+	if s.ending.cutShort && s.result.Status == 0 {
+		s.result.Status = 128 + int(syscall.SIGTERM)
+	}
+	c := &s.containers
+	waited := s.now - c.since
+	switch {
+	case s.result.Lost && waited > s.terms.Grace+KillTime/2: // the cluster is about to end the hold anyway
+		s.result.Survivors += len(e.Running)
+		s.releaseJob()
+		return
+	case s.result.Lost: // the user has heard of the loss, and the wait is short
+	case waited > quietTime && !e.equal(c.told):
+		c.told = e
+		s.do(Tell{News: ContainersKeepLock, Containers: e})
+	}
+	c.interval = min(max(2*c.interval, firstPoll), briskPoll+waited/10, lastPoll)
+	c.pollAt = s.now + c.interval
+}
+
+func (c Containers) equal(other Containers) bool {
+	return slices.Equal(c.Running, other.Running) && c.Trouble == other.Trouble
+}
+
+func (s *step) lostWhileDraining() {
+	s.result.Lost, s.containers.since = true, s.now
+	s.reportLoss()
+	s.endContainers(s.terms.LostSignal)
+}
+
+// cancelWhileDraining ends the containers. If they were told to end before, and the user knows that they
+// keep the lock, the signal means that the user will not wait any longer.
+func (s *step) cancelWhileDraining() {
+	s.ending.cancelled = true
+	userKnows := len(s.containers.told.Running) > 0
+	if userKnows && s.ending.signal != 0 {
+		s.do(Leave{})
+	} else {
+		s.endContainers(syscall.SIGTERM)
+	}
+}
+
+func (s *step) endContainers(sig syscall.Signal) {
+	s.cutShort(sig, true)
+	s.poll()
+}

@@ -1,0 +1,59 @@
+package holder
+
+import "time"
+
+// This file has the rules of the keeper, which watches a command of --exec from outside. The keeper has
+// no output, and nobody reads its exit status.
+
+// doubtTime is how long the keeper waits to see the end of a command that the cluster has reported dead.
+const doubtTime = time.Second
+
+// lostForExec ends the command, unless the loss only means that the command has ended.
+//
+// On a host without a node, the hold has no anchor, and ends with the command's own process. Such a loss
+// is normal, so the processes that the command has left may run on. But a false report must not leave the
+// command running without its lock, so the keeper checks it.
+func (s *step) lostForExec() {
+	switch {
+	case s.loss.Cause != CauseProcess || s.terms.WaitAll:
+		s.endCommand()
+	case s.commandEnded:
+		s.exit(0)
+	default:
+		s.doubtUntil = s.now + doubtTime
+	}
+}
+
+func (s *step) endDoubtWhenDue() {
+	if s.due(s.doubtUntil) {
+		s.doubtUntil = 0
+		s.endCommand()
+	}
+}
+
+func (s *step) endCommand() {
+	if s.loss.Cause != CauseSuspended {
+		s.do(RunHook{Cause: s.loss.Cause})
+	}
+	s.do(EndJob{})
+}
+
+func (s *step) endExec(survivors int) {
+	switch {
+	case s.doubtUntil != 0: // the cluster was right, and has ended the hold
+		s.exit(0)
+	case survivors > 0: // they have the anchor, and keep the lock as long as the cluster allows
+		s.exit(StatusLost)
+	default:
+		s.beginRelease()
+		s.release(Release{As: NoResult, Patience: ReleaseTime})
+	}
+}
+
+func (s *step) releasedForExec(outcome Outcome) {
+	if outcome == Unconfirmed {
+		s.exit(StatusUnavailable)
+	} else {
+		s.exit(0)
+	}
+}

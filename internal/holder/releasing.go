@@ -1,0 +1,80 @@
+package holder
+
+import "time"
+
+// This file has the rules for the release of a job's lock.
+
+const (
+	// ReleaseTime is how long a holder usually tries to release its lock. If it fails, the cluster ends
+	// the hold when it notices the end of the process or of the lease.
+	ReleaseTime = 10 * time.Second
+	// LongReleaseTime is how long the shepherd tries to release a hold with Terms.MustRelease.
+	LongReleaseTime = time.Hour
+	// cutOffReleaseTime is how long lockersh tries if the job has ended without contact to the cluster.
+	cutOffReleaseTime = 500 * time.Millisecond
+)
+
+// releaseJob is called when the job's processes and containers have ended, or cannot be ended.
+func (s *step) releaseJob() {
+	s.beginRelease()
+	s.reportAbandoned()
+	r := &s.result
+	if r.Expired && !s.lossKnown {
+		s.reportExpiry()
+	}
+	if r.Lost {
+		r.Status, r.Interrupted = StatusLost, false
+	}
+	if r.Lost && s.givingWay.ended {
+		r.Status = StatusGaveWay
+	}
+	if r.Survivors > 0 {
+		s.tell(WorkSurvives)
+	}
+	patience := ReleaseTime
+	switch {
+	case s.role == shepherd && s.terms.MustRelease:
+		patience = LongReleaseTime
+	case s.containers.paused && !r.Lost:
+		s.tell(EndedInPause)
+		patience = cutOffReleaseTime
+	}
+	// The output goes first, because the next holder may write to the same file.
+	s.do(ReportOutput{Patience: patience})
+	s.release(Release{As: s.run(), Status: r.Status, Patience: patience})
+}
+
+// reportExpiry is reportLoss for a job that the shepherd has killed at its deadline.
+func (s *step) reportExpiry() {
+	if s.result.Survivors > 0 {
+		s.tell(LeaseOver)
+	} else {
+		s.tell(LeaseKilled)
+	}
+	s.do(RunHook{Cause: CauseLease})
+}
+
+// run says how the job counts in the history of its lock.
+func (s *step) run() Run {
+	switch c, status := s.terms.Checkpoints, s.result.Status; {
+	case c.NotHere(status):
+		return NotRun
+	case c.Saved(status) && !s.givingWay.saving: // the job goes on later, and this status would count as a failure
+		return NoResult
+	}
+	return Finished
+}
+
+func (s *step) releasedForJob(outcome Outcome) {
+	shepherdMustRetry := s.role == wrapper && s.terms.MustRelease
+	switch {
+	case outcome == Suspended:
+		s.tell(SavedToDisk)
+		s.result.Interrupted = false
+		s.exit(StatusSuspended)
+	case outcome == Unconfirmed && shepherdMustRetry:
+		s.do(Leave{})
+	default:
+		s.exit(s.result.Status)
+	}
+}

@@ -1,0 +1,62 @@
+package holder
+
+import (
+	"syscall"
+	"time"
+)
+
+const (
+	// KillTime is how long the next holder waits after the job's grace, for SIGKILL to work and for the release.
+	KillTime = 10 * time.Second
+	// saveTime is how long a job that gives way may take to be saved, after Checkpoints.Wait.
+	saveTime = 10 * time.Minute
+)
+
+// Terms are the options of lockersh that the rules depend on. The shepherd and the keeper get a copy in
+// advance, as JSON, and make their start state from it.
+type Terms struct {
+	Lease, Failover time.Duration  // at most one of the two is set
+	Grace           time.Duration  // the time from the first signal to SIGKILL
+	LostSignal      syscall.Signal // the first signal after a loss
+	WaitAll         bool           // the job lasts until its last process has ended
+	AnyEnd          bool           // any end of the command ends the rest of the job
+	// MustRelease says that the end of the holding process cannot replace a release: see [Terms.NeedRelease].
+	MustRelease bool
+	// Checkpoints concern only lockersh, which alone talks to the runner.
+	Checkpoints Checkpoints `json:"-"`
+}
+
+// Checkpoints describe the runner of a job that can be saved. The zero value stands for any other job.
+type Checkpoints struct {
+	// Restores says that lockersh continues the job from its checkpoints. Such a job is saved to give way.
+	Restores bool
+	// Wait is how long the job may take to get ready for a checkpoint.
+	Wait time.Duration
+	// SavedStatus is the runner's exit status after it has saved and ended the job.
+	SavedStatus int
+	// NotHereStatus is the runner's exit status if it cannot restore the job on this host, or 0 if it always can.
+	NotHereStatus int
+}
+
+// Saved reports whether the runner's exit status says that the job was saved and ended.
+func (c Checkpoints) Saved(status int) bool { return status != 0 && status == c.SavedStatus }
+
+// NotHere reports whether the runner's exit status says that the job cannot be restored on this host.
+func (c Checkpoints) NotHere(status int) bool { return status != 0 && status == c.NotHereStatus }
+
+// NeedRelease returns the value of MustRelease for a new hold. A lease ends by itself. Any other hold
+// needs its release if no node watches the job, or if the cluster retries a run that has failed, because
+// only the release brings the exit status.
+func (t Terms) NeedRelease(anchored, retries bool) bool {
+	if t.Lease > 0 {
+		return false
+	}
+	return !anchored || retries
+}
+
+// Notice returns how long the cluster must keep a hold after a break, or at its time limit, so that a
+// job with this grace can end.
+func Notice(grace time.Duration) time.Duration { return grace + KillTime }
+
+// GraceWithin is the inverse of [Notice].
+func GraceWithin(notice time.Duration) time.Duration { return max(0, notice-KillTime) }

@@ -1,0 +1,158 @@
+package holder
+
+import (
+	"cmp"
+	"syscall"
+	"time"
+)
+
+// This file has the rules for a job whose processes run below a shepherd.
+
+// notableTime is the processor time of a job from which lockersh delays its exit to report it.
+const notableTime = 500 * time.Millisecond
+
+// ending is the state of a job that was told to end.
+type ending struct {
+	cutShort  bool           // a signal, a loss or a kill has told it to end
+	cancelled bool           // a signal to lockersh has
+	signal    syscall.Signal // the first signal for its containers, or 0 if they may run on
+	abandons  bool           // it had a client whose work may go on elsewhere
+}
+
+// givingWay is the state of a job that should let another job have the lock.
+type givingWay struct {
+	saving  bool          // the runner was asked to save the job
+	savedBy time.Duration // when the job is ended without that checkpoint
+	ended   bool          // the job has no checkpoints, and was ended as after a loss
+}
+
+// leaving is the state of lockersh when the command has ended, and the rest of the job goes on.
+type leaving struct {
+	lingers bool          // Lingers has come before
+	at      time.Duration // when lockersh leaves the job to the shepherd
+}
+
+// cutShort is called whenever the job is told to end.
+func (s *step) cutShort(sig syscall.Signal, final bool) {
+	s.ending.cutShort, s.ending.signal = true, cmp.Or(s.ending.signal, sig)
+	s.do(CutShort{Signal: sig, Final: final})
+}
+
+func (ClientSeen) apply(s *step) { s.ending.abandons = true }
+
+func (s *step) cancelWhileWorking(sig syscall.Signal) {
+	s.ending.cancelled = true
+	s.cutShort(syscall.SIGTERM, sig == syscall.SIGTERM)
+}
+
+// lostWhileWorking ends the job. lockersh stays until it has ended, and reports the loss by its exit status.
+func (s *step) lostWhileWorking() {
+	s.leaving.at, s.givingWay.ended = 0, s.loss.givesWay()
+	s.reportLoss()
+	s.warnRunner()
+	s.cutShort(s.terms.LostSignal, true)
+	s.do(EndJob{})
+}
+
+// reportLoss tells the user of the loss, and runs the hook.
+//
+// It does neither if the job was saved to disk: that job keeps its lock, and continues later. The
+// processes on this host must still end, because the program that saved them may have been killed
+// before it could end them.
+func (s *step) reportLoss() {
+	if s.loss.Cause != CauseSuspended && !s.lossKnown {
+		s.do(Tell{News: LockLost, Loss: s.loss}, RunHook{Cause: s.loss.Cause})
+	}
+	s.lossKnown = true
+}
+
+func (s *step) warnRunner() {
+	if s.terms.Checkpoints.Restores {
+		s.do(WarnRunner{})
+	}
+}
+
+func (e AskedToGiveWay) apply(s *step) {
+	ended := s.phase != working || s.lossKnown
+	if ended || s.givingWay.saving {
+		return
+	}
+	s.givingWay.saving, s.givingWay.savedBy = true, s.now+s.terms.Checkpoints.Wait+saveTime
+	s.do(Tell{News: GivingWay, Loss: e.Why}, SaveJob{})
+}
+
+func (s *step) endUnsavedWhenDue() {
+	if s.due(s.givingWay.savedBy) {
+		s.givingWay.savedBy = 0
+		s.tell(NotSavedInTime)
+		s.warnRunner()
+		s.do(EndJob{})
+	}
+}
+
+// The caller of lockersh expects it to end with the command. But the end of a service or a container
+// then kills the shepherd too, and only a node would free the lock. So without a node, lockersh stays
+// until a further signal comes.
+func (e Lingers) apply(s *step) {
+	if s.phase != working {
+		return
+	}
+	s.result = e.Result
+	s.cutShort(syscall.SIGTERM, true)
+	again := s.leaving.lingers
+	s.leaving.lingers = true
+	switch {
+	case s.role == shepherd: // there is no other process to leave the job to
+	case s.givingWay.saving: // this process must wait for the lock again
+	case again:
+		s.leaving.at = s.now
+	default:
+		s.reportRest()
+		if s.anchored {
+			s.leaving.at = s.now + s.stayTime(e.Used)
+		}
+	}
+}
+
+func (s *step) reportRest() {
+	if s.result.Survivors > 0 {
+		s.tell(RestSurvives)
+	} else {
+		s.tell(RestKeepsLock)
+	}
+}
+
+// stayTime returns how long lockersh waits for the rest of the job before it leaves. Its caller learns
+// the job's processor time only if lockersh reaps the shepherd (getrusage(2)).
+func (s *step) stayTime(used time.Duration) time.Duration {
+	if used < notableTime {
+		return 0
+	}
+	return s.terms.Grace
+}
+
+func (s *step) leaveWhenDue() {
+	if s.due(s.leaving.at) {
+		s.leaving.at = 0
+		s.do(Leave{})
+	}
+}
+
+func (e Left) apply(s *step) {
+	switch {
+	case s.phase == releasing: // the job has ended, so lockersh exits even without a shepherd
+		s.exit(s.result.Status)
+	case e.Accepted:
+		s.do(EndDuties{})
+		s.reportAbandoned()
+		s.exit(s.result.Status)
+	case s.phase == draining:
+		s.endContainers(syscall.SIGTERM)
+	}
+}
+
+func (s *step) reportAbandoned() {
+	if s.ending.abandons {
+		s.tell(WorkAbandoned)
+	}
+}
