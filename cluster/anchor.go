@@ -45,7 +45,7 @@ func (n *Node) Anchor(p fsm.Process, fence fsm.Fence, over func()) (lift func(),
 
 // unanchored returns the fences that have no anchor at any node of this host. If several nodes run on
 // one host, each may notice that a process has ended, but the anchor is connected to only one of them.
-// This node therefore asks the others.
+// This node therefore asks the others. An open tie counts as an anchor too.
 func (n *Node) unanchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence, error) {
 	if len(fences) == 0 {
 		return fences, nil
@@ -62,7 +62,8 @@ func (n *Node) unanchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence,
 	return slices.DeleteFunc(slices.Clone(fences), func(f fsm.Fence) bool { return slices.Contains(anchored, f) }), nil
 }
 
-func (srv *server) anchoredAtAgents(ctx context.Context, fences []fsm.Fence) (anchored []fsm.Fence, _ error) {
+func (srv *server) anchoredAtAgents(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence, error) {
+	anchored := srv.anchoredByTies(ctx, fences)
 	for _, p := range srv.peers.agents(liveness.KeyOf(fsm.Process{Boot: srv.liveness.Place().Boot})) {
 		anchored = append(anchored, p.askAnchored(ctx, fences)...)
 	}
@@ -74,7 +75,7 @@ func (srv *server) anchoredAtAgents(ctx context.Context, fences []fsm.Fence) (an
 // those agents. If only one agent watches the process, its anchors are already known to the sender:
 // the sender is that agent, or a server on the same host, which asks the agent itself (see unanchored).
 func (srv *server) anchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence, error) {
-	anchored := srv.liveness.Anchored(fences)
+	anchored := append(srv.liveness.Anchored(fences), srv.anchoredByTies(ctx, fences)...)
 	keys := make(map[string]bool)
 	srv.replica.View(func(m *fsm.Machine) {
 		for _, f := range fences {

@@ -118,6 +118,7 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 		peerwire.AskFollow:    inJSON(srv.follow),
 
 		peerwire.AskForget: inJSON(srv.forget),
+		peerwire.AskSpared: inJSON(srv.answerSpared),
 		peerwire.AskSigns:  inJSON(srv.answerSigns),
 
 		peerwire.AskHistory: inJSON(srv.readHistory),

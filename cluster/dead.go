@@ -18,7 +18,7 @@ import (
 
 // Dead handles a client's report that a process has ended. If the process ran on this host, this node
 // checks the report. If gossip knows no live node on the process's host, Dead believes the report,
-// like the server of IPC::Locker.
+// like the server of IPC::Locker. A hold then still stays if its ties show that a child may live.
 //
 // Otherwise a node on that host has to check the report: the one whose name sorts first. If that node
 // is a server, Dead forwards the report to it. An agent cannot be asked, so Dead returns an error;
@@ -66,7 +66,13 @@ func (n *Node) Dead(ctx context.Context, p fsm.Process) error {
 			gone.Tickets = append(gone.Tickets, c.Ticket)
 		}
 	}
-	if gone.Fences, err = n.unanchored(ctx, gone.Fences); err != nil || len(gone.Fences)+len(gone.Tickets) == 0 {
+	gone.Fences, err = n.unanchored(ctx, gone.Fences)
+	if err == nil && gone.Unwatched {
+		var spared []fsm.Fence
+		spared, err = n.server.askSpared(ctx, sparedQuery{Fences: gone.Fences})
+		gone.Fences = without(gone.Fences, spared)
+	}
+	if err != nil || len(gone.Fences)+len(gone.Tickets) == 0 {
 		return err
 	}
 	if _, err = n.Submit(ctx, gone); err == nil && gone.Unwatched {

@@ -128,6 +128,10 @@ func (n nodeForLinks) handle(l *link, kind byte, b []byte) error {
 		send, err := answerQuery(l, b, n.ties.Sights)
 		send()
 		return err
+	case peerwire.FrameSignQuery:
+		send, err := answerQuery(l, b, n.holders.Signs)
+		send()
+		return err
 	case peerwire.FrameCommandQuery:
 		send, err := answerQuery(l, b, n.ownCommands)
 		n.life.run(send)

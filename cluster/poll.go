@@ -29,7 +29,15 @@ func (lead *leaderTerm) poll(ctx context.Context) {
 		Watched: lead.peers.isWatched, Lost: lead.peers.lost, Hosts: lead.watchedHosts, Overdue: lead.overdueHolds,
 		Report: func(ctx context.Context, gone fsm.ProcessGone) error {
 			gone.Unwatched = lead.server.format() >= fsm.FormatNotice
-			_, err := lead.do(ctx, gone)
+			spared := lead.hosts.Spared(ctx, gone.Fences, false)
+			gone.Fences = without(gone.Fences, spared)
+			var err error
+			if len(gone.Fences)+len(gone.Tickets) > 0 {
+				_, err = lead.do(ctx, gone)
+			}
+			if err == nil && len(spared) > 0 {
+				err = errChildMayLive // so the polls ask about the process again
+			}
 			return err
 		},
 	})

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -14,13 +13,16 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
+// formatAgentSigns is the first format whose agents all answer peerwire.FrameSignQuery.
+const formatAgentSigns = 9
+
 // askSigns implements hostwatch.Config.Signs. It does without the servers that are disconnected, because
 // the sought host may be one of them, and without those of a release that refuses the question.
 func (lead *leaderTerm) askSigns(ctx context.Context, sought []hosts.Sought) ([]hosts.Sign, error) {
 	ctx, cancel := context.WithTimeout(ctx, hostQueryWait)
 	defer cancel()
-	links, question := lead.server.router.allLinks(), mustJSON(sought)
-	answers, failures := make([][]hosts.Sign, len(links)), make([]error, len(links))
+	links, agents, question := lead.server.router.allLinks(), lead.agentsOf(sought), mustJSON(sought)
+	answers, failures := make([][]hosts.Sign, len(links)+len(agents)), make([]error, len(links)+len(agents))
 	var asked sync.WaitGroup
 	for i, l := range links {
 		asked.Go(func() {
@@ -28,6 +30,15 @@ func (lead *leaderTerm) askSigns(ctx context.Context, sought []hosts.Sought) ([]
 			answers[i], err = decoded[[]hosts.Sign](l.ask(ctx, peerwire.AskSigns, question))
 			if err != nil && !errors.Is(err, errLinkDown) && !errors.As(err, new(remoteError)) {
 				failures[i] = fmt.Errorf("server %s does not say which hosts it hears: %v", l.id, err)
+			}
+		})
+	}
+	for i, p := range agents {
+		asked.Go(func() {
+			var err error
+			answers[len(links)+i], err = decoded[[]hosts.Sign](p.query(ctx, peerwire.FrameSignQuery, sought, hostQueryWait))
+			if err != nil && !errors.Is(err, errLinkDown) {
+				failures[len(links)+i] = fmt.Errorf("agent %s does not say which hosts it hears: %v", p.hello.Name, err)
 			}
 		})
 	}
@@ -53,14 +64,29 @@ func (srv *server) signs(sought []hosts.Sought) (signs []hosts.Sign) {
 			if heard, ok := nodes[o]; ok && o.Boot != "" {
 				signs = append(signs, hosts.Sign{Host: i, Voice: hosts.VoiceNode, Age: time.Since(heard)})
 			}
-			age, ok := srv.holders.ProbeWaiters(o)
-			if ok {
-				signs = append(signs, hosts.Sign{Host: i, Voice: hosts.VoiceWaiter, Age: age})
-			}
-		}
-		if ages := srv.holders.Ages(host.Fences); len(ages) > 0 {
-			signs = append(signs, hosts.Sign{Host: i, Voice: hosts.VoiceHolder, Age: slices.Min(slices.Collect(maps.Values(ages)))})
 		}
 	}
-	return signs
+	return append(signs, srv.holders.Signs(sought)...)
+}
+
+// agentsOf returns the agents through which the sought hosts have taken their locks.
+func (lead *leaderTerm) agentsOf(sought []hosts.Sought) (agents []*peer) {
+	nodes := make(map[fsm.Incarnation]bool)
+	lead.replica.View(func(m *fsm.Machine) {
+		for _, host := range sought {
+			for _, f := range host.Fences {
+				if h := m.Hold(f); h != nil {
+					nodes[h.Ask.Node] = true
+				}
+			}
+		}
+	})
+	lead.peers.mu.Lock()
+	defer lead.peers.mu.Unlock()
+	for node := range nodes {
+		if p := lead.peers.byIncarnation[node]; p != nil && p.hello.Agent && p.hello.Format >= formatAgentSigns {
+			agents = append(agents, p)
+		}
+	}
+	return agents
 }

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -71,4 +72,70 @@ func (lead *leaderTerm) askSights(ctx context.Context, holds []*fsm.Hold) map[ti
 	}
 	asked.Wait()
 	return sights
+}
+
+var errChildMayLive = errors.New("the ties of the process show that a child may keep its lock")
+
+// sparedQuery is the question of peerwire.AskSpared. See evidence.DeathReported for its meaning.
+type sparedQuery struct {
+	Fences []fsm.Fence `json:"fences"`
+	ByNode bool        `json:"by_node,omitempty"`
+}
+
+type sparedReply struct {
+	adminReply
+	Fences []fsm.Fence `json:"fences"`
+}
+
+func (srv *server) answerSpared(ctx context.Context, q sparedQuery) (reply sparedReply, _ error) {
+	lead := srv.router.leading.Load()
+	if lead == nil {
+		reply.AskNext = errNotLeading.Error()
+	} else {
+		reply.Fences = lead.hosts.Spared(ctx, q.Fences, q.ByNode)
+	}
+	return reply, nil
+}
+
+// askSpared asks the leader which holds must outlast the death of their process. A leader of an earlier
+// release refuses the question, and spares none.
+func (srv *server) askSpared(ctx context.Context, q sparedQuery) ([]fsm.Fence, error) {
+	if len(q.Fences) == 0 {
+		return nil, nil
+	}
+	var reply sparedReply
+	err := srv.router.callLeader(ctx, func(own *leaderTerm, other *link) (err error) {
+		if own != nil {
+			reply, err = srv.answerSpared(ctx, q)
+		} else {
+			reply, err = decoded[sparedReply](other.ask(ctx, peerwire.AskSpared, mustJSON(q)))
+		}
+		if err != nil && !errors.As(err, new(remoteError)) {
+			return err
+		}
+		return reply.err()
+	})
+	return reply.Fences, err
+}
+
+// anchoredByTies returns the holds for which an open tie acts like an anchor. A program has ties on a host with
+// a node only if that node has come after the program's request, so most deaths cost no question.
+func (srv *server) anchoredByTies(ctx context.Context, fences []fsm.Fence) []fsm.Fence {
+	var tied []fsm.Fence
+	srv.replica.View(func(m *fsm.Machine) {
+		for _, f := range fences {
+			if h := m.Hold(f); h != nil && evidence.HadTies(h) {
+				tied = append(tied, f)
+			}
+		}
+	})
+	spared, err := srv.askSpared(ctx, sparedQuery{Fences: tied, ByNode: true})
+	if err != nil {
+		return tied // the node asks again
+	}
+	return spared
+}
+
+func without(fences, others []fsm.Fence) []fsm.Fence {
+	return slices.DeleteFunc(slices.Clone(fences), func(f fsm.Fence) bool { return slices.Contains(others, f) })
 }

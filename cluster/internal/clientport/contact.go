@@ -1,18 +1,22 @@
 package clientport
 
 import (
+	"maps"
 	"net"
+	"slices"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/tie"
 	"github.com/lockerd/lockerd/transport"
 )
 
 const (
-	// soughtProbe replaces clientProbe for the waiters of a host that the leader seeks. It must
+	// soughtProbe replaces clientProbe for the waiters and ties of a host that the leader seeks. It must
 	// be below rollCallTime, because a roll call may be under way.
 	soughtProbe = time.Second
-	// maxProbed is how many waiters of an origin one call of ProbeWaiters looks at.
+	// maxProbed is how many waiters of an origin, and how many ties, one call of Signs looks at.
 	maxProbed = 8
 )
 
@@ -60,11 +64,37 @@ func (hs *Holders) noteStandIn(s *session, f fsm.Fence) {
 	s.standsIn = f
 }
 
-// ProbeWaiters returns how long ago a waiter from this origin has shown a sign of life. A waiter sends
-// nothing, so its kernel answers for it. ProbeWaiters makes the kernel's probes more frequent, for the
-// sake of later calls.
-func (hs *Holders) ProbeWaiters(o fsm.Origin) (age time.Duration, found bool) {
-	for _, s := range hs.someWaiters(o) {
+// noteTie records that a session has become a tie, or has ended as one.
+func (hs *Holders) noteTie(s *session, q *transport.Request, open bool) {
+	if hs == nil {
+		return
+	}
+	hs.mu.Lock()
+	defer hs.mu.Unlock()
+	hs.ties.set(processOf(q).Origin(), s, open)
+}
+
+// Signs says what this node hears of the clients on some hosts. Waiters and ties send nothing, so their
+// kernels answer for them. Signs makes the probes of these connections more frequent, for the sake of later calls.
+func (hs *Holders) Signs(sought []hosts.Sought) (signs []hosts.Sign) {
+	note := func(host int, voice hosts.Voice, ages []time.Duration) {
+		if len(ages) > 0 {
+			signs = append(signs, hosts.Sign{Host: host, Voice: voice, Age: slices.Min(ages)})
+		}
+	}
+	for i, host := range sought {
+		for _, o := range host.Origins {
+			note(i, hosts.VoiceWaiter, probeAll(hs.some(&hs.waiters, o)))
+			note(i, hosts.VoiceTie, probeAll(hs.some(&hs.ties, o)))
+		}
+		note(i, hosts.VoiceHolder, slices.Collect(maps.Values(hs.Ages(host.Fences))))
+	}
+	return signs
+}
+
+// probeAll returns how long ago each of the sessions has shown a sign of life.
+func probeAll(sessions []*session) (ages []time.Duration) {
+	for _, s := range sessions {
 		quiet := s.quiet()
 		if tcp, ok := transport.Find[*net.TCPConn](s.conn); ok {
 			silence := transport.Silence(tcp)
@@ -72,18 +102,19 @@ func (hs *Holders) ProbeWaiters(o fsm.Origin) (age time.Duration, found bool) {
 			if err == nil { // otherwise the connection has ended, and its silence is unknown
 				quiet = silence
 			}
+		} else if _, simulated := transport.Find[tie.Simulated](s.conn); simulated {
+			quiet = transport.Silence(s.conn)
 		}
-		if !found || quiet < age {
-			age, found = quiet, true
-		}
+		ages = append(ages, quiet)
 	}
-	return age, found
+	return ages
 }
 
-func (hs *Holders) someWaiters(o fsm.Origin) (list []*session) {
+// some returns at most maxProbed sessions of an origin.
+func (hs *Holders) some(by *sessionsBy[fsm.Origin], o fsm.Origin) (list []*session) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
-	for s := range hs.waiters[o] {
+	for s := range (*by)[o] {
 		list = append(list, s)
 		if len(list) == maxProbed {
 			break

@@ -10,13 +10,14 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// Holders knows the connections that have holds, renew them, or wait for them. The zero value is ready
-// for use, by any goroutine.
+// Holders knows the connections that have holds, renew them or wait for them, and the ties. The zero
+// value is ready for use, by any goroutine.
 type Holders struct {
 	mu       sync.Mutex
 	sessions map[fsm.Fence]holder
 	standIns sessionsBy[fsm.Fence]
 	waiters  sessionsBy[fsm.Origin]
+	ties     sessionsBy[fsm.Origin]
 }
 
 // holder is the connection of a hold.

@@ -136,6 +136,8 @@ func (s *session) keepTie(q *transport.Request) {
 	s.mu.Unlock()
 	key, cover := secret.Key(), tie.Partial
 	s.cfg.Ties.note(key, tie.None, cover)
+	s.cfg.Holders.noteTie(s, q, true)
+	defer s.cfg.Holders.noteTie(s, q, false)
 	err := tie.Follow(s.conn, func(now tie.Cover) {
 		s.cfg.Ties.note(key, cover, now)
 		cover = now

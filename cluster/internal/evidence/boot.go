@@ -33,6 +33,7 @@ type contact struct {
 	elsewhere time.Time    // the same, as other servers have told it
 	waiter    time.Time    // the last sign of life from a waiter
 	holder    time.Time    // the last sign of life from a holder
+	tie       time.Time    // the last answer of its kernel on an open tie
 	pidstatd  time.Time    // the last answer of its pidstatd
 	newest    fsm.Fence    // the highest fence in the samples so far
 	polled    []fsm.Origin // those of its origins for which the leader asks a pidstatd
@@ -42,7 +43,11 @@ type contact struct {
 	note    string    // for fsm.Host.Note
 }
 
-func (b *boot) heard() time.Time { return latest(b.node, b.holder, b.waiter, b.pidstatd) }
+// heard returns the last sign of life from any source. Forget and the power switch both rely on it.
+func (b *boot) heard() time.Time { return latest(b.node, b.programHeard(), b.pidstatd) }
+
+// programHeard returns the last sign of life from a client on the host.
+func (b *boot) programHeard() time.Time { return latest(b.holder, b.waiter, b.tie) }
 
 // quiet returns for how long this leader has listened in vain.
 func (s *step) quiet(b *boot) time.Duration { return s.since(latest(b.since, b.heard())) }
@@ -157,7 +162,7 @@ func (s *step) stateOf(b *boot, poll Poll) fsm.HostState {
 	was, pollPatience := b.Record.State, silentAfter+2*poll.Round
 	var (
 		pidstatdAnswers = s.since(poll.Heard) < pollPatience
-		programSpeaks   = s.since(latest(b.holder, b.waiter, b.elsewhere)) < silentAfter
+		programSpeaks   = s.since(latest(b.programHeard(), b.elsewhere)) < silentAfter
 
 		justMissed = s.since(b.since) < silentAfter
 		justPolled = !b.Record.Node && s.since(poll.Since) < pollPatience

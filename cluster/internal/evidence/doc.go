@@ -9,6 +9,7 @@
 //	Roster, HoldersHeard,      boot.go,      each boot is connected, polled, unwatched or silent
 //	  ServersHeard, Listened   listen.go
 //	TiesSeen                   ties.go       a program on a host without a node has ended
+//	DeathReported              ties.go       the end of one process ends no hold that a child may keep
 //	RoundEnds                  reboot.go,    a later boot of the same computer ends the earlier one,
 //	                           records.go    and the table learns all states
 //	                           sleep.go      rounds leave out silent boots that block nobody
@@ -33,7 +34,8 @@
 //   - Silence alone ends no hold. That takes an operator, a program that has switched the host off, or a
 //     later boot of the same computer.
 //   - None of these ends a hold whose node is connected.
-//   - A host that any server hears is neither forgotten nor switched off.
+//   - A host that any server hears, also on a tie, is neither forgotten nor switched off.
+//   - The reported end of a process ends no hold whose ties show that a child may live.
 //   - A silence counts only from the start of the leader's term. Only the time that an operator gives in
 //     LongSilent includes earlier terms.
 //   - The name of a host to switch off comes from its node, never from a client.

@@ -202,6 +202,8 @@ func (b *boot) voice() string {
 		return "its node reaches another server"
 	case b.waiter.Equal(b.heard()):
 		return "a waiter there does"
+	case b.tie.Equal(b.heard()):
+		return "a program there, or a child of it, keeps a tie open"
 	case b.pidstatd.After(b.holder):
 		return "its pidstatd does"
 	}

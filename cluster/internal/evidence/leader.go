@@ -53,6 +53,8 @@ type Output struct {
 	Sought  []hosts.Sought // ask the servers about these, and report ServersHeard
 	Tied    []*fsm.Hold    // ask about the ties of these, and report TiesSeen
 
+	Spared []fsm.Fence // a reported death must not end these holds
+
 	Suspect   *Suspect   // a host to switch off
 	Forgotten *Forgotten // the answer for the operator
 

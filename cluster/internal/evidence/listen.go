@@ -122,6 +122,8 @@ func (e ServersHeard) apply(*step) {
 			b.node, b.elsewhere = latest(b.node, at), latest(b.elsewhere, at)
 		case hosts.VoiceWaiter:
 			b.waiter = latest(b.waiter, at)
+		case hosts.VoiceTie:
+			b.tie = latest(b.tie, at)
 		default:
 			b.holder = latest(b.holder, at)
 		}

@@ -117,7 +117,7 @@ func (s *step) endReboots(all *computers) {
 		}
 		next := all.successors(b)
 		own := slices.ContainsFunc(next, func(n *hosts.Node) bool { return n.Leads && slices.Contains(n.Place.Past, b.Record.BootID()) })
-		stayedAway := s.since(b.since) >= rebootAfter && s.since(b.holder) >= silentAfter
+		stayedAway := s.since(b.since) >= rebootAfter && s.since(latest(b.holder, b.tie)) >= silentAfter
 		if own || len(next) > 0 && stayedAway {
 			s.reportDeaths(b.Origins())
 		}

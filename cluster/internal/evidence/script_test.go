@@ -23,7 +23,7 @@ import (
 //	take LOCK HOST [failover]   a request, which waits if it must; failover is 10 s
 //	take LOCK HOST direct       the same, but not through the host's node
 //	release LOCK
-//	speaks HOST VOICE           a holder, a waiter or the node there answers some server; "none" ends that
+//	speaks HOST VOICE           a holder, a waiter, a tie or the node there answers some server; "none" ends that
 //	wait TIME                   with all events of the leader's loops once a second
 //	elect                       a new leader
 //	forget NAME, forget-silent TIME
@@ -56,6 +56,7 @@ type scene struct {
 	tie       TieReport // for all holds
 	requests  uint64
 	hasSwitch bool
+	pidstatd  bool // it answers on all hosts
 }
 
 func newScene(t testing.TB) *scene {
@@ -232,8 +233,13 @@ func (s *scene) round() {
 	for i := range nodes {
 		nodes[i].Heard = s.now
 	}
-	s.inquire(Roster(nodes))
-	seen := TiesSeen{Holds: s.step(Listened{}).Tied, Reports: map[fsm.Fence]TieReport{}}
+	polls := Listened{}
+	for _, o := range s.inquire(Roster(nodes)).Origins {
+		if s.pidstatd {
+			polls[o] = Poll{Since: s.start, Heard: s.now}
+		}
+	}
+	seen := TiesSeen{Holds: s.step(polls).Tied, Reports: map[fsm.Fence]TieReport{}}
 	for _, h := range seen.Holds {
 		seen.Reports[h.Fence] = s.tie
 	}

@@ -48,10 +48,10 @@ func (e TiesSeen) apply(s *step) {
 				continue
 			}
 			verdict := tie.Judge(r.Sight, holder)
-			if verdict == tie.Deserted && h.Details().OutsideTurn != 0 { // a deputy's ties say nothing about children
+			if verdict == tie.Deserted && hasDeputy(h) {
 				verdict = tie.Unknown
 			}
-			s.out.Batch = appendConclusions(s.out.Batch, h, verdict, r.Sight.Grace)
+			s.out.Batch = appendConclusions(s.out.Batch, h, verdict, r)
 			if !h.NeedsWatcher() || verdict == tie.Ended {
 				continue
 			}
@@ -70,6 +70,45 @@ func (e TiesSeen) apply(s *step) {
 		}
 	}
 }
+
+// DeathReported says that the process of some holds has ended. The report of a pidstatd, of DEAD_PID or of a
+// pidfd covers only that process, and not its children. The step sets Spared.
+type DeathReported struct {
+	ByNode  bool // a node watches the process, and has found no anchor
+	Holds   []*fsm.Hold
+	Reports map[fsm.Fence]TieReport
+}
+
+func (e DeathReported) apply(s *step) {
+	for _, h := range e.Holds {
+		if e.childMayLive(h) {
+			s.out.Spared = append(s.out.Spared, h.Fence)
+		}
+	}
+}
+
+// childMayLive reports whether the ties of a hold speak against the end of all its processes.
+func (e DeathReported) childMayLive(h *fsm.Hold) bool {
+	switch s := e.Reports[h.Fence].Sight; {
+	case hasDeputy(h):
+		return false
+	case s.Open != tie.None:
+		return true
+	case e.ByNode: // a child without a tie would have an anchor
+		return false
+	case s.Closed != tie.None:
+		return s.Closed != tie.Whole
+	}
+	// The ties are lost, for example after an outage. The table remembers whether they had shown a child.
+	return h.KeptBy() == explain.Heirs
+}
+
+// HadTies reports whether a leader has noted ties for a hold.
+func HadTies(h *fsm.Hold) bool { return h.Tied() || h.KeptBy() == explain.Heirs }
+
+// hasDeputy reports whether the ties of a hold belong to the relay of lockersh --docker. The job's processes
+// do not inherit those ties, so the ties cannot show whether one of these processes lives.
+func hasDeputy(h *fsm.Hold) bool { return h.Details().OutsideTurn != 0 }
 
 func (s *step) chooseTied() {
 	s.View(func(m *fsm.Machine) {
@@ -134,16 +173,18 @@ func (t *ties) holder(f fsm.Fence, r TieReport, now time.Time) tie.Holder {
 	return r.Holder
 }
 
-// appendConclusions adds the commands that a verdict calls for.
-func appendConclusions(commands []fsm.Command, h *fsm.Hold, v tie.Verdict, grace time.Duration) []fsm.Command {
+// appendConclusions adds the commands that a verdict calls for. The note about a child stays until the program
+// is back or has ended, because the loss of the child's ties says nothing about the child.
+func appendConclusions(commands []fsm.Command, h *fsm.Hold, v tie.Verdict, r TieReport) []fsm.Command {
+	settled := r.Holder.Connected || v == tie.Ended
 	switch {
 	case v == tie.Deserted && h.KeptBy() == "":
 		commands = append(commands, fsm.KeptBy{Fence: h.Fence, Text: explain.Heirs})
-	case v != tie.Deserted && h.KeptBy() == explain.Heirs:
+	case settled && h.KeptBy() == explain.Heirs:
 		commands = append(commands, fsm.KeptBy{Fence: h.Fence})
 	}
 	if v == tie.Ended {
-		commands = append(commands, fsm.HangUp{Ask: h.Ask, Grace: fsm.Millis(grace.Milliseconds())})
+		commands = append(commands, fsm.HangUp{Ask: h.Ask, Grace: fsm.Millis(r.Sight.Grace.Milliseconds())})
 	}
 	return commands
 }

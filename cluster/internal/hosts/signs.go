@@ -19,6 +19,7 @@ const (
 	VoiceNode   Voice = "node"
 	VoiceHolder Voice = "holder"
 	VoiceWaiter Voice = "waiter"
+	VoiceTie    Voice = "tie"
 )
 
 // Sign is a server's last contact with a program on a sought host.

@@ -145,6 +145,22 @@ func (w *Watch) do(ctx context.Context, c fsm.Command) error {
 	return err
 }
 
+// Spared returns those of the fences that must outlast the reported death of their process: see [evidence.DeathReported].
+func (w *Watch) Spared(ctx context.Context, fences []fsm.Fence, byNode bool) []fsm.Fence {
+	var holds []*fsm.Hold
+	w.View(func(m *fsm.Machine) {
+		for _, f := range fences {
+			if h := m.Hold(f); h != nil && h.ID != (fsm.RequestID{}) { // only a request with an id can have ties
+				holds = append(holds, h)
+			}
+		}
+	})
+	if len(holds) == 0 {
+		return nil
+	}
+	return w.Step(evidence.DeathReported{ByNode: byNode, Holds: holds, Reports: w.Ties(ctx, holds)}).Spared
+}
+
 func (w *Watch) lastFence() (f fsm.Fence) {
 	w.View(func(m *fsm.Machine) { f = m.Counts().Fence })
 	return f

@@ -47,6 +47,7 @@ const (
 	FrameHolderQuery  = 'H' // id, []fsm.Fence as JSON: how long ago did their clients speak?
 	FrameTieQuery     = 'T' // id, []fsm.Fence as JSON: which of them have a tied connection?
 	FrameSightQuery   = 'K' // id, []tie.Key as JSON: what has the node seen of these ties?
+	FrameSignQuery    = 'G' // id, []hosts.Sought as JSON: what does the agent hear of these hosts?
 	FrameReportQuery  = 's' // id, {}: what is the node's api.Status?
 )
 
@@ -133,6 +134,7 @@ const (
 	AskRemove   = 'r' // removeQuery -> adminReply; answered by the leader
 	AskForget   = 'F' // forgetQuery -> forgetReply; answered by the leader
 	AskSigns    = 'S' // []hosts.Sought -> []hosts.Sign
+	AskSpared   = 'D' // sparedQuery -> sparedReply; answered by the leader
 	AskMembers  = 'm' // -> []Member
 	AskGoodbye  = 'B' // id of the asking agent, which stops now
 

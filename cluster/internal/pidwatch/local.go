@@ -78,6 +78,8 @@ func (l *Local) add(p transport.Watched, w *localWatch) (key pidprobe.Process, _
 	}
 	key, err = l.find(p, born)
 	switch missing := errors.Is(err, pidprobe.ErrDead); {
+	case errors.Is(err, errReused):
+		return key, ended
 	case missing && born.Tag == "" && l.container: // clients recognize these words
 		return key, Unknown("node %s runs in a container, and finds no such process there: run a node on the host itself", l.node)
 	case missing:
@@ -118,7 +120,10 @@ type (
 	}
 )
 
-// find returns the process of a watch. The error is pidprobe.ErrDead also if a later process has the pid.
+// errReused says that the process of a watch has ended, because a later process has its pid.
+var errReused = errors.New("a later process has the pid")
+
+// find returns the process of a watch. The error is pidprobe.ErrDead if no process has the pid, or errReused.
 func (l *Local) find(p transport.Watched, born birth.Birth) (pidprobe.Process, error) {
 	if born.Container != "" {
 		procs, ok := l.procs.(locator)
@@ -129,8 +134,9 @@ func (l *Local) find(p transport.Watched, born birth.Birth) (pidprobe.Process, e
 	}
 	key, err := l.procs.Identify(pidprobe.Process{PID: p.PID})
 	clock, timed := l.procs.(timekeeper)
-	if ident.StartsDiffer(born.Start, key.Start) || born.Start == 0 && timed && clock.YoungerThan(key, p.Age) {
-		return key, pidprobe.ErrDead
+	youngerThanWatch := born.Start == 0 && timed && clock.YoungerThan(key, p.Age)
+	if youngerThanWatch || ident.StartsDiffer(born.Start, key.Start) {
+		return key, errReused
 	}
 	return key, err
 }
