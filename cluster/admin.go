@@ -96,10 +96,12 @@ type logState struct {
 	LowDisk bool   `json:"low_disk,omitempty"`
 	Last    uint64 `json:"last"` // index of the last entry in its log
 	Applied uint64 `json:"applied"`
+
+	DiskHangs bool `json:"disk_hangs,omitempty"` // it answers, but cannot vote
 }
 
 func (srv *server) logState() logState {
-	return logState{LowDisk: srv.space.IsLow(), Last: srv.raft.LastIndex(), Applied: srv.raft.AppliedIndex()}
+	return logState{LowDisk: srv.space.IsLow(), Last: srv.raft.LastIndex(), Applied: srv.raft.AppliedIndex(), DiskHangs: srv.diskHangs()}
 }
 
 // survey asks each server for its logState. Servers that do not answer within surveyTime are missing

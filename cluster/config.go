@@ -42,7 +42,8 @@ type Config struct {
 	// BootstrapExpect is the number of servers that form a new cluster. With 1, the default, a server
 	// without data creates a cluster of its own at once, unless Join is set. With a larger number, it
 	// waits until exactly that many servers, all with the same BootstrapExpect, have found each other.
-	// A node that already belongs to a cluster uses BootstrapExpect only for ReplaceAfter.
+	// A node that already belongs to a cluster uses BootstrapExpect as the number of voters that it should
+	// have: for ReplaceAfter, and in the health checks.
 	BootstrapExpect int
 
 	// ReplaceAfter lets this server, while it leads, remove a server that has been silent for this time,

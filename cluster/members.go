@@ -11,35 +11,26 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
+	"github.com/lockerd/lockerd/cluster/internal/votes"
 )
 
-const (
-	membersEvery = time.Second
+const memberChangeTimeout = 10 * time.Second
 
-	// promoteAfter is how long a new server must stay connected before it gets a vote. An
-	// unstable server with a vote would only make a quorum harder to reach.
-	promoteAfter = 5 * time.Second
-
-	memberChangeTimeout = 10 * time.Second
-)
-
-// membership is the leader's job of adding live servers to Raft's configuration. A new server
-// begins as a learner, without a vote. It gets a vote when it has stayed connected and has
-// caught up with the log. A disconnected server stays in the configuration until an operator
-// or the replacer removes it. If an earlier leader has begun a removal, membership completes it.
+// membership is the leader's job of keeping Raft's configuration. A new server begins as a learner,
+// without a vote. Package votes decides when it gets one, and when a dead server is replaced. If an
+// earlier leader has begun a removal, membership completes it.
 type membership struct {
-	lead     *leaderTerm
-	replacer replacer
+	lead *leaderTerm
+	plan votes.Plan
 
-	since       map[raft.ServerID]time.Time // since when each learner has been connected
-	commit      uint64                      // the previous round's commit index, which a learner must reach
-	lastWarning map[string]string           // the last warning about each server, by id
+	commit      uint64            // the previous round's commit index, which a learner must reach
+	lastWarning map[string]string // the last warning about each server, by id
 }
 
 func (lead *leaderTerm) reconcileMembers(ctx context.Context) {
-	m := &membership{lead: lead, since: make(map[raft.ServerID]time.Time), lastWarning: make(map[string]string)}
-	m.replacer = replacer{after: lead.cfg.ReplaceAfter, voters: lead.cfg.BootstrapExpect}
-	t := time.NewTicker(membersEvery)
+	m := &membership{lead: lead, lastWarning: make(map[string]string)}
+	m.plan = votes.Plan{ReplaceAfter: lead.cfg.ReplaceAfter, Voters: lead.cfg.BootstrapExpect}
+	t := time.NewTicker(votes.Round)
 	defer t.Stop()
 	for {
 		select {
@@ -49,7 +40,7 @@ func (lead *leaderTerm) reconcileMembers(ctx context.Context) {
 		}
 		m.finishRemovals(ctx)
 		m.addServers(ctx)
-		m.replaceDead(ctx)
+		m.changeVotes(ctx)
 		lead.useLatestFormat(ctx)
 		lead.noteMemory(ctx)
 	}
@@ -69,8 +60,7 @@ func (m *membership) finishRemovals(ctx context.Context) {
 	}
 }
 
-// addServers adds new servers, and gives a vote to each learner that has stayed connected and
-// has caught up.
+// addServers adds new servers as learners, and follows the servers that have moved.
 func (m *membership) addServers(ctx context.Context) {
 	lead := m.lead
 	done, err := lead.server.serialize(ctx)
@@ -80,14 +70,10 @@ func (m *membership) addServers(ctx context.Context) {
 	defer done()
 	servers, live, gone, own := lead.server.raftServers(), lead.server.roster.liveServers(), lead.server.removed(), lead.self.clusterID()
 	blocked := blockedServers(servers, live)
-	states := lead.survey(ctx, slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool { return s.Suffrage == raft.Voter }))
-	maps.DeleteFunc(m.since, func(id raft.ServerID, _ time.Time) bool { _, answered := states[id]; return !answered })
 	maps.DeleteFunc(m.lastWarning, func(id, _ string) bool {
 		_, removed := gone.Get(id)
 		return !removed && !slices.ContainsFunc(live, func(g gossip.Member) bool { return g.ID == id })
 	})
-	caughtUp := m.commit
-	m.commit = lead.raft.CommitIndex()
 	for _, g := range live {
 		id, addr := raft.ServerID(g.ID), raft.ServerAddress(g.Addr)
 		if _, removed := gone.Get(g.ID); removed || ctx.Err() != nil {
@@ -105,8 +91,6 @@ func (m *membership) addServers(ctx context.Context) {
 		case i < 0: // it belongs to another cluster
 		case servers[i].Address != addr:
 			err = m.changeAddress(servers[i], g)
-		case servers[i].Suffrage != raft.Voter:
-			err = m.promoteIfReady(g, states, caughtUp)
 		}
 		if err != nil {
 			m.warnOnce(g.ID, "cannot change the configuration of the cluster for a server", "name", g.Name, "addr", addr, "error", err)
@@ -127,22 +111,6 @@ func (m *membership) changeAddress(s raft.Server, g gossip.Member) error {
 		return lead.raft.AddVoter(s.ID, addr, 0, memberChangeTimeout).Error()
 	}
 	return lead.raft.AddNonvoter(s.ID, addr, 0, memberChangeTimeout).Error()
-}
-
-// promoteIfReady gives the learner g a vote if it has answered every survey for promoteAfter, and has
-// applied the log up to the index caughtUp.
-func (m *membership) promoteIfReady(g gossip.Member, states map[raft.ServerID]logState, caughtUp uint64) error {
-	id := raft.ServerID(g.ID)
-	state, answered := states[id]
-	if !answered || m.since[id].IsZero() {
-		m.since[id] = time.Now()
-		return nil
-	}
-	if time.Since(m.since[id]) < promoteAfter || caughtUp == 0 || state.Applied < caughtUp {
-		return nil
-	}
-	m.lead.log.Info("giving a server its vote", "name", g.Name)
-	return m.lead.raft.AddVoter(id, raft.ServerAddress(g.Addr), 0, memberChangeTimeout).Error()
 }
 
 // refusesAll reports whether Raft has refused a command for a reason that currently applies to

@@ -107,7 +107,7 @@ func checkRemovable(list []namedServer, target namedServer, states map[raft.Serv
 	for _, s := range list {
 		if s.Suffrage == raft.Voter && s.ID != target.ID {
 			left++
-			if _, ok := states[s.ID]; ok {
+			if state, ok := states[s.ID]; ok && !state.DiskHangs {
 				connected++
 			}
 		}

@@ -2,120 +2,93 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
+	"github.com/lockerd/lockerd/cluster/internal/votes"
 )
 
-// streaks counts for how many rounds in a row something has been true of each server. Unlike a clock, the
-// count stands still while the leader is paused, and so observes nothing.
-type streaks map[raft.ServerID]int
-
-// next returns the streaks after a round in which it was true of the given servers.
-func (s streaks) next(ids []raft.ServerID) streaks {
-	next := make(streaks, len(ids))
-	for _, id := range ids {
-		next[id] = s[id] + 1
-	}
-	return next
-}
-
-// lasted returns the time since the first round of a server's streak.
-func (s streaks) lasted(id raft.ServerID) time.Duration {
-	return time.Duration(max(s[id]-1, 0)) * membersEvery
-}
-
-// replacer is the leader's job of removing dead servers that new ones have replaced: see
-// Config.ReplaceAfter. Each leader begins to count anew.
-type replacer struct {
-	after  time.Duration
-	voters int // the number that was asked for
-
-	silent streaks // the server has neither answered nor had a connection
-	wanted streaks // a new server has its address, and has answered
-}
-
-// replaceDead runs one round, and removes at most one server.
-func (m *membership) replaceDead(ctx context.Context) {
-	lead, srv, r := m.lead, m.lead.server, &m.replacer
-	if r.after == 0 {
-		return
-	}
-	done, err := srv.serialize(ctx)
+// changeVotes runs one round of the plan: it gives learners their votes, and replaces dead servers. All
+// changes of a replacement follow each other at once, so the cluster lacks a voter only for one commit.
+func (m *membership) changeVotes(ctx context.Context) {
+	done, err := m.lead.server.serialize(ctx)
 	if err != nil {
 		return
 	}
 	defer done()
-	servers, live, gone := srv.raftServers(), srv.roster.liveServers(), srv.removed()
-	servers = slices.DeleteFunc(servers, func(s raft.Server) bool { _, leaving := gone.Get(string(s.ID)); return leaving })
-	r.observe(ctx, lead, servers, live)
-	dead, found := r.choose(servers, live)
-	if !found || ctx.Err() != nil {
-		return
-	}
-	id := string(dead.ID)
-	name := srv.roster.names()[id]
-	lead.log.Warn("a silent server is replaced, because of --replace-after", "name", name, "id", id)
-	reply := lead.removeServer(ctx, removeQuery{Node: id})
-	if why := reply.Refused + reply.Failed; why != "" {
-		lead.log.Warn("cannot remove the silent server yet", "name", name, "reason", why)
-		delete(r.silent, dead.ID) // the next attempt comes after another wait
+	servers := m.lead.server.raftServers()
+	m.plan = m.plan.Observe(m.observe(ctx, servers))
+	for c := m.plan.Next(); c.Action != votes.None && ctx.Err() == nil; c = m.plan.Next() {
+		s := servers[slices.IndexFunc(servers, func(s raft.Server) bool { return string(s.ID) == c.ID })]
+		name := m.lead.server.roster.names()[c.ID]
+		err := m.lead.makeChange(ctx, c.Action, s, name)
+		if err != nil {
+			m.warnOnce(c.ID, "cannot change the configuration of the cluster for a server", "name", name, "addr", s.Address, "error", err)
+			return
+		}
+		m.plan = m.plan.After(c)
 	}
 }
 
-// observe asks the servers, and the new servers that wait for the address of one, and updates the streaks.
-func (r *replacer) observe(ctx context.Context, lead *leaderTerm, servers []raft.Server, live []gossip.Member) {
+// observe asks the servers, and the new servers that wait for the address of one. It asks nobody if no
+// change is possible.
+func (m *membership) observe(ctx context.Context, servers []raft.Server) []votes.Server {
+	lead, caughtUp := m.lead, m.commit
+	m.commit = lead.raft.CommitIndex()
+	hasLearner := slices.ContainsFunc(servers, func(s raft.Server) bool { return s.Suffrage != raft.Voter })
+	if !hasLearner && m.plan.ReplaceAfter == 0 {
+		return nil
+	}
+	live, gone := lead.server.roster.liveServers(), lead.server.removed()
 	blocked, asked := blockedServers(servers, live), slices.Clone(servers)
 	for id := range blocked {
 		asked = append(asked, raft.Server{ID: raft.ServerID(id)})
 	}
 	states, connected := lead.survey(ctx, asked), lead.peers.ids()
-	var silent, wanted []raft.ServerID
-	for _, s := range servers {
-		if _, answered := states[s.ID]; !answered && !connected[string(s.ID)] {
-			silent = append(silent, s.ID)
-		}
-	}
+	displaced := make(map[string]bool)
 	for id, old := range blocked {
-		if state, answered := states[raft.ServerID(id)]; answered && !state.LowDisk && connected[id] {
-			wanted = append(wanted, raft.ServerID(old))
+		state, answered := states[raft.ServerID(id)]
+		if answered && !state.LowDisk && connected[id] {
+			displaced[old] = true
 		}
 	}
-	r.silent, r.wanted = r.silent.next(silent), r.wanted.next(wanted)
+	var list []votes.Server
+	for _, s := range servers {
+		id := string(s.ID)
+		state, answered := states[s.ID]
+		_, leaving := gone.Get(id)
+		list = append(list, votes.Server{
+			ID: id, Voter: s.Suffrage == raft.Voter, Leaving: leaving,
+			Answered:  answered && !state.DiskHangs,
+			CaughtUp:  caughtUp > 0 && state.Applied >= caughtUp,
+			Connected: answered || connected[id],
+			Heard:     slices.ContainsFunc(live, func(g gossip.Member) bool { return g.ID == id }),
+			Displaced: displaced[id],
+		})
+	}
+	return list
 }
 
-// choose returns the server to remove now. Of several, it is the one that has been silent longest.
-//
-// A new server gets its vote only when it has caught up. So a voter that the cluster has beyond the number
-// that was asked for is a complete replacement. The exception is a new server at the address of the dead
-// one: Raft allows each address only once, so it can get the log only after the removal.
-func (r *replacer) choose(servers []raft.Server, live []gossip.Member) (dead raft.Server, found bool) {
-	voters := 0
-	for _, s := range servers {
-		if s.Suffrage == raft.Voter {
-			voters++
-		}
+// makeChange makes one change of the plan, and waits for its commit.
+func (lead *leaderTerm) makeChange(ctx context.Context, action votes.Action, s raft.Server, name string) error {
+	switch action {
+	case votes.GiveVote:
+		lead.log.Info("giving a server its vote", "name", name)
+		return lead.raft.AddVoter(s.ID, s.Address, 0, memberChangeTimeout).Error()
+	case votes.TakeVote:
+		lead.log.Warn("a silent server loses its vote, because of --replace-after", "name", name, "id", s.ID)
+		return lead.raft.DemoteVoter(s.ID, 0, memberChangeTimeout).Error()
 	}
-	for _, s := range servers {
-		if r.silent.lasted(s.ID) < r.after || slices.ContainsFunc(live, func(g gossip.Member) bool { return g.ID == string(s.ID) }) {
-			continue // a server that other nodes still hear is only cut off from the leader
-		}
-		left, hasHeir := voters, r.wanted.lasted(s.ID) >= promoteAfter
-		if s.Suffrage == raft.Voter {
-			left--
-		}
-		if hasHeir {
-			left++
-		}
-		if left >= r.voters && (!found || r.silent[s.ID] > r.silent[dead.ID]) {
-			dead, found = s, true
-		}
+	lead.log.Warn("a silent server is replaced, because of --replace-after", "name", name, "id", s.ID)
+	reply := lead.removeServer(ctx, removeQuery{Node: string(s.ID)})
+	if why := reply.Refused + reply.Failed + reply.AskNext; why != "" {
+		return errors.New(why)
 	}
-	return dead, found
+	return nil
 }
 
 // wipedAdvice says how a server that has lost its data joins again. The parameter old is its former id.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
+	"github.com/lockerd/lockerd/cluster/internal/votes"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/internal/testwait"
@@ -350,10 +351,10 @@ func TestSimulatedPromotionWaitsForTheLog(t *testing.T) {
 		}
 		c.announce("n9")
 		c.disks["n9"] = newSimStores("n9")
-		c.disks["n9"].Log = &slowLog{LogStore: c.disks["n9"].Log, delay: promoteAfter + 4*time.Second}
+		c.disks["n9"].Log = &slowLog{LogStore: c.disks["n9"].Log, delay: votes.Steady + 4*time.Second}
 		c.boot("n9")
 		c.await("n9 to be a member", func() bool { _, member := c.vote("n9"); return member })
-		time.Sleep(promoteAfter + 2*time.Second)
+		time.Sleep(votes.Steady + 2*time.Second)
 		if vote, _ := c.vote("n9"); vote {
 			t.Errorf("n9 has a vote, but only %d of %d entries", c.nodes["n9"].server.raft.AppliedIndex(), lead.server.raft.CommitIndex())
 		}

@@ -1,16 +1,14 @@
 package cluster
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/testenv"
@@ -119,47 +117,42 @@ func TestSimulatedStatusWarnsOfTheLastSpareVote(t *testing.T) {
 	})
 }
 
-func TestOnlyReplacedServersAreRemoved(t *testing.T) {
-	// A server is v for a voter, or l for a learner; in upper case, it has been silent for long enough.
-	for _, c := range []struct {
-		servers      string
-		heard, heirs string // the indexes of the servers that gossip lists, and of those whose address a new one has
-		want         string
-	}{
-		{servers: "vvV"},
-		{servers: "vvVl"}, // the new server has not caught up
-		{servers: "vvvv"},
-		{servers: "vvVv", want: "2"},
-		{servers: "vvVv", heard: "2"},
-		{servers: "vvV", heirs: "2", want: "2"},
-		{servers: "vvv", heirs: "2"},
-		{servers: "vvvL", want: "3"},
-		{servers: "vvL"},
-		{servers: "vvL", heirs: "2", want: "2"},
-		{servers: "vvVVv", want: "2"},
-	} {
-		r := replacer{after: time.Minute, voters: 3, silent: streaks{}, wanted: streaks{}}
-		var servers []raft.Server
-		var live []gossip.Member
-		for i, kind := range c.servers {
-			id := fmt.Sprint(i)
-			s := raft.Server{ID: raft.ServerID(id)}
-			if kind == 'l' || kind == 'L' {
-				s.Suffrage = raft.Nonvoter
-			}
-			servers, r.silent[s.ID] = append(servers, s), 60
-			if kind == 'V' || kind == 'L' {
-				r.silent[s.ID] = 100 - i
-			}
-			if strings.Contains(c.heard, id) {
-				live = append(live, gossip.Member{ID: id})
-			}
-			if strings.Contains(c.heirs, id) {
-				r.wanted[s.ID] = 6
-			}
-		}
-		if dead, _ := r.choose(servers, live); string(dead.ID) != c.want {
-			t.Errorf("%+v: got %q", c, dead.ID)
-		}
+func (a *autoscaled) mustGrant() {
+	a.t.Helper()
+	ctx, cancel := context.WithTimeout(a.t.Context(), 30*time.Second)
+	defer cancel()
+	res, err := a.up[0].Submit(ctx, fsm.Acquire{Owner: "ann", Locks: []string{fmt.Sprint("at", time.Now().UnixNano())}})
+	if err != nil || res.Code != fsm.Granted {
+		a.t.Fatalf("got %+v, %v; want a grant", res, err)
 	}
+}
+
+func (a *autoscaled) killNewest() {
+	a.up[len(a.up)-1].kill()
+	a.up = a.up[:len(a.up)-1]
+}
+
+func TestSimulatedDeathOfANewServerKeepsTheMajority(t *testing.T) {
+	testenv.Slow(t)
+	for _, after := range []time.Duration{0, 2 * time.Minute} {
+		t.Run(fmt.Sprint("it came after the death, --replace-after ", after), func(t *testing.T) {
+			inAutoscaledLAN(t, after, func(_ *testing.T, a *autoscaled) {
+				a.killOldest()
+				a.add("s4")
+				time.Sleep(30 * time.Second)
+				a.killNewest()
+				a.mustGrant()
+			})
+		})
+	}
+	t.Run("it came before the death", func(t *testing.T) {
+		inAutoscaledLAN(t, 2*time.Minute, func(_ *testing.T, a *autoscaled) {
+			a.add("s4")
+			a.awaitVoters(4)
+			a.killOldest()
+			time.Sleep(30 * time.Second)
+			a.killNewest()
+			a.mustGrant()
+		})
+	})
 }
