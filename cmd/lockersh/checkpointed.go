@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -60,14 +61,16 @@ func (s *settings) readBatch(r *raw) error {
 	if r.checkpoint == "" {
 		return nil
 	}
-	if len(s.locker.Locks) != 1 {
-		return errors.New("--checkpoint takes exactly one --lock, because the checkpoint files are named after the lock")
+	whole := slices.DeleteFunc(slices.Clone(s.locker.Locks), func(name string) bool { return s.takeOf(name) != 0 })
+	if len(whole) != 1 {
+		return errors.New("--checkpoint takes exactly one --lock as a whole, which names the job and its files; add slots as in --lock JOB --take POOL=4")
 	}
+	s.batch.Lock = whole[0]
 	if time.Duration(r.every) < minEvery {
 		return fmt.Errorf("--checkpoint-every %v: the time must be at least %v", time.Duration(r.every), minEvery)
 	}
 	var err error
-	if s.batch.Name, err = batch.FileName(s.locker.Locks[0]); err != nil {
+	if s.batch.Name, err = batch.FileName(s.batch.Lock); err != nil {
 		return err
 	}
 	if s.batch.Dir, err = filepath.Abs(r.checkpoint); err != nil {

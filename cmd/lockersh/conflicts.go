@@ -32,7 +32,7 @@ var conflicts = []struct{ options, modes, reason string }{
 	{"checkpoint checkpointable", "wait-all", "a checkpoint does not contain the daemons that the command has started"},
 	{"docker", "exec checkpoint checkpointable", "lockersh has to keep running, and cannot save a container"},
 	{"once", "checkpoint", "other hosts must wait, so that they can continue the command"},
-	{"shared slots take ticket", "checkpoint", "it takes exactly one --lock, as a whole"},
+	{"shared ticket", "checkpoint", "it takes exactly one --lock, as a whole"},
 	{"guests", "checkpoint checkpointable", "a checkpoint does not contain commands on other hosts"},
 	{"once guests checkpoint checkpointable", "reentrant", "such jobs need a hold of their own"},
 }
