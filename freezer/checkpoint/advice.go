@@ -40,7 +40,7 @@ func (m *Manifest) Advice() string {
 		switch {
 		case f.Modified.IsZero(): // the file was already deleted, so the checkpoint contains its data
 		case hasRuntimeFile(m.Runtime, f.Path):
-		case batch.InUserDir(f.Path): // lockersh creates the fence file again
+		case batch.IsHoldFile(f.Path): // lockersh creates it again
 		case slices.ContainsFunc(tempDirs, contains):
 			cleaned = append(cleaned, name)
 		case slices.ContainsFunc(m.risks.tmpdirs, contains):

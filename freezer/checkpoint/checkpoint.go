@@ -52,6 +52,11 @@ type Order struct {
 	// disk yet. If Signal is 0 or SIGCONT, the processes are running again.
 	Copied func()
 	Locks  []Lock // recorded in the manifest
+	// Command is recorded in the manifest.
+	Command CommandLine
+	// Fingerprint records the state of the files that the job has locked, or has mapped for writing.
+	// [Restart] then refuses the checkpoint if such a file has changed. The job stays frozen while they are read.
+	Fingerprint bool
 	// Reconnect allows the checkpoint even if a standard stream of the job is a pipe whose other end
 	// is outside the job. The restart then has to give the job new streams (Plan.Streams).
 	Reconnect bool
@@ -239,23 +244,23 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 		return nil, err
 	}
 	args = slices.Concat(args, mapped.external().arguments(), foreign.arguments())
-	if dump, err = startCRIU(private, o.CRIU.Path, args, o.keepsFrozen() || mapped.needFreeze()); err != nil {
+	if dump, err = startCRIU(private, o.CRIU.Path, args, o.keepsFrozen() || o.Fingerprint || mapped.needFreeze()); err != nil {
 		return nil, err
 	}
 	warnings, err := o.awaitImages(ctx, dump)
 	if err != nil {
 		return nil, err
 	}
-	runtimeFiles, err := o.saveRuntimeFiles(ctx, dump, mapped, seen.tmpdirs)
+	_, err = foreign.name(private.images())
+	if err != nil {
+		return nil, err
+	}
+	runtimeFiles, fingerprints, err := o.readFrozen(ctx, dump, mapped, seen.tmpdirs)
 	if err != nil {
 		return nil, err
 	}
 	if o.Copied != nil {
 		o.Copied()
-	}
-	_, err = foreign.name(private.images())
-	if err != nil {
-		return nil, err
 	}
 	r = &Report{Warnings: warnings, Pause: readPause(private.images())}
 	if r.Manifest, err = describe(private.images(), members); err != nil {
@@ -266,7 +271,7 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 			return nil, err
 		}
 	}
-	r.Manifest.Runtime = runtimeFiles
+	r.Manifest.Runtime, r.Manifest.Fingerprints = runtimeFiles, fingerprints
 	o.completeManifest(r.Manifest, pipes, seen)
 	if o.User != nil {
 		if err := o.User.checkMayRead(private.images(), r.Manifest); err != nil {
@@ -308,24 +313,28 @@ func (o *Order) awaitImages(ctx context.Context, dump *criuProcess) (warnings []
 	return nil, log.toError().prefix(fmt.Sprintf("checkpoint %v", o.Target))
 }
 
-// saveRuntimeFiles adds the runtime files to the images. A job that was kept frozen only for this
-// then runs on.
-func (o *Order) saveRuntimeFiles(ctx context.Context, dump *criuProcess, mapped mappedFiles, tmpdirs []string) ([]RuntimeFile, error) {
-	files, err := mapped.save(dump.private.images())
-	if err == nil && mapped.needFreeze() && !o.keepsFrozen() {
+// readFrozen adds the runtime files to the images, and takes the fingerprints. A job that was kept frozen
+// only for this then runs on.
+func (o *Order) readFrozen(ctx context.Context, dump *criuProcess, mapped mappedFiles, tmpdirs []string) (files []RuntimeFile, fingerprints []Fingerprint, err error) {
+	images := dump.private.images()
+	files, err = mapped.save(images)
+	if err == nil && o.Fingerprint {
+		fingerprints, err = takeFingerprints(ctx, images, files)
+	}
+	if err == nil && dump.frozen != nil && !o.keepsFrozen() {
 		err = dump.finish(ctx)
 	}
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	dirs, err := socketDirs(dump.private.images(), tmpdirs)
-	return append(files, dirs...), err
+	dirs, err := socketDirs(images, tmpdirs)
+	return append(files, dirs...), fingerprints, err
 }
 
 // completeManifest adds the facts that are not in CRIU's images.
 func (o *Order) completeManifest(m *Manifest, pipes []*outerPipe, seen risks) {
 	m.Target, m.TCP, m.Locks, m.CRIU = o.Target.String(), string(o.TCP), o.Locks, o.CRIU.Version
-	m.Asker, m.Suspended = o.Asker, o.Suspended
+	m.Asker, m.Suspended, m.Command = o.Asker, o.Suspended, o.Command
 	m.Streams, seen.pipes = splitPipes(pipes)
 	if o.File != "" {
 		seen.local = localFiles(m.Files, filepath.Dir(o.File), isLocal)

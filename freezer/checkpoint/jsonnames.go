@@ -60,3 +60,39 @@ func (o restoreOrder) convert(path func(string) string) restoreOrder {
 	}
 	return o
 }
+
+// MarshalJSON encodes Path with package jsonname, because it need not be UTF-8.
+func (f Fingerprint) MarshalJSON() ([]byte, error) {
+	type fields Fingerprint // without this method
+	f.Path = jsonname.Encode(f.Path)
+	return json.Marshal(fields(f))
+}
+
+// UnmarshalJSON reads the JSON of MarshalJSON.
+func (f *Fingerprint) UnmarshalJSON(text []byte) error {
+	type fields Fingerprint // without this method
+	err := json.Unmarshal(text, (*fields)(f))
+	f.Path = jsonname.Decode(f.Path)
+	return err
+}
+
+// CommandLine is a command with its arguments, which need not be UTF-8.
+type CommandLine []string
+
+// MarshalJSON encodes the words with package jsonname.
+func (c CommandLine) MarshalJSON() ([]byte, error) {
+	words := make([]string, len(c))
+	for i, word := range c {
+		words[i] = jsonname.Encode(word)
+	}
+	return json.Marshal(words)
+}
+
+// UnmarshalJSON reads the JSON of MarshalJSON.
+func (c *CommandLine) UnmarshalJSON(text []byte) error {
+	err := json.Unmarshal(text, (*[]string)(c))
+	for i, word := range *c {
+		(*c)[i] = jsonname.Decode(word)
+	}
+	return err
+}

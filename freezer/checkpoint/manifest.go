@@ -45,6 +45,9 @@ type Manifest struct {
 
 	Runtime []RuntimeFile `json:"runtime,omitempty"`
 
+	Command      CommandLine   `json:"command,omitempty"` // Order.Command
+	Fingerprints []Fingerprint `json:"fingerprints,omitempty"`
+
 	risks risks // not stored in the file
 }
 

@@ -54,7 +54,9 @@ type Plan struct {
 	// Timeout is how long CRIU may take to restore the processes. 0 means one minute, and one more
 	// second for each 10 MB of images.
 	Timeout time.Duration
-	CRIU    *CRIU // nil to find one
+	// LockTimeout is how long Restart waits if another process has one of the job's file locks. 0 means one minute.
+	LockTimeout time.Duration
+	CRIU        *CRIU // nil to find one
 }
 
 // Job is a restarted job.
@@ -218,6 +220,10 @@ func (p *Plan) start(ctx context.Context, private *privateDir, j *Job) (err erro
 		return err
 	}
 	relocations, err := resolveNewPaths(p.Relocations)
+	if err != nil {
+		return err
+	}
+	err = p.checkFiles(ctx, private.images(), m, relocations)
 	if err != nil {
 		return err
 	}

@@ -42,8 +42,8 @@ const (
 	ExitOS          = 71 // the job cannot be restored on this host
 	ExitTempFail    = 75
 
-	// ExitNotHere says that a pid of the saved job is in use. lockersh then gives the lock up, and
-	// waits for it again. Like 128+SaveAndEnd, this status means that the job was cut short.
+	// ExitNotHere says that the job cannot be restored now, for example because its pid is in use. lockersh then
+	// gives the lock up, and waits for it again. Like 128+SaveAndEnd, this status means that the job was cut short.
 	ExitNotHere = 128 + 43
 )
 
@@ -58,6 +58,7 @@ type Job struct {
 	Wait     time.Duration `json:"wait"`            // the value of --checkpoint-wait, in ns
 	Trust    bool          `json:"trust,omitempty"` // restore checkpoints that other users could have written
 	Ended    uint64        `json:"ended,omitempty"` // fence of the job's last run that ended by itself
+	Facts    bool          `json:"facts,omitempty"` // lockersh reads the Facts of a Report
 	Verbose  bool          `json:"verbose,omitempty"`
 	Apart    bool          `json:"apart,omitempty"` // lockersh-checkpoint is the first process of a new pid namespace
 }

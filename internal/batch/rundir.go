@@ -32,6 +32,22 @@ func FencePath(lock string) string {
 	return filepath.Join(RunDir(), filepath.Base(fencefile.Path(lock)))
 }
 
+// SlotsVariable names the file that has the job's current value of LOCKER_SLOTS.
+const SlotsVariable = "LOCKERSH_SLOTS_FILE"
+
+const slotsSuffix = ".slots"
+
+// SlotsPath returns the file of SlotsVariable for this user's job with the given lock.
+func SlotsPath(lock string) string {
+	return filepath.Join(RunDir(), fencefile.Escape(lock)+slotsSuffix)
+}
+
+// IsHoldFile reports whether a path is a fence file or a slots file. lockersh writes these anew for each hold.
+func IsHoldFile(path string) bool {
+	inRunDir := InUserDir(path) || filepath.Dir(path) == fencefile.Dir
+	return inRunDir && (strings.HasSuffix(path, slotsSuffix) || fencefile.Is(filepath.Join(fencefile.Dir, filepath.Base(path))))
+}
+
 // OpenRunDir creates RunDir if it is missing. While the result is open, systemd-tmpfiles(8) leaves the
 // directory's files alone, because it skips a locked directory.
 func OpenRunDir() (*os.File, error) {

@@ -1,11 +1,57 @@
 package batch
 
+import (
+	"bytes"
+	"encoding/json"
+	"strings"
+)
+
 // lockersh has the hold, but only [Program] knows whether checkpoints work. So Program inherits a datagram
-// socket, to which it sends a warning for the hold whenever that changes. Each warning ends with a newline,
-// and an empty one says that checkpoints work again.
+// socket, to which it sends a whole [Report] whenever a part of it changes.
 const (
 	// WarningsVariable has the name of that socket in proc_pid_fd(5), because its number is not known in advance.
 	WarningsVariable = "LOCKERSH_WARNINGS"
-	// MaxWarning is the largest size of a datagram, in bytes.
+	// MaxWarning is the largest size of a warning with its newline, in bytes.
 	MaxWarning = 1024
+	// MaxReport is the largest size of a datagram, in bytes.
+	MaxReport = 2 * MaxWarning
+	// Unsaved is the beginning of the warning that the last checkpoint has failed.
+	Unsaved = "checkpoints fail"
 )
+
+// Report is the state of a job with checkpoints.
+type Report struct {
+	Warning string // for the hold; empty if all is well
+	Facts
+}
+
+// Facts says what has become of a job under this hold. Program sends them only with Job.Facts, because an
+// older lockersh would take them for a part of the warning.
+type Facts struct {
+	Continues bool  `json:"continues,omitempty"` // the command was restored from a checkpoint
+	Saved     int64 `json:"saved,omitempty"`     // the time of its last good checkpoint, in Unix milliseconds
+	Finished  bool  `json:"finished,omitempty"`  // the command has ended by itself
+	NoRun     bool  `json:"no_run,omitempty"`    // the command has not run: it has ended elsewhere, or has to wait
+}
+
+// Encode returns the datagram: the warning, a newline, and any facts in JSON.
+func (r Report) Encode() []byte {
+	text := strings.ReplaceAll(r.Warning, "\n", "; ")
+	line := []byte(strings.ToValidUTF8(text[:min(len(text), MaxWarning-1)], "?") + "\n")
+	if r.Facts == (Facts{}) {
+		return line
+	}
+	facts, _ := json.Marshal(r.Facts) // numbers and flags always have an encoding
+	return append(line, facts...)
+}
+
+// DecodeReport reads a datagram. Facts that it cannot read count as absent.
+func DecodeReport(datagram []byte) Report {
+	warning, rest, _ := bytes.Cut(datagram, []byte("\n"))
+	var facts Facts
+	err := json.Unmarshal(rest, &facts)
+	if err != nil {
+		facts = Facts{}
+	}
+	return Report{string(warning), facts}
+}

@@ -19,7 +19,6 @@
 package runner
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -27,7 +26,6 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -35,7 +33,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
-	"github.com/lockerd/lockerd/freezer/checkpoint/fencefile"
 	"github.com/lockerd/lockerd/internal/batch"
 	"github.com/lockerd/lockerd/internal/threads"
 	"github.com/lockerd/lockerd/job"
@@ -72,6 +69,7 @@ type runner struct {
 	lastSaved time.Time // the time of the last good checkpoint, or zero
 	advice    string    // the last Manifest.Advice that was printed, to avoid repeating it
 	warnings  warnings
+	databases databases
 }
 
 func (r *runner) say(format string, args ...any) {
@@ -101,6 +99,10 @@ func Run(args []string) int {
 	if err != nil {
 		r.say("%v", err)
 	}
+	if err != nil && code == batch.ExitNotHere {
+		r.warnings.facts.NoRun = true
+		r.warnings.send()
+	}
 	return code
 }
 
@@ -117,7 +119,7 @@ func (r *runner) run() (code int, err error) {
 			return batch.ExitOS, err
 		}
 	}
-	r.warnings = findWarnings()
+	r.warnings = findWarnings(r.Facts)
 	// The runner catches every signal that lockersh passes on. job.NotifyBut installs the handlers
 	// for real-time signals in the background. That is too late for the three checkpoint signals,
 	// so the loop below installs their handlers at once.
@@ -170,112 +172,13 @@ func (r *runner) run() (code int, err error) {
 	return r.end(), nil
 }
 
-// begin starts or restores the command. If it does neither and returns no error, the job has
-// already ended on another host, and code is its exit status.
-func (r *runner) begin() (code int, err error) {
-	if r.Dir == "" {
-		return r.start()
-	}
-	fence, err := strconv.ParseUint(os.Getenv("LOCKER_FENCE"), 10, 64)
-	if err != nil {
-		return batch.ExitInternal, fmt.Errorf("the lock has no fence: %w", err)
-	}
-	// If Apart is set, this runner was started by runInNewNamespace, and the first runner has
-	// already called takeOver.
-	r.series = &series{dir: r.Dir, name: r.Name, fence: fence, takenOver: r.Apart}
-	done, err := r.series.lastEnding()
-	if err != nil {
-		return batch.ExitInternal, err
-	}
-	if done.Fence > r.Ended {
-		r.say("the command has already ended on %s, with status %d, while this host waited", done.Host, done.Status)
-		return done.Status, nil
-	}
-	contexts, err := r.series.takeOver(done)
-	if err != nil {
-		return batch.ExitInternal, err
-	}
-	if err := fencefile.Replace(batch.FencePath(r.Lock), fence); err != nil {
-		return batch.ExitOS, err
-	}
-	defer func() {
-		if err != nil {
-			r.removeFenceFile()
-		}
-	}()
-	if code, err := r.restore(contexts); err != nil || r.root != 0 {
-		return code, err
-	}
-	if len(contexts) > 0 {
-		r.say("no usable checkpoint is left; the command starts from the beginning")
-	}
-	return r.start()
-}
-
-func (r *runner) removeFenceFile() { _ = os.Remove(batch.FencePath(r.Lock)) }
-
-// restore restores the newest context that can be restored. It renames damaged contexts, so
-// that they are not used again. If all are damaged, or there are none, it restores nothing and
-// returns no error.
-func (r *runner) restore(contexts []contextID) (code int, err error) {
-	var first error // why the newest undamaged context cannot be restored
-	for _, id := range contexts {
-		restored, err := checkpoint.Restart(context.Background(), checkpoint.Plan{
-			File: r.series.path(id, contextSuffix), Trusted: r.Trust, KeepGroups: true, KeepSessions: true, CRIU: r.criu,
-		})
-		switch e := (*checkpoint.Error)(nil); {
-		case err == nil:
-			if first != nil {
-				r.say("the newest checkpoint cannot be restored: %v", first)
-			}
-			m := restored.Manifest
-			r.root, r.lastSaved = m.Root, m.Created
-			r.say("the command continues from its checkpoint of %s on %s", m.Created.Format(time.RFC3339), m.Host)
-			if text := restored.Advice(); text != "" {
-				r.say("%s", text)
-			}
-			return 0, nil
-		case errors.Is(err, checkpoint.ErrDamaged):
-			r.say("%v; the damaged checkpoint is kept as %s", err, r.series.setAside(id))
-		case errors.As(err, &e) && e.Class == checkpoint.Temp:
-			return batch.ExitTempFail, fmt.Errorf("the checkpoint cannot be restored now, and is kept: %w", err)
-		default:
-			// Try the older checkpoint (takeOver keeps at most two). It may still work, for example if
-			// this one failed because a file that the job was reading has changed.
-			first = cmp.Or(first, err)
-		}
-	}
-	if errors.Is(first, checkpoint.ErrUntrusted) {
-		first = fmt.Errorf("%w, or use --checkpoint-trust", first)
-	}
-	if first != nil {
-		return batch.ExitOS, fmt.Errorf("the checkpoint cannot be restored on this host, and is kept: %w", first)
-	}
-	return 0, nil
-}
-
-func (r *runner) start() (code int, err error) {
-	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
-	if err != nil {
-		return batch.ExitInternal, err
-	}
-	defer null.Close()
-	_ = os.Unsetenv(batch.WarningsVariable)
-	if r.root, err = job.Spawn(r.argv, [3]*os.File{null, os.Stdout, os.Stderr}); err != nil {
-		return job.StartCode(err), err
-	}
-	return 0, nil
-}
-
 // end cleans up, and ends in the same way as the command.
 func (r *runner) end() int {
 	killed := r.state == saved || job.BySignal(r.status)
 	if r.series != nil {
-		r.removeFenceFile()
+		r.removeHoldFiles()
 		if !killed && !r.toldToEnd { // the command has finished its work
-			if err := r.series.finish(r.status.ExitStatus()); err != nil {
-				r.say("%v", err)
-			}
+			r.recordEnd()
 			checkpoint.Sweep(r.Dir) // the next checkpoint would also do this, but it may not come for a long time
 		} else if !r.lastSaved.IsZero() {
 			r.say("the last checkpoint is kept in %s; the next run of the command continues from it", r.Dir)

@@ -2,15 +2,11 @@ package runner
 
 import (
 	"cmp"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/lockerd/lockerd/internal/atomicfile"
 )
@@ -21,12 +17,14 @@ import (
 //	                           and with the same fence, a higher number is newer
 //	NAME.FENCE.NUMBER.damaged  a context that could not be read, kept for the administrator
 //	NAME.done                  how the job has ended, if it did so by itself
+//	NAME.earlier               how other commands with the same lock have ended before that
 //
 // A runner that has been granted the lock first renames the contexts to its own fence. An
 // earlier runner that has not noticed the end of its hold writes files with a lower fence.
 // Such a file counts as older than ours, so it is used only if no newer one can be restored.
 type series struct {
 	dir, name string
+	command   string // the digest of our command
 	fence     uint64 // the fence of our hold
 	number    uint64 // the number of the last context
 	takenOver bool   // an earlier runner of the same hold has already called takeOver
@@ -39,6 +37,7 @@ const (
 	contextSuffix = ".ckpt"
 	damagedSuffix = ".damaged"
 	doneSuffix    = ".done"
+	earlierSuffix = ".earlier"
 
 	// keptContexts is how many contexts are kept. If the newest is damaged, the one before it
 	// can be restored.
@@ -125,92 +124,4 @@ func (s *series) prune() {
 	for _, id := range all[min(len(all), keptContexts):] {
 		_ = os.Remove(s.path(id, contextSuffix))
 	}
-}
-
-// ending is the content of NAME.done: how a job has ended by itself.
-type ending struct {
-	Fence  uint64    `json:"fence"` // the fence of the hold under which the job ended
-	Status int       `json:"status"`
-	Host   string    `json:"host"`
-	Time   time.Time `json:"time"`
-}
-
-// maxStatus is the highest exit status (exit(3)).
-const maxStatus = 255
-
-// maxEnding is the largest size of a file with an ending, in bytes.
-const maxEnding = 4096
-
-// lastEnding returns how the job last ended by itself. It is zero if the job never did.
-func (s *series) lastEnding() (e ending, err error) {
-	path := filepath.Join(s.dir, s.name+doneSuffix)
-	f, err := os.Open(path)
-	if errors.Is(err, os.ErrNotExist) {
-		return e, nil
-	}
-	if err == nil {
-		defer f.Close()
-		var text []byte
-		if text, err = io.ReadAll(io.LimitReader(f, maxEnding+1)); err == nil {
-			e, err = parseEnding(text)
-		}
-	}
-	if err != nil {
-		return e, fmt.Errorf("read the exit status of the job's last run, %s: %w; remove the file if you do not need it", path, err)
-	}
-	return e, nil
-}
-
-func parseEnding(text []byte) (e ending, err error) {
-	if len(text) > maxEnding {
-		return ending{}, errors.New("it is too long")
-	}
-	if err := json.Unmarshal(text, &e); err != nil {
-		return ending{}, err
-	}
-	if e.Fence == 0 || e.Status < 0 || e.Status > maxStatus {
-		return ending{}, fmt.Errorf("fence %d or status %d is impossible", e.Fence, e.Status)
-	}
-	return e, nil
-}
-
-// finish records that the job has ended, and removes its contexts.
-func (s *series) finish(status int) error {
-	all, err := s.list(contextSuffix)
-	if err != nil {
-		return err
-	}
-	// Detect whether another host has continued the job. That host may be in finish too, where it
-	// writes NAME.done and then removes its contexts. We read in the opposite order: first the
-	// contexts, then NAME.done. So if its contexts were already gone, we see its NAME.done.
-	done, err := s.lastEnding()
-	if err != nil {
-		return err
-	}
-	if done.Fence > s.fence || len(all) > 0 && all[0].fence > s.fence {
-		return errors.New("another host has already continued the job, so its exit status here is not recorded")
-	}
-	host, _ := os.Hostname()
-	text, err := json.Marshal(ending{Fence: s.fence, Status: status, Host: host, Time: time.Now().Truncate(time.Second)})
-	if err != nil {
-		return err
-	}
-	if err := atomicfile.Write(filepath.Join(s.dir, s.name+doneSuffix), append(text, '\n'), 0o644); err != nil {
-		return fmt.Errorf("record the job's exit status: %w", err)
-	}
-	for _, suffix := range []string{contextSuffix, damagedSuffix} {
-		all, err := s.list(suffix)
-		if err != nil {
-			return err
-		}
-		for _, id := range all {
-			if id.fence > s.fence {
-				continue
-			}
-			if err := os.Remove(s.path(id, suffix)); err != nil && !errors.Is(err, os.ErrNotExist) {
-				return fmt.Errorf("remove the job's checkpoints: %w", err)
-			}
-		}
-	}
-	return nil
 }

@@ -2,23 +2,39 @@ package runner
 
 import (
 	"os"
+	"slices"
 	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/internal/batch"
 	"github.com/lockerd/lockerd/internal/procfs"
 )
 
+// topic is a subject on which the runner warns. The hold shows the warnings in this order, and cuts long ones.
+type topic int
+
+const (
+	topicSaving topic = iota // the first, because lockctl looks for batch.Unsaved
+	topicClock
+	topicDatabases
+	topics
+)
+
 // warnings is our end of the socket of batch.WarningsVariable. The zero value sends nothing.
 type warnings struct {
-	fd   int    // 0 if there is no socket
-	sent string // the last warning that lockersh has got
+	fd        int  // 0 if there is no socket
+	withFacts bool // lockersh reads facts
+	texts     [topics]string
+	facts     batch.Facts
+	sent      batch.Report // the last report that lockersh has got
 }
 
 // findWarnings finds the socket, and keeps it from the command: CRIU could not save it.
-func findWarnings() (w warnings) {
+func findWarnings(withFacts bool) (w warnings) {
+	w.withFacts = withFacts
 	files, _ := procfs.Self.OpenFiles()
 	for fd, name := range files {
 		if name == os.Getenv(batch.WarningsVariable) {
@@ -36,16 +52,36 @@ func (w *warnings) bequeath() {
 	}
 }
 
+// set replaces the warning on one topic. An empty text removes it.
+func (w *warnings) set(t topic, text string) {
+	w.texts[t] = text
+	w.send()
+}
+
 // send never waits, because lockersh may be stopped. After a failure, the next checkpoint tries again.
-func (w *warnings) send(text string) {
-	if w.fd == 0 || text == w.sent {
+func (w *warnings) send() {
+	texts := slices.DeleteFunc(slices.Clone(w.texts[:]), func(text string) bool { return text == "" })
+	report := batch.Report{Warning: strings.Join(texts, "; ")}
+	if w.withFacts {
+		report.Facts = w.facts
+	}
+	if w.fd == 0 || report == w.sent {
 		return
 	}
-	line := strings.ToValidUTF8(text[:min(len(text), batch.MaxWarning-1)], "?") + "\n"
-	err := unix.Send(w.fd, []byte(line), unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL)
+	err := unix.Send(w.fd, report.Encode(), unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL)
 	if err == nil {
-		w.sent = text
+		w.sent = report
 	}
+}
+
+// noteSaved tells lockersh of a good checkpoint.
+func (r *runner) noteSaved(m *checkpoint.Manifest) {
+	r.warnings.texts[topicSaving], r.warnings.facts.Saved = "", m.Created.UnixMilli()
+	news, warning := r.databases.update(m.Fingerprints)
+	if news != "" {
+		r.say("%s", news)
+	}
+	r.warnings.set(topicDatabases, warning)
 }
 
 // warnUnsaved says on the hold that a checkpoint has failed. The cause comes last, because the text may be cut.
@@ -54,5 +90,5 @@ func (r *runner) warnUnsaved(cause string) {
 	if !r.lastSaved.IsZero() {
 		state = "the last good one is from " + r.lastSaved.Format(time.RFC3339)
 	}
-	r.warnings.send("checkpoints fail, and " + state + ": " + strings.ReplaceAll(cause, "\n", "; "))
+	r.warnings.set(topicSaving, batch.Unsaved+", and "+state+": "+cause)
 }

@@ -248,6 +248,7 @@ func (r *runner) save(why syscall.Signal, from *commandRequest) {
 	}
 	if r.series != nil {
 		o.File, o.User, o.Exclusive, o.Locks[0].Fence = r.series.next(), nil, true, r.series.fence
+		o.Command, o.Fingerprint = r.argv, true
 	}
 	if why >= batch.SaveAndEnd {
 		o.Signal = syscall.SIGKILL
@@ -303,7 +304,7 @@ func (r *runner) finished(a attempt) {
 	}
 	if a.err == nil {
 		r.lastSaved, r.overdue = a.report.Manifest.Created, false
-		r.warnings.send("")
+		r.noteSaved(a.report.Manifest)
 		if text := a.report.Manifest.Advice(); text != "" && text != r.advice {
 			r.advice = text
 			r.say("%s", text)

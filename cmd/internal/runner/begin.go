@@ -1,0 +1,196 @@
+package runner
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/lockerd/lockerd/freezer/checkpoint"
+	"github.com/lockerd/lockerd/freezer/checkpoint/fencefile"
+	"github.com/lockerd/lockerd/internal/atomicfile"
+	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/job"
+)
+
+// fileLockTimeout is how long a restore waits for a file lock. It covers a job that has just been killed.
+// For a longer wait, lockersh leaves the lock to other hosts.
+const fileLockTimeout = 2 * time.Second
+
+// slotsVariable has the slots of the hold.
+const slotsVariable = "LOCKER_SLOTS"
+
+// begin starts or restores the command. If it does neither and returns no error, the job has
+// already ended on another host, and code is its exit status.
+func (r *runner) begin() (code int, err error) {
+	if r.Dir == "" {
+		return r.start()
+	}
+	fence, err := strconv.ParseUint(os.Getenv("LOCKER_FENCE"), 10, 64)
+	if err != nil {
+		return batch.ExitInternal, fmt.Errorf("the lock has no fence: %w", err)
+	}
+	// If Apart is set, this runner was started by runInNewNamespace, and the first runner has
+	// already called takeOver.
+	r.series = &series{dir: r.Dir, name: r.Name, command: digest(r.argv), fence: fence, takenOver: r.Apart}
+	done, err := r.series.lastEnding()
+	if err != nil {
+		return batch.ExitInternal, err
+	}
+	ours, err := r.series.endingSince(r.Ended, done)
+	if err != nil {
+		return batch.ExitInternal, err
+	}
+	if ours.Fence != 0 {
+		r.say("the command has already ended on %s, with status %d, while this host waited", ours.Host, ours.Status)
+		r.warnings.facts.NoRun = true
+		r.warnings.send()
+		return ours.Status, nil
+	}
+	contexts, err := r.series.takeOver(done)
+	if err != nil {
+		return batch.ExitInternal, err
+	}
+	defer func() {
+		if err != nil {
+			r.removeHoldFiles()
+		}
+	}()
+	err = r.writeHoldFiles()
+	if err != nil {
+		return batch.ExitOS, err
+	}
+	code, err = r.restore(contexts)
+	if err != nil || r.root != 0 {
+		return code, err
+	}
+	if len(contexts) > 0 {
+		r.say("no usable checkpoint is left; the command starts from the beginning")
+	}
+	return r.start()
+}
+
+// writeHoldFiles tells the job its fence and its slots. A restored job has those of its first hold in its environment.
+func (r *runner) writeHoldFiles() error {
+	err := fencefile.Replace(batch.FencePath(r.Lock), r.series.fence)
+	if err != nil {
+		return err
+	}
+	err = atomicfile.Write(batch.SlotsPath(r.Lock), []byte(os.Getenv(slotsVariable)+"\n"), 0o644)
+	if err != nil {
+		return fmt.Errorf("tell the job its slots: %w", err)
+	}
+	return os.Setenv(batch.SlotsVariable, batch.SlotsPath(r.Lock))
+}
+
+func (r *runner) removeHoldFiles() {
+	_ = os.Remove(batch.FencePath(r.Lock))
+	_ = os.Remove(batch.SlotsPath(r.Lock))
+}
+
+// restore restores the newest context that can be restored. It renames damaged contexts, so
+// that they are not used again. If all are damaged, or there are none, it restores nothing and
+// returns no error.
+func (r *runner) restore(contexts []contextID) (code int, err error) {
+	var first error // why the newest undamaged context cannot be restored
+	for _, id := range contexts {
+		path := r.series.path(id, contextSuffix)
+		other := r.otherCommand(path)
+		if other != nil {
+			return batch.ExitOS, fmt.Errorf("the checkpoint belongs to the command %s, not to %s; use another lock or directory, or drop the saved job with: %s",
+				showCommand(other), showCommand(r.argv), r.series.removeCommand())
+		}
+		restored, err := checkpoint.Restart(context.Background(), checkpoint.Plan{
+			File: path, Trusted: r.Trust, KeepGroups: true, KeepSessions: true, LockTimeout: fileLockTimeout, CRIU: r.criu,
+		})
+		switch e := (*checkpoint.Error)(nil); {
+		case err == nil:
+			if first != nil {
+				r.say("the newest checkpoint cannot be restored: %v", first)
+			}
+			r.continueWith(restored)
+			return 0, nil
+		case errors.Is(err, checkpoint.ErrDamaged):
+			r.say("%v; the damaged checkpoint is kept as %s", err, r.series.setAside(id))
+		case errors.As(err, &e) && e.Class == checkpoint.Temp:
+			return r.waitStatus(), fmt.Errorf("the checkpoint cannot be restored now, and is kept: %w", err)
+		default:
+			// Try the older checkpoint (takeOver keeps at most two). It may still work, for example if
+			// this one failed because a file that the job was reading has changed.
+			first = cmp.Or(first, err)
+		}
+	}
+	switch {
+	case first == nil:
+		return 0, nil
+	case errors.Is(first, checkpoint.ErrUntrusted):
+		return batch.ExitOS, fmt.Errorf("the checkpoint cannot be restored on this host, and is kept: %w, or use --checkpoint-trust", first)
+	}
+	return batch.ExitOS, fmt.Errorf("the checkpoint cannot be restored on this host, and is kept: %w; to start the job anew, first run: %s", first, r.series.removeCommand())
+}
+
+// waitStatus returns the exit status for an obstacle that can pass. A lockersh that reads no facts waits
+// again only for an ordinary user.
+func (r *runner) waitStatus() int {
+	if r.Facts || os.Geteuid() != 0 {
+		return batch.ExitNotHere
+	}
+	return batch.ExitTempFail
+}
+
+// otherCommand returns the command of a context, unless it is ours or the file names none. If the file
+// cannot be read, the restart says why.
+func (r *runner) otherCommand(path string) []string {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil
+	}
+	defer f.Close()
+	m, err := checkpoint.Inspect(f, false)
+	if err != nil || len(m.Command) == 0 || slices.Equal(m.Command, r.argv) {
+		return nil
+	}
+	return m.Command
+}
+
+// continueWith takes a restored job for the command, and says so.
+func (r *runner) continueWith(restored *checkpoint.Job) {
+	m := restored.Manifest
+	r.root, r.lastSaved = m.Root, m.Created
+	r.warnings.facts.Continues, r.warnings.facts.Saved = true, m.Created.UnixMilli()
+	_, warning := r.databases.update(m.Fingerprints)
+	r.warnings.set(topicDatabases, warning)
+	r.say("the command continues from its checkpoint of %s on %s", m.Created.Format(time.RFC3339), m.Host)
+	if text := restored.Advice(); text != "" {
+		r.say("%s", text)
+	}
+	old, _ := procfs.Of(r.root).Getenv(slotsVariable) // empty if the command has ended already
+	if now := os.Getenv(slotsVariable); old != "" && old != now {
+		r.say("the command now has the slots %q, and finds them in $%s; its %s is still %q", now, batch.SlotsVariable, slotsVariable, old)
+	}
+}
+
+func (r *runner) start() (code int, err error) {
+	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
+	if err != nil {
+		return batch.ExitInternal, err
+	}
+	defer null.Close()
+	_ = os.Unsetenv(batch.WarningsVariable)
+	if r.root, err = job.Spawn(r.argv, [3]*os.File{null, os.Stdout, os.Stderr}); err != nil {
+		return job.StartCode(err), err
+	}
+	return 0, nil
+}
+
+// removeCommand returns the shell command that removes the contexts. A name has no dot, so the pattern
+// matches no other job's files.
+func (s *series) removeCommand() string {
+	return "rm " + quote(filepath.Join(s.dir, s.name)) + ".*" + contextSuffix
+}
