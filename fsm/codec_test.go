@@ -111,6 +111,11 @@ func fullCommands() []Command {
 		SetMemory{Bytes: 1 << 30},
 		DropSchedules{User: "ann", Prefix: "import/", By: "root", DryRun: true},
 		NoteWarning{Owner: "ann", Fence: 300, Turn: 301, Text: "disk full"},
+		Acquire{Locks: []string{"a"}, Job: Job{Reports: true, Resumes: true, Attended: true, Digest: 300}},
+		Release{Fence: 300, Exit: ExitSaved},
+		GiveUp{Ask{4, 300}},
+		Dismiss{Selection: Selection{Lock: "night/", Prefix: true, User: "ann"}, By: "ann@h1", For: 300, Retired: true},
+		Output{Owner: "o", Locks: []string{"a"}, Fence: 300, Path: "/log", User: "ann"},
 	}
 }
 

@@ -93,9 +93,10 @@ type Acquire struct {
 	// With Guests and a Seal, the hold has a ticket, but does not become a reservation. It needs format 7.
 	Guests bool `json:",omitempty"`
 
-	// User is the caller's user, if the node has learned it from the kernel, and Owner names another one.
+	// User is the caller's proven user, or else its stated login name. It is empty if Owner names the same one.
 	// It is dropped below format 8. See [Acquire.UserName].
 	User string `json:",omitempty"`
+	Job  Job    `json:",omitzero"`
 	Yield
 	Extras
 }

@@ -162,6 +162,14 @@
 // A schedule with a single run qualifies only while fewer than 2,048 are established. An established
 // schedule is remembered until 100 days after its last window.
 //
+// # Results
+//
+// From format 9 on, the table remembers each job's open failures and its last success: see [JobID] and [JobResult].
+// [Job.Judge] gives each run its verdict. A failure, a [GiveUp], and a run that gives way with a checkpoint stay open
+// until the same job succeeds, or a [Dismiss] closes them. A user who has seen a failure on a terminal needs no
+// reminder, so such a failure opens nothing. The table never refuses a run for lack of room. It forgets results
+// of the users who have the most, and counts the open failures among them: see [Forgotten].
+//
 // # Shares
 //
 // After a [SetMemory], the holds, the waiters and the schedules each have a bound, and each user has a share of it:

@@ -37,6 +37,7 @@ import (
 // And it adds [SetMemory], with the shares of users, and [DropSchedules].
 // And it adds [Unstarted] and [NoteWarning].
 // Format 9 adds the tagged fields from tag 96 to tag 254.
+// It also adds [Job], [ExitSaved], Output.User, [GiveUp] and [Dismiss]. Its snapshots include the results of jobs.
 const LatestFormat = 9
 
 // formatHighTags is the first format with the tags from firstHighTag to lastHighTag.
@@ -93,6 +94,9 @@ func FormatOf(c Command) uint64 {
 	if r, ok := c.(Release); ok && r.Exit.unstarted() {
 		return formatUnstarted
 	}
+	if r, ok := c.(Release); ok && r.Exit == ExitSaved {
+		return FormatResults
+	}
 	if a, ok := c.(Acquire); ok {
 		return formatOfAcquire(a)
 	}
@@ -118,6 +122,9 @@ func formatOfAcquire(a Acquire) uint64 {
 // ForFormat converts c for a cluster that uses the given format. It drops the fields that such a
 // cluster can do without, and returns an error if c needs more than that.
 func ForFormat(c Command, format uint64) (Command, error) {
+	if format < FormatResults {
+		c = withoutResults(c)
+	}
 	if note, ok := c.(NoteOutside); ok && format < formatOutside {
 		c = note.keptBy()
 	}
@@ -208,6 +215,9 @@ func (m *Machine) useFormat(c UseFormat) Result {
 	}
 	if before < formatSites {
 		m.updateSites()
+	}
+	if before < FormatResults && m.format >= FormatResults {
+		m.openEarlierFailures()
 	}
 	if c.Format >= formatAmounts {
 		m.grantPassers()

@@ -1,6 +1,9 @@
 package fsm
 
-import "cmp"
+import (
+	"cmp"
+	"slices"
+)
 
 // candidate is a lock whose first waiter may be granted now. rank is that waiter's rank when
 // markDirty was called. The head of the queue may change before grantWaiters checks the lock, but
@@ -156,6 +159,10 @@ func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, from *Hold)
 	t := a.Wants()
 	d := Detail{Reason: t.Reason, Pass: t.Pass, OwnSeal: t.OwnSeal, Replace: t.Replace, Amounts: a.Amounts, Guests: a.Guests, Part: a.divides(), User: a.User}
 	d.setYield(&a)
+	d.Job = a.Job
+	if a.Job.Reports && len(locks) < len(a.Locks) {
+		d.Alternatives = slices.DeleteFunc(slices.Clone(a.Locks), func(name string) bool { return slices.Contains(locks, name) })
+	}
 	d.Awaited = a.parent() != 0 && !t.Pass.inner() && m.format >= formatGuests
 	if from != nil {
 		h.Resumed, d.Numbers, d.Reason = from.Suspended, from.Details().Numbers, cmp.Or(d.Reason, from.Details().Reason)
@@ -211,6 +218,7 @@ func (m *Machine) endRun(c *claim, cause Cause, by string, exit Exit) {
 	m.updateAnswer(c.hold.Ask, Result{Code: Done})
 	m.holdEnded(c.hold.Fence)
 	m.record(c.hold, cause, by, exit)
+	m.judge(c.hold, cause, by, exit)
 	if c.hold.Under() != 0 {
 		m.guestEnded(c.hold)
 	}

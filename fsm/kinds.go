@@ -59,6 +59,9 @@ const (
 	kindSetMemory            byte = 148
 	kindDropSchedules        byte = 149
 	kindNoteWarning          byte = 172
+	kindGiveUp               byte = 176
+	kindDismiss              byte = 177
+	kindOutputUser           byte = 178
 )
 
 // commands is the table of commands. It never changes. A row has these columns:
@@ -123,6 +126,9 @@ var commands = [256]spec{
 	kindOutput:               describe(formatOutput, (*Output).fields, Output.validate, nothing[Output]),
 	kindSetMemory:            describe(FormatShares, (*SetMemory).fields, SetMemory.validate, anyAsk((*Machine).setMemory)),
 	kindDropSchedules:        describe(FormatShares, (*DropSchedules).fields, DropSchedules.validate, anyAsk((*Machine).dropSchedules)),
+	kindGiveUp:               describe(FormatResults, (*GiveUp).fields, nil, anyAsk((*Machine).giveUp)),
+	kindDismiss:              describe(FormatResults, (*Dismiss).fields, Dismiss.validate, anyAsk((*Machine).dismissJobs)),
+	kindOutputUser:           describe(FormatResults, (*Output).userFields, Output.validate, anyAsk((*Machine).output)),
 }
 
 // spec is a row of the table of commands. Its methods take only commands that it describes.

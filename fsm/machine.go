@@ -100,6 +100,7 @@ type Machine struct {
 	orders    orders
 	pauses    Pauses
 	histories histories
+	results   results
 	records   Hosts
 	sites     Sites // follows from records and format
 	pools     Pools

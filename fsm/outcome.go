@@ -188,6 +188,8 @@ type Event struct {
 	Exit  Exit   `json:"-"` // EventReleased
 	Unix  Millis `json:"-"` // Entry.Unix; the table leaves it to its caller to set this
 	Count uint32 `json:"-"` // for a hold: the count of its first lock; see [Machine.Slots]
+
+	GaveUp bool `json:"-"` // EventWithdrawn: see [GiveUp]
 }
 
 // OfOrder reports whether the event is about an order.

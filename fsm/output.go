@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 )
 
@@ -15,7 +16,8 @@ const (
 const formatOutput = 8
 
 // Output says where a run writes its output, and at its end what it has written last. It changes nothing in the
-// table: each server copies it from the log to its history. The hold may have ended. It needs format 8.
+// table: each server copies it from the log to its history. The hold may have ended. It needs format 8. The
+// table refuses it if it knows that the run belongs to another User.
 type Output struct {
 	Owner string
 	Locks []string
@@ -24,13 +26,47 @@ type Output struct {
 	Ended bool // the run is over, so Size and Tail are set
 	Size  uint64
 	Tail  string
+	User  string `json:",omitempty"` // of the caller, as for an Acquire; dropped below [FormatResults]
 }
 
-func (Output) kind() byte { return kindOutput }
+func (o Output) kind() byte {
+	if o.User != "" {
+		return kindOutputUser
+	}
+	return kindOutput
+}
+
+func (o *Output) userFields(f *fields) {
+	o.fields(f)
+	f.text(&o.User, MaxOwner, "user name")
+	if f.reads && o.User == "" {
+		f.r.fail("an output without its user")
+	}
+}
+
+func (m *Machine) output(o Output) Result {
+	user := o.User
+	for _, r := range m.Runs(o.Locks[0]) {
+		if r.Fence == o.Fence {
+			user = r.UserName()
+		}
+	}
+	h := m.Hold(o.Fence)
+	if h != nil {
+		user = h.UserName()
+	}
+	if user != o.User {
+		return refused("the run with this fence belongs to another user")
+	}
+	return Result{}
+}
 
 func (o Output) validate() error {
 	if len(o.Path) > maxOutputPath || len(o.Tail) > maxOutputTail {
 		return fmt.Errorf("an output can have a path of %d bytes, and %d bytes of text", maxOutputPath, maxOutputTail)
 	}
-	return cmp.Or(checkText("owner", o.Owner, MaxOwner), checkNames(o.Locks))
+	if o.User != "" && len(o.Locks) == 0 {
+		return errors.New("an output needs the locks of its run")
+	}
+	return cmp.Or(checkText("owner", o.Owner, MaxOwner), checkText("user name", o.User, MaxOwner), checkNames(o.Locks))
 }

@@ -59,6 +59,7 @@ func restore(b []byte) (*Machine, error) {
 	r.pauses(m)
 	r.memory(m)
 	r.histories(m)
+	r.results(m)
 	r.records(m)
 	if m.format >= FormatPools {
 		r.pools(m)

@@ -57,7 +57,11 @@ const (
 
 	exitSuccess
 	exitUnstarted = exitSuccess + 256
-	maxExit       = exitUnstarted + 255
+
+	// ExitSaved says that the work was saved and ended on request, so it has no status yet. Below
+	// [FormatResults], it becomes ExitUnknown.
+	ExitSaved = exitUnstarted + 256
+	maxExit   = ExitSaved
 )
 
 // formatUnstarted is the first format with [Unstarted].
@@ -70,11 +74,14 @@ func Exited(status uint8) Exit { return exitSuccess + Exit(status) }
 // table remembers a run without Once, so the failure shows, and no request is skipped because of it.
 func Unstarted(status uint8) Exit { return exitUnstarted + Exit(status) }
 
-func (e Exit) unstarted() bool { return e >= exitUnstarted }
+func (e Exit) unstarted() bool { return e >= exitUnstarted && e < ExitSaved }
 
 // Status returns the exit status, if it is known.
 func (e Exit) Status() (status uint8, known bool) {
-	if e.unstarted() {
+	switch {
+	case e == ExitSaved:
+		return 0, false
+	case e.unstarted():
 		return uint8(e - exitUnstarted), true
 	}
 	return uint8(max(e, exitSuccess) - exitSuccess), e >= exitSuccess
@@ -142,6 +149,10 @@ type Run struct {
 	Cause Cause
 	Exit  Exit
 	By    string // as in the hold's EventReleased; empty before FormatQueues
+
+	// These fields are zero before FormatResults.
+	User string // as in the hold's Detail: see [Run.UserName]
+	Job  Job
 }
 
 // history contains the last runs of a lock. It is never changed, so snapshots share it. If the lock
@@ -156,6 +167,7 @@ type history struct {
 	// have fields of their own, because later runs may push them out of the list, which keeps MaxRuns.
 	last, good *Run
 	periods    periods // zero before formatPeriods
+	excused    Millis  // a Dismiss has made the schedule's time count from this Unix time, or has set untilNextRun
 
 	established bool // other names cannot push this schedule out; last is not nil
 }
@@ -310,6 +322,9 @@ func (m *Machine) record(h *Hold, cause Cause, by string, exit Exit) {
 	if m.format >= FormatQueues {
 		run.By = by
 	}
+	if m.format >= FormatResults {
+		run.User, run.Job = h.Details().User, h.Details().Job
+	}
 	if exit.unstarted() {
 		run.Start = Start{At: run.At}
 	}
@@ -318,6 +333,9 @@ func (m *Machine) record(h *Hold, cause Cause, by string, exit Exit) {
 		hist.runs = slices.Concat(hist.runs[max(0, len(hist.runs)-MaxRuns+1):], []*Run{run})
 		if run.Once && hist.last != nil && m.format >= formatPeriods {
 			hist.periods.note(hist.last.At.Until(run.At))
+		}
+		if run.Once && hist.excused == untilNextRun {
+			hist.excused = 0
 		}
 		m.noteRun(hist, run)
 	}

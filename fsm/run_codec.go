@@ -49,6 +49,9 @@ func (s *Snapshot) appendRun(b []byte, run *Run) []byte {
 	if s.format >= FormatQueues {
 		b = appendString(b, run.By)
 	}
+	if s.format >= FormatResults {
+		b = appendFields(appendString(b, run.User), run.Job, (*Job).fields)
+	}
 	return b
 }
 
@@ -59,6 +62,9 @@ func (r *reader) run(format uint64) *Run {
 	}
 	if format >= FormatQueues {
 		run.By = r.text(MaxOwner, "user name")
+	}
+	if format >= FormatResults {
+		run.User, run.Job = r.text(MaxOwner, "user name"), readFields(r, (*Job).fields)
 	}
 	return run
 }
@@ -86,6 +92,9 @@ func (s *Snapshot) appendHistory(b []byte, h *history) []byte {
 	if s.format >= formatPeriods && h.last != nil {
 		b = appendUvarints(b, h.periods.present, h.periods.previous, h.periods.age)
 	}
+	if s.format >= FormatResults && h.last != nil {
+		b = appendUvarints(b, h.excused)
+	}
 	b = binary.AppendUvarint(b, uint64(len(h.runs)))
 	for _, run := range h.runs {
 		b = s.appendRun(b, run)
@@ -111,6 +120,9 @@ func (r *reader) histories(m *Machine) {
 		h.established = m.format >= FormatQueues && h.last != nil && r.bool()
 		if m.format >= formatPeriods && h.last != nil {
 			h.periods = periods{present: r.millis(), previous: r.millis(), age: r.millis()}
+		}
+		if m.format >= FormatResults && h.last != nil {
+			h.excused = Millis(r.upTo(uint64(untilNextRun), "time"))
 		}
 		for range r.count(MaxRuns, leastRun, "runs") {
 			h.runs = append(h.runs, r.run(m.format))

@@ -7,7 +7,17 @@ type Schedule struct {
 	Ended, Succeeded Millis // the Unix times at which the last run and the last successful run ended, or 0
 	Period           Millis // the longest time between two starts in the last one to three weeks, and at least Recent
 	Recent           Millis // the same among the remembered runs, and at least the window
+
+	User string // of the last run
+	Due  Millis // the Unix time after which it is overdue; 0 if it has no period yet, or is excused until its next run
 }
+
+// A schedule is overdue after a tenth more than its period, and overdueSlack. A [Dismiss] depends on this rule, so a
+// change needs a new format.
+const overdueSlack = Millis(30 * 60_000)
+
+// IsOverdue reports whether the schedule has missed its time at a Unix time.
+func (s Schedule) IsOverdue(unix Millis) bool { return s.Due != 0 && unix > s.Due }
 
 // asked returns the moment when the client of a run began to ask.
 func (s *Start) asked() Moment {
@@ -17,31 +27,53 @@ func (s *Start) asked() Moment {
 // Schedules returns the locks that have run with Once, in no order.
 func (m *Machine) Schedules() (list []Schedule) {
 	for _, h := range m.histories.unsorted() {
-		if h.last == nil {
-			continue
+		if h.last != nil {
+			list = append(list, m.scheduleOf(h))
 		}
-		s := Schedule{Lock: h.name, Ended: h.last.At.Unix + h.last.Took, Recent: h.window}
-		if h.good != nil {
-			s.Succeeded = h.good.At.Unix + h.good.Took
-		}
-		var first, previous *Run // first has opened the window of previous
-		for _, r := range h.runs {
-			if !r.Once {
-				continue
-			}
-			if previous == nil || previous.Exit == exitSuccess || !m.covers(&first.Start, r.asked(), h.window) {
-				s.Runs, first = s.Runs+1, r
-			}
-			if previous != nil {
-				s.Recent = max(s.Recent, previous.At.Until(r.At))
-			}
-			previous = r
-		}
-		if len(h.runs) == MaxRuns && (h.periods.previous != 0 || h.periods.age >= h.window-min(h.window/10, maxSlack)) {
-			s.Runs = max(s.Runs, 2) // many failures have pushed the earlier windows out of the list
-		}
-		s.Period = max(s.Recent, h.periods.present, h.periods.previous)
-		list = append(list, s)
 	}
 	return list
+}
+
+// scheduleOf needs a history whose last is set.
+func (m *Machine) scheduleOf(h *history) Schedule {
+	s := Schedule{Lock: h.name, Ended: h.last.At.Unix + h.last.Took, Recent: h.window, User: h.last.UserName()}
+	if h.good != nil {
+		s.Succeeded = h.good.At.Unix + h.good.Took
+	}
+	var first, previous *Run // first has opened the window of previous
+	for _, r := range h.runs {
+		if !r.Once {
+			continue
+		}
+		if previous == nil || previous.Exit == exitSuccess || !m.covers(&first.Start, r.asked(), h.window) {
+			s.Runs, first = s.Runs+1, r
+		}
+		if previous != nil {
+			s.Recent = max(s.Recent, previous.At.Until(r.At))
+		}
+		previous = r
+	}
+	if len(h.runs) == MaxRuns && (h.periods.previous != 0 || h.periods.age >= h.window-min(h.window/10, maxSlack)) {
+		s.Runs = max(s.Runs, 2) // many failures have pushed the earlier windows out of the list
+	}
+	s.Period = max(s.Recent, h.periods.present, h.periods.previous)
+	if s.Runs > 1 && h.excused != untilNextRun {
+		s.Due = max(s.Succeeded, m.served(h), h.excused) + s.Period + s.Period/10 + overdueSlack
+	}
+	return s
+}
+
+// served returns the Unix time of a schedule's last run that has not failed. A run of the same job without Once counts too.
+func (m *Machine) served(h *history) (at Millis) {
+	for _, r := range h.runs {
+		if r.Once && r.Job.Judge(r.Cause, r.Exit) != VerdictFailed {
+			at = max(at, r.At.Unix+r.Took)
+		}
+	}
+	for _, j := range m.results.byLock[h.name] {
+		if j.once {
+			at = max(at, j.served)
+		}
+	}
+	return at
 }

@@ -62,7 +62,7 @@ func namesSize(names []string, each int) (n int) {
 func (h *Hold) size() int64 {
 	n := holdSize + len(h.Owner) + len(h.Command) + namesSize(h.Locks, heldNameSize)
 	if h.Detail != nil {
-		n += len(h.Detail.Reason) + 4*len(h.Detail.Numbers)
+		n += len(h.Detail.Reason) + 4*len(h.Detail.Numbers) + namesSize(h.Detail.Alternatives, 16)
 	}
 	return int64(n)
 }

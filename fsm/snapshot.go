@@ -44,7 +44,10 @@ type Snapshot struct {
 	sites       Sites
 	pools       Pools
 	arrivals    arrivals
-	histories   []*history // in no order
+	histories   []*history   // in no order
+	results     []*JobResult // in no order
+	forgotten   []Forgotten
+	mutes       []Mute
 	memory      int64
 	nextSweep   Millis
 	floor       uint64
@@ -61,8 +64,8 @@ type sessionCopy struct {
 	answers []answer
 }
 
-// Snapshot returns the table as it is now. It copies the lists of remembered answers, turns, orders
-// and histories. The holds and waits are stored in pages (see pagedList), and Snapshot copies only the
+// Snapshot returns the table as it is now. It copies the lists of remembered answers, turns, orders,
+// histories and results. The holds and waits are stored in pages (see pagedList), and Snapshot copies only the
 // pointers to these pages. This takes well under a millisecond for a million holds. After a snapshot,
 // the first change to a page copies that page.
 func (m *Machine) Snapshot() *Snapshot {
@@ -85,6 +88,9 @@ func (m *Machine) Snapshot() *Snapshot {
 		pools:       m.pools,
 		arrivals:    m.arrivals,
 		histories:   m.histories.unsorted(),
+		results:     m.AllResults(),
+		forgotten:   m.results.forgotten,
+		mutes:       m.results.mutes,
 		memory:      m.memory,
 		nextSweep:   m.histories.nextSweep,
 		floor:       m.floor,
@@ -153,6 +159,7 @@ func (s *Snapshot) away() (away []Incarnation) {
 //	uvarint count, pauses by scope and name; only from format 4 on
 //	uvarints: the number of SetMemory, the time of the next sweep of schedules; only from format 8 on
 //	uvarint count, histories by name; only from format 5 on
+//	forgotten failures, mutes, and results by job, each with a uvarint count; only from format 9 on
 //	uvarint count, records of hosts by origin; only from format 6 on
 //	uvarint count, stored counts by lock; uvarint count, newest requests by lock; both from format 6 on
 //	uvarints: Now, last fence, last ticket, last incarnation
@@ -187,6 +194,7 @@ func (s *Snapshot) Encode(write func([]byte) error) error {
 	if s.format >= FormatRuns {
 		writeList(w, s.sortedHistories(), s.appendHistory)
 	}
+	s.writeResults(w)
 	if s.format >= FormatHosts {
 		writeList(w, s.records, appendHost)
 	}

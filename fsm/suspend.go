@@ -182,9 +182,13 @@ func (m *Machine) resume(ask Ask, c Resume) Result {
 	if limit == 0 && h.Limit != 0 {
 		limit = max(1, h.Limit-(m.now-h.Granted)) // at least 1, because 0 would mean no limit
 	}
+	user := h.Details().User
+	if m.format >= FormatResults { // the new owner may name another user
+		user = h.UserName()
+	}
 	// The new hold begins before grantWaiters runs, so no waiter can get the locks in between.
 	resumed := m.grant(ask, Acquire{
-		Owner: c.Owner, User: h.Details().User, ID: c.ID, Mode: h.Mode, Slots: h.Slots, Limit: limit, Lease: c.Lease,
+		Owner: c.Owner, User: user, Job: Job{Digest: h.Details().Job.Digest}, ID: c.ID, Mode: h.Mode, Slots: h.Slots, Limit: limit, Lease: c.Lease,
 		Process: m.intern(c.Process), Autounlock: c.Autounlock, Extras: Extras{Command: h.Command},
 	}, h.Locks, nil, h)
 	resumed.Run = h.Run // the run goes on; no snapshot shares the new hold yet, so changing it is safe

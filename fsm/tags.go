@@ -33,6 +33,7 @@ func (a *Acquire) tagged(t *tags) {
 	t.flag(41, &a.Movable)
 	t.number(42, (*uint64)(&a.Seniority))
 	t.text(60, &a.User, MaxOwner)
+	a.Job.tagged(t)
 }
 
 // A waiter continues the list of its request, so no field of Acquire can have a higher tag than these.
@@ -64,6 +65,9 @@ func (d *Detail) tagged(t *tags) {
 	t.text(60, &d.User, MaxOwner)
 	t.text(80, &d.Warning, MaxKeptBy)
 	t.number(81, &d.WarningTurn)
+	d.Job.tagged(t)
+	t.names(100, &d.Alternatives)
+	t.flag(101, &d.Continues)
 }
 
 func (r *Result) tagged(t *tags) {
@@ -194,6 +198,15 @@ func (t *tags) text(tag byte, v *string, bound int) {
 		t.written = appendString(t.written, *v)
 	} else if read {
 		*v = t.r.text(bound, "optional text")
+	}
+}
+
+func (t *tags) names(tag byte, v *[]string) {
+	write, read := t.begin(tag, len(*v) > 0)
+	if write {
+		t.written = appendStrings(t.written, *v)
+	} else if read {
+		*v = t.r.names()
 	}
 }
 

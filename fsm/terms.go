@@ -73,6 +73,11 @@ type Detail struct {
 	Movable      bool   `json:",omitempty"`
 	Priority     int32  `json:",omitempty"` // of the request; 0 without PreemptAfter
 	Ripe         bool   `json:",omitempty"` // PreemptAfter has passed
+
+	// These fields need [FormatResults].
+	Job          Job      `json:",omitzero"`  // as in the request
+	Alternatives []string `json:",omitempty"` // with Job.Reports: the locks that the request would have taken instead
+	Continues    bool     `json:",omitempty"` // the holder has said that its work goes on from a checkpoint
 }
 
 // Details returns the hold's Detail, or the zero value.

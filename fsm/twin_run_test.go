@@ -39,9 +39,14 @@ func (t *twin) record(h Hold, cause Cause, by string, exit Exit) {
 	if exit == Unstarted(127) {
 		h.Run = &Start{At: h.Run.At}
 	}
+	user := ""
+	if t.format >= FormatResults {
+		user = h.Details().User
+	}
 	for _, name := range h.Locks {
 		t.runs[name] = append(t.runs[name], Run{
 			Start: *h.Run, Fence: h.Fence, Owner: h.Owner, ID: h.ID, Host: h.Process.Host, Took: elapsed(h.Run.At, Moment{t.now, t.unix}), Cause: cause, By: by, Exit: exit,
+			User: user,
 		})
 	}
 	t.skip()

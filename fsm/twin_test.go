@@ -446,9 +446,13 @@ func (t *twin) resume(ask Ask, c Resume) Result {
 	t.holds = slices.Delete(t.holds, i, i+1)
 	e := holdEvent(h)
 	e.Cause, e.By = CauseResumed, c.By
+	user := h.Details().User
+	if t.format >= FormatResults {
+		user = h.UserName()
+	}
 	t.event(EventReleased, e)
 	t.grant(Wait{Ask: ask, Request: Acquire{
-		Owner: c.Owner, User: h.Details().User, ID: c.ID, Mode: h.Mode, Slots: h.Slots, Limit: c.Limit, Lease: c.Lease, Process: c.Process, Autounlock: c.Autounlock,
+		Owner: c.Owner, User: user, ID: c.ID, Mode: h.Mode, Slots: h.Slots, Limit: c.Limit, Lease: c.Lease, Process: c.Process, Autounlock: c.Autounlock,
 	}}, h.Locks, false, h.Details())
 	resumed := &t.holds[len(t.holds)-1]
 	resumed.Resumed, resumed.Run = h.Suspended, h.Run

@@ -16,9 +16,12 @@ func (h *Hold) UserName() string {
 	return userName(h.Detail.User, h.Owner)
 }
 
-func userName(proved, owner string) string {
-	if proved != "" {
-		return proved
+// UserName is like [Acquire.UserName].
+func (r *Run) UserName() string { return userName(r.User, r.Owner) }
+
+func userName(user, owner string) string {
+	if user != "" {
+		return user
 	}
 	return ident.UserOf(owner)
 }

@@ -40,6 +40,16 @@ func Bound(table string, memory int64) int64 {
 	return entries(30, 24<<10, 256, 1<<30)
 }
 
+// ResultBytes returns the room for the results of jobs, like Bound. The memory is 0 if it is not known. A change
+// needs a new format. Every snapshot visits all results, so the room stays small.
+func ResultBytes(memory int64) int64 {
+	const least, most = 256 << 10, 16 << 20
+	if memory == 0 {
+		return most
+	}
+	return min(max(memory/100*3, least), most)
+}
+
 // MaxSchedules is the largest bound of Schedules. Every snapshot and every status visits them all.
 const MaxSchedules = 65_536
 

@@ -1,0 +1,156 @@
+package fsm
+
+import "slices"
+
+// FormatResults is the first format with [Job], [JobResult], [ExitSaved], [GiveUp] and [Dismiss].
+const FormatResults = 9
+
+// Job has the facts that a client states about its work. They are dropped below [FormatResults].
+type Job struct {
+	Reports  bool   `json:",omitempty"` // the client will report a status, so a run without one has failed
+	Resumes  bool   `json:",omitempty"` // the work is saved when it gives way, and goes on from its checkpoint
+	Attended bool   `json:",omitempty"` // the client's user watches it on a terminal
+	Digest   uint64 `json:",omitempty"` // of the whole command line; it tells the jobs of a pool apart
+}
+
+func (j *Job) tagged(t *tags) {
+	t.flag(96, &j.Reports)
+	t.flag(97, &j.Resumes)
+	t.flag(98, &j.Attended)
+	t.number(99, &j.Digest)
+}
+
+func (j *Job) fields(f *fields) {
+	f.flag(&j.Reports)
+	f.flag(&j.Resumes)
+	f.flag(&j.Attended)
+	numberField(f, &j.Digest)
+}
+
+// Verdict says whether the work of a run was done.
+type Verdict uint8
+
+const (
+	VerdictUnknown Verdict = iota
+	VerdictSucceeded
+	VerdictFailed
+)
+
+func (v Verdict) String() string { return word(int(v), "unknown", "succeeded", "failed") }
+
+// Judge returns the verdict on a run of the job whose hold has ended in this way. Every list and every
+// count of results uses this function.
+func (j Job) Judge(cause Cause, exit Exit) Verdict {
+	status, known := exit.Status()
+	switch {
+	case cause == CauseBroken, cause == CauseLimit, cause == CauseLease, cause == CauseFailover:
+		return VerdictFailed
+	case exit == ExitNotRun, exit == ExitSaved, cause == CauseResumed:
+		return VerdictUnknown
+	case cause.GivesWay() && (j.Resumes || !j.Reports):
+		return VerdictUnknown
+	case cause.GivesWay(), status != 0, !known && j.Reports:
+		return VerdictFailed
+	case known:
+		return VerdictSucceeded
+	}
+	return VerdictUnknown
+}
+
+// Interrupts reports whether a hold with this cause has ended before its work did, so that a later run may continue it.
+func (c Cause) Interrupts() bool { return c == CauseFailover || c == CauseLease || c.GivesWay() }
+
+// JobID names a job: a user, a lock and a program. Digest is 0 unless the job has only slots or shared locks.
+type JobID struct {
+	Lock, User, Program string
+	Digest              uint64
+}
+
+// anyProgram is the Digest, beside an empty Program, of a failure from before FormatResults, whose program is not known.
+const anyProgram = 1
+
+// IsRun reports whether a command runs under the hold. A reservation is no run.
+func (h *Hold) IsRun() bool {
+	d := h.Details()
+	return (h.Run != nil || h.Command != "" || d.Job.Reports) && (!d.Reserved || h.Lingers())
+}
+
+// Jobs returns the jobs for which the hold's run counts.
+func (h *Hold) Jobs() []JobID {
+	ids, _ := jobsOf(h.Locks, h.ShareOf, JobID{User: h.UserName(), Program: h.Command, Digest: h.Details().Job.Digest})
+	return ids
+}
+
+// Jobs is like [Hold.Jobs].
+func (a *Acquire) Jobs() []JobID {
+	ids, _ := jobsOf(a.Locks, a.ShareOf, JobID{User: a.UserName(), Program: a.Command, Digest: a.Job.Digest})
+	return ids
+}
+
+// jobsOf returns id for each lock that a claim takes whole, because such a lock names the work. If there is none,
+// the claim is pooled: it counts for all its locks, and only the digest tells its work from that of others.
+func jobsOf(locks []string, shareOf func(string) Share, id JobID) (ids []JobID, pooled bool) {
+	whole := slices.DeleteFunc(slices.Clone(locks), func(name string) bool { return shareOf(name).Mode != Exclusive })
+	pooled = len(whole) == 0
+	if !pooled {
+		locks, id.Digest = whole, 0
+	}
+	for _, id.Lock = range locks {
+		ids = append(ids, id)
+	}
+	return ids, pooled
+}
+
+// Undone is like [Extras.Undone], and also knows that a client which reports its status has a run.
+func (a Acquire) Undone() Exit {
+	if a.Job.Reports {
+		return ExitNotRun
+	}
+	return a.Extras.Undone()
+}
+
+// GiveUp ends the waiter of the Acquire with this Ask, because the time limit of its wait has passed. That is a
+// failure of its job. GiveUp does nothing if the request no longer waits. It needs [FormatResults].
+type GiveUp struct{ Ask Ask }
+
+func (GiveUp) kind() byte { return kindGiveUp }
+
+func (c *GiveUp) fields(f *fields) {
+	numberField(f, &c.Ask.Node)
+	numberField(f, &c.Ask.Seq)
+}
+
+func (m *Machine) giveUp(c GiveUp) Result {
+	cl := m.asks[c.Ask]
+	if cl == nil || cl.wait == nil || m.format < FormatResults {
+		return Result{}
+	}
+	w, a := cl.wait, &cl.wait.Request
+	m.endWait(cl, EventWithdrawn, CauseUndelivered)
+	m.events[len(m.events)-1].GaveUp = true
+	run := &JobRun{Owner: a.Owner, Host: a.Process.Host, Ended: m.unix, Waited: w.Waited(m.ago(0)), Cause: CauseUndelivered, Job: a.Job}
+	for _, id := range a.Jobs() {
+		m.noteResult(id, run, a.Once != 0)
+	}
+	m.trimResults()
+	m.grantWaiters()
+	return Result{}
+}
+
+// withoutResults drops the fields that need FormatResults.
+func withoutResults(c Command) Command {
+	switch v := c.(type) {
+	case Acquire:
+		v.Job = Job{}
+		return v
+	case Output:
+		v.User = ""
+		return v
+	case Release:
+		if v.Exit == ExitSaved {
+			v.Exit = ExitUnknown
+		}
+		return v
+	}
+	return c
+}

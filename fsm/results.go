@@ -1,0 +1,318 @@
+package fsm
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/lockerd/lockerd/internal/share"
+)
+
+const (
+	// A user has seen the failure of an attended run that took less than seenWithin, or that Ctrl-C has ended.
+	seenWithin        = Millis(60_000)
+	statusInterrupted = 130
+
+	// resultSize estimates the memory of a result beside its texts, in bytes. A change needs a new format.
+	resultSize = 700
+
+	// maxForgotten limits the users whose forgotten failures are counted one by one.
+	maxForgotten = 256
+)
+
+// JobRun is a run of a job, or a wait that has given up. It is never changed.
+type JobRun struct {
+	Fence           Fence // 0 for a wait
+	Owner, Host, By string
+	Ended           Millis // Unix time
+	Waited, Took    Millis
+	Cause           Cause
+	Exit            Exit
+	Job             Job
+	Pooled          bool // it had only slots or shared locks
+}
+
+// Verdict is [Job.Judge] for the run. A wait that has given up has failed.
+func (r *JobRun) Verdict() Verdict {
+	if r.Fence == 0 {
+		return VerdictFailed
+	}
+	return r.Job.Judge(r.Cause, r.Exit)
+}
+
+// Saved reports whether the run has given way with a checkpoint. Its job is unfinished until a later run ends it.
+func (r *JobRun) Saved() bool { return r.Cause.GivesWay() && r.Job.Resumes && r.Exit != ExitNotRun }
+
+// opens reports whether somebody has to be told of the run. A run that a newer request has replaced was not wanted any more.
+func (r *JobRun) opens() bool {
+	status, _ := r.Exit.Status()
+	seen := r.Job.Attended && (r.Waited+r.Took < seenWithin || status == statusInterrupted)
+	return r.Saved() || r.Verdict() == VerdictFailed && !seen && r.Cause != CauseReplaced
+}
+
+// JobResult is what the table remembers of a job. It is never changed, so snapshots share it. A result with a
+// Digest exists only for its open failure: the successes of a pool count for the result with the Digest 0.
+type JobResult struct {
+	JobID
+	Last     *JobRun
+	Success  *JobRun // the last one, or nil
+	Failure  *JobRun // the last of the open failures, or nil
+	Failures uint64  // how many are open
+	Since    Millis  // the Unix time of the first of them
+
+	Repeated bool // the job has run more than once
+	Expected bool // it has had a verdict without a terminal, so a monitor may expect its successes
+	Retired  bool // a Dismiss has said that it will not run again
+
+	once   bool   // it has run with Once
+	served Millis // the Unix time of its last run that has not failed
+}
+
+func (j *JobResult) size() int64 {
+	n := resultSize + len(j.Lock) + len(j.User) + len(j.Program)
+	for _, r := range [...]*JobRun{j.Last, j.Success, j.Failure} {
+		if r != nil {
+			n += len(r.Owner) + len(r.Host) + len(r.By)
+		}
+	}
+	return int64(n)
+}
+
+func (j *JobResult) close() { j.Failure, j.Failures, j.Since = nil, 0, 0 }
+
+// Forgotten counts the open failures of a user for which the table had no room. Their locks begin with Prefix.
+// An empty User stands for any.
+type Forgotten struct {
+	User, Prefix string
+	Failures     uint64
+}
+
+// results are the results of all jobs.
+type results struct {
+	byLock    map[string]map[JobID]*JobResult
+	size      int64
+	forgotten []Forgotten // never changed, like mutes
+	mutes     []Mute
+}
+
+// get returns a copy of a job's result, whose Last is nil if the job is new.
+func (rs *results) get(id JobID) JobResult {
+	j := rs.byLock[id.Lock][id]
+	if j == nil {
+		return JobResult{JobID: id}
+	}
+	return *j
+}
+
+func (rs *results) put(j JobResult) {
+	rs.remove(j.JobID)
+	if j.Digest != 0 && j.Failure == nil {
+		return
+	}
+	if rs.byLock == nil {
+		rs.byLock = make(map[string]map[JobID]*JobResult)
+	}
+	if rs.byLock[j.Lock] == nil {
+		rs.byLock[j.Lock] = make(map[JobID]*JobResult, 1)
+	}
+	rs.byLock[j.Lock][j.JobID] = &j
+	rs.size += j.size()
+}
+
+func (rs *results) remove(id JobID) {
+	ofLock := rs.byLock[id.Lock]
+	j := ofLock[id]
+	if j == nil {
+		return
+	}
+	rs.size -= j.size()
+	delete(ofLock, id)
+	if len(ofLock) == 0 {
+		delete(rs.byLock, id.Lock)
+	}
+}
+
+// Results returns the results of the jobs of a lock, in no order.
+func (m *Machine) Results(lock string) (list []*JobResult) {
+	for _, j := range m.results.byLock[lock] {
+		list = append(list, j)
+	}
+	return list
+}
+
+// AllResults returns the results of all jobs, in no order.
+func (m *Machine) AllResults() []*JobResult {
+	list := make([]*JobResult, 0, len(m.results.byLock))
+	for _, ofLock := range m.results.byLock {
+		for _, j := range ofLock {
+			list = append(list, j)
+		}
+	}
+	return list
+}
+
+// Forgotten lists the open failures for which there was no room. The caller must not change the list.
+func (m *Machine) Forgotten() []Forgotten { return m.results.forgotten }
+
+// Compare orders jobs by lock, user, program and digest.
+func (a JobID) Compare(b JobID) int {
+	return cmp.Or(cmp.Compare(a.Lock, b.Lock), cmp.Compare(a.User, b.User), cmp.Compare(a.Program, b.Program), cmp.Compare(a.Digest, b.Digest))
+}
+
+// judge remembers the result of a hold that has ended.
+func (m *Machine) judge(h *Hold, cause Cause, by string, exit Exit) {
+	_, known := exit.Status()
+	if m.format < FormatResults || exit == ExitNotRun || !h.IsRun() && (!known || h.reserved()) {
+		return
+	}
+	d := h.Details()
+	ids, pooled := jobsOf(h.Locks, h.ShareOf, JobID{User: h.UserName(), Program: h.Command, Digest: d.Job.Digest})
+	run := &JobRun{
+		Fence: h.Fence, Owner: h.Owner, Host: h.Process.Host, By: by, Ended: m.unix, Waited: h.Waited, Took: h.Began.Until(m.ago(0)),
+		Cause: cause, Exit: exit, Job: d.Job, Pooled: pooled,
+	}
+	for _, id := range ids {
+		m.noteResult(id, run, h.Run != nil && h.Run.Once)
+	}
+	// A request for any of several locks is one job, whichever lock it gets.
+	other := ids[0]
+	for _, other.Lock = range d.Alternatives {
+		if run.Verdict() == VerdictSucceeded && m.results.get(other).Last != nil {
+			m.noteResult(other, run, false)
+		}
+	}
+	m.trimResults()
+}
+
+// judgeLate is recordLate for the results.
+func (m *Machine) judgeLate(c Release) {
+	_, known := c.Exit.Status()
+	if !known {
+		return
+	}
+	for _, name := range c.Locks {
+		for _, j := range m.Results(name) {
+			if j.Last.Fence != c.Fence || j.Last.Owner != c.Owner || j.Last.Exit != ExitUnknown {
+				continue
+			}
+			run, earlier := *j.Last, *j
+			if j.Failure != nil && j.Failure.Fence == c.Fence {
+				earlier.Failures--
+			}
+			if earlier.Failures == 0 {
+				earlier.close()
+			}
+			run.Exit = c.Exit
+			m.results.put(earlier)
+			m.noteResult(j.JobID, &run, false)
+			break // a run has one job for each lock
+		}
+	}
+	m.trimResults()
+}
+
+// noteResult adds a run to a job's result. The caller must call trimResults.
+func (m *Machine) noteResult(id JobID, run *JobRun, once bool) {
+	rs, verdict := &m.results, run.Verdict()
+	if id.Digest != 0 && !run.opens() {
+		if verdict == VerdictSucceeded {
+			rs.remove(id)
+		}
+		id.Digest = 0
+	}
+	j := rs.get(id)
+	j.Repeated = j.Repeated || j.Last != nil && j.Last.Fence != run.Fence
+	j.Expected = j.Expected || !run.Job.Attended && verdict != VerdictUnknown
+	j.Last, j.Retired, j.once = run, false, j.once || once
+	if verdict != VerdictFailed {
+		j.served = run.Ended
+	}
+	switch {
+	case run.opens():
+		j.Failure, j.Failures, j.Since = run, j.Failures+1, cmp.Or(j.Since, run.Ended)
+	case verdict == VerdictSucceeded && run.Pooled: // without a digest, a success may be that of other work
+		j.Success = run
+	case verdict == VerdictSucceeded:
+		j.Success = run
+		j.close()
+		rs.remove(JobID{Lock: id.Lock, User: id.User, Digest: anyProgram})
+	}
+	rs.put(j)
+}
+
+// openEarlierFailures carries over the locks whose last run has failed, when FormatResults begins.
+func (m *Machine) openEarlierFailures() {
+	for _, h := range m.histories.unsorted() {
+		if len(h.runs) == 0 {
+			continue
+		}
+		r := h.runs[len(h.runs)-1]
+		run := &JobRun{Fence: r.Fence, Owner: r.Owner, Host: r.Host, By: r.By, Ended: r.At.Unix + r.Took, Took: r.Took, Cause: r.Cause, Exit: r.Exit}
+		continued := r.Cause.Interrupts() && m.locks[h.name] != nil
+		if run.opens() && !continued {
+			m.noteResult(JobID{Lock: h.name, User: r.UserName(), Digest: anyProgram}, run, false)
+		}
+	}
+	m.trimResults()
+}
+
+// trimResults frees an eighth of the room for results if it is full, so that it rarely has to sort. The users
+// with the most results lose some, so nobody can push out the results of a user who has fewer. A user keeps open
+// failures longest, and then the jobs that have run more than once.
+func (m *Machine) trimResults() {
+	rs, bound := &m.results, share.ResultBytes(m.memory)
+	if rs.size <= bound {
+		return
+	}
+	worth := func(j *JobResult) int {
+		switch {
+		case j.Failure != nil:
+			return 2
+		case j.Repeated && !j.Retired:
+			return 1
+		}
+		return 0
+	}
+	all := m.AllResults()
+	slices.SortFunc(all, func(a, b *JobResult) int {
+		order := cmp.Or(cmp.Compare(worth(b), worth(a)), cmp.Compare(b.Last.Ended, a.Last.Ended))
+		if order != 0 {
+			return order
+		}
+		return a.Compare(b.JobID)
+	})
+	type ranked struct {
+		place  int
+		behind int64 // the size of its user's results that are worth more
+	}
+	ranks, sizes := make([]ranked, len(all)), make(map[string]int64)
+	for i, j := range all {
+		ranks[i] = ranked{i, sizes[j.User]}
+		sizes[j.User] += j.size()
+	}
+	slices.SortFunc(ranks, func(a, b ranked) int { return cmp.Or(cmp.Compare(b.behind, a.behind), cmp.Compare(b.place, a.place)) })
+	rs.forgotten = slices.Clone(rs.forgotten)
+	for i := 0; rs.size > bound-bound/8; i++ {
+		j := all[ranks[i].place]
+		rs.remove(j.JobID)
+		if j.Failure != nil {
+			rs.countForgotten(j.JobID)
+		}
+	}
+}
+
+// countForgotten changes rs.forgotten in place.
+func (rs *results) countForgotten(id JobID) {
+	ofUser := func(f Forgotten) bool { return f.User == id.User }
+	if len(rs.forgotten) >= maxForgotten && !slices.ContainsFunc(rs.forgotten, ofUser) {
+		id.User = ""
+	}
+	i := slices.IndexFunc(rs.forgotten, ofUser)
+	if i < 0 {
+		i, rs.forgotten = len(rs.forgotten), append(rs.forgotten, Forgotten{User: id.User, Prefix: id.Lock})
+	}
+	f, common := &rs.forgotten[i], 0
+	for common < min(len(f.Prefix), len(id.Lock)) && f.Prefix[common] == id.Lock[common] {
+		common++
+	}
+	f.Prefix, f.Failures = f.Prefix[:common], f.Failures+1
+}

@@ -1,0 +1,92 @@
+package fsm
+
+import (
+	"math"
+	"slices"
+)
+
+// Lower bounds for the size of an encoded result and mute, in bytes.
+const (
+	leastResult = 20
+	leastMute   = 5
+)
+
+func (r *JobRun) fields(f *fields) {
+	numberField(f, &r.Fence)
+	f.text(&r.Owner, MaxOwner, "owner")
+	f.text(&r.Host, MaxHost, "host name")
+	f.text(&r.By, MaxOwner, "user name")
+	numberField(f, &r.Ended)
+	numberField(f, &r.Waited)
+	numberField(f, &r.Took)
+	boundedField(f, &r.Cause, lastCause, "cause")
+	field(f, &r.Exit, func(b []byte, e Exit) []byte { return appendUvarints(b, uint64(e)) }, (*reader).exit)
+	r.Job.fields(f)
+	f.flag(&r.Pooled)
+}
+
+func (j *JobResult) fields(f *fields) {
+	f.string(&j.Lock, MaxName, "lock name")
+	f.text(&j.User, MaxOwner, "user name")
+	f.text(&j.Program, MaxProgram, "command")
+	numberField(f, &j.Digest)
+	for _, run := range [...]**JobRun{&j.Last, &j.Success, &j.Failure} {
+		present := *run != nil
+		f.flag(&present)
+		if present && f.reads {
+			*run = new(JobRun)
+		}
+		if present {
+			(*run).fields(f)
+		}
+	}
+	numberField(f, &j.Failures)
+	numberField(f, &j.Since)
+	numberField(f, &j.served)
+	f.flag(&j.Repeated)
+	f.flag(&j.Expected)
+	f.flag(&j.Retired)
+	f.flag(&j.once)
+}
+
+// listFields has the two short lists. The results of the jobs follow them.
+func (rs *results) listFields(f *fields) {
+	listField(f, &rs.forgotten, maxForgotten+1, 3, "forgotten failures", func(v *Forgotten) {
+		f.text(&v.User, MaxOwner, "user name")
+		f.string(&v.Prefix, MaxName, "prefix")
+		numberField(f, &v.Failures)
+	})
+	listField(f, &rs.mutes, maxMutes, leastMute, "silenced jobs", func(v *Mute) {
+		v.Selection.fields(f)
+		f.text(&v.By, MaxOwner, "user name")
+		numberField(f, &v.Until)
+	})
+}
+
+func (s *Snapshot) writeResults(w *chunkWriter) {
+	if s.format < FormatResults {
+		return
+	}
+	w.b = appendFields(w.b, results{forgotten: s.forgotten, mutes: s.mutes}, (*results).listFields)
+	sorted := slices.SortedFunc(slices.Values(s.results), func(a, b *JobResult) int { return a.Compare(b.JobID) })
+	writeList(w, sorted, func(b []byte, j *JobResult) []byte { return appendFields(b, *j, (*JobResult).fields) })
+}
+
+func (r *reader) results(m *Machine) {
+	if m.format < FormatResults {
+		return
+	}
+	m.results = readFields(r, (*results).listFields)
+	var last JobID
+	for range r.count(math.MaxInt32, leastResult, "results of jobs") {
+		j := readFields(r, (*JobResult).fields)
+		isOpen := j.Failure != nil
+		consistent := j.Last != nil && isOpen == (j.Failures > 0) && (isOpen || j.Digest == 0)
+		if !consistent || checkName(j.Lock) != nil || j.Compare(last) <= 0 {
+			r.fail("the result of a job of %s is invalid, or out of order", brief(j.Lock))
+			return
+		}
+		last = j.JobID
+		m.results.put(j)
+	}
+}

@@ -1,0 +1,262 @@
+package fsm
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const (
+	anHour = Millis(3_600_000)
+	aDay   = 24 * anHour
+)
+
+// jobBench runs jobs on a table whose clocks the test moves.
+type jobBench struct {
+	*testing.T
+	m   *Machine
+	now Millis
+	seq uint64
+}
+
+func newJobBench(t *testing.T, format uint64) *jobBench {
+	b := &jobBench{T: t, m: New()}
+	b.do(UseFormat{format})
+	b.do(NodeJoin{Name: "n", Nonce: [16]byte{1}})
+	return b
+}
+
+func (b *jobBench) do(c Command) Result {
+	b.Helper()
+	b.seq++
+	p := Proposal{Command: c}
+	if len(b.m.sessions) > 0 {
+		p.Ask, p.Floor = Ask{1, b.seq}, b.seq
+	}
+	b.now++
+	return b.m.Apply(Entry{Now: b.now, Unix: 1000*aDay + b.now, Proposals: []Proposal{p}}).Results[0]
+}
+
+func jobRequest(user, program string, locks ...string) Acquire {
+	return Acquire{Owner: "h_1_" + user, Locks: locks, Job: Job{Reports: true}, Extras: Extras{Record: true, Command: program}}
+}
+
+func (b *jobBench) run(a Acquire, took Millis, exit Exit) {
+	b.Helper()
+	r := b.do(a)
+	if r.Code != Granted {
+		b.Fatalf("%+v: %+v", a, r)
+	}
+	b.now += took
+	b.do(Release{Owner: a.Owner, Locks: r.Locks, Fence: r.Fence, Exit: exit})
+}
+
+// wantOpen compares the open failures of the table after a snapshot, as words LOCK:USER:PROGRAM:COUNT.
+func (b *jobBench) wantOpen(want string) {
+	b.Helper()
+	restored, err := Restore(encode(b.T, b.m))
+	if err != nil || !reflect.DeepEqual(restored.results.byLock, b.m.results.byLock) && len(b.m.results.byLock) > 0 {
+		b.Fatalf("a snapshot changes the results: %v", err)
+	}
+	b.m = restored
+	var got []string
+	for _, j := range b.m.AllResults() {
+		if j.Failure != nil {
+			got = append(got, fmt.Sprint(j.Lock, ":", j.User, ":", j.Program, ":", j.Failures))
+		}
+	}
+	slices.Sort(got)
+	if strings.Join(got, " ") != want {
+		b.Errorf("open: got %q, want %q", got, want)
+	}
+}
+
+func TestFailureStaysOpenUntilTheSameJobSucceeds(t *testing.T) {
+	b := newJobBench(t, FormatResults)
+	backup := jobRequest("ann", "backup", "db")
+	b.run(backup, 0, Exited(3))
+	b.run(backup, 0, ExitUnknown)
+	b.run(jobRequest("bob", "backup", "db"), 0, Exited(0))
+	b.run(jobRequest("ann", "report", "db"), 0, Exited(0))
+	b.run(jobRequest("ann", "backup", "other"), 0, Exited(0))
+	silent := backup
+	silent.Job.Reports = false
+	b.run(silent, 0, ExitUnknown)
+	b.run(backup, 0, ExitNotRun)
+	b.run(backup, 0, ExitSaved)
+	b.now += 400 * aDay
+	b.do(Tick{})
+	b.wantOpen("db:ann:backup:2")
+	b.run(backup, 0, Exited(0))
+	b.wantOpen("")
+}
+
+func TestCommandLineNamesTheJobOfAPool(t *testing.T) {
+	b := newJobBench(t, FormatResults)
+	piece := func(digest uint64) Acquire {
+		a := jobRequest("ann", "make", "cpu")
+		a.Mode, a.Slots, a.Job.Digest = Slots, 4, digest
+		return a
+	}
+	b.run(piece(7), 0, Exited(1))
+	b.run(piece(0), 0, Exited(1))
+	b.run(piece(8), 0, Exited(0))
+	b.run(piece(0), 0, Exited(0))
+	b.wantOpen("cpu:ann:make:1 cpu:ann:make:1")
+	b.run(piece(7), 0, Exited(0))
+	b.wantOpen("cpu:ann:make:1")
+
+	named := jobRequest("bob", "sim", "cpu", "sim7")
+	named.Choice, named.Amounts, named.Job.Digest = All, []Amount{{Take: 1, Count: 4}, {}}, 9
+	b.run(named, 0, Exited(1))
+	b.wantOpen("cpu:ann:make:1 sim7:bob:sim:1")
+}
+
+func TestSuccessOnAnotherChoiceClosesAFailure(t *testing.T) {
+	b := newJobBench(t, FormatResults)
+	either := jobRequest("ann", "test", "a", "b")
+	b.run(either, 0, Exited(1))
+	b.do(Acquire{Owner: "bob", Locks: []string{"a"}})
+	b.wantOpen("a:ann:test:1")
+	b.run(either, 0, Exited(0))
+	b.wantOpen("")
+}
+
+func TestSeenFailureOpensNothing(t *testing.T) {
+	b := newJobBench(t, FormatResults)
+	typed := jobRequest("ann", "make", "a")
+	typed.Job.Attended = true
+	b.run(typed, 59_000, Exited(2))
+	b.run(typed, anHour, Exited(130))
+	b.wantOpen("")
+	b.run(typed, 61_000, Exited(2))
+	b.wantOpen("a:ann:make:1")
+}
+
+func TestLateStatusCorrectsAResult(t *testing.T) {
+	b := newJobBench(t, FormatResults)
+	for _, c := range []struct {
+		reports bool
+		status  uint8
+		want    string
+	}{{true, 0, ""}, {false, 4, "a:ann:x:1"}, {true, 4, "a:ann:x:2"}, {false, 0, ""}} {
+		a := jobRequest("ann", "x", "a")
+		a.Job.Reports = c.reports
+		b.run(a, 0, ExitUnknown)
+		b.do(Release{Owner: a.Owner, Locks: a.Locks, Fence: b.m.fence, Exit: Exited(c.status)})
+		b.wantOpen(c.want)
+	}
+}
+
+func TestWaitThatGivesUpHasFailed(t *testing.T) {
+	b := newJobBench(t, FormatResults)
+	b.do(Acquire{Owner: "bob", Locks: []string{"a"}})
+	a := jobRequest("ann", "sync", "a")
+	b.do(a) // it only tries
+	a.Block = true
+	b.do(a)
+	b.do(Withdraw{Ask{1, b.seq}})
+	b.wantOpen("")
+	b.do(a)
+	b.do(GiveUp{Ask{1, b.seq}})
+	b.wantOpen("a:ann:sync:1")
+}
+
+func TestUpgradeKeepsAFailureOpen(t *testing.T) {
+	b := newJobBench(t, 8)
+	a := jobRequest("ann", "backup", "db")
+	a.Job = Job{}
+	b.run(a, 0, Exited(1))
+	b.do(UseFormat{FormatResults})
+	b.run(jobRequest("bob", "backup", "db"), 0, Exited(0))
+	b.wantOpen("db:ann::1")
+	b.run(a, 0, Exited(0))
+	b.wantOpen("")
+}
+
+func TestFloodPushesOutOnlyItsOwnResults(t *testing.T) {
+	b := newJobBench(t, FormatResults)
+	b.do(SetMemory{Bytes: 1 << 20})
+	b.run(jobRequest("bob", "report", "night/report"), 0, Exited(1))
+	b.run(jobRequest("bob", "backup", "night/backup"), 0, Exited(0))
+	b.run(jobRequest("ann", "clean", "night/clean"), 0, Exited(1))
+	flood := func(exit Exit) {
+		for i := range 1000 {
+			b.run(jobRequest("ann", "import", fmt.Sprint("import/", i)), 0, exit)
+		}
+	}
+	flood(Exited(0))
+	b.wantOpen("night/clean:ann:clean:1 night/report:bob:report:1")
+	b.do(Dismiss{Selection: Selection{Lock: "night/clean"}})
+	flood(Exited(1))
+	lost := b.m.Forgotten()
+	if len(lost) != 1 || lost[0].User != "ann" || lost[0].Prefix != "import/" || int(lost[0].Failures)+len(b.m.AllResults()) != 1002 {
+		t.Errorf("forgotten: %+v, beside %d results", lost, len(b.m.AllResults()))
+	}
+	b.do(Dismiss{Selection: Selection{Lock: "import", Prefix: true, User: "ann"}})
+	b.wantOpen("night/report:bob:report:1")
+	if len(b.m.Forgotten()) != 0 || len(b.m.Results("night/backup")) != 1 {
+		t.Errorf("forgotten: %+v; bob's success: %v", b.m.Forgotten(), b.m.Results("night/backup"))
+	}
+}
+
+func TestDismissExcusesASchedule(t *testing.T) {
+	b := newJobBench(t, FormatResults)
+	nightly := jobRequest("ann", "backup", "db")
+	nightly.Once = anHour
+	night := func(exit Exit) {
+		b.now += aDay - b.now%aDay
+		b.run(nightly, 0, exit)
+	}
+	after := func(span Millis, want bool, why string) {
+		t.Helper()
+		b.now += span
+		b.do(Tick{})
+		if b.m.Schedules()[0].IsOverdue(b.m.unix) != want {
+			t.Errorf("%s: overdue is %v", why, !want)
+		}
+	}
+	dismiss := func(user string, span Millis) Result {
+		return b.do(Dismiss{Selection: Selection{Lock: "db", User: user}, For: span})
+	}
+	night(Exited(0))
+	night(Exited(0))
+	night(Exited(1))
+	r := dismiss("bob", 0)
+	b.wantOpen("db:ann:backup:1")
+	if r.Place != 0 || r.Owner != "ann" {
+		t.Errorf("another user gets %+v", r)
+	}
+	dismiss("ann", 0)
+	b.wantOpen("")
+	after(5*anHour, false, "the dismissed failure")
+	after(aDay, true, "a night without a run")
+	dismiss("ann", 3*aDay)
+	after(4*aDay, false, "a day after the silence")
+	after(30*aDay, true, "a month after the silence")
+	dismiss("", 0)
+	b.wantOpen("")
+	after(30*aDay, false, "a month after the dismissal")
+	nightly.Job.Reports = false
+	night(ExitUnknown)
+	after(anHour, false, "a run without a status")
+	after(90*aDay, true, "no run after the job's return")
+}
+
+func TestOutputOfAnotherUserIsRefused(t *testing.T) {
+	b := newJobBench(t, FormatResults)
+	a := jobRequest("ann", "backup", "db")
+	a.User = "root"
+	fence := b.do(a).Fence
+	for range 2 { // while the hold lasts, and after it
+		for user, want := range map[string]Code{"ann": Refused, "root": Done} {
+			r := b.do(Output{Owner: a.Owner, Locks: a.Locks, Fence: fence, Path: "/log", User: user})
+			if r.Code != want {
+				t.Errorf("%s gets %+v", user, r)
+			}
+		}
+		b.do(Release{Fence: fence})
+	}
+}
