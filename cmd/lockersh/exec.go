@@ -1,17 +1,17 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"strconv"
 	"sync"
 	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/internal/keep"
+	"github.com/lockerd/lockerd/internal/holder"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -58,7 +58,7 @@ func executeUnder(l *client.Locker, s *settings, signals chan os.Signal, keeper 
 	if err := writeFence(s.fenceFD, s.jobFence(l.Fence())); err != nil {
 		return exitInternal, err
 	}
-	anchor := takeAnchor(context.Background(), l)
+	anchor := keep.NewHold(l).Anchor
 	if err := handOver(keeper, s, l, id, anchor); err != nil {
 		return exitInternal, err
 	}
@@ -81,14 +81,14 @@ func takeLock(s *settings, signals <-chan os.Signal) (l *client.Locker, code int
 	return l, code, err
 }
 
-// handOver gives the keeper the lock and its anchor (see takeAnchor). From then on the lock ends
+// handOver gives the keeper the lock and its anchor (see keep.Hold). From then on the lock ends
 // when the keeper releases it, or when the keeper and the command have both ended. handOver returns
 // only after the keeper has begun to watch this process, so the keeper cannot miss the command's
 // end.
 func handOver(keeper *os.File, s *settings, l *client.Locker, id string, anchor *os.File) error {
-	k := s.describe(l, os.Getpid())
-	k.ID = id
-	if err := job.Send(keeper, k.encode(), anchor); err != nil {
+	w := s.describe(l, os.Getpid())
+	w.ID = id
+	if err := job.Send(keeper, w.encode(), anchor); err != nil {
 		return fmt.Errorf("cannot hand the lock over to the keeper process: %w", err)
 	}
 	return nil
@@ -108,57 +108,29 @@ func keeperMain(socket string) int {
 	if anchor != nil {
 		defer anchor.Close()
 	}
-	var c keptLock
-	if err != nil || c.decode(text) != nil {
+	var w will
+	if err != nil || w.decode(text) != nil {
 		return exitInternal // there is no lock to keep
 	}
 	_ = job.Notify() // signals from the terminal must not end the keeper
-	command, err := job.Watch(c.PID, c.ID)
+	command, err := job.Watch(w.PID, w.ID)
 	if err != nil {
 		return exitInternal // the process has ended, and the lock with it
 	}
 	job.Acknowledge(fd)
-	l, err := c.adopt(nil)
+	l, err := w.Adopt()
 	if err != nil {
 		return exitInternal
 	}
-	over := command.Over()
-	if c.WaitAll {
-		over = command.AllEnded()
-	}
-	select {
-	case <-over:
-	case loss := <-l.Lost():
-		if loss.Cause == client.CauseProcess && !c.WaitAll && endsSoon(command.Ended()) {
-			// If this host has no node, the lock has no anchor, and ends with the command's own process.
-			// Such a loss is normal, so do not kill the processes that the command has left running.
-			return 0
-		}
-		var hook sync.WaitGroup
-		defer hook.Wait()
-		if c.OnLostRun != "" && loss.Cause != client.CauseSuspended {
-			// The keeper has no output, so it cannot report a failure.
+	var hook sync.WaitGroup
+	defer hook.Wait()
+	runHook := func(cause string) {
+		if w.OnLostRun != "" {
 			hook.Go(func() {
-				_ = job.RunShell(transport.FromUTF8(c.OnLostRun), lostVariables(l, c.Common, loss.Cause, c.PID), os.Stderr)
+				// The keeper has no output, so it cannot report a failure.
+				_ = job.RunShell(transport.FromUTF8(w.OnLostRun), lostVariables(l, w.Common, cause, w.PID), os.Stderr)
 			})
 		}
-		if command.End(c.LostSignal, c.Grace) > 0 {
-			return exitLost
-		}
 	}
-	if !isReleased(releaseBy(l, releaseTime, l.Unlock)) {
-		return exitUnavailable
-	}
-	return 0
-}
-
-// endsSoon checks the cluster's report of the command's end. A false report must not leave the
-// command running without its lock.
-func endsSoon(over <-chan struct{}) bool {
-	select {
-	case <-over:
-		return true
-	case <-time.After(time.Second):
-		return false
-	}
+	return keep.RunKeeper(w.Terms, &keep.Hold{Lock: l}, command, keep.Frontend{Tell: func(holder.Tell) {}, RunHook: runHook}).Status
 }

@@ -28,10 +28,10 @@ func TestHeirKeepsItsClusterWhenTheConfigurationChanges(t *testing.T) {
 	defer l.Close()
 
 	check(os.WriteFile(file, []byte("servers = ["), 0o600))
-	var k keptLock
+	var k will
 	defer clientconfig.Pin(clientconfig.Config{})()
 	check(k.decode(s.describe(l, os.Getpid()).encode()))
-	heir, err := k.adopt(nil)
+	heir, err := k.Adopt()
 	check(err)
 	defer heir.Close()
 	if got := heir.PingStatus(t.Context()).Status; !strings.HasSuffix(got, socket) {

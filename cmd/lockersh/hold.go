@@ -7,33 +7,47 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/signal"
 	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/internal/keep"
 	"github.com/lockerd/lockerd/freezer/checkpoint/fencefile"
 	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/holder"
 	"github.com/lockerd/lockerd/internal/tie"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
 )
 
 const (
-	// releaseTime is how long lockersh tries to release the lock after the command has ended.
-	// If it fails, the cluster releases the lock when it notices the end of the process.
-	releaseTime = 10 * time.Second
-	// anchorTime is how long lockersh waits for the node on this host to give it an anchor: see
-	// takeAnchor.
-	anchorTime = 5 * time.Second
+	releaseTime = holder.ReleaseTime
+	killTime    = holder.KillTime
+	anchorTime  = keep.AnchorTime
 	// A signal from the terminal goes to our whole process group, but may reach lockersh later than
 	// the other processes. signalLag is the longest delay that lockersh allows for.
 	signalLag = 100 * time.Millisecond
-	// killTime is how long the next holder waits after --grace, for SIGKILL to work and for our release.
-	killTime = 10 * time.Second
 )
+
+// An attempt is one request for the lock, and the run of the command under its hold. A job with
+// --checkpoint may need several.
+type attempt struct {
+	*settings
+	work  keep.Job
+	terms holder.Terms
+	hold  *keep.Hold  // nil until the grant
+	exit  holder.Exit // the zero value until the job has ended
+
+	cancels    <-chan os.Signal // see notifyCancels
+	giveWay    chan client.Loss // nil unless the job is saved to give way
+	fromRunner *os.File         // the socket for its warnings; nil without --checkpoint
+	fence      uint64
+}
 
 // runAsChild takes the lock for the command's shepherd, runs the command and releases the lock. Like
 // lockForProcess and runInPlace, it returns the exit status of lockersh.
@@ -41,138 +55,165 @@ func runAsChild(s *settings) (code int, err error) {
 	if code, err = prepareBatch(s); err != nil {
 		return code, err
 	}
-	var current atomic.Pointer[lockedJob]
-	signals := s.batch.notify(s, func() bool { return current.Load().paused.Load() })
+	var current atomic.Pointer[attempt]
+	signals := s.batch.notify(s, func() bool { return current.Load().work.Paused.Load() })
 	for first := client.Clock(); ; s.locker.Seniority = client.Clock() - first {
-		r := &lockedJob{commonFence: s.commonFence, patience: releaseTime, grace: s.job.Grace, lostSignal: s.job.LostSignal, anyEnd: s.job.AnyEnd, onLost: lostHook{command: s.onLostRun}}
-		current.Store(r)
+		a := &attempt{settings: s, terms: s.holderTerms()}
+		current.Store(a)
 		began := time.Now()
-		code, err = r.run(s, signals)
-		if err == nil && s.batch.notHere(code) && !r.cancelled {
+		code, err = a.run(signals)
+		if err == nil && s.batch.notHere(code) && !a.exit.Cancelled {
 			if code, err = s.standAside(time.Since(began), signals); code != 0 || err != nil {
 				return code, err
 			}
 			continue
 		}
-		if err != nil || !r.waitsAgain(s, code) {
+		if err != nil || !a.waitsAgain(code) {
 			return code, err
 		}
 		s.notice("the command has given way, and waits for the lock %s again", s.shownNames())
 	}
 }
 
-// run runs the command under one hold.
-func (r *lockedJob) run(s *settings, signals <-chan os.Signal) (code int, err error) {
-	r.saveToGiveWay(s)
-	r.batch = s.batch
-	s.job.Shepherd = true
-	if s.locker.Failover > 0 {
-		s.job.Pause = func(paused bool) {
-			r.paused.Store(paused)
-			s.reportPause(r.job, r.containers, paused)
-		}
+// holderTerms returns the options that the holder's rules depend on.
+func (s *settings) holderTerms() holder.Terms {
+	t := holder.Terms{
+		Lease: s.locker.Lease, Failover: s.locker.Failover,
+		Grace: s.job.Grace, LostSignal: s.job.LostSignal, WaitAll: s.job.WaitAll, AnyEnd: s.job.AnyEnd,
 	}
-	if err := checkTree(); err != nil {
-		s.notice("a killed command's processes may outlast the lock, and the lock cannot fail over, because %v", err)
+	if s.batch != nil {
+		t.Checkpoints = holder.Checkpoints{Restores: s.batch.restores(), Wait: s.batch.Wait, SavedStatus: 128 + int(batch.SaveAndEnd)}
 	}
-	if r.job, err = job.Prepare(s.job); err != nil {
-		s.reportUnstarted(err)
-		return job.StartCode(err), err
+	if s.batch.notHere(batch.ExitNotHere) {
+		t.Checkpoints.NotHereStatus = batch.ExitNotHere
 	}
-	r.containers, err = s.startRelay(r.job)
+	return t
+}
+
+// run prepares the job, waits for the lock, starts the command, and keeps the lock for it.
+func (a *attempt) run(signals <-chan os.Signal) (code int, err error) {
+	code, err = a.prepare()
 	if err != nil {
-		r.job.Abandon()
-		return exitUnavailable, err
-	}
-	if code, err := r.takeLock(s, signals); err != nil {
-		r.job.Abandon()
 		return code, err
 	}
-	// If the shepherd is killed, our copy of the anchor keeps the hold until we have released it.
-	defer func() { _ = r.anchor.Close() }()
+	code, err = a.takeLock(signals)
+	if err != nil {
+		a.work.Processes.Abandon()
+		return code, err
+	}
+	defer a.hold.CloseAnchor()
 	hasJob.Store(true)
-	r.cancels, r.fence = notifyCancels(), r.lock.Fence()
-	if code, err := r.start(s, signals); err != nil {
+	a.cancels, a.fence = notifyCancels(), a.hold.Lock.Fence()
+	code, err = a.start(signals)
+	if err != nil {
 		return code, err
 	}
-	stopSignals := s.batch.startSignals()
+	stopSignals := a.batch.startSignals()
 	defer stopSignals()
-	r.warn = func() { s.batch.warnOfLoss(r.job, s.job.LostSignal) }
-	exit := r.keep()
-	if exit.Interrupted {
+	hook := &lostHook{command: a.onLostRun, commonFence: a.commonFence}
+	a.exit = keep.Run(holder.ForCommand(a.terms, a.hold.Anchored()), a.hold, &a.work, a.frontend(hook))
+	if a.exit.Interrupted {
 		flushMessages()
 		job.Interrupt()
 	}
-	r.onLost.wait(s.job.Signals)
-	return s.batch.status(exit.Code), nil
+	hook.wait(a.job.Signals)
+	return a.batch.status(a.exit.Status), nil
+}
+
+// prepare starts the shepherd, and the relay of --docker.
+func (a *attempt) prepare() (code int, err error) {
+	a.job.Shepherd = true
+	if a.locker.Failover > 0 {
+		a.job.Pause = func(paused bool) {
+			a.work.Paused.Store(paused)
+			a.reportPause(&a.work, paused)
+		}
+	}
+	err = checkTree()
+	if err != nil {
+		a.notice("a killed command's processes may outlast the lock, and the lock cannot fail over, because %v", err)
+	}
+	a.work.Processes, err = job.Prepare(a.job)
+	if err != nil {
+		a.reportUnstarted(err)
+		return job.StartCode(err), err
+	}
+	a.work.Containers, err = a.startRelay(a.work.Processes)
+	if err != nil {
+		a.work.Processes.Abandon()
+		return exitUnavailable, err
+	}
+	return 0, nil
 }
 
 // takeLock waits for the lock. On failure, code is the exit status of lockersh, unless err has a
 // status of its own: see the function failed.
-func (r *lockedJob) takeLock(s *settings, signals <-chan os.Signal) (code int, err error) {
-	o := &s.locker
-	if o.PID = r.job.PID(); o.PID == r.job.CommandPID() {
+func (a *attempt) takeLock(signals <-chan os.Signal) (code int, err error) {
+	o, processes, containers := &a.locker, a.work.Processes, a.work.Containers
+	if o.PID = processes.PID(); o.PID == processes.CommandPID() {
 		o.PID = os.Getpid() // this system has no shepherds, and the hold must outlast the command
 	}
-	o.Notice = s.endingTime()
-	setDeadlineHooks(o, r.job, r.containers)
-	if os.Getpid() == 1 && r.containers == nil { // an engine's containers would outlive this one
+	o.Notice = a.endingTime()
+	a.saveToGiveWay()
+	granted := a.work.FollowRenewals(a.terms, &o.Hooks)
+	if os.Getpid() == 1 && containers == nil { // an engine's containers would outlive this one
 		tie.DeclareSole()
 	}
-	if r.lock, err = client.New(*o); err != nil {
+	l, err := client.New(*o)
+	if err != nil {
 		return exitUsage, misuse{err}
 	}
-	if code, err := s.awaitLock(r.lock, signals, r.job.Done(), nil); err != nil {
+	code, err = a.awaitLock(l, signals, processes.Done(), nil)
+	if err != nil {
 		return code, err
 	}
-	if term := max(o.Lease, o.Failover); term > 0 {
-		o.Hooks.Renewed(r.lock.Grant().Since + term)
+	granted(l.Grant().Since)
+	a.log.begin(a.batch != nil)
+	will := a.describe(l, o.PID)
+	if containers != nil {
+		containers.Follow(will.Ref)
+		will.Docker = &containers.Setup
 	}
-	r.log = s.log
-	r.log.begin(s.batch != nil)
-	will := s.describe(r.lock, o.PID)
-	if r.containers != nil {
-		r.containers.follow(will.Ref)
-		will.Docker = &r.containers.Setup
-	}
-	r.job.Bequeath(will.encode())
-	if err := writeFence(s.fenceFD, s.jobFence(r.lock.Fence())); err != nil {
-		release(r.lock)
+	processes.Bequeath(will.encode())
+	err = writeFence(a.fenceFD, a.jobFence(l.Fence()))
+	if err != nil {
+		release(l)
 		return exitInternal, err
 	}
-	if r.anchor = takeAnchor(context.Background(), r.lock); o.Lease == 0 && (r.anchor == nil || o.Retry) {
-		will.MustRelease, r.mustRelease = true, true
-		r.job.Bequeath(will.encode())
+	a.hold = keep.NewHold(l)
+	if a.terms.NeedRelease(a.hold.Anchored(), o.Retry) {
+		a.terms.MustRelease, will.MustRelease = true, true
+		processes.Bequeath(will.encode())
 	}
 	return 0, nil
 }
 
 // endingTime returns how long the job may need to end after a break, or at the limit of --hold.
 func (s *settings) endingTime() time.Duration {
-	return min(s.job.Grace, transport.MaxNotice) + killTime
+	return holder.Notice(min(s.job.Grace, transport.MaxNotice))
 }
 
 // start lets the command run. If that fails, the grant does not count as a run for --once.
-func (r *lockedJob) start(s *settings, signals <-chan os.Signal) (code int, err error) {
-	inherited := r.anchor
-	changes := append(s.environment(r.lock, newID(), r.job.PID()), r.containers.environment()...)
-	if s.batch != nil {
+func (a *attempt) start(signals <-chan os.Signal) (code int, err error) {
+	l, processes, inherited := a.hold.Lock, a.work.Processes, a.hold.Anchor
+	changes := append(a.environment(l, newID(), processes.PID()), a.work.Containers.Environment()...)
+	if a.batch != nil {
 		inherited = nil // CRIU cannot save the connection
 	}
-	if s.batch.restores() {
+	if a.batch.restores() {
 		var change string
-		inherited, change, err = r.openWarnings()
+		inherited, change, err = a.openWarnings()
 		if err != nil {
-			r.job.Abandon()
-			release(r.lock)
+			processes.Abandon()
+			release(l)
 			return exitInternal, fmt.Errorf("cannot make a socket for %s: %w", batch.Program, err)
 		}
 		defer inherited.Close()
 		changes = append(changes, change)
 	}
 	var once sync.Once
-	undo := func(cause error) { once.Do(func() { s.releaseUnstarted(r.lock, cause) }) }
-	err = r.job.OpenOrReport(changes, inherited, undo)
+	undo := func(cause error) { once.Do(func() { a.releaseUnstarted(l, cause) }) }
+	err = processes.OpenOrReport(changes, inherited, undo)
 	if err == nil {
 		return 0, nil
 	}
@@ -185,22 +226,44 @@ func (r *lockedJob) start(s *settings, signals <-chan os.Signal) (code int, err 
 	case sig != 0:
 		return 0, signalled(sig)
 	case errors.Is(err, job.ErrExpired):
-		return exitLost, fmt.Errorf("the command was not started, because no server had renewed the hold of %s in time", s.shownNames())
+		return exitLost, fmt.Errorf("the command was not started, because no server had renewed the hold of %s in time", a.shownNames())
 	}
 	return job.StartCode(err), err
 }
 
-// takeAnchor gets an anchor: a file that keeps the lock while any process has it open. It returns
-// nil if that fails, for example because there is no node on this host. Without an anchor, the lock
-// ends with the process that it is tied to.
-func takeAnchor(ctx context.Context, l *client.Locker) *os.File {
-	ctx, cancel := context.WithTimeout(ctx, anchorTime)
-	defer cancel()
-	anchor, err := l.Anchor(ctx)
-	if err != nil {
-		return nil
+// jobFrontend returns what lockersh and the shepherd both do for the holder of a job. log may be nil.
+func jobFrontend(l *client.Locker, j *keep.Job, hook *lostHook, log *jobLog) keep.Frontend {
+	names := heldNames(l)
+	return keep.Frontend{
+		Tell:         func(t holder.Tell) { tellOfJob(t, names, l, j) },
+		RunHook:      func(cause string) { hook.start(l, cause, j.Processes.CommandPID()) },
+		ReportOutput: func(patience time.Duration) { log.report(l, patience) },
 	}
-	return anchor
+}
+
+// frontend adds what only lockersh does: it gets the user's signals, announces the log, and talks to the runner.
+func (a *attempt) frontend(hook *lostHook) keep.Frontend {
+	l := a.hold.Lock
+	front := jobFrontend(l, &a.work, hook, a.log)
+	front.Signals = a.cancels
+	if a.log != nil {
+		front.Duties = append(front.Duties, func(ctx context.Context) { a.log.announce(ctx, l) })
+	}
+	if a.batch.restores() {
+		a.connectRunner(&front)
+	}
+	return front
+}
+
+// notifyCancels returns a channel with copies of the signals that end a job's containers.
+func notifyCancels() <-chan os.Signal {
+	cancels := make(chan os.Signal, 1)
+	for _, sig := range []os.Signal{syscall.SIGTERM, syscall.SIGINT} {
+		if !signal.Ignored(sig) {
+			signal.Notify(cancels, sig)
+		}
+	}
+	return cancels
 }
 
 // newID returns a new mark (see job.Mark) for one hold. All processes of the command have it in
@@ -212,30 +275,18 @@ func newID() string {
 }
 
 // release releases a lock whose command has not started.
-func release(l *client.Locker) { _ = releaseBy(l, releaseTime, l.Undo) }
+func release(l *client.Locker) { releaseBy(l, l.Undo) }
 
 // releaseBy calls unlock with a timeout. If the release fails, it prints a message, but the exit
-// status does not change. The cluster then ends the hold later, when the command, this process or
-// the lease has ended.
-func releaseBy(l *client.Locker, timeout time.Duration, unlock func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+// status does not change. The cluster then ends the hold later, when this process or the lease has ended.
+func releaseBy(l *client.Locker, unlock func(context.Context) error) {
+	ctx, cancel := context.WithTimeout(context.Background(), releaseTime)
 	defer cancel()
-	names := transport.Printable(strings.Join(l.LockNames(), ":"))
+	names := heldNames(l)
 	err := unlock(ctx)
-	if isReleased(err) {
-		return err
+	if keep.OutcomeOf(err) == holder.Unconfirmed {
+		reportUnreleased(names, releaseTime, err)
 	}
-	cause := err.Error()
-	if errors.Is(err, context.DeadlineExceeded) {
-		cause = "no lock server has answered within " + timeout.String()
-	}
-	fmt.Fprintf(stderr, "lockersh: cannot release the lock %s: %s; the cluster will release it when it notices the end of the command or of the lease\n", names, cause)
-	return err
-}
-
-// isReleased reports whether the result of a release means that the hold has ended.
-func isReleased(err error) bool {
-	return err == nil || errors.Is(err, client.ErrLost) || errors.Is(err, client.ErrUncertain)
 }
 
 // exitStatus returns the exit status for an error of package client.

@@ -12,8 +12,9 @@ import (
 
 // lostHook runs the command of --on-lost-run.
 type lostHook struct {
-	command string        // empty without that option
-	done    chan struct{} // nil until the command is started
+	command     string        // empty without that option
+	commonFence uint64        // see settings.jobFence
+	done        chan struct{} // nil until the command is started
 }
 
 // lostVariables returns the environment variables that describe a loss to the hook of
@@ -24,11 +25,12 @@ func lostVariables(l *client.Locker, commonFence uint64, cause string, pid int) 
 	return append(lockVariables(g), "LOCKER_LOST="+cause, "LOCKER_PID="+strconv.Itoa(pid))
 }
 
-// start starts the command, unless it has been started before.
-func (h *lostHook) start(env []string) {
-	if h.command == "" || h.done != nil {
+// start starts the command, if there is one. The parameters are those of lostVariables.
+func (h *lostHook) start(l *client.Locker, cause string, pid int) {
+	if h.command == "" {
 		return
 	}
+	env := lostVariables(l, h.commonFence, cause, pid)
 	h.done = make(chan struct{})
 	go func() {
 		defer close(h.done)

@@ -1,8 +1,12 @@
 // Lockersh runs a command while holding a lock of the cluster.
 //
-// It has four modes. By default, the command runs below a shepherd (hold.go, keep.go), which keeps
-// the lock if lockersh ends first (heir.go). With --exec, the command replaces lockersh (exec.go). With --for, there is no command, and an existing process
-// gets the lock (process.go). With --stdio, lockersh holds the lock for the program that has started it (stdio.go).
+// It has four modes. By default, the command runs below a shepherd (hold.go), which keeps the lock if
+// lockersh ends first (heir.go). With --exec, the command replaces lockersh (exec.go). With --for, there is
+// no command, and an existing process gets the lock (process.go). With --stdio, lockersh holds the lock for
+// the program that has started it (stdio.go).
+//
+// This package has the options, the messages and the exit statuses, and takes the lock. From the start
+// of the work to the release, the rules are in internal/holder, and cmd/internal/keep carries them out.
 package main
 
 import (
@@ -20,6 +24,7 @@ import (
 	"github.com/lockerd/lockerd/cmd/internal/columns"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/holder"
 	"github.com/lockerd/lockerd/internal/product"
 	"github.com/lockerd/lockerd/internal/threads"
 	"github.com/lockerd/lockerd/internal/timespan"
@@ -29,18 +34,17 @@ import (
 
 var version = product.Version
 
-// Exit statuses of lockersh itself. If sysexits(3) has a status for a case, lockersh uses it.
+// Exit statuses of lockersh itself. If sysexits(3) has a status for a case, lockersh uses it. Package
+// holder has those for the end of a hold.
 const (
 	exitUsage        = 64
-	exitUnavailable  = 69
+	exitUnavailable  = holder.StatusUnavailable
 	exitCannotCreate = 73
 	exitTempFail     = 75
-	exitLost         = 76
+	exitLost         = holder.StatusLost
 	exitDeadlock     = 77
-	exitSuspended    = 79
 	exitReplaced     = 80
 	exitCancelled    = 81
-	exitGaveWay      = 82
 	exitInternal     = 70
 )
 

@@ -1,19 +1,22 @@
 package main
 
 import (
-	"context"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"os"
 	"runtime"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/holdref"
+	"github.com/lockerd/lockerd/cmd/internal/keep"
 	"github.com/lockerd/lockerd/internal/atomicfile"
 	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/holder"
 	"github.com/lockerd/lockerd/internal/jsonname"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
@@ -27,14 +30,11 @@ func keepMoved(text string) int {
 		return failed(exitUsage, fmt.Errorf("%s is only for a lockerd of the same release: %w", batch.MovedOption, err))
 	}
 	unix.CloseOnExec(batch.MovedLockershFD)
-	r := &lockedJob{patience: releaseTime, grace: graceDefault, lostSignal: syscall.SIGTERM}
-	if m.Notice != 0 {
-		r.grace = max(0, m.Notice-killTime)
-	}
+	j, notice := new(keep.Job), cmp.Or(m.Notice, noticeDefault)
 	signals := make(chan os.Signal)
 	go func(all <-chan os.Signal) { // as long as this process lives
 		for sig := range all {
-			if sig == syscall.SIGTERM && !r.paused.Load() {
+			if sig == syscall.SIGTERM && !j.Paused.Load() {
 				sig = batch.MovedTerm
 			}
 			signals <- sig
@@ -42,22 +42,23 @@ func keepMoved(text string) int {
 	}(job.Notify())
 	// The rest of a job that is cut short is killed, as with --checkpointable. That also covers a job
 	// that is restored, but does not run yet.
-	r.job, err = job.Start(job.Options{
-		Path: m.Path, Argv: m.Argv, Signals: signals, Shepherd: true, Grace: r.grace, Rest: job.KillRest, Pause: r.paused.Store,
+	j.Processes, err = job.Start(job.Options{
+		Path: m.Path, Argv: m.Argv, Signals: signals, Shepherd: true, Grace: holder.GraceWithin(notice), Rest: job.KillRest, Pause: j.Paused.Store,
 	})
 	if err != nil {
 		return failed(job.StartCode(err), err)
 	}
 	hasJob.Store(true)
-	err = r.adoptMoved(jsonname.Decode(m.Socket))
+	terms, hold, err := adoptMoved(j, jsonname.Decode(m.Socket), notice)
 	if err != nil {
 		// The hold stays as it is. If the job has not run, the end of the shepherd suspends it again.
-		defer r.job.Close()
-		return r.job.Wait().Code
+		defer j.Processes.Close()
+		return j.Processes.Wait().Code
 	}
-	defer func() { _ = r.anchor.Close() }()
-	r.cancels = notifyCancels()
-	code := r.keep().Code
+	defer hold.CloseAnchor()
+	front := jobFrontend(hold.Lock, j, &lostHook{}, nil)
+	front.Signals = notifyCancels()
+	code := keep.Run(holder.ForMovedJob(terms, hold.Anchored()), hold, j, front).Status
 	// The command writes the status, unless it was killed with the job.
 	status := jsonname.Decode(m.Status)
 	_, err = os.Lstat(status)
@@ -68,37 +69,34 @@ func keepMoved(text string) int {
 }
 
 // adoptMoved waits until the job runs, and takes its hold over.
-func (r *lockedJob) adoptMoved(socket string) error {
+func adoptMoved(j *keep.Job, socket string, notice time.Duration) (holder.Terms, *keep.Hold, error) {
 	command := os.NewFile(batch.MovedLockershFD, "command")
 	go func() { // the shepherd has a copy of the command's end, so no end of file comes by itself
-		<-r.job.Ended()
+		<-j.Processes.Ended()
 		_ = unix.Shutdown(batch.MovedLockershFD, unix.SHUT_RD)
 		runtime.KeepAlive(command)
 	}()
 	var h batch.MovedHold
 	err := json.NewDecoder(command).Decode(&h)
 	if err != nil {
-		return err
+		return holder.Terms{}, nil, err
 	}
-	k := &keptLock{
-		Ref: holdref.Ref{User: transport.ToUTF8(jsonname.Decode(h.Owner)), Hosts: []string{transport.ToUTF8(socket)}, Fence: h.Fence},
-		PID: r.job.PID(), Since: client.Clock(), Limit: client.NoLimit, Failover: h.Failover, Notice: r.grace + killTime,
-		LostSignal: r.lostSignal,
-	}
+	terms := holder.MovedTerms(h.Failover, notice)
+	w := &will{Will: keep.Will{
+		Ref:   holdref.Ref{User: transport.ToUTF8(jsonname.Decode(h.Owner)), Hosts: []string{transport.ToUTF8(socket)}, Fence: h.Fence},
+		Terms: terms, PID: j.Processes.PID(), Since: client.Clock(), Limit: client.NoLimit, Notice: holder.Notice(terms.Grace),
+	}}
 	for _, name := range h.Locks {
-		k.Locks = append(k.Locks, transport.ToUTF8(jsonname.Decode(name)))
+		w.Locks = append(w.Locks, transport.ToUTF8(jsonname.Decode(name)))
 	}
-	k.PinConfig() // the files of this host may name another cluster
+	o, grant := w.ForClient() // this ignores the files of this host, which may name another cluster
 	// The hold is pinned until our first renewal. The answer to that may be lost, so the deadline comes first.
-	o, grant := k.hold(r.job)
-	if k.Failover > 0 {
-		o.Hooks.Renewed(k.Since + k.Failover)
-	}
-	r.job.Bequeath(k.encode())
-	r.lock, err = client.Adopt(o, grant)
+	granted := j.FollowRenewals(terms, &o.Hooks)
+	granted(w.Since)
+	j.Processes.Bequeath(w.encode())
+	l, err := client.Adopt(o, grant)
 	if err != nil {
-		return err
+		return terms, nil, err
 	}
-	r.anchor = takeAnchor(context.Background(), r.lock)
-	return nil
+	return terms, keep.NewHold(l), nil
 }

@@ -84,7 +84,7 @@ func lockForProcess(s *settings) (code int, err error) {
 			_ = l.Close() // the process keeps the lock
 		}
 	}()
-	// Check that a node on this host watches the process, by asking for an anchor (see takeAnchor),
+	// Check that a node on this host watches the process, by asking for an anchor (see keep.Hold),
 	// which only such a node grants. A node on another host cannot see the process exit, and would
 	// never release the lock.
 	anchorErr := s.awaitNode(signals, func(ctx context.Context) error {

@@ -7,12 +7,13 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
-	"sync"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/internal/keep"
+	"github.com/lockerd/lockerd/internal/holder"
 	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/internal/tie"
 	"github.com/lockerd/lockerd/job"
@@ -56,21 +57,13 @@ func holdForCaller(s *settings) (code int, err error) {
 	if err != nil {
 		return code, err
 	}
-	held := &lockedJob{lock: l, anchor: takeAnchor(context.Background(), l)}
+	hold := keep.NewHold(l)
 	if pidprobe.Check(caller) == pidprobe.Dead {
 		release(l)
 		return exitLost, fmt.Errorf("process %d, which has started lockersh, has ended", caller.PID)
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	var duties sync.WaitGroup
-	defer duties.Wait()
-	defer cancel()
-	if held.anchor != nil {
-		duties.Go(func() { held.renewAnchor(ctx) })
-	}
 	emit(s.granted(l.Grant(), l.Ticket()))
-	loss := s.reportLosses(l, in, signals)
-	return in.release(l, loss), nil
+	return keep.RunForCaller(hold, in.ended, in.result, keep.Frontend{Tell: s.tellCaller, Signals: signals}).Status, nil
 }
 
 // lendToCaller is holdForCaller for --reentrant, if an outer lockersh has the hold g.
@@ -111,64 +104,26 @@ func (s *settings) nameCaller() pidprobe.Process {
 	return p
 }
 
-// reportLosses prints the events of the hold until the input ends. It returns the loss, if there was one.
-func (s *settings) reportLosses(l *client.Locker, in *input, signals <-chan os.Signal) (loss client.Loss) {
-	var over <-chan struct{}
-	for lost := l.Lost(); ; {
-		select {
-		case <-in.ended:
-			return loss
-		case loss = <-lost:
-			lost, over = nil, l.Ending()
-			if over == nil {
-				emit(event{Event: "lost", Cause: loss.Cause, By: loss.By})
-			} else {
-				emit(event{Event: "ending", Cause: loss.Cause, By: loss.By})
-			}
-		case <-over:
-			over = nil
-			emit(event{Event: "lost", Cause: loss.Cause, By: loss.By})
-		case <-signals:
-			if isUsableTerminal(syscall.Stdin) {
-				s.notice("--stdio keeps the lock until its input ends: press Ctrl-D")
-			}
+// tellCaller prints the holder's news as events.
+func (s *settings) tellCaller(t holder.Tell) {
+	switch t.News {
+	case holder.LockEnding:
+		emit(event{Event: "ending", Cause: t.Loss.Cause, By: t.Loss.By})
+	case holder.LockLost:
+		emit(event{Event: "lost", Cause: t.Loss.Cause, By: t.Loss.By})
+	case holder.LockReleased:
+		emit(event{Event: "released", Cause: t.Loss.Cause, By: t.Loss.By})
+	case holder.ReleaseFailed:
+		message := fmt.Sprint("no server has confirmed the release: ", t.Err)
+		if errors.Is(t.Err, context.DeadlineExceeded) {
+			message = fmt.Sprintf("no server has confirmed the release within %v; lockersh keeps trying", t.Patience)
+		}
+		emit(event{Event: "unconfirmed", Message: message})
+	case holder.SignalIgnored:
+		if isUsableTerminal(syscall.Stdin) {
+			s.notice("--stdio keeps the lock until its input ends: press Ctrl-D")
 		}
 	}
-}
-
-// release ends the hold after the end of the input, and returns the exit status of lockersh.
-func (in *input) release(l *client.Locker, loss client.Loss) int {
-	select {
-	case late, ok := <-l.Lost():
-		if ok {
-			loss = late
-		}
-	default:
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), releaseTime)
-	defer cancel()
-	var err error
-	if in.hasStatus {
-		err = l.Finish(ctx, in.status)
-	} else {
-		err = l.Unlock(ctx)
-	}
-	switch {
-	case !isReleased(err) && errors.Is(err, context.DeadlineExceeded):
-		emit(event{Event: "unconfirmed", Message: fmt.Sprintf("no server has confirmed the release within %v; lockersh keeps trying", releaseTime)})
-		return exitUnavailable
-	case !isReleased(err):
-		emit(event{Event: "unconfirmed", Message: fmt.Sprint("no server has confirmed the release: ", err)})
-		return exitUnavailable
-	case errors.Is(err, client.ErrLost):
-		if loss.Cause == "" {
-			loss.Cause = client.CauseUnknown
-		}
-		emit(event{Event: "released", Cause: loss.Cause, By: loss.By})
-		return exitLost
-	}
-	emit(event{Event: "released"})
-	return 0
 }
 
 // reportDenial tells the caller why it does not get the lock, unless err is nil.
@@ -199,6 +154,10 @@ func readInput() *input {
 		in.read(bufio.NewReaderSize(os.Stdin, maxInputLine), emitError)
 	}()
 	return in
+}
+
+func (in *input) result() holder.InputEnded {
+	return holder.InputEnded{Status: int(in.status), HasStatus: in.hasStatus}
 }
 
 func (in *input) hasEnded() bool {

@@ -25,7 +25,7 @@ func (s *settings) releaseUnstarted(l *client.Locker, cause error) {
 		fmt.Fprintln(s.log.file, "lockersh:", cause)
 		s.log.report(l, releaseTime)
 	}
-	_ = releaseBy(l, releaseTime, func(ctx context.Context) error { return l.FailToStart(ctx, uint8(job.StartCode(cause))) })
+	releaseBy(l, func(ctx context.Context) error { return l.FailToStart(ctx, uint8(job.StartCode(cause))) })
 }
 
 // reportUnstarted tells the cluster of a job with --once that has failed before it asked for its lock.

@@ -18,7 +18,7 @@ const warningDelay = time.Second
 
 // openWarnings makes the socket of batch.WarningsVariable. It returns the runner's end, and the change to
 // the runner's environment. The caller closes that end, and passWarnings closes the other one.
-func (r *lockedJob) openWarnings() (theirs *os.File, change string, err error) {
+func (a *attempt) openWarnings() (theirs *os.File, change string, err error) {
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
 	pair, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_DGRAM, 0)
@@ -32,16 +32,16 @@ func (r *lockedJob) openWarnings() (theirs *os.File, change string, err error) {
 	if err != nil {
 		return nil, "", errors.Join(err, syscall.Close(pair[0]), syscall.Close(pair[1]))
 	}
-	r.warnings, theirs = os.NewFile(uintptr(pair[0]), "warnings"), os.NewFile(uintptr(pair[1]), "warnings")
+	a.fromRunner, theirs = os.NewFile(uintptr(pair[0]), "warnings"), os.NewFile(uintptr(pair[1]), "warnings")
 	return theirs, fmt.Sprintf("%s=socket:[%d]", batch.WarningsVariable, st.Ino), nil
 }
 
 // passWarnings puts the runner's warnings on the hold, until ctx ends.
-func (r *lockedJob) passWarnings(ctx context.Context) {
-	context.AfterFunc(ctx, func() { _ = r.warnings.Close() })
+func (a *attempt) passWarnings(ctx context.Context) {
+	context.AfterFunc(ctx, func() { _ = a.fromRunner.Close() })
 	buf := make([]byte, batch.MaxWarning)
 	for text, pending := "", false; ; {
-		n, err := r.warnings.Read(buf)
+		n, err := a.fromRunner.Read(buf)
 		switch {
 		case err == nil:
 			text = strings.TrimSuffix(string(buf[:n]), "\n")
@@ -50,7 +50,7 @@ func (r *lockedJob) passWarnings(ctx context.Context) {
 			}
 			pending = true
 		case errors.Is(err, os.ErrDeadlineExceeded):
-			err = r.lock.Warn(ctx, text)
+			err = a.hold.Lock.Warn(ctx, text)
 			if errors.Is(err, client.ErrUnsupported) || errors.Is(err, client.ErrLost) {
 				return
 			}
@@ -62,6 +62,6 @@ func (r *lockedJob) passWarnings(ctx context.Context) {
 		if pending {
 			due = time.Now().Add(warningDelay)
 		}
-		_ = r.warnings.SetReadDeadline(due)
+		_ = a.fromRunner.SetReadDeadline(due)
 	}
 }

@@ -9,15 +9,13 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/internal/keep"
 	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/holder"
 	"github.com/lockerd/lockerd/transport"
 )
 
-const (
-	minRunDefault = time.Minute
-	// saveTime is how long a job that gives way may take to be saved, after --checkpoint-wait.
-	saveTime = 10 * time.Minute
-)
+const minRunDefault = time.Minute
 
 // readYield reads --preemptible and --min-run.
 func (s *settings) readYield(r *raw, fs *pflag.FlagSet) error {
@@ -40,36 +38,49 @@ func givingWayTo(why client.Loss) string {
 }
 
 // saveToGiveWay makes the job end with a checkpoint when it has to give way. Other jobs end as after a loss.
-func (r *lockedJob) saveToGiveWay(s *settings) {
-	if !s.batch.restores() {
-		return
+func (a *attempt) saveToGiveWay() {
+	if a.batch.restores() {
+		a.giveWay = make(chan client.Loss, 1)
+		a.locker.Hooks.GiveWay = func(why client.Loss) { offer(a.giveWay, why) }
 	}
-	asked := make(chan client.Loss, 1)
-	s.locker.Hooks.GiveWay = func(why client.Loss) { offer(asked, why) }
-	r.giveWay = asked
-	r.save = func(why client.Loss) time.Duration {
-		s.notice("giving way on the lock %s, because %s; saving the command", s.shownNames(), givingWayTo(why))
-		offer(s.batch.giveWay, struct{}{})
-		return s.batch.Wait + saveTime
+}
+
+// connectRunner adds the runner of --checkpoint to a frontend.
+func (a *attempt) connectRunner(front *keep.Frontend) {
+	front.GiveWay = a.giveWay
+	front.SaveJob = func() { offer(a.batch.giveWay, struct{}{}) }
+	front.WarnRunner = func() { a.batch.warnOfLoss(a.work.Processes, a.job.LostSignal) }
+	front.Duties = append(front.Duties, a.passWarnings)
+	tell := front.Tell
+	front.Tell = func(t holder.Tell) {
+		if t.News == holder.GivingWay {
+			a.notice("giving way on the lock %s, because %s; saving the command", a.shownNames(), givingWayTo(client.Loss(t.Loss)))
+		} else {
+			tell(t)
+		}
 	}
 }
 
 // waitsAgain reports whether a job that has ended with this status goes on from its checkpoint.
-func (r *lockedJob) waitsAgain(s *settings, code int) bool {
+func (a *attempt) waitsAgain(code int) bool {
+	if !a.exit.GaveWay {
+		return false
+	}
+	cancelled := a.exit.Cancelled || len(a.cancels) > 0 || a.batch.terminated.Load()
 	switch {
-	case !r.saving || r.lossKnown || r.cancelled || len(r.cancels) > 0 || s.batch.terminated.Load():
+	case cancelled:
 		return false
 	case code == 128+int(batch.SaveAndEnd), code == exitLost:
 		return true
 	}
 	// The command may have finished its work just now. Or it could not be saved, and has got SIGTERM.
 	var now batch.Job
-	text, _, err := s.batch.check(s.job.Path)
+	text, _, err := a.batch.check(a.job.Path)
 	if err == nil {
 		err = json.Unmarshal([]byte(text), &now)
 	}
 	if err != nil {
 		fmt.Fprintln(stderr, "lockersh: cannot tell whether the command has finished:", err)
 	}
-	return now.Ended < r.fence
+	return now.Ended < a.fence
 }

@@ -32,6 +32,9 @@ type (
 	// WarnRunner tells the runner that the job is about to be ended, so that it keeps the checkpoints.
 	WarnRunner struct{}
 
+	// WatchCommand asks the keeper for [CommandEnded]. The other start states report that event unasked.
+	WatchCommand struct{}
+
 	// Leave asks the shepherd to keep the job and its lock when this process has exited. The answer is [Left].
 	Leave struct{}
 )
@@ -136,6 +139,7 @@ func (CutShort) action()       {}
 func (PollContainers) action() {}
 func (SaveJob) action()        {}
 func (WarnRunner) action()     {}
+func (WatchCommand) action()   {}
 func (Leave) action()          {}
 func (WatchAnchor) action()    {}
 func (TakeAnchor) action()     {}

@@ -14,13 +14,11 @@ const doubtTime = time.Second
 // is normal, so the processes that the command has left may run on. But a false report must not leave the
 // command running without its lock, so the keeper checks it.
 func (s *step) lostForExec() {
-	switch {
-	case s.loss.Cause != CauseProcess || s.terms.WaitAll:
-		s.endCommand()
-	case s.commandEnded:
-		s.exit(0)
-	default:
+	if s.loss.Cause == CauseProcess && !s.terms.WaitAll {
 		s.doubtUntil = s.now + doubtTime
+		s.do(WatchCommand{})
+	} else {
+		s.endCommand()
 	}
 }
 

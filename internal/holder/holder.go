@@ -11,11 +11,10 @@ type Holder struct {
 	role  role
 	phase phase
 
-	anchored     bool   // a node watches the job, and gave it an anchor at the start
-	commandEnded bool   // the command's own process has ended
-	result       Result // the latest news of the job's end
-	loss         Loss   // the cause of Lost
-	lossKnown    bool   // this process, or lockersh before it, has dealt with a loss
+	anchored  bool   // a node watches the job, and gave it an anchor at the start
+	result    Result // the latest news of the job's end
+	loss      Loss   // the cause of Lost
+	lossKnown bool   // this process, or lockersh before it, has dealt with a loss
 
 	ending     ending
 	givingWay  givingWay
@@ -170,7 +169,6 @@ func (e Signalled) apply(s *step) {
 }
 
 func (CommandEnded) apply(s *step) {
-	s.commandEnded = true
 	switch {
 	case s.role != keeper:
 		s.beginRest()

@@ -1,0 +1,66 @@
+package keep
+
+import (
+	"cmp"
+	"context"
+	"os"
+	"sync/atomic"
+	"time"
+
+	"github.com/lockerd/lockerd/cmd/internal/handoff"
+	"github.com/lockerd/lockerd/internal/ctxtime"
+)
+
+// A signal that cuts a job short may kill its ssh before the driver can look. So a duty looks from time
+// to time: first after firstLook, and then every lookInterval. In a large job it looks less often.
+const (
+	firstLook       = 250 * time.Millisecond
+	lookInterval    = 2 * time.Second
+	maxLookInterval = 5 * time.Second
+	restPerLook     = 200 // the time between two looks, as a multiple of one look's duration
+)
+
+// clients are the processes of a job that hand work to something that lockersh cannot stop.
+type clients struct {
+	latest    atomic.Pointer[handoff.Client] // one that ran at the last look
+	abandoned *handoff.Client                // one that ran when the job was cut short
+}
+
+func (j *Job) findClients() []handoff.Client {
+	select {
+	case <-j.Processes.Alone():
+		return handoff.Find(os.Getpid(), j.Containers.host())
+	default:
+		return handoff.Find(j.Processes.PID(), j.Containers.host())
+	}
+}
+
+// watchClients keeps clients.latest up to date.
+func (j *Job) watchClients(ctx context.Context) {
+	for pause := firstLook; ctxtime.Sleep(ctx, pause) == nil; {
+		begun := time.Now()
+		found := j.findClients()
+		pause = max(min(2*pause, lookInterval), min(restPerLook*time.Since(begun), maxLookInterval))
+		switch {
+		case len(found) > 0:
+			j.clients.latest.Store(&found[0])
+		case j.clients.latest.Load() != nil:
+			_ = ctxtime.Sleep(ctx, firstLook) // if a signal has just killed the client, holder.CutShort comes meanwhile
+			j.clients.latest.Store(nil)
+		}
+	}
+}
+
+// noteAbandoned is called when the job is cut short. It reports whether the job has or just had a client.
+func (j *Job) noteAbandoned() bool {
+	c := &j.clients
+	c.abandoned = cmp.Or(c.abandoned, c.latest.Load())
+	found := j.findClients()
+	if len(found) > 0 {
+		c.abandoned = &found[0]
+	}
+	return c.abandoned != nil
+}
+
+// Abandoned returns the client that the news holder.WorkAbandoned is about.
+func (j *Job) Abandoned() *handoff.Client { return j.clients.abandoned }

@@ -1,0 +1,218 @@
+package keep
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/internal/docker"
+	"github.com/lockerd/lockerd/internal/holder"
+)
+
+// A Frontend is the program's part in keeping a lock. Each function carries out the action of the same
+// name in package holder, and may be nil if the start state and the terms never lead to that action.
+type Frontend struct {
+	Tell         func(holder.Tell) // a duty may call it too, so it must be safe for concurrent use
+	RunHook      func(cause string)
+	ReportOutput func(patience time.Duration)
+	SaveJob      func()
+	WarnRunner   func()
+
+	Signals <-chan os.Signal   // see holder.Signalled
+	GiveWay <-chan client.Loss // see holder.AskedToGiveWay
+
+	// Duties run beside the work. Their context ends at holder.EndDuties, and the release waits for their return.
+	Duties []func(context.Context)
+}
+
+// A driver runs one holder. Only the goroutine of run uses its fields, apart from those of the duties.
+type driver struct {
+	holder *holder.Holder
+	hold   *Hold
+	job    *Job // nil if the work does not run below a shepherd
+	front  Frontend
+	work   work
+
+	lost       <-chan client.Loss
+	noticeOver <-chan struct{}
+	epoch      time.Time
+	duties     duties
+	exit       *holder.Exit // nil until the holder is done
+}
+
+// work connects the driver with the work that the lock protects. A channel is nil if its event cannot
+// come, or has come.
+type work struct {
+	commandEnded <-chan struct{}
+	holderKilled <-chan struct{}
+	ended        <-chan struct{}
+	endEvent     func() holder.Event    // describes the end, after ended is closed
+	endJob       func() holder.Event    // carries holder.EndJob out; it may wait, and return the end at once
+	watchCommand func() <-chan struct{} // makes commandEnded in the keeper, where that costs a thread
+	lossFirst    bool                   // a loss that has arrived is reported before the end
+}
+
+// duties are the goroutines that work beside the driver's loop.
+type duties struct {
+	ctx     context.Context
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+	results chan holder.Event
+}
+
+// start starts a duty. Its result, unless nil, becomes an event.
+func (d *duties) start(duty func(context.Context) holder.Event) {
+	d.running.Go(func() {
+		result := duty(d.ctx)
+		if result != nil && d.ctx.Err() == nil {
+			select {
+			case d.results <- result:
+			case <-d.ctx.Done():
+			}
+		}
+	})
+}
+
+func (d *duties) end() {
+	d.cancel()
+	d.running.Wait()
+}
+
+// run drives the holder until it is done.
+func (d *driver) run() holder.Exit {
+	d.epoch, d.lost = time.Now(), d.hold.Lock.Lost()
+	d.duties.ctx, d.duties.cancel = context.WithCancel(context.Background())
+	d.duties.results = make(chan holder.Event)
+	defer d.duties.end()
+	d.step(holder.Started{})
+	for _, duty := range d.front.Duties {
+		d.duties.running.Go(func() { duty(d.duties.ctx) })
+	}
+	for d.exit == nil {
+		d.step(d.next())
+	}
+	return *d.exit
+}
+
+func (d *driver) now() time.Duration { return time.Since(d.epoch) + 1 }
+
+func (d *driver) step(e holder.Event) {
+	for _, action := range d.holder.Step(d.now(), e) {
+		answer := d.perform(action)
+		if answer != nil {
+			d.step(answer)
+		}
+	}
+}
+
+// next waits for the next event.
+func (d *driver) next() holder.Event {
+	var tick <-chan time.Time
+	if at := d.holder.Next(); at != 0 {
+		tick = time.After(at - d.now())
+	}
+	ended := d.work.ended
+	if d.work.lossFirst && len(d.lost) > 0 {
+		ended = nil
+	}
+	select {
+	case <-tick:
+		return holder.Tick{}
+	case loss := <-d.lost:
+		d.lost, d.noticeOver = nil, d.hold.Lock.Ending()
+		return holder.Lost{Loss: holder.Loss(loss), Ending: d.noticeOver != nil}
+	case <-d.noticeOver:
+		d.noticeOver = nil
+		return holder.NoticeOver{}
+	case why := <-d.front.GiveWay:
+		return holder.AskedToGiveWay{Why: holder.Loss(why)}
+	case sig := <-d.front.Signals:
+		return holder.Signalled{Signal: sig.(syscall.Signal)}
+	case <-d.work.commandEnded:
+		d.work.commandEnded = nil
+		return holder.CommandEnded{}
+	case <-d.work.holderKilled:
+		d.work.holderKilled = nil
+		return holder.HolderKilled{}
+	case exit := <-d.job.lingers():
+		return holder.Lingers{Result: resultOf(exit), Used: d.job.usedTime()}
+	case <-ended:
+		d.work.ended = nil
+		return d.work.endEvent()
+	case result := <-d.duties.results:
+		return result
+	}
+}
+
+// perform carries an action out, and returns its answer if it has one.
+func (d *driver) perform(action holder.Action) (answer holder.Event) {
+	switch a := action.(type) {
+	case holder.EndJob:
+		return d.work.endJob()
+	case holder.CutShort:
+		seen := d.job.noteAbandoned()
+		d.job.Containers.Order(docker.Order{End: a.Signal, Ending: a.Final})
+		if seen {
+			return holder.ClientSeen{}
+		}
+	case holder.PollContainers:
+		return containersOf(d.job.Containers.Order(docker.Order{End: a.Signal, Close: true}))
+	case holder.SaveJob:
+		d.front.SaveJob()
+	case holder.WarnRunner:
+		d.front.WarnRunner()
+	case holder.WatchCommand:
+		d.work.commandEnded = d.work.watchCommand()
+	case holder.Leave:
+		return holder.Left{Accepted: d.job.Processes.Leave()}
+	case holder.WatchAnchor:
+		d.duties.start(d.hold.watchAnchor)
+	case holder.TakeAnchor:
+		d.duties.start(d.hold.renewAnchor)
+	case holder.MoveHold:
+		d.duties.start(func(ctx context.Context) holder.Event {
+			if a.NewDecoy {
+				d.startDecoy()
+			}
+			return d.hold.move(ctx, d.job.decoy)
+		})
+	case holder.NameRest:
+		d.duties.start(func(ctx context.Context) holder.Event { return d.hold.nameRest(ctx, d.job.Running()) })
+	case holder.Tell:
+		d.front.Tell(a)
+	case holder.RunHook:
+		d.front.RunHook(a.Cause)
+	case holder.EndDuties:
+		d.duties.end()
+	case holder.ReportOutput:
+		d.front.ReportOutput(a.Patience)
+	case holder.Release:
+		return d.hold.release(a)
+	case holder.Exit:
+		d.exit = &a
+	default:
+		panic(fmt.Sprintf("the driver does not know the action %T", action))
+	}
+	return nil
+}
+
+// startDecoy sets Job.decoy, and starts the duty that reports the decoy's death.
+func (d *driver) startDecoy() {
+	pid, killed, err := d.job.Processes.Decoy()
+	if err != nil {
+		d.job.decoy = os.Getpid()
+		return
+	}
+	d.job.decoy = pid
+	d.duties.start(func(ctx context.Context) holder.Event {
+		select {
+		case <-killed:
+		case <-ctx.Done():
+		}
+		return holder.HolderKilled{}
+	})
+}

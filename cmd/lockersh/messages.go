@@ -1,0 +1,98 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/internal/handoff"
+	"github.com/lockerd/lockerd/cmd/internal/keep"
+	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/transport"
+)
+
+var remedies = map[handoff.Kind]string{
+	handoff.Docker:     "use --docker, and call docker without sudo, -H or --context",
+	handoff.Podman:     "call podman without --remote and CONTAINER_HOST, or use --docker and the docker command",
+	handoff.Bazel:      "call bazel with --batch",
+	handoff.Gradle:     "call gradle with --no-daemon",
+	handoff.SSH:        "use --guests, and run the remote command under lockersh --ticket",
+	handoff.Kubernetes: "use --guests, and run the pod's command under lockersh --ticket",
+}
+
+// tellOfJob prints the holder's news of a job that runs below a shepherd. names is from heldNames.
+func tellOfJob(t holder.Tell, names string, l *client.Locker, j *keep.Job) {
+	say := func(format string, args ...any) { fmt.Fprintf(stderr, "lockersh: "+format+"\n", args...) }
+	const unrenewed = "because the lease of %s was almost over; no server had renewed it in time, or lockersh had been stopped"
+	switch t.News {
+	case holder.LockLost:
+		say("lost the lock %s: %v; ending the command", names, lossText(client.Loss(t.Loss)))
+	case holder.LeaseKilled:
+		say("the command was killed, "+unrenewed, names)
+	case holder.LeaseOver:
+		say("the command had to end, "+unrenewed, names)
+	case holder.NotSavedInTime:
+		say("the command was not saved in time to give way on the lock %s; ending it", names)
+	case holder.RestKeepsLock:
+		if rest := j.Running(); rest != "" {
+			say("the command was killed or cancelled; the lock %s lasts until the end of %s; --kill-rest would end such processes, and so does %s", names, rest, breakCommand(l))
+		}
+	case holder.RestSurvives:
+		if rest := j.Running(); rest != "" {
+			say("cannot end %s, even with SIGKILL; the lock %s stays held meanwhile", rest, names)
+		}
+	case holder.ContainersKeepLock:
+		trouble := ""
+		if t.Containers.Trouble != "" {
+			trouble = "; " + transport.Printable(t.Containers.Trouble) + "; repair that, or use " + breakCommand(l)
+		}
+		say("the lock %s lasts until the end of %s%s", names, keep.ListNames(t.Containers.Running), trouble)
+	case holder.WorkAbandoned:
+		c := j.Abandoned()
+		say("the job was cut short while %s ran, whose work may go on without the lock %s; %s", c.Name, names, remedies[c.Kind])
+	case holder.WorkSurvives:
+		say("cannot end %s, even with SIGKILL; the next holder of %s may run beside it", j.Running(), names)
+	case holder.EndedInPause:
+		say("the job has ended during its pause")
+	case holder.SavedToDisk:
+		say("the command was saved to disk, and the lock %s is kept for it: see lockctl locks", names)
+	case holder.ReleaseFailed:
+		reportUnreleased(names, t.Patience, t.Err)
+	}
+}
+
+// reportUnreleased says that a release has failed within the given time.
+func reportUnreleased(names string, patience time.Duration, err error) {
+	cause := err.Error()
+	if errors.Is(err, context.DeadlineExceeded) {
+		cause = "no lock server has answered within " + patience.String()
+	}
+	fmt.Fprintf(stderr, "lockersh: cannot release the lock %s: %s; the cluster will release it when it notices the end of the command or of the lease\n", names, cause)
+}
+
+// reportPause says that the job has paused at its deadline, or goes on.
+func (s *settings) reportPause(j *keep.Job, paused bool) {
+	if !paused {
+		s.notice("the job still has the lock %s, and goes on", s.shownNames())
+		return
+	}
+	if pin := j.Unpaused(); pin != "" {
+		s.notice("no contact with the cluster; the job of the lock %s may work on in part, because lockersh has no control of %s; any other process of it waits for the cluster", s.shownNames(), transport.Printable(pin))
+		return
+	}
+	s.notice("no contact with the cluster; the job is paused until it is known whether it still has the lock %s; TERM or Ctrl-C ends it", s.shownNames())
+}
+
+// heldNames returns the names of a hold for a message. Call it before the release, which clears them.
+func heldNames(l *client.Locker) string {
+	return transport.Printable(strings.Join(l.LockNames(), ":"))
+}
+
+// breakCommand returns the command that ends this job, and no other.
+func breakCommand(l *client.Locker) string {
+	return explain.BreakCommand(l.Fence(), transport.ToUTF8(l.LockName()))
+}
