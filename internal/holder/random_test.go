@@ -1,0 +1,99 @@
+package holder
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// A randomJob plays random lines of a script, and checks the invariants of the package comment. It judges
+// by the lines that it has played, not by the holder's own notes.
+type randomJob struct {
+	*player
+	random *rand.Rand
+	script []string
+
+	lost, askedToGiveWay bool
+	told, ended          bool // the job has got EndJob, or has ended
+	expired, suspended   bool
+	released, exited     bool
+	losses, hooks        int
+}
+
+// A failure prints a script for testdata.
+func TestRandomJobsKeepTheInvariants(t *testing.T) {
+	for seed := range uint64(5000) {
+		j := &randomJob{random: rand.New(rand.NewPCG(seed, 0))}
+		first := []string{j.oneOf("command", "command", "moved", "shepherd"), j.oneOf("", "failover", "lease"), j.oneOf("", "nonode", "retry"), j.oneOf("", "anyend", "checkpoint")}
+		j.player = newPlayer(t, first[0], func(word string) bool { return slices.Contains(first, word) })
+		j.acted, j.script = j.check, []string{strings.Join(first, " ")}
+		j.run("started")
+		for len(j.script) < 20 && !j.exited {
+			j.run(j.choose(first[0] == "command" && first[3] == "checkpoint"))
+		}
+		j.run("containers")
+		if !j.ended {
+			j.ended = true
+			j.run("ended 0")
+		}
+		j.run("wait 2s")
+		j.require(j.exited, "the work has ended, and the holder goes on")
+	}
+}
+
+func (j *randomJob) oneOf(words ...string) string { return words[j.random.IntN(len(words))] }
+
+func (j *randomJob) run(line string) {
+	j.script = append(j.script, line)
+	j.play(strings.Fields(line))
+}
+
+func (j *randomJob) require(ok bool, what string) {
+	if !ok {
+		j.t.Fatalf("%s, after\n%s", what, strings.Join(j.script, "\n"))
+	}
+}
+
+func (j *randomJob) choose(canBeSaved bool) string {
+	switch n := j.random.IntN(100); {
+	case n < 8 && !j.lost:
+		cause := j.oneOf("broken", CauseSuspended, CausePreempted)
+		j.lost, j.suspended = true, cause == CauseSuspended
+		return "lost " + cause
+	case n < 16 && canBeSaved:
+		j.askedToGiveWay = true
+		return "give-way"
+	case n < 28 && !j.ended:
+		j.ended, j.expired = true, !j.told && j.random.IntN(5) == 0
+		return fmt.Sprint("ended ", j.oneOf("0", "1", "143"), flags(j.told, "lost"), flags(j.expired, "expired"), j.oneOf("", " paused"))
+	}
+	return j.oneOf("containers db", "containers", "signal TERM", "signal INT", "command-ended", "lingers 143", "lingers 137 busy",
+		"holder-killed", "anchor-closed", "cluster down", "cluster up", "client", "wait 100ms", "wait 10s", "wait 10s", j.oneOf("wait 1s", "wait 12m"))
+}
+
+func (j *randomJob) check(action Action) {
+	j.require(!j.exited, describe(action)+" follows the exit")
+	switch a := action.(type) {
+	case EndJob:
+		j.told = true
+		j.require(j.lost || j.askedToGiveWay, "nobody has asked for the end of the job")
+	case Release:
+		mustGiveUp := j.lost || j.told || j.expired
+		j.require(j.ended && (len(j.containers.Running) == 0 || mustGiveUp), "the lock is released while its work runs")
+		j.require(!j.released, "the lock is released twice")
+		j.released = true
+	case Tell:
+		if slices.Contains([]News{LockLost, LeaseKilled, LeaseOver}, a.News) {
+			j.losses++
+			j.require(j.losses == 1 && !j.suspended, "the user hears of a loss twice, or of none that has happened")
+		}
+	case RunHook:
+		j.hooks++
+		j.require(j.hooks == j.losses, "the hook runs without a loss")
+	case Exit:
+		j.exited = true
+		j.require(j.released || j.shepherd, "lockersh exits, and no process keeps the lock")
+	}
+}

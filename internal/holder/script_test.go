@@ -1,0 +1,282 @@
+package holder
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/datadriven"
+	"golang.org/x/sys/unix"
+)
+
+// TestScripts runs testdata/*.txt. The files in testdata/what-happens are the columns of the page "What
+// happens to my job". Each case names a start state. The grace is 2 s, and the signal for a loss is HUP.
+//
+//	command|moved|shepherd|exec|stdio [nonode] [failover] [lease] [retry] [waitall] [anyend] [checkpoint] [lossknown]
+//
+// The failover time and the lease are 100 s. The input has one event on each line.
+//
+//	lost CAUSE [ending], notice-over, give-way     news from the cluster
+//	signal NAME                                    lockersh gets a signal
+//	command-ended, holder-killed, anchor-closed
+//	lingers STATUS [busy] [survivors]              a busy job has used much processor time
+//	ended STATUS [lost] [expired] [paused] [interrupted] [signalled] [survivors]
+//	input-ended [STATUS]
+//	wait TIME
+//	granted TIME, renewed TIME, report pinned|unpinned   calls of the Deadline; TIME is the start of a term
+//
+// These lines set the answers to later actions.
+//
+//	containers [NAME]...       these containers run
+//	trouble [TEXT]             the engine has trouble
+//	client                     the job has an ssh
+//	node up|down
+//	cluster up|down|lost|suspended   the last two say how the hold has ended
+//
+// The output has the lines that cause actions. An action that repeats has its count.
+func TestScripts(t *testing.T) {
+	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
+		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
+			p := newPlayer(t, d.Cmd, d.HasArg)
+			var out strings.Builder
+			for line := range strings.Lines("started\n" + d.Input) {
+				p.play(strings.Fields(line))
+				if len(p.actions) > 0 {
+					fmt.Fprintf(&out, "%s: %s\n", strings.TrimSpace(line), summarize(p.actions))
+				}
+				p.actions = nil
+			}
+			return out.String()
+		})
+	})
+}
+
+// A player drives a Holder, and answers its actions as the script has said.
+type player struct {
+	t        *testing.T
+	holder   *Holder
+	deadline *Deadline // nil if this process moves no deadline
+	now      time.Duration
+	actions  []string
+	acted    func(Action)
+
+	containers Containers
+	client     bool
+	node       bool
+	shepherd   bool // Leave is accepted
+	outcome    Outcome
+}
+
+const savedStatus, notHereStatus = 128 + 63, 78
+
+func newPlayer(t *testing.T, start string, has func(string) bool) *player {
+	p := &player{t: t, now: time.Hour, node: !has("nonode"), shepherd: true, acted: func(Action) {}}
+	terms := Terms{Grace: 2 * time.Second, LostSignal: syscall.SIGHUP, WaitAll: has("waitall"), AnyEnd: has("anyend")}
+	if has("failover") {
+		terms.Failover = 100 * time.Second
+	}
+	if has("lease") {
+		terms.Lease = 100 * time.Second
+	}
+	if has("checkpoint") {
+		terms.Checkpoints = Checkpoints{Restores: true, Wait: time.Minute, SavedStatus: savedStatus, NotHereStatus: notHereStatus}
+	}
+	terms.MustRelease = terms.NeedRelease(p.node, has("retry"))
+	switch start {
+	case "command":
+		p.holder, p.deadline = ForCommand(terms, p.node), NewDeadline(terms)
+	case "moved":
+		terms = MovedTerms(terms.Failover, Notice(terms.Grace))
+		p.holder, p.deadline = ForMovedJob(terms, p.node), NewDeadline(terms)
+	case "shepherd":
+		p.holder = ForShepherd(terms, has("lossknown"))
+		if terms.ShepherdExtends() {
+			p.deadline = NewDeadline(terms)
+		}
+	case "exec":
+		p.holder = ForExec(terms)
+	case "stdio":
+		p.holder = ForCaller(p.node)
+	default:
+		t.Fatalf("unknown start state %q", start)
+	}
+	return p
+}
+
+// play carries out one line of a script.
+func (p *player) play(words []string) {
+	has := func(word string) bool { return slices.Contains(words[1:], word) }
+	arg := append(slices.Clone(words), "")[1]
+	status, _ := strconv.Atoi(arg)
+	span, _ := time.ParseDuration(arg)
+	result := Result{Status: status, Lost: has("lost") || has("expired"), Expired: has("expired"), Interrupted: has("interrupted")}
+	if has("survivors") {
+		result.Survivors = 1
+	}
+	switch words[0] {
+	case "started":
+		p.step(Started{})
+	case "lost":
+		p.step(Lost{Loss: Loss{Cause: arg}, Ending: has("ending")})
+	case "notice-over":
+		p.step(NoticeOver{})
+	case "give-way":
+		p.step(AskedToGiveWay{Why: Loss{Cause: CausePreempted}})
+	case "signal":
+		p.step(Signalled{Signal: unix.SignalNum("SIG" + arg)})
+	case "command-ended":
+		p.step(CommandEnded{})
+	case "holder-killed":
+		p.shepherd = false
+		p.step(HolderKilled{})
+	case "anchor-closed":
+		p.step(AnchorClosed{})
+	case "lingers":
+		p.step(Lingers{Result: result, Used: map[bool]time.Duration{true: time.Second}[has("busy")]})
+	case "ended":
+		p.step(JobEnded{Result: result, Paused: has("paused"), Signalled: has("signalled")})
+	case "input-ended":
+		p.step(InputEnded{Status: status, HasStatus: arg != ""})
+	case "wait":
+	case "granted", "renewed", "report":
+		p.callDeadline(words[0], span, has("pinned"))
+		span = 0
+	case "containers":
+		p.containers.Running = words[1:]
+	case "trouble":
+		p.containers.Trouble = arg
+	case "client":
+		p.client = true
+	case "node":
+		p.node = has("up")
+	case "cluster":
+		p.outcome = map[string]Outcome{"up": Confirmed, "down": Unconfirmed, "lost": AlreadyLost, "suspended": Suspended}[arg]
+	default:
+		p.t.Fatalf("unknown event %q", words[0])
+	}
+	p.wait(span)
+}
+
+func (p *player) callDeadline(call string, since time.Duration, pinned bool) {
+	if p.deadline == nil {
+		return
+	}
+	e, timed := p.deadline.Renewed(since+100*time.Second), true
+	switch call {
+	case "granted":
+		e, timed = p.deadline.Granted(since)
+	case "report":
+		timed = false
+		unpin := p.deadline.Reporting(pinned)
+		if unpin {
+			p.actions = append(p.actions, "unpin")
+		}
+	}
+	if timed {
+		p.actions = append(p.actions, fmt.Sprintf("deadline %vs", e.Until.Seconds())+flags(e.Pinned, "pinned"))
+	}
+}
+
+// wait sends ticks until the time has passed.
+func (p *player) wait(d time.Duration) {
+	until := p.now + d
+	for range 100_000 {
+		next := p.holder.Next()
+		if next == 0 || next > until {
+			p.now = until
+			return
+		}
+		p.now = max(p.now, next)
+		p.step(Tick{})
+	}
+	p.t.Fatal("the holder asks for ticks without end")
+}
+
+// step lets the duties end at once, but after the answers.
+func (p *player) step(e Event) {
+	var results []Event
+	for _, action := range p.holder.Step(p.now, e) {
+		p.actions = append(p.actions, describe(action))
+		p.acted(action)
+		reply := map[Outcome]Reply{Unconfirmed: Failed, AlreadyLost: Impossible, Suspended: Impossible}[p.outcome]
+		switch action.(type) {
+		case CutShort:
+			if p.client {
+				p.step(ClientSeen{})
+			}
+		case PollContainers:
+			p.step(p.containers)
+		case Leave:
+			p.step(Left{Accepted: p.shepherd})
+		case Release:
+			p.step(Released{Outcome: p.outcome, Err: errors.New("no answer")})
+		case TakeAnchor:
+			if !p.node {
+				results = append(results, AnchorRefused{})
+			}
+		case MoveHold:
+			results = append(results, Moved{Reply: reply})
+		case NameRest:
+			results = append(results, Named{Reply: reply})
+		}
+	}
+	for _, result := range results {
+		p.step(result)
+	}
+}
+
+var newsNames = map[News]string{
+	LockLost: "LockLost", LockEnding: "LockEnding", LeaseKilled: "LeaseKilled", LeaseOver: "LeaseOver", GivingWay: "GivingWay",
+	NotSavedInTime: "NotSavedInTime", RestKeepsLock: "RestKeepsLock", RestSurvives: "RestSurvives",
+	ContainersKeepLock: "ContainersKeepLock", WorkAbandoned: "WorkAbandoned", WorkSurvives: "WorkSurvives",
+	EndedInPause: "EndedInPause", SavedToDisk: "SavedToDisk", SignalIgnored: "SignalIgnored", LockReleased: "LockReleased",
+	ReleaseFailed: "ReleaseFailed",
+}
+
+func describe(action Action) string {
+	var details string
+	switch a := action.(type) {
+	case CutShort:
+		details = unix.SignalName(a.Signal) + flags(a.Final, "final")
+	case PollContainers:
+		details = unix.SignalName(a.Signal)
+	case MoveHold:
+		details = flags(a.NewDecoy, "to a new decoy")
+	case Tell:
+		details = fmt.Sprintln(newsNames[a.News], a.Loss.Cause, strings.Join(a.Containers.Running, " "), a.Containers.Trouble)
+	case RunHook:
+		details = a.Cause
+	case Release:
+		details = map[Run]string{Finished: fmt.Sprint("status ", a.Status), NoResult: "no result", NotRun: "not run"}[a.As] + " within " + a.Patience.String()
+	case Exit:
+		details = fmt.Sprint(a.Status) + flags(a.Interrupted, "interrupted") + flags(a.Cancelled, "cancelled") + flags(a.GaveWay, "gave way")
+	}
+	name := strings.TrimPrefix(fmt.Sprintf("%T", action), "holder.")
+	if words := strings.Fields(details); len(words) > 0 {
+		return name + "(" + strings.Join(words, " ") + ")"
+	}
+	return name
+}
+
+func flags(set bool, word string) string { return map[bool]string{true: " " + word}[set] }
+
+// summarize lists each action once, at its first place, with its count.
+func summarize(actions []string) string {
+	counts := make(map[string]int)
+	for _, a := range actions {
+		counts[a]++
+	}
+	var list []string
+	for _, a := range actions {
+		if counts[a] > 0 {
+			list = append(list, a+flags(counts[a] > 1, fmt.Sprintf("x%d", counts[a])))
+		}
+		delete(counts, a)
+	}
+	return strings.Join(list, ", ")
+}
