@@ -2,36 +2,61 @@ package lockerd_test
 
 import (
 	"go/ast"
-	"go/build"
 	"go/importer"
 	"go/parser"
 	"go/token"
 	"go/types"
+	"io"
+	"os"
 	"os/exec"
 	"slices"
 	"strings"
 	"testing"
 )
 
-// pure lists the packages that fsm may import. They bring no clock, I/O or random numbers into it.
+// pure lists the packages that pure code may use freely. They bring no clock, I/O or random numbers into it.
 var pure = []string{
 	"bytes", "cmp", "container/heap", "encoding/binary", "errors", "fmt", "hash/crc32", "hash/fnv",
 	"iter", "maps", "math", "math/bits", "slices", "sort", "strconv", "strings", "unicode/utf8",
 	module + "/internal/ident", module + "/internal/request", module + "/internal/share",
 }
 
+// pureFunctions lists what pure code may call in any other package. It may also use the types and
+// constants of such a package.
+var pureFunctions = []string{
+	"time.UnixMilli", "regexp.MustCompile",
+	"hosts.DepartureRecord", "hosts.GroupsBy", "hosts.UptimeIn", "liveness.KeyOf",
+	"tie.Abandoned", "tie.Judge", "transport.Excerpt", "transport.FromUTF8",
+}
+
 // The lock table must depend only on the log's entries. Map order, goroutines, channels and
 // package variables could make the table depend on something else.
 func TestFSMIsDeterministic(t *testing.T) {
-	checkDeterministic(t, "fsm")
-	checkDeterministic(t, "internal/ident")
-	checkDeterministic(t, "internal/request")
-	checkDeterministic(t, "internal/share")
+	for _, dir := range []string{"fsm", "internal/ident", "internal/request", "internal/share"} {
+		fset, files := checkDeterministic(t, dir)
+		for _, f := range files {
+			name := fset.File(f.Pos()).Name()
+			for _, spec := range f.Imports {
+				path := strings.Trim(spec.Path.Value, `"`)
+				readersMarks := path == "sync/atomic" && name == "fsm/pagedlist.go" // see TestRenewalInPlaceIsInvisible
+				if !slices.Contains(pure, path) && !readersMarks {
+					t.Errorf("%s imports %s, which is not known to be pure", name, spec.Path.Value)
+				}
+			}
+		}
+	}
 }
 
-func checkDeterministic(t *testing.T, dir string) {
-	fset := token.NewFileSet()
-	var files []*ast.File
+// The leader's and the holder's parts of the rule of evidence must depend only on their events. Otherwise
+// the scripts and the simulation would test something else than what runs on a farm.
+func TestRulesOfLeaderAndHolderAreDeterministic(t *testing.T) {
+	for _, dir := range []string{"cluster/internal/evidence", "internal/herd", "internal/holder", "internal/holdtime"} {
+		checkDeterministic(t, dir)
+	}
+}
+
+func checkDeterministic(t *testing.T, dir string) (fset *token.FileSet, files []*ast.File) {
+	fset = token.NewFileSet()
 	for _, name := range packages(t)[dir] {
 		if strings.HasSuffix(name, "_test.go") {
 			continue
@@ -41,13 +66,6 @@ func checkDeterministic(t *testing.T, dir string) {
 			t.Fatal(err)
 		}
 		files = append(files, f)
-		for _, spec := range f.Imports {
-			path := strings.Trim(spec.Path.Value, `"`)
-			readersMarks := path == "sync/atomic" && name == "fsm/pagedlist.go" // see TestRenewalInPlaceIsInvisible
-			if !slices.Contains(pure, path) && !readersMarks {
-				t.Errorf("%s imports %s, which is not known to be pure", name, spec.Path.Value)
-			}
-		}
 	}
 	if len(files) == 0 {
 		t.Fatal("found no Go files in", dir)
@@ -55,11 +73,13 @@ func checkDeterministic(t *testing.T, dir string) {
 	for _, v := range nondeterminism(t, fset, files) {
 		t.Errorf("%s: %s", fset.Position(v.pos), v.what)
 	}
+	return fset, files
 }
 
 func TestNondeterminismIsFound(t *testing.T) {
 	const src = `package p
-import "errors"
+import ("errors"; "time")
+var ErrLate = errors.New(time.Now().String() + time.Second.String())
 var ErrFine = errors.New("fine")
 var counter int
 func f(m map[int]int, c chan int) { for range m { counter += 1.0 }; go f(m, c) }`
@@ -72,13 +92,13 @@ func f(m map[int]int, c chan int) { for range m { counter += 1.0 }; go f(m, c) }
 	for _, v := range nondeterminism(t, fset, []*ast.File{f}) {
 		got = append(got, v.what)
 	}
-	for _, want := range []string{"a goroutine", "a channel", "a floating-point number", "a range over a map in f", "a package variable: counter"} {
+	for _, want := range []string{"a goroutine", "a channel", "a floating-point number", "a range over a map in f", "a package variable: counter", "a use of time.Now"} {
 		if !slices.ContainsFunc(got, func(s string) bool { return strings.HasPrefix(s, want) }) {
 			t.Errorf("got the violations %q, want %q among them", got, want)
 		}
 	}
-	if len(got) != 5 {
-		t.Errorf("got %d violations, want 5: %q", len(got), got)
+	if len(got) != 6 {
+		t.Errorf("got %d violations, want 6: %q", len(got), got)
 	}
 }
 
@@ -87,7 +107,7 @@ type violation struct {
 	what string
 }
 
-// orderFree lists the functions of fsm that may range over a map, with the reason why the iteration
+// orderFree lists the functions that may range over a map, with the reason why the iteration
 // order does not matter.
 var orderFree = map[string]string{
 	"Origins":      "it sorts the result",
@@ -106,19 +126,16 @@ var orderFree = map[string]string{
 	"claims":       "its result is sorted by age",
 	"Unrenewed":    "the table sorts its result",
 	"unsorted":     "its callers sort the result, or treat each element by itself",
+	"departed":     "it sorts the result",
+	"markClones":   "it treats each element by itself",
+	"Links.apply":  "it sorts the result",
 }
 
-// nondeterminism finds the code that could make the lock table depend on more than the log.
+// nondeterminism finds the code that could make a package depend on more than its input.
 func nondeterminism(t *testing.T, fset *token.FileSet, files []*ast.File) []violation {
 	t.Helper()
-	info := &types.Info{Types: map[ast.Expr]types.TypeAndValue{}}
-	// The importer reads the standard library, but a test built with -trimpath does not know GOROOT.
-	goroot, err := exec.Command("go", "env", "GOROOT").Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	build.Default.GOROOT = strings.TrimSpace(string(goroot))
-	conf := types.Config{Importer: importer.ForCompiler(fset, "source", nil)}
+	info := &types.Info{Types: map[ast.Expr]types.TypeAndValue{}, Uses: map[*ast.Ident]types.Object{}}
+	conf := types.Config{Importer: compiledImports(t, fset, files)}
 	pkg, err := conf.Check("p", fset, files, info)
 	if err != nil {
 		t.Fatal(err)
@@ -131,6 +148,13 @@ func nondeterminism(t *testing.T, fset *token.FileSet, files []*ast.File) []viol
 			switch n := n.(type) {
 			case *ast.FuncDecl:
 				in = n.Name.Name
+				if in == "apply" && n.Recv != nil { // every event has this method
+					in = types.ExprString(n.Recv.List[0].Type) + ".apply"
+				}
+			case *ast.Ident:
+				if name := impureName(pkg, info.Uses[n]); name != "" {
+					found = append(found, violation{n.Pos(), "a use of " + name + ", which is not known to be pure"})
+				}
 			case *ast.GoStmt:
 				found = append(found, violation{n.Pos(), "a goroutine"})
 			case *ast.ChanType:
@@ -149,9 +173,52 @@ func nondeterminism(t *testing.T, fset *token.FileSet, files []*ast.File) []viol
 	}
 	for _, name := range pkg.Scope().Names() {
 		v, ok := pkg.Scope().Lookup(name).(*types.Var)
-		if ok && v.Type() != errorType && name != "commands" { // Go has no constant tables
+		constant := name == "commands" || name == "plainName" // Go has no constant tables or patterns
+		if ok && v.Type() != errorType && !constant {
 			found = append(found, violation{v.Pos(), "a package variable: " + name})
 		}
 	}
 	return found
+}
+
+// impureName returns the name of a function or variable of another package that pure code must not
+// use. For any other object, it returns "".
+func impureName(user *types.Package, object types.Object) string {
+	switch object.(type) {
+	case *types.Func, *types.Var:
+	default:
+		return ""
+	}
+	from := object.Pkg()
+	foreign := from != nil && from != user && object.Parent() == from.Scope()
+	if !foreign || slices.Contains(pure, from.Path()) || from.Path() == module+"/fsm" {
+		return ""
+	}
+	name := from.Name() + "." + object.Name()
+	if slices.Contains(pureFunctions, name) {
+		return ""
+	}
+	return name
+}
+
+// compiledImports returns an importer for the imports of the files. It reads them from the build cache.
+func compiledImports(t *testing.T, fset *token.FileSet, files []*ast.File) types.Importer {
+	t.Helper()
+	list := exec.Command("go", "list", "-export", "-f", "{{.ImportPath}} {{.Export}}")
+	for _, f := range files {
+		for _, spec := range f.Imports {
+			list.Args = append(list.Args, strings.Trim(spec.Path.Value, `"`))
+		}
+	}
+	list.Stderr = os.Stderr
+	out, err := list.Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	exports := make(map[string]string)
+	for line := range strings.Lines(string(out)) {
+		path, file, _ := strings.Cut(strings.TrimSpace(line), " ")
+		exports[path] = file
+	}
+	return importer.ForCompiler(fset, "gc", func(path string) (io.ReadCloser, error) { return os.Open(exports[path]) })
 }
