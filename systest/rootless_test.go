@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"os/exec"
 	"slices"
 	"strings"
 	"testing"
@@ -16,8 +17,8 @@ import (
 
 // newUserHosts makes the cluster of lockctl init, with the server lock1 and the given agents. On the
 // agents, the command "ann" runs its arguments as an ordinary user who may checkpoint. It returns nil
-// outside the test's namespaces.
-func newUserHosts(t *testing.T, agents string) *desk {
+// outside the test's namespaces. env has further variables for prepare.sh.
+func newUserHosts(t *testing.T, agents string, env ...string) *desk {
 	testenv.NeedRoot(t, "only root can give a file a capability")
 	criu, err := checkpoint.Find(t.Context())
 	if err != nil && os.Getenv("LOCKERD_REQUIRE_CRIU") != "" {
@@ -31,11 +32,11 @@ func newUserHosts(t *testing.T, agents string) *desk {
 	if d == nil {
 		return nil
 	}
-	d.env = append(d.env, "CRIU="+criu.Path)
+	d.env = append(append(d.env, env...), "CRIU="+criu.Path)
 	d.expect(0, "may now checkpoint", "sh testdata/rootless/prepare.sh "+agents)
 	t.Cleanup(func() {
 		if t.Failed() {
-			out, _ := d.command("tail -n 15 /run/ann/*.log /run/ann/*.journal").CombinedOutput()
+			out, _ := exec.Command("sh", "-c", "tail -n 15 /run/ann/*.log /run/ann/*.journal").CombinedOutput() // d's context has ended
 			t.Logf("%s", out)
 		}
 	})
@@ -197,8 +198,8 @@ func TestUsersJobAvoidsAHostThatUsesItsPid(t *testing.T) {
 	}
 	const job = "lockersh --lock job --checkpoint ckpt -- " + waiting
 	d.expect(0, "", asAnn("w1", job+" >>first.log 2>&1 & until [ -s pid ]; do sleep 0.05; done; kill $!; wait"))
-	d.expect(0, "", onHost("w2", `last=/proc/sys/kernel/ns_last_pid; read -r pid </run/ann/pid
-		until [ -e /proc/$pid ]; do echo $((pid - 1)) >$last; sleep 600 >/dev/null 2>&1 & done; echo 20000 >$last`))
+	d.takePid()
+	d.forbidNamespaces("w2")
 	d.expect(75, "is in use", asAnn("w2", "lockersh --try "+strings.TrimPrefix(job, "lockersh")+" >>try.log 2>&1 || { s=$?; cat try.log; exit $s; }"))
 	d.expect(0, "", startAsAnn("w2", "w2", job))
 	d.eventually(`is in use by "sleep"`, "cat /run/ann/w2.log")

@@ -139,6 +139,7 @@ func (p *program) checks() []check {
 		{Name: "session", For: []string{forCheckpoints}, look: hostcheck.Session},
 		{Name: "criu", For: []string{forCheckpoints}, look: hostcheck.CRIU},
 		{Name: "preflight", For: []string{forCheckpoints}, look: hostcheck.Preflight},
+		{Name: "clock", For: []string{forCheckpoints}, look: hostcheck.Clock},
 		{Name: "lockerd", For: []string{forOrders}, look: p.checkNode},
 		{Name: "admin", For: []string{forOrders}, look: p.checkAdmin},
 	}

@@ -16,42 +16,71 @@ import (
 	"github.com/checkpoint-restore/go-criu/v8/crit/images/timens"
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/lockerd/lockerd/internal/apart"
 )
 
-// The monotonic clock counts from a host's boot. Root keeps a job's clock with a time namespace. An
-// ordinary user's job gets the new host's clock, which may be months behind, and a sleep until a
-// time on that clock would last so much longer. So a restart moves the deadlines of the waits that
-// the threads are in. It cannot find the deadlines that a program keeps only for itself.
+// The monotonic clock counts from a host's boot, so two hosts may differ by months. Root keeps a job's clock
+// with a time namespace. An ordinary user's job gets the clock of the restart, which must have entered such
+// a namespace beforehand (see package apart). Otherwise the clock jumps, and a sleep until a time on it would
+// end at once, or months late. So a restart moves the deadlines of the waits that the threads are in. It
+// cannot find the deadlines that a program keeps only for itself.
 
-// clockImage has the job's monotonic clock at the time of the checkpoint.
+// Clocks are the job's CLOCK_MONOTONIC and CLOCK_BOOTTIME at the time of the checkpoint.
+type Clocks struct {
+	Monotonic time.Duration `json:"monotonic_ns"`
+	Boot      time.Duration `json:"boot_ns"`
+}
+
+// clockImage has the job's clocks.
 const clockImage = "timens-0.img"
 
-// clockSetback returns how far our monotonic clock is behind the saved one, or 0.
-func clockSetback(dir string) (time.Duration, error) {
+// readClocks returns nil if the job was in another time namespace than CRIU, or the kernel has none.
+func readClocks(dir string) (*Clocks, error) {
 	saved, err := readImage[*timens.TimensEntry](filepath.Join(dir, clockImage))
 	if err != nil || len(saved) == 0 {
+		return nil, err
+	}
+	duration := func(t *timens.Timespec) time.Duration {
+		return time.Duration(t.GetTvSec())*time.Second + time.Duration(t.GetTvNsec())
+	}
+	return &Clocks{duration(saved[0].GetMonotonic()), duration(saved[0].GetBoottime())}, nil
+}
+
+// Smaller jumps of the clock get no warning. A short step forward is like any other pause of the job.
+const (
+	harmlessBack    = time.Second
+	harmlessForward = 10 * time.Second
+)
+
+// clockJump returns how far our monotonic clock is ahead of the saved one, or 0 for a harmless step forward.
+func clockJump(dir string) (time.Duration, error) {
+	saved, err := readClocks(dir)
+	if saved == nil {
 		return 0, err
 	}
-	var now unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &now); err != nil {
-		return 0, os.NewSyscallError("clock_gettime", err)
+	jump := apart.Now().Monotonic - saved.Monotonic
+	if jump > 0 && jump < harmlessForward {
+		return 0, nil
 	}
-	then := saved[0].GetMonotonic()
-	return max(0, time.Duration(then.GetTvSec())*time.Second+time.Duration(then.GetTvNsec())-time.Duration(now.Nano())), nil
+	return jump, nil
 }
 
 // Advice warns of a difference that the restarted job may notice. It is empty if there is none.
 func (j *Job) Advice() string {
-	if j.setback < time.Second {
-		return ""
+	switch jump := j.jump.Round(time.Second); {
+	case j.jump > 0:
+		return fmt.Sprintf("the job's monotonic clock has jumped ahead by %v, so its timeouts may fire early: check its result", jump)
+	case j.jump <= -harmlessBack:
+		return fmt.Sprintf("the job's monotonic clock has gone back by %v, so a timer of an event loop may fire that much later: "+
+			"if the job stalls, continue it on a host that has been up for longer", -jump)
 	}
-	return fmt.Sprintf("the job's monotonic clock has gone back by %v, so a timer of an event loop may fire that much later: "+
-		"if the job stalls, continue it on a host that has been up for longer", j.setback.Round(time.Second))
+	return ""
 }
 
-// editDeadlines moves the deadlines of the saved threads' waits back. It knows only x86-64.
-func editDeadlines(dir string, m *Manifest, setback time.Duration) error {
-	if setback == 0 {
+// editDeadlines moves the deadlines of the saved threads' waits along with the clock. It knows only x86-64.
+func editDeadlines(dir string, m *Manifest, jump time.Duration) error {
+	if jump == 0 {
 		return nil
 	}
 	for _, p := range m.Processes {
@@ -69,7 +98,7 @@ func editDeadlines(dir string, m *Manifest, setback time.Duration) error {
 			}
 		}
 		for address := range deadlines {
-			if err := moveDeadline(dir, p.PID, address, setback); err != nil {
+			if err := moveDeadline(dir, p.PID, address, jump); err != nil {
 				return err
 			}
 		}
@@ -112,8 +141,8 @@ func repeatTimedWait(r *core_x86.UserX86RegsEntry) (deadline uint64) {
 	return 0
 }
 
-// moveDeadline moves a struct timespec in the saved memory of a process back.
-func moveDeadline(dir string, pid int, address uint64, setback time.Duration) (err error) {
+// moveDeadline moves a struct timespec in the saved memory of a process by jump.
+func moveDeadline(dir string, pid int, address uint64, jump time.Duration) (err error) {
 	var data [16]byte
 	pages, offset, err := findMemory(dir, pid, address, uint64(len(data)))
 	if err != nil || pages == "" {
@@ -127,11 +156,14 @@ func moveDeadline(dir string, pid int, address uint64, setback time.Duration) (e
 	if _, err := f.ReadAt(data[:], offset); err != nil {
 		return err
 	}
-	seconds := int64(binary.LittleEndian.Uint64(data[:])) - int64(setback/time.Second)
-	nanoseconds := int64(binary.LittleEndian.Uint64(data[8:])) - int64(setback%time.Second)
-	if nanoseconds < 0 {
-		seconds, nanoseconds = seconds-1, nanoseconds+int64(time.Second)
+	old := int64(binary.LittleEndian.Uint64(data[:]))
+	if old > math.MaxInt64/int64(time.Second) { // the kernel takes this for "never", and a sum could overflow
+		return nil
 	}
+	step := unix.NsecToTimespec(int64(jump)) // its nanoseconds are never negative
+	nanoseconds := int64(binary.LittleEndian.Uint64(data[8:])) + int64(step.Nsec)
+	seconds := old + int64(step.Sec) + nanoseconds/int64(time.Second)
+	nanoseconds %= int64(time.Second)
 	binary.LittleEndian.PutUint64(data[:], uint64(max(seconds, 0)))
 	binary.LittleEndian.PutUint64(data[8:], uint64(nanoseconds))
 	_, err = f.WriteAt(data[:], offset)

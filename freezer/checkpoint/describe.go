@@ -13,9 +13,12 @@ import (
 
 	criucore "github.com/checkpoint-restore/go-criu/v8/crit/images/criu-core"
 	"github.com/checkpoint-restore/go-criu/v8/crit/images/fdinfo"
+	"github.com/checkpoint-restore/go-criu/v8/crit/images/mm"
 	"github.com/checkpoint-restore/go-criu/v8/crit/images/pstree"
+	remap "github.com/checkpoint-restore/go-criu/v8/crit/images/remap-file-path"
 	"github.com/checkpoint-restore/go-criu/v8/crit/images/stats"
 	"github.com/checkpoint-restore/go-criu/v8/crit/images/tty"
+	"github.com/checkpoint-restore/go-criu/v8/crit/images/vma"
 	"golang.org/x/sys/unix"
 )
 
@@ -31,7 +34,10 @@ const (
 func describe(dir string, before []process) (*Manifest, error) {
 	m := &Manifest{Format: Format, ID: rand.Text(), Created: time.Now().Truncate(time.Millisecond)}
 	m.describeHost()
-	if err := cmp.Or(m.describeProcesses(dir, before), m.describeTerminals(dir), m.describeFiles(dir)); err != nil {
+	var err error
+	m.Clocks, err = readClocks(dir)
+	err = cmp.Or(err, m.describeProcesses(dir, before), m.describeTerminals(dir), m.describeFiles(dir), m.describeMemory(dir))
+	if err != nil {
 		return nil, err
 	}
 	if len(m.Processes) == 0 {
@@ -69,6 +75,49 @@ func (m *Manifest) describeProcesses(dir string, before []process) error {
 			p.Ended = c.GetTc().GetTaskState() == taskDead
 		}
 		m.Processes = append(m.Processes, p)
+	}
+	m.dropThreadsOfZombies()
+	return nil
+}
+
+// dropThreadsOfZombies removes ids that mean nothing: CRIU lists one thread for a zombie, and leaves its id
+// unset. Files of older releases have these ids in their manifest.
+func (m *Manifest) dropThreadsOfZombies() {
+	for i := range m.Processes {
+		if m.Processes[i].Ended {
+			m.Processes[i].Threads = nil
+		}
+	}
+}
+
+// The bits of a mapping's status that say that it has no path: VMA_ANON_SHARED, VMA_AREA_SYSVIPC,
+// VMA_AREA_SOCKET, VMA_AREA_AIORING and VMA_AREA_MEMFD in include/image.h of CRIU.
+const namelessMapping = 1<<8 | 1<<10 | 1<<11 | 1<<13 | 1<<14
+
+// mappedFileBits are VMA_FILE_PRIVATE and VMA_FILE_SHARED. Such a mapping's Shmid is the id of its file.
+const mappedFileBits = 1<<6 | 1<<7
+
+// describeMemory sets m.Nameless.
+func (m *Manifest) describeMemory(dir string) error {
+	remaps, err := readImage[*remap.RemapFilePathEntry](filepath.Join(dir, "remap-fpath.img"))
+	if err != nil {
+		return err
+	}
+	deleted := map[uint64]bool{}
+	for _, e := range remaps {
+		deleted[uint64(e.GetOrigId())] = true
+	}
+	nameless := func(v *vma.VmaEntry) bool {
+		return v.GetStatus()&namelessMapping != 0 || v.GetStatus()&mappedFileBits != 0 && deleted[v.GetShmid()]
+	}
+	for _, p := range m.Processes {
+		memory, err := readImage[*mm.MmEntry](filepath.Join(dir, fmt.Sprintf("mm-%d.img", p.PID)))
+		if err != nil {
+			return err
+		}
+		for _, e := range memory {
+			m.Nameless = m.Nameless || slices.ContainsFunc(e.GetVmas(), nameless)
+		}
 	}
 	return nil
 }

@@ -48,6 +48,10 @@ type Manifest struct {
 	Command      CommandLine   `json:"command,omitempty"` // Order.Command
 	Fingerprints []Fingerprint `json:"fingerprints,omitempty"`
 
+	Clocks *Clocks `json:"clocks,omitempty"` // nil if unknown, as in older files
+	// Nameless says that the job has mapped memory that no path leads to, such as shared memory or a deleted file.
+	Nameless bool `json:"nameless_memory,omitempty"`
+
 	risks risks // not stored in the file
 }
 
@@ -140,6 +144,7 @@ func decodeManifest(text []byte) (*Manifest, error) {
 	if err := json.Unmarshal(body, m); err != nil {
 		return nil, damaged(manifestName, err.Error())
 	}
+	m.dropThreadsOfZombies()
 	return m, m.check()
 }
 

@@ -47,7 +47,7 @@ type Plan struct {
 	// and the job may later be checkpointed together: CRIU cannot save processes of two time
 	// namespaces at once. The job then has the monotonic clock of this host. That clock starts
 	// again at each boot, so it may be behind the job's old clock. Without root, the job always
-	// gets this host's clock: see [Job.Advice].
+	// gets our clock: see [Job.Advice].
 	OurTime bool
 	// Streams are the standard streams for a job that was checkpointed with Order.Reconnect.
 	Streams [3]*os.File
@@ -67,7 +67,7 @@ type Job struct {
 	root     *os.Process   // the job's eldest process; nil if there is a stage
 	mark     *os.File      // see [Job.Mark]
 	stage    *stage        // the first helper between us and the eldest process; nil if the eldest process is our child
-	setback  time.Duration // how far the job's monotonic clock has gone back
+	jump     time.Duration // how far the job's monotonic clock has gone ahead, or back if negative
 	wait     func() (syscall.WaitStatus, error)
 }
 
@@ -204,10 +204,10 @@ func (p *Plan) start(ctx context.Context, private *privateDir, j *Job) (err erro
 		if err := cmp.Or(p.checkRootless(m, leaders), editCredentials(private.images(), m)); err != nil {
 			return err
 		}
-		if j.setback, err = clockSetback(private.images()); err != nil {
+		if j.jump, err = clockJump(private.images()); err != nil {
 			return err
 		}
-		if err := editDeadlines(private.images(), m, j.setback); err != nil {
+		if err := editDeadlines(private.images(), m, j.jump); err != nil {
 			return err
 		}
 	}
@@ -233,6 +233,10 @@ func (p *Plan) start(ctx context.Context, private *privateDir, j *Job) (err erro
 		return err
 	}
 	if err := editFiles(private.images(), relocations); err != nil {
+		return err
+	}
+	err = editHostFiles(private.images(), m)
+	if err != nil {
 		return err
 	}
 	if err := editTree(private.images(), m, p.KeepGroups, p.KeepSessions); err != nil {

@@ -2,7 +2,6 @@ package runner
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -36,9 +35,7 @@ func (r *runner) begin() (code int, err error) {
 	if err != nil {
 		return batch.ExitInternal, fmt.Errorf("the lock has no fence: %w", err)
 	}
-	// If Apart is set, this runner was started by runInNewNamespace, and the first runner has
-	// already called takeOver.
-	r.series = &series{dir: r.Dir, name: r.Name, command: digest(r.argv), fence: fence, takenOver: r.Apart}
+	r.series = r.newSeries(fence)
 	done, err := r.series.lastEnding()
 	if err != nil {
 		return batch.ExitInternal, err
@@ -67,13 +64,18 @@ func (r *runner) begin() (code int, err error) {
 		return batch.ExitOS, err
 	}
 	code, err = r.restore(contexts)
-	if err != nil || r.root != 0 {
+	begun := r.root != 0 || r.inner != nil
+	if err != nil || begun {
 		return code, err
 	}
 	if len(contexts) > 0 {
 		r.say("no usable checkpoint is left; the command starts from the beginning")
 	}
 	return r.start()
+}
+
+func (r *runner) newSeries(fence uint64) *series {
+	return &series{dir: r.Dir, name: r.Name, command: digest(r.argv), fence: fence}
 }
 
 // writeHoldFiles tells the job its fence and its slots. A restored job has those of its first hold in its environment.
@@ -106,15 +108,12 @@ func (r *runner) restore(contexts []contextID) (code int, err error) {
 			return batch.ExitOS, fmt.Errorf("the checkpoint belongs to the command %s, not to %s; use another lock or directory, or drop the saved job with: %s",
 				showCommand(other), showCommand(r.argv), r.series.removeCommand())
 		}
-		restored, err := checkpoint.Restart(context.Background(), checkpoint.Plan{
-			File: path, Trusted: r.Trust, KeepGroups: true, KeepSessions: true, LockTimeout: fileLockTimeout, CRIU: r.criu,
-		})
+		err := r.restart(path)
 		switch e := (*checkpoint.Error)(nil); {
 		case err == nil:
 			if first != nil {
 				r.say("the newest checkpoint cannot be restored: %v", first)
 			}
-			r.continueWith(restored)
 			return 0, nil
 		case errors.Is(err, checkpoint.ErrDamaged):
 			r.say("%v; the damaged checkpoint is kept as %s", err, r.series.setAside(id))
@@ -160,16 +159,12 @@ func (r *runner) otherCommand(path string) []string {
 }
 
 // continueWith takes a restored job for the command, and says so.
-func (r *runner) continueWith(restored *checkpoint.Job) {
-	m := restored.Manifest
+func (r *runner) continueWith(m *checkpoint.Manifest) {
 	r.root, r.lastSaved = m.Root, m.Created
 	r.warnings.facts.Continues, r.warnings.facts.Saved = true, m.Created.UnixMilli()
 	_, warning := r.databases.update(m.Fingerprints)
 	r.warnings.set(topicDatabases, warning)
 	r.say("the command continues from its checkpoint of %s on %s", m.Created.Format(time.RFC3339), m.Host)
-	if text := restored.Advice(); text != "" {
-		r.say("%s", text)
-	}
 	old, _ := procfs.Of(r.root).Getenv(slotsVariable) // empty if the command has ended already
 	if now := os.Getenv(slotsVariable); old != "" && old != now {
 		r.say("the command now has the slots %q, and finds them in $%s; its %s is still %q", now, batch.SlotsVariable, slotsVariable, old)

@@ -1,42 +1,249 @@
 package runner
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
-	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
 	"syscall"
 
+	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/freezer/checkpoint"
+	"github.com/lockerd/lockerd/internal/apart"
 	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/threads"
 	"github.com/lockerd/lockerd/job"
 )
 
-// runInNewNamespace starts a second runner as the first process of a new pid namespace, and ends with
-// the same exit status or signal as that runner. It is called if the saved command's pids are in use
-// here; in the new namespace they are free. The second runner also makes the later checkpoints,
-// because CRIU can save only processes in its own namespace.
-func (r *runner) runInNewNamespace() (code int, err error) {
-	r.Apart = true
-	text, err := json.Marshal(r.Job)
+// A command can continue in namespaces of its own (see package apart). CRIU saves only processes of its
+// own namespaces, so there are two runners then:
+//
+//	shepherd ─► outer runner ─► inner runner (pid 1) ─► command
+//
+// The outer runner takes the series over and chooses the context. The inner one restores it, makes the later
+// checkpoints, and records the end. Meanwhile the outer one only passes signals in, and the status out.
+// This file has the outer runner's part, and inner.go has the other.
+
+// outerVariable has the inner runner's descriptor of the socket between the two. They exchange an
+// innerOrder, an innerStart and an innerEnd, in JSON.
+const outerVariable = "LOCKERSH_OUTER_RUNNER"
+
+type innerOrder struct {
+	Fence, Number uint64 // those of the series
+	Context       []byte // the path of the context, which need not be UTF-8
+	Listener      int    // the descriptor of the socket for the command's requests
+}
+
+type innerStart struct {
+	Failed string // why the context is not restored; "" if the command runs
+	Class  checkpoint.Class
+	Errno  syscall.Errno
+}
+
+type innerEnd struct {
+	Code    int
+	Signal  syscall.Signal // the first process of a pid namespace cannot end itself with a signal
+	Lingers bool           // the command has left processes behind, so the inner runner stays
+}
+
+// innerRunner is the outer runner's handle on the inner one.
+type innerRunner struct {
+	pid     int
+	socket  *os.File
+	reports *json.Decoder
+}
+
+// restart continues the command from a context. An ordinary user's command gets namespaces of its own if possible,
+// in which it keeps its clock. Root's command keeps its clock anyway, and gets them only if its pids are in use.
+func (r *runner) restart(path string) error {
+	if os.Geteuid() == 0 {
+		_, err := r.restartHere(path)
+		if !errors.Is(err, checkpoint.ErrInUse) {
+			return err
+		}
+		r.say("%v; the command continues in a new pid namespace instead", err)
+		return r.restartApart(path)
+	}
+	obstacle := r.restartApart(path)
+	if obstacle == nil || canPass(obstacle) {
+		return obstacle
+	}
+	restored, err := r.restartHere(path)
+	if errors.Is(err, checkpoint.ErrInUse) {
+		return fmt.Errorf("%w, and the job cannot have a pid namespace (%v)", err, obstacle)
+	}
 	if err != nil {
-		return batch.ExitInternal, err
+		return err
 	}
-	cmd := exec.Command("/proc/self/exe")
-	cmd.Args = append([]string{batch.Name, string(text)}, r.argv...)
-	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
-	r.warnings.bequeath()
-	if err := cmd.Start(); err != nil {
-		return batch.ExitOS, fmt.Errorf("start the command in a new pid namespace: %w", err)
+	if advice := restored.Advice(); advice != "" {
+		text := fmt.Sprintf("%s; it cannot keep its own clock (%v)", advice, obstacle)
+		r.say("%s", text)
+		r.warnings.set(topicClock, text)
 	}
-	go func() { // as long as this process lives
+	return nil
+}
+
+// canPass reports whether a later restore in namespaces may work, so that the command need not give up its clock.
+func canPass(err error) bool {
+	e, ok := errors.AsType[*checkpoint.Error](err)
+	return ok && e.Class == checkpoint.Temp && e.Errno != syscall.ETIMEDOUT
+}
+
+// restartHere restores the command as our child.
+func (r *runner) restartHere(path string) (*checkpoint.Job, error) {
+	restored, err := checkpoint.Restart(context.Background(), checkpoint.Plan{
+		File: path, Trusted: r.Trust, KeepGroups: true, KeepSessions: true, LockTimeout: fileLockTimeout, CRIU: r.criu,
+	})
+	if err == nil {
+		r.continueWith(restored.Manifest)
+	}
+	return restored, err
+}
+
+// restartApart has an inner runner restore the command. After an error, no process of either is left.
+func (r *runner) restartApart(path string) error {
+	m, err := r.readManifest(path)
+	if err != nil {
+		return err
+	}
+	process, err := namespacesFor(m)
+	if err != nil {
+		return err
+	}
+	order := innerOrder{Fence: r.series.fence, Number: r.series.number, Context: []byte(path)}
+	listener, err := r.listener.SyscallConn() // the method File would put the socket into blocking mode
+	if err == nil {
+		err = listener.Control(func(fd uintptr) { order.Listener = int(fd) })
+	}
+	if err != nil {
+		return err
+	}
+	process.Inherit = []int{order.Listener}
+	inner, err := r.startInner(process)
+	if err != nil {
+		return err
+	}
+	err = inner.restore(order)
+	if err != nil {
+		_ = syscall.Kill(inner.pid, syscall.SIGKILL) // the kernel then kills all in its namespace
+		inner.wait()
+		return err
+	}
+	r.inner = inner
+	return nil
+}
+
+// readManifest also decides whether to trust the context. The inner runner cannot: in a user namespace,
+// root's files look like those of any other user.
+func (r *runner) readManifest(path string) (*checkpoint.Manifest, error) {
+	if !r.Trust {
+		err := checkpoint.Trust(path)
+		if err != nil {
+			return nil, err
+		}
+	}
+	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) // a FIFO must not block us
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return checkpoint.Inspect(f, false)
+}
+
+// namespacesFor returns the namespaces that a saved job needs, or the reason why it can have none.
+func namespacesFor(m *checkpoint.Manifest) (p apart.Process, err error) {
+	for _, saved := range m.Processes {
+		p.Reserved = append(append(p.Reserved, saved.PID, saved.Group, saved.Session), saved.Threads...)
+	}
+	inShm := func(f checkpoint.RuntimeFile) bool { return strings.HasPrefix(f.Path, "/dev/shm/") }
+	switch {
+	case os.Geteuid() == 0:
+	case m.Clocks == nil:
+		return p, errors.New("the checkpoint is from an older release, or from a kernel without time namespaces")
+	case m.Nameless || slices.ContainsFunc(m.Runtime, inShm):
+		// Such a job could be restored, but not saved again: CRIU would need /proc/PID/map_files.
+		return p, errors.New("it has shared memory or has mapped a deleted file, as Python's multiprocessing does, and CRIU cannot save that in a user namespace")
+	default:
+		p.Clocks = apart.Clocks(*m.Clocks)
+	}
+	return p, nil
+}
+
+func (r *runner) startInner(p apart.Process) (*innerRunner, error) {
+	settings := r.Job
+	settings.Apart, settings.Trust = true, true
+	text, err := json.Marshal(settings)
+	if err != nil {
+		return nil, err
+	}
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return nil, os.NewSyscallError("socketpair", err)
+	}
+	defer unix.Close(pair[1])
+	_ = os.Setenv(outerVariable, strconv.Itoa(pair[1]))
+	defer os.Unsetenv(outerVariable)
+	p.Argv, p.Env, p.Inherit = append([]string{batch.Name, string(text)}, r.argv...), os.Environ(), append(p.Inherit, pair[1])
+	if r.warnings.fd != 0 {
+		p.Inherit = append(p.Inherit, r.warnings.fd)
+	}
+	socket := os.NewFile(uintptr(pair[0]), "inner runner")
+	pid, err := apart.Start(p)
+	if err != nil {
+		_ = socket.Close()
+		return nil, err
+	}
+	return &innerRunner{pid, socket, json.NewDecoder(socket)}, nil
+}
+
+// restore returns when the command runs, or cannot be restored.
+func (in *innerRunner) restore(order innerOrder) error {
+	var start innerStart
+	err := json.NewEncoder(in.socket).Encode(order)
+	if err == nil {
+		err = in.reports.Decode(&start)
+	}
+	switch {
+	case err != nil:
+		return fmt.Errorf("the first process of the new namespaces has ended: %w", err)
+	case start.Failed != "":
+		return checkpoint.NewError(start.Class, start.Errno, errors.New(start.Failed))
+	}
+	return nil
+}
+
+func (in *innerRunner) wait() (status syscall.WaitStatus) {
+	_ = in.socket.Close()
+	_ = job.Reap(func(pid int, s syscall.WaitStatus) bool {
+		status = s
+		return pid != in.pid
+	})
+	return status
+}
+
+// follow passes signals on to the inner runner, and returns the result of that runner's [runner.end].
+func (r *runner) follow() (code int, sig syscall.Signal) {
+	threads.Reserve(spareThreads)
+	process, _ := os.FindProcess(r.inner.pid) // it never fails on Unix, and its pidfd outlasts the pid
+	go func() {                               // as long as this process lives
 		for s := range r.signals {
-			_ = cmd.Process.Signal(s)
+			_ = process.Signal(s)
 		}
 	}()
-	_ = cmd.Wait() // ProcessState says how the process ended
-	if status := cmd.ProcessState.Sys().(syscall.WaitStatus); status.Signaled() {
-		job.EndBy(status.Signal())
+	var end innerEnd
+	err := r.inner.reports.Decode(&end)
+	if !end.Lingers {
+		r.inner.wait()
 	}
-	return cmd.ProcessState.ExitCode(), nil
+	if err != nil { // the inner runner was killed or has crashed, and the kernel has killed the command
+		r.removeHoldFiles()
+		end.Signal = syscall.SIGKILL
+	}
+	_ = r.listener.Close()
+	return end.Code, end.Signal
 }

@@ -21,8 +21,8 @@ package runner
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/signal"
 	"runtime"
@@ -47,9 +47,13 @@ type runner struct {
 	series  *series // nil without Dir
 	signals chan os.Signal
 
-	root   int                // the command's process
-	exited chan struct{}      // closed when that process has ended
-	status syscall.WaitStatus // how it has ended
+	listener *net.UnixListener // for the command's requests
+	inner    *innerRunner      // nil unless the command continues in namespaces of its own
+
+	root      int                // the command's process
+	exited    chan struct{}      // closed when that process has ended
+	status    syscall.WaitStatus // how it has ended
+	childless chan struct{}      // closed when all other processes of the command have ended too
 
 	// The state machine. A field's comment begins with the states in which the field is valid.
 	state      state
@@ -86,7 +90,8 @@ func Run(args []string) int {
 		return batch.ExitUsage
 	}
 	r := &runner{
-		argv: args[1:], exited: make(chan struct{}), attempts: make(chan attempt, 1), requests: make(chan *commandRequest),
+		argv: args[1:], exited: make(chan struct{}), childless: make(chan struct{}),
+		attempts: make(chan attempt, 1), requests: make(chan *commandRequest),
 	}
 	if err := json.Unmarshal([]byte(args[0]), &r.Job); err != nil {
 		fmt.Fprintln(os.Stderr, "lockersh: "+batch.Program+" and lockersh have different versions:", err)
@@ -115,10 +120,34 @@ const (
 
 func (r *runner) run() (code int, err error) {
 	if r.Apart {
-		if err := checkpoint.EnterNamespace(); err != nil {
-			return batch.ExitOS, err
-		}
+		return r.runInner()
 	}
+	code, err = r.prepare()
+	if err != nil {
+		return code, err
+	}
+	dir, err := batch.OpenRunDir()
+	if err != nil {
+		return batch.ExitOS, err
+	}
+	defer dir.Close()
+	r.listener, err = r.listen() // before there is a command that could connect to it
+	if err != nil {
+		return batch.ExitOS, err
+	}
+	code, err = r.begin()
+	switch {
+	case r.inner != nil:
+		return exitAs(r.follow()), nil
+	case r.root != 0:
+		return exitAs(r.attend()), nil
+	}
+	_ = r.listener.Close()
+	return code, err
+}
+
+// prepare makes this process ready to be the command's parent.
+func (r *runner) prepare() (code int, err error) {
 	r.warnings = findWarnings(r.Facts)
 	// The runner catches every signal that lockersh passes on. job.NotifyBut installs the handlers
 	// for real-time signals in the background. That is too late for the three checkpoint signals,
@@ -136,29 +165,15 @@ func (r *runner) run() (code int, err error) {
 	if r.criu, err = checkpoint.Find(context.Background()); err != nil {
 		return batch.ExitUnavailable, err
 	}
-	dir, err := batch.OpenRunDir()
-	if err != nil {
-		return batch.ExitOS, err
-	}
-	defer dir.Close()
-	l, err := r.listen() // before there is a command that could connect to it
-	if err != nil {
-		return batch.ExitOS, err
-	}
-	if code, err := r.begin(); r.root == 0 {
-		_ = l.Close()
-		if errors.Is(err, checkpoint.ErrInUse) && os.Geteuid() != 0 { // only root can create a pid namespace
-			return batch.ExitNotHere, err
-		}
-		if errors.Is(err, checkpoint.ErrInUse) && !r.Apart {
-			r.say("%v; the command continues in a new pid namespace instead", err)
-			return r.runInNewNamespace()
-		}
-		return code, err
-	}
+	return 0, nil
+}
+
+// attend watches the running command until it has ended. It returns the result of [runner.end].
+func (r *runner) attend() (code int, sig syscall.Signal) {
 	threads.Reserve(spareThreads) // not sooner: a thread could take a pid that the restart needs
-	stop := r.serve(l)
+	stop := r.serve(r.listener)
 	go func() {
+		defer close(r.childless)
 		_ = job.Reap(func(pid int, status syscall.WaitStatus) bool {
 			if pid == r.root {
 				r.status = status
@@ -169,11 +184,11 @@ func (r *runner) run() (code int, err error) {
 	}()
 	r.watch()
 	stop()
-	return r.end(), nil
+	return r.end()
 }
 
-// end cleans up, and ends in the same way as the command.
-func (r *runner) end() int {
+// end cleans up. It returns the runner's exit status, or the signal that has ended the command.
+func (r *runner) end() (code int, sig syscall.Signal) {
 	killed := r.state == saved || job.BySignal(r.status)
 	if r.series != nil {
 		r.removeHoldFiles()
@@ -191,11 +206,19 @@ func (r *runner) end() int {
 	}
 	switch {
 	case r.state == saved:
-		return 128 + int(batch.SaveAndEnd)
+		return 128 + int(batch.SaveAndEnd), 0
 	case r.series != nil && os.Geteuid() != 0 && (r.status.ExitStatus() == batch.ExitNotHere || 128+int(r.status.Signal()) == batch.ExitNotHere):
-		return 128 + int(syscall.SIGKILL) // lockersh would otherwise restore the command again and again
+		return 128 + int(syscall.SIGKILL), 0 // lockersh would otherwise restore the command again and again
 	case r.status.Signaled():
-		job.EndBy(r.status.Signal())
+		return 0, r.status.Signal()
 	}
-	return r.status.ExitStatus()
+	return r.status.ExitStatus(), 0
+}
+
+// exitAs ends this process with the signal, or returns code if there is none.
+func exitAs(code int, sig syscall.Signal) int {
+	if sig != 0 {
+		job.EndBy(sig)
+	}
+	return code
 }

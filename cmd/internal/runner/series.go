@@ -27,7 +27,6 @@ type series struct {
 	command   string // the digest of our command
 	fence     uint64 // the fence of our hold
 	number    uint64 // the number of the last context
-	takenOver bool   // an earlier runner of the same hold has already called takeOver
 }
 
 // contextID identifies a context of a job.
@@ -80,7 +79,7 @@ func (s *series) takeOver(done ending) (ours []contextID, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(all) > 0 && (all[0].fence > s.fence || all[0].fence == s.fence && !s.takenOver) {
+	if len(all) > 0 && all[0].fence >= s.fence {
 		return nil, fmt.Errorf("the fence of %s is not below ours, which is %d: does the file come from another cluster? Remove it, or use another directory",
 			s.path(all[0], contextSuffix), s.fence)
 	}

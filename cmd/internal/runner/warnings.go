@@ -45,13 +45,6 @@ func findWarnings(withFacts bool) (w warnings) {
 	return w
 }
 
-// bequeath lets the next child inherit the socket.
-func (w *warnings) bequeath() {
-	if w.fd != 0 {
-		_, _ = unix.FcntlInt(uintptr(w.fd), unix.F_SETFD, 0)
-	}
-}
-
 // set replaces the warning on one topic. An empty text removes it.
 func (w *warnings) set(t topic, text string) {
 	w.texts[t] = text

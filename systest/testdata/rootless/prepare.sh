@@ -1,5 +1,6 @@
 # Prepares the hosts of hosts.sh that are named in its arguments for the jobs of the user ann.
 # CRIU is the path of CRIU. ann's home, /run/ann, is shared.
+# UPTIMES may have a number for each host: how many seconds its clocks are ahead of the machine's.
 # Each host gets its own /tmp, its own pids and clock, and a grant below /run/hosts.
 set -e
 umask 022
@@ -33,17 +34,18 @@ END
 chmod 755 /run/bin/* /run/ann/paced/sleep
 sed -i 's/ -m -n -u / -m -n -u -p -T /' /run/bin/ssh
 
-# Each host has booted later than the one before. A restart adapts a job to that only on x86-64.
-first=1000 uptime=0
+# By default, each host has booted later than the one before. cr_restart adapts a job to that only on x86-64.
+first=1000 uptime=0 n=0
 [ "$(uname -m)" != x86_64 ] || uptime=1000000
 for host; do
-	dir=/run/hosts/$host
+	dir=/run/hosts/$host n=$((n + 1))
+	[ -z "${UPTIMES-}" ] || uptime=$(echo "$UPTIMES" | cut -d ' ' -f $n)
 	cp -a /etc/java* "$dir/etc" 2>/dev/null || true
 	echo ann:x:4711:4711::/run/ann:/bin/sh >>"$dir/etc/passwd"
 	echo batch:x:4800:ann >>"$dir/etc/group"
 	[ ! -d /run/criu ] || ssh "$host" "mount --bind $prefix/root /run/criu"
 	# The first process of a host reaps orphans. Its end ends the host.
-	ssh "$host" "mount -t tmpfs none /tmp; exec unshare -p -f -T --monotonic $uptime sh -c \
+	ssh "$host" "mount -t tmpfs none /tmp; exec unshare -p -f -T --monotonic $uptime --boottime $uptime sh -c \
 		'read -r pid _ </proc/self/stat; echo \$pid >$dir/up; mount -t proc proc /proc; while :; do sleep 600; done'" </dev/null >/dev/null 2>&1 &
 	cat "$dir/up" >"$dir/first"
 	mv "$dir/first" "$dir/pid"

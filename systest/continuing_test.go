@@ -1,0 +1,174 @@
+package systest
+
+import (
+	"fmt"
+	"math/big"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/testwait"
+)
+
+// A continuedProgram is a row of TestContinuedJobIsRightOrSaysWhy. It works without a pause until the file "end"
+// exists, and adds each step's number and host to NAME.steps. Then it prints "result N VALUE". In an
+// undisturbed run, VALUE is 48271 to the power of N, modulo 2147483647. Most rows have a timeout of a day.
+type continuedProgram struct{ name, command string }
+
+var continuedPrograms = []continuedProgram{
+	{"sh", "timeout 1d sh chain.sh sh"},
+	{"threads", "python3 chain.py threads"},
+	{"asyncio", "python3 chain.py asyncio"},
+	{"multiprocessing", "python3 chain.py multiprocessing"},
+	{"sqlite", "python3 chain.py sqlite"},
+	{"java", "java Chain"},
+	{"go", "./chain"},
+	{"xz", "sh chain.sh xz"},
+}
+
+// hardCells are the rows that each column has in a sample.
+var hardCells = map[string][]string{
+	"dead_ahead":    {"threads", "multiprocessing", "sqlite", "java"},
+	"urgent_behind": {"asyncio", "go"},
+}
+
+const month = 30 * 24 * 60 * 60 // seconds
+
+func TestContinuedJobIsRightOrSaysWhy(t *testing.T) {
+	for _, program := range []string{"python3", "javac", "xz"} {
+		testenv.NeedProgram(t, program)
+	}
+	t.Parallel()
+	for _, event := range []string{"dead", "cut", "drain", "urgent"} {
+		for clock, uptimes := range map[string][]any{"ahead": {0, month}, "behind": {month, 0}} {
+			column := event + "_" + clock
+			rows := slices.DeleteFunc(slices.Clone(continuedPrograms), func(p continuedProgram) bool {
+				return os.Getenv(jobsEnv) != "all" && !slices.Contains(hardCells[column], p.name)
+			})
+			if len(rows) == 0 {
+				continue
+			}
+			t.Run(column, func(t *testing.T) {
+				d := newUserHosts(t, "w1 w2", "UPTIMES="+fmt.Sprint(uptimes...))
+				if d != nil {
+					continueAfter(d, event, rows)
+				}
+			})
+		}
+	}
+}
+
+// continueAfter runs one column: the event moves each program from w1 to w2.
+func continueAfter(d *desk, event string, rows []continuedProgram) {
+	d.expect(0, "", "install -m 644 testdata/continuing/?hain.* /run/ann")
+	options := "--checkpoint ckpt --checkpoint-every 2"
+	if event == "urgent" {
+		options += fmt.Sprintf(" --slots cpu=%d --take cpu=1 --preemptible --min-run 0", len(rows))
+	}
+	for _, p := range rows {
+		switch p.name {
+		case "java":
+			d.expect(0, "", asAnn("w1", "javac Chain.java"))
+		case "go":
+			must(d.t, testenv.Build("/run/ann", "./testdata/continuing/chain"))
+			d.expect(0, "", "chmod 755 /run/ann/chain")
+		}
+	}
+	submit := func(host string) {
+		for _, p := range rows {
+			d.expect(0, "", startAsAnn(host, p.name+"."+host, "lockersh --lock "+p.name+" "+options+" -- nice "+p.command))
+		}
+	}
+	submit("w1")
+	for _, p := range rows {
+		d.eventually("w1", "tail -1 /run/ann/"+p.name+".steps")
+	}
+	d.expect(0, "", "touch /run/ann/begun")
+	submit("w2")
+	for _, p := range rows {
+		d.eventually(`"ticket"`, onHost("lock1", "lockctl locks --json "+p.name))
+		d.eventually(`\.ckpt\n`, "find /run/ann/ckpt -newer /run/ann/begun -name '"+p.name+".*.ckpt'")
+	}
+
+	switch event {
+	case "dead":
+		d.expect(0, "", "ip link set w1 down; kill -KILL $(cat /run/hosts/w1/pid)")
+	case "cut":
+		d.expect(0, "", "ip link set w1 down")
+		for _, p := range rows {
+			d.eventually("checkpoint", "cat /run/ann/"+p.name+".w2.log")
+		}
+		d.expect(0, "", "ip link set w1 up") // the paused jobs end, and free their file locks
+	case "drain":
+		d.expect(0, "", onHost("lock1", "lockctl drain w1 --move --wait"))
+	case "urgent":
+		d.expect(0, "", startAsAnn("w2", "urgent", fmt.Sprintf(
+			"lockersh --slots cpu=%d --take cpu=%[1]d --priority 5 'echo urgent; until [ -e calm ]; do sleep 0.1; done'", len(rows))))
+		d.eventually("urgent", "cat /run/ann/urgent.log")
+		d.expect(0, "", onHost("lock1", "lockctl drain w1; touch /run/ann/calm"))
+	}
+
+	for _, p := range rows {
+		testwait.Within(d.t, 2*time.Minute, p.name+" to get further on w2, or to end", func() error {
+			log, steps := annsFile(p.name+".w2.log"), annsFile(p.name+".steps")
+			if strings.Contains(log, "\nstatus ") || lastStep(steps, "w2") > lastStep(steps, "w1")+1 {
+				return nil
+			}
+			time.Sleep(100 * time.Millisecond)
+			return fmt.Errorf("its log has %q", log)
+		})
+		if p.name == "multiprocessing" {
+			d.eventually("warns: .*monotonic clock", onHost("lock1", "lockctl why "+p.name))
+		}
+	}
+	d.expect(0, "", "touch /run/ann/end")
+	for _, p := range rows {
+		d.eventually(`(?m)^status \d+$`, "cat /run/ann/"+p.name+".w2.log")
+		// A continued job goes on writing to the log that it has opened on w1.
+		judgeContinued(d.t, event, p.name, annsFile(p.name+".w1.log"), annsFile(p.name+".w2.log"))
+	}
+}
+
+func annsFile(name string) string {
+	text, _ := os.ReadFile("/run/ann/" + name) // a missing file is like an empty one
+	return string(text)
+}
+
+func lastStep(steps, host string) (last int) {
+	for line := range strings.Lines(steps) {
+		number, found := strings.CutSuffix(line, " "+host+"\n")
+		step, _ := strconv.Atoi(number)
+		if found {
+			last = max(last, step)
+		}
+	}
+	return last
+}
+
+func judgeContinued(t *testing.T, event, row, first, second string) {
+	right := false
+	results := regexp.MustCompile(`(?m)^result ([1-9]\d*) (\d+)$`).FindAllStringSubmatch(first, -1)
+	if len(results) == 1 {
+		rounds, _ := new(big.Int).SetString(results[0][1], 10)
+		right = new(big.Int).Exp(big.NewInt(48271), rounds, big.NewInt(2147483647)).String() == results[0][2]
+	}
+	right = right && strings.Contains(second, "continues from its checkpoint") && strings.HasSuffix(second, "status 0\n")
+	warned := regexp.MustCompile(`monotonic clock has .* multiprocessing`).MatchString(second)
+	ranOn := event == "dead" || event == "cut" // the job has worked after its last checkpoint
+	refused := regexp.MustCompile(`cannot be restored .*chain\.db.*\nstatus 71\n$`).MatchString(second)
+	switch {
+	case row == "multiprocessing" && warned:
+		t.Logf("%s: warned of the clock; the result is right: %v", row, right)
+	case row == "sqlite" && ranOn && refused:
+		t.Logf("%s: refused, because the database has changed", row)
+	case right && !strings.Contains(second, "clock"):
+		t.Logf("%s: right", row)
+	default:
+		t.Errorf("%s: want the result of an undisturbed run, or the cause; w1 has\n%s\nand w2 has\n%s", row, first, second)
+	}
+}
