@@ -79,7 +79,7 @@ func (m *Machine) checkHold(c *claim, indexes bool) error {
 	if err := request.Validate(); err != nil {
 		return fmt.Errorf("I6: fence %d: %w", h.Fence, err)
 	}
-	if err := cmp.Or(m.checkNotice(h), m.checkOutside(h), m.checkWarning(h)); err != nil {
+	if err := cmp.Or(m.checkNotice(h), m.checkOutside(h), m.checkWarning(h), m.checkCheckpoint(h)); err != nil {
 		return err
 	}
 	if err := m.checkSuspended(h); err != nil {

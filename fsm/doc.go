@@ -371,7 +371,7 @@
 // # Events
 //
 // Every change to a hold or a waiter has an event, in the order of the changes. There are a few
-// exceptions. A [KeptBy], an [Unsure], a [NoteWarning] or a [NoteOutside] that ends no hold has none, and
+// exceptions. A [KeptBy], an [Unsure], a [NoteWarning], a [NoteCheckpoint] or a [NoteOutside] that ends no hold has none, and
 // neither has a [ProcessGone] that only orphans a hold. A hold gets ripe, and a waiter gets Displaces, without one.
 // A change of Contact has one only if the hold becomes late.
 // A [Renew] without Attach has none, since it only says that the holder is alive. The
@@ -433,7 +433,7 @@
 //	     future. A suspended hold has no Notice and no KeptBy. Neither has any claim in a
 //	     table with a format below 6. Only a hold with Autounlock has a ReturnBy.
 //	     A stranded hold has outside work and no Autounlock, and is pinned if it has a Failover.
-//	     A warning has a turn, and needs format 8.
+//	     A warning has a turn, and needs format 8. A checkpoint has a turn, and needs format 9.
 //	I23  Only a hold with a Failover and without a pin can be other than fresh. It cannot be
 //	     forfeit before its time is over. The queues of an unwanted hold are empty. A
 //	     Failover excludes a lease, and is allowed where I22 allows a Notice. Only a pinned hold

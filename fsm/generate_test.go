@@ -93,6 +93,9 @@ func (s *script) command() Command {
 			p.PID = int32(s.next(3))
 			return Move{Owner: h.Owner, Fence: h.Fence, Process: p}
 		case 2:
+			if s.table.format >= formatCheckpoints && s.next(3) == 0 {
+				return NoteCheckpoint{Owner: s.owner(), Fence: h.Fence, Turn: uint64(1 + s.next(5)), Saved: uint64(s.next(3)), Continues: s.next(2) == 0}
+			}
 			if s.table.format >= formatWarning && s.next(2) == 0 {
 				return NoteWarning{Owner: s.owner(), Fence: h.Fence, Turn: uint64(1 + s.next(5)), Text: []string{"", "full"}[s.next(2)]}
 			}

@@ -62,6 +62,7 @@ const (
 	kindGiveUp               byte = 176
 	kindDismiss              byte = 177
 	kindOutputUser           byte = 178
+	kindNoteCheckpoint       byte = 192
 )
 
 // commands is the table of commands. It never changes. A row has these columns:
@@ -122,6 +123,7 @@ var commands = [256]spec{
 	kindSettle:               describe(formatSettle, (*Settle).fields, nil, anyAsk((*Machine).settle)),
 	kindNoteOutside:          describe(formatOutside, (*NoteOutside).fields, NoteOutside.validate, anyAsk((*Machine).noteOutside)),
 	kindNoteWarning:          describe(formatWarning, (*NoteWarning).fields, NoteWarning.validate, anyAsk((*Machine).noteWarning)),
+	kindNoteCheckpoint:       describe(formatCheckpoints, (*NoteCheckpoint).fields, NoteCheckpoint.validate, anyAsk((*Machine).noteCheckpoint)),
 	kindVacate:               describe(formatYield, (*Vacate).fields, Vacate.validate, anyAsk((*Machine).vacate)),
 	kindOutput:               describe(formatOutput, (*Output).fields, Output.validate, nothing[Output]),
 	kindSetMemory:            describe(FormatShares, (*SetMemory).fields, SetMemory.validate, anyAsk((*Machine).setMemory)),

@@ -29,6 +29,7 @@ import (
 //	move owner=O fence=N host=H pid=N [boot=B]
 //	keptby [TEXT] [owner=O] fence=N
 //	warning [TEXT] owner=O fence=N turn=N
+//	checkpoint [continues] owner=O fence=N turn=N saved=N
 //	outside [TEXT] owner=O fence=N turn=N
 //	renew owner=O fence=N [attach] [turn=N] [pinned]
 //	vouch fences=N,... [lost]
@@ -282,6 +283,8 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 		p.Command = NoteOutside{Owner: owner, Fence: fence, Turn: a.number("turn"), Text: a.word(0)}
 	case "warning":
 		p.Command = NoteWarning{Owner: owner, Fence: fence, Turn: a.number("turn"), Text: a.word(0)}
+	case "checkpoint":
+		p.Command = NoteCheckpoint{Owner: owner, Fence: fence, Turn: a.number("turn"), Saved: a.number("saved"), Continues: a.word(0) == "continues"}
 	case "vacate":
 		p.Command = Vacate{Host: a.word(0), By: "root"}
 	case "unsure":
@@ -401,6 +404,9 @@ func view(m *Machine, cmd string, a scriptArgs) (string, bool) {
 			}
 			if h.Stranded() {
 				fmt.Fprintf(&b, " stranded=%s", h.Detail.Outside)
+			}
+			if d := h.Details(); d.CheckpointTurn != 0 {
+				fmt.Fprintf(&b, " checkpoint=%d continues=%v", d.Checkpoint, d.Continues)
 			}
 			if h.Warning() != "" {
 				fmt.Fprintf(&b, " warning=%s", h.Warning())

@@ -68,6 +68,8 @@ func (d *Detail) tagged(t *tags) {
 	d.Job.tagged(t)
 	t.names(100, &d.Alternatives)
 	t.flag(101, &d.Continues)
+	t.number(128, &d.Checkpoint)
+	t.number(129, &d.CheckpointTurn)
 }
 
 func (r *Result) tagged(t *tags) {

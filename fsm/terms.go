@@ -78,6 +78,10 @@ type Detail struct {
 	Job          Job      `json:",omitzero"`  // as in the request
 	Alternatives []string `json:",omitempty"` // with Job.Reports: the locks that the request would have taken instead
 	Continues    bool     `json:",omitempty"` // the holder has said that its work goes on from a checkpoint
+
+	// These fields need format 9: see [NoteCheckpoint].
+	Checkpoint     uint64 `json:",omitempty"`
+	CheckpointTurn uint64 `json:",omitempty"`
 }
 
 // Details returns the hold's Detail, or the zero value.

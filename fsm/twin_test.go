@@ -142,6 +142,8 @@ func (t *twin) run(ask Ask, c Command) Result {
 		return t.move(c)
 	case NoteWarning:
 		return t.noteWarning(c)
+	case NoteCheckpoint:
+		return t.noteCheckpoint(c)
 	case NoteOutside:
 		return t.noteOutside(c)
 	case KeptBy:

@@ -39,6 +39,9 @@ type Hold struct {
 	Program string `json:"program,omitempty"` // the name of the program, as its client has given it
 	Warning string `json:"warning,omitempty"` // from its holder: what is wrong with the job, such as failing checkpoints
 
+	Checkpoint int64 `json:"checkpoint_unix_ms,omitempty"` // the time of its job's last good checkpoint, by the job's clock
+	Continues  bool  `json:"continues,omitempty"`          // its job was restored from a checkpoint
+
 	Stranded bool `json:"stranded,omitempty"` // its processes have ended, but the work in KeptBy may still run, such as a container
 
 	On     string `json:"on,omitempty"`     // the host around its container, if Host is another name

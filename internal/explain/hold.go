@@ -55,6 +55,12 @@ func States(h api.Hold) (list []State) {
 	if h.Unsure != "" {
 		add("unsure", "%s", unsure(h))
 	}
+	if h.Continues {
+		add("", "its job was restored from a checkpoint")
+	}
+	if h.Checkpoint > 0 {
+		add("", "its last good checkpoint is from %s", Time(h.Checkpoint))
+	}
 	if h.Warning != "" {
 		add("warning", "%s", Warning(h.Warning))
 	}

@@ -78,12 +78,13 @@ var works = []work{
 	{"Unsure", "crowd", flat, func(c *crowd) { c.do(fsm.Unsure{Fence: c.dir, Process: c.Hold(c.dir).Process, Text: "why"}) }},
 	{"NoteTies", "crowd", flat, func(c *crowd) { c.do(fsm.NoteTies{Fences: []fsm.Fence{c.dir}, Tied: true}) }},
 	{"HangUp", "crowd", flat, func(c *crowd) { c.do(fsm.HangUp{Ask: c.Hold(c.dir).Ask, Grace: 1000}) }},
-	{"Renew Move KeptBy NoteOutside NoteWarning", "crowd", flat, func(c *crowd) {
+	{"Renew Move KeptBy NoteOutside NoteWarning NoteCheckpoint", "crowd", flat, func(c *crowd) {
 		c.do(fsm.Renew{Owner: "me", Fence: c.dir})
 		c.do(fsm.Move{Owner: "me", Fence: c.dir, Process: mine})
 		c.do(fsm.KeptBy{Owner: "me", Fence: c.dir, Text: "make"})
 		c.do(fsm.NoteOutside{Owner: "me", Fence: c.dir, Turn: 1, Text: "container db"})
 		c.do(fsm.NoteWarning{Owner: "me", Fence: c.dir, Turn: 1, Text: "disk full"})
+		c.do(fsm.NoteCheckpoint{Owner: "me", Fence: c.dir, Turn: 1, Saved: 1000})
 	}},
 	{"Suspend Resume", "crowd", flat, func(c *crowd) {
 		for _, ended := range []bool{false, true} {

@@ -88,6 +88,7 @@ func (v *View) Hold(i int) api.Hold {
 	d.Slots, d.Used, d.Numbers = pool.Count, pool.Used, detail.Numbers
 	d.Takes = detail.Takes
 	d.Stranded, d.Warning = h.Stranded(), transport.ToUTF8(h.Warning())
+	d.Checkpoint, d.Continues = int64(detail.Checkpoint), detail.Continues
 	d.Preemptible, d.Priority, d.Movable = detail.PreemptAfter != 0, detail.Priority, detail.Movable
 	if d.Preemptible && !detail.Ripe {
 		d.PreemptIn = max(1, int64(detail.PreemptAfter)-int64(now-h.Granted))

@@ -1,0 +1,64 @@
+package fsm
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+)
+
+// formatCheckpoints is the first format with [NoteCheckpoint].
+const formatCheckpoints = 9
+
+// NoteCheckpoint records what a holder says about the checkpoints of its job. It affects no grant. As with
+// [NoteWarning], only the note with the highest Turn counts. The result is NotHeld as for a [Move]. It needs format 9.
+type NoteCheckpoint struct {
+	Owner     string
+	Fence     Fence
+	Turn      uint64
+	Saved     uint64 // the time of the last good checkpoint, in Unix milliseconds by the job's clock; 0 if there is none
+	Continues bool   // the job was restored from a checkpoint under this hold
+}
+
+func (NoteCheckpoint) kind() byte { return kindNoteCheckpoint }
+
+func (c *NoteCheckpoint) fields(f *fields) {
+	f.text(&c.Owner, MaxOwner, "owner")
+	numberField(f, &c.Fence)
+	numberField(f, &c.Turn)
+	numberField(f, &c.Saved)
+	f.flag(&c.Continues)
+}
+
+func (c NoteCheckpoint) validate() error {
+	var err error
+	switch {
+	case c.Fence == 0:
+		err = errFence
+	case c.Turn == 0:
+		err = errors.New("a note of a checkpoint needs a turn")
+	}
+	return cmp.Or(err, checkText("owner", c.Owner, MaxOwner))
+}
+
+func (m *Machine) noteCheckpoint(c NoteCheckpoint) Result {
+	cl, notHeld := m.usable(c.Owner, c.Fence)
+	if cl == nil {
+		return notHeld
+	}
+	h, d := *cl.hold, cl.hold.Details()
+	if c.Turn > d.CheckpointTurn {
+		d.Checkpoint, d.CheckpointTurn, d.Continues = c.Saved, c.Turn, d.Continues || c.Continues
+		h.Detail = &d
+		m.replaceHold(cl, &h)
+	}
+	return Result{Fence: h.Fence, Locks: h.Locks}
+}
+
+func (m *Machine) checkCheckpoint(h *Hold) error {
+	d := h.Details()
+	tooEarly := d.CheckpointTurn != 0 && m.format < formatCheckpoints
+	if tooEarly || d.Checkpoint != 0 && d.CheckpointTurn == 0 {
+		return fmt.Errorf("I22: fence %d has a checkpoint without a turn, or in format %d", h.Fence, m.format)
+	}
+	return nil
+}
