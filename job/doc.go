@@ -14,7 +14,7 @@
 // The command stays in our process group. So the signals that shells, terminals, timeout, make and
 // batch systems send to the group reach the command as they would without us. This includes SIGKILL
 // and SIGSTOP. We pass on only the signals that were sent to us alone. To tell the two kinds apart,
-// we keep an idle process in the group, the witness. If the witness has received a signal too, that
+// we keep an idle process in the group, the sentinel. If the sentinel has received a signal too, that
 // signal was sent to the group.
 //
 // # The shepherd

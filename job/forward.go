@@ -11,7 +11,7 @@ import (
 // signals them one by one.
 const groupSignalTime = 100 * time.Millisecond
 
-// A signal to our process group may reach the [witness], an idle process in that group, before it
+// A signal to our process group may reach the [sentinel], an idle process in that group, before it
 // reaches us. noticeTime bounds that delay.
 const noticeTime = 20 * time.Millisecond
 
@@ -32,11 +32,11 @@ func (s *supervisor) passOn(sig syscall.Signal) {
 		spread, s.lingering = cancelSpread, false
 	}
 	switch {
-	case s.witness.saw(sig, spread):
+	case s.sentinel.saw(sig, spread):
 		s.groupSignals[sig] = time.Now()
 	case !isCopy:
 		s.tell(herd.Order{Signal: sig})
-		s.checkWitnessLater(groupSignalTime, lateSignal{signal: sig})
+		s.checkSentinelLater(groupSignalTime, lateSignal{signal: sig})
 	}
 }
 
@@ -58,40 +58,40 @@ func (s *supervisor) passOnHalt(sig syscall.Signal) {
 		s.stopWith(s.herd.Command)
 		return
 	}
-	if !s.witness.saw(sig, groupSpread) && s.herd.Command != 0 {
+	if !s.sentinel.saw(sig, groupSpread) && s.herd.Command != 0 {
 		// Not through the shepherd: a SIGCONT could then arrive after we have stopped with the command.
 		_ = syscall.Kill(s.herd.Command, sig)
-		s.checkWitnessLater(groupSignalTime, lateSignal{signal: sig})
+		s.checkSentinelLater(groupSignalTime, lateSignal{signal: sig})
 	}
 }
 
-// lateSignal is a signal that we passed on to the command, and that the witness may have
+// lateSignal is a signal that we passed on to the command, and that the sentinel may have
 // received afterwards.
 type lateSignal struct {
 	signal syscall.Signal
-	seen   bool // the witness already had the signal at the last check
+	seen   bool // the sentinel already had the signal at the last check
 }
 
-func (s *supervisor) checkWitnessLater(d time.Duration, l lateSignal) {
-	s.after(d, func() { s.checkWitness(l) })
+func (s *supervisor) checkSentinelLater(d time.Duration, l lateSignal) {
+	s.after(d, func() { s.checkSentinel(l) })
 }
 
-// checkWitness runs a moment after we have passed on a signal that the witness had not received.
-// If the witness has received the signal since, there are two possible causes:
-//   - The same signal reached the witness late. The witness must forget it, or the next such signal
+// checkSentinel runs a moment after we have passed on a signal that the sentinel had not received.
+// If the sentinel has received the signal since, there are two possible causes:
+//   - The same signal reached the sentinel late. The sentinel must forget it, or the next such signal
 //     would count as sent to the group.
-//   - A new signal was sent to the group, and we have not read our copy yet. The witness must keep
+//   - A new signal was sent to the group, and we have not read our copy yet. The sentinel must keep
 //     it, or passOn would send the command a duplicate.
 //
-// In the second case our copy arrives within noticeTime. So checkWitness runs again after that time,
-// and makes the witness forget the signal only if we have no unread signals then.
-func (s *supervisor) checkWitness(l lateSignal) {
+// In the second case our copy arrives within noticeTime. So checkSentinel runs again after that time,
+// and makes the sentinel forget the signal only if we have no unread signals then.
+func (s *supervisor) checkSentinel(l lateSignal) {
 	switch {
-	case !inMask(s.witness.unreported(), l.signal):
+	case !inMask(s.sentinel.unreported(), l.signal):
 	case l.seen && len(s.signals)+len(s.halts) == 0:
-		s.witness.forget(l.signal)
+		s.sentinel.forget(l.signal)
 	default:
-		s.checkWitnessLater(noticeTime, lateSignal{l.signal, true})
+		s.checkSentinelLater(noticeTime, lateSignal{l.signal, true})
 	}
 }
 
@@ -102,16 +102,16 @@ func (s *supervisor) stopWith(pid int) {
 	}
 }
 
-func (s *supervisor) endWitness() {
-	s.witness.end()
-	s.witness = nil
+func (s *supervisor) endSentinel() {
+	s.sentinel.end()
+	s.sentinel = nil
 }
 
-// dropWitness forgets the witness if it is the child that has been reaped. Another process may get
-// that pid, and must not be killed in place of the witness.
-func (s *supervisor) dropWitness(reaped int) {
-	if s.witness != nil && s.witness.pid == reaped {
-		s.witness.close()
-		s.witness = nil
+// dropSentinel forgets the sentinel if it is the child that has been reaped. Another process may get
+// that pid, and must not be killed in place of the sentinel.
+func (s *supervisor) dropSentinel(reaped int) {
+	if s.sentinel != nil && s.sentinel.pid == reaped {
+		s.sentinel.close()
+		s.sentinel = nil
 	}
 }

@@ -199,11 +199,11 @@ func TestWaitAllWaitsForDescendants(t *testing.T) {
 
 // openSlowly is Open on a busy host. It calls meanwhile when the command runs, but before the supervisor
 // has learned of that.
-func openSlowly(t *testing.T, j *Job, meanwhile func(*witness)) {
+func openSlowly(t *testing.T, j *Job, meanwhile func(*sentinel)) {
 	t.Helper()
 	t.Cleanup(func() { j.Lost(); j.Wait() })
 	j.opened <- struct{}{}
-	var w *witness
+	var w *sentinel
 	defer func() { j.running <- w }()
 	defer j.gate.Close()
 	if err := openGate(j.gate, nil, nil, func() { w = j.takeOver() }); err != nil {
@@ -224,7 +224,7 @@ func TestWaitAllPassesSignalsOnAfterAShortCommand(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	openSlowly(t, j, func(*witness) {
+	openSlowly(t, j, func(*sentinel) {
 		awaitReaped(t, j.PID())
 		testwait.Until(t, "the supervisor to handle the command's end", func() bool {
 			select {

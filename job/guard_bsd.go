@@ -17,13 +17,13 @@ func StartGuard(id, title string) (*Guard, error) {
 	return nil, fmt.Errorf("the guard process runs only on Linux: %w", errors.ErrUnsupported)
 }
 
-// guardMain is the main function of two helper processes: the witness (witness_bsd.go) and the
-// tether (see startTether). For a witness, role is witnessRole. For a tether, role has the format
+// guardMain is the main function of two helper processes: the sentinel (sentinel_bsd.go) and the
+// tether (see startTether). For a sentinel, role is sentinelRole. For a tether, role has the format
 // tetherRole, and identifies the process to kill.
 func guardMain(sock int, role string) int {
 	socket := os.NewFile(uintptr(sock), "wrapper")
-	if role == witnessRole {
-		return witnessMain(socket)
+	if role == sentinelRole {
+		return sentinelMain(socket)
 	}
 	var command process
 	if _, err := fmt.Sscanf(role, tetherRole, &command.pid, &command.start); err != nil {

@@ -124,10 +124,10 @@ type Job struct {
 	forker  atomic.Int32 // on Linux, the thread that has started our child
 	tty     bool         // there is a controlling terminal
 
-	changes chan change   // closed when no child is left
-	resume  chan bool     // the answer to each change: true if the reaping must go on
-	opened  chan struct{} // Open sends on it just before the command runs
-	running chan *witness // Open sends the witness once, when the command runs or has failed to start
+	changes chan change    // closed when no child is left
+	resume  chan bool      // the answer to each change: true if the reaping must go on
+	opened  chan struct{}  // Open sends on it just before the command runs
+	running chan *sentinel // Open sends the sentinel once, when the command runs or has failed to start
 	orders  chan herd.Order
 	calls   chan func() // see post
 	lost    chan struct{}
@@ -148,7 +148,7 @@ type Job struct {
 
 func newJob(o Options) *Job {
 	j := &Job{
-		opts: o, changes: make(chan change), resume: make(chan bool), running: make(chan *witness), lingers: make(chan Exit, 1),
+		opts: o, changes: make(chan change), resume: make(chan bool), running: make(chan *sentinel), lingers: make(chan Exit, 1),
 		opened: make(chan struct{}), lost: make(chan struct{}), ended: make(chan struct{}), done: make(chan struct{}),
 		leave: make(chan struct{}), dismiss: make(chan struct{}), left: make(chan struct{}),
 		orders: make(chan herd.Order), calls: make(chan func()), alone: make(chan struct{}), shepherdGone: make(chan struct{}),
@@ -269,7 +269,7 @@ func (j *Job) OpenOrReport(changes []string, inherited *os.File, undo func(error
 		return &StartError{Name: j.opts.Argv[0], Err: gateEnded(os.ErrProcessDone)}
 	}
 	_ = syscall.Kill(j.pid, syscall.SIGCONT) // it may have been stopped while we waited
-	var w *witness
+	var w *sentinel
 	var err error
 	if j.link != nil {
 		if j.tty { // the command runs before we learn of it, and Ctrl-Z must not stop us ahead of the command
@@ -303,14 +303,14 @@ func (j *Job) OpenOrReport(changes []string, inherited *os.File, undo func(error
 
 // takeOver is called just before the process at the gate executes the command. That process ignored
 // signals while it waited, and has just stopped doing so. takeOver sends it the signals that are
-// still unread in Options.Signals, and then starts the witness.
-func (j *Job) takeOver() *witness {
+// still unread in Options.Signals, and then starts the sentinel.
+func (j *Job) takeOver() *sentinel {
 	for {
 		select {
 		case s := <-j.opts.Signals:
 			_ = syscall.Kill(j.pid, s.(syscall.Signal))
 		default:
-			return newWitness()
+			return newSentinel()
 		}
 	}
 }

@@ -34,7 +34,7 @@ type opening struct {
 	Command  words  // the path, and then the argument vector
 	Changes  words  // changes to the environment
 	Ignore   uint64 // the mask of the signals that the command ignores
-	Witness  int    // the pid of the wrapper's witness, or 0
+	Sentinel int    // the pid of the wrapper's sentinel, or 0
 	Deadline bool   // the deadline is set
 }
 

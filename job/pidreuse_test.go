@@ -23,22 +23,22 @@ func startWithPID(t *testing.T, pid int) bool {
 	return cmd.Process.Pid == pid
 }
 
-// reuseWitnessPID runs a job, kills its witness, and tries to give the witness's pid to a new process
+// reuseSentinelPID runs a job, kills its sentinel, and tries to give the sentinel's pid to a new process
 // before the job ends.
-func reuseWitnessPID(t *testing.T, when string) (pid int, reused bool) {
+func reuseSentinelPID(t *testing.T, when string) (pid int, reused bool) {
 	t.Helper()
 	j, _ := prepareScript(t, "exec sleep 1000")
-	killWitness := func() {
+	killSentinel := func() {
 		_ = syscall.Kill(pid, syscall.SIGKILL)
 		awaitReaped(t, pid)
 	}
-	openSlowly(t, j, func(w *witness) {
+	openSlowly(t, j, func(w *sentinel) {
 		if pid = w.pid; when == "during Open" {
-			killWitness()
+			killSentinel()
 		}
 	})
 	if when == "after Open" {
-		killWitness()
+		killSentinel()
 	}
 	reused = startWithPID(t, pid)
 	_ = syscall.Kill(j.PID(), syscall.SIGKILL)
@@ -46,21 +46,21 @@ func reuseWitnessPID(t *testing.T, when string) (pid int, reused bool) {
 	return pid, reused
 }
 
-func TestProcessWithThePIDOfAKilledWitnessIsSpared(t *testing.T) {
+func TestProcessWithThePIDOfAKilledSentinelIsSpared(t *testing.T) {
 	if !ownPIDs {
 		t.Skip("run this test as root: it needs a new pid namespace")
 	}
 	for _, when := range []string{"during Open", "after Open"} {
 		t.Run(when, func(t *testing.T) {
 			for range 50 {
-				if pid, reused := reuseWitnessPID(t, when); reused {
+				if pid, reused := reuseSentinelPID(t, when); reused {
 					if !running(pid) {
-						t.Error("the Job has killed the process that reused the pid of its witness")
+						t.Error("the Job has killed the process that reused the pid of its sentinel")
 					}
 					return
 				}
 			}
-			t.Fatal("no process got the pid of the witness in 50 tries")
+			t.Fatal("no process got the pid of the sentinel in 50 tries")
 		})
 	}
 }

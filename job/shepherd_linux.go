@@ -158,7 +158,7 @@ func (o *opening) fork(inherited int) (pid int, err error) {
 	}
 	ignoresChildren = o.Ignore & (1 << (syscall.SIGCHLD - 1))
 	ignoreMask(o.Ignore &^ ignoresChildren)
-	command, w := o.Command.list(), witness{pid: o.Witness}
+	command, w := o.Command.list(), sentinel{pid: o.Sentinel}
 	missed := w.pending()
 	if ignoresChildren != 0 || renamePID(os.Getppid(), 0) != nil {
 		pid, err = forkThroughGate(command[0], command[1:], o.Changes.list())
@@ -168,7 +168,7 @@ func (o *opening) fork(inherited int) (pid int, err error) {
 			Sys: &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL},
 		})
 	}
-	// The wrapper assumes that the command has got every signal that the witness has. So send those
+	// The wrapper assumes that the command has got every signal that the sentinel has. So send those
 	// that came before the fork. One that came during the fork may have reached the command. A second
 	// copy is harmless, unless the command has already installed a handler.
 	if during := w.pending(); err == nil && during != 0 {

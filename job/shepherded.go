@@ -19,8 +19,8 @@ import (
 var ErrExpired = errors.New("the deadline has passed")
 
 // openShepherd tells the shepherd to start the command, and waits for the result. It starts the
-// witness first, so that the witness gets every signal that the command gets through the group.
-func (j *Job) openShepherd(changes []string, inherited *os.File) (w *witness, err error) {
+// sentinel first, so that the sentinel gets every signal that the command gets through the group.
+func (j *Job) openShepherd(changes []string, inherited *os.File) (w *sentinel, err error) {
 	o := &opening{Terms: j.opts.terms(), Ignore: ignored(), Deadline: j.deadline.isSet() || j.opts.Pause != nil}
 	if o.Command, err = wordsOf(append([]string{j.path}, j.opts.Argv...)...); err != nil {
 		return nil, err
@@ -28,8 +28,8 @@ func (j *Job) openShepherd(changes []string, inherited *os.File) (w *witness, er
 	if o.Changes, err = wordsOf(changes...); err != nil {
 		return nil, err
 	}
-	if w = newWitness(); w != nil {
-		o.Witness = w.pid
+	if w = newSentinel(); w != nil {
+		o.Sentinel = w.pid
 	}
 	select {
 	case s := <-j.opts.Signals:

@@ -14,7 +14,7 @@ type phase int
 
 const (
 	phaseAtGate   phase = iota // the process waits for Open or Abandon
-	phaseStarting              // Open is under way, and has not handed over the witness yet
+	phaseStarting              // Open is under way, and has not handed over the sentinel yet
 	phaseRunning               // signals are passed on to the command
 	phaseReaped                // the command has ended; its descendants may still run
 )
@@ -30,7 +30,7 @@ type supervisor struct {
 	herd        *driver
 	phase       phase
 	reaping     bool  // the goroutine that sends to Job.changes runs
-	reapedEarly []int // other children that were reaped in phaseStarting; one may be the witness
+	reapedEarly []int // other children that were reaped in phaseStarting; one may be the sentinel
 
 	shepherded bool          // a shepherd lives, and has the herd
 	reports    <-chan report // nil before phaseRunning, and without a shepherd
@@ -44,9 +44,9 @@ type supervisor struct {
 	wakes           int  // see report.Wakes
 
 	// These three are nil before phaseRunning.
-	witness *witness
-	signals <-chan os.Signal // signals to pass on
-	halts   chan os.Signal   // SIGTSTP, SIGCONT and SIGWINCH (see stops)
+	sentinel *sentinel
+	signals  <-chan os.Signal // signals to pass on
+	halts    chan os.Signal   // SIGTSTP, SIGCONT and SIGWINCH (see stops)
 
 	groupSignals map[syscall.Signal]time.Time // when each signal was last sent to the whole group
 	stoppedToo   bool                         // the command was stopped, and we have stopped ourselves
@@ -121,7 +121,7 @@ func (s *supervisor) step() {
 	case call := <-s.calls:
 		call()
 	case <-when(!s.herd.Lost && (s.phase >= phaseRunning || !s.shepherded), s.lost):
-		s.endWitness()
+		s.endSentinel()
 		s.tell(herd.Order{Lose: true})
 	case <-when(s.shepherded, s.leave):
 		s.leaveShepherd()
@@ -170,8 +170,8 @@ func (s *supervisor) tell(o herd.Order) {
 }
 
 // begin enters phaseRunning.
-func (s *supervisor) begin(w *witness) {
-	s.phase, s.witness = phaseRunning, w
+func (s *supervisor) begin(w *sentinel) {
+	s.phase, s.sentinel = phaseRunning, w
 	if s.shepherded {
 		s.herd.Command, s.reports = s.command, messages[report](s.link)
 	} else {
@@ -179,7 +179,7 @@ func (s *supervisor) begin(w *witness) {
 	}
 	s.signals, s.halts = s.opts.Signals, notifyStops()
 	for _, pid := range s.reapedEarly {
-		s.dropWitness(pid)
+		s.dropSentinel(pid)
 	}
 }
 
@@ -189,7 +189,7 @@ func (s *supervisor) finish() {
 		close(s.ended)
 	}
 	signal.Stop(s.halts)
-	s.endWitness()
+	s.endSentinel()
 	s.exit = s.result()
 	close(s.done)
 }
@@ -233,12 +233,12 @@ func (s *supervisor) childChanged(c change) {
 	case s.phase == phaseStarting && c.pid != s.pid:
 		s.reapedEarly = append(s.reapedEarly, c.pid)
 	case s.shepherded:
-		s.dropWitness(c.pid)
+		s.dropSentinel(c.pid)
 	default:
-		if s.phase == phaseStarting { // the witness must be ended too, so wait for it
+		if s.phase == phaseStarting { // the sentinel must be ended too, so wait for it
 			s.begin(<-s.running)
 		}
-		s.dropWitness(c.pid)
+		s.dropSentinel(c.pid)
 		if s.herd.IsCommand(c.pid) {
 			s.commandEnded()
 		}
@@ -260,10 +260,10 @@ func (s *supervisor) childStopped(c change) {
 }
 
 // commandEnded enters phaseReaped. A signal to the group may have made the command exit before we
-// have read our own copy. The witness has that signal.
+// have read our own copy. The sentinel has that signal.
 func (s *supervisor) commandEnded() {
-	unread := s.witness.unreported()
-	s.endWitness()
+	unread := s.sentinel.unreported()
+	s.endSentinel()
 	for _, sig := range cancelling {
 		if inMask(unread, sig) && !signal.Ignored(sig) {
 			s.groupSignals[sig] = time.Now()

@@ -16,7 +16,7 @@ import (
 	"github.com/lockerd/lockerd/job"
 )
 
-// If this variable is set, the test program runs its arguments as lockersh does, with a witness.
+// If this variable is set, the test program runs its arguments as lockersh does, with a sentinel.
 const wrapperVariable = "EXECUTOR_TEST_WRAPPER"
 
 // atWrapper runs the wrapper or one of its helper processes, if this process is one of them.
@@ -52,7 +52,7 @@ func TestJobOfLockershIsItsCommand(t *testing.T) {
 		refusal string
 	}{
 		{"command", []string{"sleep", "1000"}, "cat sleep", "sleep", ""},
-		{"command that resembles the witness", []string{"env", "-i", "cat"}, "cat cat", "cat", ""},
+		{"command that resembles the sentinel", []string{"env", "-i", "cat"}, "cat cat", "cat", ""},
 		{"checkpointable command", []string{runner, "-c", "sleep 1000; :"}, "cat " + batch.Program + " sleep", "sleep", ""},
 		{"nested lockersh", []string{lockersh, "sleep", "1000"}, "cat cat lockersh sleep", "sleep", ""},
 		{"command and daemon", []string{"sh", "-c", "(sleep 1000 &); exec sleep 1000"}, "cat sleep sleep", "", "has 2 children"},

@@ -28,7 +28,7 @@ func jobOf(pid int, hold *Hold) (int, error) {
 		return 0, fmt.Errorf("process %d has ended, and another process has its number now", pid)
 	}
 	for isLockersh(pid) {
-		all := slices.DeleteFunc(procfs.Of(pid).Children(), isWitness)
+		all := slices.DeleteFunc(procfs.Of(pid).Children(), isSentinel)
 		if command := procfs.Worker(pid); command != pid && command != 0 {
 			all = []int{command} // a shepherd also adopts the command's daemons
 		}
@@ -40,9 +40,9 @@ func jobOf(pid int, hold *Hold) (int, error) {
 	return pid, nil
 }
 
-// isWitness reports whether a child of lockersh is its witness, an idle cat (see package job). The
-// command may be a cat too, but only the witness blocks all signals.
-func isWitness(pid int) bool {
+// isSentinel reports whether a child of lockersh is its sentinel, an idle cat (see package job). The
+// command may be a cat too, but only the sentinel blocks all signals.
+func isSentinel(pid int) bool {
 	const all = ^uint64(1<<(syscall.SIGKILL-1) | 1<<(syscall.SIGSTOP-1)) // these two cannot be blocked
 	blocked, _ := procfs.Of(pid).Signals("SigBlk")
 	return procfs.Of(pid).Argv0() == "cat" && blocked == all

@@ -5,18 +5,18 @@ import (
 	"testing"
 )
 
-func TestWitnessReportsASignalOnceIfItCannotBeReplaced(t *testing.T) {
+func TestSentinelReportsASignalOnceIfItCannotBeReplaced(t *testing.T) {
 	const s, other = syscall.SIGTERM, syscall.SIGUSR1
-	for name, consume := range map[string]func(*witness){
-		"saw":    func(w *witness) { w.saw(s, groupSpread) },
-		"forget": func(w *witness) { w.forget(s) },
+	for name, consume := range map[string]func(*sentinel){
+		"saw":    func(w *sentinel) { w.saw(s, groupSpread) },
+		"forget": func(w *sentinel) { w.forget(s) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWitness()
+			w := newSentinel()
 			defer w.end()
-			program := witnessProgram
-			defer func() { witnessProgram = program }()
-			witnessProgram = "/no/such/program"
+			program := sentinelProgram
+			defer func() { sentinelProgram = program }()
+			sentinelProgram = "/no/such/program"
 			_ = syscall.Kill(w.pid, s)
 			_ = syscall.Kill(w.pid, other)
 			consume(w)
@@ -24,9 +24,9 @@ func TestWitnessReportsASignalOnceIfItCannotBeReplaced(t *testing.T) {
 				t.Error("the next signal to us alone counts as sent to the group")
 			}
 			if !w.saw(other, groupSpread) {
-				t.Error("the witness has lost another signal")
+				t.Error("the sentinel has lost another signal")
 			}
-			witnessProgram = program
+			sentinelProgram = program
 			if w.saw(s, groupSpread) || w.saw(other, groupSpread) {
 				t.Error("when processes can start again, an old signal counts as sent to the group")
 			}
