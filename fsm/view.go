@@ -69,13 +69,20 @@ func (m *Machine) Claim(a Ask) (*Hold, *Wait) {
 	return nil, nil
 }
 
-// Heir returns the request that a hold or a waiter belongs to now: the request that made it, or the
+// Heir is the former name of [Machine.LatestAsk].
+//
+// Deprecated: Use LatestAsk.
+func (m *Machine) Heir(f Fence, owner string, id RequestID, locks []string) (ask Ask, ok bool) {
+	return m.LatestAsk(f, owner, id, locks)
+}
+
+// LatestAsk returns the request that a hold or a waiter belongs to now: the request that made it, or the
 // latest one that has taken it over.
 //
-// If f is not zero, Heir looks for the hold with fence f. Otherwise it goes through the locks, and
+// If f is not zero, LatestAsk looks for the hold with fence f. Otherwise it goes through the locks, and
 // takes the first hold or waiter with the given owner and id. It ignores suspended holds. If it
 // finds nothing, ok is false.
-func (m *Machine) Heir(f Fence, owner string, id RequestID, locks []string) (ask Ask, ok bool) {
+func (m *Machine) LatestAsk(f Fence, owner string, id RequestID, locks []string) (ask Ask, ok bool) {
 	if f != 0 {
 		if c := m.holds.byKey[uint64(f)]; c != nil && c.hold.Suspended == nil {
 			return c.ask(), true

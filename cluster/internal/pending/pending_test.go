@@ -181,7 +181,7 @@ func TestRejoinedNodeResumesItsRequests(t *testing.T) {
 	}{
 		{"a wait", waits, ClaimState{}, []fsm.Command{amy}, resGranted, []string{"answer queued 0", "granted 5"}, nil},
 		{"a wait that was granted meanwhile", waits, ClaimState{Fence: 5, Locks: []string{"a"}}, []fsm.Command{attach}, resDone, []string{"answer queued 0", "granted 5"}, nil},
-		{"a wait that has moved to another node", waits, ClaimState{Heir: true}, nil, resDone, []string{"answer queued 0", "superseded 0"}, nil},
+		{"a wait that has moved to another node", waits, ClaimState{TakenOver: true}, nil, resDone, []string{"answer queued 0", "superseded 0"}, nil},
 		{
 			"a wait that is refused when it is sent again", waits,
 			ClaimState{},
@@ -192,7 +192,7 @@ func TestRejoinedNodeResumesItsRequests(t *testing.T) {
 		},
 		{"a hold", holds, ClaimState{Fence: 5}, []fsm.Command{attach}, resDone, []string{"answer granted 5"}, nil},
 		{"a hold that has ended", holds, ClaimState{}, nil, resDone, []string{"answer granted 5", "released 5"}, nil},
-		{"a hold that has moved to another node", holds, ClaimState{Heir: true}, nil, resDone, []string{"answer granted 5", "superseded 5"}, nil},
+		{"a hold that has moved to another node", holds, ClaimState{TakenOver: true}, nil, resDone, []string{"answer granted 5", "superseded 5"}, nil},
 		{
 			"a hold that ends before the node attaches to it", holds,
 			ClaimState{Fence: 5},
@@ -273,7 +273,7 @@ func TestRejoinedNodeResumesItsRequests(t *testing.T) {
 			pt.join(8)
 			list := pt.pending.ClaimStates()
 			for i := range list {
-				list[i].Fence, list[i].Heir = tt.table.Fence, tt.table.Heir
+				list[i].Fence, list[i].TakenOver = tt.table.Fence, tt.table.TakenOver
 			}
 			pt.pending.Reconcile(append(list, list...))
 			pt.wantSent("in the new incarnation", tt.again...)
@@ -455,8 +455,8 @@ func TestReconcileCatchesUpOnMissedEvents(t *testing.T) {
 		{"neither waiting nor held", resQueued, ClaimState{}, nil, true},
 		{"still held", resGranted, ClaimState{Known: 5, Fence: 5}, nil, false},
 		{"ended meanwhile", resGranted, ClaimState{Known: 5}, []string{"released 5"}, false},
-		{"taken over meanwhile", resGranted, ClaimState{Known: 5, Heir: true}, []string{"superseded 5"}, false},
-		{"its wait taken over meanwhile", resQueued, ClaimState{Heir: true}, []string{"superseded 0"}, false},
+		{"taken over meanwhile", resGranted, ClaimState{Known: 5, TakenOver: true}, []string{"superseded 5"}, false},
+		{"its wait taken over meanwhile", resQueued, ClaimState{TakenOver: true}, []string{"superseded 0"}, false},
 		{"the table was read before the grant", resGranted, ClaimState{}, nil, false},
 	}
 	for _, tt := range tests {

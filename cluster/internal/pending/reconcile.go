@@ -51,14 +51,14 @@ type ClaimState struct {
 	ID    fsm.RequestID `json:",omitzero"`
 	Locks []string      `json:",omitempty"` // the locks that are held if Fence is set, or else those that were asked for
 
-	Waiting bool        `json:",omitempty"`
-	Fence   fsm.Fence   `json:",omitempty"`
-	Heir    bool        `json:",omitempty"` // a later request with the same Owner and ID has taken over the hold or the place in the queue
-	OnDisk  bool        `json:",omitempty"` // the hold is suspended: the lock is kept for a job that is on disk
-	Ending  *fsm.Ending `json:",omitempty"`
-	Warned  bool        `json:",omitempty"` // the table has told the waiter of a deadlock
-	Slots   []uint32    `json:",omitempty"`
-	Takes   []uint32    `json:",omitempty"`
+	Waiting   bool        `json:",omitempty"`
+	Fence     fsm.Fence   `json:",omitempty"`
+	TakenOver bool        `json:"Heir,omitempty"` // a later request with the same Owner and ID has taken over the hold or the place in the queue
+	OnDisk    bool        `json:",omitempty"`     // the hold is suspended: the lock is kept for a job that is on disk
+	Ending    *fsm.Ending `json:",omitempty"`
+	Warned    bool        `json:",omitempty"` // the table has told the waiter of a deadlock
+	Slots     []uint32    `json:",omitempty"`
+	Takes     []uint32    `json:",omitempty"`
 
 	CancelledBy string `json:",omitempty"` // the user who has dropped the waiter
 }
@@ -67,11 +67,11 @@ func (c *Claim) state() ClaimState {
 	return ClaimState{Ask: c.ask, Known: c.fence, Owner: c.request.Owner, ID: c.request.ID, Locks: c.request.Locks}
 }
 
-// ReadFrom sets Waiting, Warned, Heir and OnDisk from the table, and for a hold also Fence, Locks, Slots and Ending.
+// ReadFrom sets Waiting, Warned, TakenOver and OnDisk from the table, and for a hold also Fence, Locks, Slots and Ending.
 func (s *ClaimState) ReadFrom(m *fsm.Machine) {
 	hold, wait := m.Claim(s.Ask)
-	heir, ok := m.Heir(s.Known, s.Owner, s.ID, s.Locks)
-	s.Heir = ok && heir != s.Ask
+	latest, ok := m.LatestAsk(s.Known, s.Owner, s.ID, s.Locks)
+	s.TakenOver = ok && latest != s.Ask
 	h := m.Hold(s.Known)
 	s.OnDisk = h != nil && h.Suspended != nil
 	if hold != nil {
@@ -90,7 +90,7 @@ func (s *ClaimState) end() (kind fsm.EventKind, known bool) {
 	switch {
 	case s.CancelledBy != "":
 		return fsm.EventWithdrawn, true
-	case s.Heir:
+	case s.TakenOver:
 		return fsm.EventSuperseded, true
 	case s.OnDisk:
 		return fsm.EventSuspended, true

@@ -228,7 +228,7 @@ func (r *Replica) Cause(f fsm.Fence) fsm.Cause {
 func (r *Replica) HasEnded(f fsm.Fence) bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	_, held := r.machine.Heir(f, "", fsm.RequestID{}, nil)
+	_, held := r.machine.LatestAsk(f, "", fsm.RequestID{}, nil)
 	return !held && f <= r.machine.Counts().Fence
 }
 
