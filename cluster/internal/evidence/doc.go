@@ -20,7 +20,7 @@
 // A [Witness] is the small part that every node has: it says when the node was out of contact itself.
 //
 // The rule has two more pure parts. The table decides when a silent holder loses its lock ("Failover" in
-// package fsm), and package holdtime decides when that holder pauses. search_test.go tries all three together.
+// package fsm), and package holder decides when that holder pauses. search_test.go tries all three together.
 //
 // # Words
 //
