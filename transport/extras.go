@@ -90,6 +90,8 @@ type Extras struct {
 	Movable      bool          // for a LOCK: the hold gives way when its host is vacated
 	Seniority    time.Duration // for a LOCK: queue as if it had come that much earlier
 
+	Checkpoint Checkpoint // for KEPT_BY
+
 	Tie       Tie    // for a LOCK, a RENEW, or with TieSecret
 	TieSecret string // for a VERSION: the connection is to show the end of the client's program
 }
@@ -177,6 +179,7 @@ func (x *Extras) appendTo(dst []byte) []byte {
 	if x.Warning != 0 {
 		dst = appendLine(dst, "warning", strconv.FormatUint(x.Warning, 10))
 	}
+	dst = x.Checkpoint.append(dst)
 	if x.OnHost != "" {
 		dst = appendLine(dst, "on_host", x.OnHost)
 	}
@@ -321,6 +324,8 @@ func (x *Extras) take(key string, rest []byte) (fault *Fault) {
 		x.Outside, fault = noteTurn(key, rest)
 	case "warning":
 		x.Warning, fault = noteTurn(key, rest)
+	case "checkpoint", "checkpoint_time", "continues":
+		fault = x.Checkpoint.take(key, rest)
 	case "on_host":
 		x.OnHost, fault = host(firstWord(rest))
 	case "instance":

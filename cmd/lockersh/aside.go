@@ -14,13 +14,14 @@ const (
 	lastAside  = time.Minute
 )
 
-// notHere reports whether the runner's exit status says that a pid of the saved job is in use. Root's
-// runner uses a pid namespace in that case.
-func (b *batchCommand) notHere(code int) bool {
-	return b.restores() && code == batch.ExitNotHere && os.Geteuid() != 0
+// mustWait reports whether the runner has ended with this status because it cannot restore the job now. A job
+// of root can have that status too, so the report decides. An older runner sends no facts.
+func (a *attempt) mustWait(status int) bool {
+	notHere := a.batch.restores() && status == batch.ExitNotHere
+	return notHere && (a.reports.latest().NoRun || os.Geteuid() != 0)
 }
 
-// standAside pauses after notHere, so that another host gets the lock. waited is how long the last
+// standAside pauses after mustWait, so that another host gets the lock. waited is how long the last
 // request took. If lockersh should not ask again, code or err says how it ends.
 func (s *settings) standAside(waited time.Duration, signals <-chan os.Signal) (code int, err error) {
 	b, o := s.batch, &s.locker

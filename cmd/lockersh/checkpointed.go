@@ -76,7 +76,7 @@ func (s *settings) readBatch(r *raw) error {
 	if s.batch.Dir, err = filepath.Abs(r.checkpoint); err != nil {
 		return fmt.Errorf("--checkpoint %s: %w", r.checkpoint, err)
 	}
-	s.batch.Every = time.Duration(r.every)
+	s.batch.Every, s.batch.Facts = time.Duration(r.every), true
 	s.locker.NeedFence = true
 	if r.lease == 0 && s.locker.Failover == 0 {
 		r.lease = getopt.Seconds(batchLeaseDefault)

@@ -43,10 +43,10 @@ type attempt struct {
 	hold  *keep.Hold  // nil until the grant
 	exit  holder.Exit // the zero value until the job has ended
 
-	cancels    <-chan os.Signal // see notifyCancels
-	giveWay    chan client.Loss // nil unless the job is saved to give way
-	fromRunner *os.File         // the socket for its warnings; nil without --checkpoint
-	fence      uint64
+	cancels <-chan os.Signal // see notifyCancels
+	giveWay chan client.Loss // nil unless the job is saved to give way
+	reports *runnerReports   // nil without --checkpoint
+	fence   uint64
 }
 
 // runAsChild takes the lock for the command's shepherd, runs the command and releases the lock. Like
@@ -62,7 +62,7 @@ func runAsChild(s *settings) (code int, err error) {
 		current.Store(a)
 		began := time.Now()
 		code, err = a.run(signals)
-		if err == nil && s.batch.notHere(code) && !a.exit.Cancelled {
+		if err == nil && a.mustWait(code) && !a.exit.Cancelled {
 			if code, err = s.standAside(time.Since(began), signals); code != 0 || err != nil {
 				return code, err
 			}
@@ -84,9 +84,6 @@ func (s *settings) holderTerms() holder.Terms {
 	if s.batch != nil {
 		t.Checkpoints = holder.Checkpoints{Restores: s.batch.restores(), Wait: s.batch.Wait, SavedStatus: 128 + int(batch.SaveAndEnd)}
 	}
-	if s.batch.notHere(batch.ExitNotHere) {
-		t.Checkpoints.NotHereStatus = batch.ExitNotHere
-	}
 	return t
 }
 
@@ -105,6 +102,7 @@ func (a *attempt) run(signals <-chan os.Signal) (code int, err error) {
 	hasJob.Store(true)
 	a.cancels, a.fence = notifyCancels(), a.hold.Lock.Fence()
 	code, err = a.start(signals)
+	defer a.reports.close()
 	if err != nil {
 		return code, err
 	}
@@ -202,7 +200,7 @@ func (a *attempt) start(signals <-chan os.Signal) (code int, err error) {
 	}
 	if a.batch.restores() {
 		var change string
-		inherited, change, err = a.openWarnings()
+		a.reports, inherited, change, err = openReports()
 		if err != nil {
 			processes.Abandon()
 			release(l)

@@ -5,63 +5,130 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strings"
+	"sync"
 	"syscall"
 	"time"
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
-// warningDelay is how long lockersh collects warnings before it sends the last one. Each costs a log entry.
-const warningDelay = time.Second
+const (
+	// reportInterval is the least time between two updates of the hold. Each costs a log entry.
+	reportInterval = time.Second
+	// lastNoteTime is how long the release may wait for the note that the job was restored.
+	lastNoteTime = 3 * time.Second
+)
 
-// openWarnings makes the socket of batch.WarningsVariable. It returns the runner's end, and the change to
-// the runner's environment. The caller closes that end, and passWarnings closes the other one.
-func (a *attempt) openWarnings() (theirs *os.File, change string, err error) {
+// runnerReports is our end of the socket of batch.WarningsVariable. It is safe for concurrent use.
+type runnerReports struct {
+	socket *os.File
+	mu     sync.Mutex
+	last   batch.Report
+}
+
+// openReports makes the socket. It also returns the runner's end, and the change to the runner's
+// environment. The caller closes both ends.
+func openReports() (ours *runnerReports, theirs *os.File, change string, err error) {
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
 	pair, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_DGRAM, 0)
 	if err != nil {
-		return nil, "", err
+		return nil, nil, "", err
 	}
 	syscall.CloseOnExec(pair[0])
 	syscall.CloseOnExec(pair[1])
 	var st syscall.Stat_t
 	err = errors.Join(syscall.SetNonblock(pair[0], true), syscall.Fstat(pair[1], &st))
 	if err != nil {
-		return nil, "", errors.Join(err, syscall.Close(pair[0]), syscall.Close(pair[1]))
+		return nil, nil, "", errors.Join(err, syscall.Close(pair[0]), syscall.Close(pair[1]))
 	}
-	a.fromRunner, theirs = os.NewFile(uintptr(pair[0]), "warnings"), os.NewFile(uintptr(pair[1]), "warnings")
-	return theirs, fmt.Sprintf("%s=socket:[%d]", batch.WarningsVariable, st.Ino), nil
+	ours, theirs = &runnerReports{socket: os.NewFile(uintptr(pair[0]), "reports")}, os.NewFile(uintptr(pair[1]), "reports")
+	return ours, theirs, fmt.Sprintf("%s=socket:[%d]", batch.WarningsVariable, st.Ino), nil
 }
 
-// passWarnings puts the runner's warnings on the hold, until ctx ends.
-func (a *attempt) passWarnings(ctx context.Context) {
-	context.AfterFunc(ctx, func() { _ = a.fromRunner.Close() })
-	buf := make([]byte, batch.MaxWarning)
-	for text, pending := "", false; ; {
-		n, err := a.fromRunner.Read(buf)
-		switch {
-		case err == nil:
-			text = strings.TrimSuffix(string(buf[:n]), "\n")
-			if pending {
-				continue
-			}
-			pending = true
-		case errors.Is(err, os.ErrDeadlineExceeded):
-			err = a.hold.Lock.Warn(ctx, text)
-			if errors.Is(err, client.ErrUnsupported) || errors.Is(err, client.ErrLost) {
-				return
-			}
-			pending = err != nil
-		default:
-			return
+// drain reads the reports that have arrived, and returns the last one.
+func (r *runnerReports) drain(fd uintptr) batch.Report {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	buf := make([]byte, batch.MaxReport)
+	for {
+		n, _ := syscall.Read(int(fd), buf) // it never waits, so no signal interrupts it
+		if n <= 0 {
+			return r.last
 		}
-		var due time.Time
-		if pending {
-			due = time.Now().Add(warningDelay)
-		}
-		_ = a.fromRunner.SetReadDeadline(due)
+		r.last = batch.DecodeReport(buf[:n])
 	}
+}
+
+// latest returns the runner's last report, without waiting. A job without a runner has an empty one.
+func (r *runnerReports) latest() batch.Report {
+	if r == nil {
+		return batch.Report{}
+	}
+	raw, err := r.socket.SyscallConn()
+	if err == nil {
+		_ = raw.Control(func(fd uintptr) { r.drain(fd) }) // it fails after close
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.last
+}
+
+// awaitChange waits until the last report differs from old, or ctx has ended.
+func (r *runnerReports) awaitChange(ctx context.Context, old batch.Report) {
+	raw, err := r.socket.SyscallConn()
+	if err != nil {
+		return
+	}
+	stop := context.AfterFunc(ctx, func() { _ = r.socket.SetReadDeadline(time.Now()) })
+	defer stop()
+	_ = raw.Read(func(fd uintptr) bool { return r.drain(fd) != old })
+}
+
+func (r *runnerReports) close() {
+	if r != nil {
+		_ = r.socket.Close()
+	}
+}
+
+// passReports puts the runner's reports on the hold, until ctx ends. The release waits for its return, so
+// the cluster also learns of a restore if the job ends at once.
+func (a *attempt) passReports(ctx context.Context) {
+	var passed batch.Report
+	for ctx.Err() == nil {
+		a.reports.awaitChange(ctx, passed)
+		passed = a.passReport(ctx, passed)
+		_ = ctxtime.Sleep(ctx, reportInterval) // the loop's condition looks at ctx
+	}
+	now := a.reports.latest()
+	if now.Continues && !passed.Continues {
+		ctx, cancel := context.WithTimeout(context.Background(), lastNoteTime)
+		defer cancel()
+		_ = a.hold.Lock.NoteCheckpoint(ctx, time.UnixMilli(now.Saved), true) // the release reports an outage
+	}
+}
+
+// passReport sends what has changed since the report passed. It returns the report that needs no further try.
+func (a *attempt) passReport(ctx context.Context, passed batch.Report) batch.Report {
+	now, l := a.reports.latest(), a.hold.Lock
+	if now.Saved != passed.Saved || now.Continues != passed.Continues {
+		err := l.NoteCheckpoint(ctx, time.UnixMilli(now.Saved), now.Continues)
+		if worthRetrying(err) {
+			now.Facts = passed.Facts
+		}
+	}
+	if now.Warning != passed.Warning {
+		err := l.Warn(ctx, now.Warning)
+		if worthRetrying(err) {
+			now.Warning = passed.Warning
+		}
+	}
+	return now
+}
+
+func worthRetrying(err error) bool {
+	final := errors.Is(err, client.ErrUnsupported) || errors.Is(err, client.ErrLost)
+	return err != nil && !final
 }

@@ -50,7 +50,8 @@ func (a *attempt) connectRunner(front *keep.Frontend) {
 	front.GiveWay = a.giveWay
 	front.SaveJob = func() { offer(a.batch.giveWay, struct{}{}) }
 	front.WarnRunner = func() { a.batch.warnOfLoss(a.work.Processes, a.job.LostSignal) }
-	front.Duties = append(front.Duties, a.passWarnings)
+	front.Duties = append(front.Duties, a.passReports)
+	front.NoRun = func(status int) bool { return a.reports.latest().NoRun || a.mustWait(status) }
 	tell := front.Tell
 	front.Tell = func(t holder.Tell) {
 		if t.News == holder.GivingWay {
@@ -67,13 +68,13 @@ func (a *attempt) waitsAgain(code int) bool {
 		return false
 	}
 	cancelled := a.exit.Cancelled || len(a.cancels) > 0 || a.batch.terminated.Load()
-	switch {
-	case cancelled:
+	switch facts := a.reports.latest().Facts; {
+	case cancelled, facts.Finished, facts.NoRun:
 		return false
 	case code == 128+int(batch.SaveAndEnd), code == exitLost:
 		return true
 	}
-	// The command may have finished its work just now. Or it could not be saved, and has got SIGTERM.
+	// Probably the command could not be saved, and has got SIGTERM. But an older runner reports no end of the work.
 	var now batch.Job
 	text, _, err := a.batch.check(a.job.Path)
 	if err == nil {

@@ -74,6 +74,7 @@ type (
 		Result
 		Paused    bool // the job was paused at its deadline when it ended
 		Signalled bool // a [Signalled] is on its way
+		NoRun     bool // the runner has not run the command: it has ended elsewhere, or cannot be restored now
 	}
 
 	// HolderKilled reports that the process that the hold names was killed: the shepherd, or a decoy.

@@ -13,6 +13,7 @@ type Holder struct {
 
 	anchored  bool   // a node watches the job, and gave it an anchor at the start
 	result    Result // the latest news of the job's end
+	noRun     bool   // see JobEnded.NoRun
 	loss      Loss   // the cause of Lost
 	lossKnown bool   // this process, or lockersh before it, has dealt with a loss
 
@@ -183,6 +184,7 @@ func (e JobEnded) apply(s *step) {
 	case s.role == keeper:
 		s.endExec(e.Survivors)
 	default:
+		s.noRun = e.NoRun
 		s.drain(e)
 	}
 }

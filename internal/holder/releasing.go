@@ -57,7 +57,7 @@ func (s *step) reportExpiry() {
 // run says how the job counts in the history of its lock.
 func (s *step) run() Run {
 	switch c, status := s.terms.Checkpoints, s.result.Status; {
-	case c.NotHere(status):
+	case s.noRun:
 		return NotRun
 	case c.Saved(status) && !s.givingWay.saving: // the job goes on later, and this status would count as a failure
 		return NoResult

@@ -25,7 +25,7 @@ import (
 //	signal NAME                                    lockersh gets a signal
 //	command-ended, holder-killed, anchor-closed
 //	lingers STATUS [busy] [survivors]              a busy job has used much processor time
-//	ended STATUS [lost] [expired] [paused] [interrupted] [signalled] [survivors]
+//	ended STATUS [lost] [expired] [paused] [interrupted] [signalled] [norun] [survivors]
 //	input-ended [STATUS]
 //	wait TIME
 //	granted TIME, renewed TIME, report pinned|unpinned   calls of the Deadline; TIME is the start of a term
@@ -72,7 +72,7 @@ type player struct {
 	outcome    Outcome
 }
 
-const savedStatus, notHereStatus = 128 + 63, 78
+const savedStatus = 128 + 63
 
 func newPlayer(t *testing.T, start string, has func(string) bool) *player {
 	p := &player{t: t, now: time.Hour, node: !has("nonode"), shepherd: true, acted: func(Action) {}}
@@ -84,7 +84,7 @@ func newPlayer(t *testing.T, start string, has func(string) bool) *player {
 		terms.Lease = 100 * time.Second
 	}
 	if has("checkpoint") {
-		terms.Checkpoints = Checkpoints{Restores: true, Wait: time.Minute, SavedStatus: savedStatus, NotHereStatus: notHereStatus}
+		terms.Checkpoints = Checkpoints{Restores: true, Wait: time.Minute, SavedStatus: savedStatus}
 	}
 	terms.MustRelease = terms.NeedRelease(p.node, has("retry"))
 	switch start {
@@ -139,7 +139,7 @@ func (p *player) play(words []string) {
 	case "lingers":
 		p.step(Lingers{Result: result, Used: map[bool]time.Duration{true: time.Second}[has("busy")]})
 	case "ended":
-		p.step(JobEnded{Result: result, Paused: has("paused"), Signalled: has("signalled")})
+		p.step(JobEnded{Result: result, Paused: has("paused"), Signalled: has("signalled"), NoRun: has("norun")})
 	case "input-ended":
 		p.step(InputEnded{Status: status, HasStatus: arg != ""})
 	case "wait":

@@ -34,15 +34,10 @@ type Checkpoints struct {
 	Wait time.Duration
 	// SavedStatus is the runner's exit status after it has saved and ended the job.
 	SavedStatus int
-	// NotHereStatus is the runner's exit status if it cannot restore the job on this host, or 0 if it always can.
-	NotHereStatus int
 }
 
 // Saved reports whether the runner's exit status says that the job was saved and ended.
 func (c Checkpoints) Saved(status int) bool { return status != 0 && status == c.SavedStatus }
-
-// NotHere reports whether the runner's exit status says that the job cannot be restored on this host.
-func (c Checkpoints) NotHere(status int) bool { return status != 0 && status == c.NotHereStatus }
 
 // NeedRelease returns the value of MustRelease for a new hold. A lease ends by itself. Any other hold
 // needs its release if no node watches the job, or if the cluster retries a run that has failed, because

@@ -96,6 +96,9 @@ func (s *session) execute(q *transport.Request) bool {
 		if q.Warning != 0 {
 			return s.amend(q, fsm.NoteWarning{Owner: q.User, Fence: fsm.Fence(q.Fence), Turn: q.Warning, Text: q.Processes})
 		}
+		if c := q.Checkpoint; c.Turn != 0 {
+			return s.amend(q, fsm.NoteCheckpoint{Owner: q.User, Fence: fsm.Fence(q.Fence), Turn: c.Turn, Saved: c.Saved, Continues: c.Continues})
+		}
 		return s.amend(q, fsm.KeptBy{Owner: q.User, Fence: fsm.Fence(q.Fence), Text: q.Processes})
 	case transport.VerbOutput:
 		return s.storeOutput(q)

@@ -22,6 +22,9 @@ type Frontend struct {
 	SaveJob      func()
 	WarnRunner   func()
 
+	// NoRun, if not nil, gives holder.JobEnded.NoRun for the status of the runner.
+	NoRun func(status int) bool
+
 	Signals <-chan os.Signal   // see holder.Signalled
 	GiveWay <-chan client.Loss // see holder.AskedToGiveWay
 

@@ -20,7 +20,9 @@ func Run(start *holder.Holder, hold *Hold, j *Job, front Frontend) holder.Exit {
 	d := &driver{holder: start, hold: hold, job: j, front: front, work: work{
 		commandEnded: p.Ended(), holderKilled: p.Alone(), ended: p.Done(),
 		endEvent: func() holder.Event {
-			return holder.JobEnded{Result: resultOf(p.Wait()), Paused: j.Paused.Load(), Signalled: len(front.Signals) > 0}
+			result := resultOf(p.Wait())
+			noRun := front.NoRun != nil && front.NoRun(result.Status)
+			return holder.JobEnded{Result: result, Paused: j.Paused.Load(), Signalled: len(front.Signals) > 0, NoRun: noRun}
 		},
 		endJob: func() holder.Event {
 			p.Lost()

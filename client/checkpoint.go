@@ -1,0 +1,21 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	"github.com/lockerd/lockerd/transport"
+)
+
+// NoteCheckpoint tells the cluster when the job was last saved, which lockctl why shows. saved is zero if it never was.
+// continues says that the job was restored from a checkpoint under this hold. The history then calls the job's
+// previous run continued. The errors are those of [Locker.Move].
+func (l *Locker) NoteCheckpoint(ctx context.Context, saved time.Time, continues bool) error {
+	h, err := l.liveHold("keeps no notes of checkpoints")
+	if err != nil {
+		return err
+	}
+	q := l.newRequest(transport.VerbKeptBy)
+	q.Checkpoint = transport.Checkpoint{Turn: uint64(Clock().Microseconds()), Saved: uint64(max(0, saved.UnixMilli())), Continues: continues}
+	return h.amendWith(ctx, transport.FeatureCheckpoint, q)
+}
