@@ -81,6 +81,15 @@ os.system("grep -cE '^Cap(Inh|Prm|Eff|Amb):.0+$' /proc/$PPID/status; stat -c 'ro
 	d.order(`print("answer", subprocess.call(["cr_checkpoint", "--self", "own.ckpt"]))`)
 	d.eventually("answer 0\n", log)
 
+	// CRIU cannot save all memory here. The job is told why, and runs on.
+	d.order(`import mmap, multiprocessing
+def save(): print("answer", subprocess.call(["cr_checkpoint", "--self", "own.ckpt"]))
+lock = multiprocessing.Lock(); save(); del lock
+fd = os.memfd_create("frames"); os.ftruncate(fd, 1)
+with mmap.mmap(fd, 1): save()
+save()`)
+	d.eventually(`multiprocessing.*\nanswer [1-9].*\n.*memfd "frames".*\nanswer [1-9].*\nanswer 0\n`, log)
+
 	// The job pauses while its host is cut off.
 	d.expect(0, "", "ip link set w2 down")
 	const state = "ps -o stat= -C python3"

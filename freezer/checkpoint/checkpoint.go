@@ -251,6 +251,10 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 	if err != nil {
 		return nil, err
 	}
+	err = checkMemfds(root)
+	if err != nil {
+		return nil, err
+	}
 	_, err = foreign.name(private.images())
 	if err != nil {
 		return nil, err
