@@ -148,12 +148,12 @@ step_rootless() {
 	as_batch mkdir -m 700 ckpt
 	saved_job saving
 	await runs saved 1
-	pid=$(pid_of saved)
 	systemctl stop saving
 	not lives saved
 	saved_job continuing
 	await grep 'continues from its checkpoint' /home/batch/saved.log
-	prints batch ps -o user= -p "$pid"
+	pid=$(pgrep -u batch -x job)
+	shows "^NSpid:\s$pid\s$(pid_of saved)$" cat "/proc/$pid/status"
 	prints 4 grep -cE '^Cap(Inh|Prm|Eff|Amb):\s0+$' "/proc/$pid/status"
 	touch /srv/saved.end
 	await state continuing inactive
@@ -382,6 +382,51 @@ hold_in_every_way() {
 	service killed-late -p 'ExecStop=sleep 15' -p KillSignal=KILL $take killed-late -- job
 	service slow $take slow 'trap "sleep 10; touch /srv/slow.clean; exit" TERM; job'
 	for name in by-cron by-script by-login killed-late slow; do await runs $name 1; done
+}
+
+# The unit has the settings of "Under systemd" in docs/reference/batch.md. CRIU is in /media.
+start_ticking() {
+	lockctl allow-checkpoints batch
+	shows '^clock .* ok' as_batch lockctl doctor checkpoint
+	install scripts/vmtest/ticking /usr/local/bin/
+	as_batch mkdir -m 700 ticking
+	cat >$units/ticking.service <<-END
+		[Unit]
+		After=lockerd.service
+		RequiresMountsFor=/media
+		[Service]
+		User=batch
+		WorkingDirectory=~
+		ExecStart=sh -c 'exec lockersh --lock ticking --checkpoint ticking -- ticking >>ticking.log 2>&1'
+		Restart=on-failure
+		KillMode=mixed
+		TimeoutStopSec=600
+		[Install]
+		WantedBy=multi-user.target
+	END
+	systemctl enable --now ticking
+	await ticks_after 0
+}
+
+# ticks_after N succeeds if the job has taken a step after its Nth restore.
+ticks_after() { awk -v n="$1" '/continues from its checkpoint/ { n-- } /^step/ && n == 0 { found = 1 } END { exit !found }' /home/batch/ticking.log; }
+
+check_ticking() {
+	local log=/home/batch/ticking.log uptime clock
+	await ticks_after 1
+	read -r uptime _ </proc/uptime
+	clock=$(awk '/^step/ { last = $4 } END { print last }' $log)
+	[ "$clock" -gt "${uptime%.*}" ] # the job's clock has been running since the former boot
+	systemctl restart ticking       # this checkpoint is made inside the job's namespaces
+	await ticks_after 2
+	touch /srv/ticking.end
+	await state ticking inactive
+	# No step is lost or repeated, and the clock never goes back.
+	awk '/^step/ { if ($2 != ++steps || $4 < last) exit 1; last = $4 }' $log
+	not grep clock $log
+	prints ticking.done ls /home/batch/ticking
+	systemctl disable ticking
+	lockctl allow-checkpoints --revoke
 }
 
 check_reboot() {

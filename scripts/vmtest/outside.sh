@@ -138,3 +138,12 @@ step_power() {
 	wait $standby
 	inside 'await runs scheduler 2; systemctl disable --now scheduler'
 }
+
+# The shutdown saves an ordinary user's job, and the next boot continues it.
+step_continue() {
+	inside start_ticking
+	guest systemctl reboot &
+	await test ! -e "$work/pid"
+	power_on
+	inside check_ticking
+}
