@@ -126,6 +126,8 @@ var orderFree = map[string]string{
 	"claims":       "its result is sorted by age",
 	"Unrenewed":    "the table sorts its result",
 	"unsorted":     "its callers sort the result, or treat each element by itself",
+	"Results":      "its callers sort the result, or treat each element by itself",
+	"AllResults":   "its callers sort the result, or treat each element by itself",
 	"departed":     "it sorts the result",
 	"markClones":   "it treats each element by itself",
 	"Links.apply":  "it sorts the result",

@@ -7,7 +7,6 @@ import (
 	"math"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/lockerd/lockerd/internal/share"
 )
@@ -130,7 +129,7 @@ func (d *dismissal) describe() string {
 		text += ", user " + d.User
 	}
 	if d.For != 0 {
-		text += fmt.Sprint(", for ", time.Duration(d.For)*time.Millisecond)
+		text += fmt.Sprintf(", for %dh%02dm%02ds", d.For/3_600_000, d.For/60_000%60, d.For/1000%60)
 	}
 	if d.Retired {
 		text += ", retired"

@@ -131,6 +131,16 @@ func (rs *results) remove(id JobID) {
 	}
 }
 
+// takeBack closes the last open failure of a job. Earlier ones stay open.
+func (rs *results) takeBack(id JobID) {
+	j := rs.get(id)
+	j.Failures--
+	if j.Failures == 0 {
+		j.close()
+	}
+	rs.put(j)
+}
+
 // Results returns the results of the jobs of a lock, in no order.
 func (m *Machine) Results(lock string) (list []*JobResult) {
 	for _, j := range m.results.byLock[lock] {
@@ -171,6 +181,10 @@ func (m *Machine) judge(h *Hold, cause Cause, by string, exit Exit) {
 		Cause: cause, Exit: exit, Job: d.Job, Pooled: pooled,
 	}
 	for _, id := range ids {
+		earlier := m.results.get(id).Failure
+		if d.Continues && earlier != nil && earlier.Cause.Interrupts() {
+			m.results.takeBack(id)
+		}
 		m.noteResult(id, run, h.Run != nil && h.Run.Once)
 	}
 	// A request for any of several locks is one job, whichever lock it gets.
@@ -194,15 +208,11 @@ func (m *Machine) judgeLate(c Release) {
 			if j.Last.Fence != c.Fence || j.Last.Owner != c.Owner || j.Last.Exit != ExitUnknown {
 				continue
 			}
-			run, earlier := *j.Last, *j
 			if j.Failure != nil && j.Failure.Fence == c.Fence {
-				earlier.Failures--
+				m.results.takeBack(j.JobID)
 			}
-			if earlier.Failures == 0 {
-				earlier.close()
-			}
+			run := *j.Last
 			run.Exit = c.Exit
-			m.results.put(earlier)
 			m.noteResult(j.JobID, &run, false)
 			break // a run has one job for each lock
 		}

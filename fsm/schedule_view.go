@@ -70,7 +70,7 @@ func (m *Machine) served(h *history) (at Millis) {
 			at = max(at, r.At.Unix+r.Took)
 		}
 	}
-	for _, j := range m.results.byLock[h.name] {
+	for _, j := range m.Results(h.name) {
 		if j.once {
 			at = max(at, j.served)
 		}
