@@ -14,7 +14,7 @@ func (s *step) lostForCaller(ending bool) {
 }
 
 func (NoticeOver) apply(s *step) {
-	if s.role == proxy && s.phase == working {
+	if s.role == stdio && s.phase == working {
 		s.do(Tell{News: LockLost, Loss: s.loss})
 	}
 }

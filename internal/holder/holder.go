@@ -34,7 +34,7 @@ const (
 	wrapper  role = iota // lockersh, above a shepherd and its job
 	shepherd             // the shepherd, after the end of lockersh
 	keeper               // the process beside a command of --exec
-	proxy                // lockersh, below the caller of --stdio
+	stdio                // lockersh, below the caller of --stdio
 )
 
 // phase says how far the hold has got. It only moves forward.
@@ -75,7 +75,7 @@ func ForShepherd(t Terms, lossKnown bool) *Holder {
 func ForExec(t Terms) *Holder { return &Holder{terms: t, role: keeper} }
 
 // ForCaller is the start state of lockersh --stdio when it has told its caller of the grant.
-func ForCaller(anchored bool) *Holder { return &Holder{role: proxy, anchored: anchored} }
+func ForCaller(anchored bool) *Holder { return &Holder{role: stdio, anchored: anchored} }
 
 // Step applies an event at the time now, which is a positive reading of a monotonic clock.
 func (h *Holder) Step(now time.Duration, e Event) []Action {
@@ -146,7 +146,7 @@ func (e Lost) apply(s *step) {
 	}
 	s.loss = e.Loss
 	switch {
-	case s.role == proxy:
+	case s.role == stdio:
 		s.lostForCaller(e.Ending)
 	case s.role == keeper:
 		s.lostForExec()
@@ -160,7 +160,7 @@ func (e Lost) apply(s *step) {
 func (e Signalled) apply(s *step) {
 	switch {
 	case s.phase >= releasing:
-	case s.role == proxy:
+	case s.role == stdio:
 		s.tell(SignalIgnored)
 	case s.phase == draining:
 		s.cancelWhileDraining()
@@ -194,7 +194,7 @@ func (e Released) apply(s *step) {
 		s.do(Tell{News: ReleaseFailed, Patience: s.patience, Err: e.Err})
 	}
 	switch s.role {
-	case proxy:
+	case stdio:
 		s.releasedForCaller(e.Outcome)
 	case keeper:
 		s.releasedForExec(e.Outcome)
