@@ -241,7 +241,8 @@ func (s *session) endWatch(over <-chan struct{}) {
 // await waits for the grant of h, and reports whether the session goes on. If the client hangs up,
 // its request is withdrawn. The exception is a shutdown of this server. The session then redirects
 // a proto 2 client, which hangs up and repeats its request at another server. The original
-// request stays in the queue, so that the client keeps its place.
+// request stays in the queue, so that the client keeps its place. So does a request whose connection this
+// node has closed.
 func (s *session) await(h *sessionHold, place int) bool {
 	news := s.subscribe(h, place)
 	defer s.unsubscribe(news)
@@ -303,6 +304,10 @@ func (s *session) await(h *sessionHold, place int) bool {
 			continue
 		}
 		if toldToMove {
+			return false
+		}
+		if s.mayComeBack(h, err) {
+			s.awaitComeback(h, false)
 			return false
 		}
 		h.claim.Cancel()

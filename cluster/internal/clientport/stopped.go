@@ -42,12 +42,15 @@ func (s *session) probe(h *sessionHold, grant fsm.Event) bool {
 	case errors.As(err, &f):
 		s.withdraw(h.claim)
 		return s.refuse(f)
+	case s.mayComeBack(h, err):
+		s.awaitComeback(h, true)
+		return false
 	}
 	h.claim.Cancel()
 	return false
 }
 
-// awaitHere waits for the answer to a probe. Its error is errNoSign, errHungUp, or the answer to the LOCK.
+// awaitHere waits for the answer to a probe. Its error is errNoSign, that of the connection, or the answer to the LOCK.
 func (s *session) awaitHere(h *sessionHold) error {
 	end, stopping := s.waitEnd, false
 	defer func() {
@@ -76,7 +79,7 @@ func (s *session) awaitHere(h *sessionHold) error {
 			return errNoSign
 		}
 		if err := s.in.Fill(); err != nil && !errors.Is(err, errWoken) {
-			return errHungUp
+			return err
 		}
 	}
 }
