@@ -194,11 +194,11 @@ func (p *webPort) why(w http.ResponseWriter, r *http.Request) {
 }
 
 // encodeList writes the elements of a JSON list, each on its own line.
-// It stops early only if the client has gone.
+// After an error it aborts the answer, because the rest would make a valid list that lacks elements.
 func encodeList[T any](ctx context.Context, gate *pace.Gate, w *bufio.Writer, list []T) {
 	var piece bytes.Buffer
 	e := json.NewEncoder(&piece)
-	_ = gate.Each(ctx, len(list), func(i int) (full bool) {
+	err := gate.Each(ctx, len(list), func(i int) (full bool) {
 		if i > 0 {
 			piece.WriteByte(',')
 		}
@@ -208,6 +208,9 @@ func encodeList[T any](ctx context.Context, gate *pace.Gate, w *bufio.Writer, li
 		_, err := piece.WriteTo(w)
 		return err
 	})
+	if err != nil {
+		panic(http.ErrAbortHandler)
+	}
 }
 
 // flag reads a parameter that is on or off.

@@ -99,6 +99,7 @@ func (s *eventStream) run() {
 	for err == nil {
 		select {
 		case <-s.request.Context().Done():
+			s.writeFailure(clientClosed)
 			return
 		case <-pulse.C:
 			err = s.writePulse()

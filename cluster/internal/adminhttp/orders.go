@@ -92,8 +92,11 @@ func (p *webPort) stream(w http.ResponseWriter, r *http.Request, id uint64, atta
 		o, err := p.node.FollowOrder(ctx, id, state)
 		pulse := ctx.Err() != nil && r.Context().Err() == nil
 		cancel()
-		if extendDeadline(out) != nil || r.Context().Err() != nil {
+		if extendDeadline(out) != nil {
 			return false
+		}
+		if r.Context().Err() != nil {
+			err = errors.New(clientClosed)
 		}
 		switch {
 		case err != nil && pulse:

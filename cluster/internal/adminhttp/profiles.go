@@ -3,6 +3,7 @@ package adminhttp
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"fmt"
 	"net/http"
 	"runtime/pprof"
@@ -59,6 +60,10 @@ func profileProcessor(w http.ResponseWriter, r *http.Request) {
 	case <-r.Context().Done():
 	}
 	pprof.StopCPUProfile()
+	if r.Context().Err() != nil {
+		fail(w, http.StatusBadRequest, errors.New(clientClosed))
+		return
+	}
 	w.Header().Set("Content-Type", "application/octet-stream")
 	_, _ = profile.WriteTo(steadyWriter{w}) // if this fails, the client has gone
 }

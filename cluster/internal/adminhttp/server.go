@@ -158,6 +158,7 @@ func (p *webPort) routes() http.Handler {
 	m.HandleFunc("POST /v1/orders/thaw", p.thawOrders)
 	m.HandleFunc("GET /debug/pprof/{name}", p.profile)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r = outliveClient(r)
 		h := w.Header()
 		h.Set("X-Content-Type-Options", "nosniff")
 		h.Set("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'")
@@ -176,6 +177,20 @@ func (p *webPort) routes() http.Handler {
 		r.Body = http.MaxBytesReader(w, r.Body, maxBody)
 		m.ServeHTTP(w, r)
 	})
+}
+
+// clientClosed ends a stream or a profile whose client has closed the connection.
+const clientClosed = "the client has closed its sending side, which ends this request: keep it open"
+
+// outliveClient keeps a read going when its client closes the connection. net/http ends the context of a
+// request even if the client has closed only its sending side, as socat and nc -N do, and still waits for the
+// answer. Every read has a time limit of its own. A stream has none, and a change must end with its client.
+func outliveClient(r *http.Request) *http.Request {
+	isStream := r.URL.Path == "/v1/events" || r.URL.Path == "/console/changes" || r.URL.Path == "/debug/pprof/profile"
+	if isStream || r.Method == http.MethodPost {
+		return r
+	}
+	return r.WithContext(context.WithoutCancel(r.Context()))
 }
 
 // checkOrigin refuses requests that a browser sends for a web page of another site. Probes and
