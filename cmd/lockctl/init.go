@@ -17,7 +17,7 @@ import (
 
 func (p *program) initCommand() *cobra.Command {
 	var site sitefiles.Site
-	var dir, failover, replaceAfter string
+	var dir, failover, replaceAfter, dnsName string
 	var executors []string
 	c := &cobra.Command{
 		Use:   "init SERVER...",
@@ -34,10 +34,17 @@ then run as root. To add executors to a cluster, give its --key-file and a new -
 the new folders on the hosts that need them.`,
 		Example: `  lockctl init lock1 lock2 lock3
   lockctl init --executors procs,fs --failover 10m lock1 lock2 lock3
+  lockctl init --replace-after 2m --dns-name locks.example.com lock1 lock2 lock3
   lockctl init --ipc-locker --dir farm 192.0.2.1 192.0.2.2 192.0.2.3`,
-		RunE: func(_ *cobra.Command, args []string) (err error) {
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			if site.Servers, err = sitefiles.ParseServers(args); err != nil {
 				return err
+			}
+			if cmd.Flags().Changed("dns-name") {
+				site.DNSName, err = sitefiles.ParseDNSName(dnsName, site.Servers)
+				if err != nil {
+					return fmt.Errorf("--dns-name %s %w", getopt.Quote(dnsName), err)
+				}
 			}
 			err = site.ReplaceAfter.Set(replaceAfter)
 			if err != nil {
@@ -68,6 +75,9 @@ the new folders on the hosts that need them.`,
 			if n := len(site.Servers); n%2 == 0 {
 				fmt.Fprintf(p.errs, "lockctl: warning: %d servers survive no more failures than %d: use an odd number\n", n, n-1)
 			}
+			if site.ReplaceAfter != 0 && site.DNSName == "" {
+				fmt.Fprintln(p.errs, "lockctl: warning: hosts find the cluster only by the names of these servers: if new servers get other names, give --dns-name")
+			}
 			if site.IPCLocker {
 				fmt.Fprintln(p.errs, "lockctl: warning: with --ipc-locker, everybody who reaches port 1751 or 1752 can free locks: use a firewall")
 			}
@@ -78,6 +88,9 @@ the new folders on the hosts that need them.`,
 				return json.NewEncoder(p.out).Encode(map[string]any{"dir": dir, "servers": site.Servers, "key": site.Keys[0].ID()})
 			}
 			fmt.Fprintf(p.out, nextSteps, plain(dir), strings.Join(site.Servers, ", "))
+			if site.DNSName != "" {
+				fmt.Fprintf(p.out, "In DNS, %s must have the address of each server, from the first start on.\n", site.DNSName)
+			}
 			return nil
 		},
 	}
@@ -85,6 +98,7 @@ the new folders on the hosts that need them.`,
 	c.Flags().BoolVar(&site.IPCLocker, "ipc-locker", false, "admit clients without a key, such as those of IPC::Locker, and turn pidstat on")
 	c.Flags().StringVar(&failover, "failover", sitefiles.DefaultFailover, "the default of lockersh --failover: a silent host's locks move on after this `time`; or off")
 	c.Flags().StringVar(&replaceAfter, "replace-after", "off", "a new server replaces one that has been silent for this `time`; or off")
+	c.Flags().StringVar(&dnsName, "dns-name", "", "a `name` that has the addresses of all servers; hosts use it instead of the servers' own names")
 	c.Flags().StringArrayVar(&executors, "executors", nil, "`list` of what orders may do on the nodes: procs (freeze processes), fs (freeze file systems), checkpoint")
 	return c
 }

@@ -39,6 +39,7 @@ type Site struct {
 	Executors []string   // from ParseExecutors
 
 	ReplaceAfter replacing.Silence
+	DNSName      string // from ParseDNSName, or empty
 }
 
 // ParseServers returns the host names and addresses in args. An argument may be a list, as in
@@ -62,6 +63,22 @@ func ParseServers(args []string) (hosts []string, err error) {
 		return nil, errors.New("the name of a server is missing or empty: name their hosts, as in lockctl init lock1 lock2 lock3")
 	}
 	return hosts, nil
+}
+
+// ParseDNSName checks a name that has the addresses of all the servers.
+func ParseDNSName(text string, servers []string) (string, error) {
+	name, err := parseHost(strings.TrimSpace(text))
+	switch {
+	case err != nil:
+		return "", err
+	case net.ParseIP(name) != nil:
+		return "", errors.New("is an address: give a name, which can have the addresses of several servers")
+	case len(servers) == 1:
+		return "", errors.New("needs several servers: a single one is always asked by its own name")
+	case slices.Contains(servers, name):
+		return "", errors.New("is the name of one server: give another name, with the addresses of all servers")
+	}
+	return name, nil
 }
 
 var hostName = regexp.MustCompile(`^(\w[\w-]{0,62}\.)*\w[\w-]{0,62}$`)
@@ -130,9 +147,17 @@ func (f folder) IsNode() bool   { return f.Role != keys.Client }
 // Alone reports whether the folder is for the only server of its cluster.
 func (f folder) Alone() bool { return f.IsServer() && len(f.Servers) == 1 }
 
+// names returns the names by which hosts find the servers.
+func (f folder) names() []string {
+	if f.DNSName != "" {
+		return []string{f.DNSName}
+	}
+	return f.Servers
+}
+
 // Join returns the servers' gossip addresses.
 func (f folder) Join() (list []string) {
-	for _, host := range f.Servers {
+	for _, host := range f.names() {
 		list = append(list, net.JoinHostPort(host, "1754"))
 	}
 	return list
@@ -142,9 +167,9 @@ func (f folder) Join() (list []string) {
 // its name: on a second host, its folder would form another cluster.
 func (f folder) Asked() []string {
 	if f.IsNode() && !f.Alone() {
-		return append([]string{f.Socket()}, f.Servers...)
+		return append([]string{f.Socket()}, f.names()...)
 	}
-	return f.Servers
+	return f.names()
 }
 
 // Socket returns where a host's clients reach its node. It is in the unit's RuntimeDirectory.
