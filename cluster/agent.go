@@ -106,14 +106,24 @@ func (a *agent) addMissedServers(m map[string]string) {
 	}
 }
 
-// voterIDs asks the leader, because only servers have Raft's configuration. Without a leader, the
-// result is empty.
+// voterIDs asks the leader, or else another server, because only servers have Raft's configuration. Without
+// an answer, the result is empty.
 func (a *agent) voterIDs(ctx context.Context) map[string]bool {
 	ids := make(map[string]bool)
-	if l := a.router.leaderLink(); l != nil {
-		if b, err := l.ask(ctx, peerwire.AskVoters, nil); err == nil {
-			_ = json.Unmarshal(b, &ids) // if the answer cannot be read, the result is empty
+	l := a.router.leaderLink()
+	for _, other := range a.router.allLinks() {
+		if l == nil && other.up() {
+			l = other
 		}
+	}
+	if l == nil {
+		return ids
+	}
+	ctx, cancel := context.WithTimeout(ctx, leaderReportWait)
+	defer cancel()
+	b, err := l.ask(ctx, peerwire.AskVoters, nil)
+	if err == nil {
+		_ = json.Unmarshal(b, &ids) // if the answer cannot be read, the result is empty
 	}
 	return ids
 }

@@ -64,6 +64,16 @@ func (n *Node) localFacts() health.Local {
 	return l
 }
 
+// isCrowded implements [health.IsCrowded]. A node pings before it has opened its client port.
+func (n *Node) isCrowded() bool {
+	select {
+	case <-n.opened:
+		return health.IsCrowded(n.clients.Usage(), n.ownFills())
+	default:
+		return false
+	}
+}
+
 // ownReport returns the health report that this node sends to others.
 func (srv *server) ownReport() health.Report {
 	return health.Report{DiskLow: srv.space.IsLow(), DiskHangs: srv.diskHangs(), DiskWrite: srv.diskWrites.Value(), Memory: srv.cfg.Memory}

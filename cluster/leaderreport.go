@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// sharedReportAge is how long a server gives all agents the same status. Every scrape of an agent's
+	// sharedReportAge is how long a server gives all other nodes the same status. Every scrape of their
 	// metrics asks for it.
 	sharedReportAge = time.Second
 
@@ -42,20 +42,28 @@ func (n *Node) answerReports() func(context.Context, string) (api.Status, error)
 	}
 }
 
-// consultLeader returns the leader's problems to an agent, which has no table to check. It also fills in
-// the names and addresses of the servers that the agent does not see in gossip.
-func (n *Node) consultLeader(ctx context.Context, servers []api.ServerStatus) []api.Problem {
+// consultLeader returns the leader's problems to an agent, which has no table to check. A follower gets only
+// those about servers: it may reach a voter that the leader does not. silent says that the leader has not
+// answered in time. consultLeader also fills in the names and addresses of the servers that this node does
+// not see in gossip.
+func (n *Node) consultLeader(ctx context.Context, servers []api.ServerStatus) (problems []api.Problem, silent bool) {
 	l := n.router.leaderLink()
-	if l == nil || n.server != nil {
-		return nil
+	if l == nil {
+		return nil, false
 	}
 	ctx, cancel := context.WithTimeout(ctx, leaderReportWait)
 	defer cancel()
-	lead, _ := decoded[api.Status](l.ask(ctx, peerwire.AskReport, mustJSON(""))) // the agent's own checks work without it
+	lead, err := decoded[api.Status](l.ask(ctx, peerwire.AskReport, mustJSON("")))
+	if err != nil {
+		return nil, ctx.Err() != nil
+	}
 	for _, known := range lead.Servers {
 		if i := slices.IndexFunc(servers, func(s api.ServerStatus) bool { return s.ID == known.ID }); i >= 0 {
 			servers[i].Name, servers[i].Addr = cmp.Or(servers[i].Name, known.Name), cmp.Or(servers[i].Addr, known.Addr)
 		}
 	}
-	return lead.Problems
+	if n.server != nil {
+		return slices.DeleteFunc(lead.Problems, func(p api.Problem) bool { return p.Check != "server" }), false
+	}
+	return lead.Problems, false
 }

@@ -18,7 +18,7 @@ type linkOwner interface {
 	dial(ctx context.Context, addr string) (net.Conn, error)
 	hello() peerwire.Hello
 	// pingState returns what a ping tells the server.
-	pingState() (inc fsm.Incarnation, lowDisk bool)
+	pingState() (inc fsm.Incarnation, flags byte)
 	// idle reports whether the node may rest.
 	idle() bool
 	// hasOtherServer reports whether the node is an agent, and is connected to some server.
@@ -54,9 +54,15 @@ func (n nodeForLinks) hasOtherServer() bool {
 	return n.cfg.Agent && up > 0
 }
 
-func (n nodeForLinks) pingState() (fsm.Incarnation, bool) {
+func (n nodeForLinks) pingState() (inc fsm.Incarnation, flags byte) {
 	low, _ := n.role.diskSpace()
-	return n.pending.Incarnation(), low
+	if low {
+		flags |= pingLowDisk
+	}
+	if n.isCrowded() {
+		flags |= pingCrowded
+	}
+	return n.pending.Incarnation(), flags
 }
 
 func (n nodeForLinks) refused(w peerwire.Welcome) {

@@ -76,6 +76,7 @@ type peer struct {
 	stopped bool // the agent has said goodbye; guarded by peers.mu
 
 	lowDisk atomic.Bool // the node reports that its disk is nearly full
+	crowded atomic.Bool // the node reports that it is near one of its own limits
 	rests   atomic.Bool // the node reports that it rests: see pings.go
 
 	mu      sync.Mutex

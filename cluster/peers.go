@@ -286,6 +286,19 @@ func (ps *peers) ids() map[string]bool {
 	return ids
 }
 
+// crowded returns the sorted names of the connected nodes that are near one of their own limits.
+func (ps *peers) crowded() (names []string) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	for p := range ps.all {
+		if p.crowded.Load() {
+			names = append(names, p.hello.Name)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
 // agents returns the connected agents that watch the processes with the given key; see
 // liveness.KeyOf.
 func (ps *peers) agents(key string) (list []*peer) {

@@ -32,6 +32,7 @@ const (
 const (
 	pingLowDisk = 1 << iota // the node's disk is nearly full
 	pingRests               // the next ping comes after restInterval
+	pingCrowded             // see health.IsCrowded
 )
 
 // rest is shared by all links of a node, so that new work wakes them all.
@@ -109,16 +110,12 @@ func (l *link) extendDeadline(conn net.Conn) {
 }
 
 func (l *link) sendPing(out *outbox.Outbox) {
-	inc, lowDisk := l.owner.pingState()
+	inc, flags := l.owner.pingState()
 	l.mu.Lock()
 	rests := l.rests
 	l.pinged = inc
 	l.mu.Unlock()
 	b := binary.AppendUvarint(nil, uint64(inc))
-	flags := byte(0)
-	if lowDisk {
-		flags |= pingLowDisk
-	}
 	if rests {
 		flags |= pingRests
 	}
@@ -151,6 +148,7 @@ func (p *peer) handlePing(b []byte) error {
 		flags = rest[0]
 	}
 	p.lowDisk.Store(flags&pingLowDisk != 0)
+	p.crowded.Store(flags&pingCrowded != 0)
 	p.rests.Store(flags&pingRests != 0)
 	p.set.noteConnected(p, fsm.Incarnation(inc))
 	now := time.Now()

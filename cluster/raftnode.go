@@ -81,6 +81,7 @@ func (srv *server) openRaft(mux *transport.Mux) error {
 		return errors.Join(fmt.Errorf("start raft in %s: %w", srv.cfg.DataDir, err), srv.trans.Close())
 	}
 	srv.raft, srv.entries = r, log
+	srv.router.withLog.Store(srv)
 	srv.life.run(func() {
 		if err := srv.trans.Serve(r, log); err != nil {
 			srv.life.fail(err)

@@ -18,6 +18,7 @@ type router struct {
 	owner   linkOwner
 	rest    rest
 	leading atomic.Pointer[leaderTerm] // this node's term, while it leads; see setTerm
+	withLog atomic.Pointer[server]     // this node, once it runs Raft
 
 	mu           sync.Mutex
 	links        map[string]*linkRun // by the server's id
@@ -130,13 +131,29 @@ func (rt *router) leaderLink() *link {
 	return nil
 }
 
-// noLeader returns ErrNoLeader, with the number of servers that can be reached.
+// noLeader returns ErrNoLeader, with the number of voters that can be reached. Only a server of a cluster
+// knows the voters, so any other node compares with no total once it reaches some server.
 func (rt *router) noLeader() error {
 	up, all := rt.reachable()
-	if all == 0 {
-		return fmt.Errorf("%w: no servers reachable", ErrNoLeader)
+	var voters map[string]bool
+	if srv := rt.withLog.Load(); srv != nil {
+		voters = srv.voterIDs(rt.life.ctx)
 	}
-	return fmt.Errorf("%w: %d of %d servers reachable", ErrNoLeader, up, all)
+	switch {
+	case all == 0:
+		return fmt.Errorf("%w: no servers reachable", ErrNoLeader)
+	case len(voters) == 0 && up > 0:
+		return fmt.Errorf("%w: servers are reachable, but no majority of voters follows one", ErrNoLeader)
+	case len(voters) == 0:
+		return fmt.Errorf("%w: 0 of %d servers reachable", ErrNoLeader, all)
+	}
+	up = 0
+	for id := range voters {
+		if rt.isConnected(id) {
+			up++
+		}
+	}
+	return fmt.Errorf("%w: %d of %d servers with a vote reachable", ErrNoLeader, up, len(voters))
 }
 
 // reachable counts the servers that this node is connected to. If this node is a server, it

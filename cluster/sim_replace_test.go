@@ -19,11 +19,14 @@ type autoscaled struct {
 	*lan
 	after time.Duration
 	up    []*lanHost // the oldest first
+	down  []*lanHost
+
+	configs map[string]Config // by data directory
 }
 
 func inAutoscaledLAN(t *testing.T, after time.Duration, f func(*testing.T, *autoscaled)) {
 	inLAN(t, 0, func(t *testing.T, l *lan) {
-		a := &autoscaled{lan: l, after: after}
+		a := &autoscaled{lan: l, after: after, configs: make(map[string]Config)}
 		for i := range 3 {
 			a.add(fmt.Sprint("s", i+1))
 		}
@@ -40,12 +43,18 @@ func (a *autoscaled) add(name string) {
 	for _, h := range a.up {
 		cfg.Join = append(cfg.Join, h.Addresses()[0].String()+":1754") // memberlist would ask the real resolver for a name
 	}
-	a.up = append(a.up, a.start(cfg, ip))
+	a.up = append(a.up, a.launch(cfg))
+}
+
+// launch starts a server at the address of its name.
+func (a *autoscaled) launch(cfg Config) *lanHost {
+	a.configs[cfg.DataDir] = cfg
+	return a.start(cfg, a.dns[cfg.Name])
 }
 
 func (a *autoscaled) killOldest() {
 	a.up[0].kill()
-	a.up = a.up[1:]
+	a.down, a.up = append(a.down, a.up[0]), a.up[1:]
 }
 
 func (a *autoscaled) voters() map[string]bool { return a.up[0].server.voterIDs(a.t.Context()) }
@@ -119,6 +128,7 @@ func TestSimulatedStatusWarnsOfTheLastSpareVote(t *testing.T) {
 
 func (a *autoscaled) mustGrant() {
 	a.t.Helper()
+	a.up[0].awaitReady()
 	ctx, cancel := context.WithTimeout(a.t.Context(), 30*time.Second)
 	defer cancel()
 	res, err := a.up[0].Submit(ctx, fsm.Acquire{Owner: "ann", Locks: []string{fmt.Sprint("at", time.Now().UnixNano())}})

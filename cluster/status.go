@@ -15,8 +15,8 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// Report returns the node's status. It works even without a leader. An agent that is connected
-// to the leader asks it for the voters and its problems. With digest, Report also hashes the whole
+// Report returns the node's status. It works even without a leader. A node that is connected
+// to the leader also asks it for its problems. With digest, Report also hashes the whole
 // table, which takes about as long as a snapshot.
 func (n *Node) Report(ctx context.Context, digest bool) (api.Status, error) {
 	s := api.Status{
@@ -25,14 +25,17 @@ func (n *Node) Report(ctx context.Context, digest bool) (api.Status, error) {
 		Term: n.router.leader().Term, Servers: n.serverStatus(ctx),
 		Executors: n.cfg.Executor != nil,
 	}
-	atLeader := n.consultLeader(ctx, s.Servers)
+	atLeader, leaderSilent := n.consultLeader(ctx, s.Servers)
 	for _, v := range s.Servers {
 		if v.Leader {
 			s.Leader, s.LeaderID, s.LeaderAddr = v.Name, v.ID, v.Addr
 		}
 	}
 	f := n.facts(s.Servers)
-	f.AtLeader = atLeader
+	f.AtLeader, f.LeaderSilent = atLeader, leaderSilent && f.NoLeader == nil
+	if n.roster.gossip != nil {
+		f.Joined.Servers, f.Joined.Stale, f.Joined.Known = n.roster.gossip.Joined(ctx)
+	}
 	own := f.Access[f.ID]
 	own.OldKeys = n.oldKeyHosts()
 	f.Access[f.ID] = own
@@ -91,7 +94,7 @@ func (srv *server) describe(s *api.Status, f *health.Facts) {
 	}
 
 	f.Outdated, f.Reports[srv.self.id] = s.Outdated, srv.ownReport()
-	f.Former = srv.formerNodes()
+	f.Former, f.Crowded = srv.formerNodes(), srv.peers.crowded()
 	f.ReplaceAfter, f.Expect = srv.cfg.ReplaceAfter, srv.cfg.BootstrapExpect
 	srv.addRefused(f)
 	srv.annotate(f.Members)

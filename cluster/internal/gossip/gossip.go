@@ -23,6 +23,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/memberlist"
 
+	"github.com/lockerd/lockerd/cluster/internal/resolve"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -103,6 +104,7 @@ type Gossip struct {
 	conf      *memberlist.Config
 	list      atomic.Pointer[memberlist.Memberlist]
 	addresses addressing
+	joinNames *resolve.Dialer
 	changed   chan struct{} // signalled when members come, go or change
 	named     chan struct{} // signalled when lastName may have changed
 
@@ -179,6 +181,7 @@ func Open(c Config) (*Gossip, error) {
 	if c.Network != nil {
 		g.addresses = addressing{lookup: c.Network.Lookup, own: c.Network.Addresses, source: func(string) net.IP { return nil }}
 	}
+	g.joinNames = g.newJoinNames()
 	ip, err := g.addresses.bindAddress(host)
 	if err != nil {
 		return nil, fmt.Errorf("gossip address %q: %w", c.Bind, err)

@@ -57,7 +57,7 @@ func (f *Facts) checkAccess(p *findings) {
 		p.add(api.Warning, "certificate", "see lockctl status on those hosts", "the certificates of these nodes expire soon, or have expired: %s", listed(due))
 	}
 	if len(policies) > 1 {
-		p.add(api.Warning, "rules", "give all nodes the same, because each checks only its own clients; systemctl reload lockerd reads new rules, and --break needs a restart",
+		p.add(api.Warning, "rules", "give all nodes the same, because each checks only its own clients; systemctl reload lockerd reads new rules, and --break needs a restart"+oneByOne,
 			"the lock rules or --break differ between nodes: %v", policies)
 	}
 	if len(keySets) > 1 {

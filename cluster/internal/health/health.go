@@ -4,7 +4,6 @@
 package health
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -33,7 +32,7 @@ var Checks = []string{
 	"certificate", "limit", "snapshot", "rules", "keys",
 	"stopped", "bootstrap", "majority", "disk", "client-port", "server", "slow-disk", "clock", "members", "clusters",
 	"upgrade", "backup", "freeze", "wait", "deadlock", "settle", "pause",
-	"silent-host", "unwatched", "vouched", "history", "refused", "stuck",
+	"silent-host", "unwatched", "vouched", "history", "refused", "stuck", "join",
 }
 
 // Local are the facts that decide whether a node is ready.
@@ -62,11 +61,14 @@ type Facts struct {
 	Fills        []share.Fill
 	Access       map[string]Access // by the id of the member
 	UnknownHosts []string          // names in the lock rules that have no address
-	AtLeader     []api.Problem     // only on an agent
+	AtLeader     []api.Problem     // on a node that does not lead
+	LeaderSilent bool              // the leader has not answered the question for AtLeader
+	Crowded      []string          // names of other nodes that are near one of their own limits
 
 	ID, Name  string   // of this node
 	Bootstrap string   // why this new server has no cluster yet
 	Join      []string // addresses at which the node looks for others
+	Joined    Joined
 	Servers   []api.ServerStatus
 	Reports   map[string]Report // by the id of the server, for this node and for connected servers
 	Members   []api.Member
@@ -83,7 +85,7 @@ type Facts struct {
 	WrongKey []string          // addresses from which gossip comes that this server cannot decrypt
 
 	ReplaceAfter time.Duration // see cluster.Config
-	Expect       int           // the number of voters that ReplaceAfter keeps
+	Expect       int           // the number of voters that the cluster was set up for
 }
 
 // Table is what the checks need of the lock table. An agent has the zero value.
@@ -168,6 +170,7 @@ func (f *Facts) Problems() []api.Problem {
 	f.checkLimits(&p)
 	f.checkServers(&p)
 	f.checkVotes(&p)
+	f.checkJoin(&p)
 	f.checkRefused(&p)
 	f.checkHosts(&p)
 	f.checkStuck(&p)
@@ -187,17 +190,17 @@ func (f *Facts) checkNode(p *findings) {
 		p.add(api.Critical, "disk", checkStorage, "the disk of %s hangs", f.DataDir)
 	case f.NoLeader != nil && f.Bootstrap != "":
 		p.add(api.Critical, "bootstrap", "start lockerd on all servers"+f.joinText()+", with the same key and --bootstrap-expect",
-			"the cluster does not exist yet: %s; found so far: %s", f.Bootstrap, listed(f.servers(true)))
+			"the cluster does not exist yet: %s; found so far: %s", f.Bootstrap, listed(f.servers(isReachable)))
 	case f.NoLeader != nil && len(f.Strangers) > 0:
 		p.add(api.Critical, "majority", "if the servers were installed anew, end the jobs of this host, and restart its lockerd; otherwise start the servers of this node's cluster",
 			"%v; these servers belong to another cluster: %s", f.NoLeader, listed(f.Strangers))
 	case f.NoLeader != nil && len(f.Servers) == 0: // an agent forgets the servers that were stopped
 		p.add(api.Critical, "majority", "start lockerd on the servers"+f.joinText()+"; if they run, check --join, the keys and the firewall", "%v", f.NoLeader)
-	case f.NoLeader != nil && len(f.servers(false)) == 0:
+	case f.NoLeader != nil && len(f.missing()) == 0:
 		p.add(api.Critical, "majority", "wait for the election; if this lasts, check --join, the keys and the firewall", "%v", f.NoLeader)
 	case f.NoLeader != nil:
 		p.add(api.Critical, "majority", "start the missing servers, or mend the network; if a majority is lost for good, see lockctl recover --help",
-			"%v; missing: %s", f.NoLeader, listed(f.servers(false)))
+			"%v; missing: %s", f.NoLeader, listed(f.missing()))
 	case f.ClosedPort != nil:
 		p.add(api.Critical, "client-port", "wait a second; if this lasts, another program has taken the port", "%s", f.closedPort())
 	}
@@ -217,81 +220,6 @@ func (f *Facts) joinText() string {
 		return ""
 	}
 	return " (--join names " + listed(f.Join) + ")"
-}
-
-// servers returns the names of the servers that are reachable, or of those that are not.
-func (f *Facts) servers(reachable bool) (names []string) {
-	for _, s := range f.Servers {
-		if s.Reachable == reachable {
-			names = append(names, cmp.Or(s.Name, s.Addr))
-		}
-	}
-	return names
-}
-
-func (f *Facts) checkServers(p *findings) {
-	for _, s := range f.Servers {
-		name, r := cmp.Or(s.Name, s.ID), f.Reports[s.ID]
-		arg := name // for lockctl remove, which refuses a name that several servers have
-		if slices.ContainsFunc(f.Servers, func(o api.ServerStatus) bool { return o.Name == name && o.ID != s.ID }) {
-			name, arg = fmt.Sprintf("%s (%s)", name, s.ID), s.ID
-		}
-		if !s.Reachable && f.NoLeader == nil {
-			do := "start it; if it is lost for good, run lockctl remove " + arg
-			_, reachable := f.votes()
-			switch {
-			case f.ReplaceAfter > 0 && f.Expect > 0 && reachable >= f.Expect:
-				do = fmt.Sprintf("wait: enough servers are there, so the leader removes it when it has been silent for %v", f.ReplaceAfter)
-			case f.ReplaceAfter > 0:
-				do = fmt.Sprintf("start it, or start a new server, which replaces it when it has been silent for %v", f.ReplaceAfter)
-			}
-			p.add(api.Warning, "server", do, "server %s is not reachable", name)
-		}
-		if r.DiskLow && s.ID != f.ID { // checkNode reports this node's disk
-			p.add(api.Warning, "disk", makeRoom, "the disk of server %s is nearly full", name)
-		}
-		if r.DiskHangs && s.ID != f.ID {
-			p.add(api.Warning, "disk", checkStorage, "the disk of server %s hangs", name)
-		}
-		if r.DiskWrite >= slowDisk {
-			p.add(api.Warning, "slow-disk", "give its data directory a disk that other programs do not keep busy",
-				"server %s needs %v on average to write to its disk", name, r.DiskWrite.Round(time.Millisecond))
-		}
-		if r.Ahead.Abs() >= clockApart {
-			p.add(api.Warning, "clock", "run NTP on both hosts; locks do not depend on clocks, but --once, tokens, logs and restores do",
-				"the clock of server %s is %v %s that of %s", name, r.Ahead.Abs().Round(time.Second), map[bool]string{true: "ahead of", false: "behind"}[r.Ahead > 0], f.Name)
-		}
-	}
-}
-
-// votes counts all voters, and the reachable ones.
-func (f *Facts) votes() (voters, reachable int) {
-	for _, s := range f.Servers {
-		if s.Voter {
-			voters++
-		}
-		if s.Voter && s.Reachable {
-			reachable++
-		}
-	}
-	return voters, reachable
-}
-
-// checkVotes warns before dead servers outvote the living ones.
-func (f *Facts) checkVotes(p *findings) {
-	voters, reachable := f.votes()
-	switch {
-	case f.NoLeader != nil:
-	case reachable < voters && reachable == voters/2+1:
-		do := "stop no other server; a dead server keeps its vote until lockctl remove or lockerd --replace-after removes it"
-		if f.ReplaceAfter > 0 {
-			do = "stop no other server until the missing ones are back or replaced"
-		}
-		p.add(api.Warning, "server", do, "only %d of %d voters are reachable: the loss of one more would end the majority", reachable, voters)
-	case f.ReplaceAfter > 0 && reachable > f.Expect:
-		p.add(api.Notice, "server", "stop the servers that were replaced, or raise --bootstrap-expect on all servers",
-			"there are %d voters, and --replace-after keeps only %d if some fall silent", voters, f.Expect)
-	}
 }
 
 // mixed reports whether there are different builds among the versions.
@@ -333,17 +261,17 @@ func (f *Facts) checkMembers(p *findings) {
 		p.add(api.Notice, "members", "give each node its own --name; if a node has just restarted, its old entry soon disappears", "several nodes have the same name: %s", listed(twice))
 	}
 	if len(insecure) > 0 {
-		p.add(api.Notice, "members", "remove --insecure when all nodes have the key", "these nodes accept nodes without a key: %s", listed(insecure))
+		p.add(api.Notice, "members", "remove --insecure when all nodes have the key"+oneByOne, "these nodes accept nodes without a key: %s", listed(insecure))
 	}
 	switch {
 	case len(f.Outdated) > 0 && f.NoLeader == nil && f.Bootstrap == "":
-		p.add(api.Notice, "upgrade", "upgrade or start these nodes, or remove them", "the upgrade is not complete: the cluster waits for %s", listed(f.Outdated))
+		p.add(api.Notice, "upgrade", "upgrade or start these nodes, or remove them"+oneByOne, "the upgrade is not complete: the cluster waits for %s", listed(f.Outdated))
 	case mixed(slices.Collect(maps.Keys(versions))):
 		var parts []string
 		for _, v := range slices.Sorted(maps.Keys(versions)) {
 			parts = append(parts, v+" on "+listed(versions[v]))
 		}
-		p.add(api.Notice, "upgrade", "upgrade the older nodes", "the nodes run different versions: %s", strings.Join(parts[:min(len(parts), maxListed)], "; "))
+		p.add(api.Notice, "upgrade", "upgrade the older nodes"+oneByOne, "the nodes run different versions: %s", strings.Join(parts[:min(len(parts), maxListed)], "; "))
 	}
 }
 

@@ -103,6 +103,16 @@ func TestEachTroubleIsFoundAndExplained(t *testing.T) {
 		{"server", api.Notice, "2 voters, and --replace-after keeps only 1", func(f *Facts) {
 			f.ReplaceAfter, f.Expect, f.Servers[0].Voter, f.Servers[1].Voter = time.Minute, 1, true, true
 		}},
+		{"server", api.Warning, "only 1 of the 3 voters that it was set up for: it can lose 0, not 1 / wait, and stop no server: a new server is there (n2)", func(f *Facts) {
+			f.Expect, f.Servers[0].Voter = 3, true
+		}},
+		{"server", api.Warning, "the leader reports: n3", func(f *Facts) { f.AtLeader = []api.Problem{{Check: "server", Severity: api.Warning, Text: "n3"}} }},
+		{"server", api.Warning, "has not sent its findings", func(f *Facts) { f.LeaderSilent = true }},
+		{"limit", api.Warning, "at which they will: a1", func(f *Facts) { f.Crowded = []string{"a1"} }},
+		{"join", api.Warning, "leads to 0 of the living servers", func(f *Facts) { f.Servers[0].Voter, f.Joined = true, Joined{Known: true, Stale: true} }},
+		{"join", api.Notice, "leads to 1 of the living servers, fewer than a majority of the 2 voters", func(f *Facts) {
+			f.Servers[0].Voter, f.Servers[1].Voter, f.Joined = true, true, Joined{Known: true, Servers: []string{"1", "1"}}
+		}},
 		{"history", api.Warning, "EIO", func(f *Facts) { f.History = errors.New("EIO") }},
 		{"backup", api.Warning, "no space", func(f *Facts) { f.Backup = errors.New("no space") }},
 		{"freeze", api.Warning, "lockctl fsthaw 7", func(f *Facts) { *f.Table.Orders[0] = fsm.Order{ID: 7, Action: "fsfreeze", State: fsm.OrderFrozen} }},

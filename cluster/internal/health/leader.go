@@ -7,10 +7,13 @@ import (
 )
 
 // ownChecks judge one node and its connections, so the leader's result says nothing about an agent.
-var ownChecks = []string{"stopped", "bootstrap", "majority", "client-port", "server", "clock", "certificate", "backup"}
+var ownChecks = []string{"stopped", "bootstrap", "majority", "client-port", "clock", "certificate", "backup"}
 
-// addLeaders adds the leader's results of the checks in which this agent has found nothing itself.
+// addLeaders adds the leader's results of the checks in which this node has found nothing itself.
 func (f *Facts) addLeaders(p *findings) {
+	if f.LeaderSilent {
+		p.add(api.Warning, "server", "ask again; if this lasts, run lockctl status on the leader's host", "the leader has not sent its findings in time")
+	}
 	own := *p
 	for _, found := range f.AtLeader {
 		same := func(o api.Problem) bool { return o.Check == found.Check && o.Share == nil && found.Share == nil }

@@ -2,9 +2,12 @@ package health
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/share"
 )
 
 const (
@@ -24,6 +27,13 @@ type Disk struct {
 
 func isFull(u fsm.Usage) bool { return u.Max > 0 && u.Used >= u.Max }
 
+func isNear(u fsm.Usage) bool { return u.Max > 0 && u.Used*100/u.Max >= nearLimit }
+
+// IsCrowded reports whether a node warns of its clients, or of one of its own tables.
+func IsCrowded(clients fsm.Usage, fills []share.Fill) bool {
+	return isNear(clients) || slices.ContainsFunc(fills, share.Fill.Warns)
+}
+
 func usageText(u fsm.Usage) string {
 	return fmt.Sprintf("there are %d %s, and more than %d are refused", u.Used, u.What, u.Max)
 }
@@ -31,7 +41,7 @@ func usageText(u fsm.Usage) string {
 // checkLimits warns of everything that is about to run out.
 func (f *Facts) checkLimits(p *findings) {
 	near := func(severity string, u fsm.Usage) {
-		if u.Max > 0 && u.Used*100/u.Max >= nearLimit {
+		if isNear(u) {
 			p.add(severity, "limit", u.Remedy, "%s", usageText(u))
 		}
 	}
@@ -44,6 +54,10 @@ func (f *Facts) checkLimits(p *findings) {
 		near(api.Warning, u)
 	}
 	f.checkShares(p)
+	if len(f.Crowded) > 0 {
+		p.add(api.Warning, "limit", "run lockctl doctor "+explain.Argument(f.Crowded[0])+", which names the limit and the remedy",
+			"these nodes refuse clients, or are near a limit at which they will: %s", listed(f.Crowded))
+	}
 	d := f.Disk
 	if !f.DiskLow && d.Free < max(d.MinFree+d.MinFree/4, min(d.Size/10, maxDiskWarning)) {
 		p.add(api.Warning, "disk", makeRoom, "the disk of %s has only %d MB free, and counts as full below %d MB", f.DataDir, d.Free>>20, d.MinFree>>20)

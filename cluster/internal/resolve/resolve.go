@@ -26,11 +26,12 @@ const (
 	maxNames = 256
 )
 
-// Dialer remembers the addresses of names. Any goroutine may call its method.
+// Dialer remembers the addresses of names. Any goroutine may call its methods.
 type Dialer struct {
 	Context context.Context // ends all look-ups
 	Lookup  func(ctx context.Context, host string) ([]string, error)
 	Connect func(ctx context.Context, addr string) (net.Conn, error) // gets only IP addresses
+	Reuse   time.Duration                                            // how long a result is used without a new look-up
 
 	mu     sync.Mutex
 	latest map[string]*lookup // by name
@@ -52,6 +53,19 @@ func (d *Dialer) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if err == nil || host == "" {
 		return d.Connect(ctx, addr)
 	}
+	ips, err := d.Addresses(ctx, host)
+	if err != nil {
+		return nil, err
+	}
+	return d.connectAny(ctx, ips, port)
+}
+
+// Addresses returns the addresses of a host. If the look-up is slow, it returns the last known ones.
+func (d *Dialer) Addresses(ctx context.Context, host string) ([]string, error) {
+	_, err := netip.ParseAddr(host)
+	if err == nil {
+		return []string{host}, nil
+	}
 	l := d.lookUp(host)
 	var slow <-chan time.Time
 	if len(l.known) > 0 {
@@ -59,18 +73,21 @@ func (d *Dialer) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	}
 	select {
 	case <-slow:
-		return d.connectAny(ctx, l.known, port)
 	case <-l.done:
-		if l.err != nil {
-			return nil, l.err
-		}
-		return d.connectAny(ctx, l.found, port)
 	case <-ctx.Done():
-		return nil, fmt.Errorf("the look-up of %s has no answer yet (check the name servers): %w", host, context.Cause(ctx))
 	}
+	select {
+	case <-l.done:
+		return l.found, l.err
+	default:
+	}
+	if len(l.known) > 0 {
+		return l.known, nil
+	}
+	return nil, fmt.Errorf("the look-up of %s has no answer yet (check the name servers): %w", host, context.Cause(ctx))
 }
 
-// lookUp returns the running look-up of a name, or starts one.
+// lookUp returns the running or recent look-up of a name, or starts one.
 func (d *Dialer) lookUp(host string) *lookup {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -78,6 +95,9 @@ func (d *Dialer) lookUp(host string) *lookup {
 	if last := d.latest[host]; last != nil {
 		select {
 		case <-last.done:
+			if time.Since(last.began) < d.Reuse {
+				return last
+			}
 			l.known = last.found
 		default:
 			return last

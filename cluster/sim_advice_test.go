@@ -1,0 +1,181 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/nodetest"
+	"github.com/lockerd/lockerd/internal/testenv"
+)
+
+// remedy is a phrase of an advice, and what an operator does who follows it.
+type remedy struct {
+	phrase string // a regular expression; its group is the argument of follow
+	follow func(a *autoscaled, arg string)
+}
+
+var (
+	justWait = remedy{`^wait\b`, func(*autoscaled, string) {}}
+	startIt  = remedy{`^start it|^start the missing servers|until the missing ones are back`, func(a *autoscaled, _ string) { a.startDown() }}
+	startNew = remedy{`start a new server|back or replaced`, func(a *autoscaled, _ string) { a.add("new") }}
+	removeIt = remedy{`run lockctl remove (\w+)`, (*autoscaled).remove}
+
+	removeReplaced = remedy{`run lockctl remove NAME for each server that was replaced, before you stop it`, func(a *autoscaled, _ string) {
+		for _, name := range []string{"s1", "s2", "s3"} {
+			a.remove(name)
+			a.killOldest()
+			a.mustGrant()
+		}
+	}}
+	raiseExpect = remedy{`raise --bootstrap-expect on all servers; restart one server at a time`, expectAll}
+	lowerExpect = remedy{`lower --bootstrap-expect on all servers; restart one server at a time`, expectAll}
+	editJoin    = remedy{`living servers \(([^)]*)\); or name those servers in join .* restart one server at a time`, func(a *autoscaled, names string) {
+		a.restartAll(func(c *Config) {
+			c.Join = nil
+			for name := range strings.SplitSeq(names, ", ") {
+				c.Join = append(c.Join, a.dns[name]+":1754")
+			}
+		})
+	}}
+)
+
+func expectAll(a *autoscaled, _ string) {
+	n := len(a.up)
+	a.restartAll(func(c *Config) { c.BootstrapExpect = n })
+}
+
+func (a *autoscaled) remove(server string) {
+	_, err := a.up[1].Remove(a.t.Context(), server, false)
+	nodetest.Must(a.t, err)
+}
+
+// startAgain starts a server that is down, with its data.
+func (a *autoscaled) startAgain(h *lanHost, change func(*Config)) *lanHost {
+	_ = h.Close(context.Background()) // waits until the data directory is free
+	cfg := a.configs[h.cfg.DataDir]
+	change(&cfg)
+	return a.launch(cfg)
+}
+
+func (a *autoscaled) startDown() {
+	for _, h := range a.down {
+		a.up = append(a.up, a.startAgain(h, func(*Config) {}))
+	}
+	a.down = nil
+}
+
+// restartAll restarts one server at a time.
+func (a *autoscaled) restartAll(change func(*Config)) {
+	for i, h := range a.up {
+		h.kill()
+		time.Sleep(time.Second)
+		a.up[i] = a.startAgain(h, change)
+		a.awaitVoters(len(a.up))
+		a.mustGrant()
+	}
+}
+
+func (a *autoscaled) addVoters(names ...string) {
+	for _, name := range names {
+		a.add(name)
+	}
+	a.awaitVoters(len(a.up))
+}
+
+// Each case causes a finding, follows one advice of it, and checks that the cluster grants, and that the finding goes.
+func TestSimulatedAdviceOnServersIsSafe(t *testing.T) {
+	testenv.Slow(t)
+	const after = time.Minute
+	oneDies := func(a *autoscaled) { a.killOldest() }
+	newcomerWaits := func(a *autoscaled) { a.killOldest(); a.add("s4") }
+	for _, c := range []struct {
+		finding  string
+		after    time.Duration
+		cause    func(*autoscaled)
+		remedies []remedy
+	}{
+		{"s1 is not reachable", 0, oneDies, []remedy{startIt, removeIt}},
+		{"s1 is not reachable", 0, newcomerWaits, []remedy{startIt, removeIt}},
+		{"s1 is not reachable", after, oneDies, []remedy{startIt, startNew}},
+		{"s1 is not reachable", after, newcomerWaits, []remedy{justWait}},
+		{"s1 is not reachable", after, func(a *autoscaled) { a.addVoters("s4"); a.killOldest() }, []remedy{justWait}},
+		{"only 2 of 3 voters", after, oneDies, []remedy{startIt, startNew}},
+		{"1 of 3 servers with a vote", after, func(a *autoscaled) {
+			newcomerWaits(a)
+			time.Sleep(20 * time.Second)
+			a.killOldest()
+		}, []remedy{startIt}},
+		{"only 2 of the 3 voters", after, func(a *autoscaled) { a.remove("s1"); a.killOldest() }, []remedy{startNew}},
+		{"only 3 of the 5 voters", 0, func(a *autoscaled) {
+			a.restartAll(func(c *Config) { c.BootstrapExpect = 5 })
+		}, []remedy{lowerExpect}},
+		{"there are 6 voters", after, func(a *autoscaled) { a.addVoters("s4", "s5", "s6") }, []remedy{removeReplaced}},
+		{"there are 5 voters", after, func(a *autoscaled) { a.addVoters("s4", "s5") }, []remedy{raiseExpect}},
+		{"come back without its data", 0, func(a *autoscaled) {
+			a.killOldest()
+			cfg := a.configs[a.down[0].cfg.DataDir]
+			cfg.DataDir, cfg.Join = a.t.TempDir(), a.up[1].cfg.Join
+			a.up = append(a.up, a.launch(cfg))
+		}, []remedy{removeIt}},
+		{"leads to 1 of the living servers", after, func(a *autoscaled) {
+			a.addVoters("s4")
+			a.remove("s1")
+			a.killOldest()
+		}, []remedy{editJoin}},
+	} {
+		for _, r := range c.remedies {
+			t.Run(fmt.Sprint(c.finding, ", ", c.after, ", ", r.phrase[:7]), func(t *testing.T) {
+				inAutoscaledLAN(t, c.after, func(t *testing.T, a *autoscaled) {
+					c.cause(a)
+					time.Sleep(25 * time.Second)
+					p := finding(t, a.up[1].Node, c.finding)
+					match := regexp.MustCompile(r.phrase).FindStringSubmatch(p.Do + " / " + p.Text)
+					if match == nil {
+						t.Fatalf("got %+v, want the advice %q", p, r.phrase)
+					}
+					r.follow(a, match[len(match)-1])
+					a.mustGrant()
+					a.within(2*after, "the finding goes", func() bool {
+						time.Sleep(time.Second)
+						return !slices.ContainsFunc(a.up, func(h *lanHost) bool { return finding(t, h.Node, c.finding).Text != "" })
+					})
+					a.mustGrant()
+				})
+			})
+		}
+	}
+}
+
+// An autoscaler replaces each server at its own address, and goes on as soon as any node calls the cluster healthy.
+func TestSimulatedHealthyClusterCanLoseAServer(t *testing.T) {
+	testenv.Slow(t)
+	inAutoscaledLAN(t, 10*time.Second, func(t *testing.T, a *autoscaled) {
+		all := func(c *Config) { c.Join = []string{"192.0.2.1:1754", "192.0.2.2:1754", "192.0.2.3:1754"} }
+		a.restartAll(all)
+		cfg := Config{Name: "w1", Agent: true, Advertise: "198.18.0.1"}
+		all(&cfg)
+		agent := a.start(cfg, cfg.Advertise)
+		isHealthy := func(h *lanHost) bool {
+			s, err := h.Report(t.Context(), false)
+			return err == nil && !slices.ContainsFunc(s.Problems, func(p api.Problem) bool { return p.Severity != api.Notice })
+		}
+		for range 3 {
+			cfg := a.configs[a.up[0].cfg.DataDir]
+			cfg.DataDir = t.TempDir()
+			a.killOldest()
+			a.mustGrant()
+			time.Sleep(8 * time.Second)
+			a.up = append(a.up, a.launch(cfg))
+			a.within(2*time.Minute, "some node is healthy", func() bool { return isHealthy(agent) || slices.ContainsFunc(a.up, isHealthy) })
+			if n := len(a.voters()); n != 3 {
+				t.Fatalf("healthy with %d voters", n)
+			}
+		}
+	})
+}
