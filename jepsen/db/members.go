@@ -46,6 +46,12 @@ var errNoLeader = errors.New("there is no leader")
 
 // Voters returns the servers with a vote, as reported by the leader.
 func (c *Cluster) Voters(ctx context.Context) ([]Server, error) {
+	servers, err := c.Servers(ctx)
+	return slices.DeleteFunc(servers, func(s Server) bool { return !s.Voter }), err
+}
+
+// Servers returns the servers that the leader knows, from Raft's configuration or from gossip.
+func (c *Cluster) Servers(ctx context.Context) ([]Server, error) {
 	lead, _ := c.Leader(ctx)
 	if lead == nil {
 		return nil, errNoLeader
@@ -54,7 +60,7 @@ func (c *Cluster) Voters(ctx context.Context) ([]Server, error) {
 	if err == nil && s.Role != "leader" {
 		err = errNoLeader
 	}
-	return slices.DeleteFunc(s.Servers, func(v Server) bool { return !v.Voter }), err
+	return s.Servers, err
 }
 
 // AwaitServers waits until all nodes have a vote, and no other server has one.
