@@ -49,6 +49,11 @@ func (e *StatusError) Error() string {
 	if e.Code == http.StatusServiceUnavailable {
 		return fmt.Sprintf("%v from the cluster: %s says: %s", ErrNoAnswer, e.Node, e.Message)
 	}
+	// Every release words this refusal as encoding/json does.
+	_, field, isUnknown := strings.Cut(e.Message, "read the request: json: unknown field ")
+	if isUnknown && e.Code == http.StatusBadRequest {
+		return fmt.Sprintf("%v: the node at %s is of an older release, which does not know the option %s: upgrade lockerd there, or ask a newer node", ErrRefused, e.Node, field)
+	}
 	return fmt.Sprintf("%v: %s", ErrRefused, e.Message)
 }
 

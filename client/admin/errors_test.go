@@ -21,3 +21,11 @@ func TestErrorOfSeveralNodesBeginsWithItsCause(t *testing.T) {
 		t.Errorf("got %q, want %q", err, want)
 	}
 }
+
+func TestUnknownFieldNamesTheRemedy(t *testing.T) {
+	err := &StatusError{Node: "lock1:1755", Code: 400, Message: `read the request: json: unknown field "dry_run"`}
+	want := `refused: the node at lock1:1755 is of an older release, which does not know the option "dry_run": upgrade lockerd there, or ask a newer node`
+	if err.Error() != want {
+		t.Errorf("got %q, want %q", err, want)
+	}
+}

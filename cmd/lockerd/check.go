@@ -23,6 +23,9 @@ import (
 func (o *options) runCheck(ctx context.Context, out io.Writer, log hclog.Logger) error {
 	node := cluster.Config{Name: o.name, Agent: o.agent, DataDir: o.dataDir, Access: o.access, Logger: log}
 	if err := errors.Join(o.checkAddresses(ctx), o.checkDirectories(), node.CheckFiles(ctx)); err != nil {
+		if errors.Is(err, fs.ErrPermission) {
+			err = errors.Join(err, checkOwner(o.dataDir))
+		}
 		return usagef("%v", err) // with the same status for causes that may pass
 	}
 	for _, addr := range o.join {

@@ -127,12 +127,19 @@ func run(args []string, getenv func(string) string, signals <-chan os.Signal, st
 	if cfg.Executor, err = o.openExecutor(ports, log); err != nil {
 		return printError(stderr, err)
 	}
+	foreign := checkOwner(o.dataDir)
 	node, err := cluster.Open(ctx, cfg)
+	if errors.Is(err, os.ErrPermission) {
+		err = errors.Join(err, foreign)
+	}
 	if err != nil {
 		if cfg.Executor != nil {
 			_ = cfg.Executor.Close() // nothing is frozen yet
 		}
 		return printError(stderr, err)
+	}
+	if foreign != nil {
+		log.Warn("the data directory has a file that lockerd cannot use", "error", foreign)
 	}
 	o.warnOfAccess(ctx, ports, log)
 	return o.serve(ports, node, cfg.Executor, signals, getenv("NOTIFY_SOCKET"), log)

@@ -143,6 +143,17 @@ func noSuchPause(c fsm.Pause) error {
 	return Refusal(fmt.Sprintf("there is no pause of the %v %q: lockctl pauses lists them", c.Scope, transport.Excerpt(c.Name)))
 }
 
+// noPauseOfLock is noSuchPause, unless the name is that of a drained host or node.
+func (p *webPort) noPauseOfLock(ctx context.Context, pauses fsm.Pauses, c fsm.Pause) error {
+	drain, err := p.readPause(ctx, api.PauseRequest{Scope: api.ScopeHost, Name: transport.ToUTF8(c.Name)})
+	isDrained := slices.ContainsFunc(pauses, func(v fsm.Paused) bool { return v.Scope == drain.Scope && v.Name == drain.Name })
+	if err != nil || !isDrained {
+		return noSuchPause(c)
+	}
+	name := transport.Excerpt(c.Name)
+	return Refusal(fmt.Sprintf("no lock %q is paused, but a host of that name is drained: run lockctl resume --node %s", name, name))
+}
+
 // readPause converts a request to a command. In the scope "host", the request may name a node
 // instead of a host; the command then names that node's host.
 func (p *webPort) readPause(ctx context.Context, req api.PauseRequest) (fsm.Pause, error) {
@@ -174,6 +185,8 @@ func (p *webPort) changePause(ctx context.Context, c fsm.Pause, end bool) (api.P
 	i := slices.IndexFunc(t.Pauses, func(v fsm.Paused) bool { return v.Scope == c.Scope && v.Name == c.Name })
 	var command fsm.Command = c
 	switch {
+	case end && i < 0 && c.Scope == fsm.ScopeLock:
+		return api.Pause{}, p.noPauseOfLock(ctx, t.Pauses, c)
 	case end && i < 0:
 		return api.Pause{}, noSuchPause(c)
 	case t.Format < fsm.FormatPauses:
