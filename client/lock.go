@@ -422,7 +422,7 @@ func (a *attempt) checkGrant(c *conn, st transport.Status) error {
 // second connection, because our LOCK is still pending on c. It returns true if it has sent a report.
 func (a *attempt) reportIfDead(ctx context.Context, c *conn, r transport.Reply) bool {
 	if !a.opts.Autounlock || !r.DeadPID || r.Host != a.host || a.checked[r.PID] ||
-		len(a.checked) >= maxChecks || a.opts.simulated != nil || !isDead(int(r.PID)) {
+		len(a.checked) >= maxChecks || !a.opts.hasEnded(int(r.PID)) {
 		return false
 	}
 	if a.checked == nil {

@@ -21,3 +21,11 @@ func (o *Options) now() time.Duration {
 	}
 	return bootTime()
 }
+
+// hasEnded reports whether it is certain that a process of the holder's host has ended.
+func (o *Options) hasEnded(pid int) bool {
+	if o.simulated != nil {
+		return o.simulated.Ended(pid)
+	}
+	return isDead(pid)
+}

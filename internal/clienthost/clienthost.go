@@ -18,6 +18,7 @@ type Process struct {
 
 	Clock func() time.Duration // the time since the boot
 	Dial  func(ctx context.Context, server string) (net.Conn, error)
+	Ended func(pid int) bool // reports whether it is certain that a process of this host has ended
 
 	// Without DialTie, a Client has no ties. See tie.Config.
 	DialTie   func(ctx context.Context, server string) (net.Conn, error)
