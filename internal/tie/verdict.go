@@ -35,7 +35,7 @@ type Holder struct {
 	Quiet time.Duration
 }
 
-// patience is longer than a running program needs to move its hold to another server.
+// patience is longer than a running program needs to send a ping, or to move its hold to another server.
 const patience = 7 * time.Second
 
 // Verdict says what is known of a program.
@@ -50,8 +50,11 @@ const (
 
 // Judge decides whether a program has ended.
 func Judge(s Sight, h Holder) Verdict {
-	if h.Connected && h.Quiet < s.ClosedAgo {
-		s.Closed = None // it lives, and has closed descriptors that were not its own
+	// A living program may close descriptors that are not its own. Its next ping shows that, so a close
+	// counts only when the connection of the hold has ended too, or has stayed quiet.
+	hasSpoken, mayYetSpeak := h.Quiet < s.ClosedAgo, s.ClosedAgo < patience
+	if h.Connected && (hasSpoken || mayYetSpeak) {
+		s.Closed = None
 	}
 	switch {
 	case s.Open == None && s.Closed == Whole: // a child may have closed only some of its copies
