@@ -31,17 +31,36 @@ var fateFaults = []fateFault{
 	{"stopped-job", (*fates).stopJobs},
 	{"killed-job", (*fates).killJobs},
 	{"killed-program", (*fates).killProgram},
+	{"killed-lockersh", (*fates).killLockershAlone},
+	{"killed-shepherd", (*fates).killShepherdAlone},
+	{"killed-both", (*fates).killBoth},
+	{"cancelled-job", (*fates).cancelJob},
+	{"end-during-cut", (*fates).endDuringCut},
+	{"debugger", (*fates).startDebugger},
+	{"hanging-engine", (*fates).hangEngine},
+	{"stranded-container", (*fates).strandContainer},
+	{"tied-child", (*fates).outliveProgram},
+	{"closed-ties", (*fates).closeTiesByMistake},
 	{"reboot", (*fates).reboot},
+	{"clone", (*fates).clone},
 	{"power-switch", (*fates).powerSwitch},
 	{"operator", (*fates).operator},
+	{"break", (*fates).breakJobs},
 	{"preemption", (*fates).preempt},
+	{"pool", (*fates).preemptPool},
+	{"moved-job", (*fates).moveJob},
 	{"vacate", (*fates).vacate},
 	{"storm", (*fates).storm},
 }
 
 // failoverBound is the longest time from a silence to the next grant: the node is lost, the failover time
 // passes, and the guests of a failed job end. An election may come first.
-const failoverBound = 4 * fateTerm
+func (f *fates) failoverBound() time.Duration { return 2*f.term + f.notice() }
+
+// watchedHosts returns the hosts, apart from the servers, on which a node or a pidstatd reports the end of a process.
+func (f *fates) watchedHosts() []*fateHost {
+	return slices.DeleteFunc(f.hostsOf(agentHost, deskHost), func(h *fateHost) bool { return h.kind == deskHost && !h.hasPidstatd() })
+}
 
 // hostWith prefers a host on which a job of one of the kinds holds a lock. Without kinds, any job will do.
 func (f *fates) hostWith(among []*fateHost, kinds ...*holderKind) *fateHost {
@@ -59,11 +78,11 @@ func (f *fates) hostWith(among []*fateHost, kinds ...*holderKind) *fateHost {
 	return pickOne(f.rng, hosts)
 }
 
-// eachJob calls do, with f.mu, for the living jobs of a host.
+// eachJob calls do, with f.mu, for the jobs of a host.
 func (h *fateHost) eachJob(do func(*fateJob)) {
 	h.locked(func() {
 		for _, j := range h.jobs {
-			if j.host == h && j.alive() {
+			if j.host == h {
 				do(j)
 			}
 		}
@@ -84,11 +103,19 @@ func (f *fates) isolate(h *fateHost) {
 	}
 }
 
+// deafen lets a host speak, but hear nothing.
+func (f *fates) deafen(h *fateHost) {
+	f.note("", "%s is cut off: it can only speak", h)
+	for _, other := range f.hosts {
+		f.net.CutOneWay(other.name, h.name)
+	}
+}
+
 // mayNotFailOver also covers a pin that the cluster has got, but not confirmed.
-func mayNotFailOver(j *fateJob) bool { return j.times.Term() == 0 || j.pinAsked != 0 }
+func mayNotFailOver(j *fateJob) bool { return !j.lease && !j.failover || j.work.pinAsked }
 
 func (f *fates) cutHost() {
-	h := f.hostWith(f.hosts, pickOne(f.rng, []*holderKind{failoverJob, pinnedJob, parentJob.guest, dividedJob.guest, parentJob}))
+	h := f.hostWith(f.hosts, pickOne(f.rng, []*holderKind{failoverJob, pinnedJob, dockerJob, leasedJob, serviceJob, parentJob.guest, dividedJob.guest, parentJob}))
 	if f.chance(4) {
 		h, _ = f.leading()
 	}
@@ -100,10 +127,10 @@ func (f *fates) cutHost() {
 	}
 	f.excuse(excuses{silent: []*fateHost{h}, leases: h.kind == serverHost, switchOff: h})
 	f.isolate(h)
-	time.Sleep(f.within(0, 2*fateTerm))
+	time.Sleep(f.within(0, 2*f.term))
 	if f.chance(2) {
 		f.net.Isolate(h.name) // a host that can only speak may still renew its holds
-		f.awaitMoves(failoverBound, h, mayNotFailOver)
+		f.awaitMoves(f.failoverBound(), h, mayNotFailOver)
 	}
 }
 
@@ -114,7 +141,7 @@ func (f *fates) cutLink() {
 	f.excuse(excuses{leases: true})
 	f.note("", "the link between %s and the leader %s is cut", h, leader)
 	f.net.Cut(h.name, leader.name)
-	time.Sleep(f.within(fateTerm, powerOffAfter+fateTerm))
+	time.Sleep(f.within(f.term, min(f.powerOffAfter()+f.term, f.term+time.Minute)))
 }
 
 func (f *fates) killLeader() {
@@ -134,7 +161,7 @@ func (f *fates) killServers() {
 	for _, h := range f.hostsOf(serverHost) {
 		h.killNode()
 	}
-	time.Sleep(f.within(0, 3*fateTerm))
+	time.Sleep(f.within(0, 3*f.term))
 	for _, h := range f.hostsOf(serverHost) {
 		h.startNode()
 		time.Sleep(f.within(0, 2*time.Second))
@@ -173,15 +200,15 @@ func (f *fates) endOutage(hosts []*fateHost, span time.Duration) {
 // unevenOutage has waiters return before their holders. A holder then has its whole failover time again.
 func (f *fates) unevenOutage() {
 	hosts := f.beginOutage(f.hosts)
-	time.Sleep(f.within(fateTerm, 3*fateTerm))
-	f.endOutage(hosts, fateTerm*7/10)
+	time.Sleep(f.within(f.term, 3*f.term))
+	f.endOutage(hosts, f.term*7/10)
 }
 
 // shortOutage ends while the holders' time runs out. The waiters of agents then return as witnesses.
 func (f *fates) shortOutage() {
 	hosts := f.beginOutage(f.hosts)
-	time.Sleep(f.within(fateTerm, fateTerm+time.Second))
-	f.endOutage(hosts, fateTerm*7/10)
+	time.Sleep(f.within(f.term, f.term+time.Second))
+	f.endOutage(hosts, f.term*7/10)
 }
 
 // newcomerAfterOutage starts a job that knows nothing of the outage. The holder has a few seconds to return.
@@ -191,7 +218,7 @@ func (f *fates) newcomerAfterOutage() {
 	for _, h := range hosts {
 		f.net.Isolate(h.name)
 	}
-	time.Sleep(f.within(2*fateTerm, 3*fateTerm))
+	time.Sleep(f.within(2*f.term, 3*f.term))
 	first := pickOne(f.rng, f.hostsOf(deskHost))
 	f.note("", "%s is back, and the others follow", first)
 	f.net.Reconnect(first.name)
@@ -205,7 +232,7 @@ func (f *fates) electionWhileLate() {
 	f.excuse(excuses{leases: true})
 	f.note("", "%s is cut off", h)
 	f.net.Isolate(h.name)
-	for range fateTerm / (100 * time.Millisecond) {
+	for range f.term / (100 * time.Millisecond) {
 		if h.hasLateHold() {
 			break
 		}
@@ -218,17 +245,15 @@ func (f *fates) electionWhileLate() {
 }
 
 func (h *fateHost) hasLateHold() bool {
-	for j, hold := range h.holdsInTable() {
-		if j.host == h && hold.Contact >= fsm.ContactLate {
-			return true
-		}
-	}
-	return false
+	var holds []*fsm.Hold
+	_, leader := h.leading()
+	leader.server.replica.View(func(m *fsm.Machine) { holds = m.Unrenewed() })
+	return slices.ContainsFunc(holds, func(hold *fsm.Hold) bool { return hold.Process.Host == h.name && hold.Contact >= fsm.ContactLate })
 }
 
 func (f *fates) restartAgent() {
 	f.hostWith(f.hostsOf(agentHost)).killNode()
-	time.Sleep(f.within(0, 2*fateTerm))
+	time.Sleep(f.within(0, 2*f.term))
 }
 
 // stopLockersh is Ctrl-Z for lockersh alone. Its job works on.
@@ -241,9 +266,9 @@ func (f *fates) stopLockersh() {
 			j.stopWrapper()
 		}
 	})
-	time.Sleep(f.within(fateTerm*3/2, 3*fateTerm))
+	time.Sleep(f.within(f.term*3/2, 3*f.term))
 	h.eachJob(func(j *fateJob) {
-		if j.holds() && j.times.Failover > 0 && !j.works() && (j.parent == nil || !j.parent.ended) {
+		if j.failover && j.paused() && !f.losses[j.fence()] && !f.hasLostParent(j) {
 			f.failLocked(j.lock, "STUCK: %s is paused, although its shepherd reaches the cluster", j)
 		}
 	})
@@ -259,31 +284,30 @@ func (f *fates) stopJobs() {
 	}
 	f.note("", "all jobs on %s are stopped", h)
 	h.eachJob((*fateJob).stop)
-	time.Sleep(f.within(fateTerm*3/2, 5*fateTerm/2))
+	time.Sleep(f.within(f.term*3/2, 5*f.term/2))
 	if f.chance(2) {
 		h.killNode()
-		time.Sleep(f.within(0, fateTerm/2))
+		time.Sleep(f.within(0, f.term/2))
 		h.startNode()
-		time.Sleep(f.within(0, 2*fateTerm))
+		time.Sleep(f.within(0, 2*f.term))
 	}
 }
 
-func (f *fates) killJobs() {
-	h := f.hostWith(f.hosts)
+func (f *fates) killJobs() { f.killJobsOn(f.hostWith(f.hosts)) }
+
+// killJobsOn returns when the locks of the killed jobs have moved, or will fail over.
+func (f *fates) killJobsOn(h *fateHost) {
 	f.note("", "all jobs on %s are killed", h)
 	h.eachJob((*fateJob).kill)
-	limit, hasRight := fateTerm/2, (*fateJob).holds // the guests of a killed job need a few seconds to end
+	limit, hasRight := f.notice(), (*fateJob).holds // the guests of a killed job need their grace to end
 	if h.kind == deskHost {
-		limit, hasRight = limit+fateGrace, func(j *fateJob) bool { return j.holds() || !j.library }
+		limit, hasRight = limit+fateGrace, func(j *fateJob) bool { return j.holds() || !j.library && !h.hasPidstatd() }
 	}
 	f.await(limit, func(held map[*fateJob]*fsm.Hold) complaint { return f.stuckWaiter(held, nil, hasRight) })
-	for j, hold := range f.holdsInTable() {
-		var unnoticed bool
-		f.locked(func() { unnoticed = h.kind == deskHost && j.host == h && !j.alive() && !j.library && mayNotFailOver(j) })
-		if unnoticed {
-			f.order(fsm.Break{Locks: hold.Locks, Fence: hold.Fence, By: "operator", Now: true})
-		}
-	}
+	f.breakNow(f.holdsWhere(func(j *fateJob, _ *fsm.Hold) bool {
+		unwatched := h.kind == deskHost && j.host == h && !j.library
+		return unwatched && j.gone && mayNotFailOver(j)
+	}))
 }
 
 // reboot needs no operator if the host has a node.
@@ -292,12 +316,44 @@ func (f *fates) reboot() {
 	f.excuse(excuses{leases: h.kind == serverHost, switchOff: h})
 	h.powerOff()
 	if f.chance(2) {
-		f.awaitMoves(failoverBound, h, mayNotFailOver)
+		f.awaitMoves(f.failoverBound(), h, mayNotFailOver)
 	}
-	time.Sleep(f.within(0, fateTerm))
+	time.Sleep(f.within(0, f.term))
 	if h.kind == deskHost {
 		f.forget(h)
-		f.awaitMoves(failoverBound, h, func(*fateJob) bool { return false })
+		f.awaitMoves(f.failoverBound(), h, func(*fateJob) bool { return false })
+	}
+}
+
+// clone starts a copy of a host, and cuts the original off. That is no reboot, so the original must keep its locks.
+// A copy with the same network cards has to start while the original is in contact, as the manual says.
+func (f *fates) clone() {
+	h := f.hostWith(f.hostsOf(agentHost), pinnedJob, plainJob, libraryJob)
+	clone := &fateHost{fates: f, name: "clone", hostname: h.name, cards: "clone", kind: agentHost, rate: 1}
+	start := func() {
+		f.note("", "a clone of %s starts, with the network cards of %s", h, clone.cards)
+		f.locked(func() { clone.boots = len(f.kernels) })
+		clone.powerOn()
+		clone.startNode()
+	}
+	f.excuse(excuses{silent: []*fateHost{h}})
+	sameCards := !f.chance(3)
+	if sameCards {
+		clone.cards = h.cards
+		start()
+		time.Sleep(f.within(3*time.Second, 5*time.Second))
+	}
+	f.note("", "%s is cut off", h)
+	f.net.Isolate(h.name)
+	if !sameCards {
+		time.Sleep(f.within(0, 10*time.Second))
+		start()
+	}
+	time.Sleep(f.within(15*time.Second, 25*time.Second))
+	clone.powerOff()
+	if sameCards { // no reboot and no power switch would ever end this boot, but the next faults rely on both
+		h.powerOff()
+		f.forget(h)
 	}
 }
 
@@ -307,7 +363,7 @@ func (f *fates) powerSwitch() {
 	f.excuse(excuses{silent: []*fateHost{h}, switchOff: h})
 	f.note("", "%s is cut off for long", h)
 	f.net.Isolate(h.name)
-	f.awaitMoves(powerOffAfter+failoverBound, h, func(*fateJob) bool { return false })
+	f.awaitMoves(f.powerOffAfter()+f.failoverBound(), h, func(*fateJob) bool { return false })
 }
 
 // operator breaks a lock, or forgets a host that is only cut off. Jobs that can pause must still not overlap.
@@ -315,7 +371,7 @@ func (f *fates) operator() {
 	h := f.hostWith(f.hostsOf(agentHost, deskHost), failoverJob)
 	var broken *fateJob
 	h.eachJob(func(j *fateJob) {
-		if j.holds() && j.times.Failover > 0 && !j.pins {
+		if j.holds() && j.failover && !j.pins() {
 			broken = j
 		}
 	})
@@ -327,19 +383,19 @@ func (f *fates) operator() {
 	}
 	if forgets {
 		f.locked(func() { f.excuses.mustNotStart = []*fateHost{h} })
-		h.eachJob(func(j *fateJob) { j.writtenOff = j.pins || j.times.Failover == 0 })
+		h.eachJob(func(j *fateJob) { j.writtenOff = j.pins() || !j.failover })
 		f.forget(h)
 	} else {
-		f.order(fsm.Break{Locks: []string{broken.lock}, Fence: fsm.Fence(broken.grant.Fence), By: "operator"})
+		f.order(fsm.Break{Locks: []string{broken.lock}, Fence: broken.fence(), By: "operator"})
 	}
-	time.Sleep(f.within(0, 2*fateTerm))
+	time.Sleep(f.within(0, 2*f.term))
 }
 
 // storm piles up faults. Any job that has agreed to it may lose its lock.
 func (f *fates) storm() {
 	f.excuse(excuses{silent: f.hosts})
 	for range 12 {
-		switch h := pickOne(f.rng, f.hosts); f.rng.IntN(7) {
+		switch h := pickOne(f.rng, f.hosts); f.rng.IntN(8) {
 		case 0, 1:
 			f.isolate(h)
 		case 2:
@@ -356,8 +412,16 @@ func (f *fates) storm() {
 			f.net.Heal()
 		case 6:
 			f.repair()
+		case 7:
+			f.note("", "each lockersh on %s is killed", h)
+			h.eachJob(func(j *fateJob) {
+				if !j.library && j.shepherd.lives() {
+					j.cutShort = true
+					killLockersh.deal(j)
+				}
+			})
 		}
-		time.Sleep(f.within(0, 3500*time.Millisecond))
+		time.Sleep(f.within(0, f.term*35/100))
 	}
 }
 
@@ -370,6 +434,13 @@ func (f *fates) order(c fsm.Command) {
 	})
 }
 
+// breakNow is an operator who knows that the work of some holds has ended.
+func (f *fates) breakNow(holds []*fsm.Hold) {
+	for _, h := range holds {
+		f.order(fsm.Break{Locks: h.Locks, Fence: h.Fence, By: "operator", Now: true})
+	}
+}
+
 func (f *fates) forget(h *fateHost) {
 	f.note("", "an operator forgets %s", h)
 	f.asOperator(func(ctx context.Context, n *Node) error {
@@ -380,11 +451,14 @@ func (f *fates) forget(h *fateHost) {
 
 // asOperator tries again after a refusal, as a person would. A host can seem to answer just after its end.
 func (f *fates) asOperator(do func(context.Context, *Node) error) {
-	ctx, cancel := context.WithTimeout(f.ctx, failoverBound)
+	ctx, cancel := context.WithTimeout(f.ctx, f.failoverBound())
 	defer cancel()
 	var err error
 	for ; ctx.Err() == nil; _ = ctxtime.Sleep(ctx, 2*time.Second) {
 		_, leader := f.leading()
+		if leader == nil {
+			continue
+		}
 		err = do(ctx, leader.Node)
 		if err == nil {
 			return

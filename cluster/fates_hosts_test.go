@@ -2,8 +2,10 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"slices"
 	"syscall"
 	"time"
@@ -12,17 +14,13 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/clienthost"
 	"github.com/lockerd/lockerd/internal/ident"
-	"github.com/lockerd/lockerd/internal/tie"
-	"github.com/lockerd/lockerd/pidprobe"
 )
 
-const (
-	fateSocket = "/run/lockerd.sock"
-	// powerOffAfter is longer than any fault but the one that tries the power switch.
-	powerOffAfter = 45 * time.Second
-)
+const fateSocket = "/run/lockerd.sock"
+
+// powerOffAfter is longer than most faults.
+func (f *fates) powerOffAfter() time.Duration { return f.term * 9 / 2 }
 
 type hostKind int
 
@@ -41,6 +39,11 @@ type fateHost struct {
 	disk    *raftstore.Stores // of a server
 	rate    float64           // of the clock that its holders read
 
+	// A clone has the host name of its original, and may have its network cards too.
+	hostname, cards string
+
+	engineHangs bool // its container engine answers no request
+
 	boots    int
 	kernel   *fateKernel // nil while the power is off
 	node     *simNode    // nil unless it runs
@@ -49,7 +52,8 @@ type fateHost struct {
 
 func (f *fates) startHosts() {
 	for i, name := range []string{"server1", "server2", "server3", "agent1", "agent2", "agent3", "desk1", "desk2"} {
-		h := &fateHost{fates: f, name: name, kind: hostKind(i / 3), rate: pickOne(f.rng, []float64{0.95, 1, 1, 1.05})}
+		h := &fateHost{fates: f, name: name, hostname: name, cards: name, kind: hostKind(i / 3)}
+		h.rate = pickOne(f.rng, []float64{0.95, 1, 1, 1.05})
 		if h.kind == serverHost {
 			h.address, h.disk = fmt.Sprintf("192.0.2.%d:1751", i+1), newSimStores(name)
 			f.peers = append(f.peers, Server{ID: name, Addr: name + ":1"})
@@ -76,6 +80,9 @@ func (f *fates) repair() {
 	}
 	f.locked(func() {
 		f.excuses.mustNotStart = nil
+		for _, h := range f.hosts {
+			h.engineHangs = false
+		}
 		for _, j := range f.jobs {
 			j.resume()
 		}
@@ -118,6 +125,7 @@ func (h *fateHost) powerOn() {
 		if h.kernel == nil {
 			h.boots++
 			h.kernel = &fateKernel{host: h, boot: h.lastBoot(), booted: time.Now(), processes: map[int32]*fateProcess{}}
+			h.kernels[h.kernel.boot.String()] = h.kernel
 		}
 	})
 }
@@ -128,20 +136,15 @@ func (h *fateHost) powerOff() {
 	h.net.Isolate(h.name)
 	h.killNode()
 	h.locked(func() {
-		for _, j := range h.jobs {
-			if j.host == h {
-				j.die()
-			}
-		}
 		if h.kernel != nil {
-			for _, p := range h.kernel.processes {
-				h.net.Kill(p.address())
-				for _, t := range p.ties {
-					t.reset()
-				}
-			}
+			h.kernel.halt()
 		}
 		h.kernel = nil
+		for _, j := range h.jobs {
+			if j.host == h {
+				j.vanish()
+			}
+		}
 	})
 }
 
@@ -177,10 +180,13 @@ func (h *fateHost) startNode() {
 		}
 		cfg.Clients, cfg.NodeGrace, cfg.Stores = []net.Listener{tieListener{ln, h.fates, n}}, 0, h.disk
 		cfg.HangupGrace = fateGrace
-		cfg.Host, cfg.SimulatedBoot, cfg.Processes = h.name, k.boot.String(), k.open
-		cfg.machine = &datadir.Machine{Name: h.name, Boot: k.boot.ID(), Cards: h.name}
+		cfg.Host, cfg.SimulatedBoot, cfg.Processes = h.hostname, k.boot.String(), k.open
+		cfg.machine = &datadir.Machine{Name: h.hostname, Boot: k.boot.ID(), Cards: h.cards}
 		cfg.wallClock = func() time.Time { return time.Now().Add(clockError(h.name)) }
-		cfg.PowerOff = PowerOff{After: powerOffAfter, Run: h.switchOff}
+		cfg.PowerOff = PowerOff{After: h.powerOffAfter(), Run: h.switchOff}
+		if h.pidstat {
+			cfg.PidstatPort, cfg.Remote = 1752, h.openPidstat
+		}
 		if h.kind == agentHost {
 			_ = cfg.PeerListener.Close()
 			cfg.Agent, cfg.PeerListener = true, nil
@@ -189,17 +195,8 @@ func (h *fateHost) startNode() {
 	n.Node = h.launch(h.name)
 	h.locked(func() { h.node = n })
 	if n.server != nil {
-		events, _ := n.Subscribe(1 << 12)
-		go h.noteEvents(n, events)
-	}
-}
-
-// noteEvents adds a leader's decisions to the story.
-func (h *fateHost) noteEvents(n *simNode, events <-chan fsm.Event) {
-	for e := range events {
-		if n.router.leading.Load() != nil && len(e.Locks) > 0 && e.Kind != fsm.EventRenewed {
-			h.note(e.Locks[0], "  table at %s: %s %v, fence %d, %v", h, e.Owner, e.Kind, e.Fence, e.Cause)
-		}
+		r := n.server.replica
+		r.Exclusive(func(*fsm.Machine) { r.History = judgedHistory{r.History, h.fates} })
 	}
 }
 
@@ -237,187 +234,67 @@ func (f *fates) switchOff(_ context.Context, name string) error {
 	return nil
 }
 
-// fateKernel is one boot of a host. It is the Processes of the host's node.
-type fateKernel struct {
-	host      *fateHost
-	boot      ident.Boot
-	booted    time.Time
-	processes map[int32]*fateProcess
+// hasPidstatd reports whether the leader can ask the host about its processes.
+func (h *fateHost) hasPidstatd() bool { return h.pidstat && h.name == "desk2" }
 
-	watched map[int32]pidprobe.Process
-	report  func(pidprobe.Process)
+// fatePidstat is a leader's socket for questions to the pidstatds.
+type fatePidstat struct {
+	leader  *fateHost
+	answers chan pidstatAnswer
+	heard   func(netip.Addr, int32)
 }
 
-// uptime reads the holders' clock. Its steps keep a slow clock from causing ever shorter sleeps.
-func (k *fateKernel) uptime() time.Duration {
-	return time.Minute + time.Duration(float64(time.Since(k.booted))*k.host.rate).Round(20*time.Millisecond)
+type pidstatAnswer struct {
+	from netip.Addr
+	pid  int32
+	dead bool
 }
 
-func (k *fateKernel) open(dead func(pidprobe.Process), _ func(error)) (Processes, error) {
-	k.host.locked(func() { k.report, k.watched = dead, map[int32]pidprobe.Process{} })
-	return k, nil
+func (h *fateHost) openPidstat() (Remote, error) {
+	return &fatePidstat{leader: h, answers: make(chan pidstatAnswer, 1)}, nil
 }
 
-func (k *fateKernel) Identify(p pidprobe.Process) (_ pidprobe.Process, err error) {
-	k.host.locked(func() {
-		if found := k.processes[p.PID]; found == nil || found.dead {
-			err = pidprobe.ErrDead
-		}
-	})
-	return p, err
+// Lookup puts the index of the host into its address.
+func (r *fatePidstat) Lookup(_ context.Context, name string) ([]netip.Addr, error) {
+	i := slices.IndexFunc(r.leader.hosts, func(h *fateHost) bool { return h.name == name })
+	return []netip.Addr{netip.AddrFrom4([4]byte{192, 0, 2, byte(i + 1)})}, nil
 }
 
-func (k *fateKernel) Watch(p pidprobe.Process) error {
-	k.host.locked(func() {
-		k.watched[p.PID] = p
-		if k.processes[p.PID].dead {
-			go k.report(p)
+func (r *fatePidstat) Ask(ctx context.Context, at netip.Addr, pid int32) error {
+	h := r.leader.hosts[at.As4()[3]-1]
+	if !h.hasPidstatd() || !r.leader.reaches(ctx, h) {
+		return nil
+	}
+	h.locked(func() {
+		if h.kernel != nil && len(r.answers) == 0 {
+			r.answers <- pidstatAnswer{at, pid, h.kernel.hasEnded(pid)}
 		}
 	})
 	return nil
 }
 
-func (k *fateKernel) Unwatch(p pidprobe.Process) { k.host.locked(func() { delete(k.watched, p.PID) }) }
-
-func (k *fateKernel) Close() error { return nil }
-
-// fateProcess is a process that runs a client. Goroutines cannot be stopped or killed. So they wait in
-// awaitTurn whenever they use the kernel, and those of a dead process wait until the simulation is over.
-type fateProcess struct {
-	kernel *fateKernel
-	pid    int32
-
-	stopped chan struct{} // nil while it runs; closed when it continues
-	dead    bool
-	conns   []net.Conn
-
-	ties          []*fateTie
-	estate, child *fateGeneration // what a new child would inherit, and what its living child has; either may be nil
-	atTurn        func()          // if not nil, it runs with f.mu whenever the process uses the kernel
+// reaches dials a closed port, which refuses at once unless the link is cut.
+func (h *fateHost) reaches(ctx context.Context, other *fateHost) bool {
+	ctx, cancel := context.WithTimeout(ctx, time.Millisecond)
+	defer cancel()
+	_, err := h.net.Dial(ctx, h.name+":0", other.name+":0")
+	return errors.Is(err, syscall.ECONNREFUSED)
 }
 
-// spawn needs f.mu. Its pids are above those of real processes, which a node would find in /proc.
-func (k *fateKernel) spawn() *fateProcess {
-	p := &fateProcess{kernel: k, pid: int32(1<<22 + 1 + len(k.processes))}
-	k.processes[p.pid] = p
-	return p
-}
-
-func (p *fateProcess) address() string {
-	return fmt.Sprintf("%s:%d-%s", p.kernel.host, p.pid, p.kernel.boot.ID())
-}
-
-// awaitTurn returns when the process runs.
-func (p *fateProcess) awaitTurn() {
-	var stopped chan struct{}
-	p.kernel.host.locked(func() {
-		if p.atTurn != nil {
-			p.atTurn()
-		}
-		stopped = p.stopped
-	})
-	if stopped != nil {
+func (r *fatePidstat) Receive(ctx context.Context) (netip.Addr, int32, error) {
+	for {
 		select {
-		case <-stopped:
-		case <-p.kernel.host.ctx.Done():
+		case a := <-r.answers:
+			r.heard(a.from, a.pid)
+			if a.dead {
+				return a.from, a.pid, nil
+			}
+		case <-ctx.Done():
+			return netip.Addr{}, 0, ctx.Err()
 		}
 	}
 }
 
-// stop is SIGSTOP. Like resume and exit, it needs f.mu.
-func (p *fateProcess) stop() {
-	if p.stopped == nil {
-		p.stopped = make(chan struct{})
-	}
-}
+func (r *fatePidstat) OnAnswer(heard func(netip.Addr, int32)) { r.heard = heard }
 
-func (p *fateProcess) resume() {
-	if p.stopped != nil && !p.dead {
-		close(p.stopped)
-		p.stopped = nil
-	}
-}
-
-// exit is the kernel's work at the end of the process: it closes the connections, and tells the node.
-func (p *fateProcess) exit() {
-	p.stop()
-	p.dead = true
-	if p.pid%2 == 0 { // as with unread input
-		p.kernel.host.net.Kill(p.address())
-	}
-	for _, c := range p.conns {
-		_ = c.Close()
-	}
-	p.closeTies()
-	if watched, ok := p.kernel.watched[p.pid]; ok {
-		go p.kernel.report(watched)
-	}
-}
-
-// client describes the process to package client. Its holds name the process holder.
-func (p *fateProcess) client(holder *fateProcess) *clienthost.Process {
-	k := p.kernel
-	return &clienthost.Process{
-		Host: k.host.name, Boot: k.boot.String(), PID: int(holder.pid), Start: 1, Dial: p.dial,
-		Clock:   func() time.Duration { p.awaitTurn(); return k.uptime() },
-		DialTie: p.dialTie, NewEstate: func() tie.Estate { return fateEstate{p} },
-	}
-}
-
-// servers is the list in the host's client.toml.
-func (h *fateHost) servers() (list []string) {
-	if h.kind != deskHost {
-		list = append(list, fateSocket)
-	}
-	for _, s := range h.hostsOf(serverHost) {
-		list = append(list, s.address)
-	}
-	return list
-}
-
-// serverAt returns the host of an entry of that list.
-func (h *fateHost) serverAt(server string) *fateHost {
-	if server == fateSocket {
-		return h
-	}
-	return h.hosts[slices.IndexFunc(h.hosts, func(s *fateHost) bool { return s.address == server })]
-}
-
-func (p *fateProcess) dial(ctx context.Context, server string) (net.Conn, error) {
-	p.awaitTurn()
-	h := p.kernel.host
-	c, err := h.net.Dial(ctx, p.address(), simPort(h.serverAt(server).name))
-	if err != nil {
-		return nil, err
-	}
-	h.locked(func() {
-		p.conns = append(p.conns, c)
-		if p.dead && h.ctx.Err() == nil {
-			_ = c.Close()
-		}
-	})
-	return &fateConn{c, p}, nil
-}
-
-// fateConn is a connection that stands still with its process.
-type fateConn struct {
-	net.Conn
-	process *fateProcess
-}
-
-func (c *fateConn) NetConn() net.Conn { return c.Conn }
-
-func (c *fateConn) Read(b []byte) (int, error) {
-	defer c.process.awaitTurn()
-	return c.Conn.Read(b)
-}
-
-func (c *fateConn) Write(b []byte) (int, error) {
-	c.process.awaitTurn()
-	return c.Conn.Write(b)
-}
-
-func (c *fateConn) Close() error {
-	c.process.awaitTurn()
-	return c.Conn.Close()
-}
+func (r *fatePidstat) Close() error { return nil }

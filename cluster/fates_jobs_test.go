@@ -8,35 +8,42 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/clienthost"
 	"github.com/lockerd/lockerd/internal/ctxtime"
-	"github.com/lockerd/lockerd/internal/holdtime"
 )
 
-// holderKind says how a job asks for its lock.
+// holderKind says how a job asks for its lock, and what it does with it.
 type holderKind struct {
-	name    string
-	times   holdtime.Terms
-	pins    bool        // its work cannot be paused, as below sudo
-	library bool        // it uses client.Client, and not lockersh
-	take    uint32      // slots
-	guest   *holderKind // of the jobs that it starts with its ticket
+	name            string
+	failover, lease bool
+	limited         bool        // it has a time limit of two terms
+	library         bool        // it uses client.Client, and not lockersh
+	endless         bool        // it works until it is ended
+	shape           shape       // of its command; by default, each job draws one of commonShapes
+	slots, take     uint32      // of a pool
+	guest           *holderKind // of the jobs that it starts with its ticket
 
-	priority int32
-	minRun   time.Duration // not 0 if it is preemptible
+	priority    int32
+	preemptible bool
+	saves       bool // it has --checkpoint
 }
 
 const fateSlots = 2
 
 var (
-	withFailover = holdtime.Terms{Failover: fateTerm}
-
-	failoverJob = &holderKind{name: "failover", times: withFailover}
-	pinnedJob   = &holderKind{name: "pinned", times: withFailover, pins: true}
-	leasedJob   = &holderKind{name: "leased", times: holdtime.Terms{Lease: fateTerm}}
+	failoverJob = &holderKind{name: "failover", failover: true}
+	limitedJob  = &holderKind{name: "limited", failover: true, limited: true}
+	plainJob    = &holderKind{name: "plain"}
+	pinnedJob   = &holderKind{name: "pinned", failover: true, shape: sudoShape}
+	dockerJob   = &holderKind{name: "docker", failover: true, shape: dockerShape}
+	leasedJob   = &holderKind{name: "leased", lease: true}
 	libraryJob  = &holderKind{name: "library", library: true}
-	parentJob   = &holderKind{name: "parent", times: withFailover, guest: &holderKind{name: "guest", times: withFailover}}
-	dividedJob  = &holderKind{name: "divided", times: withFailover, take: fateSlots, guest: &holderKind{name: "part", times: withFailover, take: 1}}
+	serviceJob  = &holderKind{name: "service", library: true, lease: true}
+	parentJob   = &holderKind{name: "parent", failover: true, guest: &holderKind{name: "guest", failover: true}}
+	dividedJob  = &holderKind{
+		name: "divided", failover: true, slots: fateSlots, take: fateSlots, guest: &holderKind{name: "part", failover: true, take: 1},
+	}
 )
 
 // fateUsers has the locks, and the users of each. A user starts one job after the other, on any host.
@@ -46,17 +53,23 @@ var fateUsers = []struct {
 }{
 	{"a", []*holderKind{failoverJob, failoverJob, failoverJob}},
 	{"b", []*holderKind{failoverJob, failoverJob}},
-	{"c", []*holderKind{failoverJob, failoverJob}},
+	{"c", []*holderKind{failoverJob, limitedJob}},
 	{loneLock, []*holderKind{failoverJob}},
-	{"sudo", []*holderKind{pinnedJob, pinnedJob}},
+	{"sudo", []*holderKind{pinnedJob, pinnedJob, plainJob}},
+	{"docker", []*holderKind{dockerJob, dockerJob}},
 	{"lease", []*holderKind{leasedJob, leasedJob}},
+	{"service", []*holderKind{serviceJob, serviceJob}},
 	{"program", []*holderKind{libraryJob, libraryJob, libraryJob}},
 	{"ssh", []*holderKind{parentJob, parentJob}},
 	{"gpu", []*holderKind{dividedJob, dividedJob}},
 }
 
-// loneLock usually has no waiter.
-const loneLock = "lone"
+const (
+	// loneLock usually has no waiter.
+	loneLock = "lone"
+	// trialLock has only the jobs that a fault starts: see endTrial.
+	trialLock = "trial"
+)
 
 // fateJob is one run of lockersh, or of a program with a library.
 type fateJob struct {
@@ -66,19 +79,22 @@ type fateJob struct {
 	host   *fateHost
 	parent *fateJob
 	rng    *rand.Rand
+	over   chan struct{} // closed when nothing is left of the job
 
-	wrapper *fateProcess  // runs the client
-	holder  *fateProcess  // the shepherd, which stands for the work too; a program is its own
-	over    chan struct{} // closed when the job has ended or died
+	wrapper  *fateProcess // lockersh, or the program
+	shepherd *fateProcess // nil for a program
+	decoy    *fateProcess // nil while lockersh and the shepherd both live
+	anchors  []*fateAnchor
+	work     fateWork // a program has none
 
-	ticket     string        // for its guests
-	grant      client.Grant  // zero while it waits
-	deadline   time.Duration // on the clock of its host: see job.Job.Extend
-	pinAsked   time.Duration // when it first sent a pin
-	pinned     bool          // the cluster has confirmed the pin
-	ended      bool          // its work is over
-	writtenOff bool          // an operator has said that it is dead, and answers for that
-	endStandIn func()
+	ticket     string       // for its guests
+	grant      client.Grant // zero while it waits
+	began      time.Time    // zero until its work starts
+	ended      bool         // its work is over
+	finished   bool         // its command has done all its work
+	cutShort   bool         // a fault has killed or signalled one of its processes
+	writtenOff bool         // the manual says that it may work beside the next job
+	gone       bool         // over is closed
 }
 
 func (j *fateJob) String() string { return j.id }
@@ -88,9 +104,8 @@ func (f *fates) startUsers() {
 		for _, kind := range users.kinds {
 			rng := rand.New(rand.NewPCG(f.rng.Uint64(), 0))
 			f.tasks.Go(func() {
-				for ; f.ctx.Err() == nil; _ = ctxtime.Sleep(f.ctx, time.Duration(rng.IntN(2000))*time.Millisecond) {
-					j := f.startJob(kind, users.lock, pickOne(rng, f.jobHosts), nil, rng)
-					j.await()
+				for ; f.ctx.Err() == nil; _ = ctxtime.Sleep(f.ctx, between(rng, 0, f.term/5)) {
+					f.startJob(kind, users.lock, pickOne(rng, f.jobHosts), nil, rng).await()
 				}
 			})
 		}
@@ -98,227 +113,247 @@ func (f *fates) startUsers() {
 }
 
 // startJob returns nil if the host cannot start a job now.
-func (f *fates) startJob(kind *holderKind, lock string, h *fateHost, parent *fateJob, rng *rand.Rand) *fateJob {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if h.kernel == nil || slices.Contains(f.excuses.mustNotStart, h) || f.ctx.Err() != nil {
-		return nil
-	}
-	j := &fateJob{
-		holderKind: kind, id: fmt.Sprintf("%s%d@%s", kind.name, len(f.jobs), h), lock: lock, host: h, parent: parent,
-		rng: rand.New(rand.NewPCG(rng.Uint64(), 0)), wrapper: h.kernel.spawn(), over: make(chan struct{}),
-	}
-	f.jobs = append(f.jobs, j)
-	run := j.runProgram
-	j.holder = j.wrapper
-	if !kind.library {
-		j.holder, run = h.kernel.spawn(), j.runLockersh
-	}
-	f.tasks.Go(func() {
-		err := run()
-		f.locked(func() {
-			f.noteLocked(lock, "%s exits: %v", j, err)
-			j.kill()
-		})
+func (f *fates) startJob(kind *holderKind, lock string, h *fateHost, parent *fateJob, rng *rand.Rand) (j *fateJob) {
+	f.locked(func() {
+		if h.mayStartJobs() {
+			j = f.newJob(kind, lock, h, parent, rng)
+			j.launch()
+		}
 	})
 	return j
+}
+
+// startTrial starts a job for a fault.
+func (f *fates) startTrial(kind *holderKind, h *fateHost) (j *fateJob) {
+	f.locked(func() {
+		j = f.newJob(kind, trialLock, h, nil, f.rng)
+		j.launch()
+	})
+	return j
+}
+
+// startHolder is startTrial for a job that must get the lock.
+func (f *fates) startHolder(kind *holderKind, h *fateHost) *fateJob {
+	j := f.startTrial(kind, h)
+	f.awaitJobs(settleTime, fmt.Sprintf("%s does not begin", j), j.holds)
+	return j
+}
+
+// endTrial leaves trialLock free for the next fault.
+func (f *fates) endTrial() {
+	f.repair()
+	f.locked(func() {
+		for _, j := range f.jobs {
+			if j.lock == trialLock {
+				j.kill()
+			}
+		}
+	})
+	for { // a waiter that was killed may get the lock after a break
+		time.Sleep(time.Second)
+		left := f.holdsWhere(func(j *fateJob, _ *fsm.Hold) bool { return j.lock == trialLock })
+		if len(left) == 0 {
+			return
+		}
+		f.breakNow(left)
+	}
 }
 
 // await accepts a nil job.
 func (j *fateJob) await() {
 	if j != nil {
-		<-j.over
-	}
-}
-
-// lockershOptions returns the options of the client in one of the job's processes.
-func (j *fateJob) lockershOptions(p *fateProcess) client.Options {
-	o := clienthost.Options(p.client(j.holder)).(client.Options)
-	o.Hosts, o.Locks, o.User = j.host.servers(), []string{j.lock}, j.id
-	o.Autounlock, o.HoldLimit, o.Notice, o.Record = true, client.NoLimit, 20*time.Second, j.parent == nil
-	o.Lease, o.Failover, o.Guests, o.Take = j.times.Lease, j.times.Failover, j.guest != nil, j.take
-	o.Hooks.Renewed = func(until time.Duration) { j.extend(until - j.times.Term()) }
-	o.Priority, o.PreemptAfter = j.priority, j.minRun
-	o.Hooks.Pinned = j.reportPin
-	return o
-}
-
-func (j *fateJob) runLockersh() error {
-	f, o := j.host.fates, j.lockershOptions(j.wrapper)
-	if j.parent != nil {
-		o.Ticket = j.parent.ticket
-	} else if j.take > 0 {
-		o.Slots = fateSlots
-	}
-	l, err := client.Acquire(f.ctx, o)
-	if err != nil {
-		return err
-	}
-	defer l.Close()
-	j.begin(l.Grant())
-	j.extend(l.Grant().Since)
-	j.ticket = l.Ticket()
-	j.startGuests()
-	lost := make(chan error, 1)
-	losses := l.Lost()
-	go func() {
-		if loss, ok := <-losses; ok {
-			lost <- fmt.Errorf("%v", loss)
+		select {
+		case <-j.over:
+		case <-j.host.ctx.Done():
 		}
-	}()
-	j.work(lost)
-	return l.Unlock(context.Background())
-}
-
-func (j *fateJob) startGuests() {
-	f := j.host.fates
-	for i := 0; j.guest != nil && i <= int(j.take); i++ {
-		f.startJob(j.guest, j.lock, pickOne(j.rng, f.jobHosts), j, j.rng)
 	}
 }
 
+// runProgram is a program with a library. After a loss, it stops within its notice, or within the grace of its lease.
 func (j *fateJob) runProgram() error {
-	made, err := clienthost.NewClient(j.wrapper.client(j.holder), j.host.servers())
+	f := j.host.fates
+	made, err := clienthost.NewClient(j.wrapper.client(j.wrapper), j.host.servers())
 	if err != nil {
 		return err
 	}
 	c := made.(*client.Client)
 	defer c.Close()
-	h, err := c.Lock(j.host.ctx, j.lock)
+	var options []client.Option
+	stopping := between(j.rng, 0, 15*time.Second)
+	if j.lease {
+		options, stopping = append(options, client.Lease(f.term)), between(j.rng, 0, f.term/10)
+	}
+	h, err := c.Lock(f.ctx, j.lock, options...)
 	if err != nil {
 		return err
 	}
-	j.begin(client.Grant{Fence: h.Fence()})
-	lost := make(chan error, 1)
-	context.AfterFunc(h.Context(), func() { lost <- context.Cause(h.Context()) })
-	j.work(lost)
+	j.wrapper.awaitTurn()
+	f.locked(func() {
+		j.grant.Fence = h.Fence()
+		j.begin()
+	})
+	select {
+	case <-h.Context().Done():
+		j.wrapper.awaitTurn()
+		f.locked(func() { f.judgeEnding(j, fmt.Sprint("is told to stop: ", context.Cause(h.Context()))) })
+		time.Sleep(stopping)
+	case <-time.After(j.length()):
+	case <-f.ctx.Done():
+	}
+	j.wrapper.awaitTurn()
+	f.locked(func() { j.ended = true })
 	return h.Unlock()
 }
 
-// work returns when the work is done, or has ended after a loss. A paused job makes no progress.
-func (j *fateJob) work(lost <-chan error) {
+// forever is longer than any run of the simulation.
+const forever = 1000 * time.Hour
+
+// length draws how long the job works.
+func (j *fateJob) length() time.Duration {
+	if j.endless {
+		return forever
+	}
+	return between(j.rng, j.host.longest/12, j.host.longest)
+}
+
+func (j *fateJob) fence() fsm.Fence { return fsm.Fence(j.grant.Fence) }
+
+// The functions below need f.mu.
+
+func (h *fateHost) mayStartJobs() bool {
+	return h.kernel != nil && !slices.Contains(h.excuses.mustNotStart, h) && h.ctx.Err() == nil
+}
+
+func (f *fates) newJob(kind *holderKind, lock string, h *fateHost, parent *fateJob, rng *rand.Rand) *fateJob {
+	f.started++
+	j := &fateJob{
+		holderKind: kind, id: fmt.Sprintf("%s%d@%s", kind.name, f.started, h), lock: lock, host: h, parent: parent,
+		rng: rand.New(rand.NewPCG(rng.Uint64(), 0)), over: make(chan struct{}),
+	}
+	j.wrapper = h.kernel.spawn(j)
+	if !kind.library {
+		j.shepherd = h.kernel.spawn(j)
+	}
+	f.jobs = append(f.jobs, j)
+	return j
+}
+
+func (j *fateJob) launch() {
+	if j.library {
+		j.runIn(j.wrapper, j.runProgram)
+	} else {
+		j.runIn(j.wrapper, j.runLockersh)
+	}
+}
+
+// runIn runs the main function of one of the job's processes.
+func (j *fateJob) runIn(p *fateProcess, main func() error) {
 	f := j.host.fates
-	for left := 5 + j.rng.IntN(60); left > 0 && f.ctx.Err() == nil; {
-		select {
-		case cause := <-lost:
-			j.wrapper.awaitTurn()
-			f.locked(func() { f.judgeLoss(j, cause) })
-			if !j.library {
-				time.Sleep(j.endingTime(cause))
+	f.tasks.Go(func() {
+		err := main()
+		p.awaitTurn()
+		f.locked(func() {
+			if err != nil {
+				f.noteLocked(j.lock, "%s fails: %v", j, err)
 			}
-			left = 0
-		case <-time.After(time.Second):
-			j.holder.awaitTurn()
-			f.locked(func() {
-				if j.works() && j.holderKind != residentJob && j.minRun == 0 {
-					left--
-				}
-			})
-		}
-	}
-	f.locked(func() { j.ended = true })
-	j.wrapper.awaitTurn()
-}
-
-func (j *fateJob) begin(g client.Grant) {
-	j.wrapper.awaitTurn()
-	f := j.host.fates
-	f.locked(func() {
-		j.grant = g
-		f.noteLocked(j.lock, "%s begins, fence %d, slots %v", j, g.Fence, g.Slots)
-		f.judgeWork(j)
+			j.exit(p)
+		})
 	})
 }
 
-// extend is the shepherd's deadline after a renewal that was sent at the given time.
-func (j *fateJob) extend(renewed time.Duration) {
-	f := j.host.fates
-	f.locked(func() {
-		j.deadline = max(j.deadline, j.times.Deadline(renewed))
-		j.pinned = j.pinned || j.pinAsked != 0 && renewed >= j.pinAsked
-		f.judgeWork(j)
-	})
+func (j *fateJob) begin() {
+	j.began = time.Now()
+	j.host.noteLocked(j.lock, "%s begins, fence %d, slots %v %s", j, j.grant.Fence, j.grant.Slots, j.work.shape)
+	j.host.judgeWork(j)
 }
 
-func (j *fateJob) reportPin() bool {
-	j.host.locked(func() {
-		if j.pins && j.pinAsked == 0 {
-			j.pinAsked = j.holder.kernel.uptime()
-		}
-	})
-	return j.pins
-}
-
-// The methods below need f.mu.
-
-func (j *fateJob) alive() bool { return !j.holder.dead }
-
-func (j *fateJob) waits() bool { return j.alive() && j.grant.Fence == 0 }
-
-func (j *fateJob) holds() bool { return j.alive() && j.grant.Fence != 0 && !j.ended }
-
-// works reports whether the job's work runs now. The work of a pinned job ignores the deadline, once the pin is confirmed.
-func (j *fateJob) works() bool {
-	return j.holds() && j.holder.stopped == nil && (j.pinned || j.times.Term() == 0 || j.holder.kernel.uptime() < j.deadline)
-}
-
-// endsBySilence reports whether the job has agreed that its lock may move while it is silent.
-func (j *fateJob) endsBySilence() bool { return j.times.Term() > 0 && !j.pinned }
-
-// die ends the job together with its kernel.
-func (j *fateJob) die() {
-	if j.alive() {
-		close(j.over)
-	}
-	j.ended = true
-	j.stopStandIn()
-	for _, p := range []*fateProcess{j.wrapper, j.holder} {
-		p.stop()
-		p.dead = true
-	}
-}
-
-// kill is SIGKILL for all processes of the job.
-func (j *fateJob) kill() {
-	if j.alive() {
-		j.die()
-		j.wrapper.exit()
-		j.holder.exit()
-	}
-}
-
-// stopWrapper is SIGSTOP for lockersh alone. The shepherd then stands in for it.
-func (j *fateJob) stopWrapper() {
-	j.wrapper.stop()
-	if j.times.Failover == 0 || !j.holds() || j.endStandIn != nil {
+// update is called after each change of the job's processes.
+func (j *fateJob) update() {
+	if j.gone {
 		return
 	}
-	f, o, grant := j.host.fates, j.lockershOptions(j.holder), j.grant
-	o.Guests, o.Take = false, 0
-	ctx, cancel := context.WithCancel(f.ctx)
-	j.endStandIn = cancel
-	f.tasks.Go(func() {
-		_ = ctxtime.Sleep(ctx, 500*time.Millisecond) // the shepherd has to notice the stop
-		_ = client.StandIn(ctx, o, grant)
-	})
+	if !j.library {
+		j.settle()
+	}
+	if !j.wrapper.lives() && !j.shepherd.lives() && !j.hasWorkLeft() {
+		j.vanish()
+	}
 }
 
-func (j *fateJob) stopStandIn() {
-	if j.endStandIn != nil {
-		j.endStandIn()
-		j.endStandIn = nil
+func (j *fateJob) hasWorkLeft() bool {
+	if j.library {
+		return j.wrapper.child != nil
 	}
+	return j.work.remains()
+}
+
+// vanish forgets a job of which nothing runs any more.
+func (j *fateJob) vanish() {
+	if j.gone {
+		return
+	}
+	j.ended, j.gone = true, true
+	close(j.over)
+	j.work.discard()
+	j.closeAnchors()
+	// Loops over the old list may be under way.
+	j.host.jobs = slices.DeleteFunc(slices.Clone(j.host.jobs), func(other *fateJob) bool { return other == j })
+}
+
+func (j *fateJob) waits() bool { return j.wrapper.lives() && j.began.IsZero() }
+
+// holds reports whether the job has begun, and has work left. That work may be paused.
+func (j *fateJob) holds() bool { return !j.began.IsZero() && !j.ended }
+
+// works reports whether some of the job's work runs now. The child of a program works until it ends.
+func (j *fateJob) works() bool {
+	switch {
+	case !j.holds():
+		return false
+	case j.library:
+		return j.wrapper.runs() || j.wrapper.child != nil
+	}
+	return j.work.runsInPart()
+}
+
+// paused reports whether some of the job's work stands still.
+func (j *fateJob) paused() bool { return j.holds() && j.work.standsInPart() }
+
+// endsBySilence reports whether the job has agreed that its lock may move while it is silent.
+func (j *fateJob) endsBySilence() bool { return j.lease || j.failover && !j.work.deadline.Pinned }
+
+// kill is SIGKILL for all processes of the job, as from a service manager. The relay of its containers is spared.
+func (j *fateJob) kill() {
+	j.cutShort = true
+	j.work.killAll()
+	j.wrapper.child = nil
+	for _, p := range []*fateProcess{j.wrapper, j.shepherd, j.decoy} {
+		p.exit()
+	}
+	j.wrapper.closeTies()
+	j.update()
 }
 
 // stop is SIGSTOP for all processes of the job.
 func (j *fateJob) stop() {
 	j.wrapper.stop()
-	j.holder.stop()
+	if j.library {
+		j.writtenOff = j.writtenOff || j.lease // when it continues, it works until it has read its clock
+		return
+	}
+	j.shepherd.stop()
+	j.work.stopAll()
 }
 
+// resume is SIGCONT for all processes of the job. The shepherd comes first, because the manual allows an overlap otherwise.
 func (j *fateJob) resume() {
-	j.stopStandIn()
 	j.wrapper.resume()
-	j.holder.resume()
+	if !j.library {
+		j.endStandIn()
+		j.shepherd.resume()
+		j.update()
+		j.work.continueAll()
+	}
+	j.update()
 	j.host.judgeWork(j)
 }

@@ -5,16 +5,25 @@ import (
 	"slices"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster/internal/replica"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/holder"
 )
+
+// settleTime is enough for a client to reconnect, and for its request to be answered.
+const settleTime = 15 * time.Second
+
+// notice is the longest time that a job may take to end.
+func (f *fates) notice() time.Duration { return max(f.grace, shippedGrace) + 10*time.Second }
 
 // excuses says what the present fault may cost. It lasts until all is calm again.
 type excuses struct {
 	silent    []*fateHost // their jobs may lose locks that end by silence
 	leases    bool        // all leases may run out
 	broken    *fateJob
+	brokenOn  *fateHost // all its jobs are broken
 	switchOff *fateHost
-	urgent    bool // preemptible jobs may give way
+	urgent    *holderKind // preemptible jobs of a lower priority may give way
 	vacated   *fateHost
 
 	// A request that begins near the end of an outage cannot know of that outage. It leaves holders
@@ -24,14 +33,138 @@ type excuses struct {
 
 func (f *fates) excuse(e excuses) { f.locked(func() { f.excuses = e }) }
 
+// judgedHistory shows the judge each entry, when the first server applies it.
+type judgedHistory struct {
+	replica.History
+	fates *fates
+}
+
+func (h judgedHistory) Apply(m *fsm.Machine, index uint64, appended time.Time, e fsm.Entry, o fsm.Outcome) {
+	h.History.Apply(m, index, appended, e, o)
+	f := h.fates
+	f.locked(func() {
+		if index <= f.judged || f.ctx.Err() != nil {
+			return
+		}
+		f.judged = index
+		err := m.Check()
+		if err != nil {
+			f.failLocked("", "INCONSISTENT: the table is wrong after entry %d: %v", index, err)
+		}
+		for _, event := range o.Events {
+			if len(event.Locks) > 0 && event.Kind != fsm.EventRenewed {
+				f.judgeEvent(event)
+			}
+		}
+	})
+}
+
+// The functions whose names begin with judge need f.mu.
+
+// judgeEvent checks that a hold ends only with an excuse, and only when its work has stopped.
+func (f *fates) judgeEvent(e fsm.Event) {
+	j := f.processOf(e.Process).job
+	f.noteLocked(e.Locks[0], "  table: %s %v, fence %d, %v", j, e.Kind, e.Fence, e.Cause)
+	if !slices.Contains([]fsm.EventKind{fsm.EventEnding, fsm.EventSuspended, fsm.EventReleased}, e.Kind) {
+		return
+	}
+	isFirst := !f.losses[e.Fence]
+	f.losses[e.Fence] = true
+	if e.Fence != j.fence() {
+		return
+	}
+	if e.Kind == fsm.EventReleased && j.works() && !j.writtenOff {
+		f.failLocked(j.lock, "UNPROTECTED: %s works, and its hold has ended: %v", j, e.Cause)
+	}
+	if isFirst && j.holds() && !f.mayLose(j) && !f.hasAgreedTo(j, e.Cause) {
+		f.failLocked(j.lock, "KILLED: %s has lost its lock without need: %v", j, e.Cause)
+	}
+	status, known := e.Exit.Status()
+	if known {
+		f.judgeStatus(j, int(status))
+	}
+}
+
+func (f *fates) mayLose(j *fateJob) bool {
+	e := &f.excuses
+	broken := j == e.broken || j.host == e.brokenOn || j.writtenOff
+	silent := j.endsBySilence() && slices.Contains(e.silent, j.host)
+	return broken || silent || j.lease && e.leases || f.hasLostParent(j)
+}
+
+func (f *fates) hasLostParent(j *fateJob) bool {
+	return j.parent != nil && (j.parent.ended || f.losses[j.parent.fence()] || f.mayLose(j.parent))
+}
+
+// hasAgreedTo reports whether the job's own options allow the end of its hold.
+func (f *fates) hasAgreedTo(j *fateJob, cause fsm.Cause) bool {
+	switch e := &f.excuses; cause {
+	case fsm.CauseLimit:
+		return j.limited && j.hasHeldFor(j.limit())
+	case fsm.CausePreempted:
+		return j.preemptible && e.urgent != nil && j.priority < e.urgent.priority && j.hasHeldFor(fateMinRun)
+	case fsm.CauseDrained:
+		return j.preemptible && j.host == e.vacated
+	}
+	return false
+}
+
+// hasHeldFor allows for the drift of clocks.
+func (j *fateJob) hasHeldFor(d time.Duration) bool {
+	return j.wrapper.kernel.uptime()-j.grant.Since >= d*9/10
+}
+
+// judgeEnding checks that the holder ends its work only for a reason.
+func (f *fates) judgeEnding(j *fateJob, what string) {
+	if !j.holds() {
+		return
+	}
+	byOwnClock := j.lease && f.mayLose(j) || f.hasAgreedTo(j, fsm.CauseLimit)
+	if !f.losses[j.fence()] && !j.cutShort && !byOwnClock {
+		f.failLocked(j.lock, "KILLED: %s still has its lock, and %s", j, what)
+	}
+}
+
+func (f *fates) judgeNews(j *fateJob, t holder.Tell) {
+	if t.News == holder.LockLost {
+		f.noteLocked(j.lock, "%s has lost its lock: %s", j, t.Loss.Cause)
+	}
+}
+
+// judgeExit checks the exit status of lockersh.
+func (f *fates) judgeExit(j *fateJob, status int) {
+	f.noteLocked(j.lock, "%s exits with %d", j, status)
+	f.judgeStatus(j, status)
+}
+
+// judgeStatus checks that 0 means finished work. A command that a user has signalled chooses its status itself.
+func (f *fates) judgeStatus(j *fateJob, status int) {
+	if j.library || j.cutShort {
+		return
+	}
+	if status == 0 && !j.finished {
+		f.failLocked(j.lock, "WRONG STATUS: %s reports success, but has not finished its work", j)
+	}
+}
+
+// judgePins ends the time in which a process that pins its job may be unknown to the cluster. All hosts must have been
+// in contact for pinTime.
+func (f *fates) judgePins() {
+	for _, j := range f.jobs {
+		for _, h := range j.work.habits {
+			h.unknown = h.unknown && time.Since(h.born) < pinTime
+		}
+	}
+}
+
 // judgeWork checks that no two jobs work under one lock. It is called whenever a job may begin to work.
-// Like judgeLoss, it needs f.mu.
 func (f *fates) judgeWork(j *fateJob) {
 	if !j.works() || j.writtenOff {
 		return
 	}
 	for _, other := range f.jobs {
-		if other != j && other.lock == j.lock && other.works() && !other.writtenOff && j.excludes(other) {
+		rival := other != j && other.lock == j.lock && !other.writtenOff
+		if rival && other.works() && j.excludes(other) {
 			f.failLocked(j.lock, "TWO JOBS: %s works beside %s", j, other)
 		}
 	}
@@ -47,39 +180,33 @@ func (j *fateJob) root() *fateJob {
 func (j *fateJob) isPart() bool { return j.parent != nil && j.take > 0 }
 
 func (j *fateJob) excludes(other *fateJob) bool {
-	return j.root() != other.root() || j.isPart() && other.isPart() && slices.Equal(j.grant.Slots, other.grant.Slots)
-}
-
-// judgeLoss checks that somebody has asked for the end of a job, or that the job has agreed to it.
-func (f *fates) judgeLoss(j *fateJob, cause error) {
-	f.noteLocked(j.lock, "%s has lost its lock: %v", j, cause)
-	if j.alive() && !f.mayLose(j) && !f.givesWay(j, cause) && (j.parent == nil || !j.parent.ended && !f.mayLose(j.parent)) {
-		f.failLocked(j.lock, "KILLED: %s has lost its lock without need: %v", j, cause)
+	if j.root() != other.root() {
+		return j.root().slots == 0 || j.root().sharesSlot(other.root())
 	}
+	return j.isPart() && other.isPart() && j.sharesSlot(other)
 }
 
-func (f *fates) mayLose(j *fateJob) bool {
-	e := &f.excuses
-	return j == e.broken || j.writtenOff || j.times.Lease > 0 && e.leases || j.endsBySilence() && slices.Contains(e.silent, j.host)
+func (j *fateJob) sharesSlot(other *fateJob) bool {
+	return slices.ContainsFunc(j.grant.Slots, func(slot uint32) bool { return slices.Contains(other.grant.Slots, slot) })
 }
 
 // A complaint says what is wrong with a lock. The zero value means that all is well.
 type complaint struct{ lock, text string }
 
-// await looks once a second, and fails if complaints go on for longer than limit. The function look gets
-// the holds in the leader's table, and runs with f.mu.
+// await fails if complaints go on for longer than limit. The function look gets the holds in the leader's
+// table, and runs with f.mu. After any failure, await ends the run.
 func (f *fates) await(limit time.Duration, look func(held map[*fateJob]*fsm.Hold) complaint) {
-	for end := time.Now().Add(limit); ; time.Sleep(time.Second) {
+	for begun := time.Now(); ; time.Sleep(max(time.Second, time.Since(begun)/20)) {
 		c, held := complaint{text: "no server leads"}, f.holdsInTable()
 		records := f.hostsInTable()
 		f.locked(func() {
 			if held != nil {
 				c = look(held)
 			}
-			if c.text != "" && time.Now().After(end) {
+			if c.text != "" && time.Since(begun) > limit {
 				for j, h := range held {
 					if j.lock == c.lock {
-						f.noteLocked(c.lock, "%s holds fence %d: alive %v, %v, pinned %v", j, h.Fence, j.alive(), h.Contact, h.Pin.Pinned)
+						f.noteLocked(c.lock, "%s holds fence %d: over %v, %v, pinned %v", j, h.Fence, j.gone, h.Contact, h.Pin.Pinned)
 					}
 				}
 				for _, r := range records {
@@ -87,14 +214,24 @@ func (f *fates) await(limit time.Duration, look func(held map[*fateJob]*fsm.Hold
 				}
 				f.failLocked(c.lock, "STUCK for %v: %s", limit, c.text)
 			}
-			if f.failed {
-				c = complaint{}
-			}
 		})
+		if f.t.Failed() {
+			f.t.FailNow()
+		}
 		if c.text == "" {
 			return
 		}
 	}
+}
+
+// awaitJobs waits until done is true. That function runs with f.mu.
+func (f *fates) awaitJobs(limit time.Duration, what string, done func() bool) {
+	f.await(limit, func(map[*fateJob]*fsm.Hold) complaint {
+		if done() {
+			return complaint{}
+		}
+		return complaint{trialLock, what}
+	})
 }
 
 func (f *fates) hostsInTable() (records fsm.Hosts) {
@@ -111,30 +248,35 @@ func (f *fates) holdsInTable() map[*fateJob]*fsm.Hold {
 	if leader == nil {
 		return nil
 	}
-	var holds []*fsm.Hold
-	var broken error
-	leader.server.replica.View(func(m *fsm.Machine) { holds, broken = m.Snapshot().Holds(), m.Check() })
+	_, table := leader.server.replica.Capture()
 	held := make(map[*fateJob]*fsm.Hold)
 	f.locked(func() {
-		if broken != nil {
-			f.failLocked("", "the table is inconsistent: %v", broken)
-		}
-		for _, h := range holds {
-			for _, j := range f.jobs {
-				if h.Process.PID == j.holder.pid && h.Process.Boot == j.holder.kernel.boot.String() {
-					held[j] = h
-				}
-			}
+		for _, h := range table.Holds() {
+			held[f.processOf(h.Process).job] = h
 		}
 	})
 	return held
+}
+
+// holdsWhere waits for a leader, and returns its holds that meet a condition. That function runs with f.mu.
+func (f *fates) holdsWhere(condition func(*fateJob, *fsm.Hold) bool) (holds []*fsm.Hold) {
+	f.await(time.Minute, func(held map[*fateJob]*fsm.Hold) complaint {
+		for j, h := range held {
+			if condition(j, h) {
+				holds = append(holds, h)
+			}
+		}
+		return complaint{}
+	})
+	slices.SortFunc(holds, func(a, b *fsm.Hold) int { return int(a.Fence) - int(b.Fence) })
+	return holds
 }
 
 // stuckWaiter complains of a job that waits although no job has a right to its lock. It leaves out the
 // waiters on a silent host.
 func (f *fates) stuckWaiter(held map[*fateJob]*fsm.Hold, silent *fateHost, hasRight func(*fateJob) bool) complaint {
 	for _, w := range f.jobs {
-		if !w.waits() || w.host == silent || w.parent != nil && w.parent.host == silent {
+		if !w.waits() || w.host == silent || w.root().host == silent {
 			continue
 		}
 		obstacles, enough := 0, 1
@@ -142,7 +284,8 @@ func (f *fates) stuckWaiter(held map[*fateJob]*fsm.Hold, silent *fateHost, hasRi
 			enough = fateSlots
 		}
 		for j := range held {
-			if j != w && j.lock == w.lock && (w.parent == nil || j.parent == w.parent) && hasRight(j) {
+			competes := j != w && j.lock == w.lock && (w.parent == nil || j.parent == w.parent)
+			if competes && hasRight(j) {
 				obstacles++
 			}
 		}
@@ -167,9 +310,10 @@ func (f *fates) awaitMoves(limit time.Duration, silent *fateHost, stays func(*fa
 
 // awaitCalm waits until the last fault has no effects left. Each job then works, or waits for one that works.
 func (f *fates) awaitCalm() {
-	time.Sleep(fateTerm / 2)
+	repaired := time.Now()
+	time.Sleep(5 * time.Second)
 	f.breakUnwitnessed()
-	f.await(time.Minute, func(held map[*fateJob]*fsm.Hold) complaint {
+	f.await(6*f.term+2*f.notice(), func(held map[*fateJob]*fsm.Hold) complaint {
 		for _, h := range f.hosts {
 			if h.node != nil && h.node.pending.Leaderless() > 0 {
 				return complaint{text: fmt.Sprintf("%s has no leader", h)}
@@ -178,12 +322,18 @@ func (f *fates) awaitCalm() {
 		for _, j := range f.jobs {
 			switch h := held[j]; {
 			case !j.holds():
-			case h == nil || h.Ending != nil:
+			case h == nil:
 				return complaint{j.lock, fmt.Sprintf("%s has not noticed the loss of its lock", j)}
-			case !j.works() || h.Contact != fsm.ContactFresh:
+			case h.Ending != nil && !j.endsInOrder(repaired):
+				return complaint{j.lock, fmt.Sprintf("%s has not followed the notice for its lock", j)}
+			case j.paused() || h.Contact != fsm.ContactFresh:
 				return complaint{j.lock, fmt.Sprintf("%s stays paused or late", j)}
 			}
 		}
 		return f.stuckWaiter(held, nil, (*fateJob).holds)
 	})
 }
+
+// endsInOrder reports whether a job has begun after a repair. If such a job is ending, the cause is its time limit
+// or its parent. With short jobs, some job nearly always is.
+func (j *fateJob) endsInOrder(repaired time.Time) bool { return j.began.After(repaired) }

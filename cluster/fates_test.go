@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"runtime"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,29 +15,72 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/transport"
 	"github.com/lockerd/lockerd/transport/pipenet"
 )
 
-// The simulation of fates tries the rule that a lock moves only on evidence. Real servers, agents and
-// clients run in virtual time. Only the kernels, the network, and lockersh's handling of processes are models.
+// The simulation of fates tries the rule that a lock moves only on evidence. Real servers, agents and clients
+// run in virtual time, and so do the rules of lockersh, packages holder and herd. The kernels, the network, the
+// container engines, and the drivers of those two packages are models.
 //
-//	fates_hosts_test.go   hosts with their clocks, nodes and processes
-//	fates_jobs_test.go    the kinds of holders
-//	fates_faults_test.go  the faults, each with the losses that it excuses
-//	fates_ties_test.go    the ties and children of programs, and the fault that kills a program
-//	fates_yield_test.go   jobs that give way, and the faults that ask them to
-//	fates_judge_test.go   the checks: no two jobs, no job killed without an excuse, no stuck lock
+//	fates_hosts_test.go       hosts with their clocks, nodes and pidstatds
+//	fates_kernel_test.go      the processes that run a client, and their connections
+//	fates_jobs_test.go        the kinds of holders, and the programs with a library
+//	fates_lockersh_test.go    lockersh and its shepherd, as drivers of package holder
+//	fates_work_test.go        the processes of a command, below package herd
+//	fates_containers_test.go  containers and their relay, and the faults of both
+//	fates_faults_test.go      the faults of hosts and networks, each with the losses that it excuses
+//	fates_kills_test.go       the faults that hit one process of a job
+//	fates_ties_test.go        the ties and children of programs, and their faults
+//	fates_yield_test.go       jobs that give way or move, and the faults that ask them to
+//	fates_judge_test.go       the checks: no two jobs, no job killed without an excuse, no stuck lock
 
+const faultsPerSeed = 4
+
+// fateSettings are the options of one seed.
+type fateSettings struct {
+	term    time.Duration // the failover time, and the lease
+	grace   time.Duration // --grace, from which the notice follows
+	longest time.Duration // the work of the longest job
+	pidstat bool          // the leader asks the pidstatds
+}
+
+// The failover time of lockctl init, and the default of --grace.
 const (
-	fateTerm      = 10 * time.Second // the failover time, and the lease
-	faultsPerSeed = 4
+	shippedTerm  = 5 * time.Minute
+	shippedGrace = 10 * time.Second
 )
+
+// drawSettings makes long terms rare, because the cost of a seed grows with its term. The seeds take the terms
+// in turn, so that the cost of a run is steady. The quick tier has only short ones.
+func drawSettings(seed uint64, rng *rand.Rand) fateSettings {
+	term := 10 * time.Second
+	switch {
+	case seed%16 == 13:
+		term = shippedTerm
+	case seed%10 == 0:
+		term = time.Minute
+	case seed%5 == 3:
+		term = 20 * time.Second
+	}
+	return fateSettings{
+		term:    term,
+		grace:   pickOne(rng, []time.Duration{time.Second, shippedGrace, shippedGrace, 25 * time.Second}),
+		longest: term * pickOne(rng, []time.Duration{2, 6, 6, 20}),
+		pidstat: rng.IntN(3) > 0,
+	}
+}
+
+func (s fateSettings) String() string {
+	return fmt.Sprintf("failover %v, grace %v, jobs of up to %v, pidstat %v", s.term, s.grace, s.longest, s.pidstat)
+}
 
 // fates is one run of the simulation.
 type fates struct {
 	*sim
+	fateSettings
 	seed  uint64
 	rng   *rand.Rand // for the faults
 	epoch time.Time
@@ -46,31 +90,37 @@ type fates struct {
 	hosts    []*fateHost
 	jobHosts []*fateHost
 
-	mu      sync.Mutex // guards the fields below, and all that changes in hosts, processes and jobs
-	jobs    []*fateJob
-	ties    map[string]*fateTie // by the client's address
+	mu      sync.Mutex             // guards the fields below, and all that changes in hosts, processes and jobs
+	kernels map[string]*fateKernel // by boot, with the past ones
+	jobs    []*fateJob             // those that are not over
+	started int                    // the number of jobs so far
+	ties    map[string]*fateTie    // by the client's address
+	judged  uint64                 // the index of the last log entry that the judge has seen
+	losses  map[fsm.Fence]bool     // the holds that the table has ended, or told to end
+	fault   string                 // the name of the latest one
 	excuses excuses
 	story   []storyLine
 	failed  bool
 }
 
 // TestSimulatedFates runs a few faults for each seed. Every few seeds have all kinds of faults together.
-// LOCKERD_SIM_SEEDS=n runs the seeds 1 to n, and LOCKERD_SIM_SEED=n only that one. LOCKERD_SIM_FAULT=name
+// LOCKERD_SIM_SEEDS=n runs n seeds, and LOCKERD_SIM_SEED=n names the first one. LOCKERD_SIM_FAULT=name
 // uses only that fault. A seed does not fix the order of goroutines, so a rare failure may need -count.
 func TestSimulatedFates(t *testing.T) {
 	client.FQDN()                                   // may ask a name server, which must not happen in virtual time
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // the goroutines mostly wake each other
-	first, last := uint64(1), uint64(len(fateFaults)+faultsPerSeed-1)/faultsPerSeed
+	defer debug.SetGCPercent(debug.SetGCPercent(400))
+	first, count := uint64(1), uint64(len(fateFaults)+faultsPerSeed-1)/faultsPerSeed
 	if testenv.Thorough() {
-		last *= 12
-	}
-	if n := seedSetting(t, "LOCKERD_SIM_SEEDS"); n > 0 {
-		last = n
+		count *= 5
 	}
 	if n := seedSetting(t, "LOCKERD_SIM_SEED"); n > 0 {
-		first, last = n, n
+		first, count = n, 1
 	}
-	for seed := first; seed <= last; seed++ {
+	if n := seedSetting(t, "LOCKERD_SIM_SEEDS"); n > 0 {
+		count = n
+	}
+	for seed := first; seed < first+count; seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			bubble(t, func(t *testing.T) { runFates(t, seed, faultsOf(t, seed)) })
 		})
@@ -106,7 +156,11 @@ func faultsOf(t *testing.T, seed uint64) (list []fateFault) {
 func runFates(t *testing.T, seed uint64, faults []fateFault) {
 	ctx, cancel := context.WithCancel(context.Background())
 	f := &fates{sim: &sim{t: t, net: pipenet.New()}, seed: seed, rng: rand.New(rand.NewPCG(seed, 0)), epoch: time.Now(), ctx: ctx}
-	f.ties = make(map[string]*fateTie)
+	f.fateSettings, f.fault = drawSettings(seed, f.rng), "none"
+	if f.term == shippedTerm {
+		faults = faults[:1]
+	}
+	f.kernels, f.ties, f.losses = make(map[string]*fateKernel), make(map[string]*fateTie), make(map[fsm.Fence]bool)
 	f.net.UserTimeout = transport.ClientSilence
 	f.startHosts()
 	defer func() {
@@ -117,11 +171,11 @@ func runFates(t *testing.T, seed uint64, faults []fateFault) {
 	f.startUsers()
 	for _, fault := range faults {
 		f.awaitCalm()
-		if t.Failed() {
-			return
-		}
-		f.excuse(excuses{})
-		time.Sleep(f.within(0, 3*time.Second))
+		f.locked(func() {
+			f.judgePins()
+			f.fault, f.excuses = fault.name, excuses{}
+		})
+		time.Sleep(f.within(0, max(3*time.Second, f.term/4)))
 		f.note("", "FAULT: %s", fault.name)
 		fault.run(f)
 		f.repair()
@@ -130,8 +184,10 @@ func runFates(t *testing.T, seed uint64, faults []fateFault) {
 }
 
 // within returns a random time.
-func (f *fates) within(least, most time.Duration) time.Duration {
-	return least + time.Duration(f.rng.Int64N(int64(most-least))).Truncate(time.Millisecond)
+func (f *fates) within(least, most time.Duration) time.Duration { return between(f.rng, least, most) }
+
+func between(rng *rand.Rand, least, most time.Duration) time.Duration {
+	return least + time.Duration(rng.Int64N(int64(most-least))).Truncate(time.Millisecond)
 }
 
 func (f *fates) chance(oneIn int) bool { return f.rng.IntN(oneIn) == 0 }
@@ -171,5 +227,6 @@ func (f *fates) failLocked(lock, format string, args ...any) {
 			lines = append(lines, line.text)
 		}
 	}
-	f.t.Errorf("LOCKERD_SIM_SEED=%d: %s\n%s", f.seed, fmt.Sprintf(format, args...), strings.Join(lines[max(0, len(lines)-30):], "\n"))
+	story := strings.Join(lines[max(0, len(lines)-30):], "\n")
+	f.t.Errorf("LOCKERD_SIM_SEED=%d, fault %s: %s\n%v\n%s", f.seed, f.fault, fmt.Sprintf(format, args...), f.fateSettings, story)
 }

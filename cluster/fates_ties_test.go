@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/internal/tie"
@@ -19,7 +20,7 @@ import (
 const fateGrace = 3 * time.Second
 
 // residentJob is a program that holds its lock until it is killed.
-var residentJob = &holderKind{name: "resident", library: true}
+var residentJob = &holderKind{name: "resident", library: true, endless: true}
 
 // fateTie is a socket that a process and its child may share. A family holds its mutex while it writes or
 // closes, so only Read stands still with the process.
@@ -27,8 +28,9 @@ type fateTie struct {
 	net.Conn
 	process *fateProcess
 
-	whole   bool     // by its last line
-	witness *simNode // the node that has read its orderly close
+	whole  bool     // by its last line
+	seenBy *simNode // the node that has read its orderly close
+	stolen bool     // the program has closed its descriptor, and the library does not know that
 }
 
 func (p *fateProcess) dialTie(ctx context.Context, server string) (net.Conn, error) {
@@ -59,14 +61,20 @@ func (t *fateTie) reset() { t.process.kernel.host.net.Kill(t.LocalAddr().String(
 
 func (t *fateTie) Read(b []byte) (int, error) {
 	defer t.process.awaitTurn()
-	return t.Conn.Read(b)
+	n, err := t.Conn.Read(b)
+	f, stolen := t.process.kernel.host, false
+	f.locked(func() { stolen = t.stolen })
+	if stolen {
+		<-f.ctx.Done()
+	}
+	return n, err
 }
 
-// ifAlive does nothing for a dead process, until the simulation is over.
+// ifAlive does nothing for a dead process or a stolen tie, until the simulation is over.
 func (t *fateTie) ifAlive(do func()) {
 	f := t.process.kernel.host
 	f.locked(func() {
-		if !t.process.dead || f.ctx.Err() != nil {
+		if !t.process.dead && !t.stolen || f.ctx.Err() != nil {
 			do()
 		}
 	})
@@ -118,12 +126,14 @@ type acceptedTie struct {
 	at tieListener
 }
 
+func (c acceptedTie) NetConn() net.Conn { return c.Conn }
+
 func (c acceptedTie) Direct() bool { return !strings.HasSuffix(c.RemoteAddr().String(), "-local") }
 
 func (c acceptedTie) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if f := c.at.fates; errors.Is(err, io.EOF) {
-		f.locked(func() { f.ties[c.RemoteAddr().String()].witness = c.at.node })
+		f.locked(func() { f.ties[c.RemoteAddr().String()].seenBy = c.at.node })
 	}
 	return n, err
 }
@@ -156,6 +166,28 @@ func (g *fateGeneration) Close() {}
 func (p *fateProcess) endChild() {
 	p.child = nil
 	p.closeTies()
+	p.job.update()
+}
+
+// startChild needs f.mu too.
+func (p *fateProcess) startChild() {
+	if p.job.holds() && p.lives() {
+		p.child = p.estate
+	}
+}
+
+// killParent is SIGKILL for a program, but not for its child. It needs f.mu.
+func (j *fateJob) killParent() {
+	j.cutShort = true
+	j.exit(j.wrapper)
+}
+
+// act adds a line to the story of a job, and runs do with f.mu.
+func (j *fateJob) act(what string, do func()) {
+	j.host.locked(func() {
+		j.host.noteLocked(j.lock, "%s %s", j, what)
+		do()
+	})
 }
 
 // killProgram kills a program on a desk: in the middle of its request, or after restarts of servers, and
@@ -163,13 +195,7 @@ func (p *fateProcess) endChild() {
 func (f *fates) killProgram() {
 	f.excuse(excuses{leases: true})
 	j := f.startJob(residentJob, "resident", pickOne(f.rng, f.hostsOf(deskHost)), nil, f.rng)
-	p := j.wrapper
-	act := func(what string, do func()) {
-		f.locked(func() {
-			f.noteLocked(j.lock, "%s %s", j, what)
-			do()
-		})
-	}
+	p, act := j.wrapper, j.act
 	if f.chance(3) {
 		turns := 1 + f.rng.IntN(30)
 		act(fmt.Sprint("will be killed at its system call ", turns), func() {
@@ -184,11 +210,7 @@ func (f *fates) killProgram() {
 	time.Sleep(time.Second)
 	act("has got so far", func() { p.atTurn = nil })
 	if !f.chance(3) {
-		act("starts a child, if it holds its lock", func() {
-			if j.holds() {
-				p.child = p.estate
-			}
-		})
+		act("starts a child, if it holds its lock", p.startChild)
 	}
 	servers := f.hostsOf(serverHost)
 	f.rng.Shuffle(len(servers), func(a, b int) { servers[a], servers[b] = servers[b], servers[a] })
@@ -209,7 +231,7 @@ func (f *fates) killProgram() {
 	hasChild := false
 	act("is killed", func() {
 		hasChild = p.child != nil
-		j.kill()
+		j.killParent()
 	})
 	expect := func(limit time.Duration, wrong string, ok func(*fsm.Hold) bool) {
 		f.await(limit, func(held map[*fateJob]*fsm.Hold) complaint {
@@ -220,30 +242,74 @@ func (f *fates) killProgram() {
 		})
 	}
 	if hasChild {
-		time.Sleep(fateTerm + fateGrace)
-		expect(fateTerm, " has a child, but its hold is gone or does not say so", func(h *fsm.Hold) bool { return h != nil && h.KeptBy() == explain.Heirs })
+		time.Sleep(settleTime)
+		expect(settleTime, " has a child, but its hold is gone or does not say so", func(h *fsm.Hold) bool { return h != nil && h.KeptBy() == explain.Heirs })
 		act("loses its child", p.endChild)
 	}
 	if !hasChild || restarts < len(servers) { // otherwise the child has had no tie
-		expect(fateTerm+fateGrace, " has ended, but keeps its lock", func(h *fsm.Hold) bool { return h == nil })
+		expect(settleTime, " has ended, but keeps its lock", func(h *fsm.Hold) bool { return h == nil })
 	}
+}
+
+// outliveProgram kills a tied program whose child works on. Nothing else runs on the host, so only the child's ties
+// show that it lives. They must prevail against a waiter on that host, a pidstatd, lockctl forget, the power switch,
+// and a node that returns.
+func (f *fates) outliveProgram() {
+	defer f.endTrial()
+	h := pickOne(f.rng, f.hostsOf(agentHost, deskHost))
+	f.excuse(excuses{mustNotStart: []*fateHost{h}})
+	f.killJobsOn(h)
+	h.killNode()
+	j, next := f.startContest(residentJob, h)
+	j.act("starts a child", j.wrapper.startChild)
+	time.Sleep(2 * time.Second)
+	j.act("is killed", j.killParent)
+	if f.chance(2) {
+		neighbour := f.startTrial(standbyJob, h)
+		time.Sleep(f.within(3*time.Second, 6*time.Second))
+		neighbour.act("is killed", neighbour.kill)
+	}
+	time.Sleep(settleTime)
+	f.note("", "an operator tries to forget %s", h)
+	_, leader := f.leading()
+	_, err := leader.Forget(f.ctx, api.ForgetRequest{Host: h.name}, "operator")
+	if err == nil {
+		f.locked(func() { f.failLocked(trialLock, "KILLED: %s is forgotten, although a tie is open", h) })
+	}
+	if h.kind == agentHost && f.term < shippedTerm {
+		time.Sleep(f.powerOffAfter())
+	}
+	if f.chance(2) {
+		h.startNode()
+		time.Sleep(5 * time.Second)
+	}
+	j.act("loses its child", j.wrapper.endChild)
+	f.awaitStart(next, settleTime)
+}
+
+// closeTiesByMistake is a program that closes all its descriptors but those of its hold, and is stopped later.
+// It has spoken since that close, so the close is no evidence of its end.
+func (f *fates) closeTiesByMistake() {
+	defer f.endTrial()
+	j, _ := f.startContest(residentJob, pickOne(f.rng, f.hostsOf(deskHost)))
+	j.act("closes the descriptors of its ties", func() {
+		for _, t := range j.wrapper.ties {
+			t.stolen = true
+			_ = t.Conn.Close()
+		}
+	})
+	time.Sleep(f.within(2*fateGrace, 4*fateGrace))
+	j.act("is stopped", j.stop)
+	time.Sleep(settleTime)
 }
 
 // breakUnwitnessed is an operator who frees the locks of programs on desks whose end no running node has seen.
 func (f *fates) breakUnwitnessed() {
-	var stuck []*fsm.Hold
-	f.await(time.Minute, func(held map[*fateJob]*fsm.Hold) complaint {
-		for j, h := range held {
-			witnessed := slices.ContainsFunc(j.wrapper.ties, func(t *fateTie) bool {
-				return t.whole && t.witness != nil && slices.ContainsFunc(f.hosts, func(h *fateHost) bool { return h.node == t.witness })
-			})
-			if j.library && j.host.kind == deskHost && !j.alive() && j.host.kernel == j.wrapper.kernel && h.ReturnBy() == 0 && !witnessed {
-				stuck = append(stuck, h)
-			}
-		}
-		return complaint{}
-	})
-	for _, h := range stuck {
-		f.order(fsm.Break{Locks: h.Locks, Fence: h.Fence, By: "operator", Now: true})
-	}
+	f.breakNow(f.holdsWhere(func(j *fateJob, h *fsm.Hold) bool {
+		seen := slices.ContainsFunc(j.wrapper.ties, func(t *fateTie) bool {
+			return t.whole && t.seenBy != nil && slices.ContainsFunc(f.hosts, func(h *fateHost) bool { return h.node == t.seenBy })
+		})
+		onDesk := j.library && j.host.kind == deskHost && j.host.kernel == j.wrapper.kernel
+		return onDesk && j.gone && h.ReturnBy() == 0 && !seen
+	}))
 }

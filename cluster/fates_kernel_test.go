@@ -1,0 +1,282 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/clienthost"
+	"github.com/lockerd/lockerd/internal/ident"
+	"github.com/lockerd/lockerd/internal/tie"
+	"github.com/lockerd/lockerd/pidprobe"
+)
+
+// fateKernel is one boot of a host. It is the Processes of the host's node.
+type fateKernel struct {
+	host      *fateHost
+	boot      ident.Boot
+	booted    time.Time
+	processes map[int32]*fateProcess
+
+	watched map[int32]pidprobe.Process
+	report  func(pidprobe.Process)
+}
+
+// clockStep keeps a slow clock from causing ever shorter sleeps.
+const clockStep = 20 * time.Millisecond
+
+// uptime reads the holders' clock.
+func (k *fateKernel) uptime() time.Duration {
+	return time.Minute + time.Duration(float64(time.Since(k.booted))*k.host.rate).Round(clockStep)
+}
+
+// timeOf returns a moment at which the holders' clock has reached a reading.
+func (k *fateKernel) timeOf(uptime time.Duration) time.Time {
+	return k.booted.Add(time.Duration(float64(uptime-time.Minute+clockStep) / k.host.rate))
+}
+
+// hasEnded needs f.mu, like halt and processOf.
+func (k *fateKernel) hasEnded(pid int32) bool {
+	p := k.processes[pid]
+	return p == nil || p.dead
+}
+
+// halt ends all processes, and closes no connection in order.
+func (k *fateKernel) halt() {
+	for _, p := range k.processes {
+		if !p.dead || p.child != nil {
+			k.host.net.Kill(p.address())
+			for _, t := range p.ties {
+				t.reset()
+			}
+		}
+		p.stop()
+		p.dead, p.child = true, nil
+	}
+}
+
+// processOf returns the process that the table names.
+func (f *fates) processOf(p fsm.Process) *fateProcess { return f.kernels[p.Boot].processes[p.PID] }
+
+func (k *fateKernel) open(dead func(pidprobe.Process), _ func(error)) (Processes, error) {
+	k.host.locked(func() { k.report, k.watched = dead, map[int32]pidprobe.Process{} })
+	return k, nil
+}
+
+func (k *fateKernel) Identify(p pidprobe.Process) (_ pidprobe.Process, err error) {
+	k.host.locked(func() {
+		if k.hasEnded(p.PID) {
+			err = pidprobe.ErrDead
+		}
+	})
+	return p, err
+}
+
+func (k *fateKernel) Watch(p pidprobe.Process) error {
+	k.host.locked(func() {
+		k.watched[p.PID] = p
+		if k.processes[p.PID].dead {
+			go k.report(p)
+		}
+	})
+	return nil
+}
+
+func (k *fateKernel) Unwatch(p pidprobe.Process) { k.host.locked(func() { delete(k.watched, p.PID) }) }
+
+func (k *fateKernel) Close() error { return nil }
+
+// fateProcess is a process that runs a client. Goroutines cannot be stopped or killed. So they wait in
+// awaitTurn whenever they use the kernel, and those of a dead process wait until the simulation is over.
+type fateProcess struct {
+	kernel *fateKernel
+	pid    int32
+	job    *fateJob
+
+	stopped chan struct{} // nil while it runs; closed when it continues
+	dead    bool
+	conns   []net.Conn
+
+	ties          []*fateTie
+	estate, child *fateGeneration // what a new child would inherit, and what its living child has; either may be nil
+	atTurn        func()          // if not nil, it runs with f.mu whenever the process uses the kernel
+}
+
+// spawn needs f.mu. Its pids are above those of real processes, which a node would find in /proc.
+func (k *fateKernel) spawn(j *fateJob) *fateProcess {
+	p := &fateProcess{kernel: k, pid: int32(1<<22 + 1 + len(k.processes)), job: j}
+	k.processes[p.pid] = p
+	return p
+}
+
+func (p *fateProcess) address() string {
+	return fmt.Sprintf("%s:%d-%s", p.kernel.host, p.pid, p.kernel.boot.ID())
+}
+
+// awaitTurn returns when the process runs.
+func (p *fateProcess) awaitTurn() {
+	var stopped chan struct{}
+	p.kernel.host.locked(func() {
+		if p.atTurn != nil {
+			p.atTurn()
+		}
+		stopped = p.stopped
+	})
+	if stopped != nil {
+		select {
+		case <-stopped:
+		case <-p.kernel.host.ctx.Done():
+		}
+	}
+}
+
+// stop is SIGSTOP. Like resume and exit, it needs f.mu.
+func (p *fateProcess) stop() {
+	if p.stopped == nil {
+		p.stopped = make(chan struct{})
+	}
+}
+
+func (p *fateProcess) resume() {
+	if p.stopped != nil && !p.dead {
+		close(p.stopped)
+		p.stopped = nil
+	}
+}
+
+// lives accepts a nil process.
+func (p *fateProcess) lives() bool { return p != nil && !p.dead }
+
+func (p *fateProcess) runs() bool { return p.lives() && p.stopped == nil }
+
+// exit is the kernel's work at the end of the process: it closes the connections, and tells the node.
+// It accepts a nil process, and one that has ended.
+func (p *fateProcess) exit() {
+	if !p.lives() {
+		return
+	}
+	p.stop()
+	p.dead = true
+	if p.pid%2 == 0 { // as with unread input
+		p.kernel.host.net.Kill(p.address())
+	}
+	for _, c := range p.conns {
+		_ = c.Close()
+	}
+	p.closeTies()
+	if watched, ok := p.kernel.watched[p.pid]; ok {
+		go p.kernel.report(watched)
+	}
+}
+
+// client describes the process to package client. Its holds name the process holder.
+func (p *fateProcess) client(holder *fateProcess) *clienthost.Process {
+	k := p.kernel
+	return &clienthost.Process{
+		Host: k.host.name, Boot: k.boot.String(), PID: int(holder.pid), Start: 1, Dial: p.dial,
+		Clock:   func() time.Duration { p.awaitTurn(); return k.uptime() },
+		DialTie: p.dialTie, NewEstate: func() tie.Estate { return fateEstate{p} }, Ended: p.wouldReport,
+	}
+}
+
+// wouldReport says whether a waiter sends DEAD_PID. The simulation has no gossip, from which a server learns that
+// it must leave such a report to the host's node. So only the waiters on desks send one.
+func (p *fateProcess) wouldReport(pid int) (ended bool) {
+	p.awaitTurn()
+	h := p.kernel.host
+	h.locked(func() { ended = h.kind == deskHost && p.kernel.hasEnded(int32(pid)) })
+	return ended
+}
+
+// servers is the list in the host's client.toml.
+func (h *fateHost) servers() (list []string) {
+	if h.kind != deskHost {
+		list = append(list, fateSocket)
+	}
+	for _, s := range h.hostsOf(serverHost) {
+		list = append(list, s.address)
+	}
+	return list
+}
+
+// serverAt returns the host of an entry of that list.
+func (h *fateHost) serverAt(server string) *fateHost {
+	if server == fateSocket {
+		return h
+	}
+	return h.hosts[slices.IndexFunc(h.hosts, func(s *fateHost) bool { return s.address == server })]
+}
+
+func (p *fateProcess) dial(ctx context.Context, server string) (net.Conn, error) {
+	p.awaitTurn()
+	h, from := p.kernel.host, p.address()
+	anchor, _ := ctx.Value(anchorKey{}).(*fateAnchor)
+	if anchor != nil {
+		from += "-anchor" // the end of the process must not reset it
+	}
+	c, err := h.net.Dial(ctx, from, simPort(h.serverAt(server).name))
+	if err != nil {
+		return nil, err
+	}
+	h.locked(func() {
+		p.conns = append(p.conns, c)
+		if p.dead && h.ctx.Err() == nil {
+			_ = c.Close()
+		}
+	})
+	return &fateConn{Conn: c, process: p, anchor: anchor}, nil
+}
+
+// fateConn is a connection that stands still with its process.
+type fateConn struct {
+	net.Conn
+	process *fateProcess
+	anchor  *fateAnchor // nil unless the connection may become one
+	copied  bool        // it has become the anchor, so Close leaves it open
+}
+
+func (c *fateConn) NetConn() net.Conn { return c.Conn }
+
+func (c *fateConn) Read(b []byte) (int, error) {
+	defer c.process.awaitTurn()
+	return c.Conn.Read(b)
+}
+
+func (c *fateConn) Write(b []byte) (int, error) {
+	c.process.awaitTurn()
+	return c.Conn.Write(b)
+}
+
+func (c *fateConn) Close() error {
+	c.process.awaitTurn()
+	if c.copied {
+		return c.SetReadDeadline(time.Now()) // this ends the client's reader
+	}
+	return c.Conn.Close()
+}
+
+// fateAnchor is a connection to the node that outlasts the process which has opened it.
+type fateAnchor struct {
+	net.Conn
+	owner     *fateProcess // nil when that process has closed its copy
+	inherited bool         // the processes of the command have copies
+}
+
+// anchorKey marks the context of a request for an anchor. Its value is the *fateAnchor.
+type anchorKey struct{}
+
+// File is the client's dup(2) for an anchor.
+func (c *fateConn) File() (*os.File, error) {
+	p := c.process
+	p.awaitTurn()
+	p.kernel.host.locked(func() {
+		c.copied, c.anchor.Conn, c.anchor.owner = true, c.Conn, p
+		p.conns = slices.DeleteFunc(p.conns, func(other net.Conn) bool { return other == c.Conn })
+		p.job.anchors = append(p.job.anchors, c.anchor)
+	})
+	return nil, nil
+}

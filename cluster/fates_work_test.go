@@ -1,0 +1,400 @@
+package cluster
+
+import (
+	"fmt"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/lockerd/lockerd/internal/herd"
+	"github.com/lockerd/lockerd/internal/herd/herdtest"
+	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/internal/holdtime"
+)
+
+// This file is the model of package job. It gives the events of a process tree to the real herd, and the herd's
+// progress to the holder. Everything here needs f.mu.
+
+// A shape says which processes a command has.
+type shape string
+
+const (
+	singleShape shape = "single" // one process, which dies of SIGTERM
+	makeShape   shape = "make"   // the command has a child that needs some time to clean up
+	trapShape   shape = "trap"   // the command exits with 0 at SIGTERM, and leaves a child that ignores that signal
+	daemonShape shape = "daemon" // the command starts a daemon that ignores SIGTERM
+	sudoShape   shape = "sudo"   // the command passes SIGTERM on to a child that nobody else may signal
+	dockerShape shape = "docker" // the command waits for a container
+)
+
+var commonShapes = []shape{singleShape, makeShape, trapShape, daemonShape}
+
+// fateWork is the command of a lockersh, with all that it starts.
+type fateWork struct {
+	shape     shape
+	tree      *herdtest.Host // nil before the start
+	habits    map[int]*habit // by pid
+	container *fateContainer // nil without a relay
+	deadline  holder.Extension
+	extended  time.Time // when the deadline last moved
+	pinAsked  bool      // a renewal has asked for a pin
+
+	events    []herd.Event // for a reaper that is stopped
+	timer     *time.Timer
+	lingersAt time.Time // when the holder hears that the job lingers; zero before the command is cut short
+
+	keeper      *fateKeeper // the process that gets the news of the job
+	bequeathed  bool        // the shepherd knows the hold
+	mustRelease bool        // see holder.Terms
+	left        bool        // lockersh has left the job to the shepherd
+	stopStandIn func()      // nil unless the shepherd stands in
+}
+
+// habit is what a process does by itself.
+type habit struct {
+	born    time.Time
+	endAt   time.Time // it exits then, or as soon as it runs after that time
+	status  int
+	cleanup time.Duration // if it is not 0, the process catches SIGTERM, and exits after this time
+	told    bool          // it has caught SIGTERM
+	stopped bool          // by the user
+
+	excused bool // the manual says that it may outlast the lock
+	// unknown is set for a process that pins the job, until the cluster must have heard of it. If the
+	// contact is lost earlier, the manual allows an overlap.
+	unknown bool
+}
+
+// herdTerms are those that lockersh chooses by default.
+func (j *fateJob) herdTerms() herd.Terms {
+	t := herd.Terms{LostSignal: syscall.SIGTERM, Grace: j.grace(), Rest: herd.AwaitRest, Pause: j.failover}
+	if j.lease || j.saves {
+		t.Rest = herd.KillRest
+	}
+	return t
+}
+
+func (j *fateJob) grace() time.Duration {
+	if j.lease {
+		return min(j.host.grace, holdtime.Terms{Lease: j.host.term}.LeaseGrace())
+	}
+	return j.host.grace
+}
+
+// startCommand lets the job begin.
+func (j *fateJob) startCommand() {
+	w, now := &j.work, time.Now()
+	w.shape = j.shape
+	if w.shape == "" {
+		w.shape = pickOne(j.rng, commonShapes)
+	}
+	end, cleanup := now.Add(j.length()), between(j.rng, time.Millisecond, j.grace())
+	command := &habit{born: now, endAt: end}
+	w.habits = map[int]*habit{herdtest.Command: command}
+	catches := w.shape == trapShape || w.shape == sudoShape
+	w.tree = herdtest.New(j.herdTerms(), herdtest.Process{Stubborn: catches}, j.noteAction)
+	switch w.shape {
+	case makeShape:
+		w.fork(herdtest.Process{Stubborn: true}, habit{endAt: end, cleanup: cleanup})
+	case trapShape:
+		command.cleanup = cleanup / 2
+		w.fork(herdtest.Process{Stubborn: true}, habit{endAt: end})
+	case daemonShape:
+		w.tree.Fork(herdtest.Reaper, herdtest.Process{Stubborn: true}, true)
+		w.habits[w.tree.LastPID] = &habit{born: now, endAt: end.Add(time.Second)}
+	case sudoShape:
+		command.cleanup = cleanup
+		w.fork(herdtest.Process{Process: herd.Process{Barred: true}}, habit{endAt: end, unknown: true})
+	case dockerShape:
+		command.endAt = now.Add(forever)
+		j.startRelay(end)
+	}
+	j.begin()
+	j.update()
+}
+
+// fork gives the command a child.
+func (w *fateWork) fork(traits herdtest.Process, h habit) {
+	h.born = time.Now()
+	w.tree.Fork(herdtest.Command, traits, false)
+	w.habits[w.tree.LastPID] = &h
+}
+
+// noteAction sees each action of the herd before the kernel carries it out.
+func (j *fateJob) noteAction(a herd.Action) {
+	w := &j.work
+	p, h := w.tree.Find(a.Process.PID), w.habits[a.Process.PID]
+	ends := a.Verb == herd.Send && (a.Signal == syscall.SIGTERM || a.Signal == syscall.SIGKILL)
+	if p == nil || !ends || h.excused {
+		return
+	}
+	j.host.judgeEnding(j, fmt.Sprint("gets ", herdtest.Describe(a)))
+	switch {
+	case a.Signal == syscall.SIGKILL:
+		h.excused = p.Barred && w.tree.Herd.Lost // it survives, and the lock moves anyway
+	case h.cleanup == 0 || h.told:
+	case w.shape == sudoShape:
+		for _, each := range w.habits {
+			each.told, each.endAt = true, time.Now().Add(h.cleanup)
+		}
+	default:
+		h.told, h.endAt = true, time.Now().Add(h.cleanup)
+	}
+}
+
+// reaper returns the process that has the herd, or nil if lockersh and the shepherd are both gone.
+func (j *fateJob) reaper() *fateProcess {
+	for _, p := range []*fateProcess{j.shepherd, j.wrapper} {
+		if p.lives() {
+			return p
+		}
+	}
+	return nil
+}
+
+// order gives the herd an event.
+func (j *fateJob) order(e herd.Event) {
+	j.work.events = append(j.work.events, e)
+	j.update()
+}
+
+// extend moves the deadline forward.
+func (j *fateJob) extend(e holder.Extension) {
+	w := &j.work
+	if e.Until < w.deadline.Until {
+		return
+	}
+	w.deadline, w.extended = e, time.Now()
+	for _, h := range w.habits {
+		h.unknown = h.unknown && !e.Pinned
+	}
+	j.update()
+}
+
+func (j *fateJob) late() bool {
+	return j.work.deadline.Until != 0 && j.wrapper.kernel.uptime() >= j.work.deadline.Until
+}
+
+// pins reports whether lockersh would find work that it cannot pause.
+func (j *fateJob) pins() bool {
+	w := &j.work
+	return w.tree != nil && slices.ContainsFunc(w.tree.Tree(), herd.Process.Pins) || j.engineTrouble()
+}
+
+// settle does all that is due in the job, and sets the timer for the next step.
+func (j *fateJob) settle() {
+	w := &j.work
+	if w.tree == nil {
+		return
+	}
+	w.tree.Advance(j.treeClock(time.Now()))
+	j.settleContainer()
+	j.endProcessesWhenDue()
+	if j.reaper().runs() {
+		j.runHerd()
+		j.endProcessesWhenDue() // the end of a pause may have let them run
+		w.tree.Wait(0)
+		j.reportProgress()
+	}
+	j.ended = j.ended || !w.remains()
+	j.closeAnchors()
+	j.host.judgeWork(j)
+	j.setTimer()
+}
+
+// treeClock converts a moment for the herd, whose clock starts at one hour.
+func (j *fateJob) treeClock(t time.Time) time.Duration { return time.Hour + t.Sub(j.began) }
+
+func (j *fateJob) endProcessesWhenDue() {
+	w := &j.work
+	for _, p := range slices.Backward(slices.Clone(w.tree.All)) {
+		h := w.habits[p.PID]
+		if !p.Runs() || time.Now().Before(h.endAt) {
+			continue
+		}
+		w.tree.Exit(p, syscall.WaitStatus(h.status<<8))
+		if p.PID == herdtest.Command && w.shape != dockerShape {
+			j.finished = !h.told
+		}
+	}
+	// A daemon keeps no lock after the command, unless the lock was lost before.
+	if w.shape == daemonShape && w.tree.Find(herdtest.Command) == nil && !w.tree.Herd.Lost {
+		daemon := w.habits[herdtest.Command+1]
+		if !daemon.excused {
+			daemon.excused, daemon.endAt = true, time.Now().Add(time.Second)
+		}
+	}
+}
+
+func (j *fateJob) runHerd() {
+	w := &j.work
+	late, pinned := j.late(), w.deadline.Pinned
+	changed := late != w.tree.IsLate || pinned != w.tree.Confirmed
+	w.tree.IsLate, w.tree.Confirmed = late, pinned
+	w.tree.Wait(0)
+	events := w.events
+	w.events = nil
+	if changed {
+		events = append(events, herd.Tick{})
+	}
+	wasPaused := w.tree.Herd.Paused
+	for _, e := range events {
+		if !w.done() {
+			w.tree.Step(e)
+			w.tree.Wait(0)
+		}
+	}
+	if paused := w.tree.Herd.Paused; paused != wasPaused {
+		j.host.noteLocked(j.lock, "%s is paused: %v", j, paused)
+	}
+}
+
+// done reports whether the herd's part is over: see job.Job.Done.
+func (w *fateWork) done() bool {
+	h := &w.tree.Herd
+	return h.Over() || h.Lost && h.Stuck
+}
+
+func (w *fateWork) result() holder.Result {
+	h := &w.tree.Herd
+	r := holder.Result{Status: h.Status.ExitStatus(), Lost: h.Lost, Expired: h.Expired}
+	if h.Status.Signaled() {
+		r.Status = 128 + int(h.Status.Signal())
+	}
+	if h.Stuck {
+		r.Survivors = len(w.tree.All)
+	}
+	return r
+}
+
+// reportProgress gives the holder the events that it has not had yet.
+func (j *fateJob) reportProgress() {
+	w := &j.work
+	h, k := &w.tree.Herd, w.keeper
+	awaitsRest := h.Rest == herd.AwaitRest && !h.Aborted || h.Stuck
+	if w.lingersAt.IsZero() && h.CutShort() && awaitsRest {
+		w.lingersAt = time.Now().Add(100 * time.Millisecond)
+	}
+	if k == nil || k.heard.jobEnded {
+		return
+	}
+	if h.Ended && !k.heard.commandEnded {
+		k.heard.commandEnded = true
+		k.post(holder.CommandEnded{})
+	}
+	lingers := !w.lingersAt.IsZero() && !time.Now().Before(w.lingersAt) && !h.Lost
+	switch {
+	case w.done():
+		k.heard.jobEnded = true
+		k.post(holder.JobEnded{Result: w.result(), Paused: h.Paused})
+	case lingers && !k.heard.lingers:
+		k.heard.lingers = true
+		k.post(holder.Lingers{Result: w.result(), Used: between(j.rng, 0, time.Second)})
+	}
+}
+
+func (j *fateJob) setTimer() {
+	w, now := &j.work, time.Now()
+	next := now.Add(forever)
+	consider := func(t time.Time) {
+		if t.After(now) && t.Before(next) {
+			next = t
+		}
+	}
+	for _, p := range w.tree.All {
+		consider(w.habits[p.PID].endAt)
+	}
+	if tick := w.tree.Herd.Next(); tick != 0 && !w.tree.Herd.Over() {
+		consider(now.Add(tick - j.treeClock(now)))
+	}
+	if c := w.container; c != nil {
+		consider(c.endAt)
+		consider(c.killAt)
+	}
+	consider(w.lingersAt)
+	consider(j.wrapper.kernel.timeOf(w.deadline.Until))
+	switch {
+	case j.host.ctx.Err() != nil:
+	case w.timer == nil:
+		w.timer = time.AfterFunc(next.Sub(now), func() { j.host.locked(j.update) })
+	default:
+		w.timer.Reset(next.Sub(now))
+	}
+}
+
+// closeAnchors closes the anchors that no process has any more. sudo closes the copy of its child.
+func (j *fateJob) closeAnchors() {
+	w := &j.work
+	hasCopies := w.tree != nil && slices.ContainsFunc(w.tree.All, func(p *herdtest.Process) bool { return !p.Barred })
+	j.anchors = slices.DeleteFunc(j.anchors, func(a *fateAnchor) bool {
+		open := a.owner.lives() || a.inherited && hasCopies
+		if !open {
+			_ = a.Close()
+		}
+		return !open
+	})
+}
+
+// hasProcess reports whether a process that needs the lock meets a condition.
+func (w *fateWork) hasProcess(condition func(*herdtest.Process, *habit) bool) bool {
+	return w.tree != nil && slices.ContainsFunc(w.tree.All, func(p *herdtest.Process) bool {
+		h := w.habits[p.PID]
+		return !h.excused && condition(p, h)
+	})
+}
+
+func (w *fateWork) remains() bool {
+	return w.container.exists() || w.hasProcess(func(*herdtest.Process, *habit) bool { return true })
+}
+
+func (w *fateWork) runsInPart() bool {
+	return w.container.exists() && !w.container.paused || w.hasProcess(func(p *herdtest.Process, h *habit) bool { return p.Runs() && !h.unknown })
+}
+
+func (w *fateWork) standsInPart() bool {
+	return w.container.exists() && w.container.paused || w.hasProcess(func(p *herdtest.Process, _ *habit) bool { return !p.Runs() })
+}
+
+// processes returns a copy of the list of living processes.
+func (w *fateWork) processes() []*herdtest.Process {
+	if w.tree == nil {
+		return nil
+	}
+	return slices.Clone(w.tree.All)
+}
+
+func (w *fateWork) killAll() {
+	for _, p := range w.processes() {
+		w.tree.Signal(p, syscall.SIGKILL)
+	}
+}
+
+func (w *fateWork) stopAll() {
+	for _, p := range w.processes() {
+		if !p.Barred && !p.Stopped {
+			w.habits[p.PID].stopped = true
+			w.tree.Signal(p, syscall.SIGSTOP)
+		}
+	}
+}
+
+// continueAll undoes stopAll. It leaves a process alone if only SIGSTOP keeps it in a pause.
+func (w *fateWork) continueAll() {
+	for _, p := range w.processes() {
+		if h := w.habits[p.PID]; h.stopped && (p.Seized || !w.tree.Herd.Held) {
+			h.stopped = false
+			w.tree.Signal(p, syscall.SIGCONT)
+		}
+	}
+}
+
+// discard ends what is left of a job that is over.
+func (w *fateWork) discard() {
+	w.killAll()
+	if w.timer != nil {
+		w.timer.Stop()
+	}
+	if w.container != nil {
+		w.container.discard()
+	}
+}
