@@ -131,19 +131,19 @@ func (lead *leaderTerm) tellGivenUp(inc fsm.Incarnation) {
 
 // reportReturns runs on every node, and tells the table when the node has a leader again after an outage.
 func (n *Node) reportReturns() {
-	var witness evidence.Witness
+	var contact evidence.LeaderContact
 	for {
 		changed := n.router.leaderChanged()
 		gap, report := n.pending.Leaderless(), false
 		if n.router.hasRoute() {
-			report = witness.Found(time.Now())
+			report = contact.Found(time.Now())
 		} else {
-			witness.Lost(time.Now().Add(-gap))
+			contact.Lost(time.Now().Add(-gap))
 		}
 		if report {
 			_, err := n.Submit(n.life.ctx, fsm.NodeReturned{}) // an earlier format refuses it, and does without
 			if err == nil {
-				witness.Reported()
+				contact.Reported()
 			}
 		}
 		select {

@@ -17,7 +17,7 @@
 //	                           gone.go       long been silent; their drains end too
 //	PowerCheck, LastLook, ...  poweroff.go   the power switch makes sure that a boot is over
 //
-// A [Witness] is the small part that every node has: it says when the node was out of contact itself.
+// A [LeaderContact] is the small part that every node has: it says when the node was out of contact itself.
 //
 // The rule has two more pure parts. The table decides when a silent holder loses its lock ("Failover" in
 // package fsm), and package holder decides when that holder pauses. search_test.go tries all three together.

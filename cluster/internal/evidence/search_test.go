@@ -10,13 +10,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/holder"
 	"github.com/lockerd/lockerd/internal/holdtime"
 	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // The search tries all orders of events for one holder with failover and two waiters. One waiter asks
 // through an agent, and the other is connected to the leader. The table, the leader's steps, the agent's
-// Witness and the holder's times are the real ones. Only the messages between them are a model.
+// LeaderContact and the holder's Deadline are the real ones. Only the messages between them are a model.
 //
 // # The bound
 //
@@ -50,6 +51,18 @@ const (
 
 var searchTimes = holdtime.Terms{Failover: duration(searchTerm)}
 
+// extension returns what the holder makes of the answer to a renewal.
+func extension(sent seconds, pin bool) holder.Extension {
+	d := holder.NewDeadline(holder.Terms{Failover: searchTimes.Failover})
+	d.Reporting(pin)
+	return d.Renewed(duration(sent + searchTerm))
+}
+
+// pausesAt returns when the job pauses after that answer, on a clock that is 5 % slow.
+func pausesAt(sent seconds) time.Duration {
+	return duration(sent) + (extension(sent, false).Until-duration(sent))*21/20
+}
+
 func duration(s seconds) time.Duration { return time.Duration(s) * time.Second }
 
 const (
@@ -72,8 +85,8 @@ type world struct {
 	hasNode     bool // on the holder's host
 	linksDue    bool // the leader has yet to look at its connections
 	vouchDue    bool
-	witness     Witness
-	reportDue   bool // the agent has yet to propose NodeReturned
+	contact     LeaderContact // of the agent
+	reportDue   bool          // the agent has yet to propose NodeReturned
 	moved       bool
 	deskCalled  seconds // when the roll call of the desk's waiter began, or never
 	deskDropped bool    // it has missed the call, and asks again when it returns
@@ -141,7 +154,7 @@ func (w world) key(tables *tables) world {
 		w.holder.sent, w.holder.sentPin = never, false
 	}
 	w.hosts[holderHost].cutFor, w.hosts[deskWaiter].cutFor = min(w.hosts[holderHost].cutFor, leaderNotices), 0
-	w.table, w.witness = tables.all[w.table].shape, Witness{} // cutFor and reportDue say what the witness knows
+	w.table, w.contact = tables.all[w.table].shape, LeaderContact{} // cutFor and reportDue say what the agent knows
 	w.now %= searchTerm / 4
 	return w
 }
@@ -159,7 +172,7 @@ func TestAllOrdersOfEvents(t *testing.T) {
 	var layer []state
 	for start := range 8 {
 		w := world{table: s.tables.first, hasNode: start&1 != 0, deskCalled: never, holder: holderState{sent: never}}
-		w.witness.Found(w.clock())
+		w.contact.Found(w.clock())
 		w.renewalApplied()
 		path := &pathStep{what: fmt.Sprint("the holder's host has a node: ", w.hasNode)}
 		for _, i := range []int{agentWaiter, deskWaiter} {
@@ -277,7 +290,7 @@ func (s *search) tryDuties(w *world, try attempt) (busy bool) {
 	})
 	duty(h.applied && reaches && !h.stopped, "the holder gets the answer", func(w *world) {
 		h := &w.holder
-		h.renewed, h.pinned, h.sent, h.applied = h.sent, h.sentPin, never, false
+		h.renewed, h.pinned, h.sent, h.applied = h.sent, extension(h.sent, h.sentPin).Pinned, never, false
 	})
 	duty(w.linksDue, "the leader looks at its connections", func(w *world) {
 		w.linksDue = false
@@ -289,7 +302,7 @@ func (s *search) tryDuties(w *world, try attempt) (busy bool) {
 	})
 	duty(w.reportDue && !w.hosts[agentWaiter].cut, "the agent reports its return", func(w *world) {
 		w.reportDue = false
-		w.witness.Reported()
+		w.contact.Reported()
 		s.do(w, operation{kind: opNodeReturned, host: agentWaiter, seq: w.nextSeq(agentWaiter)})
 	})
 	deskCut, called := w.hosts[deskWaiter].cut, w.deskCalled != never
@@ -343,7 +356,7 @@ func (w *world) reconnect(i int) {
 		w.vouchDue = w.hasNode
 	case i == agentWaiter && !host.seen():
 		w.linksDue = true
-		w.reportDue = w.witness.Found(w.clock())
+		w.reportDue = w.contact.Found(w.clock())
 		if duration(host.cutFor) >= duration(agentNotices)+Outage {
 			w.noteReturn(i)
 		}
@@ -373,7 +386,7 @@ func (s *search) passSecond(w *world) {
 		w.vouchDue = w.vouchDue || i == holderHost && w.hasNode && host.cutFor == leaderNotices
 		w.linksDue = w.linksDue || i == agentWaiter && host.cutFor == leaderNotices
 		if i == agentWaiter && host.cutFor == agentNotices {
-			w.witness.Lost(w.clock())
+			w.contact.Lost(w.clock())
 		}
 	}
 	s.do(w, operation{kind: opTick})
@@ -441,9 +454,6 @@ func (s *search) judgeSecond(w *world) {
 
 func (s *search) judgeMove(w *world) {
 	h, t := &w.holder, &w.truth
-	deadline := func(sent seconds) time.Duration { // on a clock that is 5 % slow
-		return duration(sent) + searchTimes.Deadline(0)*21/20
-	}
 	// A waiter is a witness if it has noticed no outage since the last renewal, or has been back for the failover time.
 	witness := slices.ContainsFunc([]int{agentWaiter, deskWaiter}, func(i int) bool {
 		return w.waiters[i].queued && (t.returned[i] == never || w.now >= t.returned[i]+searchTerm)
@@ -451,7 +461,7 @@ func (s *search) judgeMove(w *world) {
 	switch {
 	case h.pinned || h.applied && h.sentPin:
 		s.fail(w, "TWO JOBS: the lock has moved although the job cannot be paused")
-	case duration(w.now) < deadline(h.renewed) || h.applied && duration(w.now) < deadline(h.sent):
+	case duration(w.now) < pausesAt(h.renewed) || h.applied && duration(w.now) < pausesAt(h.sent):
 		s.fail(w, "TWO JOBS: the lock has moved before the job's deadline")
 	case !t.wanted:
 		s.fail(w, "KILLED: the waiters were as silent as the holder")

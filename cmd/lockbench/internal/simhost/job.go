@@ -3,12 +3,14 @@ package simhost
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"sync/atomic"
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/holder"
 	"github.com/lockerd/lockerd/internal/holdtime"
 	"github.com/lockerd/lockerd/internal/loadgen"
 )
@@ -16,8 +18,8 @@ import (
 const (
 	// parallelStarts keeps the start of a farm from overloading the process that all its agents share.
 	parallelStarts = 256
-	// notice is what lockersh asks for by default.
-	notice = fsm.Millis(20_000)
+	// grace is the default of lockersh --grace.
+	grace = 10 * time.Second
 	// wakeSpread stands for the time that a host needs to wake all its jobs.
 	wakeSpread = 20 * time.Millisecond
 	// One in killedEvery jobs ends without a release.
@@ -78,7 +80,7 @@ func (f *Farm) newJob(place int, length time.Duration) *job {
 		Owner: fmt.Sprintf("%s_%d_batch", p.Host, p.PID), Locks: []string{fmt.Sprintf("farm/job-%07d", n)},
 		Turn: 1, Block: true, Autounlock: true, Process: p,
 		Extras: fsm.Extras{
-			Record: true, Notice: notice, Failover: fsm.Millis(f.Failover.Milliseconds()),
+			Record: true, Notice: fsm.Millis(holder.Notice(grace).Milliseconds()), Failover: fsm.Millis(f.Failover.Milliseconds()),
 			Command: fmt.Sprintf("python3 simulate-the-model-%d.py", n),
 		},
 	}}
@@ -133,14 +135,33 @@ func (j *job) renew(ctx context.Context) error {
 	return nil
 }
 
+// unlock ends the job's command with success. The rules of lockersh decide what follows.
 func (j *job) unlock(ctx context.Context) error {
-	q := &j.request
-	res, err := j.host.submit(ctx, fsm.Release{Owner: q.Owner, ID: q.ID, Locks: q.Locks, Fence: j.fence, Exit: fsm.Exited(0)})
-	if err := expect(fsm.Done, res, err); err != nil {
-		return err
+	rules := holder.ForCommand(j.terms(), true)
+	for events := []holder.Event{holder.Started{}, holder.JobEnded{}}; len(events) > 0; events = events[1:] {
+		for _, action := range rules.Step(j.end.Sub(j.host.booted), events[0]) {
+			switch a := action.(type) {
+			case holder.PollContainers:
+				events = append(events, holder.Containers{})
+			case holder.Release:
+				err := j.release(ctx, a.Status)
+				if err != nil {
+					return err
+				}
+				events = append(events, holder.Released{Outcome: holder.Confirmed})
+			case holder.Exit:
+				j.finish(0)
+				return nil
+			}
+		}
 	}
-	j.finish(0)
-	return nil
+	return errors.New("the holder waits for an event that a simulated job does not have")
+}
+
+func (j *job) release(ctx context.Context, status int) error {
+	q := &j.request
+	res, err := j.host.submit(ctx, fsm.Release{Owner: q.Owner, ID: q.ID, Locks: q.Locks, Fence: j.fence, Exit: fsm.Exited(uint8(status))})
+	return expect(fsm.Done, res, err)
 }
 
 func (j *job) die(context.Context) error {
@@ -166,12 +187,15 @@ func (j *job) confirm(sent time.Time, samples *loadgen.Samples) {
 	if len(*samples) < loadgen.MaxSamples {
 		*samples = append(*samples, now.Sub(sent))
 	}
-	if !j.paused && now.Sub(j.confirmed) > j.times().Deadline(0) {
+	deadline := holder.NewDeadline(j.terms()).Renewed(j.Failover) // counted from the confirmed request
+	if !j.paused && now.Sub(j.confirmed) > deadline.Until {
 		j.paused = true
 		j.tally.Paused++
 	}
 	j.confirmed, j.running[j] = sent, sent
 }
+
+func (j *job) terms() holder.Terms { return holder.Terms{Failover: j.Failover, Grace: grace} }
 
 func (j *job) times() holdtime.Terms { return holdtime.Terms{Failover: j.Failover} }
 

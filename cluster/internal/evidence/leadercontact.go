@@ -6,29 +6,29 @@ import "time"
 // than an election. After this time, a node refuses new clients.
 const Outage = 3 * time.Second
 
-// Witness follows one node's contact with the leader. A waiter shows that a holder is silent only if
+// LeaderContact follows one node's contact with the leader. A waiter shows that a holder is silent only if
 // the waiter was in contact itself: the holder may still be cut off by the same outage.
 // The zero value is a node that has not had a leader yet.
-type Witness struct {
+type LeaderContact struct {
 	hadLeader bool
 	lost      time.Time // zero unless an outage may have to be reported
 }
 
 // Lost notes that the node has had no leader since the given time.
-func (w *Witness) Lost(since time.Time) {
-	if w.hadLeader && w.lost.IsZero() {
-		w.lost = since
+func (c *LeaderContact) Lost(since time.Time) {
+	if c.hadLeader && c.lost.IsZero() {
+		c.lost = since
 	}
 }
 
 // Found notes that the node has a leader. It reports whether the node must propose fsm.NodeReturned,
 // and call Reported after the answer.
-func (w *Witness) Found(now time.Time) (report bool) {
-	if w.lost.IsZero() || now.Sub(w.lost) < Outage {
-		w.hadLeader, w.lost = true, time.Time{}
+func (c *LeaderContact) Found(now time.Time) (report bool) {
+	if c.lost.IsZero() || now.Sub(c.lost) < Outage {
+		c.hadLeader, c.lost = true, time.Time{}
 	}
-	return !w.lost.IsZero()
+	return !c.lost.IsZero()
 }
 
 // Reported notes that the table knows of the outage.
-func (w *Witness) Reported() { w.lost = time.Time{} }
+func (c *LeaderContact) Reported() { c.lost = time.Time{} }
