@@ -93,6 +93,7 @@ race:
 sim:
 	$(TEST) -run 'Simulated|Cost|AllOrders|SimpleModel|ClosesACycle' ./cluster ./cluster/internal/evidence ./fsm
 	$(TEST) -run '^(TestMachine|TestForkBombsDoNotEscape|TestRepeatedlyForkingProcessIsStopped)$$' ./freezer
+	$(TEST) ./jepsen/mistakes
 
 # The console in a real Chromium. With -v, the test says so if it is skipped.
 browser:

@@ -1,0 +1,82 @@
+package mistakes
+
+const (
+	evidence = "./cluster/internal/evidence"
+	votes    = "./cluster/internal/votes"
+)
+
+// mistakes is the list. TestTry prints the check for a new entry.
+var mistakes = []mistake{
+	// The leader's evidence.
+	{
+		"clone-is-reboot", "a clone counts as a reboot",
+		"cluster/internal/evidence/reboot.go", ` || r.Cloned || c.running[r.BootID()]`, ` || c.running[r.BootID()]`,
+		simulation("clone", 1, "UNPROTECTED"),
+	},
+	{
+		"only-node-answers", "after the power switch, only an answer of the node counts",
+		"cluster/internal/evidence/poweroff.go", "b.heard().After(since.Add(RoundEvery))", "b.node.After(since.Add(RoundEvery))",
+		ownTest(evidence, "TestAnyAnswerAfterThePowerSwitchKeepsTheLocks"),
+	},
+	{
+		"close-is-end", "a living program that has closed its ties counts as ended",
+		"internal/tie/verdict.go", "hasSpoken, mayYetSpeak := h.Quiet < s.ClosedAgo,", "hasSpoken, mayYetSpeak := false,",
+		simulation("closed-ties", 1, "KILLED"),
+	},
+
+	// The table.
+	{
+		"short-failover", "a hold with a long failover time becomes late too early",
+		"fsm/failover.go", "h.Failover-min(h.Failover/2, h.lateTime())", "h.Failover-max(h.Failover/2, h.lateTime())",
+		simulation("cut", 8, "INCONSISTENT"),
+	},
+	{
+		"break-without-pause", "a break waits for the notice, but not for the pause",
+		"fsm/notice.go", "min(max(paused, h.Notice), h.Notice+h.Failover)", "min(max(paused, h.Notice), h.Notice)",
+		simulation("operator", 10, "UNPROTECTED"),
+	},
+	{
+		"request-shortens", "a request shortens the time of a late hold",
+		"fsm/failover.go", "h.setDue(max(due, c.hold.Due()))", "h.setDue(due)",
+		search("could fail over too early"),
+	},
+	{
+		"equal-displaces", "a waiter displaces a holder of its own priority",
+		"fsm/displace.go", "h.Detail.Priority < a.Priority", "h.Detail.Priority <= a.Priority",
+		simulation("pool", 1, "KILLED"),
+	},
+
+	// The holder.
+	{
+		"late-lease", "a program hears of the loss of its lease after its end",
+		"internal/holdtime/holdtime.go", "renewed + t.Lease - t.Lease/4", "renewed + t.Lease + t.Lease/4",
+		simulation("cut", 8, "UNPROTECTED"),
+	},
+	{
+		"no-margin", "a job pauses only at the end of its failover time",
+		"internal/holder/deadline.go", "d.times.Deadline(termEnd - d.times.Term())", "termEnd",
+		simulation("cut", 6, "UNPROTECTED"),
+	},
+	{
+		"spared-without-pin", "a late job is spared without a confirmed pin",
+		"internal/herd/pause.go", "s.view.PinConfirmed() && ", "",
+		simulation("debugger", 1, "UNPROTECTED"),
+	},
+	{
+		"lost-job-is-over", "a job that has lost its lock is over with its command",
+		"internal/herd/herd.go", "h.doomed() || h.WaitAll", "h.WaitAll",
+		simulation("break", 1, "UNPROTECTED"),
+	},
+
+	// The replacement of servers.
+	{
+		"one-sign-of-silence", "one sign of silence is enough to replace a server",
+		"cluster/internal/votes/votes.go", "!s.Answered && !s.Connected && !s.Heard", "(!s.Answered || !s.Connected) && !s.Heard",
+		ownTest(votes, "TestOneSignOfLifeKeepsAServer"),
+	},
+	{
+		"no-replacement", "a server loses its vote without a replacement",
+		"cluster/internal/votes/votes.go", "s.Voter && timeIsUp && hasNewcomer", "s.Voter && timeIsUp && (hasNewcomer || true)",
+		ownTest(votes, "TestOnlyReplacedServersAreRemoved"),
+	},
+}

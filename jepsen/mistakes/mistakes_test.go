@@ -1,0 +1,108 @@
+package mistakes
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/lockerd/lockerd/internal/testenv"
+)
+
+// A mistake replaces the text old, which must occur once in the file, and inside a function.
+type mistake struct {
+	name, about    string
+	file, old, new string
+	noticedBy      check
+}
+
+// A check is a test that must fail, with the verdict in its output. Any other failure does not count.
+type check struct {
+	pkg, test, verdict string
+	env                []string
+}
+
+// spareSeeds is how many seeds may follow a remembered one. A seed does not fix the order of goroutines, and a change
+// of the simulation gives it another story.
+const spareSeeds = 40
+
+// simulation is the simulation of fates with one kind of fault. It has failed at this seed.
+func simulation(fault string, seed int, verdict string) check {
+	env := []string{"LOCKERD_SIM_FAULT=" + fault, fmt.Sprint("LOCKERD_SIM_SEED=", seed), fmt.Sprint("LOCKERD_SIM_SEEDS=", 1+spareSeeds)}
+	return check{"./cluster", "TestSimulatedFates", verdict, env}
+}
+
+// search is the search of all orders of events.
+func search(verdict string) check {
+	return check{evidence, "TestAllOrdersOfEvents", verdict, nil}
+}
+
+// ownTest is an ordinary test of a package.
+func ownTest(pkg, test string) check { return check{pkg, test, "--- FAIL: " + test, nil} }
+
+// TestMistakesFitTheCode is quick, and fails when the code of a mistake has changed.
+func TestMistakesFitTheCode(t *testing.T) { patchesFor(t, mistakes) }
+
+func TestMistakesAreNoticed(t *testing.T) {
+	if !testenv.Thorough() {
+		t.Skip("it is part of make sim")
+	}
+	var packages []string
+	for _, m := range mistakes {
+		packages = append(packages, m.noticedBy.pkg)
+	}
+	slices.Sort(packages)
+	tests := build(t, mistakes, slices.Compact(packages)...)
+	for _, m := range mistakes {
+		t.Run(m.name, func(t *testing.T) {
+			t.Parallel()
+			out := tests.run(t, m, m.noticedBy)
+			if !strings.Contains(out, m.noticedBy.verdict) {
+				t.Errorf("%s, but %s %v does not say %q:\n%s", m.about, m.noticedBy.test, m.noticedBy.env, m.noticedBy.verdict, out)
+			}
+			t.Log(cmp.Or(failureLine.FindString(out), m.noticedBy.test))
+		})
+	}
+}
+
+// failureLine matches the first line of a failed simulation. Its groups are the seed, the fault and the verdict.
+var failureLine = regexp.MustCompile(`LOCKERD_SIM_SEED=(\d+), fault ([\w-]+): ([A-Z]+(?: [A-Z]+\b)*).*`)
+
+var (
+	tryFile  = flag.String("file", "", "for TestTry: the file of a new mistake, relative to the module")
+	tryOld   = flag.String("old", "", "for TestTry: the text to replace")
+	tryNew   = flag.String("new", "", "for TestTry: its replacement")
+	trySeeds = flag.Int("seeds", 60, "for TestTry: the number of seeds")
+)
+
+// TestTry passes if the simulation or the search notices the mistake of the flags. It prints the check for the list.
+func TestTry(t *testing.T) {
+	if *tryFile == "" {
+		t.Skip("it needs the flags -file, -old and -new")
+	}
+	m := mistake{name: "new", about: "from the flags", file: *tryFile, old: *tryOld, new: *tryNew}
+	allFaults, allOrders := simulation("", 1, ""), search("")
+	allFaults.env = []string{fmt.Sprint("LOCKERD_SIM_SEEDS=", *trySeeds)}
+	tests := build(t, []mistake{m}, allFaults.pkg, allOrders.pkg)
+
+	out := tests.run(t, m, allFaults)
+	if failure := failureLine.FindStringSubmatch(out); failure != nil {
+		t.Logf("the simulation notices it:\n%s", out)
+		alone := failureLine.FindStringSubmatch(tests.run(t, m, simulation(failure[2], 1, "")))
+		if alone != nil {
+			t.Logf("for the list: simulation(%q, %s, %q)", alone[2], alone[1], alone[3])
+		}
+		return
+	}
+	if !strings.HasPrefix(out, "PASS") {
+		t.Fatalf("the simulation fails without a verdict:\n%s", out)
+	}
+	out = tests.run(t, m, allOrders)
+	if strings.HasPrefix(out, "PASS") {
+		t.Fatalf("neither %d seeds nor the search notice it", *trySeeds)
+	}
+	t.Logf("only the search notices it:\n%s", out)
+}
