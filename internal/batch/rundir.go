@@ -38,8 +38,11 @@ const SlotsVariable = "LOCKERSH_SLOTS_FILE"
 const slotsSuffix = ".slots"
 
 // SlotsPath returns the file of SlotsVariable for this user's job with the given lock.
-func SlotsPath(lock string) string {
-	return filepath.Join(RunDir(), fencefile.Escape(lock)+slotsSuffix)
+func SlotsPath(lock string) string { return SlotsBeside(FencePath(lock)) }
+
+// SlotsBeside returns the slots file of the job with the given fence file.
+func SlotsBeside(fencePath string) string {
+	return strings.TrimSuffix(fencePath, filepath.Ext(fencePath)) + slotsSuffix
 }
 
 // IsHoldFile reports whether a path is a fence file or a slots file. lockersh writes these anew for each hold.

@@ -197,6 +197,8 @@ func (r *runner) end() (code int, sig syscall.Signal) {
 			checkpoint.Sweep(r.Dir) // the next checkpoint would also do this, but it may not come for a long time
 		} else if !r.lastSaved.IsZero() {
 			r.say("the last checkpoint is kept in %s; the next run of the command continues from it", r.Dir)
+		} else {
+			r.say("there is no checkpoint, so the next run of the command starts from the beginning")
 		}
 	}
 	if killed {

@@ -39,6 +39,11 @@ func lockFenceFile(ctx context.Context, pid int) (release func(), err error) {
 	if err != nil || path == "" {
 		return func() {}, err
 	}
+	// A restart would not write the slots file on the new host.
+	slots, _ := os.ReadFile(batch.SlotsBeside(path)) // an older lockersh writes none
+	if strings.TrimSpace(string(slots)) != "" {
+		return nil, errors.New("the job belongs to a lockersh --checkpoint with slots, which saves it itself: to move it, send TERM to that lockersh")
+	}
 	// The path names the same file for us as for the job, because a checkpoint refuses a job in
 	// another mount namespace.
 	release, err = fencefile.Hold(ctx, path)
