@@ -243,7 +243,7 @@ func (f *fates) killProgram() {
 	}
 	if hasChild {
 		time.Sleep(settleTime)
-		expect(settleTime, " has a child, but its hold is gone or does not say so", func(h *fsm.Hold) bool { return h != nil && h.KeptBy() == explain.Heirs })
+		expect(settleTime, " has a child, but its hold is gone or does not say so", func(h *fsm.Hold) bool { return h != nil && h.KeptBy() == explain.KeptByChild })
 		act("loses its child", p.endChild)
 	}
 	if !hasChild || restarts < len(servers) { // otherwise the child has had no tie

@@ -12,8 +12,8 @@ import (
 // WithCommand begins the KeptBy of a hold whose command still runs.
 const WithCommand = "its command and "
 
-// Heirs is the KeptBy of a hold whose program has left it, while its ties do not show that all its processes have ended.
-const Heirs = "a child or daemon of its program"
+// KeptByChild is the KeptBy of a hold whose program has left it, while its ties do not show that all its processes have ended.
+const KeptByChild = "a child or daemon of its program"
 
 // Name takes a name as the HTTP API sends it, and returns it in a form that is safe to print.
 func Name(s string) string { return transport.Printable(transport.FromUTF8(s)) }

@@ -16,7 +16,7 @@ func TestWaitSaysForWhatAndUntilWhen(t *testing.T) {
 		"by itself when a job asks for it":            {Doubt: silent, Failover: 1000, Overdue: true},
 		"by itself in 20s":                            {Doubt: silent, Pinned: true, Ending: broken},
 		"pinned; if it is down, run lockctl forget n": {Doubt: silent, Failover: 1000, Pinned: true},
-		"run lockctl break --fence 7 a":               {Doubt: silent, KeptBy: Heirs, Fence: 7, Lock: "a"},
+		"run lockctl break --fence 7 a":               {Doubt: silent, KeptBy: KeptByChild, Fence: 7, Lock: "a"},
 		"its job has at most 20s left":                {Ending: broken},
 	} {
 		h.Host = "n"
@@ -32,7 +32,7 @@ func TestEachStateOfAHoldHasAWord(t *testing.T) {
 		"":             {Failover: 1000, KeptBy: WithCommand + "container a"},
 		"stranded":     {Stranded: true, KeptBy: "container a"},
 		"unsure":       {Unsure: "no pidfd"},
-		"kept":         {KeptBy: Heirs},
+		"kept":         {KeptBy: KeptByChild},
 		"disconnected": {ReturnIn: 1},
 		"overdue":      {Overdue: true},
 		"pinned silent ending": {

@@ -23,7 +23,7 @@ func States(h api.Hold) (list []State) {
 		add("suspended (job ending)", "%s has saved its job in %s, and the job is ending", Name(h.Suspended.By), Name(h.Suspended.Context))
 	case h.Suspended != nil:
 		add("suspended", "its job is saved in %s, and waits for lockctl restart (suspended by %s)", Name(h.Suspended.Context), Name(h.Suspended.By))
-	case h.KeptBy == Heirs:
+	case h.KeptBy == KeptByChild:
 		add("kept", "its program no longer answers; unless it is stopped, it has ended, and the lock is kept for a child or daemon that it has started")
 	case h.Stranded: // Doubt names the work
 	case hasCommand:

@@ -100,11 +100,11 @@ func (e DeathReported) childMayLive(h *fsm.Hold) bool {
 		return s.Closed != tie.Whole
 	}
 	// The ties are lost, for example after an outage. The table remembers whether they had shown a child.
-	return h.KeptBy() == explain.Heirs
+	return h.KeptBy() == explain.KeptByChild
 }
 
 // HadTies reports whether a leader has noted ties for a hold.
-func HadTies(h *fsm.Hold) bool { return h.Tied() || h.KeptBy() == explain.Heirs }
+func HadTies(h *fsm.Hold) bool { return h.Tied() || h.KeptBy() == explain.KeptByChild }
 
 // hasDeputy reports whether the ties of a hold belong to the relay of lockersh --docker. The job's processes
 // do not inherit those ties, so the ties cannot show whether one of these processes lives.
@@ -179,8 +179,8 @@ func appendConclusions(commands []fsm.Command, h *fsm.Hold, v tie.Verdict, r Tie
 	settled := r.Holder.Connected || v == tie.Ended
 	switch {
 	case v == tie.Deserted && h.KeptBy() == "":
-		commands = append(commands, fsm.KeptBy{Fence: h.Fence, Text: explain.Heirs})
-	case settled && h.KeptBy() == explain.Heirs:
+		commands = append(commands, fsm.KeptBy{Fence: h.Fence, Text: explain.KeptByChild})
+	case settled && h.KeptBy() == explain.KeptByChild:
 		commands = append(commands, fsm.KeptBy{Fence: h.Fence})
 	}
 	if v == tie.Ended {
