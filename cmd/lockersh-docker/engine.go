@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/lockerd/lockerd/cmd/internal/docker"
@@ -25,18 +26,29 @@ var (
 // engine is a client of the Docker Engine API. Its paths have no version, so they work with every engine.
 type engine struct {
 	*http.Transport
+	socket   string
 	isPodman atomic.Bool
 	freezes  atomic.Bool // a Docker engine has said that it has cgroups
 }
 
 func newEngine(socket string) *engine {
-	return &engine{Transport: &http.Transport{
+	return &engine{socket: socket, Transport: &http.Transport{
 		DisableCompression: true,
 		DisableKeepAlives:  true, // a restart of the engine must not fail a later request
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "unix", socket)
 		},
 	}}
+}
+
+// dial opens a connection for a request of the job. It waits while the engine's backlog is full.
+func (e *engine) dial() (*net.UnixConn, error) {
+	for until := time.Now().Add(engineTime); ; time.Sleep(hurriedInterval) {
+		c, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: e.socket})
+		if !errors.Is(err, syscall.EAGAIN) || time.Now().After(until) {
+			return c, err
+		}
+	}
 }
 
 // details has the fields that we need of a container or an exec.

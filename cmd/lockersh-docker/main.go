@@ -1,8 +1,8 @@
 // Lockersh-docker makes the containers of a job part of that job. Only lockersh --docker starts it.
 //
-// It is a relay between the job and the Docker engine. It passes the job's requests on, and follows the
-// containers and execs that are part of the job (proxy.go). It pauses and ends this work as lockersh
-// orders (relay.go, work.go), and keeps a note of it in the hold (note.go). lockersh releases its lock
+// It is a relay between the job and the Docker engine. It passes the job's requests on (home.go, proxy.go),
+// and follows the containers and execs that are part of the job (follow.go). It pauses and ends this work as
+// lockersh orders (relay.go, work.go), and keeps a note of it in the hold (note.go). lockersh releases its lock
 // only when the relay reports that no work is left. The decisions are pure functions, in rules.go.
 //
 // # Invariants
@@ -12,6 +12,7 @@
 //   - Work counts as ended only when the engine says so, no start of it is under way, and the kernel does
 //     not contradict. For an exec that the engine has forgotten, the kernel's word counts.
 //   - The relay never stops or pauses a container that the job did not start.
+//   - The job gets the engine's answers byte for byte.
 //   - A request reaches the engine that its client would use without the relay, or is refused (peer.go).
 package main
 
@@ -71,18 +72,17 @@ func main() {
 }
 
 // launch starts the relay in the background, with its two sockets and the locked directory as the
-// descriptors 3 to 5. The lock excludes a second relay, and keeps systemd-tmpfiles away (tmpfiles.d(5)).
+// descriptors 3 to 5.
 func launch(setup docker.Setup) error {
-	dir, err := os.Open(setup.Dir)
+	dir, err := claimDir(setup.Dir)
 	if err == nil {
-		err = syscall.Flock(int(dir.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
+		err = lockDir(dir)
 	}
 	if err != nil {
 		return fmt.Errorf("cannot lock %s: %w", setup.Dir, err)
 	}
-	_ = os.Remove(setup.JobSocket()) // a killed relay leaves it
-	job, jobErr := listen(setup.JobSocket())
-	orders, ordersErr := listen(setup.OrderSocket())
+	job, jobErr := fileOf(listenForJob(&setup, dir))
+	orders, ordersErr := fileOf(net.ListenUnix("unix", &net.UnixAddr{Name: setup.OrderSocket()}))
 	if err := cmp.Or(jobErr, ordersErr); err != nil {
 		return err
 	}
@@ -93,8 +93,7 @@ func launch(setup docker.Setup) error {
 	return relay.Start()
 }
 
-func listen(path string) (*os.File, error) {
-	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: path})
+func fileOf(l *net.UnixListener, err error) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -112,6 +111,8 @@ func serve(setup docker.Setup) error {
 	if err := cmp.Or(jobErr, ordersErr, err); err != nil {
 		return err
 	}
+	r.home = home{os.NewFile(5, setup.Dir), job}
+	go r.keepHome()
 	go r.serveJob(job)
 	go r.serveOrders(orders)
 	r.outliveOwners()

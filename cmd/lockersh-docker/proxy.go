@@ -1,249 +1,283 @@
 package main
 
 import (
+	"bufio"
 	"bytes"
-	"cmp"
-	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"net/http"
 	"net/http/httputil"
-	"regexp"
+	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/cmd/internal/docker"
 )
 
+// This file passes the job's requests on. It is no HTTP proxy, because the engine leaves HTTP in ways that
+// a proxy does not know: it takes over a connection without an Upgrade, and in the middle of a body.
+// So the relay reads only the heads of requests, and passes on each answer byte for byte.
+
 const (
+	// maxHead is the largest head of a request, in bytes. It is the limit of the engine's HTTP server.
+	maxHead = http.DefaultMaxHeaderBytes + 4096
 	// maxBody is the largest body of a request to create a container or to start an exec, in bytes.
 	maxBody = 8 << 20
-	// maxWork is how many containers and execs a job may run at a time, and how many further
-	// containers the relay remembers.
-	maxWork = 4096
 )
-
-const apiPrefix = `^(?:/v[0-9][\w.-]*)?(?:/libpod)?`
-
-var (
-	notedPath  = regexp.MustCompile(apiPrefix + `(/containers//?[\w.-]+|/exec/\w+)/(attach|wait|start|restart|kill|stop)(?:/ws)?$`)
-	createPath = regexp.MustCompile(apiPrefix + `/containers/create$`)
-)
-
-// parsePath returns the container or exec that a request is about, and its verb. Both are empty if
-// the relay need not note the request.
-func parsePath(path string) (object, verb string) {
-	if m := notedPath.FindStringSubmatch(path); m != nil {
-		return strings.ReplaceAll(m[1], "//", "/"), m[2]
-	}
-	return "", ""
-}
-
-// peerKey is the key of a connection's context for the result of checkPeer.
-type peerKey struct{}
 
 func (r *relay) serveJob(l net.Listener) {
-	proxy := &httputil.ReverseProxy{
-		Rewrite:   func(p *httputil.ProxyRequest) { p.Out.URL.Scheme, p.Out.URL.Host = "http", "docker" },
-		Transport: r, FlushInterval: -1,
-		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) { refuse(w, http.StatusBadGateway, err) },
-	}
-	server := http.Server{
-		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
-			return context.WithValue(ctx, peerKey{}, sync.OnceValue(func() error { return r.checkPeer(docker.PeerOf(c)) }))
-		},
-		Handler: http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
-			err := q.Context().Value(peerKey{}).(func() error)()
-			if err != nil {
-				refuse(w, http.StatusForbidden, err)
+	acceptAll(l, func(c net.Conn) {
+		head := &io.LimitedReader{R: c}
+		job := &jobConn{UnixConn: c.(*net.UnixConn), head: head, in: bufio.NewReader(head)}
+		refusal := sync.OnceValue(func() error { return r.checkPeer(docker.PeerOf(c)) })
+		for open := true; open; {
+			q, err := job.nextRequest()
+			switch {
+			case err == io.EOF:
+				return
+			case err != nil:
+				job.refuse(http.StatusBadRequest, err)
+				return
+			case refusal() != nil:
+				job.refuse(http.StatusForbidden, refusal())
 				return
 			}
-			proxy.ServeHTTP(w, q)
-		}),
-	}
-	_ = server.Serve(l)
-}
-
-func refuse(w http.ResponseWriter, status int, err error) {
-	http.Error(w, "lockersh --docker: "+err.Error(), status)
-}
-
-// RoundTrip passes a request of the job on to the engine.
-func (r *relay) RoundTrip(q *http.Request) (*http.Response, error) {
-	object, verb := parsePath(q.URL.Path)
-	var w *work
-	var err error
-	switch {
-	case createPath.MatchString(q.URL.Path):
-		err = editBody(q, func(body []byte) []byte { return remount(body, r.setup.JobSocket(), r.setup.Socket) })
-	case isExec(object):
-		w, err = r.followExec(q, object)
-	case object != "":
-		w, err = r.followContainer(q, object, verb)
-	}
-	if err != nil && !errors.Is(err, errMissing) { // the engine has its own answer for an unknown name
-		return nil, err
-	}
-	switch {
-	case w == nil:
-	case verb == "attach" || verb == "wait":
-		r.answered(w)
-	default: // the engine completes a start even if its client dies, so we must learn when that is done
-		q = q.WithContext(context.WithoutCancel(q.Context()))
-		defer r.answered(w)
-	}
-	return r.engine.RoundTrip(q)
-}
-
-// followExec admits an exec, unless it is detached.
-func (r *relay) followExec(q *http.Request, path string) (*work, error) {
-	var options struct{ Detach bool }
-	err := editBody(q, func(body []byte) []byte {
-		_ = json.Unmarshal(body, &options) // the engine refuses a wrong body
-		return body
+			open = r.pass(q)
+		}
 	})
-	if err != nil || options.Detach {
-		return nil, err
-	}
-	exec, err := r.engine.inspect(q.Context(), path)
-	if err != nil {
-		return nil, err
-	}
-	d, err := r.engine.inspect(q.Context(), "/containers/"+exec.ContainerID)
-	if err != nil {
-		return nil, err
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.admit(&work{Path: path, Name: "docker exec in " + strings.TrimPrefix(d.Name, "/"), Role: attached, Container: d.ID, Run: d.State.StartedAt})
 }
 
-// followContainer records what a request means for the job. It returns the work that it has admitted, or nil.
-func (r *relay) followContainer(q *http.Request, object, verb string) (*work, error) {
-	d, err := r.engine.inspect(q.Context(), object) // a container has several names
+// pass passes on one request and its answer. It reports whether the connection can carry another one.
+func (r *relay) pass(q *request) (open bool) {
+	s, err := r.follow(q)
+	if s.followed != "" {
+		defer r.unfollow(s.followed)
+	}
+	// The engine completes a start even if its client dies, and we must learn when that is done. So the
+	// engine hears of the client's end only after it has answered.
+	mayEnd := make(chan struct{})
+	answered := sync.OnceFunc(func() {
+		if s.starts != nil {
+			r.answered(s.starts)
+		}
+		close(mayEnd)
+	})
+	defer answered()
+	if s.starts == nil {
+		answered()
+	}
+	var engine *net.UnixConn
+	if err == nil {
+		engine, err = r.engine.dial()
+	}
 	if err != nil {
-		return nil, err
+		q.job.refuse(http.StatusBadGateway, err)
+		return false
 	}
-	path := "/containers/" + d.ID
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	known, before, running := r.work[path], r.roles[path], d.runs()
-	if known != nil && (verb == "kill" || verb == "stop") {
-		r.passSignal(q, known, verb, d.Config.StopSignal)
-	}
-	if known != nil && (running || known.starts > 0 || known.HeldBack) {
-		before, running = known.Role, true
-	}
-	interest := interestOf(verb, q.URL.Query().Get("condition"), q.UserAgent(), running)
-	switch after := before.after(interest, running); {
-	case interest == noInterest, running && after == before && (known == nil || interest == following):
-	case after.belongs(r.setup.All) && (after == attached || !r.Closed):
-		return r.admit(&work{Path: path, Name: "container " + strings.TrimPrefix(d.Name, "/"), Role: after, Container: d.ID})
-	default:
-		if known != nil && after == detached { // an earlier run is over
-			r.drop(known)
+	defer engine.Close()
+
+	sent, watched := make(chan error, 1), make(chan struct{})
+	go func() {
+		defer close(watched)
+		err := q.send(engine)
+		sent <- err
+		if err != nil {
+			_ = q.job.CloseRead() // the client learns that its input has no reader
 		}
-		r.remember(path, after)
+		q.job.passEnd(engine, mayEnd)
+	}()
+	open = q.passAnswer(engine, answered)
+	if !open {
+		_ = q.job.CloseWrite()
 	}
-	return nil, nil
+	if open || q.isTunnel() { // the client may send on after the end of the answer
+		open = <-sent == nil && open
+	}
+	_ = engine.SetDeadline(time.Now())
+	_ = q.job.SetReadDeadline(time.Now())
+	<-watched
+	_ = q.job.SetReadDeadline(time.Time{})
+	return open
 }
 
-// passSignal notes a signal of the job. docker run passes on the TERM that cancels its job. The
-// container gets its own stop signal instead.
-func (r *relay) passSignal(q *http.Request, w *work, verb, stopSignal string) {
-	query := q.URL.Query()
-	sent := query.Get("signal")
-	if verb == "stop" {
-		sent = cmp.Or(sent, stopSignal, "TERM")
-	}
-	own := firstSignal(syscall.SIGTERM, stopSignal, "")
-	if verb == "kill" && signalName(sent) == "SIGTERM" && own != "SIGTERM" {
-		for until := time.Now().Add(clientTime); w.KillAt == 0 && time.Now().Before(until); { // the order may be later
-			r.sleep(nil, hurriedInterval)
-		}
-		if w.KillAt != 0 {
-			sent = own
-			query.Set("signal", own)
-			q.URL.RawQuery = query.Encode()
-		}
-	}
-	w.sent, w.sentAt = sent, time.Now()
+// jobConn is a connection from a client in the job.
+type jobConn struct {
+	*net.UnixConn
+	head *io.LimitedReader // limits the head of a request
+	in   *bufio.Reader
 }
 
-// remember notes the first of the two requests that make a container part of the job.
-func (r *relay) remember(path string, ro role) {
-	for other, ro := range r.roles {
-		if len(r.roles) < maxWork {
+func (c *jobConn) nextRequest() (*request, error) {
+	c.head.N = maxHead
+	defer func() { c.head.N = math.MaxInt64 }()
+	for { // a server skips empty lines before a request (RFC 9112, section 2.2)
+		next, err := c.in.Peek(1)
+		if err != nil {
+			return nil, io.EOF
+		}
+		if next[0] != '\r' && next[0] != '\n' {
 			break
 		}
-		if ro != expected || len(r.roles) >= 2*maxWork {
-			delete(r.roles, other)
-		}
+		_, _ = c.in.Discard(1)
 	}
-	r.roles[path] = ro
+	q, err := http.ReadRequest(c.in)
+	if err != nil {
+		return nil, fmt.Errorf("cannot read the request: %w", err)
+	}
+	return &request{Request: q, job: c}, nil
 }
 
-// editBody reads the body of a request, and puts the result of edit in its place.
-func editBody(q *http.Request, edit func([]byte) []byte) error {
-	if q.Body == nil {
-		return nil
+// refuse answers in place of the engine. The connection ends after that.
+func (c *jobConn) refuse(status int, cause error) {
+	text := "lockersh --docker: " + cause.Error() + "\n"
+	answer := http.Response{
+		StatusCode: status, ProtoMajor: 1, ProtoMinor: 1, Close: true, Header: http.Header{"Content-Type": {"text/plain; charset=utf-8"}},
+		Body: io.NopCloser(strings.NewReader(text)), ContentLength: int64(len(text)),
 	}
+	_ = answer.Write(c)
+	// A client that cannot finish its request would report that, and not the answer.
+	_ = c.CloseWrite()
+	_ = c.SetReadDeadline(time.Now().Add(engineTime))
+	_, _ = io.Copy(io.Discard, c.in)
+}
+
+// passEnd tells the engine when the client has ended its input, and when it has gone. It returns earlier
+// at the read deadline.
+func (c *jobConn) passEnd(engine *net.UnixConn, mayEnd <-chan struct{}) {
+	_, err := c.in.Peek(1)
+	if err == io.EOF {
+		<-mayEnd
+		_ = engine.CloseWrite()
+	}
+	raw, err := c.SyscallConn()
+	if err == nil {
+		err = raw.Read(func(fd uintptr) bool {
+			state := []unix.PollFd{{Fd: int32(fd)}} // poll(2) always reports a hang-up
+			_, _ = unix.Poll(state, 0)
+			return state[0].Revents&unix.POLLHUP != 0
+		})
+	}
+	if err == nil {
+		<-mayEnd
+		_ = engine.Close()
+	}
+}
+
+// A request is one whose head has been read.
+type request struct {
+	*http.Request
+	job    *jobConn
+	peeked bytes.Buffer // of a tunnel: the bytes after the head that have been read
+}
+
+// isTunnel reports whether the engine may take the connection over. All bytes after the head then pass
+// unread.
+func (q *request) isTunnel() bool {
+	object, verb := parsePath(q.URL.Path)
+	return verb == "attach" || isExec(object) || q.Header.Get("Upgrade") != "" || q.ProtoMajor > 1
+}
+
+// inviteBody answers an "Expect: 100-continue", for a body that we read before the engine does.
+func (q *request) inviteBody() {
+	if strings.EqualFold(q.Header.Get("Expect"), "100-continue") && q.ProtoAtLeast(1, 1) {
+		q.Header.Del("Expect")
+		_, _ = io.WriteString(q.job, "HTTP/1.1 100 Continue\r\n\r\n") // the read that follows would fail too
+	}
+}
+
+// editBody reads the body, and puts the result of edit in its place.
+func (q *request) editBody(edit func([]byte) []byte) error {
+	q.inviteBody()
 	body, err := io.ReadAll(http.MaxBytesReader(nil, q.Body, maxBody))
 	if err != nil {
 		return fmt.Errorf("cannot read the request, which may have %d bytes: %w", maxBody, err)
 	}
 	body = edit(body)
-	q.Body, q.ContentLength, q.TransferEncoding = io.NopCloser(bytes.NewReader(body)), int64(len(body)), nil
+	q.Body, q.TransferEncoding = io.NopCloser(bytes.NewReader(body)), nil
+	q.Header.Set("Content-Length", strconv.Itoa(len(body)))
 	return nil
 }
 
-// remount changes the description of a new container, so that it mounts the socket "to" in place of
-// "from". A container such as the reaper of Testcontainers outlasts the job's socket.
-func remount(body []byte, from, to string) []byte {
-	var config map[string]any
-	decoder := json.NewDecoder(bytes.NewReader(body))
-	decoder.UseNumber()
-	if decoder.Decode(&config) != nil {
-		return body // the engine refuses it
+// peekJSON decodes the first value in the body of a tunnel. Like the engine, it does not wait for the
+// body's end.
+func (q *request) peekJSON(value any) {
+	q.inviteBody()
+	body := io.TeeReader(io.LimitReader(q.job.in, maxBody), &q.peeked)
+	if q.TransferEncoding != nil {
+		body = httputil.NewChunkedReader(body)
+	} else {
+		body = io.LimitReader(body, q.ContentLength)
 	}
-	changed := false
-	for _, host := range fields(config, "HostConfig") {
-		host, _ := host.(map[string]any)
-		for _, list := range append(fields(host, "Binds"), fields(host, "Mounts")...) {
-			list, _ := list.([]any)
-			for i, entry := range list {
-				switch entry := entry.(type) {
-				case string:
-					if target, ok := strings.CutPrefix(entry, from+":"); ok {
-						list[i], changed = to+":"+target, true
-					}
-				case map[string]any:
-					for key, value := range entry {
-						if strings.EqualFold(key, "Source") && value == from {
-							entry[key], changed = to, true
-						}
-					}
-				}
-			}
-		}
-	}
-	if changed {
-		body, _ = json.Marshal(config) // cannot fail for decoded values
-	}
-	return body
+	_ = json.NewDecoder(body).Decode(value) // the engine refuses a wrong body
 }
 
-// fields returns the values of a JSON object that the engine takes for this field. It ignores case.
-func fields(object map[string]any, name string) (values []any) {
-	for key, value := range object {
-		if strings.EqualFold(key, name) {
-			values = append(values, value)
+// head returns the request line and the headers for the engine.
+func (q *request) head() *bytes.Buffer {
+	head := bytes.NewBufferString(q.Method + " " + q.URL.RequestURI() + " " + q.Proto + "\r\n")
+	if q.ProtoMajor == 1 { // the preface of HTTP/2 has no headers
+		q.Header.Set("Host", q.Host)
+		q.Header["Transfer-Encoding"] = q.TransferEncoding
+		if q.isTunnel() { // if the engine refuses it, no further request may pass unread
+			q.Header.Add("Connection", "close")
+		}
+		_ = q.Header.Write(head) // cannot fail for a buffer
+	}
+	head.WriteString("\r\n")
+	return head
+}
+
+// send passes the request on. A tunnel lasts until the end of the client's input.
+func (q *request) send(engine io.Writer) error {
+	_, err := q.head().WriteTo(engine)
+	switch {
+	case err != nil:
+	case q.isTunnel():
+		_, err = io.Copy(engine, io.MultiReader(&q.peeked, q.job.in))
+	case q.TransferEncoding == nil:
+		_, err = io.Copy(engine, q.Body)
+	default:
+		_, err = io.Copy(httputil.NewChunkedWriter(engine), q.Body)
+		if err == nil {
+			_, err = io.WriteString(engine, "0\r\n\r\n")
 		}
 	}
-	return values
+	return err
+}
+
+// passAnswer copies the engine's answer to the client, and calls answered after its head. It reports
+// whether the connection stays open.
+func (q *request) passAnswer(engine io.Reader, answered func()) (open bool) {
+	defer answered()
+	in := bufio.NewReader(io.TeeReader(engine, heedless{q.job}))
+	for {
+		answer, err := http.ReadResponse(in, q.Request)
+		if err == nil && isInterim(answer.StatusCode) {
+			continue
+		}
+		answered()
+		if err != nil || q.isTunnel() {
+			_, _ = io.Copy(q.job, engine)
+			return false
+		}
+		_, err = io.Copy(io.Discard, answer.Body)
+		return err == nil && !answer.Close && !q.Close
+	}
+}
+
+func isInterim(status int) bool {
+	return status < http.StatusOK && status != http.StatusSwitchingProtocols
+}
+
+// heedless is a writer that hides errors. passEnd notices a client that has gone.
+type heedless struct{ io.Writer }
+
+func (w heedless) Write(text []byte) (int, error) {
+	_, _ = w.Writer.Write(text)
+	return len(text), nil
 }

@@ -31,10 +31,13 @@ type relay struct {
 
 	mu sync.Mutex
 	orders
-	work    map[string]*work // by their Path
-	roles   map[string]role  // by path: containers that are not part of the job, but may become so
-	changed chan struct{}    // closed and replaced when the orders, the set of work or the note change
-	note    note
+	work      map[string]*work // by their Path
+	roles     map[string]role  // by path: containers that are not part of the job, but may become so
+	followers map[string]int   // by path: the open requests that attach to a container, or wait for it
+	closedAt  time.Time        // when this relay has got the order to close
+	changed   chan struct{}    // closed and replaced when the orders, the set of work or the note change
+	note      note
+	home      home
 }
 
 // orders are the sum of all docker.Order.
@@ -47,7 +50,7 @@ type orders struct {
 func newRelay(setup docker.Setup) (*relay, error) {
 	r := &relay{
 		setup: setup, engine: newEngine(setup.Socket), returnBuilder: sync.OnceFunc(setup.ReturnBuilder),
-		work: map[string]*work{}, roles: map[string]role{}, changed: make(chan struct{}),
+		work: map[string]*work{}, roles: map[string]role{}, followers: map[string]int{}, changed: make(chan struct{}),
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -69,6 +72,7 @@ func newRelay(setup docker.Setup) (*relay, error) {
 			return nil, err
 		}
 		r.add(w)
+		r.beginLull(w) // the job's wait has ended with the killed relay
 	}
 	if setup.Hold != nil {
 		r.note.stale = true // the killed relay may have left one
@@ -152,6 +156,8 @@ func (r *relay) admit(fresh *work) (*work, error) {
 		r.add(w)
 	}
 	w.Role = fresh.Role
+	r.beginLull(w) // the wait may have ended during the sleep above
+	r.repairHome()
 	err := r.saveWork(w)
 	if err != nil {
 		return nil, err
@@ -166,30 +172,39 @@ func (r *relay) admit(fresh *work) (*work, error) {
 func (r *relay) answered(w *work) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	w.starts, w.started = w.starts-1, time.Now()
-	w.nudge()
+	w.countAnswer()
 }
 
-func (r *relay) serveOrders(l net.Listener) {
+// acceptAll serves each connection in a goroutine, until the listener is closed.
+func acceptAll(l net.Listener, serve func(net.Conn)) {
 	for {
 		c, err := l.Accept()
-		if err != nil { // for example, descriptors have run out
+		switch {
+		case errors.Is(err, net.ErrClosed):
+			return
+		case err != nil: // for example, descriptors have run out
 			time.Sleep(hurriedInterval)
 			continue
 		}
 		go func() {
 			defer c.Close()
-			if !docker.IsOurs(c) {
-				return
-			}
-			_ = c.SetDeadline(time.Now().Add(docker.OrderTime))
-			var o docker.Order
-			err := docker.Decode(c, &o)
-			if err == nil {
-				_ = json.NewEncoder(c).Encode(r.obey(o))
-			}
+			serve(c)
 		}()
 	}
+}
+
+func (r *relay) serveOrders(l net.Listener) {
+	acceptAll(l, func(c net.Conn) {
+		if !docker.IsOurs(c) {
+			return
+		}
+		_ = c.SetDeadline(time.Now().Add(docker.OrderTime))
+		var o docker.Order
+		err := docker.Decode(c, &o)
+		if err == nil {
+			_ = json.NewEncoder(c).Encode(r.obey(o))
+		}
+	})
 }
 
 func (r *relay) obey(o docker.Order) (report docker.Report) {
@@ -208,10 +223,19 @@ func (r *relay) obey(o docker.Order) (report docker.Report) {
 		_ = r.save("orders", r.orders) // they take effect anyway
 		r.announce()
 	}
+	if r.Closed {
+		r.closedAt = cmp.Or(r.closedAt, time.Now())
+	}
+	endedByItself := r.Closed && !r.Ending
 	urgent := r.late() != wasLate || r.Closed != before.Closed || before.Until == 0 && r.Until != 0
 	for _, path := range slices.Sorted(maps.Keys(r.work)) {
 		w := r.work[path]
+		if endedByItself && w.Role == awaited && w.course == (course{}) {
+			r.detach(w)
+		}
 		switch {
+		case r.work[path] != w:
+			continue
 		case o.End != 0 && w.KillAt == 0:
 			w.Signal, w.KillAt = o.End, client.Clock()+r.setup.Grace
 			_ = r.saveWork(w)
@@ -223,6 +247,7 @@ func (r *relay) obey(o docker.Order) (report docker.Report) {
 			w.nudge()
 		}
 		report.Work, report.Trouble = append(report.Work, w.Name), cmp.Or(report.Trouble, w.trouble)
+		report.Stays = report.Stays || w.outlasts
 		if isExec(path) || w.unpausable || w.trouble != "" {
 			report.Pin = w.Name
 		}

@@ -3,7 +3,9 @@ package main
 import (
 	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"os"
@@ -39,18 +41,41 @@ func newBench(t *testing.T) *bench {
 		t.Fatal(err)
 	}
 	b := &bench{t: t, signals: make(chan string, 8), slowStart: make(chan struct{})}
-	b.relay, _ = newRelay(docker.Setup{Dir: dir, Engine: docker.Engine{Socket: dir + "/engine"}, Grace: time.Hour, Pause: true})
+	os.Mkdir(dir+"/job", 0o700)
+	b.relay, _ = newRelay(docker.Setup{Dir: dir + "/job", Engine: docker.Engine{Socket: dir + "/engine"}, Grace: time.Hour, Pause: true})
 	l, err := net.Listen("unix", b.setup.Socket)
 	if err != nil {
 		t.Fatal(err)
 	}
 	go http.Serve(l, b)
+	b.serve()
 	t.Cleanup(func() {
 		b.kill()
 		l.Close()
 		os.RemoveAll(dir)
 	})
 	return b
+}
+
+// serve gives a new relay its socket.
+func (b *bench) serve() {
+	dir, err := claimDir(b.setup.Dir)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	l, err := listenForJob(&b.setup, dir)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	r := b.relay
+	r.home = home{dir, l}
+	go r.serveJob(l)
+	b.t.Cleanup(func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.home.listener.Close()
+		r.home.dir.Close()
+	})
 }
 
 // kill makes the relay forget its work, and leaves its files.
@@ -86,6 +111,10 @@ func (b *bench) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 		fallthrough
 	case verb == "start" || verb == "unpause":
 		b.states.Store(name, "running")
+	case verb == "wait":
+		io.Copy(io.Discard, q.Body)
+		http.NewResponseController(w).Flush()
+		<-q.Context().Done()
 	case verb == "pause" && state == "paused":
 		w.WriteHeader(http.StatusConflict)
 	case verb == "pause":
@@ -105,11 +134,18 @@ func (b *bench) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 func (b *bench) job(object string, verbs ...string) error {
 	for _, verb := range verbs {
 		q, _ := http.NewRequest(http.MethodPost, "http://docker/"+object+"/"+verb, strings.NewReader(fmt.Sprintf(`{"Detach": %v}`, object == "exec/detached")))
-		answer, err := b.RoundTrip(q)
+		answer, err := newEngine(b.setup.JobSocket()).RoundTrip(q)
 		if err != nil {
 			return err
 		}
+		if verb == "wait" { // it stays open
+			b.t.Cleanup(func() { answer.Body.Close() })
+			continue
+		}
 		answer.Body.Close()
+		if answer.StatusCode == http.StatusBadGateway {
+			return errors.New(answer.Status)
+		}
 	}
 	return nil
 }

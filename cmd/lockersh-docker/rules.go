@@ -15,6 +15,10 @@ const (
 	// docker run passes its own signals on, and many programs give up their clean shutdown at a second
 	// one. So the relay waits for clientTime, and does not repeat a signal that the job has sent.
 	clientTime = 250 * time.Millisecond
+	// orderLag is how long lockersh may take to say that the job was cut short.
+	orderLag = 500 * time.Millisecond
+	// partingTime is how long the engine may show a container as running after its client has seen the end.
+	partingTime = 100 * time.Millisecond
 	// settleTime is how long a container with a restart policy must stay down. Podman shows it as
 	// exited between two runs.
 	settleTime = 2 * time.Second
@@ -28,22 +32,28 @@ type interest int
 const (
 	noInterest interest = iota
 	starting
-	following // the job attaches to the container, or waits for its end
+	attaching
+	waiting // for the end of the container
 )
+
+// follows reports whether the request lasts as long as the container runs.
+func (i interest) follows() bool { return i == attaching || i == waiting }
 
 // interestOf interprets a request. condition is its parameter of that name, and agent its User-Agent.
 func interestOf(verb, condition, agent string, running bool) interest {
 	switch {
 	case verb == "start" || verb == "restart":
 		return starting
-	case verb == "attach", verb == "wait" && running:
-		return following
+	case verb == "attach":
+		return attaching
+	case verb == "wait" && running:
+		return waiting
 	case verb != "wait", condition != "next-exit" && condition != "removed": // any other wait returns at once
 		return noInterest
 	case strings.HasPrefix(agent, "Docker-Client/"): // docker run sends this wait even with -d
 		return noInterest
 	}
-	return following
+	return waiting
 }
 
 // A role is what a container is to the job.
@@ -51,28 +61,46 @@ type role int
 
 const (
 	stranger role = iota // the job has not started its present run
-	expected             // it does not run, and the job follows it
+	expected             // it does not run, and the job has attached to it
 	detached             // the job has started it, and does not follow it
-	attached             // the job has started it, and follows it
+	attached             // the job has started it in the foreground, so it belongs to the job until its end
+	awaited              // the job has started it detached, and follows it for now: see lapses
 )
 
-// after returns the role after a request. running is also set while a start is under way.
-func (r role) after(i interest, running bool) role {
+// after returns the role after a request. running is also set while a start is under way. followed says
+// that an earlier request of the job still follows the container.
+func (r role) after(i interest, running, followed bool) role {
 	switch {
-	case i == noInterest:
+	case running && i.follows() && r == detached:
+		return awaited
+	case running, i == noInterest, i == waiting:
 		return r
-	case running && i == following && r == detached, !running && i == starting && r == expected:
-		return attached
-	case running:
-		return r
-	case i == following:
+	case i == attaching:
 		return expected
+	case r == expected:
+		return attached
+	case followed:
+		return awaited
 	}
 	return detached
 }
 
 // belongs reports whether a container is part of the job. all stands for --docker=all.
-func (r role) belongs(all bool) bool { return r == attached || r == detached && all }
+func (r role) belongs(all bool) bool { return r == attached || r == awaited || r == detached && all }
+
+// A lull is the time after the job has ceased to follow an awaited container.
+type lull struct {
+	length time.Duration
+	heard  bool // lockersh is neither dead nor stopped, so it would have said if the job was cut short
+	late   bool // see moment
+}
+
+// lapses reports whether an awaited container is detached again. The signal that cuts a job short also
+// ends the job's wait, and the order of lockersh may come a little later.
+func (c course) lapses(l lull) bool {
+	orderIsOverdue := l.length >= orderLag && l.heard
+	return orderIsOverdue && !l.late && c == course{}
+}
 
 // A fate is an observer's answer.
 type fate int

@@ -16,10 +16,11 @@ func TestWhichContainersArePartOfTheJob(t *testing.T) {
 		{"docker run", cli, "attach wait:removed start", attached},
 		{"docker run -d", cli, "wait:next-exit start", detached},
 		{"docker run -d --rm", cli, "wait:removed start", detached},
-		{"docker run -d; docker wait", cli, "wait:next-exit start wait", attached},
-		{"docker start; docker attach", cli, "start attach", attached},
-		{"the SDK's run", sdk, "start wait", attached},
-		{"a wait before the start", sdk, "wait:next-exit start", attached},
+		{"docker run -d; docker wait", cli, "wait:next-exit start wait", awaited},
+		{"docker start; docker attach", cli, "start attach", awaited},
+		{"the SDK's run", sdk, "start wait", awaited},
+		{"a wait before the start", sdk, "wait:next-exit start", awaited},
+		{"an attached run with a wait", sdk, "attach wait:next-exit start", attached},
 		{"a wait for an earlier run", sdk, "wait start", detached},
 		{"a restart of our own", cli, "attach start restart", attached},
 		{"a detached run after an attached one", cli, "attach start kill start", detached},
@@ -28,10 +29,12 @@ func TestWhichContainersArePartOfTheJob(t *testing.T) {
 		{"starting a service that runs", cli, "foreign start attach", stranger},
 		{"restarting a service", cli, "foreign restart wait", stranger},
 	} {
-		got, running := stranger, false
+		got, running, followed := stranger, false, false
 		for request := range strings.FieldsSeq(c.requests) {
 			verb, condition, _ := strings.Cut(request, ":")
-			got = got.after(interestOf(verb, condition, c.agent, running), running)
+			interest := interestOf(verb, condition, c.agent, running)
+			got = got.after(interest, running, followed)
+			followed = interest.follows() || followed && verb != "kill"
 			running = verb == "foreign" || verb == "start" || running && verb != "kill"
 		}
 		if got != c.want {

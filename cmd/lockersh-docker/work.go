@@ -35,11 +35,13 @@ type work struct {
 	starts     int       // requests under way that may start it
 	started    time.Time // when the last of them was answered
 	downSince  time.Time // see sight.downFor
+	unfollowed time.Time // see lull
 	stopSignal string
 	sent       string // the job's last signal to it
 	sentAt     time.Time
 
 	still      bool // the engine has confirmed that it takes no step
+	outlasts   bool // the engine has confirmed that it runs after the end of the job's processes
 	probed     bool // unpausable is known
 	unpausable bool
 	trouble    string // why its fate is unknown, or the last step has failed
@@ -53,6 +55,12 @@ func (w *work) nudge() {
 	case w.wake <- struct{}{}:
 	default:
 	}
+}
+
+// countAnswer notes that the engine has answered a request that may have started the work.
+func (w *work) countAnswer() {
+	w.starts, w.started = w.starts-1, time.Now()
+	w.nudge()
 }
 
 // tend keeps one piece of work in line with the orders, until it has ended.
@@ -75,6 +83,7 @@ func (r *relay) tend(w *work) {
 		case err != nil:
 			interval = max(hurried, clientTime)
 		case isExec(w.Path) && time.Since(w.started) < lookInterval, // its pid comes late
+			!w.outlasts && time.Since(r.closedAt) < lookInterval,
 			w.KillAt != 0 && !isExec(w.Path), !w.downSince.IsZero() && !w.HeldBack, wasLate && !w.still && !isExec(w.Path):
 			interval = hurried
 		}
@@ -133,6 +142,7 @@ func (r *relay) observe(w *work) (sight, error) {
 	if !s.running {
 		s.process = w.Process.fate()
 	}
+	w.outlasts = s.running && !r.closedAt.IsZero() && asked.Sub(r.closedAt) >= partingTime
 	w.stopSignal = d.Config.StopSignal
 	return s, nil
 }

@@ -1,7 +1,7 @@
 // Package docker has what lockersh and its relay, the program lockersh-docker, both know: where the
 // engine is, and how the two talk.
 //
-// Each job has a private directory, with the socket that the job uses as its DOCKER_HOST. An order
+// Each job has a directory of its own, with the socket that the job uses as its DOCKER_HOST. An order
 // is one connection to a second socket, with a line of JSON in each direction. So lockersh
 // and its shepherd can both give orders, and a new relay can replace a killed one.
 package docker
@@ -75,7 +75,7 @@ func (s *Setup) Host() string { return "unix://" + s.JobSocket() }
 // JobSocket returns the socket that the job uses instead of the engine's.
 func (s *Setup) JobSocket() string { return filepath.Join(s.Dir, "docker.sock") }
 
-// OrderSocket returns the socket for orders. It is abstract (unix(7)), because a job may empty its TMPDIR.
+// OrderSocket returns the socket for orders. It is abstract (unix(7)), so that nobody can remove it.
 func (s *Setup) OrderSocket() string { return "@" + s.Dir }
 
 // An Order can be repeated without harm. The zero Order only asks for a report.
@@ -92,6 +92,7 @@ type Report struct {
 	Work     []string // names the containers and execs that may still run
 	Pin      string   // names one that cannot be paused
 	Unpaused string   // names one whose pause the engine has not confirmed
+	Stays    bool     // the engine has confirmed that one runs on after the order to close
 	Trouble  string   // why it is unknown whether one has ended
 }
 
