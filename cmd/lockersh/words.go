@@ -10,50 +10,146 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
+// maxSpelling is the length of the longest command that a warning repeats in full, in bytes.
+const maxSpelling = 300
+
 // shellCommand returns the program and arguments for a command without "--".
 //
-// Joining the words drops their quotes. In "lockersh --lock a lockersh --lock b 'cd d && job'", the
-// job would then run without the lock b. So shellCommand restores the quotes of an inner lockersh's
-// command. Where the words may have another meaning, it only warns.
+// Joining the words drops their quotes, and the command lines of IPC::Locker rely on that. Where the
+// result cannot be what the user means, shellCommand restores the quotes: for the script of an
+// interpreter, and for the command of an inner lockersh. Where it may be, shellCommand only warns.
 func (s *settings) shellCommand(words []string) []string {
-	last := len(words) - 1
-	if needsQuotes(words) {
-		return job.Shell(append(words[:last:last], quoted(words[last])))
+	if len(words) == 1 {
+		return job.Shell(words)
 	}
-	locks := func(word string) bool { return isLockersh(word) || filepath.Base(word) == "flock" }
-	if inner := slices.IndexFunc(words, locks); inner >= 0 {
-		if i := slices.IndexFunc(words[inner:], isCompound); i >= 0 {
-			s.warn("only the first part of %s runs under the inner lock, because its quotes are lost: put -- before %s",
-				getopt.Quote(words[inner+i]), transport.Excerpt(words[0]))
+	last, scripts := len(words)-1, findScripts(words)
+	isInner, innerNeedsQuotes := endsWithInnerCommand(words)
+	joined := slices.Clone(words)
+	var lost []string
+	for i, word := range words {
+		isScript := scripts[i] && !isQuotedAgain(word) && !leavesQuoteOpen(strings.Join(joined[:i], " "))
+		switch {
+		case isScript, i == last && innerNeedsQuotes:
+			joined[i] = spelled(word)
+		case i == last && isInner: // the inner lockersh joins the parts again
+		case fallsApart(word):
+			lost = append(lost, word)
 		}
 	}
-	return job.Shell(words)
+	if len(lost) > 0 {
+		s.warnOfLostQuotes(lost[0], words)
+	}
+	return job.Shell(joined)
+}
+
+func (s *settings) warnOfLostQuotes(lost string, words []string) {
+	effect := "splits " + getopt.Quote(lost)
+	if strings.TrimSpace(lost) == "" {
+		effect = "drops an empty word"
+	}
+	spelling := []string{"--"}
+	if variable, _, assigns := strings.Cut(words[0], "="); assigns && !strings.Contains(variable, "/") {
+		spelling = append(spelling, "env")
+	}
+	for _, word := range words {
+		spelling = append(spelling, spelled(word))
+	}
+	text := strings.Join(spelling, " ")
+	if len(text) > maxSpelling || transport.Printable(text) != text {
+		text = "-- " + transport.Excerpt(spelling[1]) + " ..."
+	}
+	s.warn("without --, the shell %s; give the whole command as one word, or keep each word whole with: %s", effect, text)
 }
 
 // quoted returns a text as one word for the shell.
 func quoted(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
 
+// spelled is like quoted, but leaves a plain word as it is.
+func spelled(word string) string {
+	isSpecial := func(r rune) bool { return r <= ' ' || strings.ContainsRune(special, r) }
+	if word == "" || strings.ContainsFunc(word, isSpecial) {
+		return quoted(word)
+	}
+	return word
+}
+
+// fallsApart reports whether a shell reads a word as several words, or as none. An operator at its edge,
+// or a word that is a redirection, does not count: the user has quoted these for that shell.
+func fallsApart(word string) bool {
+	if strings.TrimSpace(word) == "" {
+		return true
+	}
+	const separators = operators + " \t"
+	core := strings.Trim(word, separators)
+	if target := strings.TrimLeft(core, "0123456789"); strings.IndexAny(target, "<>") == 0 {
+		core = strings.TrimLeft(target, "<>"+separators)
+	}
+	hasSubstitution := strings.Contains(core, "$(") || strings.Contains(core, "${") || strings.Contains(core, "`")
+	if size := wordSize(core); hasSubstitution && size > 0 {
+		return size < len(core)
+	}
+	return strings.ContainsAny(unquoted(core), separators+"<>")
+}
+
+// isQuotedAgain reports whether a script was quoted a second time, for the shell that gets the joined words.
+func isQuotedAgain(script string) bool {
+	size := wordSize(script)
+	switch {
+	case len(script) < 2:
+		return script == "'" || script == `"`
+	case strings.HasPrefix(script, "$'"):
+		return true
+	case script[0] == '\'' || script[0] == '"':
+		// A script may begin with a quoted program, as in "$@" or "$dir/run" --now.
+		isParameter := len(script) > 2 && script[:2] == `"$` && strings.Contains("@*0123456789", script[2:3])
+		beginsWithProgram := 0 < size && size < len(script) && !strings.ContainsAny(script[:size], " \t\n")
+		return !isParameter && !beginsWithProgram
+	}
+	return size == len(script) && escapesOnlySpecials(script)
+}
+
+// escapesOnlySpecials reports whether a text has backslashes, and uses them as printf %q does.
+func escapesOnlySpecials(text string) bool {
+	for rest := text; ; rest = rest[1:] {
+		var found bool
+		_, rest, found = strings.Cut(rest, `\`)
+		if !found {
+			return strings.Contains(text, `\`)
+		}
+		if rest == "" || !strings.Contains(special+" ,^", rest[:1]) {
+			return false
+		}
+	}
+}
+
+// leavesQuoteOpen reports whether the word after a text would be inside quotes.
+func leavesQuoteOpen(text string) bool { return strings.HasSuffix(unquoted(text+" ;"), "_") }
+
 func isLockersh(word string) bool { return filepath.Base(word) == "lockersh" }
 
-// needsQuotes reports whether the words are a call of lockersh, or a chain of such calls, whose
-// whole command is the last word, and would fall apart without quotes.
-func needsQuotes(words []string) bool {
+// endsWithInnerCommand reports whether the words are a call of lockersh, or a chain of such calls, whose
+// whole command is the last word. Without quotes, a part of that command may escape the inner lock.
+func endsWithInnerCommand(words []string) (isInner, needsQuotes bool) {
 	last := words[len(words)-1]
 	for depth := 0; depth < transport.MaxInside && isLockersh(words[0]); depth++ {
 		var r raw
 		rest, literal, err := getopt.ParseCommand(flags(&r), words[1:])
 		switch {
 		case err != nil || literal:
-			return false
+			return false, false
 		case len(rest) == 0:
-			return r.command == last && strings.ContainsAny(unquoted(last), operators+" \t")
+			isInner = r.command == last
+			return isInner, isInner && strings.ContainsAny(unquoted(last), operators+" \t")
 		case len(rest) == 1:
-			return isCompound(last)
+			return true, isCompound(last)
 		}
 		words = rest
 	}
-	return false
+	return false, false
 }
+
+// special are the visible characters that can have a meaning for the shell.
+const special = "!\"#$&'()*;<>?[\\]`{|}~"
 
 // operators are the characters that end a simple command of the shell.
 const operators = ";&|\n"

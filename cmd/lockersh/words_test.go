@@ -18,9 +18,9 @@ func TestInnerCommandKeepsItsQuotesOrGetsAWarning(t *testing.T) {
 		{"lockersh --lock b", `a \; b`, false, false},
 		{"lockersh --lock b", "job >log 2>&1 &", false, false},
 		{"lockersh --lock b job &&", "other", false, false},
-		{"time", "a; b", false, false},
+		{"time", "a; b", false, true},
 		{"nice lockersh --lock b", "a; b", false, true},
-		{"lockersh --lock b -- sh -c", "a; b", false, true},
+		{"lockersh --lock b -- sh -c", "a; b", true, false},
 		{"flock file -c", "a; b", false, true},
 	} {
 		want := c.first + " " + c.last
@@ -32,6 +32,81 @@ func TestInnerCommandKeepsItsQuotesOrGetsAWarning(t *testing.T) {
 			t.Errorf("got %s with the warnings %q; want %s, warning %v", got, s.warnings, want, c.warns)
 		}
 	}
+}
+
+// In these tables, "·" separates the words.
+func joinWords(line string) (command string, warnings []string) {
+	var s settings
+	return s.shellCommand(strings.Split(line, "·"))[2], s.warnings
+}
+
+func TestAScriptStaysOneWord(t *testing.T) {
+	for line, want := range map[string]string{
+		"sh·-c·cd build && rm -f *.o":               `sh -c 'cd build && rm -f *.o'`,
+		"/bin/bash·-euo·pipefail·-c·a|b·&&·c":       `/bin/bash -euo pipefail -c 'a|b' && c`,
+		"env·A=1·bash·--login·-cx·--·$A":            `env A=1 bash --login -cx -- '$A'`,
+		"bash·-co·pipefail·a b":                     `bash -co pipefail 'a b'`,
+		`sh·-c·"$@"·sh·ls`:                          `sh -c '"$@"' sh ls`,
+		`sh·-c·"$dir/run" --now`:                    `sh -c '"$dir/run" --now'`,
+		"sh·-c·":                                    `sh -c ''`,
+		"python3.11·-W·error·-uc·print('a')":        `python3.11 -W error -uc 'print('\''a'\'')'`,
+		`perl·-MFile::Basename·-lne·s/\s//·-e·$a++`: `perl -MFile::Basename -lne 's/\s//' -e '$a++'`,
+		"node·--eval·f(1)":                          `node --eval 'f(1)'`,
+		"lockersh·--lock·b·sh·-c·a; b":              `lockersh --lock b sh -c 'a; b'`,
+	} {
+		if got, warnings := joinWords(line); got != want || warnings != nil {
+			t.Errorf("got %s with the warnings %q, want %s", got, warnings, want)
+		}
+	}
+}
+
+func TestOtherWordsAreJoinedAndWarnIfTheyFallApart(t *testing.T) {
+	for line, warns := range map[string]bool{
+		"cd x && make": false,
+		"cd·x·&&·make·>·log·2>&1·<in·>> a": false,
+		"make;·(·ls·)·&":                   false,
+		"echo·$HOME·*.o·$(date -d 1am)":    false,
+		`echo·'a b'·"c; d"·e\ f`:           false,
+		"sh·-c·'cd x && make'":             false,
+		`sh·-c·"$SCRIPT"`:                  false,
+		`sh·-c·cd\ x\ \&\&\ make`:          false,
+		"sh·-c·'cd·x·&&·make'":             false,
+		"sh·-c·'cd x && make' >log":        true,
+		"ssh·h·'·sh·-c·a b·'":              true,
+		"sh·-e·my script":                  true,
+		"python3·train.py·-c·a b":          true,
+		"grep·-e·a|b·file":                 true,
+		"echo·a>b":                         true,
+		"echo·1 2":                         true,
+		"cp··a·b":                          true,
+		"psql·-c·select f(1), 2":           true,
+	} {
+		got, warnings := joinWords(line)
+		if got != strings.ReplaceAll(line, "·", " ") || warns != (len(warnings) == 1) {
+			t.Errorf("%s: got %s with the warnings %q", line, got, warnings)
+		}
+	}
+}
+
+func TestTheWarningSpellsTheCommand(t *testing.T) {
+	for line, want := range map[string]string{
+		"git·commit·-m·it's done·a b": `: -- git commit -m 'it'\''s done' 'a b'`,
+		"A=x y·make":                  `: -- env 'A=x y' make`,
+		"echo·a\nb":                   `: -- echo ...`,
+	} {
+		if _, warnings := joinWords(line); len(warnings) != 1 || !strings.HasSuffix(warnings[0], want) {
+			t.Errorf("got the warnings %q, want one that ends with %s", warnings, want)
+		}
+	}
+}
+
+func FuzzJoinWords(f *testing.F) {
+	f.Add(`sh·-c·a "b" \c·$(d e)`)
+	f.Fuzz(func(t *testing.T, line string) {
+		if _, warnings := joinWords(line); len(warnings) > 1 || strings.Contains(strings.Join(warnings, ""), "\n") {
+			t.Errorf("got the warnings %q, want at most one line", warnings)
+		}
+	})
 }
 
 func TestProgramNameHasNoSecrets(t *testing.T) {
