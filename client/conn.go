@@ -259,16 +259,30 @@ func (c *conn) requireProto2(ctx context.Context, lack string) error {
 	return nil
 }
 
-// require returns ErrUnsupported unless the server has all the features. An older server does not
-// answer FEATURES, so require sends VERSION after it. Every server answers VERSION, and that answer
-// marks the end of the exchange.
+// require returns ErrUnsupported unless the server has all the features.
 func (c *conn) require(ctx context.Context, features ...string) error {
+	has, err := c.askVersion(ctx, len(features) > 0)
+	if err != nil {
+		return err
+	}
+	for _, feature := range features {
+		if !slices.Contains(strings.Fields(has), feature) {
+			return fmt.Errorf("%w: the server at %v lacks the feature %q: upgrade it", ErrUnsupported, c.at, feature)
+		}
+	}
+	return nil
+}
+
+// askVersion sends VERSION, which every server answers. An older server does not answer FEATURES, so that
+// question goes first, and the version marks the end of the exchange.
+func (c *conn) askVersion(ctx context.Context, withFeatures bool) (features string, err error) {
 	question := "proto 2\nVERSION\n\n"
-	if len(features) > 0 {
+	if withFeatures {
 		question = "proto 2\nFEATURES\nVERSION\n\n"
 	}
-	if err := c.send([]byte(question)); err != nil {
-		return err
+	err = c.send([]byte(question))
+	if err != nil {
+		return "", err
 	}
 	c.overdue.expect(c.at.Patience())
 	deadline := time.Now().Add(answerTime)
@@ -276,15 +290,13 @@ func (c *conn) require(ctx context.Context, features ...string) error {
 		r, err := c.next(ctx, deadline)
 		switch {
 		case err != nil:
-			return err
+			return "", err
 		case r.Kind == transport.ReplyFeatures:
-			features = slices.DeleteFunc(features, func(f string) bool { return slices.Contains(strings.Fields(r.Text), f) })
-		case r.Kind == transport.ReplyVersion && len(features) > 0:
-			return fmt.Errorf("%w: the server at %v lacks the feature %q: upgrade it", ErrUnsupported, c.at, features[0])
+			features = r.Text
 		case r.Kind == transport.ReplyVersion:
-			return nil
+			return features, nil
 		case r.Kind == transport.ReplyStatus && r.Status.Fault != nil: // the server is full or stopping
-			return fromFault(r.Status.Fault)
+			return "", fromFault(r.Status.Fault)
 		}
 	}
 }

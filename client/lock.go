@@ -48,6 +48,7 @@ func (l *Locker) Lock(ctx context.Context) error {
 	if l.opts.ages() {
 		a.began = a.opts.now()
 	}
+	a.continuePrelude()
 	if a.id = l.opts.Request; a.id == [16]byte{} {
 		rand.Read(a.id[:])
 		a.ownID = true

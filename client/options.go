@@ -200,6 +200,7 @@ type Options struct {
 	alternatives, reentrant bool // see Or and Reentrant
 	unprobed                bool // Notice does not imply Probe, which would slow down each hand-over of a Client
 
+	prelude   *prelude            // nil unless sitefailover.Ask has used these options
 	simulated *clienthost.Process // nil on a real host
 }
 

@@ -18,6 +18,7 @@ func (n *Node) openClients() {
 		Memory:      n.cfg.Memory,
 		Idle:        n.cfg.ClientIdle,
 		HangupGrace: n.cfg.HangupGrace,
+		Failover:    n.cfg.DefaultFailover,
 		Ties:        &n.ties,
 		Reachable:   n.acceptsClients,
 		Elsewhere:   n.elsewhere,

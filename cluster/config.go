@@ -17,6 +17,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/replacing"
+	"github.com/lockerd/lockerd/internal/sitefailover"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -113,6 +114,10 @@ type Config struct {
 	// HangupGrace is how long the hold of a Go or Python program lasts after the program's host has closed its
 	// ties to this node, if no node watches the process. Default 30 s. If it is negative, the hold stays.
 	HangupGrace time.Duration
+
+	// DefaultFailover is the failover time for each lockersh that connects to this node, and has no setting of
+	// its own. It is from 2 s to a week, or 0 for none.
+	DefaultFailover time.Duration
 
 	// HeartbeatTimeout is how long a follower waits for a message of the leader before it starts an
 	// election. Default 1 s. The minimum is 500 ms: with less, a busy machine would cause constant
@@ -257,6 +262,8 @@ func (c Config) withDefaults() (Config, error) {
 		return c, fmt.Errorf("config: pidstat port %d is not a port: the largest is %d", c.PidstatPort, math.MaxUint16)
 	case c.BootstrapExpect < 0 || c.BootstrapExpect > maxExpect:
 		return c, fmt.Errorf("config: a cluster cannot have %d servers: it has 1 to %d", c.BootstrapExpect, maxExpect)
+	case c.DefaultFailover != 0 && !sitefailover.InRange(c.DefaultFailover):
+		return c, fmt.Errorf("config: a default failover time of %v is out of range: use from 2 s to a week", c.DefaultFailover)
 	case c.ReplaceAfter != 0 && (c.ReplaceAfter < replacing.MinSilence || c.BootstrapExpect < replacing.MinServers):
 		return c, fmt.Errorf("config: to replace servers, a cluster needs at least %d of them, and a silence of at least %v", replacing.MinServers, replacing.MinSilence)
 	case c.HeartbeatTimeout < minHeartbeat:

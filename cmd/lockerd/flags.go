@@ -15,6 +15,7 @@ import (
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/local"
 	"github.com/lockerd/lockerd/internal/replacing"
+	"github.com/lockerd/lockerd/internal/sitefailover"
 	"github.com/lockerd/lockerd/internal/suggest"
 )
 
@@ -35,6 +36,7 @@ type options struct {
 	config           string
 	access           cluster.Access
 	backups          cluster.Backups
+	defaultFailover  sitefailover.Time
 	hangupGrace      graceOrOff
 	longWait         time.Duration
 	powerOff         powerOff
@@ -95,6 +97,7 @@ func flags(o *options) *pflag.FlagSet {
 	fs.StringVar(&o.backups.Dir, "backup-dir", "", "`directory` for automatic backups of the lock table (default: no backups)")
 	fs.DurationVar(&o.backups.Every, "backup-every", time.Hour, "`time` between two automatic backups")
 	fs.IntVar(&o.backups.Keep, "backup-keep", 48, "`number` of automatic backups to keep")
+	fs.Var(&o.defaultFailover, "default-failover", "the `time` of lockersh --failover for the jobs that connect to this node, and have no setting of their own")
 	fs.Var(&o.hangupGrace, "hangup-grace", "on a host without a node, the lock of a Go or Python program or of a pod is free this `time` after its end. With off, the lock stays held (default 30s)")
 	fs.DurationVar(&o.longWait, "long-wait", time.Hour, "the health checks warn of a request that has waited for this `time`; 0 turns that off")
 	fs.DurationVar(&o.historyAge, "history-age", 30*24*time.Hour, "a server keeps the records of lockctl history for this `time`; 0 records nothing")
@@ -108,6 +111,7 @@ func flags(o *options) *pflag.FlagSet {
 	fs.StringVar(&o.config, "config", "", "read options from this TOML `file`")
 	fs.BoolVar(&o.check, "check", false, "test the options, keys, certificates and lock rules, and exit; a node may be running")
 	getopt.Later(fs, "check", "http-private", "history-age", "history-size")
+	getopt.Later(fs, "default-failover")
 	fs.BoolVar(&o.debug, "debug", false, "log more details")
 	fs.BoolVar(&o.nofork, "nofork", false, "has no effect, because lockerd never forks; accepted for old command lines")
 	fs.BoolVar(&o.version, "version", false, "print the version")

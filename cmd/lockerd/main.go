@@ -164,6 +164,7 @@ func (o *options) cluster(ports listeners, log hclog.Logger) cluster.Config {
 		Backups:         o.backups,
 		HistoryAge:      cmp.Or(o.historyAge, -1),
 		HistoryBytes:    int64(o.historySize),
+		DefaultFailover: time.Duration(o.defaultFailover),
 		HangupGrace:     time.Duration(o.hangupGrace),
 		LongWait:        cmp.Or(o.longWait, -1), // --long-wait 0 means never; in Config, that is -1
 		PowerOff:        o.powerOff.config(),

@@ -57,6 +57,9 @@ type Config struct {
 	// and names other nodes for them. It may be nil, and must not block.
 	Elsewhere func() (others []string, cutOff bool)
 
+	// Failover, if not 0, is the default that FEATURES names: see package sitefailover.
+	Failover time.Duration
+
 	// HTTP is the address of the node's HTTP port. A client that speaks HTTP to the client
 	// port is told this address. It is empty if the node has no HTTP port.
 	HTTP string

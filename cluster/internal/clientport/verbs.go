@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/sitefailover"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -35,7 +36,7 @@ func (s *session) execute(q *transport.Request) bool {
 		s.out = transport.AppendPong(s.out)
 		return s.flushIfFull()
 	case transport.VerbFeatures:
-		s.out = transport.AppendFeatures(s.out)
+		s.out = sitefailover.Announce(transport.AppendFeatures(s.out), s.cfg.Failover)
 		return s.flushIfFull()
 	case transport.VerbVersion:
 		if q.TieSecret != "" {

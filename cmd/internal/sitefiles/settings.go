@@ -5,34 +5,25 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 	"unicode"
 
 	"github.com/lockerd/lockerd/getopt"
-	"github.com/lockerd/lockerd/internal/timespan"
-	"github.com/lockerd/lockerd/transport"
+	"github.com/lockerd/lockerd/internal/sitefailover"
 )
 
 // DefaultFailover outlasts the reboot of a server or a switch, so that these pause no job.
 const DefaultFailover = "5m"
 
-// minFailover is the shortest time that lockersh --failover accepts.
-const minFailover = 2 * time.Second
-
 // ParseFailover checks a value for lockersh --failover. The result needs no quoting in a TOML string.
 func ParseFailover(text string) (string, error) {
 	text = strings.Join(strings.Fields(text), " ")
-	if strings.EqualFold(text, "off") || strings.EqualFold(text, "false") {
-		return "off", nil
-	}
-	d, err := timespan.Parse(text)
+	var d sitefailover.Time
+	err := d.Set(text)
 	switch {
 	case err != nil:
-		return "", fmt.Errorf("%w, or off", err)
+		return "", err
 	case d == 0:
 		return "off", nil
-	case d < minFailover || d > transport.MaxFailover:
-		return "", fmt.Errorf("is out of range: use at least %v and at most a week, or off", minFailover)
 	}
 	return text, nil
 }

@@ -1,0 +1,68 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/lockerd/lockerd/internal/sitefailover"
+)
+
+func init() { sitefailover.Ask = askSiteFailover }
+
+// A prelude is the question for the site's failover time, which comes before a request. It can last for a
+// whole outage, which matters for Options.Once and for the failover of a silent holder.
+type prelude struct {
+	asker *Locker       // keeps the connection for the request
+	began time.Duration // see attempt.began
+	lost  time.Time     // see retries.lost
+	used  atomic.Bool
+}
+
+// continuePrelude lets the first attempt after a prelude go on where the prelude has ended.
+func (a *attempt) continuePrelude() {
+	p := a.opts.prelude
+	if p == nil {
+		return
+	}
+	used := p.used.Swap(true)
+	if used {
+		return
+	}
+	a.began, a.retries.lost = p.began, p.lost
+	c := p.asker.takeIdle()
+	if c == nil {
+		return
+	}
+	c.idle = nil
+	if c.overdue.locker != nil {
+		c.overdue.locker = a.Locker
+	}
+	a.keepIdle(c)
+}
+
+// askSiteFailover implements sitefailover.Ask.
+func askSiteFailover(ctx context.Context, options any) (d time.Duration, err error) {
+	o := options.(*Options)
+	l, err := New(*o)
+	if err != nil {
+		return 0, nil // the caller's own New reports that
+	}
+	began, retries := o.now(), l.retries()
+	err = l.tryServers(ctx, retries, connect, func(c *conn) error {
+		features, err := c.askVersion(ctx, true)
+		if err != nil {
+			c.close()
+			return err
+		}
+		l.keepIdle(c)
+		d, err = sitefailover.Announced(features)
+		if err != nil {
+			return fmt.Errorf("%w: lock server %v: %w", ErrRefused, c.at, err)
+		}
+		return nil
+	})
+	o.prelude = &prelude{asker: l, began: began, lost: retries.lost}
+	return d, err
+}
