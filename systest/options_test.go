@@ -109,7 +109,7 @@ func TestLockershOptionsWorkAcrossHosts(t *testing.T) {
 	})
 	test("the same lock inside itself", func(u *user) {
 		u.start(c, `lockersh --lock self -- sh -c 'lockersh --lock self echo ran; echo status $?'`).want(0, "lockersh: deadlock: .*--reentrant\nstatus 77\n")
-		u.start(c, `lockersh --lock self 'lockersh --lock other:self --reentrant "test \$LOCKER_LOCK\$LOCKER_FENCE = self$LOCKER_FENCE"'`).want(0, "")
+		u.start(c, `lockersh --lock self 'lockersh --lock other:self --quiet --reentrant "test \$LOCKER_LOCK\$LOCKER_FENCE = self$LOCKER_FENCE"'`).want(0, "")
 		u.start(c, `lockersh --lock self --shared -- lockersh --lock self --reentrant echo ran`).want(77, "lockersh: deadlock: .*in one call only\n")
 		// A command may queue its next run in the background. This is not a deadlock: the next run
 		// gets the lock when the command ends.
@@ -126,7 +126,7 @@ func TestLockershOptionsWorkAcrossHosts(t *testing.T) {
 		_, end := u.hold(a, "--name build:4.17")
 		defer end()
 		u.start(b, "lockersh --name build:4.17 --try --quiet echo twice").want(75, "")
-		u.start(c, "lockersh --lock build:4.17 --lock db:5432 'echo $LOCKER_LOCK'").want(0, "lockersh: --lock build:4.17 names several locks.*\nbuild\n")
+		u.start(c, "lockersh --lock build:4.17 --lock db:5432 'echo $LOCKER_LOCK'").want(0, "lockersh: --lock build:4.17 takes any one of the locks .*\nbuild\n")
 		u.start(c, "lockersh --name build:4.17 --lock spare 'echo $LOCKER_LOCK'").want(0, "spare\n")
 	})
 	test("priorities and why", func(u *user) {

@@ -21,7 +21,7 @@ func TestFailedJobsAndTheirLastLinesAreFoundFromAnotherHost(t *testing.T) {
 	u.start(agent, "mkfifo fifo; lockersh --lock ci --log fifo true").want(73, ".*not a regular file\n")
 
 	events := u.start(agent, "exec lockctl watch --json")
-	u.start(agent, `lockersh --lock ci --log log 'seq 5000; test -f /dev/stdout && printf "\033[31mred\033[0m\033c\n" >&2; exit 3'`).want(3, "")
+	u.start(agent, `lockersh --lock ci --log log 'seq 5000; test -p /dev/stdout && printf "\033[31mred\033[0m\033c\n" >&2; exit 3'`).want(3, "")
 	u.start(server, "lockctl logs ci").want(0, `lockctl: ci, fence \d+, .* on `+agent.Hostname()+`: exit 3; the end of its \d+ bytes in .*/log\n(\d*\n)+5000\nred\\x1bc\n$`)
 	u.start(server, "lockctl why ci").want(0, `(?s).*the last run failed \(exit 3\) on .*`)
 	u.start(server, "lockctl jobs --check").want(1, `(?s)NOT OK: 1 of 1 .*\nci +FAILED +0 +0 +exit 3 .*`)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -31,12 +32,14 @@ func whyOf(lock, user string) question[api.Why] {
 func knownOr(complaint string, q question[api.Why]) question[api.Why] {
 	return func(c *admin.Client, ctx context.Context) (api.Why, error) {
 		why, err := q(c, ctx)
-		if err == nil && complaint != "" && why.Holds+why.Queue+len(why.Runs) == 0 && why.Slots == 0 {
+		if err == nil && complaint != "" && !isKnown(why) {
 			err = errors.New(complaint)
 		}
 		return why, err
 	}
 }
+
+func isKnown(why api.Why) bool { return why.Holds+why.Queue+len(why.Runs) > 0 || why.Slots > 0 }
 
 func (p *program) whyCommand() *cobra.Command {
 	return &cobra.Command{
@@ -46,15 +49,58 @@ func (p *program) whyCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p.findAdminSocket(cmd, sameNode) // only administrators see the arguments of a holder's command
 			user := "_" + account.Word()     // a default owner name ends like this: see client.DefaultUser
-			_, err := show(cmd, p, knownOr(noPrefix("why", args...), whyOf(args[0], user)), func(why api.Why) {
-				for _, line := range explain.Lines(why, func(owner string) bool { return isYours(owner, user) }) {
-					fmt.Fprintln(p.out, line)
-				}
-				p.printQueue(why)
+			_, err := show(cmd, p, knownOr(noPrefix("why", args...), whyOf(args[0], user)), func(whole api.Why) {
+				p.printWhyWithParts(whole, p.whyOfParts(cmd.Context(), args[0], user), user)
 			})
 			return err
 		},
 	}
+}
+
+// maxParts is how many names of a list lockctl why describes.
+const maxParts = 32
+
+// whyOfParts describes the locks that a name with colons means for lockersh --lock. It reports and leaves
+// out those that the cluster does not show us.
+func (p *program) whyOfParts(ctx context.Context, name, user string) (parts []api.Why) {
+	var asked []string
+	for part := range strings.SplitSeq(name, ":") {
+		isNew := part != "" && part != name && !slices.Contains(asked, part)
+		if !isNew || len(asked) == maxParts {
+			continue
+		}
+		asked = append(asked, part)
+		why, err := ask(ctx, p, whyOf(part, user))
+		if err != nil {
+			fmt.Fprintf(p.errs, "lockctl: cannot describe the lock %s: %v\n", plain(part), err)
+			continue
+		}
+		parts = append(parts, why)
+	}
+	return parts
+}
+
+// printWhyWithParts prints the lock with the whole name, the locks between its colons, or both.
+func (p *program) printWhyWithParts(whole api.Why, parts []api.Why, user string) {
+	if isKnown(whole) || len(parts) == 0 {
+		p.printWhy(whole, user)
+		if !slices.ContainsFunc(parts, func(part api.Why) bool { return part.Holds+part.Queue > 0 }) {
+			return
+		}
+		fmt.Fprintln(p.out)
+	}
+	fmt.Fprintf(p.out, "%s is one lock only with lockersh --name; with --lock, it names these locks:\n", plain(whole.Lock))
+	for _, part := range parts {
+		fmt.Fprintln(p.out)
+		p.printWhy(part, user)
+	}
+}
+
+func (p *program) printWhy(why api.Why, user string) {
+	for _, line := range explain.Lines(why, func(owner string) bool { return isYours(owner, user) }) {
+		fmt.Fprintln(p.out, line)
+	}
+	p.printQueue(why)
 }
 
 // isYours reports whether an owner is the caller, whose default names end with suffix. A person is the

@@ -45,6 +45,8 @@ type settings struct {
 	job     job.Options
 	fenceFD int // -1 for none
 
+	siteTerms *siteTerms // nil unless the job may take the failover time of the servers
+
 	logPath string  // the value of --log
 	log     *jobLog // nil without --log
 
@@ -62,9 +64,8 @@ type settings struct {
 	shellsHeld   bool     // one of shells had a wanted lock before the request
 	warnings     []string // about a command line that may not do what the user means
 
-	local       bool   // --local is in effect
-	mayBeLocal  bool   // no --local, and all servers are on this host: see localHint
-	suspect     string // a value of --lock that was probably meant as one name: see nameList
+	local       bool // --local is in effect
+	mayBeLocal  bool // no --local, and all servers are on this host: see localHint
 	busyStatus  int
 	onLostRun   string
 	reentrant   bool
@@ -197,7 +198,7 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.StringVar(&r.path, "path", "", "UNIX `SOCKET` of the server, instead of host and port")
 	fs.IntVar(&r.connectTries, "connect-tries", 0, "try all servers `N` times before giving up. By default, lockersh retries quickly for 90 s; with --try but no --once, for 5 s, or not at all on a terminal")
 	fs.Var(&r.connectDelay, "connect-delay", "shortest delay between two of these tries; the longest is twice as long. If you give only one of the two options, the other is 3 tries, or 30 s")
-	fs.BoolVar(&r.ignoreDefaults, "ignore-defaults", false, "ignore the table [lockersh] of client.toml")
+	fs.BoolVar(&r.ignoreDefaults, "ignore-defaults", false, "ignore the table [lockersh] of client.toml, and the servers' failover time")
 	fs.BoolVar(&r.list, "locklist", false, "print the held locks and their owners, and run no command")
 	fs.BoolVar(&r.json, "json", false, "with --locklist: print the whole table as JSON, with fences and queues")
 	fs.BoolVar(&r.verbose, "verbose", false, "say who holds the lock, your place in the queue, and when you get the lock")
@@ -213,9 +214,11 @@ func flags(r *raw) *pflag.FlagSet {
 // changed reports whether one of the options was given.
 func changed(fs *pflag.FlagSet, names ...string) bool { return slices.ContainsFunc(names, fs.Changed) }
 
-// parseArgs turns a command line and client.toml into settings.
-func parseArgs(args []string) (*settings, error) {
+// parseArgs turns a command line and client.toml into settings. The defaults of client.toml win over
+// those in weaker.
+func parseArgs(args []string, weaker ...clientconfig.Default) (*settings, error) {
 	config, configErr := clientconfig.Load()
+	config.Lockersh = append(weaker, config.Lockersh...)
 	at := site{config, runtime.GOOS}
 	switch s, err := at.parse(args); {
 	case err != nil || s.Asked():
@@ -292,7 +295,7 @@ func (at site) parse(args []string) (*settings, error) {
 	if r.list {
 		return s, nil
 	}
-	s.locker.Locks, s.suspect = r.locks.list, r.locks.suspect
+	s.locker.Locks = r.locks.list
 	s.warnings, err = r.amounts.Apply(&s.locker)
 	if err != nil {
 		return nil, err

@@ -59,9 +59,12 @@ func (s *settings) runInside(ctx context.Context, h outerHold, g *client.Grant) 
 	if s.stdio {
 		return s.lendToCaller(*g), nil
 	}
-	err = errors.Join(writeFence(s.fenceFD, h.common), s.log.redirect())
+	err = writeFence(s.fenceFD, h.common)
 	if err != nil {
 		return exitInternal, err
+	}
+	if s.log != nil {
+		return s.runLogged(s.grantVariables(*g))
 	}
 	err = job.Replace(s.job.Argv, s.grantVariables(*g), nil)
 	return job.StartCode(err), err
@@ -78,7 +81,7 @@ func (s *settings) runPart(ctx context.Context, h outerHold) (code int, err erro
 	o.Divide, o.Locks = h.Fence, locks
 	o.Lease, o.HoldLimit = 0, client.NoLimit
 	if h.common == h.Fence { // the part of a guest competes with other hosts, so it must fail over by itself
-		o.Failover = 0
+		o.Failover, part.siteTerms = 0, nil
 	}
 	o.Newest, o.Record, part.onLostRun = false, false, ""
 	o.PreemptAfter = 0 // a part gives way with its outer job

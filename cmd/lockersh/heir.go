@@ -50,6 +50,7 @@ func inherit(processes *job.Job, text []byte) {
 	var j *keep.Job
 	var l *client.Locker
 	err := w.decode(text)
+	log := w.Log.inherited()
 	if err == nil {
 		j, l, err = w.Inherit(processes)
 	}
@@ -61,7 +62,7 @@ func inherit(processes *job.Job, text []byte) {
 		release(l)
 	default:
 		hook := &lostHook{command: transport.FromUTF8(w.OnLostRun), commonFence: w.Common}
-		keep.Run(holder.ForShepherd(w.Terms, processes.Losing()), &keep.Hold{Lock: l}, j, jobFrontend(l, j, hook, w.Log.inherited()))
+		keep.Run(holder.ForShepherd(w.Terms, processes.Losing()), &keep.Hold{Lock: l}, j, jobFrontend(l, j, hook, log))
 		hook.wait(nil)
 	}
 }

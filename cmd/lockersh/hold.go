@@ -57,6 +57,10 @@ func runAsChild(s *settings) (code int, err error) {
 	}
 	var current atomic.Pointer[attempt]
 	signals := s.batch.notify(s, func() bool { return current.Load().work.Paused.Load() })
+	err = s.adoptSiteFailover(signals)
+	if err != nil {
+		return exitStatus(err), err
+	}
 	for first := client.Clock(); ; s.locker.Seniority = client.Clock() - first {
 		a := &attempt{settings: s, terms: s.holderTerms()}
 		current.Store(a)

@@ -8,28 +8,35 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/internal/logpipe"
+	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
 )
 
 // outputTime is how long the report of a job's output may delay the release of its lock.
 const outputTime = 2 * time.Second
 
-// jobLog is the file of --log. The job writes to it directly, so its output does not depend on lockersh.
+// jobLog is the file of --log. The job's output does not depend on lockersh: see package logpipe.
 // The methods do nothing for a nil log.
 type jobLog struct {
-	Path  string // absolute, and in the form of transport.ToUTF8
-	Start int64  // the size of the file when the run began
+	Path   string          // absolute, and in the form of transport.ToUTF8
+	Start  int64           // the size of the file when the run began
+	Copier logpipe.Address // empty if the job writes to the file directly
 
-	// Reopened is set for a job that may be restored from a checkpoint. It then opens the file anew.
+	// Reopened is set if the offset of file says nothing about the job's output. A job that is restored from
+	// a checkpoint opens the file anew, and so does the shepherd.
 	Reopened bool
 
-	file *os.File // shares its offset with the job's output
+	file *os.File      // shares its offset with the copier, or with the job
+	pipe *logpipe.Pipe // nil without a copier, and in the shepherd
+	gaps string        // the last words about missing output
 }
 
 // openLog opens the file of --log, if there is one.
@@ -48,7 +55,23 @@ func (s *settings) openLog() error {
 		return fmt.Errorf("--log: cannot open %s: %w", transport.Printable(s.logPath), err)
 	}
 	s.log = &jobLog{Path: transport.ToUTF8(path), file: s.job.Output}
+	if s.mayBeSaved() { // a checkpoint cannot contain the copier
+		return nil
+	}
+	s.log.pipe, err = logpipe.Start(s.log.file)
+	switch {
+	case errors.Is(err, errors.ErrUnsupported):
+	case err != nil:
+		return fmt.Errorf("--log: %w", err)
+	default:
+		s.job.Output, s.log.Copier = s.log.pipe.Input, s.log.pipe.Address
+	}
 	return nil
+}
+
+// mayBeSaved reports whether the command has checkpoints, or runs under the hold of a job that has.
+func (s *settings) mayBeSaved() bool {
+	return s.batch != nil || s.reentrant && slices.ContainsFunc(s.outer, func(o outerHold) bool { return o.saved })
 }
 
 func openRegular(path string) (*os.File, error) {
@@ -59,12 +82,49 @@ func openRegular(path string) (*os.File, error) {
 	return os.OpenFile(path, os.O_RDWR|os.O_APPEND|os.O_CREATE, 0o600)
 }
 
-// redirect gives the log to a command that is about to replace lockersh.
-func (g *jobLog) redirect() error {
-	if g == nil {
-		return nil
+// runLogged runs a command that has no hold of its own. With a copier, the command cannot replace
+// lockersh, because the file must be complete when lockersh ends.
+func (s *settings) runLogged(changes []string) (code int, err error) {
+	if s.log.pipe == nil {
+		file := int(s.log.file.Fd())
+		err = errors.Join(unix.Dup2(file, syscall.Stdout), unix.Dup2(file, syscall.Stderr))
+		if err != nil {
+			return exitInternal, err
+		}
+		err = job.Replace(s.job.Argv, changes, nil)
+		return job.StartCode(err), err
 	}
-	return errors.Join(unix.Dup2(int(g.file.Fd()), syscall.Stdout), unix.Dup2(int(g.file.Fd()), syscall.Stderr))
+	j, err := job.Prepare(job.Options{Argv: s.job.Argv, Signals: job.Notify(), Output: s.job.Output})
+	if err == nil {
+		err = j.Open(changes, nil)
+	}
+	if err != nil {
+		fmt.Fprintln(s.job.Output, "lockersh:", err)
+		return job.StartCode(err), err
+	}
+	exit := j.Wait()
+	if exit.Interrupted {
+		s.log.flush()
+		job.Interrupt()
+	}
+	return exit.Code, nil
+}
+
+// flush waits until the file has the job's output so far, and says if some of it is missing.
+func (g *jobLog) flush() {
+	err := g.Copier.Flush()
+	if err != nil && err.Error() != g.gaps {
+		g.gaps = err.Error()
+		fmt.Fprintf(stderr, "lockersh: the log %s is incomplete: %v\n", transport.Printable(transport.FromUTF8(g.Path)), err)
+	}
+}
+
+// close is for the end of lockersh. The copier stays as long as another process can write to the log.
+func (g *jobLog) close() {
+	if g != nil && g.pipe != nil {
+		g.flush()
+		g.pipe.Close()
+	}
 }
 
 // begin notes where the output of a run will start.
@@ -88,6 +148,7 @@ func (g *jobLog) report(l *client.Locker, patience time.Duration) {
 	if g == nil {
 		return
 	}
+	g.flush()
 	ctx, cancel := context.WithTimeout(context.Background(), min(patience, outputTime))
 	defer cancel()
 	o, err := g.tail()
@@ -127,10 +188,21 @@ func (g *jobLog) tail() (transport.Output, error) {
 	return o, err
 }
 
-// inherited returns the log in the shepherd, whose standard error is that file.
+// inherited returns the log in the shepherd, and makes the file its standard error.
 func (g *jobLog) inherited() *jobLog {
-	if g != nil {
-		g.file = os.Stderr
+	if g == nil {
+		return nil
 	}
+	g.file = os.Stderr
+	if g.Copier == "" {
+		return g
+	}
+	g.Reopened = true
+	file, err := openRegular(transport.FromUTF8(g.Path))
+	if err != nil {
+		return nil // lockctl logs can only name the file
+	}
+	defer file.Close()
+	_ = unix.Dup2(int(file.Fd()), syscall.Stderr) // it cannot fail for two open descriptors
 	return g
 }

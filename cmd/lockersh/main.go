@@ -22,6 +22,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/columns"
+	"github.com/lockerd/lockerd/cmd/internal/logpipe"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/batch"
 	"github.com/lockerd/lockerd/internal/holder"
@@ -58,6 +59,7 @@ func main() {
 	threads.Limit(1)
 	runtime.UnlockOSThread()
 	job.AtGate()
+	logpipe.AtCopier()
 	job.AtShepherd(job.Heir{Inherit: inherit, StandIn: standIn})
 	if len(os.Args) > 1 && os.Args[0] == keeperName {
 		os.Exit(keeperMain(os.Args[1]))
@@ -96,9 +98,6 @@ func run(args []string) int {
 		}
 		return list(l, s)
 	}
-	if s.suspect != "" && !s.quiet {
-		fmt.Fprintf(os.Stderr, "lockersh: --lock %s names several locks, because colons separate names: for one lock with this name, use --name; for several, repeat --lock\n", transport.Excerpt(s.suspect))
-	}
 	for _, line := range s.warnings {
 		fmt.Fprintln(os.Stderr, "lockersh:", line)
 	}
@@ -106,6 +105,8 @@ func run(args []string) int {
 	if err != nil {
 		return failed(exitCannotCreate, err)
 	}
+	defer s.log.close()
+	s.allowSiteFailover(args)
 	if s.ticket != "" && !s.release {
 		if err := s.findReservation(); err != nil {
 			return s.ended(exitStatus(err), err)

@@ -2,18 +2,20 @@ package main
 
 import (
 	"errors"
-	"regexp"
 	"slices"
 	"strings"
-	"sync"
+	"syscall"
+	"unicode"
 
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/transport"
 )
 
 // nameList collects the names of --lock and --name, in the order of the command line.
 type nameList struct {
 	list    []string
-	suspect string // the first value of --lock that was split at colons, but probably meant as one name
+	split   string // the first value of --lock that has unlike names between its colons
+	literal bool   // --name was given
 	dashed  string // a value of --lock that begins with a dash
 	empty   bool   // a value of --lock was empty
 }
@@ -27,13 +29,6 @@ type lockFlag struct {
 func (f lockFlag) String() string { return strings.Join(f.names.list, ":") }
 func (lockFlag) Type() string     { return "stringArray" }
 
-// oneName matches a text in which a colon probably does not separate two locks: build:4.17,
-// db:5432, app:latest, Foo::Bar, host:/path, a URL, C:\dir. It does not match a list of
-// numbers, such as 1:2:3.
-var oneName = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`^[^0-9:][^:]*:(v?[0-9]|latest$)|^[0-9]+(\.[0-9]+){3}:[0-9]+$|[^:]::[^:]|^[^/:]+:[/\\]`)
-})
-
 // Set implements pflag.Value.
 func (f lockFlag) Set(value string) error {
 	names := strings.Split(value, ":")
@@ -41,13 +36,13 @@ func (f lockFlag) Set(value string) error {
 	case f.literal && value == "":
 		return errors.New("must not be empty")
 	case f.literal:
-		names = []string{value}
+		names, f.names.literal = []string{value}, true
 	case value == "":
 		f.names.empty = true
 	case value[0] == '-':
 		f.names.dashed = value
-	case f.names.suspect == "" && looksLikeOneName(value):
-		f.names.suspect = value
+	case f.names.split == "" && areUnlike(names):
+		f.names.split = value
 	}
 	for _, name := range names {
 		if name != "" && !slices.Contains(f.names.list, name) {
@@ -57,7 +52,7 @@ func (f lockFlag) Set(value string) error {
 	return nil
 }
 
-// warnOfNames warns of names that probably come from an empty variable.
+// warnOfNames warns of names that probably come from an empty variable, or may surprise the user.
 func (s *settings) warnOfNames(r *raw) {
 	if r.locks.dashed != "" {
 		s.warn("%s is read as the name of the lock; is a variable empty? If the name is right, use --name", getopt.Quote(r.locks.dashed))
@@ -65,12 +60,36 @@ func (s *settings) warnOfNames(r *raw) {
 	if r.locks.empty && s.locker.All {
 		s.warn("one --lock is empty, so --all means only %s; is a variable not set?", s.shownNames())
 	}
+	s.warnOfChoice(r, isUsableTerminal(syscall.Stderr))
 }
 
-// looksLikeOneName reports whether a value of --lock was probably meant as one name. If its first
-// two parts differ only in their final digits, as in v1:v2, the value counts as a list.
-func looksLikeOneName(value string) bool {
-	first, rest, _ := strings.Cut(value, ":")
-	second, _, _ := strings.Cut(rest, ":")
-	return strings.Contains(value, ":") && oneName().MatchString(value) && strings.TrimRight(first, "0123456789") != strings.TrimRight(second, "0123456789")
+// warnOfChoice warns of a request for any one of several locks, unless the command line shows that the
+// user means this. A repeated --lock is the documented way to ask for it, so scripts get no warning of that.
+func (s *settings) warnOfChoice(r *raw, terminal bool) {
+	o := &s.locker
+	isExplicit := r.locks.literal || o.All || o.Take > 0 || o.Amounts != nil
+	choosesNothing := r.release || r.ticket != ""
+	if isExplicit || choosesNothing || s.quiet {
+		return
+	}
+	const effect = "takes any one of the locks %s, so another such job can run at the same time; "
+	names := transport.Excerpt(strings.Join(o.Locks, ", "))
+	switch {
+	case r.locks.split != "":
+		s.warn("--lock %s "+effect+"use --name for one lock with this name, --all for all of them, or --take 1 if any one is right",
+			transport.Excerpt(r.locks.split), names)
+	case terminal && areUnlike(o.Locks):
+		s.warn("a repeated --lock "+effect+"use --all for all of them, or --take 1 or --name if any one is right", names)
+	}
+}
+
+// areUnlike reports whether some names differ in more than their numbers, as gpu0 and gpu1 do not.
+func areUnlike(names []string) bool {
+	var stems []string
+	for _, name := range names {
+		if name != "" {
+			stems = append(stems, strings.Join(strings.FieldsFunc(name, unicode.IsDigit), ""))
+		}
+	}
+	return len(slices.Compact(stems)) > 1
 }

@@ -53,6 +53,8 @@ func TestCtrlCWithdrawsAWaitingRequest(t *testing.T) {
 			switch s.Text() {
 			case "LOCK":
 				_, _ = io.WriteString(c, "proto 2 fake\nprint_waiting other\n")
+			case "VERSION":
+				_, _ = io.WriteString(c, "proto 2 fake\nversion 1.0 1\n\n")
 			case "CANCEL":
 				_, _ = io.WriteString(c, "owner \nlocked 0\nerror cancelled\n\n\n")
 			}
@@ -98,6 +100,8 @@ func TestCtrlZWorksAfterTheCommandWasKilled(t *testing.T) {
 	testsig.Default()
 	server := fakeServer(t, func(q transport.Request) []byte {
 		switch q.Verb {
+		case transport.VerbFeatures:
+			return transport.AppendFeatures(nil)
 		case transport.VerbLock:
 			return granted(q)
 		case transport.VerbUnlock:

@@ -7,19 +7,6 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-func TestOnlyValuesThatLookLikeOneNameGetAWarning(t *testing.T) {
-	for _, value := range []string{"build:4.17", "db:5432", "10.0.0.1:5432", "app:v2", "app:latest", "Foo::Bar", "host:/data", "https://example.org", `C:\tmp`} {
-		if !looksLikeOneName(value) {
-			t.Errorf("%q gets no warning", value)
-		}
-	}
-	for _, value := range []string{"build", "lic1:lic2:lic3", "a:b", "1:2:3", "v1:v2", "/dev/a:/dev/b", "a:", ":a", "a::", "10.0.0.1:10.0.0.2"} {
-		if looksLikeOneName(value) {
-			t.Errorf("%q gets a warning", value)
-		}
-	}
-}
-
 func TestOptionsThatCannotKeepTheirPromiseAreRefused(t *testing.T) {
 	for args, want := range map[string]string{
 		"--once 0 c":                        "more than 0",

@@ -22,7 +22,7 @@ func (s *settings) releaseUnstarted(l *client.Locker, cause error) {
 	}
 	if s.log != nil {
 		s.log.begin(false)
-		fmt.Fprintln(s.log.file, "lockersh:", cause)
+		fmt.Fprintln(s.job.Output, "lockersh:", cause)
 		s.log.report(l, releaseTime)
 	}
 	releaseBy(l, func(ctx context.Context) error { return l.FailToStart(ctx, uint8(job.StartCode(cause))) })

@@ -14,7 +14,7 @@ const (
 	firstPoll = time.Millisecond
 	briskPoll = 50 * time.Millisecond
 	lastPoll  = time.Second
-	// quietTime is how long containers may outlast the job's processes before the user is told.
+	// quietTime is how long the user is not told of containers, if the engine does not confirm that they stay.
 	quietTime = time.Second
 )
 
@@ -70,7 +70,7 @@ func (e Containers) apply(s *step) {
 		s.releaseJob()
 		return
 	case s.result.Lost: // the user has heard of the loss, and the wait is short
-	case waited > quietTime && !e.equal(c.told):
+	case (e.Stay || waited > quietTime) && !e.equal(c.told):
 		c.told = e
 		s.do(Tell{News: ContainersKeepLock, Containers: e})
 	}

@@ -87,6 +87,7 @@ type (
 	Containers struct {
 		Running []string // the containers that may still run
 		Trouble string   // why it is unknown whether they have ended
+		Stay    bool     // the engine has confirmed that some outlast the job's processes
 	}
 
 	// Left is the answer to [Leave].

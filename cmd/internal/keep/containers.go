@@ -6,14 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/cmd/internal/docker"
 	"github.com/lockerd/lockerd/cmd/internal/handoff"
@@ -31,8 +27,6 @@ const (
 	pauseCheck = 50 * time.Millisecond
 	// lastingTrouble is how many reports in a row must name trouble. One may be a race with a container's end.
 	lastingTrouble = 2
-	// maxTempDir leaves room for our names in the 107 bytes of a socket's path (unix(7)).
-	maxTempDir = 60
 )
 
 // Containers is the holder's side of the relay of --docker: see the program lockersh-docker. Without
@@ -50,7 +44,7 @@ func StartRelay(setup docker.Setup) (c *Containers, err error) {
 	if err != nil {
 		return nil, err
 	}
-	c.Dir, err = os.MkdirTemp(socketDir(), "lockersh-docker-")
+	c.Dir, err = docker.MakeDir()
 	if err != nil {
 		return nil, err
 	}
@@ -61,19 +55,6 @@ func StartRelay(setup docker.Setup) (c *Containers, err error) {
 		return nil, err
 	}
 	return c, nil
-}
-
-// socketDir returns a place that suits both a socket and the URL in DOCKER_HOST. It avoids /tmp and
-// /var/tmp, because a sandbox gives its programs their own.
-func socketDir() string {
-	unfit := func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune("%?#:", r) }
-	for _, dir := range []string{filepath.Clean(os.TempDir()), "/run", "/dev/shm"} {
-		private := strings.HasPrefix(strings.TrimPrefix(dir, "/var")+"/", "/tmp/")
-		if !private && len(dir) <= maxTempDir && filepath.IsAbs(dir) && !strings.ContainsFunc(dir, unfit) && unix.Access(dir, unix.W_OK) == nil {
-			return dir
-		}
-	}
-	return "/tmp"
 }
 
 // launch starts the relay outside the job, so that it outlasts every signal to the job.

@@ -1,0 +1,14 @@
+//go:build darwin || freebsd
+
+package logpipe
+
+import (
+	"errors"
+	"os"
+)
+
+// Start returns errors.ErrUnsupported.
+func Start(*os.File) (*Pipe, error) { return nil, errors.ErrUnsupported }
+
+// AtCopier does nothing.
+func AtCopier() {}

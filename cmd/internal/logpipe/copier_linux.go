@@ -1,0 +1,166 @@
+package logpipe
+
+import (
+	"crypto/rand"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/reexec"
+	"github.com/lockerd/lockerd/internal/threads"
+)
+
+const (
+	// name is the copier's name. It lacks "lockersh", so that a kill by that name spares it.
+	name = "job-log"
+	// bufferSize is the capacity of a pipe (pipe(7)). So a line stays whole beside those of other jobs.
+	bufferSize = 64 << 10
+	// endTime is how long Close waits for a copier that has no writer left.
+	endTime = time.Second
+	// spareThreads serve the copier's system calls and signals.
+	spareThreads = 2
+)
+
+// Start starts a copier for a file. If that process is killed, this one takes its work over. The program
+// must call [AtCopier] and reexec.AtLauncher, and must not be a subreaper yet.
+//
+// Without /proc, the error is errors.ErrUnsupported. /dev/stderr does not work then either.
+func Start(file *os.File) (p *Pipe, err error) {
+	err = reexec.Check()
+	if err != nil {
+		return nil, err
+	}
+	var ends [2]int
+	err = unix.Pipe2(ends[:], unix.O_CLOEXEC)
+	if err != nil {
+		return nil, err
+	}
+	// A process of the job that has changed its user may open /dev/stderr too. Nobody else can name the pipe.
+	_ = unix.Fchmod(ends[1], 0o622)
+	c := &copier{pipe: ends[0], port: -1, file: file}
+	p = &Pipe{Input: os.NewFile(uintptr(ends[1]), "log"), Address: Address("@lockersh-log-" + rand.Text())}
+	life, err := c.start(p.Address)
+	if err != nil {
+		_, _, _ = unix.Close(c.pipe), unix.Close(c.port), p.Input.Close()
+		return nil, fmt.Errorf("cannot start %s: %w", name, err)
+	}
+	gone := make(chan struct{})
+	go func() {
+		_, _ = io.Copy(io.Discard, life)
+		close(gone)
+		c.run()
+	}()
+	p.ended = func() {
+		state := []unix.PollFd{{Fd: int32(c.pipe)}}
+		_, _ = unix.Poll(state, 0)
+		if state[0].Revents&unix.POLLHUP == 0 {
+			return
+		}
+		select {
+		case <-gone:
+		case <-time.After(endTime):
+		}
+	}
+	return p, nil
+}
+
+// start starts the copier's process. The result is a pipe that ends with that process.
+func (c *copier) start(at Address) (life *os.File, err error) {
+	c.port, err = unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+	if err == nil {
+		err = unix.Bind(c.port, &unix.SockaddrUnix{Name: string(at)})
+	}
+	if err == nil {
+		err = unix.Listen(c.port, unix.SOMAXCONN)
+	}
+	if err != nil {
+		return nil, err
+	}
+	life, theirs, err := os.Pipe()
+	if err != nil {
+		return nil, err
+	}
+	defer theirs.Close()
+	err = reexec.Detach(reexec.Helper{
+		Argv: []string{name}, Env: os.Environ(), Dir: "/",
+		Files: []uintptr{uintptr(c.pipe), uintptr(c.port), c.file.Fd(), theirs.Fd()},
+	})
+	if err != nil {
+		_ = life.Close()
+		return nil, err
+	}
+	return life, nil
+}
+
+// AtCopier must be called early in main. In a copier, it does the copier's work, and does not return.
+func AtCopier() {
+	if len(os.Args) != 1 || os.Args[0] != name {
+		return
+	}
+	// A service manager signals all processes of a job, whose last words are still to come.
+	signal.Ignore(unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM, unix.SIGABRT)
+	_ = os.WriteFile("/proc/self/comm", []byte(name), 0) // only ps would miss it
+	threads.Reserve(spareThreads)
+	c := &copier{pipe: reexec.FirstFile, port: reexec.FirstFile + 1, file: os.NewFile(reexec.FirstFile+2, "log")}
+	c.run()
+	os.Exit(0)
+}
+
+// A copier appends a pipe to a file. Each connection to its port is a request to flush.
+type copier struct {
+	pipe, port int
+	file       *os.File
+	missing    int   // the bytes that the file has refused
+	cause      error // of the last refusal
+}
+
+// run returns at the end of the pipe.
+func (c *copier) run() {
+	buffer := make([]byte, bufferSize)
+	for {
+		state := []unix.PollFd{{Fd: int32(c.pipe), Events: unix.POLLIN}, {Fd: int32(c.port), Events: unix.POLLIN}}
+		_, _ = unix.Poll(state, -1) // after a signal, both states are empty
+		asker := -1
+		if state[1].Revents != 0 {
+			asker, _, _ = unix.Accept4(c.port, unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK)
+		}
+		c.copyPending(buffer)
+		if asker >= 0 {
+			c.answer(asker)
+		}
+		if state[0].Revents&unix.POLLHUP != 0 {
+			return
+		}
+	}
+}
+
+// copyPending copies what the pipe holds now, so a busy daemon cannot delay a flush. If the file refuses a
+// write, the copier goes on, because the job would otherwise hang with its lock.
+func (c *copier) copyPending(buffer []byte) {
+	pending, _ := unix.IoctlGetUint32(c.pipe, unix.TIOCINQ) // FIONREAD cannot fail for a pipe
+	for left := int(pending); left > 0; {
+		n, err := unix.Read(c.pipe, buffer[:min(left, len(buffer))])
+		if err == unix.EINTR {
+			continue
+		}
+		if n <= 0 {
+			return
+		}
+		left -= n
+		written, err := c.file.Write(buffer[:n])
+		if refusal, ok := err.(*os.PathError); ok {
+			c.missing, c.cause = c.missing+n-written, refusal.Err
+		}
+	}
+}
+
+func (c *copier) answer(asker int) {
+	if c.missing > 0 {
+		_ = unix.Sendto(asker, fmt.Appendf(nil, "%d bytes of the output are missing: %v", c.missing, c.cause), unix.MSG_NOSIGNAL, nil)
+	}
+	_ = unix.Close(asker)
+}

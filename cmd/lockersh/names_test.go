@@ -1,0 +1,50 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/lockerd/lockerd/getopt"
+)
+
+func TestAnyOneOfSeveralLocksGetsAWarningUnlessItIsClearlyMeant(t *testing.T) {
+	const never, onTerminal, always = 0, 1, 2
+	for args, want := range map[string]int{
+		"--lock deploy:prod":            always,
+		"--lock build:4.17 --lock db:1": always,
+		"--lock Foo::Bar --slots 2":     always,
+		"--lock 10.0.0.1:5432":          always,
+		"--lock a --lock b":             onTerminal,
+		"--lock a":                      never,
+		"--lock a:":                     never,
+		"--lock gpu0:gpu1:gpu10":        never,
+		"--lock 1:2":                    never,
+		"--lock n1a --lock n2a":         never,
+		"--name deploy:prod":            never,
+		"--name a --name b":             never,
+		"--lock a:b --all":              never,
+		"--lock a:b --take 1":           never,
+		"--lock a:b --quiet":            never,
+	} {
+		words := strings.Fields(args + " true")
+		s, err := site{goos: "linux"}.parse(words)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var r raw
+		getopt.ParseCommand(flags(&r), words)
+		s.warnings = nil
+		s.warnOfChoice(&r, false)
+		s.warnOfChoice(&r, true)
+		if len(s.warnings) != want {
+			t.Errorf("%s: got the warnings %q", args, s.warnings)
+		}
+		for _, line := range s.warnings {
+			for _, option := range []string{"--name", "--all", "--take 1"} {
+				if !strings.Contains(line, option) {
+					t.Errorf("%q does not name %s", line, option)
+				}
+			}
+		}
+	}
+}
