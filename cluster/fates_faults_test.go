@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -19,6 +20,7 @@ type fateFault struct {
 
 var fateFaults = []fateFault{
 	{"cut", (*fates).cutHost},
+	{"early-cut", (*fates).cutYoungJob},
 	{"broken-link", (*fates).cutLink},
 	{"election", (*fates).killLeader},
 	{"servers-down", (*fates).killServers},
@@ -103,12 +105,11 @@ func (f *fates) isolate(h *fateHost) {
 	}
 }
 
-// deafen lets a host speak, but hear nothing.
-func (f *fates) deafen(h *fateHost) {
-	f.note("", "%s is cut off: it can only speak", h)
-	for _, other := range f.hosts {
-		f.net.CutOneWay(other.name, h.name)
-	}
+// cutOff isolates a host in both directions, with the excuses for a long silence.
+func (f *fates) cutOff(h *fateHost) {
+	f.excuse(excuses{silent: []*fateHost{h}, switchOff: h})
+	f.note("", "%s is cut off", h)
+	f.net.Isolate(h.name)
 }
 
 // mayNotFailOver also covers a pin that the cluster has got, but not confirmed.
@@ -132,6 +133,19 @@ func (f *fates) cutHost() {
 		f.net.Isolate(h.name) // a host that can only speak may still renew its holds
 		f.awaitMoves(f.failoverBound(), h, mayNotFailOver)
 	}
+}
+
+// cutYoungJob cuts a holder off before its first renewals, if possible on a host whose clock is slow.
+func (f *fates) cutYoungJob() {
+	defer f.endTrial()
+	h := slices.MinFunc(f.hostsOf(agentHost, deskHost), func(a, b *fateHost) int { return cmp.Compare(a.rate, b.rate) })
+	kind := *pickOne(f.rng, []*holderKind{failoverJob, dockerJob, leasedJob, serviceJob})
+	kind.endless = true
+	f.startHolder(&kind, h)
+	next := f.startTrial(standbyJob, pickOne(f.rng, f.hostsOf(serverHost)))
+	time.Sleep(f.within(0, f.term/2))
+	f.cutOff(h)
+	f.awaitStart(next, f.failoverBound())
 }
 
 // cutLink hides a host from the leader alone.
@@ -389,6 +403,15 @@ func (f *fates) operator() {
 		f.order(fsm.Break{Locks: []string{broken.lock}, Fence: broken.fence(), By: "operator"})
 	}
 	time.Sleep(f.within(0, 2*f.term))
+}
+
+// breakJobs breaks the holds of a host that is in contact. Each job must have ended before its lock moves.
+func (f *fates) breakJobs() {
+	h := f.hostWith(f.hosts)
+	f.excuse(excuses{brokenOn: h})
+	for _, hold := range f.holdsWhere(func(j *fateJob, _ *fsm.Hold) bool { return j.host == h && j.holds() }) {
+		f.order(fsm.Break{Locks: hold.Locks, Fence: hold.Fence, By: "operator"})
+	}
 }
 
 // storm piles up faults. Any job that has agreed to it may lose its lock.

@@ -18,7 +18,8 @@ type holderKind struct {
 	name            string
 	failover, lease bool
 	limited         bool        // it has a time limit of two terms
-	library         bool        // it uses client.Client, and not lockersh
+	library         bool        // its work is one process, which the hold names
+	beside          bool        // that process leaves the hold to lockersh, instead of client.Client; it runs only on hosts with a node
 	endless         bool        // it works until it is ended
 	shape           shape       // of its command; by default, each job draws one of commonShapes
 	slots, take     uint32      // of a pool
@@ -60,6 +61,7 @@ var fateUsers = []struct {
 	{"lease", []*holderKind{leasedJob, leasedJob}},
 	{"service", []*holderKind{serviceJob, serviceJob}},
 	{"program", []*holderKind{libraryJob, libraryJob, libraryJob}},
+	{"script", []*holderKind{execJob, stdioJob}},
 	{"ssh", []*holderKind{parentJob, parentJob}},
 	{"gpu", []*holderKind{dividedJob, dividedJob}},
 }
@@ -82,7 +84,7 @@ type fateJob struct {
 	over   chan struct{} // closed when nothing is left of the job
 
 	wrapper  *fateProcess // lockersh, or the program
-	shepherd *fateProcess // nil for a program
+	shepherd *fateProcess // nil for a program with client.Client
 	decoy    *fateProcess // nil while lockersh and the shepherd both live
 	anchors  []*fateAnchor
 	work     fateWork // a program has none
@@ -92,6 +94,7 @@ type fateJob struct {
 	began      time.Time    // zero until its work starts
 	ended      bool         // its work is over
 	finished   bool         // its command has done all its work
+	toldOfLoss bool         // lockersh has said that the lock is lost
 	cutShort   bool         // a fault has killed or signalled one of its processes
 	writtenOff bool         // the manual says that it may work beside the next job
 	gone       bool         // over is closed
@@ -103,9 +106,13 @@ func (f *fates) startUsers() {
 	for _, users := range fateUsers {
 		for _, kind := range users.kinds {
 			rng := rand.New(rand.NewPCG(f.rng.Uint64(), 0))
+			hosts := f.jobHosts
+			if kind.beside {
+				hosts = f.hostsOf(agentHost)
+			}
 			f.tasks.Go(func() {
 				for ; f.ctx.Err() == nil; _ = ctxtime.Sleep(f.ctx, between(rng, 0, f.term/5)) {
-					f.startJob(kind, users.lock, pickOne(rng, f.jobHosts), nil, rng).await()
+					f.startJob(kind, users.lock, pickOne(rng, hosts), nil, rng).await()
 				}
 			})
 		}
@@ -231,7 +238,7 @@ func (f *fates) newJob(kind *holderKind, lock string, h *fateHost, parent *fateJ
 		rng: rand.New(rand.NewPCG(rng.Uint64(), 0)), over: make(chan struct{}),
 	}
 	j.wrapper = h.kernel.spawn(j)
-	if !kind.library {
+	if !kind.library || kind.beside {
 		j.shepherd = h.kernel.spawn(j)
 	}
 	f.jobs = append(f.jobs, j)
@@ -239,9 +246,12 @@ func (f *fates) newJob(kind *holderKind, lock string, h *fateHost, parent *fateJ
 }
 
 func (j *fateJob) launch() {
-	if j.library {
+	switch {
+	case j.beside:
+		j.runIn(j.shepherd, j.runBeside)
+	case j.library:
 		j.runIn(j.wrapper, j.runProgram)
-	} else {
+	default:
 		j.runIn(j.wrapper, j.runLockersh)
 	}
 }
@@ -275,6 +285,7 @@ func (j *fateJob) update() {
 	if !j.library {
 		j.settle()
 	}
+	j.closeAnchors()
 	if !j.wrapper.lives() && !j.shepherd.lives() && !j.hasWorkLeft() {
 		j.vanish()
 	}
@@ -337,18 +348,19 @@ func (j *fateJob) kill() {
 // stop is SIGSTOP for all processes of the job.
 func (j *fateJob) stop() {
 	j.wrapper.stop()
-	if j.library {
-		j.writtenOff = j.writtenOff || j.lease // when it continues, it works until it has read its clock
-		return
+	if j.shepherd != nil {
+		j.shepherd.stop()
 	}
-	j.shepherd.stop()
 	j.work.stopAll()
+	if j.library && j.lease { // when it continues, it works until it has read its clock
+		j.writtenOff = true
+	}
 }
 
 // resume is SIGCONT for all processes of the job. The shepherd comes first, because the manual allows an overlap otherwise.
 func (j *fateJob) resume() {
 	j.wrapper.resume()
-	if !j.library {
+	if j.shepherd != nil {
 		j.endStandIn()
 		j.shepherd.resume()
 		j.update()

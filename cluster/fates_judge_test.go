@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -69,7 +70,9 @@ func (f *fates) judgeEvent(e fsm.Event) {
 		return
 	}
 	isFirst := !f.losses[e.Fence]
-	f.losses[e.Fence] = true
+	if e.Cause != fsm.CauseOwner {
+		f.losses[e.Fence] = true
+	}
 	if e.Fence != j.fence() {
 		return
 	}
@@ -80,7 +83,7 @@ func (f *fates) judgeEvent(e fsm.Event) {
 		f.failLocked(j.lock, "KILLED: %s has lost its lock without need: %v", j, e.Cause)
 	}
 	status, known := e.Exit.Status()
-	if known {
+	if known && (!j.library || j.beside) {
 		f.judgeStatus(j, int(status))
 	}
 }
@@ -123,27 +126,45 @@ func (f *fates) judgeEnding(j *fateJob, what string) {
 	if !f.losses[j.fence()] && !j.cutShort && !byOwnClock {
 		f.failLocked(j.lock, "KILLED: %s still has its lock, and %s", j, what)
 	}
-}
-
-func (f *fates) judgeNews(j *fateJob, t holder.Tell) {
-	if t.News == holder.LockLost {
-		f.noteLocked(j.lock, "%s has lost its lock: %s", j, t.Loss.Cause)
+	if j.saves && !f.mayLose(j) {
+		f.failLocked(j.lock, "KILLED: %s should be saved to give way, but %s", j, what)
 	}
 }
 
-// judgeExit checks the exit status of lockersh.
-func (f *fates) judgeExit(j *fateJob, status int) {
-	f.noteLocked(j.lock, "%s exits with %d", j, status)
-	f.judgeStatus(j, status)
-}
-
-// judgeStatus checks that 0 means finished work. A command that a user has signalled chooses its status itself.
-func (f *fates) judgeStatus(j *fateJob, status int) {
-	if j.library || j.cutShort {
+// judgeNews checks that the user hears only of a true loss.
+func (f *fates) judgeNews(j *fateJob, t holder.Tell) {
+	if !slices.Contains([]holder.News{holder.LockLost, holder.LeaseKilled, holder.LeaseOver}, t.News) {
 		return
 	}
-	if status == 0 && !j.finished {
+	f.noteLocked(j.lock, "%s has lost its lock: %s", j, cmp.Or(t.Loss.Cause, holder.CauseLease))
+	j.toldOfLoss = true
+	if t.Loss.Cause == holder.CauseSuspended {
+		f.failLocked(j.lock, "WRONG NEWS: %s is saved to disk, and has not lost its lock", j)
+	}
+}
+
+// judgeExit checks the end of a lockersh with a command.
+func (f *fates) judgeExit(j *fateJob, e holder.Exit) {
+	f.noteLocked(j.lock, "%s exits with %d", j, e.Status)
+	f.judgeStatus(j, e.Status)
+	saysLost := e.Status == holder.StatusLost || e.Status == holder.StatusGaveWay
+	switch {
+	case saysLost && !j.toldOfLoss && !j.began.IsZero():
+		f.failLocked(j.lock, "WRONG NEWS: %s has not told its user of the loss", j)
+	case e.Status == savedStatus && !e.GaveWay && !j.toldOfLoss:
+		f.failLocked(j.lock, "KILLED: %s was saved to give way, and does not wait again", j)
+	}
+}
+
+// judgeStatus checks that 0 means finished work, and the reverse. A command that a user has signalled chooses its
+// status itself, and a loss may overtake the end of the work.
+func (f *fates) judgeStatus(j *fateJob, status int) {
+	switch {
+	case j.cutShort:
+	case status == 0 && !j.finished:
 		f.failLocked(j.lock, "WRONG STATUS: %s reports success, but has not finished its work", j)
+	case status != 0 && j.finished && !j.toldOfLoss:
+		f.failLocked(j.lock, "WRONG STATUS: %s has finished its work, but reports %d", j, status)
 	}
 }
 

@@ -85,14 +85,18 @@ func (f *fates) awaitStart(j *fateJob, limit time.Duration) {
 func (f *fates) killOneOf(blows ...blow) {
 	defer f.endTrial()
 	h := pickOne(f.rng, f.hostsOf(agentHost, deskHost))
-	j, next := f.startContest(f.drawFamily(makeShape, trapShape, sudoShape, dockerShape), h)
+	j, next := f.startContest(f.drawFamily(makeShape, trapShape, sudoShape, sudoShape, dockerShape), h)
 	if h.kind == agentHost && f.chance(2) {
 		h.killNode()
 		time.Sleep(f.within(0, 4*time.Second))
 		h.startNode()
 		time.Sleep(4 * time.Second)
 	}
-	f.hit(j, pickOne(f.rng, blows))
+	if !h.hasPidstatd() && f.chance(3) { // with a pidstatd, the move must come within two seconds
+		f.hitDuringOutage(j, pickOne(f.rng, blows))
+	} else {
+		f.hit(j, pickOne(f.rng, blows))
+	}
 	if h.kind == deskHost && f.chance(2) {
 		neighbour := f.startTrial(standbyJob, h) // it reports the death, if the hold still names that process
 		time.Sleep(time.Second)
@@ -103,8 +107,9 @@ func (f *fates) killOneOf(blows ...blow) {
 		})
 	}
 	time.Sleep(f.within(4*time.Second, 8*time.Second))
-	switch f.rng.IntN(4) {
-	case 0:
+	f.awaitDecoy(j)
+	switch f.rng.IntN(5) {
+	case 0, 3:
 		f.killNamedProcess(j)
 		time.Sleep(4 * time.Second)
 		f.killNamedProcess(j)
@@ -117,6 +122,29 @@ func (f *fates) killOneOf(blows ...blow) {
 	time.Sleep(f.within(f.term/2, 2*f.term))
 	f.repair()
 	f.endRest(j, next)
+}
+
+// hitDuringOutage deals a blow while no server runs, so that the first requests of the survivor fail.
+func (f *fates) hitDuringOutage(j *fateJob, b blow) {
+	f.excuse(excuses{leases: true})
+	for _, s := range f.hostsOf(serverHost) {
+		s.killNode()
+	}
+	f.hit(j, b)
+	time.Sleep(f.within(5*time.Second, 30*time.Second))
+	f.repair()
+	f.awaitDecoy(j)
+}
+
+// awaitDecoy waits until the hold of a job that has lost lockersh or its shepherd names neither of the two.
+func (f *fates) awaitDecoy(j *fateJob) {
+	f.await(settleTime, func(held map[*fateJob]*fsm.Hold) complaint {
+		h, alone := held[j], j.wrapper.lives() != j.shepherd.lives()
+		if h != nil && alone && j.holds() && f.processOf(h.Process) != j.decoy {
+			return complaint{j.lock, fmt.Sprintf("the hold of %s does not move to a decoy", j)}
+		}
+		return complaint{}
+	})
 }
 
 // killNamedProcess is a user who kills the pid that lockctl shows for a hold.
@@ -150,9 +178,7 @@ func (f *fates) endDuringCut() {
 	defer f.endTrial()
 	h := f.hostsOf(deskHost)[0] // it has no pidstatd
 	j, next := f.startContest(&holderKind{name: "plain", endless: true, shape: makeShape}, h)
-	f.excuse(excuses{silent: []*fateHost{h}})
-	f.net.Isolate(h.name)
-	f.note("", "%s is cut off", h)
+	f.cutOff(h)
 	f.locked(func() {
 		j.work.habits[herdtest.Command].endAt, j.work.habits[herdtest.Command+1].endAt = time.Now(), time.Now()
 	})
@@ -168,23 +194,16 @@ func (f *fates) startDebugger() {
 	defer f.endTrial()
 	h := pickOne(f.rng, f.hostsOf(agentHost, deskHost))
 	j, next := f.startContest(&holderKind{name: "debugged", failover: true, endless: true, shape: singleShape}, h)
-	attach := func(d time.Duration) {
-		f.locked(func() {
-			f.noteLocked(j.lock, "%s starts a program under a debugger for %v", j, d)
-			j.work.fork(herdtest.Process{Observed: true}, habit{endAt: time.Now().Add(d)})
-			j.update()
-		})
-	}
-	cut := func() {
-		f.excuse(excuses{silent: []*fateHost{h}, switchOff: h})
-		f.note("", "%s is cut off", h)
-		f.net.Isolate(h.name)
+	attach := func(d time.Duration) { // with f.mu
+		f.noteLocked(j.lock, "%s starts a program under a debugger for %v", j, d)
+		j.work.fork(herdtest.Process{Observed: true}, habit{endAt: time.Now().Add(d)})
+		j.update()
 	}
 	switch f.rng.IntN(3) {
 	case 0:
-		attach(forever)
+		f.locked(func() { attach(forever) })
 		time.Sleep(pinTime)
-		cut()
+		f.cutOff(h)
 		time.Sleep(f.within(f.term*3/2, 2*f.term))
 		f.locked(func() {
 			if !j.works() || j.paused() {
@@ -193,26 +212,24 @@ func (f *fates) startDebugger() {
 		})
 		return
 	case 1: // the pin is confirmed, and then taken back by a renewal whose answer is lost
-		attach(pinTime + time.Second)
+		f.locked(func() { attach(pinTime + time.Second) })
 		time.Sleep(pinTime)
 		f.excuse(excuses{silent: []*fateHost{h}, switchOff: h})
-		f.deafen(h)
-		time.Sleep(time.Second + pinTime)
-		cut()
-		attach(forever)
-		time.Sleep(2 * f.term)
+		f.locked(func() {
+			j.work.atUnpin = func() {
+				attach(forever)
+				f.noteLocked("", "%s is cut off: it can only speak", h)
+				for _, other := range f.hosts {
+					f.net.CutOneWay(other.name, h.name)
+				}
+			}
+		})
+		f.awaitJobs(f.term, fmt.Sprintf("%s stays pinned", j), func() bool { return j.work.atUnpin == nil })
+		f.cutOff(h)
+		time.Sleep(f.term * 3 / 2) // the next renewal may have pinned the hold again
 	case 2:
-		cut()
-		attach(forever)
+		f.cutOff(h)
+		f.locked(func() { attach(forever) })
 		f.awaitStart(next, f.failoverBound())
-	}
-}
-
-// breakJobs breaks the holds of a host that is in contact. Each job must have ended before its lock moves.
-func (f *fates) breakJobs() {
-	h := f.hostWith(f.hosts)
-	f.excuse(excuses{brokenOn: h})
-	for _, hold := range f.holdsWhere(func(j *fateJob, _ *fsm.Hold) bool { return j.host == h && j.holds() }) {
-		f.order(fsm.Break{Locks: hold.Locks, Fence: hold.Fence, By: "operator"})
 	}
 }

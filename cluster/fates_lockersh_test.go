@@ -34,7 +34,11 @@ func (j *fateJob) holderTerms() holder.Terms {
 
 // holdOptions returns the options with which one of the job's processes renews the hold.
 func (j *fateJob) holdOptions(p *fateProcess) client.Options {
-	t, o := j.holderTerms(), clienthost.Options(p.client(j.shepherd)).(client.Options)
+	named := j.shepherd
+	if j.beside {
+		named = j.wrapper
+	}
+	t, o := j.holderTerms(), clienthost.Options(p.client(named)).(client.Options)
 	o.Hosts, o.Locks, o.User = j.host.servers(), []string{j.lock}, j.id
 	o.Autounlock, o.HoldLimit = true, client.NoLimit
 	o.Lease, o.Failover, o.Notice = t.Lease, t.Failover, holder.Notice(t.Grace)
@@ -58,6 +62,10 @@ func (j *fateJob) setDeadlineHooks(o *client.Options, p *fateProcess) *holder.De
 			if unpin && w.deadline.Pinned {
 				w.deadline.Pinned = false
 				j.update()
+			}
+			if atUnpin := w.atUnpin; atUnpin != nil && !pins {
+				w.atUnpin = nil
+				atUnpin()
 			}
 		})
 		return pins
@@ -158,7 +166,7 @@ func (j *fateJob) startGuests() {
 func (j *fateJob) endLockersh(e holder.Exit) {
 	f := j.host.fates
 	j.wrapper.do(func() {
-		f.judgeExit(j, e.Status)
+		f.judgeExit(j, e)
 		if !j.work.left {
 			j.shepherd.exit()
 		}
@@ -274,9 +282,9 @@ func (j *fateJob) endStandIn() {
 type fateKeeper struct {
 	*fateProcess
 	lock   *client.Locker
-	rules  *holder.Holder
 	events chan holder.Event
 	exit   *holder.Exit
+	told   chan struct{} // for the process that works, if the holder runs beside it
 
 	// heard is guarded by f.mu, and says which events of the job have been posted.
 	heard struct{ commandEnded, lingers, jobEnded bool }
@@ -347,7 +355,11 @@ func (k *fateKeeper) perform(action holder.Action) (answer holder.Event) {
 	j := k.job
 	switch a := action.(type) {
 	case holder.EndJob:
-		k.do(func() { j.order(herd.Order{Lose: true}) })
+		if j.beside {
+			k.do(k.tellToStop)
+		} else {
+			k.do(func() { j.order(herd.Order{Lose: true}) })
+		}
 	case holder.CutShort:
 		k.do(func() { j.endContainer(a.Final) })
 	case holder.PollContainers:
@@ -375,6 +387,9 @@ func (k *fateKeeper) perform(action holder.Action) (answer holder.Event) {
 		k.startDuty(k.nameRest)
 	case holder.Tell:
 		k.do(func() { j.host.judgeNews(j, a) })
+		if j.beside && (a.News == holder.LockLost || a.News == holder.LockEnding) {
+			k.do(k.tellToStop)
+		}
 	case holder.EndDuties:
 		k.stopDuties()
 		k.duties.Wait()

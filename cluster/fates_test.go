@@ -29,6 +29,7 @@ import (
 //	fates_kernel_test.go      the processes that run a client, and their connections
 //	fates_jobs_test.go        the kinds of holders, and the programs with a library
 //	fates_lockersh_test.go    lockersh and its shepherd, as drivers of package holder
+//	fates_beside_test.go      the holders of --exec and --stdio
 //	fates_work_test.go        the processes of a command, below package herd
 //	fates_containers_test.go  containers and their relay, and the faults of both
 //	fates_faults_test.go      the faults of hosts and networks, each with the losses that it excuses
@@ -112,7 +113,7 @@ func TestSimulatedFates(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	first, count := uint64(1), uint64(len(fateFaults)+faultsPerSeed-1)/faultsPerSeed
 	if testenv.Thorough() {
-		count *= 5
+		count *= 4
 	}
 	if n := seedSetting(t, "LOCKERD_SIM_SEED"); n > 0 {
 		first, count = n, 1

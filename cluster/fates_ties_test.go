@@ -265,6 +265,12 @@ func (f *fates) outliveProgram() {
 	time.Sleep(2 * time.Second)
 	j.act("is killed", j.killParent)
 	if f.chance(2) {
+		j.act("has a child that closes one of its ties", func() {
+			j.wrapper.child.ties = j.wrapper.child.ties[1:]
+			j.wrapper.closeTies()
+		})
+	}
+	if f.chance(2) {
 		neighbour := f.startTrial(standbyJob, h)
 		time.Sleep(f.within(3*time.Second, 6*time.Second))
 		neighbour.act("is killed", neighbour.kill)

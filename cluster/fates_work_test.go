@@ -38,6 +38,7 @@ type fateWork struct {
 	deadline  holder.Extension
 	extended  time.Time // when the deadline last moved
 	pinAsked  bool      // a renewal has asked for a pin
+	atUnpin   func()    // if not nil, it runs once, before a renewal without a pin is sent
 
 	events    []herd.Event // for a reaper that is stopped
 	timer     *time.Timer
@@ -197,7 +198,6 @@ func (j *fateJob) settle() {
 		j.reportProgress()
 	}
 	j.ended = j.ended || !w.remains()
-	j.closeAnchors()
 	j.host.judgeWork(j)
 	j.setTimer()
 }

@@ -151,9 +151,7 @@ func (f *fates) moveJob() {
 			f.failLocked(trialLock, "OVERTAKEN: %s does not continue the work of %s", moved, j)
 		}
 	})
-	f.excuse(excuses{silent: []*fateHost{moved.host}, switchOff: moved.host})
-	f.note("", "%s is cut off", moved.host)
-	f.net.Isolate(moved.host.name)
+	f.cutOff(moved.host)
 	f.awaitStart(next, f.failoverBound())
 }
 
