@@ -405,11 +405,10 @@ func (f *fates) operator() {
 	time.Sleep(f.within(0, 2*f.term))
 }
 
-// breakJobs breaks the holds of a host that is in contact. Each job must have ended before its lock moves.
+// breakJobs breaks all holds while all hosts are in contact. Each job must end before its lock moves.
 func (f *fates) breakJobs() {
-	h := f.hostWith(f.hosts)
-	f.excuse(excuses{brokenOn: h})
-	for _, hold := range f.holdsWhere(func(j *fateJob, _ *fsm.Hold) bool { return j.host == h && j.holds() }) {
+	f.excuse(excuses{allBroken: true})
+	for _, hold := range f.holdsWhere(func(j *fateJob, _ *fsm.Hold) bool { return j.holds() }) {
 		f.order(fsm.Break{Locks: hold.Locks, Fence: hold.Fence, By: "operator"})
 	}
 }

@@ -22,7 +22,7 @@ type excuses struct {
 	silent    []*fateHost // their jobs may lose locks that end by silence
 	leases    bool        // all leases may run out
 	broken    *fateJob
-	brokenOn  *fateHost // all its jobs are broken
+	allBroken bool
 	switchOff *fateHost
 	urgent    *holderKind // preemptible jobs of a lower priority may give way
 	vacated   *fateHost
@@ -90,7 +90,7 @@ func (f *fates) judgeEvent(e fsm.Event) {
 
 func (f *fates) mayLose(j *fateJob) bool {
 	e := &f.excuses
-	broken := j == e.broken || j.host == e.brokenOn || j.writtenOff
+	broken := j == e.broken || e.allBroken || j.writtenOff
 	silent := j.endsBySilence() && slices.Contains(e.silent, j.host)
 	return broken || silent || j.lease && e.leases || f.hasLostParent(j)
 }

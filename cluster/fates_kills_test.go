@@ -131,7 +131,7 @@ func (f *fates) hitDuringOutage(j *fateJob, b blow) {
 		s.killNode()
 	}
 	f.hit(j, b)
-	time.Sleep(f.within(5*time.Second, 30*time.Second))
+	time.Sleep(f.within(5*time.Second, 90*time.Second))
 	f.repair()
 	f.awaitDecoy(j)
 }

@@ -50,12 +50,32 @@ var mistakes = []mistake{
 	{
 		"late-lease", "a program hears of the loss of its lease after its end",
 		"internal/holdtime/holdtime.go", "renewed + t.Lease - t.Lease/4", "renewed + t.Lease + t.Lease/4",
-		simulation("cut", 8, "UNPROTECTED"),
+		simulation("early-cut", 1, "UNPROTECTED"),
 	},
 	{
 		"no-margin", "a job pauses only at the end of its failover time",
 		"internal/holder/deadline.go", "d.times.Deadline(termEnd - d.times.Term())", "termEnd",
-		simulation("cut", 6, "UNPROTECTED"),
+		simulation("early-cut", 1, "UNPROTECTED"),
+	},
+	{
+		"pin-stays", "a job relies on a pin that it has taken back",
+		"internal/holder/deadline.go", "return !pinned", "return false",
+		simulation("debugger", 1, "UNPROTECTED"),
+	},
+	{
+		"one-try-for-anchor", "lockersh asks a restarting node only once for a new anchor",
+		"internal/holder/anchor.go", "if s.anchor.closed {", "if false {",
+		simulation("killed-shepherd", 1, "UNPROTECTED"),
+	},
+	{
+		"short-release", "the shepherd gives up a release that nothing can replace",
+		"internal/holder/releasing.go", "patience = LongReleaseTime", "patience = ReleaseTime",
+		simulation("end-during-cut", 1, "STUCK"),
+	},
+	{
+		"trouble-is-end", "a container counts as ended if its engine hangs",
+		"internal/holder/draining.go", "if len(e.Running) == 0 {", `if len(e.Running) == 0 || e.Trouble != "" {`,
+		simulation("hanging-engine", 1, "UNPROTECTED"),
 	},
 	{
 		"spared-without-pin", "a late job is spared without a confirmed pin",
