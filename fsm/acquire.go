@@ -15,6 +15,9 @@ func (m *Machine) acquire(ask Ask, a Acquire) Result {
 	if by := m.retryCancelledBy(&a); by != "" {
 		return Result{Code: Cancelled, Owner: by}
 	}
+	if reason := m.foreignRepeat(&a); reason != "" {
+		return refused(reason)
+	}
 	if a.Turn > 1 { // turn 1 needs no record: there is no earlier request that could arrive late
 		m.turns.note(turn{who: me, last: a.Turn, at: m.now})
 	}

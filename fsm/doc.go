@@ -19,7 +19,8 @@
 // ([Acquire].Turn). Only the latest attempt counts. Suppose attempt 1 is delayed, and arrives after
 // attempt 2, or after a [Release] by ID. It is then answered Superseded, even if the claim has
 // ended meanwhile. The table remembers turns for an hour, and only for the latest 16,384 claimants
-// that have retried or have released by ID.
+// that have retried or have released by ID. From format 9 on, a numbered attempt is refused if the claimant's
+// hold or waiter for one of its locks belongs to another process.
 //
 // For an [Acquire] that is not Superseded, the first of these rules that applies decides:
 //

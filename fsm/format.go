@@ -39,6 +39,7 @@ import (
 // Format 9 adds the tagged fields from tag 96 to tag 254.
 // It also adds [Job], [ExitSaved], Output.User, [GiveUp] and [Dismiss]. Its snapshots include the results of jobs.
 // And it adds [NoteCheckpoint].
+// And it refuses the numbered repeat of another process's request.
 const LatestFormat = 9
 
 // formatHighTags is the first format with the tags from firstHighTag to lastHighTag.

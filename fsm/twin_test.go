@@ -581,6 +581,19 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 	if by := t.cancelled[who]; by != "" && a.Turn != 0 && a.ID != (RequestID{}) {
 		return Result{Code: Cancelled, Owner: by}
 	}
+	if t.format >= 9 && a.Turn != 0 && a.ID != (RequestID{}) {
+		named := func(lock string) bool { return slices.Contains(a.Locks, lock) }
+		for _, h := range t.holds {
+			if (claimant{h.Owner, h.ID}) == who && slices.ContainsFunc(h.Locks, named) && areDifferent(h.Process, a.Process) {
+				return Result{Code: Refused}
+			}
+		}
+		for _, w := range t.waits {
+			if r := w.Request; (claimant{r.Owner, r.ID}) == who && slices.ContainsFunc(r.Locks, named) && areDifferent(r.Process, a.Process) {
+				return Result{Code: Refused}
+			}
+		}
+	}
 	t.turns[who] = max(t.turns[who], a.Turn)
 	terms := a.Wants()
 	if terms.Pass.Fence != 0 {
