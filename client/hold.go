@@ -157,9 +157,11 @@ func (h *hold) monitor(ctx context.Context) *Loss {
 	}
 	for {
 		if h.conn == nil {
+			lost := time.Now()
 			if loss := h.reattach(ctx); loss != nil || ctx.Err() != nil {
 				return loss
 			}
+			h.l.ties.Renew(lost)
 		}
 		h.reportRenewed()
 		if loss := h.watchConn(ctx); loss != nil || ctx.Err() != nil {
@@ -186,6 +188,9 @@ func (h *hold) renewal() *transport.Request {
 	q.Start, q.Boot = h.process().start, h.l.boot
 	q.Pin, q.StandIn = h.l.opts.pin(), h.standIn
 	q.Processes = h.l.opts.pinnedBy(q.Pin)
+	if h.l.opts.Failover == 0 {
+		q.Notice = h.l.opts.Notice // a server that loses the leader sends us elsewhere in time
+	}
 	h.pinned.Store(q.Pin.Pinned)
 	return &q
 }

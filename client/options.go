@@ -233,6 +233,9 @@ type Hooks struct {
 	// certificate. It is called once for each loss of contact, and must return soon. The client keeps
 	// trying, and reads its key files again each time.
 	KeyRefused func(err error)
+	// Untied reports that the lock would stay held if this program were killed: no node watches it, the servers
+	// refuse its ties for the given cause, and it has neither a lease nor a limit. It is called at most once.
+	Untied func(cause string)
 	// If GiveWay is set, it is called instead of a Loss when the hold has to give way: see
 	// Options.PreemptAfter. The program can then save its work, and still learns of a real loss. GiveWay
 	// may be called repeatedly, and must return soon.

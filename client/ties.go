@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"log/slog"
 	"net"
 
 	"github.com/lockerd/lockerd/internal/tie"
@@ -25,7 +26,7 @@ func (c *commons) newKeeper(o *Options) *tie.Keeper {
 			return nil
 		}
 		k.Resolve = func(_ context.Context, name string) []string { return []string{name} }
-		k.Dial = func(ctx context.Context, name, _ string) (net.Conn, error) { return p.DialTie(ctx, name) }
+		k.Dial = func(ctx context.Context, name, _ string, _ tie.Mark) (net.Conn, error) { return p.DialTie(ctx, name) }
 		k.NewEstate = p.NewEstate
 	}
 	return k
@@ -34,7 +35,7 @@ func (c *commons) newKeeper(o *Options) *tie.Keeper {
 func (c *commons) tieConfig(o *Options) tie.Config {
 	return tie.Config{
 		Names: c.servers.Names, Resolve: addressesOf, Dial: o.dialTie, Home: c.home.name,
-		Process:   fmt.Sprintf("pid %d\nhostname %s\nstart %d\nboot %s\n", o.PID, c.host, c.start, c.boot),
+		Process:   fmt.Sprintf("user %s\npid %d\nhostname %s\nstart %d\nboot %s\n", o.User, o.PID, c.host, c.start, c.boot),
 		Unsettled: func() bool { return c.unsettled.count() > 0 },
 	}
 }
@@ -63,9 +64,9 @@ func addressesOf(ctx context.Context, name string) (addrs []string) {
 	return addrs
 }
 
-func (o *Options) dialTie(ctx context.Context, name, addr string) (net.Conn, error) {
+func (o *Options) dialTie(ctx context.Context, name, addr string, m tie.Mark) (net.Conn, error) {
 	at := endpoint{Name: name, Addr: addr}
-	nc, err := tie.Dial(ctx, at.Network(), addr)
+	nc, err := m.Dial(ctx, at.Network(), addr)
 	switch {
 	case err != nil || at.Network() == "unix":
 		return nc, err
@@ -85,5 +86,23 @@ func (l *Locker) beginTies(ctx context.Context) *tie.Use {
 	case l.ties == nil:
 		return tie.Delegated()
 	}
-	return l.ties.Begin(ctx)
+	u := l.ties.Begin(ctx)
+	if u != nil {
+		u.Warn = l.opts.untiedWarning()
+	}
+	return u
+}
+
+// untiedWarning returns the value for tie.Use.Warn.
+func (o *Options) untiedWarning() func(cause string) {
+	switch endsByItself := o.times().Term() > 0 || o.HoldLimit > 0; {
+	case endsByItself:
+		return nil
+	case !o.tied:
+		return o.Hooks.Untied
+	}
+	return func(cause string) {
+		slog.Warn("lockerd: if this program is killed, its lock stays held: no node watches it, and "+cause+
+			"; add the option client.Lease, or run an agent on this host", "locks", o.Locks)
+	}
 }

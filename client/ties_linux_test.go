@@ -52,7 +52,8 @@ type tieServer struct {
 	answers *bufio.Scanner
 	leash   *os.File
 	ties    chan takenTie
-	ids     chan string // of the LOCKs
+	ids     chan string   // of the LOCKs
+	holders chan net.Conn // the connections of the LOCKs
 }
 
 type takenTie struct {
@@ -72,7 +73,7 @@ func startTiedProgram(t *testing.T) *tieServer {
 	orders, _ := program.StdinPipe()
 	answers, _ := program.StdoutPipe()
 	wantError(t, "Start", program.Start(), nil)
-	s := &tieServer{t, program, orders, bufio.NewScanner(answers), leash, make(chan takenTie, 9), make(chan string, 9)}
+	s := &tieServer{t, program, orders, bufio.NewScanner(answers), leash, make(chan takenTie, 9), make(chan string, 9), make(chan net.Conn, 9)}
 	t.Cleanup(func() { s.kill(); leash.Close(); ln.Close() })
 	go func() {
 		for conn, err := ln.Accept(); err == nil; conn, err = ln.Accept() {
@@ -88,7 +89,8 @@ func (s *tieServer) serve(conn net.Conn) {
 	for in := bufio.NewScanner(conn); in.Scan(); {
 		word, rest, _ := strings.Cut(in.Text(), " ")
 		settings[word] = rest
-		switch secret, isTie := tie.ParseSecret(settings["tie"]); {
+		digits, _, _ := strings.Cut(settings["tie"], " ")
+		switch secret, isTie := tie.ParseSecret(digits); {
 		case word == "VERSION" && isTie:
 			io.WriteString(conn, "tied yes\n")
 			key := secret.Key()
@@ -98,6 +100,9 @@ func (s *tieServer) serve(conn net.Conn) {
 			io.WriteString(conn, "version 1\n\n")
 		case word == "LOCK":
 			s.ids <- settings["request"]
+			s.holders <- conn
+			fallthrough
+		case word == "RENEW":
 			io.WriteString(conn, "owner "+settings["user"]+"\nlocked 1\nlockname a\nfence 7\n\n\n")
 		case word == "UNLOCK":
 			io.WriteString(conn, "owner \nlocked 0\n\n\n")
@@ -195,6 +200,24 @@ func TestTies(t *testing.T) {
 			s.want(second, "whole\n", nil)
 			s.kill()
 			s.want(second, "", io.EOF)
+		},
+		"a holder that reconnects renews its tie": func(s *tieServer, first takenTie) {
+			(<-s.holders).Close()
+			second := s.nextTie()
+			s.want(second, "whole\n", nil)
+			s.want(first, "", syscall.ECONNRESET)
+			s.kill()
+			s.want(second, "", io.EOF)
+		},
+		"a renewal leaves a child its tie": func(s *tieServer, first takenTie) {
+			s.order("start")
+			(<-s.holders).Close()
+			second := s.nextTie()
+			s.want(first, "", silence)
+			s.leash.Close()
+			s.order("wait")
+			s.want(second, "whole\n", nil)
+			s.want(first, "", syscall.ECONNRESET)
 		},
 		"the child of an earlier hold keeps no later one": func(s *tieServer, first takenTie) {
 			s.order("start", "unlock")

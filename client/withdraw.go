@@ -26,6 +26,7 @@ const (
 //     caller of Lock gives up, such a server still gets a plain UNLOCK: see withdraw.)
 func (a *attempt) noteUnanswered(c *conn) {
 	a.needsWithdrawal = a.needsWithdrawal || a.ownID && c.proto != 1
+	a.ties.Renew(time.Now())
 }
 
 // withdraw makes sure that the request gets no lock after its caller has given up, even if the

@@ -21,13 +21,16 @@ func (n *Node) openClients() {
 		Failover:    n.cfg.DefaultFailover,
 		Ties:        &n.ties,
 		Reachable:   n.acceptsClients,
-		Elsewhere:   n.elsewhere,
 		HTTP:        n.cfg.HTTP,
 		Access:      n.access,
 		Obstacles:   n.role.obstacles,
 		Holders:     &n.holders,
 		Watches:     n.watches.toLeader,
 		Logger:      n.log.Named("client"),
+
+		Leaderless:    n.pending.Leaderless,
+		OtherNodes:    n.roster.otherNodes,
+		NoLeaderGrace: n.cfg.NoLeaderGrace,
 	})
 }
 
@@ -88,11 +91,3 @@ const refuseClientsAfter = evidence.Outage
 // acceptsClients reports whether this node accepts new clients. It refuses them when it has had
 // no leader for refuseClientsAfter.
 func (n *Node) acceptsClients() bool { return n.pending.Leaderless() < refuseClientsAfter }
-
-// elsewhere implements clientport.Config.Elsewhere.
-func (n *Node) elsewhere() (others []string, cutOff bool) {
-	if n.pending.Leaderless() <= n.cfg.NoLeaderGrace {
-		return nil, false
-	}
-	return n.roster.otherNodes(), true
-}

@@ -66,7 +66,7 @@ func BenchmarkIdlePrograms(b *testing.B) {
 		keeper := &tie.Keeper{Config: tie.Config{
 			Names:     func() []string { return []string{node.Client()} },
 			Resolve:   func(_ context.Context, name string) []string { return []string{name} },
-			Dial:      func(ctx context.Context, _, _ string) (net.Conn, error) { return connect(ctx, tie.Dial) },
+			Dial:      func(ctx context.Context, _, _ string, m tie.Mark) (net.Conn, error) { return connect(ctx, m.Dial) },
 			Process:   process(i),
 			Unsettled: func() bool { return false },
 		}}

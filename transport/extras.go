@@ -94,6 +94,7 @@ type Extras struct {
 
 	Tie       Tie    // for a LOCK, a RENEW, or with TieSecret
 	TieSecret string // for a VERSION: the connection is to show the end of the client's program
+	TieRound  uint32 // with TieSecret: how often the program has renewed its ties
 }
 
 // Pin says whether a job has a process that cannot be paused. A pinned hold does not fail over.
@@ -205,7 +206,10 @@ func (x *Extras) appendTo(dst []byte) []byte {
 	if x.Tie != (Tie{}) {
 		dst = appendLine(dst, "tied", x.Tie.Client.String(), x.Tie.Server.String())
 	}
-	if x.TieSecret != "" {
+	switch {
+	case x.TieSecret != "" && x.TieRound != 0:
+		dst = appendLine(dst, "tie", x.TieSecret, strconv.FormatUint(uint64(x.TieRound), 10))
+	case x.TieSecret != "":
 		dst = appendLine(dst, "tie", x.TieSecret)
 	}
 	dst = x.Output.appendTo(x.appendPools(dst))
@@ -309,7 +313,7 @@ func (x *Extras) take(key string, rest []byte) (fault *Fault) {
 	case "tied":
 		x.Tie, fault = parseTie(rest)
 	case "tie":
-		x.TieSecret, fault = name("secret", firstWord(rest))
+		x.TieSecret, x.TieRound, fault = parseTieSecret(rest)
 	case "stand_in":
 		x.StandIn = isTrue(rest)
 	case "probe":

@@ -3,6 +3,7 @@ package transport
 import (
 	"net"
 	"net/netip"
+	"strconv"
 )
 
 // Tie is a holder's promise that only the end of its program closes a TCP connection in order. It has
@@ -32,4 +33,15 @@ func parseTie(rest []byte) (Tie, *Fault) {
 		return Tie{}, Faultf(WordBadRequest, "tied needs the client's and the server's end of the connection, each as IP:PORT")
 	}
 	return Tie{portable(client), portable(server)}, nil
+}
+
+// parseTieSecret reads SECRET [ROUND]. Like earlier releases, it ignores other words after the secret.
+func parseTieSecret(line []byte) (secret string, round uint32, _ *Fault) {
+	first, rest := word(line)
+	secret, fault := name("secret", string(first))
+	n, err := strconv.ParseUint(firstWord(rest), 10, 32)
+	if err != nil || fault != nil {
+		return secret, 0, fault
+	}
+	return secret, uint32(n), nil
 }

@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	maxTies = 8 // for one family
+	maxTies     = 8           // for one round of a family
+	maxAllLinks = 3 * maxTies // with the ties of earlier rounds, which children still have
 
 	openTime   = 5 * time.Second        // limits a lookup, and a dial with its handshake
 	stagger    = 100 * time.Millisecond // how long a request waits for further ties after the first
@@ -49,21 +50,26 @@ type family struct {
 	uses      int
 	holds     int
 	lastUse   time.Time
-	retired   bool                 // it takes no further request
-	links     []*link              // the ties
-	due       map[string]time.Time // by name: its servers need no attempt before this time
-	reaching  map[string]bool      // by name: an attempt is under way
-	pause     time.Duration        // until the next attempts
-	estate    Estate               // nil if no child can outlive the program
-	offered   []generation         // since holds was last 0, oldest first
-	former    []generation         // from before
-	untracked bool                 // since holds was last 0, a child may have started outside a generation
+	retired   bool                        // it takes no further request
+	links     []*link                     // the ties
+	round     uint32                      // how often the ties have been renewed
+	renewed   time.Time                   // when this round began
+	answer    Answer                      // the latest one
+	warnings  map[*Use]func(cause string) // of the holds: see Use.Warn
+	due       map[string]time.Time        // by name: its servers need no attempt before this time
+	reaching  map[string]bool             // by name: an attempt is under way
+	pause     time.Duration               // until the next attempts
+	estate    Estate                      // nil if no child can outlive the program
+	offered   []generation                // since holds was last 0, oldest first
+	former    []generation                // from before
+	untracked bool                        // since holds was last 0, a child may have started outside a generation
 }
 
 // link is an open tie.
 type link struct {
 	net.Conn
 	addr  string
+	round uint32
 	whole bool // as the server has been told
 }
 
@@ -77,6 +83,7 @@ func newFamily(c *Config) *family {
 	f := &family{
 		Config: c, began: time.Now(), lastUse: time.Now(), wake: make(chan struct{}, 1), ready: make(chan struct{}),
 		due: make(map[string]time.Time), reaching: make(map[string]bool), pause: firstPause,
+		warnings: make(map[*Use]func(string)),
 	}
 	rand.Read(f.secret[:])
 	if c.Deputy != nil {
@@ -110,18 +117,71 @@ func (f *family) join() *Use {
 	return u
 }
 
-func (f *family) addHold() {
+func (f *family) addHold(u *Use) {
+	defer f.warnIfUntied()
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if u.Warn != nil {
+		f.warnings[u] = u.Warn
+	}
 	f.holds++
 	if f.holds == 1 {
 		f.offer()
 	}
 }
 
-func (f *family) leave(held bool) {
+// warnIfUntied calls one of the warnings, if the attempts are over and have brought only refusals.
+func (f *family) warnIfUntied() {
+	var warn func(string)
+	f.mu.Lock()
+	cause := f.answer.cause()
+	untied := cause != "" && len(f.links)+len(f.reaching) == 0
+	if untied && !f.isNew() {
+		for _, warn = range f.warnings {
+			break
+		}
+	}
+	f.mu.Unlock()
+	if warn == nil {
+		return
+	}
+	first := f.warned.CompareAndSwap(false, true)
+	if first {
+		warn(cause)
+	}
+}
+
+// renew begins a new round, unless the present one has begun after the loss.
+func (f *family) renew(lost time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if f.renewed.After(lost) {
+		return
+	}
+	f.round, f.renewed, f.pause = f.round+1, time.Now(), 0
+	clear(f.due)
+	f.wakeUp()
+}
+
+// dropReplaced resets each tie of an earlier round whose children all have a later tie to its server.
+// The caller holds f.mu.
+func (f *family) dropReplaced() {
+	for _, old := range f.links {
+		replaces := func(l *link) bool {
+			hasOnlyOld := func(g generation) bool { return slices.Contains(g.links, old) && !slices.Contains(g.links, l) }
+			return l.addr == old.addr && l.round > old.round && !slices.ContainsFunc(f.offered, hasOnlyOld)
+		}
+		if !f.untracked && slices.ContainsFunc(f.links, replaces) {
+			old.Close()
+		}
+	}
+}
+
+func (f *family) leave(u *Use) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	held := u.holding
+	delete(f.warnings, u)
 	f.uses--
 	f.lastUse = time.Now()
 	if held {
@@ -205,6 +265,7 @@ func (f *family) tellServers() {
 			l.Close()
 		}
 	}
+	f.dropReplaced()
 }
 
 // isOver reports whether the family has no purpose any more. The caller holds f.mu.
@@ -227,6 +288,7 @@ func (f *family) run() {
 			<-done
 		}
 		f.setReady()
+		f.warnIfUntied()
 	})
 	for last := time.Now(); ; {
 		pause, look, over := f.plan()
@@ -260,7 +322,8 @@ func (f *family) plan() (pause, look time.Duration, over bool) {
 		look = heirsPause
 	}
 	missing := slices.ContainsFunc(f.Names(), func(name string) bool { return !time.Now().Before(f.due[name]) })
-	if missing && !f.watched.Load() && !slices.ContainsFunc(f.links, func(l *link) bool { return !lacking(l) }) {
+	covered := f.watched.Load() || slices.ContainsFunc(f.links, func(l *link) bool { return l.round == f.round && !lacking(l) })
+	if missing && !covered {
 		pause = min(pause, shortPause)
 	}
 	return pause, look, false
@@ -288,7 +351,7 @@ func (f *family) closeLinks() {
 
 func (f *family) attemptAll() (attempts []<-chan struct{}) {
 	f.mu.Lock()
-	f.pause = min(2*f.pause, longPause)
+	f.pause = min(max(2*f.pause, firstPause), longPause)
 	f.mu.Unlock()
 	names := f.Names()
 	for _, name := range names[:min(len(names), maxTies)] {
@@ -307,13 +370,15 @@ func (f *family) attempt(name string) <-chan struct{} {
 		return done
 	}
 	f.reaching[name], f.due[name] = true, time.Now().Add(refusedFor)
+	round := f.round
 	f.tasks.Go(func() {
 		defer close(done)
+		defer f.warnIfUntied()
 		settled := f.reach(name)
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		delete(f.reaching, name)
-		if !settled {
+		if !settled || f.round != round {
 			delete(f.due, name)
 			f.wakeUp()
 		}
@@ -340,26 +405,36 @@ func (f *family) reach(name string) (settled bool) {
 	return len(addrs) > 0 && !failed.Load()
 }
 
-// needs reports whether the family lacks a tie to addr. The caller holds f.mu.
+// needs reports whether this round lacks a tie to addr. The caller holds f.mu.
 func (f *family) needs(addr string) bool {
-	return f.ctx.Err() == nil && len(f.links) < maxTies && !slices.ContainsFunc(f.links, func(l *link) bool { return l.addr == addr })
+	current := 0
+	for _, l := range f.links {
+		if l.round != f.round {
+			continue
+		}
+		if l.addr == addr {
+			return false
+		}
+		current++
+	}
+	hasRoom := current < maxTies && len(f.links) < maxAllLinks
+	return hasRoom && f.ctx.Err() == nil
 }
 
 // open makes sure that one server has been asked for a tie.
 func (f *family) open(ctx context.Context, name, addr string) error {
 	f.mu.Lock()
-	needed := f.needs(addr)
+	l, needed := &link{addr: addr, round: f.round}, f.needs(addr)
 	f.mu.Unlock()
 	if !needed {
 		return nil
 	}
-	conn, err := f.Dial(ctx, name, addr)
-	if err != nil {
-		return err
+	answer, err := f.ask(ctx, name, l, UsualMark)
+	if answer == Indirect && canMark && l.isTCP() { // a small MTU on the way may have lowered the segment size
+		l.Close()
+		answer, err = f.ask(ctx, name, l, SmallMark)
 	}
-	answer, err := f.greet(ctx, conn)
 	if err != nil {
-		conn.Close()
 		return err
 	}
 	f.mu.Lock()
@@ -368,11 +443,13 @@ func (f *family) open(ctx context.Context, name, addr string) error {
 		f.watched.Store(true)
 		f.setReady()
 	}
+	if answer != unknown {
+		f.answer = answer
+	}
 	if answer != Accepted || !f.needs(addr) {
-		conn.Close()
+		l.Close()
 		return nil
 	}
-	l := &link{Conn: conn, addr: addr}
 	f.links = append(f.links, l)
 	f.offer()
 	f.tellServers()
@@ -392,14 +469,29 @@ func (f *family) isNew() bool {
 	}
 }
 
-func (f *family) greet(ctx context.Context, conn net.Conn) (Answer, error) {
+// ask connects a link, and returns the server's answer. After an error, the link has no open connection.
+func (f *family) ask(ctx context.Context, name string, l *link, m Mark) (answer Answer, err error) {
+	l.Conn, err = f.Dial(ctx, name, l.addr, m)
+	if err != nil {
+		return unknown, err
+	}
+	answer, err = f.greet(ctx, l.Conn, l.round)
+	if err != nil {
+		l.Close()
+	}
+	return answer, err
+}
+
+func (l *link) isTCP() bool { return transport.TieOf(l.LocalAddr(), l.RemoteAddr()) != transport.Tie{} }
+
+func (f *family) greet(ctx context.Context, conn net.Conn, round uint32) (Answer, error) {
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	ends := ""
 	if t := transport.TieOf(conn.LocalAddr(), conn.RemoteAddr()); !canMark && t != (transport.Tie{}) {
 		ends = fmt.Sprintf("tied %v %v\n", t.Client, t.Server)
 	}
 	var answer Answer
-	_, err := fmt.Fprintf(conn, "proto 2\n%s%stie %x\nVERSION\n", f.Process, ends, f.secret[:])
+	_, err := fmt.Fprintf(conn, "proto 2\n%s%stie %x %d\nVERSION\n", f.Process, ends, f.secret[:], round)
 	if err == nil {
 		answer, err = readAnswer(conn)
 	}

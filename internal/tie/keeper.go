@@ -3,7 +3,9 @@ package tie
 import (
 	"context"
 	"net"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -13,10 +15,10 @@ type Config struct {
 	// Close of that connection must be a reset.
 	Names   func() []string
 	Resolve func(ctx context.Context, name string) []string
-	Dial    func(ctx context.Context, name, addr string) (net.Conn, error)
+	Dial    func(ctx context.Context, name, addr string, m Mark) (net.Conn, error)
 	// Home is the name of this host's node, if the list begins with one. It is asked first.
 	Home string
-	// Process has the settings that describe the process, each with its newline.
+	// Process has the settings that describe the process and its user, each with its newline.
 	Process string
 	// NewEstate is nil if no child can outlive the program.
 	NewEstate func() Estate
@@ -24,6 +26,8 @@ type Config struct {
 	Deputy *Secret
 	// Unsettled reports whether the cluster may still have a request that has called [Use.End].
 	Unsettled func() bool
+
+	warned atomic.Bool // see Use.Warn
 }
 
 // Keeper keeps the ties of a program while it uses locks. Any goroutine may call it.
@@ -33,14 +37,18 @@ type Config struct {
 type Keeper struct {
 	Config
 
-	mu      sync.Mutex
-	current *family
+	mu       sync.Mutex
+	current  *family
+	families []*family // the current one, and the retired ones that may still have requests
 }
 
 // Use is the part of one request in a family. The methods of a nil Use do nothing. One goroutine at a time
 // may call them.
 type Use struct {
 	ID [16]byte // for the request
+	// Warn is for a hold that only the end of its program would free. If it is set before Hold, it is called
+	// when the servers have refused all ties. A Keeper warns only once.
+	Warn func(cause string)
 
 	family  *family // nil after End
 	holding bool
@@ -79,12 +87,26 @@ func (k *Keeper) join() *Use {
 	for {
 		if k.current == nil {
 			k.current = newFamily(&k.Config)
+			k.families = append(slices.DeleteFunc(k.families, func(f *family) bool { return f.ctx.Err() != nil }), k.current)
 		}
 		u := k.current.join()
 		if u != nil {
 			return u
 		}
 		k.current = nil
+	}
+}
+
+// Renew says that a request has lost its connection at the given time. The cause may have broken the ties too,
+// and they would not show that for a minute. So new ties replace the older ones. A nil Keeper does nothing.
+func (k *Keeper) Renew(lost time.Time) {
+	if k == nil {
+		return
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, f := range k.families {
+		f.renew(lost)
 	}
 }
 
@@ -105,14 +127,14 @@ func (k *Keeper) Close() {
 func (u *Use) Hold() {
 	if u != nil && u.family != nil && !u.holding {
 		u.holding = true
-		u.family.addHold()
+		u.family.addHold(u)
 	}
 }
 
 // End says that the request has failed, or that its release has been sent. It may be repeated.
 func (u *Use) End() {
 	if u != nil && u.family != nil {
-		u.family.leave(u.holding)
+		u.family.leave(u)
 		u.family = nil
 	}
 }

@@ -19,7 +19,7 @@ type Simulated interface{ Direct() bool }
 // IsDirect reports whether an accepted connection is known to end at the client's own kernel. A proxy
 // may close a connection in the name of a client that lives. claimed is the client's view, and may be zero.
 //
-// Address translation keeps the mark that [Dial] gives a connection. Without the mark, the server must see
+// Address translation keeps the mark that [Mark.Dial] gives a connection. Without the mark, the server must see
 // the very address and port that the client has.
 func IsDirect(conn net.Conn, claimed transport.Tie) (direct bool) {
 	if sim, ok := transport.Find[Simulated](conn); ok {
@@ -29,11 +29,21 @@ func IsDirect(conn net.Conn, claimed transport.Tie) (direct bool) {
 	return direct || claimed.Client.IsValid() && claimed.Client == transport.TieOf(conn.RemoteAddr(), conn.LocalAddr()).Client
 }
 
+// Mark is the odd segment size with which a client marks the SYN of a tie.
+type Mark uint32
+
+const (
+	// UsualMark is the only mark that servers of earlier releases know.
+	UsualMark Mark = 1111
+	// SmallMark is for a path that lowers the usual one. It fits into the 576 bytes that every IPv4 host must take.
+	SmallMark Mark = 499
+)
+
 // Dial opens a connection for a tie. Its Close is a reset.
-func Dial(ctx context.Context, network, addr string) (net.Conn, error) {
+func (m Mark) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	var d net.Dialer
 	if network == "tcp" {
-		d.Control = mark
+		d.Control = m.set
 	}
 	conn, err := d.DialContext(ctx, network, addr)
 	if err != nil {

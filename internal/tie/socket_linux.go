@@ -11,8 +11,7 @@ import (
 // The mark is in the options of the SYN, and has two parts: an odd segment size, and a window scale of 0.
 // Most proxies use their own values for both. pasta copies the segment size, but not the scale.
 const (
-	markSegment = 1111
-	markBuffer  = 8 << 10 // a receive buffer that needs no scale: see tcp_select_initial_window in net/ipv4/tcp_output.c
+	markBuffer = 8 << 10 // a receive buffer that needs no scale: see tcp_select_initial_window in net/ipv4/tcp_output.c
 
 	timestampBytes = 12 // the kernel subtracts this option from the segment size
 )
@@ -20,10 +19,10 @@ const (
 // canMark says whether this system puts the mark into a SYN.
 const canMark = true
 
-// mark prepares a new socket. If that fails, the server refuses the tie.
-func mark(_, _ string, c syscall.RawConn) error {
+// set prepares a new socket. If that fails, the server refuses the tie.
+func (m Mark) set(_, _ string, c syscall.RawConn) error {
 	return c.Control(func(fd uintptr) {
-		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_MAXSEG, markSegment)
+		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_MAXSEG, int(m))
 		_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUF, markBuffer)
 	})
 }
@@ -39,7 +38,8 @@ func isMarked(fd uintptr) bool {
 	if cpu.IsBigEndian {
 		scales >>= 4
 	}
-	return scales&0xf == 0 && (info.Snd_mss == markSegment || info.Snd_mss == markSegment-timestampBytes)
+	has := func(m Mark) bool { return Mark(info.Snd_mss) == m || Mark(info.Snd_mss) == m-timestampBytes }
+	return scales&0xf == 0 && (has(UsualMark) || has(SmallMark))
 }
 
 // resetNow resets a connection even if children have copies of the socket: see AF_UNSPEC in connect(2).

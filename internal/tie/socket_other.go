@@ -7,7 +7,7 @@ import "syscall"
 // canMark is false, so the client names the ends of its connection instead.
 const canMark = false
 
-func mark(_, _ string, _ syscall.RawConn) error { return nil }
+func (Mark) set(_, _ string, _ syscall.RawConn) error { return nil }
 
 func isMarked(uintptr) bool { return false }
 

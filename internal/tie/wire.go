@@ -54,7 +54,23 @@ const (
 	Watched  Answer = "tied watched"  // a node watches the process, so it needs no ties
 	Indirect Answer = "tied indirect" // a proxy may be in between
 	Off      Answer = "tied off"      // the server takes no ties
+	Full     Answer = "tied full"     // the user's share of the server's connections is used up
+
+	unknown Answer = "" // the server is too old to know ties
 )
+
+// cause tells a user why a server has refused a tie. It is empty for the answers that say nothing about that.
+func (a Answer) cause() string {
+	switch a {
+	case Indirect:
+		return "its connection does not reach a server directly, but through a proxy, a tunnel or a UNIX socket"
+	case Off:
+		return "the servers have --hangup-grace off"
+	case Full:
+		return "the user's share of the servers' connections is used up"
+	}
+	return ""
+}
 
 // After Accepted, the client says with these lines whether the tie is whole. A new tie is not.
 const (
@@ -72,8 +88,8 @@ func readAnswer(r io.Reader) (Answer, error) {
 		switch word, _, _ := strings.Cut(lines.Text(), " "); word {
 		case "tied":
 			return Answer(lines.Text()), nil
-		case "version": // an older server
-			return Off, nil
+		case "version":
+			return unknown, nil
 		case "error":
 			return "", errors.New(lines.Text())
 		}

@@ -40,12 +40,13 @@ class Tie(Case):
         self.conn = conn
         return request
 
-    def take_tie(self) -> Tuple[socket.socket, str]:
+    def take_tie(self, mark: int = 1111) -> Tuple[socket.socket, str]:
         """Returns the next tie and its key."""
         tie, request = self.accept("VERSION")
-        self.assertIn(tie.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG), (1111, 1099))
+        self.assertIn(tie.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG), (mark, mark - 12))
         tie.sendall(b"proto 2 test\ntied yes\n")
-        return tie, hashlib.sha256(bytes.fromhex(re.findall("\ntie (.*)", request)[0])).hexdigest()[:20]
+        self.greeting = request
+        return tie, hashlib.sha256(bytes.fromhex(re.findall("\ntie ([0-9a-f]*)", request)[0])).hexdigest()[:20]
 
     def holder(self, work: str, has_child: bool = False) -> Tuple[subprocess.Popen, socket.socket]:
         holder = self.program(f"""
@@ -81,6 +82,38 @@ class Tie(Case):
         again, key = self.take_tie()
         self.assertRaises(ConnectionResetError, tie.recv, 1)
         self.assertEqual((key, again.recv(99)), (self.key, b"whole\n"))
+
+    def test_holder_that_reconnects_renews_its_tie(self) -> None:
+        for work in ("pass", FORK):
+            holder, old = self.holder(work, has_child=work == FORK)
+            self.hold_conn.close()
+            self.assertIn("\nnotice 20", self.serve("RENEW", GRANT))
+            new, key = self.take_tie()
+            self.assertEqual(key, self.key)
+            self.assertRegex(self.greeting, r"\nuser .*\n(.*\n)*tie [0-9a-f]{32} 1\n")
+            if work == FORK:  # the child has only the old tie
+                self.assert_silent(old, 0.5)
+                self.assert_silent(new)
+                holder.stdin.close()
+            self.assertEqual(new.recv(99), b"whole\n")
+            self.assertRaises(ConnectionResetError, old.recv, 1)
+            holder.kill()
+            self.assertEqual(new.recv(1), b"")
+
+    def test_refused_mark_is_followed_by_a_smaller_one(self) -> None:
+        _, tie = self.holder("pass")
+        tie.close()
+        self.accept("VERSION")[0].sendall(b"proto 2 test\ntied indirect\n")
+        self.assertEqual(self.take_tie(mark=499)[0].recv(99), b"whole\n")
+
+    def test_child_of_a_fork_in_c_has_ties_and_ids_of_its_own(self) -> None:
+        fork = "import ctypes, time; lock.release(); print(flush=True); time.sleep(0.1); ctypes.PyDLL(None).fork()"
+        holder, _ = self.holder(f"print(flush=True); {fork} or (lock.acquire(), sys.stdin.read(), os._exit(0))")
+        self.serve("UNLOCK", "locked 0\n\n\n")
+        _, key = self.take_tie()
+        self.assertNotEqual(key, self.key)
+        self.assertNotIn(f"\npid {holder.pid}\n", self.greeting)
+        self.assertIn(f"\nrequest {key}", self.serve("LOCK", GRANT))
 
     def test_exec_is_not_the_end(self) -> None:
         holder, tie = self.holder("os.execlp('sh', 'sh', '-c', 'exec 3<&- 4<&- 5<&- 6<&- 7<&- 8<&- 9<&-; echo; read x')")

@@ -122,17 +122,3 @@ func (hs *Holders) some(by *sessionsBy[fsm.Origin], o fsm.Origin) (list []*sessi
 	}
 	return list
 }
-
-// sendHolderElsewhere ends the session of a holder if this node is cut off, and reports whether it has.
-// The leader could take the holder's host for dead, and the holder would miss the end of its hold.
-func (s *session) sendHolderElsewhere() bool {
-	if len(s.held) == 0 || s.cfg.Elsewhere == nil {
-		return false
-	}
-	others, cutOff := s.cfg.Elsewhere()
-	if cutOff {
-		s.out = transport.AppendMoved(s.out, others)
-		s.closeGracefully()
-	}
-	return cutOff
-}

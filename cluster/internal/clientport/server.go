@@ -53,9 +53,11 @@ type Config struct {
 	// nil, the listeners always stay open. The function must not block.
 	Reachable func() bool
 
-	// Elsewhere reports whether this node has had no leader for so long that its holders should leave,
-	// and names other nodes for them. It may be nil, and must not block.
-	Elsewhere func() (others []string, cutOff bool)
+	// Leaderless returns how long this node has had no leader. After NoLeaderGrace, or earlier for a short notice,
+	// it sends its holders to the OtherNodes. Both functions may be nil together, and must not block.
+	Leaderless    func() time.Duration
+	OtherNodes    func() []string
+	NoLeaderGrace time.Duration
 
 	// Failover, if not 0, is the default that FEATURES names: see package sitefailover.
 	Failover time.Duration
@@ -273,7 +275,7 @@ func (s *Server) clients() int {
 }
 
 // followLeader closes the listeners while no leader can be reached, and opens them again
-// later. Existing connections stay open.
+// later. Only holders lose their connections: see sendHolderElsewhere.
 func (s *Server) followLeader() {
 	tick := time.NewTicker(reachPeriod)
 	defer tick.Stop()
@@ -293,6 +295,7 @@ func (s *Server) followLeader() {
 		}
 		was = is
 		s.openPorts(is)
+		s.wakeImpatientHolders()
 	}
 }
 

@@ -87,6 +87,8 @@ type session struct {
 
 	began time.Time
 	spoke atomic.Int64 // the time of the last request, in nanoseconds since began
+	// patience is how long its holders can do without a leader, in nanoseconds. It is 0 unless they rely on a notice.
+	patience atomic.Int64
 
 	mu           sync.Mutex
 	notices      []notice
@@ -171,6 +173,7 @@ func (s *session) answerRequests() {
 				return
 			}
 			s.since = time.Now()
+			s.notePatience(&q)
 		case errors.Is(err, errWoken):
 			if !s.handleWake() {
 				return
@@ -223,7 +226,7 @@ func (s *session) end() {
 }
 
 // handleWake handles an interrupted read while no LOCK waits. The cause is a notice, the server's
-// shutdown, or the idle timeout. It reports whether the session goes on.
+// shutdown, the lack of a leader, or the idle timeout. It reports whether the session goes on.
 func (s *session) handleWake() bool {
 	for _, n := range s.takeNotices() {
 		s.tellLost(n)
@@ -232,6 +235,12 @@ func (s *session) handleWake() bool {
 		s.sendMoved()
 		s.closeGracefully()
 		return false
+	}
+	if s.patience.Load() != 0 {
+		sent := s.sendHolderElsewhere()
+		if sent {
+			return false
+		}
 	}
 	if end := s.readEnd(); !end.IsZero() && !time.Now().Before(end) {
 		s.sendFinalError(transport.Faultf(transport.WordTimeout, "this connection has had no request for %v, and has no hold", s.cfg.Idle))
@@ -268,6 +277,9 @@ func (s *session) dropHold(h *sessionHold) {
 	if s.held[h.fence] == h {
 		delete(s.held, h.fence)
 		s.cfg.Holders.drop(h.fence, s)
+	}
+	if len(s.held) == 0 {
+		s.patience.Store(0)
 	}
 	if s.last == h {
 		s.last = nil

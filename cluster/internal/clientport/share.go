@@ -8,8 +8,9 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// A client that waits or holds costs its node more memory than its claim costs the table. So a session that has
-// asked for a lock counts for its user's share of the node. Without room, only a new request is refused.
+// A client that waits or holds costs its node more memory than its claim costs the table. So a session counts for its
+// user's share of the node if it has asked for a lock, has renewed a hold, or is a tie. Without room, only a new
+// request or a new tie is refused.
 
 // shares count the sessions by user. Without Config.Memory, both are nil.
 type shares struct {
@@ -22,12 +23,16 @@ func newShares(memory int64, maxClients, maxFiles int) shares {
 		return shares{}
 	}
 	return shares{
-		clients: ledger.New(share.Clients, min(share.Bound(share.Clients, memory), int64(maxClients))),
-		sockets: ledger.New(share.Connections, int64(maxFiles)),
+		clients: ledger.New(share.Clients, min(share.Bound(share.Clients, memory), unreserved(maxClients))),
+		sockets: ledger.New(share.Connections, unreserved(maxFiles)),
 	}
 }
 
-// Fills says how many sessions have asked for locks.
+// unreserved returns the part of a node's sessions that the shares divide. The last eighth is for holders and
+// waiters that come from a failed server, because the node must accept a connection before it knows the client.
+func unreserved(sessions int) int64 { return int64(sessions - sessions/8) }
+
+// Fills says how many sessions are ties, or have asked for locks.
 func (s *Server) Fills() []share.Fill {
 	if s.shares.clients == nil {
 		return nil
@@ -48,6 +53,12 @@ func (s *session) joinShare(q *transport.Request) *transport.Fault {
 		return nil
 	}
 	user := s.shareUser(q)
+	if s.continuesWork(q) {
+		s.shares.clients.Force(user)
+		s.shares.sockets.Force(user)
+		s.countsFor = user
+		return nil
+	}
 	err := s.shares.clients.Take(user)
 	if err == nil {
 		err = s.shares.sockets.Take(user)
@@ -57,10 +68,15 @@ func (s *session) joinShare(q *transport.Request) *transport.Fault {
 		}
 		s.shares.clients.Return(user)
 	}
-	if len(s.held) > 0 || len(q.Inside) > 0 || lockPass(q).Fence != 0 || q.Returned || q.Turn > 1 {
-		return nil
-	}
 	return transport.Faultf(transport.WordRefused, "node %s: %v", s.node.Name(), err)
+}
+
+// continuesWork reports whether a request belongs to a job that already holds or waits.
+func (s *session) continuesWork(q *transport.Request) bool {
+	holds := q.Verb == transport.VerbRenew || len(s.held) > 0
+	nested := len(q.Inside) > 0 || lockPass(q).Fence != 0
+	repeated := q.Returned || q.Turn > 1
+	return holds || nested || repeated
 }
 
 func (s *session) leaveShare() {

@@ -3,6 +3,7 @@ package clientport
 import (
 	"errors"
 	"io"
+	"net"
 	"sync"
 	"time"
 
@@ -17,7 +18,8 @@ const maxClosed = 1 << 16
 type Ties struct {
 	mu      sync.Mutex
 	records map[tie.Key]tieRecord
-	closes  []tie.Key // oldest first
+	closes  []tie.Key                       // oldest first
+	rounds  map[tie.Key]map[net.Conn]uint32 // the open ties, each with its round
 }
 
 // tieRecord describes the ties with one key.
@@ -98,15 +100,56 @@ func (ts *Ties) noteEnd(key tie.Key, cover tie.Cover, orderly bool, grace time.D
 	}
 }
 
+// track records the round of an open tie, until the caller calls the result.
+func (ts *Ties) track(key tie.Key, conn net.Conn, round uint32) (untrack func()) {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	if ts.rounds == nil {
+		ts.rounds = make(map[tie.Key]map[net.Conn]uint32)
+	}
+	if ts.rounds[key] == nil {
+		ts.rounds[key] = make(map[net.Conn]uint32)
+	}
+	ts.rounds[key][conn] = round
+	return func() {
+		ts.mu.Lock()
+		defer ts.mu.Unlock()
+		delete(ts.rounds[key], conn)
+		if len(ts.rounds[key]) == 0 {
+			delete(ts.rounds, key)
+		}
+	}
+}
+
+// resetEarlier ends the ties that a whole tie of this round has replaced. The program resets them too, but that
+// reset may not get through, and an open tie would keep its locks after its end.
+func (ts *Ties) resetEarlier(key tie.Key, round uint32) {
+	var earlier []net.Conn
+	ts.mu.Lock()
+	for conn, r := range ts.rounds[key] {
+		if r < round {
+			earlier = append(earlier, conn)
+		}
+	}
+	ts.mu.Unlock()
+	for _, conn := range earlier {
+		abort(conn)
+	}
+}
+
 // answerTie decides whether this connection can be a tie.
 func (s *session) answerTie(q *transport.Request) tie.Answer {
 	switch {
-	case s.cfg.Ties == nil || s.cfg.HangupGrace <= 0:
-		return tie.Off
 	case len(s.node.Watchers(s.ctx, processOf(q))) > 0:
 		return tie.Watched
+	case s.cfg.Ties == nil || s.cfg.HangupGrace <= 0:
+		return tie.Off
 	case s.admit == nil || !tie.IsDirect(s.conn, q.Tie): // a stream has no close of its own
 		return tie.Indirect
+	}
+	noRoom := s.joinShare(q)
+	if noRoom != nil {
+		return tie.Full
 	}
 	return tie.Accepted
 }
@@ -138,9 +181,13 @@ func (s *session) keepTie(q *transport.Request) {
 	s.cfg.Ties.note(key, tie.None, cover)
 	s.cfg.Holders.noteTie(s, q, true)
 	defer s.cfg.Holders.noteTie(s, q, false)
+	defer s.cfg.Ties.track(key, s.conn, q.TieRound)()
 	err := tie.Follow(s.conn, func(now tie.Cover) {
 		s.cfg.Ties.note(key, cover, now)
 		cover = now
+		if now == tie.Whole && q.TieRound > 0 {
+			s.cfg.Ties.resetEarlier(key, q.TieRound)
+		}
 	})
 	_, simulated := transport.Find[tie.Simulated](s.conn)
 	s.cfg.Ties.noteEnd(key, cover, errors.Is(err, io.EOF) && (simulated || closedByClient(s.conn)), s.cfg.HangupGrace)

@@ -353,6 +353,7 @@ func (s *session) renew(q *transport.Request) bool {
 	if len(res.Locks) > 0 {
 		h.locks = res.Locks
 	}
+	_ = s.joinShare(q) // a holder is never refused
 	s.addHold(h)
 	return s.answer(transport.Status{Owner: q.User, Locked: true, Locks: h.locks, Fence: q.Fence, Slots: res.Slots, Takes: res.Takes})
 }

@@ -34,7 +34,17 @@ func (l *Ledger) Take(user string) error {
 	return nil
 }
 
-// Return undoes a successful Take.
+// Force counts one more entry for a user, even beyond the user's share.
+func (l *Ledger) Force(user string) {
+	if l == nil {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.counts.Add(user, 1)
+}
+
+// Return undoes a Force or a successful Take.
 func (l *Ledger) Return(user string) {
 	if l == nil {
 		return

@@ -4,6 +4,7 @@
 busy: eight threads take the locks LOCK-0 to LOCK-4 for short tasks.
 idle: the program holds LOCK and sleeps.
 parent: it holds LOCK while a child reads the input.
+twice, leased: it takes LOCK twice, without or with a lease, and ends.
 """
 
 import os
@@ -32,6 +33,10 @@ def serve(number: int) -> None:
 if mode == "busy":
     for n in range(8):
         threading.Thread(target=serve, args=(n,)).start()
+elif mode in ("twice", "leased"):
+    for _ in range(2):
+        with lockerd.Lock(name, lease=30 if mode == "leased" else None):
+            time.sleep(0.5)
 else:
     with lockerd.Lock(name):
         if mode == "parent":

@@ -10,6 +10,7 @@ import socket
 import time
 from typing import Iterable, NamedTuple, NoReturn, Sequence
 
+from ._children import _notice_fork
 from ._config import _find_cluster, _is_configured
 from ._connection import _Connection, _poll, _show
 from ._errors import Unavailable, _log
@@ -40,6 +41,7 @@ def wait(
     After timeout seconds, wait() raises TimeoutError, whose attribute "waited" has the result so far.
     """
     _check_timeout(timeout)
+    _notice_fork()
     barrier = _Barrier([processes] if isinstance(processes, str) else processes, any, timeout, servers)
     with contextlib.suppress(_Unwanted):
         barrier.run()

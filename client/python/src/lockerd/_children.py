@@ -5,16 +5,19 @@ from __future__ import annotations
 import multiprocessing.context
 import multiprocessing.reduction
 import os
+import threading
 import weakref
 
 from ._connection import _connections
 from ._errors import _log
 from ._request import _Request, _requests
-from ._tie import _disown_ties, _ties_for_worker
+from ._tie import _disown_ties, _Family, _ties_for_worker
 
 _MAX_PASSED = 100  # anchors for one worker, and as many descriptors of ties; a fork server takes about 250
 
 _inherited: list[_Request] = []  # the requests of the parent process, whose anchors must stay open
+_state_pid = [os.getpid()]  # the process to which the requests, connections and ties of this module belong
+_fork_mutexes: dict[int, threading.Lock] = {}  # by pid, because a child may inherit a locked one
 
 
 def _held_requests() -> list[_Request]:
@@ -22,19 +25,40 @@ def _held_requests() -> list[_Request]:
 
 
 def _before_fork() -> None:
+    _notice_fork()
     for request in _held_requests():
         request.bequeath()
 
 
 def _after_fork_in_child() -> None:
     requests = list(_requests)
-    _inherited.extend(requests)
+    for family in _leave_parent():
+        family.disown()
+    for request in requests:
+        request.inherit()
+
+
+def _notice_fork() -> None:
+    """Comes before each use of the cluster. Python's hooks miss a fork in C, as by uWSGI.
+
+    A child that went on with its parent's ties would repeat the ids of its parent's and its siblings' requests.
+    """
+    pid = os.getpid()
+    if _state_pid[0] != pid:
+        with _fork_mutexes.setdefault(pid, threading.Lock()):
+            if _state_pid[0] != pid:
+                _leave_parent()
+
+
+def _leave_parent() -> list[_Family]:
+    """Forgets the state of the parent process, and returns its families. The descriptors that keep its holds stay open."""
+    _inherited.extend(_requests)
     _requests.clear()
     while _connections:
         _connections.pop().disown()
-    _disown_ties()
-    for request in requests:
-        request.inherit()
+    families = _disown_ties()
+    _state_pid[0] = os.getpid()
+    return families
 
 
 class _Bequest:
@@ -46,6 +70,7 @@ class _Bequest:
     """
 
     def __reduce__(self) -> tuple[object, ...]:
+        _notice_fork()
         worker = multiprocessing.context.get_spawning_popen()
         requests = _held_requests() if worker else []
         if len(requests) > _MAX_PASSED:

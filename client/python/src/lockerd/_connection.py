@@ -103,6 +103,7 @@ class _Connection:
         self._sought: Sequence[int] = ()  # see ask_holds
         self._closing = threading.RLock()
         self.socket = _connect(address, self._prepare)
+        self._inode = os.fstat(self.socket.fileno()).st_ino if os.name == "posix" else 0
         _connections.add(self)
 
     def close(self) -> None:
@@ -114,12 +115,21 @@ class _Connection:
 
     def disown(self) -> None:
         """Drops the copy of the connection that the child of a fork has got."""
-        if not _is_green():
+        if not self._has_descriptor():
+            self.socket.detach()
+        elif not _is_green():
             self.socket.close()
-        elif self.socket.fileno() >= 0:
+        else:
             # A greenlet still polls the descriptor, and libev aborts if that is closed. The greenlet closes it when it wakes.
             with socket.socket(socket.AF_UNIX) as unconnected:
                 os.dup2(unconnected.fileno(), self.socket.fileno(), inheritable=False)
+
+    def _has_descriptor(self) -> bool:
+        """A child that learns late of its fork may have closed the descriptor, and used its number for another file."""
+        try:
+            return os.fstat(self.socket.fileno()).st_ino == self._inode
+        except OSError:
+            return False
 
     def _prepare(self, sock: socket.socket) -> None:
         """Sets further options of a TCP socket, before it connects."""

@@ -6,6 +6,7 @@ import _thread
 import os
 import re
 import socket
+import sys
 
 from ._errors import Error
 
@@ -16,6 +17,16 @@ _TICK_NS = 10**7  # the unit of start times in /proc
 def _is_green() -> bool:
     """Reports whether gevent or eventlet has turned threads into greenlets. Unlike threads, these go on in a forked child."""
     return _thread.start_new_thread.__module__.startswith(("gevent", "eventlet"))
+
+
+def _is_uwsgi_master() -> bool:
+    """Reports whether this process will fork workers in C.
+
+    Without --enable-threads, the master forks while it has the interpreter's lock. If another thread waits for that
+    lock, the worker waits for that thread, which it does not have. So no thread of ours may outlast its purpose there.
+    """
+    worker_id = getattr(sys.modules.get("uwsgi"), "worker_id", None)
+    return worker_id is not None and worker_id() == 0
 
 
 def _account() -> tuple[str, str]:

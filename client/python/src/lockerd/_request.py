@@ -90,6 +90,7 @@ class _Request:
         self._renewed = 0.0  # the start of the lease, by _lease_clock
         self._tolerance = _PROBE_TIME
         self._conn: _Connection | None = None
+        self._disconnected = -math.inf  # when a connection has last failed, by time.monotonic
         self._anchor: _Connection | None = None
         self._next_anchor = 0.0  # after a failure, children go without an anchor until this time
 
@@ -114,7 +115,8 @@ class _Request:
 
     def is_settled(self) -> bool:
         """Reports whether a use that has ended has nothing to wait for."""
-        return not self.running or self.lender is not None or self.is_wanted()
+        has_own_work = self.running and self.lender is None and not self._is_copy()
+        return not has_own_work or self.is_wanted()
 
     def holds(self) -> bool:
         return bool(self.fence) and not self.cause and not self._is_copy() and self._lease_left() > 0
@@ -184,6 +186,8 @@ class _Request:
         old, self._conn = self._conn, conn
         if old:
             old.close()
+        if conn:
+            self.tie.renew(self._disconnected)
 
     def _user(self, host: str) -> str:
         return _word("user", self.terms.user or f"{host}_{self._call.pid}_{_user_name()}")
@@ -237,7 +241,7 @@ class _Request:
         if self.lender:
             return
         if not self.terms.secret and not self._turn:  # a reservation outlives its program
-            self.id = self.tie.begin(self.cluster, self._process, (deadline - time.monotonic()) / 2) or self.id
+            self.id = self.tie.begin(self.cluster, user + self._process, (deadline - time.monotonic()) / 2) or self.id
         self._take(patience, deadline)
 
     def _borrow(self, patience: float, deadline: float) -> None:
@@ -327,7 +331,7 @@ class _Request:
             self._expires = (_lease_clock() if conn.waits_for else conn.asked) + self.terms.limit
         if self.terms.once:
             self._confirm_at = _lease_clock() + _CONFIRM_TIME
-        self.tie.hold()
+        self.tie.hold("" if self.terms.lease or self.terms.limit else reply.names[0])
         self.servers.held = reply.names[0]
         self.granted, self.fence = reply.names, reply.fence
 
@@ -426,11 +430,13 @@ class _Request:
     def _suspect(self, conn: _Connection) -> None:
         """Notes a late answer. The timeout grows, so that the clients of a slow cluster do not add to its load."""
         _note_failure(conn.address)
+        self._disconnected = time.monotonic()
         self._tolerance = min(2 * self._tolerance, _ANSWER_TIME)
 
     def _drop(self, conn: _Connection) -> None:
         self._check()  # interrupt() also looks like a failure of the connection
         _note_failure(conn.address)
+        self._disconnected = time.monotonic()
         self._switch(None)
         time.sleep(random.uniform(0.005, 0.03))
 
@@ -439,7 +445,8 @@ class _Request:
         return self._renewed + self.terms.lease * 0.75 - _lease_clock() if self.terms.lease else math.inf
 
     def _renewal(self) -> str:
-        return f"{self._settings}fence {self.fence}\nRENEW\n"
+        notice = f"notice {self.terms.notice}\n" if self.terms.notice else ""  # a server that loses the leader needs it
+        return f"{self._settings}{notice}fence {self.fence}\nRENEW\n"
 
     def _keep(self) -> str:
         """Stays connected to the cluster until the hold is lost, and returns the cause."""

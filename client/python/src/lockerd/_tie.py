@@ -20,12 +20,15 @@ from typing import Any, NamedTuple
 
 from ._config import _Address, _Cluster
 from ._connection import _Connection, _poll, _Reply, _show
-from ._errors import Error
+from ._errors import Error, _log
+from ._host import _is_uwsgi_master
 from ._search import _Name
 from ._times import _CONNECT_TIME, _STAGGER, _TICK
 
 _MAX_TIES = 8  # for one family
+_MAX_OLD_TIES = 16  # from before a renewal, which children still have
 _MARK_SEGMENT, _MARK_BUFFER = 1111, 8192  # a proxy would replace the segment size or the window scale
+_SMALL_SEGMENT = 499  # the mark for a path with a small MTU
 _FIRST_INHERITED = 100  # shell scripts overwrite descriptors with low numbers
 _TIE_WAIT = 1  # how long a request waits for the first tie
 _TIE_STAGGER = 0.1  # how long a request waits for further ties after the first
@@ -34,6 +37,13 @@ _HEIRS_PAUSE = 0.25  # between two looks at the children that keep a tie partial
 _REFUSED_FOR = 60  # how long a server's refusal counts
 _TIE_IDLE = 60  # how long the ties outlast the last request
 
+_REFUSAL_CAUSES = {
+    "indirect": "its connection does not reach a server directly, but through a proxy, a tunnel or a UNIX socket",
+    "off": "the servers have --hangup-grace off",
+    "full": "the user's share of the servers' connections is used up",
+}
+
+_warned_untied: dict[int, _Tie] = {}  # by pid: the request that has got the one warning
 _families: list[_Family] = []
 _families_mutex = [threading.RLock()]  # the child of a fork replaces it
 
@@ -41,7 +51,8 @@ _families_mutex = [threading.RLock()]  # the child of a fork replaces it
 class _Link(_Connection):
     """One tie. Only the end of the program closes it in order."""
 
-    def __init__(self, address: _Address, cluster: _Cluster, greeting: str) -> None:
+    def __init__(self, address: _Address, cluster: _Cluster, greeting: str, segment: int = _MARK_SEGMENT) -> None:
+        self.greeting, self.segment = greeting, segment
         super().__init__(address, cluster)
         self.deadline = time.monotonic() + _CONNECT_TIME
         self.accepted = self.whole = False  # whole is what the server has been told
@@ -54,10 +65,15 @@ class _Link(_Connection):
         options = [(socket.IPPROTO_TCP, "TCP_KEEPIDLE", 15), (socket.IPPROTO_TCP, "TCP_KEEPINTVL", 5)]
         options += [(socket.IPPROTO_TCP, "TCP_KEEPCNT", 9)]
         if sys.platform == "linux":
-            options += [(socket.IPPROTO_TCP, "TCP_MAXSEG", _MARK_SEGMENT), (socket.SOL_SOCKET, "SO_RCVBUF", _MARK_BUFFER)]
+            options += [(socket.IPPROTO_TCP, "TCP_MAXSEG", self.segment), (socket.SOL_SOCKET, "SO_RCVBUF", _MARK_BUFFER)]
         for level, name, value in options:
             with contextlib.suppress(AttributeError, OSError):  # without the mark, the server refuses the tie
                 sock.setsockopt(level, getattr(socket, name), value)
+
+    def may_have_lost_mark(self) -> bool:
+        """Reports whether a small MTU on the way may have lowered the segment size."""
+        is_marked = sys.platform == "linux" and not isinstance(self.address, str)
+        return is_marked and self.segment != _SMALL_SEGMENT
 
     def _parse(self, word: str, text: str) -> _Reply | None:
         if word == "error":
@@ -116,8 +132,9 @@ class _Family:
         self.cluster = cluster
         self.ready = threading.Event()  # requests need not wait for the first ties any longer
         self.watched = False  # a node watches the program
+        self.ended = threading.Event()  # the thread has closed the ties
         self.mutex = threading.RLock()
-        self._key, self._greeting = hashlib.sha256(secret).hexdigest()[:20], f"{process}tie {secret.hex()}\n"
+        self._key, self._greeting = hashlib.sha256(secret).hexdigest()[:20], f"{process}tie {secret.hex()}"
         self._pid, self._began = os.getpid(), time.monotonic()
         self._requests, self._last_use = 0, self._began
         self._uses: set[_Tie] = set()
@@ -128,7 +145,11 @@ class _Family:
         first = cluster.servers[0]
         self._home_until = self._began + _STAGGER if isinstance(first, str) or first[0] == "localhost" else 0
         self._links: dict[_Address, _Link] = {}  # only the thread changes it
-        self._tried: set[_Address] = set()  # in this round
+        self._old_links: list[_Link] = []  # the ties from before a renewal; only the thread changes it
+        self._renewals, self._renewed = 0, self._began
+        self._lost = -math.inf  # when a request has last lost its connection
+        self._cause = ""  # of the latest answer, if that was a refusal
+        self._tried: set[_Address] = set()  # since the latest attempts began
         self._refused: dict[_Address, float] = {}  # with the time of the next attempt
         self._round, self._pause, self._ready_at = -math.inf, _TIE_PAUSES[0], math.inf
 
@@ -157,6 +178,29 @@ class _Family:
             self._holds.add(use)
             if not self._estate:
                 self._offer()
+        self._warn_if_untied()
+
+    def _warn_if_untied(self) -> None:
+        """Tells the user of a lock that nothing would free, if the attempts are over and have brought only refusals."""
+        with self.mutex:
+            untied = self._cause and self.ready.is_set() and not self._all_links()
+            use = next((use for use in self._holds if use.endless_lock), None) if untied else None
+            cause = self._cause
+        if use and os.getpid() not in _warned_untied and _warned_untied.setdefault(os.getpid(), use) is use:
+            _log.warning(
+                "lockerd: if this program is killed, its lock %s stays held: no node watches it, and %s;"
+                " give the Lock a lease, such as lease=30, or run an agent on this host",
+                use.endless_lock,
+                cause,
+            )
+
+    def renew(self, lost: float) -> None:
+        """Has the thread replace the ties that are older than the loss of a request's connection."""
+        with self.mutex:
+            self._lost = max(self._lost, lost)
+
+    def _all_links(self) -> list[_Link]:
+        return [*self._links.values(), *self._old_links]
 
     def leave(self, use: _Tie) -> None:
         with self.mutex:
@@ -171,10 +215,18 @@ class _Family:
                 _drop_dead(self._former)
             self._tell_servers()
 
+    def end_if_idle(self) -> None:
+        """Does not keep the ties for later requests, and waits for the end of the thread."""
+        with self.mutex:
+            if self._uses:
+                return
+            self._retired = True
+        self.ended.wait(2 * _TICK)
+
     def lend(self, use: _Tie, wanted: bool) -> int | None:
         """Notes that a child gets only one descriptor. Returns a copy of a tie for it, if that is wanted and possible."""
         with self.mutex:
-            link = next((link for link in self._links.values() if link.whole and wanted), None)
+            link = next((link for link in self._all_links() if link.whole and wanted), None)
             self._lent[use], self._retired = None if use in self._lent else link, True
             self._tell_servers()
             return os.dup(link.socket.fileno()) if link else None
@@ -200,7 +252,7 @@ class _Family:
         """Begins a generation. A child may start at any moment, so the pipe comes first and goes last."""
         if not self._holds:
             return
-        links, former = [link for link in self._links.values() if link.accepted], len(self._estate)
+        links, former = [link for link in self._all_links() if link.accepted], len(self._estate)
         try:
             reading, writing = os.pipe()
             self._offered.append(_Generation(reading, links))
@@ -223,7 +275,7 @@ class _Family:
         """Reports each tie that has become whole or partial."""
         self._close_passed()
         _drop_dead(self._offered)
-        for link in self._links.values():
+        for link in self._all_links():
             inherited = all(link in g.links for g in self._offered) and all(link is lent for lent in self._lent.values())
             if link.accepted:
                 link.tell(inherited and not self._untracked)
@@ -237,16 +289,18 @@ class _Family:
                         self._retired = True
                         break
                     seconds = self._step()
-                _poll(list(self._links.values()), seconds)
+                self._warn_if_untied()
+                _poll(list(self._all_links()), seconds)
         except (KeyboardInterrupt, SystemExit):  # see _Request.run
             _thread.start_new_thread(self.run, ())
             raise
-        while self._links:
-            self._links.popitem()[1].close()
+        for link in self._all_links():
+            self._drop(link)
         if self._pid == os.getpid():
             with _families_mutex[0]:
                 _families.remove(self)
             self.disown()
+        self.ended.set()
 
     def disown(self) -> None:
         """Closes the descriptors that a child does not need to keep a hold."""
@@ -256,9 +310,12 @@ class _Family:
 
     def _step(self) -> float:
         """Advances all connections, and returns how soon it is due again."""
-        for link in list(self._links.values()):
+        if self._lost > self._renewed:
+            self._begin_renewal()
+        for link in self._all_links():
             self._advance(link)
         self._tell_servers()
+        self._drop_replaced()
         if self.watched:
             return _TICK
         now, links = time.monotonic(), self._links.values()
@@ -277,6 +334,36 @@ class _Family:
             return 0.002 if any(name.is_pending() for name in self._names) else 0.02
         return min(self._round + pause - now, _TICK if all(link.whole for link in links) else _HEIRS_PAUSE)
 
+    def _begin_renewal(self) -> None:
+        """The cause of a lost connection may have broken the ties too, and they would not show that for a minute."""
+        self._renewals, self._renewed = self._renewals + 1, time.monotonic()
+        self._round, self._pause = -math.inf, _TIE_PAUSES[0]
+        self._refused.clear()
+        for link in list(self._links.values()):
+            if not link.accepted:
+                self._drop(link)
+            elif len(self._old_links) < _MAX_OLD_TIES:
+                self._old_links.append(self._links.pop(link.address))
+
+    def _drop_replaced(self) -> None:
+        """Resets each old tie whose children all have the new tie to its server."""
+        for old in self._old_links.copy():
+            new = self._links.get(old.address)
+            if not new or not new.accepted:
+                continue
+            inherited_alone = any(old in g.links and new not in g.links for g in self._offered)
+            given_away = self._untracked or old in self._lent.values()
+            if not inherited_alone and not given_away:
+                self._drop(old)
+                self._offer()  # the reset comes with the close of the last copy
+
+    def _drop(self, link: _Link) -> None:
+        if link in self._old_links:
+            self._old_links.remove(link)
+        else:
+            del self._links[link.address]
+        link.close()
+
     def _lacks(self, address: _Address) -> bool:
         return address not in self._links and time.monotonic() >= self._refused.get(address, 0) and len(self._links) < _MAX_TIES
 
@@ -287,27 +374,33 @@ class _Family:
             if address not in self._tried and self._lacks(address):
                 self._tried.add(address)
                 with contextlib.suppress(OSError, Error):  # the request reports such failures
-                    self._links[address] = _Link(address, self.cluster, self._greeting)
+                    self._links[address] = _Link(address, self.cluster, f"{self._greeting} {self._renewals}\n")
         return resolving or not all(link.accepted for link in self._links.values())
 
     def _advance(self, link: _Link) -> None:
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(OSError, Error):
             reply = link.read()
             if not reply and (link.accepted or time.monotonic() < link.deadline):
                 return
-            if reply and reply.text == "yes" and not link.accepted:
+            answer = reply.text if reply and reply.kind == "tied" and not link.accepted else ""
+            if answer == "indirect" and link.may_have_lost_mark():
+                self._links[link.address] = _Link(link.address, self.cluster, link.greeting, _SMALL_SEGMENT)
+                link.close()
+                return
+            if answer:
+                self._cause = _REFUSAL_CAUSES.get(answer, "")
+            if answer == "yes":
                 link.accepted, self._ready_at = True, min(self._ready_at, time.monotonic() + _TIE_STAGGER)
                 self._offer()
                 return
             if reply and not link.accepted:
                 self._refused[link.address] = time.monotonic() + _REFUSED_FOR
-            if reply and reply.text == "watched" and not self.ready.is_set():
+            if answer == "watched" and not self.ready.is_set():
                 self.watched = True
                 self.ready.set()
         if link.accepted:
             self._pause = _TIE_PAUSES[0]
-        del self._links[link.address]
-        link.close()
+        self._drop(link)
 
 
 class _Tie:
@@ -316,6 +409,7 @@ class _Tie:
     def __init__(self) -> None:
         self._family: _Family | None = None
         self._lent: int | None = None
+        self.endless_lock = ""  # the granted lock, if neither a lease nor a limit would free it
 
     def begin(self, cluster: _Cluster, process: str, patience: float) -> str:
         """Returns the id that the request must have, or "" for any. If no tie opens soon, later ones cover the request."""
@@ -343,10 +437,16 @@ class _Tie:
             return ""
         return request
 
-    def hold(self) -> None:
+    def hold(self, endless_lock: str) -> None:
         """Comes before the program learns of the grant."""
+        self.endless_lock = endless_lock
         if self._family:
             self._family.add_hold(self)
+
+    def renew(self, lost: float) -> None:
+        """Says that the request has a server again, after it had lost its connection at this time of time.monotonic."""
+        if family := self._family:
+            family.renew(lost)
 
     def lend(self) -> int:
         """Returns one descriptor for a child. While a process has it open, the ties do not end the hold."""
@@ -365,6 +465,8 @@ class _Tie:
         family, self._family = self._family, None
         if family:
             family.leave(self)
+        if family and _is_uwsgi_master():
+            family.end_if_idle()
         descriptor, self._lent = self._lent, None
         if descriptor is not None:
             os.close(descriptor)
@@ -378,8 +480,9 @@ def _ties_for_worker(worker: object, room: int) -> list[int]:
     return copies
 
 
-def _disown_ties() -> None:
-    """Only for the child of a fork, in which a mutex may be locked for ever. The child keeps the estates."""
+def _disown_ties() -> list[_Family]:
+    """Only for the child of a fork, in which a mutex may be locked for ever. Returns the parent's families."""
     _families_mutex[0] = threading.RLock()
-    while _families:
-        _families.pop().disown()
+    families = _families.copy()
+    _families.clear()
+    return families

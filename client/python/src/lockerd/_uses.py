@@ -14,9 +14,9 @@ import weakref
 from typing import TYPE_CHECKING, Callable, Iterator, NoReturn
 
 from ._blocks import _acts_for, _Block, _caller
-from ._children import _watch_workers
+from ._children import _notice_fork, _watch_workers
 from ._errors import Busy, Deadlock, Error, Lost, Unavailable, _log
-from ._host import _is_green
+from ._host import _is_green, _is_uwsgi_master
 from ._request import _Request, _requests
 from ._terms import _MAX_INSIDE, _Call
 from ._times import _PATIENCE, _SHORT_PATIENCE, _TICK, _lease_clock, _until, _wait_limit
@@ -34,6 +34,7 @@ class _Use:
     """
 
     def __init__(self, lock: Lock, timeout: float | None, blocks_thread: bool, blocking: bool | None = None) -> None:
+        _notice_fork()
         self.lock, self.choice = lock, lock._wish()
         timeout = lock._timeout if timeout is None else _wait_limit(timeout)
         if not (lock._blocking if blocking is None else blocking):
@@ -84,8 +85,18 @@ class _Use:
                 bell.release()
 
         self._sleepers.append(wake)
-        for seconds in steps:
-            bell.acquire(timeout=min(seconds, _TICK))
+        try:
+            for seconds in steps:
+                bell.acquire(timeout=min(seconds, _TICK))
+        finally:
+            if self.ended and _is_uwsgi_master():
+                self._await_threads()
+
+    def _await_threads(self) -> None:
+        """A thread still needs the interpreter for a moment after it has reported its end: see _is_uwsgi_master."""
+        for _ in _until(lambda: not self.request or self.request.is_settled(), time.monotonic() + _SHORT_PATIENCE):
+            time.sleep(0.01)
+        time.sleep(0.05)
 
     async def run_async(self, steps: Iterator[float]) -> None:
         import asyncio

@@ -15,8 +15,12 @@ import (
 
 func main() {
 	mode, lock := os.Args[1], os.Args[2]
+	var options []client.Option
+	if mode == "leased" {
+		options = append(options, client.Lease(30*time.Second))
+	}
 	do := func(name string, work func() error) {
-		err := client.Do(context.Background(), name, func(context.Context, *client.Hold) error { return work() })
+		err := client.Do(context.Background(), name, func(context.Context, *client.Hold) error { return work() }, options...)
 		if err != nil {
 			log.Fatal(err)
 		}
@@ -33,6 +37,10 @@ func main() {
 			})
 		}
 		workers.Wait()
+	case "twice", "leased":
+		for range 2 {
+			do(lock, func() error { time.Sleep(time.Second / 2); return nil })
+		}
 	case "idle":
 		do(lock, func() error { announce(); time.Sleep(10 * time.Minute); return nil })
 	case "parent":
