@@ -83,7 +83,10 @@ func denialCause(err error) string {
 // maxInputLine is the length from which a line of the input is refused without a look at it.
 const maxInputLine = 256
 
-// read reads exit statuses until r ends. It passes each other line to refuse, unless the line is blank.
+// releaseLine counts as the end of the input. A forked child of the caller can keep the input itself open.
+const releaseLine = "release"
+
+// read reads exit statuses until r ends, or until releaseLine. It passes each other line to refuse, unless the line is blank.
 func (in *input) read(r *bufio.Reader, refuse func(error)) {
 	for {
 		line, long, err := r.ReadLine()
@@ -94,11 +97,13 @@ func (in *input) read(r *bufio.Reader, refuse func(error)) {
 		status, err := strconv.ParseUint(text, 10, 8)
 		switch {
 		case long:
-			refuse(fmt.Errorf("a line of %d or more bytes is too long for an exit status, and has no effect; to release the lock, close the input", maxInputLine))
+			refuse(fmt.Errorf("a line of %d or more bytes is too long for an exit status, and has no effect; to release the lock, write the line release", maxInputLine))
+		case text == releaseLine:
+			return
 		case err == nil:
 			in.status, in.hasStatus = uint8(status), true
 		case text != "":
-			refuse(fmt.Errorf("the line %s is not an exit status from 0 to 255, and has no effect; to release the lock, close the input", transport.Excerpt(text)))
+			refuse(fmt.Errorf("the line %s is not an exit status from 0 to 255, and has no effect; to release the lock, write the line release", transport.Excerpt(text)))
 		}
 		for long {
 			_, long, _ = r.ReadLine() // after an error, long is false

@@ -31,7 +31,7 @@ func readStdio(words []string) error {
 	return nil
 }
 
-// holdForCaller carries out --stdio: it holds the lock until its input ends.
+// holdForCaller carries out --stdio: it holds the lock until the line "release", or until its input ends.
 //
 // The hold names the calling process, and this process has its anchor. So on a host with a node, the
 // death of only one of the two frees nothing. But then only our release ends the hold of a caller that
@@ -43,6 +43,10 @@ func holdForCaller(s *settings) (code int, err error) {
 	caller := s.nameCaller()
 	in := readInput()
 	s.locker.Hooks.Waiting = func(owner string) { emit(event{Event: "waiting", Holder: owner}) }
+	s.locker.Hooks.Untied = func(cause string) {
+		// Programs usually give --quiet, so this warning ignores it.
+		fmt.Fprintf(stderr, "lockersh: if lockersh is killed, its lock stays held: no node watches it, and %s; give --lease, or run an agent on this host\n", cause)
+	}
 	l, err := client.New(s.locker)
 	if err != nil {
 		return exitUsage, misuse{err}

@@ -32,7 +32,9 @@ func TestStdioHoldsTheLockUntilItsInputEnds(t *testing.T) {
 			run '3\n'; run ''; run '\357\273\277 0\r\n\n'; start --lock $A --once 1h --once-retry; summary`,
 			"(0 granted released ){3}0 denied skipped",
 		},
-		{"bad lines", granted + `printf 'release\n256\n-1\n%0999d\n' 0 >&3; await eval '[ $(grep -c error events) = 4 ]'; busy; finish`, "75 0 granted (error ){4}released"},
+		{"bad lines", granted + `printf 'unlock\n256\n-1\n%0999d\n' 0 >&3; await eval '[ $(grep -c error events) = 4 ]'; busy; finish`, "75 0 granted (error ){4}released"},
+		{"release while the input stays open", granted + `printf ' release\r\nx\n' >&3; event released; busy; finish`, "0 0 granted released"},
+		{"release during the wait", `take; start --lock $A; event waiting; echo release >&3; event denied; finish`, "81 waiting denied cancelled"},
 		{"signals", granted + `trap : TERM HUP; kill 0; kill -HUP 0; kill $holder; kill -TSTP $holder; echo x >&3; event error; busy; finish`, "75 0 granted error released"},
 		{"caller is named", granted + `lockersh --locklist --json 3>&- | grep -c "\"pid\": $$,"; finish`, "1 0 granted released"},
 		{"lockersh is killed", granted + `kill -9 $holder; wait $holder; lockersh --lock $A --timeout 0.5 --quiet true; echo $?`, "75"},
@@ -105,7 +107,8 @@ func FuzzInput(f *testing.F) {
 		var in input
 		refused := 0
 		in.read(bufio.NewReaderSize(strings.NewReader(text+"\n42"), maxInputLine), func(error) { refused++ })
-		if !in.hasStatus || in.status != 42 || refused > strings.Count(text, "\n")+1 {
+		hasLastStatus := in.hasStatus && in.status == 42
+		if !hasLastStatus && !strings.Contains(text, releaseLine) || refused > strings.Count(text, "\n")+1 {
 			t.Errorf("got %+v and %d errors, want the status of the last line, and at most one error for each other line", in, refused)
 		}
 	})

@@ -79,7 +79,7 @@ public final class Lockerd implements AutoCloseable {
     @Override
     public void close() throws LockException {
         try (var input = lockersh.getOutputStream()) {
-            input.write(status.getBytes());
+            input.write((status + "release\n").getBytes());
         } catch (IOException e) {
             // lockersh has ended, or this is a second call. The last event says what has happened.
         }

@@ -53,9 +53,9 @@ export async function withLock(name, work, { options = [], signal } = {}) {
     let result;
     try {
       result = await work({ name: grant.name, fence: grant.fence, slots: grant.slots, signal: stop.signal });
-      lockersh.stdin.end("0\n");
+      lockersh.stdin.end("0\nrelease\n");
     } catch (error) {
-      lockersh.stdin.end("1\n");
+      lockersh.stdin.end("1\nrelease\n");
       await last;
       // Node's own functions wrap the signal's reason in an AbortError, which would hide the loss.
       throw error?.name === "AbortError" && error.cause instanceof LockError ? error.cause : error;
