@@ -257,7 +257,7 @@ func sameRequest(a, b Acquire) bool {
 // Repeats reports whether the claimant already holds one of the locks, or already waits with the
 // same request. The request then adds no hold and no waiter to the table.
 func (m *Machine) Repeats(a Acquire) bool {
-	ask, ok := m.Heir(0, a.Owner, a.ID, a.Locks)
+	ask, ok := m.LatestAsk(0, a.Owner, a.ID, a.Locks)
 	hold, wait := m.Claim(ask)
 	m.resolveTicket(&a)
 	m.resolveTake(&a, m.asks[ask])

@@ -19,15 +19,15 @@ const (
 	maxTies     = 8           // for one round of a family
 	maxAllLinks = 3 * maxTies // with the ties of earlier rounds, which children still have
 
-	openTime   = 5 * time.Second        // limits a lookup, and a dial with its handshake
-	stagger    = 100 * time.Millisecond // how long a request waits for further ties after the first
-	homeWait   = 250 * time.Millisecond // how long the other servers wait for the answer of the home
-	firstPause = 50 * time.Millisecond  // before a server is tried again; it doubles
-	shortPause = 500 * time.Millisecond // the longest pause while the family has no whole tie
-	longPause  = 30 * time.Second       // the longest pause otherwise
-	heirsPause = 250 * time.Millisecond // between two looks at the children that keep a tie partial
-	refusedFor = time.Minute            // how long a server's refusal counts
-	idleTime   = time.Minute            // how long the ties outlast the last request
+	openTime      = 5 * time.Second        // limits a lookup, and a dial with its handshake
+	stagger       = 100 * time.Millisecond // how long a request waits for further ties after the first
+	homeWait      = 250 * time.Millisecond // how long the other servers wait for the answer of the home
+	firstPause    = 50 * time.Millisecond  // before a server is tried again; it doubles
+	shortPause    = 500 * time.Millisecond // the longest pause while the family has no whole tie
+	longPause     = 30 * time.Second       // the longest pause otherwise
+	childrenPause = 250 * time.Millisecond // between two looks at the children that keep a tie partial
+	refusedFor    = time.Minute            // how long a server's refusal counts
+	idleTime      = time.Minute            // how long the ties outlast the last request
 )
 
 // family is a set of ties with one secret. Its goroutines end when it has had no request for idleTime,
@@ -319,7 +319,7 @@ func (f *family) plan() (pause, look time.Duration, over bool) {
 	pause, look = f.pause, longPause
 	lacking := func(l *link) bool { return !l.whole && f.Deputy == nil }
 	if slices.ContainsFunc(f.links, lacking) {
-		look = heirsPause
+		look = childrenPause
 	}
 	missing := slices.ContainsFunc(f.Names(), func(name string) bool { return !time.Now().Before(f.due[name]) })
 	covered := f.watched.Load() || slices.ContainsFunc(f.links, func(l *link) bool { return l.round == f.round && !lacking(l) })

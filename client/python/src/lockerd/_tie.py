@@ -33,7 +33,7 @@ _FIRST_INHERITED = 100  # shell scripts overwrite descriptors with low numbers
 _TIE_WAIT = 1  # how long a request waits for the first tie
 _TIE_STAGGER = 0.1  # how long a request waits for further ties after the first
 _TIE_PAUSES = 0.05, 0.5, 30  # between attempts: the first, the longest without a whole tie, and the longest
-_HEIRS_PAUSE = 0.25  # between two looks at the children that keep a tie partial
+_CHILDREN_PAUSE = 0.25  # between two looks at the children that keep a tie partial
 _REFUSED_FOR = 60  # how long a server's refusal counts
 _TIE_IDLE = 60  # how long the ties outlast the last request
 
@@ -332,7 +332,7 @@ class _Family:
                 self.ready.set()
         if not self.ready.is_set():
             return 0.002 if any(name.is_pending() for name in self._names) else 0.02
-        return min(self._round + pause - now, _TICK if all(link.whole for link in links) else _HEIRS_PAUSE)
+        return min(self._round + pause - now, _TICK if all(link.whole for link in links) else _CHILDREN_PAUSE)
 
     def _begin_renewal(self) -> None:
         """The cause of a lost connection may have broken the ties too, and they would not show that for a minute."""
