@@ -1,8 +1,10 @@
 package job
 
 import (
+	"path"
 	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -68,7 +70,15 @@ func processOfThread(tid int) int {
 	return pid
 }
 
-func isCRIU(pid int) bool { return procfs.Of(pid).Name() == "criu" }
+// isCRIU also knows the CRIU of scripts/install-criu, which has the name of its dynamic loader (ld.so(8)).
+func isCRIU(pid int) bool {
+	name := procfs.Of(pid).Name()
+	if !strings.HasPrefix(name, "ld") {
+		return name == "criu"
+	}
+	args := procfs.Of(pid).Args()
+	return len(args) > 3 && args[1] == "--library-path" && path.Base(args[3]) == "criu"
+}
 
 // isTraceable uses a link in /proc that needs the right to trace (namespaces(7)).
 func isTraceable(pid int) bool {
