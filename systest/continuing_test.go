@@ -92,7 +92,7 @@ func continueAfter(d *desk, event string, rows []continuedProgram) {
 	submit("w2")
 	for _, p := range rows {
 		d.eventually(`"ticket"`, onHost("lock1", "lockctl locks --json "+p.name))
-		d.eventually(`\.ckpt\n`, "find /run/ann/ckpt -newer /run/ann/begun -name '"+p.name+".*.ckpt'")
+		d.eventually(`\.ckpt\n`, newCheckpoints(p.name))
 	}
 
 	switch event {
@@ -126,12 +126,27 @@ func continueAfter(d *desk, event string, rows []continuedProgram) {
 			d.eventually("warns: .*monotonic clock", onHost("lock1", "lockctl why "+p.name))
 		}
 	}
+	// Each job can be saved again. A new JVM removes the files of all JVMs whose pids it does not see.
+	if slices.ContainsFunc(rows, func(p continuedProgram) bool { return p.name == "java" }) {
+		d.expect(0, "", asAnn("w2", "java -version"))
+	}
+	for range 2 { // a checkpoint may have begun already
+		d.expect(0, "", "touch /run/ann/begun")
+		for _, p := range rows {
+			d.eventually(`\.ckpt\n|status`, newCheckpoints(p.name)+"; grep ^status /run/ann/"+p.name+".w2.log")
+		}
+	}
 	d.expect(0, "", "touch /run/ann/end")
 	for _, p := range rows {
 		d.eventually(`(?m)^status \d+$`, "cat /run/ann/"+p.name+".w2.log")
 		// A continued job goes on writing to the log that it has opened on w1.
 		judgeContinued(d.t, event, p.name, annsFile(p.name+".w1.log"), annsFile(p.name+".w2.log"))
 	}
+}
+
+// newCheckpoints returns a script that lists a job's checkpoints since the file "begun" was touched.
+func newCheckpoints(lock string) string {
+	return "find /run/ann/ckpt -maxdepth 1 -newer /run/ann/begun -name '" + lock + ".*.ckpt'"
 }
 
 func annsFile(name string) string {

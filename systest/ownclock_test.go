@@ -94,6 +94,7 @@ save()`)
 	d.expect(0, "", "ip link set w2 down")
 	const state = "ps -o stat= -C python3"
 	d.eventually("^[tT]", onHost("w2", state))
+	d.expect(0, "^0\n$", onHost("lock1", `lockctl locks --json job >locks; grep -c '"pin' locks || true`)) // its lock could fail over
 	d.expect(0, "", "ip link set w2 up")
 	d.eventually("^[RS]", onHost("w2", state))
 

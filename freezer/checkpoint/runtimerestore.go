@@ -32,6 +32,18 @@ type waitingFile struct {
 	temporary string
 }
 
+// waitingDir returns the directory for the temporary name of a JVM's counters. That is the one above their own,
+// unless their own has another file system, as in the namespaces of a continued job. No other JVM starts there.
+func waitingDir(path string) string {
+	own := filepath.Dir(path)
+	here, errHere := os.Lstat(own)
+	above, errAbove := os.Stat(filepath.Dir(own))
+	if cmp.Or(errHere, errAbove) == nil && idOf(here).device != idOf(above).device {
+		return own
+	}
+	return filepath.Dir(own)
+}
+
 func (f RuntimeFile) asOwner(do func() error) error { return (&User{UID: f.UID, GID: f.GID}).do(do) }
 
 // isOnlyMemory reports whether a path is a semaphore or an unnamed SharedMemory of Python. Any other
@@ -50,7 +62,7 @@ func (r *runtimeRestore) create(files []RuntimeFile, images string, given []Relo
 		case f.Part == "":
 			err = f.asOwner(func() error { return f.makeDir(f.Path, f.Mode) })
 		case javaCounters.MatchString(old):
-			temporary := filepath.Join(filepath.Dir(filepath.Dir(f.Path)), ".hsperfdata-"+rand.Text())
+			temporary := filepath.Join(waitingDir(f.Path), ".hsperfdata-"+rand.Text())
 			r.counters = append(r.counters, waitingFile{f, temporary})
 			all = append(all, Relocation{old, temporary})
 			err = f.createAt(temporary, part)

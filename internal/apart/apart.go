@@ -37,9 +37,10 @@ func read(clock int32) time.Duration {
 // Process describes the new process. It has our standard streams, and a session of its own.
 type Process struct {
 	Argv, Env []string
-	Inherit   []int  // further descriptors, which keep their numbers
-	Reserved  []int  // the ids that the job needs; the process's threads and children avoid them
-	Clocks    Clocks // where the clocks begin; root's process keeps ours
+	Inherit   []int    // further descriptors, which keep their numbers
+	Reserved  []int    // the ids that the job needs; the process's threads and children avoid them
+	Private   []string // directories in which the process gets an empty file system of its own
+	Clocks    Clocks   // where the clocks begin; root's process keeps ours
 }
 
 // Start starts the process as a child of the calling thread, and returns its pid.
@@ -90,6 +91,9 @@ func (p Process) prepare() (*script, error) {
 	s.add("start a session", unix.SYS_SETSID)
 	s.add("separate the mounts", unix.SYS_MOUNT, s.text(""), s.text("/"), 0, unix.MS_REC|unix.MS_SLAVE)
 	s.add("mount a new /proc", unix.SYS_MOUNT, s.text("proc"), s.text("/proc"), s.text("proc"), procFlags())
+	for _, dir := range p.Private {
+		s.add("mount a private "+dir, unix.SYS_MOUNT, s.text("tmpfs"), s.text(dir), s.text("tmpfs"), unix.MS_NOSUID|unix.MS_NODEV, s.text("mode=755"))
+	}
 	s.write("/proc/sys/kernel/ns_last_pid", strconv.Itoa(beforeFreeIDs(p.Reserved, limit)))
 	if uid == 0 {
 		return s, nil

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -169,9 +170,26 @@ func namespacesFor(m *checkpoint.Manifest) (p apart.Process, err error) {
 		// Such a job could be restored, but not saved again: CRIU would need /proc/PID/map_files.
 		return p, errors.New("it has shared memory or has mapped a deleted file, as Python's multiprocessing does, and CRIU cannot save that in a user namespace")
 	default:
-		p.Clocks = apart.Clocks(*m.Clocks)
+		p.Clocks, p.Private = apart.Clocks(*m.Clocks), makeCounterDirs(m)
 	}
 	return p, nil
+}
+
+// makeCounterDirs returns the directories for the counters of the job's JVMs, which must be private. Each new
+// JVM removes the files of all pids that it does not see, and the job could not be saved without its file.
+func makeCounterDirs(m *checkpoint.Manifest) (dirs []string) {
+	for _, f := range m.Runtime {
+		dir := filepath.Dir(f.Path)
+		if !strings.HasPrefix(filepath.Base(dir), "hsperfdata_") || slices.Contains(dirs, dir) {
+			continue
+		}
+		_ = os.Mkdir(dir, 0o755) // it may exist
+		info, err := os.Lstat(dir)
+		if err == nil && info.IsDir() {
+			dirs = append(dirs, dir)
+		}
+	}
+	return dirs
 }
 
 func (r *runner) startInner(p apart.Process) (*innerRunner, error) {
