@@ -43,7 +43,7 @@ var mistakes = []mistake{
 	{
 		"equal-displaces", "a waiter displaces a holder of its own priority",
 		"fsm/displace.go", "h.Detail.Priority < a.Priority", "h.Detail.Priority <= a.Priority",
-		simulation("pool", 1, "KILLED"),
+		simulation("pool", 2, "KILLED"),
 	},
 
 	// The holder.
@@ -65,7 +65,7 @@ var mistakes = []mistake{
 	{
 		"one-try-for-anchor", "lockersh asks a restarting node only once for a new anchor",
 		"internal/holder/anchor.go", "if s.anchor.closed {", "if false {",
-		simulation("killed-shepherd", 1, "UNPROTECTED"),
+		simulation("killed-shepherd", 2, "UNPROTECTED"),
 	},
 	{
 		"short-release", "the shepherd gives up a release that nothing can replace",
