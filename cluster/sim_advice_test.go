@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -55,10 +56,13 @@ func (a *autoscaled) remove(server string) {
 	nodetest.Must(a.t, err)
 }
 
-// startAgain starts a server that is down, with its data.
+// startAgain starts a server that is down, with a copy of its data: a node without a network may take
+// too long to stop, and then keeps its files open.
 func (a *autoscaled) startAgain(h *lanHost, change func(*Config)) *lanHost {
-	_ = h.Close(context.Background()) // waits until the data directory is free
+	_ = h.Close(context.Background())
 	cfg := a.configs[h.cfg.DataDir]
+	cfg.DataDir = a.t.TempDir()
+	nodetest.Must(a.t, os.CopyFS(cfg.DataDir, os.DirFS(h.cfg.DataDir)))
 	change(&cfg)
 	return a.launch(cfg)
 }
@@ -91,7 +95,7 @@ func (a *autoscaled) addVoters(names ...string) {
 // Each case causes a finding, follows one advice of it, and checks that the cluster grants, and that the finding goes.
 func TestSimulatedAdviceOnServersIsSafe(t *testing.T) {
 	testenv.Slow(t)
-	const after = time.Minute
+	const after = 30 * time.Second
 	oneDies := func(a *autoscaled) { a.killOldest() }
 	newcomerWaits := func(a *autoscaled) { a.killOldest(); a.add("s4") }
 	for _, c := range []struct {
@@ -108,7 +112,7 @@ func TestSimulatedAdviceOnServersIsSafe(t *testing.T) {
 		{"only 2 of 3 voters", after, oneDies, []remedy{startIt, startNew}},
 		{"1 of 3 servers with a vote", after, func(a *autoscaled) {
 			newcomerWaits(a)
-			time.Sleep(20 * time.Second)
+			time.Sleep(10 * time.Second)
 			a.killOldest()
 		}, []remedy{startIt}},
 		{"only 2 of the 3 voters", after, func(a *autoscaled) { a.remove("s1"); a.killOldest() }, []remedy{startNew}},
@@ -133,7 +137,7 @@ func TestSimulatedAdviceOnServersIsSafe(t *testing.T) {
 			t.Run(fmt.Sprint(c.finding, ", ", c.after, ", ", r.phrase[:7]), func(t *testing.T) {
 				inAutoscaledLAN(t, c.after, func(t *testing.T, a *autoscaled) {
 					c.cause(a)
-					time.Sleep(25 * time.Second)
+					time.Sleep(15 * time.Second)
 					p := finding(t, a.up[1].Node, c.finding)
 					match := regexp.MustCompile(r.phrase).FindStringSubmatch(p.Do + " / " + p.Text)
 					if match == nil {
@@ -141,7 +145,7 @@ func TestSimulatedAdviceOnServersIsSafe(t *testing.T) {
 					}
 					r.follow(a, match[len(match)-1])
 					a.mustGrant()
-					a.within(2*after, "the finding goes", func() bool {
+					a.within(2*time.Minute, "the finding goes", func() bool {
 						time.Sleep(time.Second)
 						return !slices.ContainsFunc(a.up, func(h *lanHost) bool { return finding(t, h.Node, c.finding).Text != "" })
 					})
