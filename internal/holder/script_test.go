@@ -33,6 +33,7 @@ import (
 // These lines set the answers to later actions.
 //
 //	containers [NAME]...       these containers run
+//	stay                       the engine confirms that they outlast the job's processes
 //	trouble [TEXT]             the engine has trouble
 //	client                     the job has an ssh
 //	node up|down
@@ -148,6 +149,8 @@ func (p *player) play(words []string) {
 		span = 0
 	case "containers":
 		p.containers.Running = words[1:]
+	case "stay":
+		p.containers.Stay = true
 	case "trouble":
 		p.containers.Trouble = arg
 	case "client":
