@@ -80,11 +80,15 @@ func (f *jobFarm) compareCommands(t *testing.T, all bool) {
 	text := must1(os.ReadFile("testdata/corpus/commands.txt"))(t)
 	for i, match := range corpusLine.FindAllStringSubmatch(string(text), -1) {
 		mark, line := match[1], match[2]
+		references := map[string]string{}
 		for m, mode := range corpusModes {
 			if !all && m != i%corpusStride {
 				continue
 			}
-			want, got := f.observe(t, line, mode.reference), f.observe(t, line, mode.name)
+			if references[mode.reference] == "" {
+				references[mode.reference] = f.observe(t, line, mode.reference)
+			}
+			want, got := references[mode.reference], f.observe(t, line, mode.name)
 			if strings.HasPrefix(want, "status 127") {
 				t.Fatalf("%s does not work without lockersh:\n%s", line, want)
 			}

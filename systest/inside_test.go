@@ -29,6 +29,9 @@ func insideTime() time.Duration {
 	if number(killsEnv, 0) > 2 || number(checkpointKillsEnv, 0) > 3 || number(cutsEnv, 0)+number(firingsEnv, 0)+number(serviceKillsEnv, 0)+byHand() > 0 {
 		return 3 * time.Hour
 	}
+	if os.Getenv(jobsEnv) == "all" {
+		return 25 * time.Minute
+	}
 	return 4 * time.Minute
 }
 
