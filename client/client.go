@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -188,7 +189,11 @@ func Do(ctx context.Context, name string, work func(ctx context.Context, h *Hold
 // If Do does not get the lock, it returns the error of [Client.Lock]. Otherwise it returns the
 // error of work, joined with the error of [Hold.Unlock]. The history counts an error or a panic as a failed run.
 func (c *Client) Do(ctx context.Context, name string, work func(ctx context.Context, h *Hold) error, options ...Option) (err error) {
-	h, err := c.take(ctx, name, options)
+	reports := Option{apply: func(o *Options) error {
+		o.Job.Reports, o.Command = true, filepath.Base(os.Args[0])
+		return nil
+	}}
+	h, err := c.take(ctx, name, append([]Option{reports}, options...))
 	if err != nil {
 		return err
 	}

@@ -308,6 +308,7 @@ func (a *attempt) request() *transport.Request {
 	}
 	q.Reason, q.Command = oneLine(o.Reason, ' ', transport.MaxReason), oneLine(o.Command, '?', transport.MaxCommand)
 	q.Amounts, q.News = o.amounts(), a.wantedNews()
+	o.describeJob(&q)
 	if o.ages() {
 		q.Age = (a.opts.now() - a.began).Truncate(time.Millisecond)
 	}

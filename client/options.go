@@ -170,6 +170,7 @@ type Options struct {
 	Priority int32
 	// With Record, the cluster remembers the hold as a run: see [Locker.Finish] and [Locker.Why].
 	Record bool
+	Job    Job
 	// Once is the window of a job that must run only once; 0 turns this off. Lock returns ErrSkipped
 	// if another run with Once began within the window before the call, or begins while Lock waits.
 	// With Retry, only a run that has finished with status 0 counts. The option Once needs one

@@ -19,6 +19,6 @@ func (l *Locker) ReportOutput(ctx context.Context, o transport.Output) error {
 		return fmt.Errorf("%w: %v is a server of IPC::Locker, which keeps no output", ErrUnsupported, h.at)
 	}
 	q := l.newRequest(transport.VerbOutput)
-	q.Output = o
+	q.Output, q.Login = o, l.opts.login()
 	return h.amendWith(ctx, transport.FeatureOutput, q)
 }

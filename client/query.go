@@ -187,6 +187,7 @@ func (l *Locker) BreakLock(ctx context.Context) ([]string, error) {
 		}
 	}
 	q := l.newRequest(transport.VerbBreak)
+	q.Login = l.opts.login()
 	err := l.tryServers(ctx, l.retries(), dial, func(c *conn) error {
 		defer c.close()
 		// Do a handshake first. If the server is down, we find out before we send BREAK_LOCK, while
@@ -224,6 +225,7 @@ func (l *Locker) BreakLock(ctx context.Context) ([]string, error) {
 // the server delays its answer while the hold is ending.
 func (l *Locker) awaitBroken(ctx context.Context, fence uint64) error {
 	q := l.newRequest(transport.VerbBreak)
+	q.Login = l.opts.login()
 	q.Fence = fence
 	for {
 		switch _, err := l.askStatus(ctx, q); {

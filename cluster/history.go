@@ -13,6 +13,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
 const (
@@ -87,6 +88,21 @@ func (srv *server) historyReader() history.Reader {
 	return r
 }
 
+// fetchHistory copies the parts of the history that this server lacks, until the node stops. It asks ever more rarely
+// for the parts that no server has sent.
+func (srv *server) fetchHistory() {
+	const least, most = 500 * time.Millisecond, 2 * time.Minute
+	if srv.cfg.Stores != nil { // such a server has no history
+		return
+	}
+	for pause := least; ctxtime.Sleep(srv.life.ctx, pause) == nil; {
+		pause = min(2*pause, most)
+		if !srv.historyReader().Fetch(srv.life.ctx) {
+			pause = least
+		}
+	}
+}
+
 // Note adds an administrator's action to the history.
 func (n webNode) Note(note fsm.Note) {
 	ctx, cancel := context.WithTimeoutCause(n.life.ctx, noteWait, fmt.Errorf("no answer within %v", noteWait))
@@ -105,5 +121,6 @@ func (n webNode) Runs() *history.Runs {
 	r.Waits, r.Holds = n.server.history.Durations()
 	n.server.replica.View(func(m *fsm.Machine) { r.Schedules = m.Schedules() })
 	r.Pools = history.StoredPools(n.server.replica.Exclusive)
+	r.Trouble, _ = n.server.historyReader().Jobs(n.life.ctx, history.JobQuery{Prefix: true, Failed: true, Trouble: true}) // such a query cannot fail
 	return r
 }

@@ -89,6 +89,7 @@ func (srv *server) openRaft(mux *transport.Mux) error {
 	})
 	srv.life.run(func() { srv.watchLeadership(notify) })
 	srv.life.run(srv.indexJobs)
+	srv.life.run(srv.fetchHistory)
 	return nil
 }
 

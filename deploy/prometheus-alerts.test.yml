@@ -98,52 +98,24 @@ tests:
           - {labels: '{alertname="LockerdStillPaused",severity="warning"}', value: 1}
           - {labels: '{alertname="LockerdUpgradeUnfinished",severity="warning"}', value: 1}
           - {labels: '{alertname="LockerdRotationUnfinished",severity="warning"}', value: 1}
-  - name: scheduled jobs, with a server that is behind
-    interval: 5m
+  - name: jobs in trouble, with a server that is behind
+    interval: 1m
     input_series:
-      - {series: 'lockerd_once_last_success_time_seconds{job="lockerd",instance="a",lock="missed"}', values: '60x400'}
-      - {series: 'lockerd_once_last_run_time_seconds{job="lockerd",instance="a",lock="missed"}', values: '60x400'}
-      - {series: 'lockerd_once_period_seconds{job="lockerd",instance="a",lock="missed"}', values: '86400x400'}
-      - {series: 'lockerd_once_last_success_time_seconds{job="lockerd",instance="a",lock="failing"}', values: '60x400'}
-      - {series: 'lockerd_once_last_run_time_seconds{job="lockerd",instance="a",lock="failing"}', values: '86460x400'}
-      - {series: 'lockerd_once_period_seconds{job="lockerd",instance="a",lock="failing"}', values: '86400x400'}
-      - {series: 'lockerd_once_last_success_time_seconds{job="lockerd",instance="a",lock="fine"}', values: '86460x400'}
-      - {series: 'lockerd_once_last_run_time_seconds{job="lockerd",instance="a",lock="fine"}', values: '86460x400'}
-      - {series: 'lockerd_once_period_seconds{job="lockerd",instance="a",lock="fine"}', values: '86400x400'}
-      - {series: 'lockerd_once_last_success_time_seconds{job="lockerd",instance="b",lock="fine"}', values: '60x400'}
-      - {series: 'lockerd_once_last_run_time_seconds{job="lockerd",instance="b",lock="fine"}', values: '60x400'}
-      - {series: 'lockerd_once_period_seconds{job="lockerd",instance="b",lock="fine"}', values: '86400x400'}
-      - {series: 'lockerd_once_last_success_time_seconds{job="lockerd",instance="a",lock="weekly"}', values: '60x400'}
-      - {series: 'lockerd_once_last_run_time_seconds{job="lockerd",instance="a",lock="weekly"}', values: '60x400'}
-      - {series: 'lockerd_once_period_seconds{job="lockerd",instance="a",lock="weekly"}', values: '604800x400'}
-      - {series: 'lockerd_once_last_success_time_seconds{job="lockerd",instance="a",lock="retired"}', values: '-700000x400'}
-      - {series: 'lockerd_once_last_run_time_seconds{job="lockerd",instance="a",lock="retired"}', values: '-700000x400'}
-      - {series: 'lockerd_once_period_seconds{job="lockerd",instance="a",lock="retired"}', values: '86400x400'}
+      - {series: 'lockerd_is_leader{job="lockerd",instance="a"}', values: '1x60'}
+      - {series: 'lockerd_is_leader{job="lockerd",instance="b"}', values: '0x60'}
+      - {series: 'lockerd_job_open_failures{job="lockerd",instance="a",lock="failing",user="ann"}', values: '1x30 stale'}
+      - {series: 'lockerd_job_open_failures{job="lockerd",instance="b",lock="mended",user="ann"}', values: '1x60'}
+      - {series: 'lockerd_job_overdue{job="lockerd",instance="a",lock="missed"}', values: '1x30 stale'}
+      - {series: 'lockerd_job_overdue{job="lockerd",instance="b",lock="fine"}', values: '1x60'}
+      - {series: 'lockerd_job_host_overdue{job="lockerd",instance="a",lock="lost"}', values: '1x30 stale'}
+      - {series: 'lockerd_jobs_omitted{job="lockerd",instance="a"}', values: '3x30 0x30'}
     promql_expr_test:
-      - expr: group by (lock) (ALERTS{alertname="LockerdJobMissed",alertstate="firing"})
-        eval_time: 26h
-      - expr: group by (lock) (ALERTS{alertname="LockerdJobMissed",alertstate="firing"})
-        eval_time: 28h
+      - expr: group by (alertname, lock) (ALERTS{alertname=~"LockerdJob.*",alertstate="firing"})
+        eval_time: 20m
         exp_samples:
-          - {labels: '{lock="missed"}', value: 1}
-          - {labels: '{lock="failing"}', value: 1}
-  - name: jobs of office hours, on a weekend
-    interval: 5m
-    input_series:
-      - {series: 'lockerd_once_last_success_time_seconds{job="lockerd",instance="a",lock="resting"}', values: '60x800'}
-      - {series: 'lockerd_once_last_run_time_seconds{job="lockerd",instance="a",lock="resting"}', values: '60x800'}
-      - {series: 'lockerd_once_period_seconds{job="lockerd",instance="a",lock="resting"}', values: '223200x800'}
-      - {series: 'lockerd_once_recent_period_seconds{job="lockerd",instance="a",lock="resting"}', values: '900x800'}
-      - {series: 'lockerd_once_last_success_time_seconds{job="lockerd",instance="a",lock="failing"}', values: '60x800'}
-      - {series: 'lockerd_once_last_run_time_seconds{job="lockerd",instance="a",lock="failing"}', values: '3660x800'}
-      - {series: 'lockerd_once_period_seconds{job="lockerd",instance="a",lock="failing"}', values: '223200x800'}
-      - {series: 'lockerd_once_recent_period_seconds{job="lockerd",instance="a",lock="failing"}', values: '900x800'}
-    promql_expr_test:
-      - expr: group by (lock) (ALERTS{alertname="LockerdJobMissed",alertstate="firing"})
-        eval_time: 2h
-        exp_samples:
-          - {labels: '{lock="failing"}', value: 1}
-      - expr: group by (lock) (ALERTS{alertname="LockerdJobMissed",alertstate="firing"})
-        eval_time: 62h
-        exp_samples:
-          - {labels: '{lock="failing"}', value: 1}
+          - {labels: '{alertname="LockerdJobFailed",lock="failing"}', value: 1}
+          - {labels: '{alertname="LockerdJobMissed",lock="missed"}', value: 1}
+          - {labels: '{alertname="LockerdJobInDoubt",lock="lost"}', value: 1}
+          - {labels: '{alertname="LockerdJobsOmitted"}', value: 1}
+      - expr: ALERTS{alertname=~"LockerdJob.*"}
+        eval_time: 40m

@@ -125,21 +125,41 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has refused a request: {{ $labels.reason }}"
           description: "The log of that node names the sender."
-      # The period covers the job's nights and weekends. Runs that fail are judged by the recent period.
-      # A job that is no longer started stops alerting after a week.
+      # These rules follow lockctl jobs --check, and end with lockctl dismiss. Only the leader counts, because another
+      # server may be behind.
+      - alert: LockerdJobFailed
+        expr: |
+          sum by (job, lock, user) (lockerd_job_open_failures and on (job, instance) lockerd_is_leader == 1) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A job of {{ $labels.user }} under the lock {{ $labels.lock }} has failed, and has not succeeded since"
+          description: "Run lockctl logs --failed with that name. Then run the job again, or use lockctl dismiss."
       - alert: LockerdJobMissed
         expr: |
-          (
-            time() - max by (job, lock) (lockerd_once_last_success_time_seconds)
-              > 1.1 * max by (job, lock) (lockerd_once_period_seconds) + 1800
-            or max by (job, lock) (lockerd_once_last_run_time_seconds) - max by (job, lock) (lockerd_once_last_success_time_seconds)
-              > 1.1 * max by (job, lock) (lockerd_once_recent_period_seconds) + 1800
-          )
-          and time() - max by (job, lock) (lockerd_once_last_run_time_seconds)
-            < 1.1 * max by (job, lock) (lockerd_once_period_seconds) + 7 * 86400
+          max by (job, lock) (lockerd_job_overdue and on (job, instance) lockerd_is_leader == 1) > 0
         for: 10m
         labels:
           severity: warning
         annotations:
           summary: "The scheduled job {{ $labels.lock }} has not succeeded in its usual time"
-          description: "Run lockctl history with that name, and check cron on the job's hosts."
+          description: "Run lockctl history with that name, and check cron on the job's hosts. For a retired job, use lockctl dismiss."
+      - alert: LockerdJobInDoubt
+        expr: |
+          max by (job, lock) (lockerd_job_host_overdue and on (job, instance) lockerd_is_leader == 1) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The host of the running job {{ $labels.lock }} does not answer"
+          description: "Run lockctl why with that name."
+      - alert: LockerdJobsOmitted
+        expr: |
+          max by (job) (lockerd_jobs_omitted and on (job, instance) lockerd_is_leader == 1) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} jobs of the cluster {{ $labels.job }} are in trouble, and the metrics do not name them"
+          description: "Run lockctl jobs --check as an administrator."

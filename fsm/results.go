@@ -49,6 +49,11 @@ func (r *JobRun) opens() bool {
 	return r.Saved() || r.Verdict() == VerdictFailed && !seen && r.Cause != CauseReplaced
 }
 
+// takesOver reports whether the run stands in for an earlier one of its job: it has continued that run, or both were saved.
+func (r *JobRun) takesOver(earlier *JobRun, restored bool) bool {
+	return restored && earlier.Cause.Interrupts() || r.Saved() && earlier.Saved()
+}
+
 // JobResult is what the table remembers of a job. It is never changed, so snapshots share it. A result with a
 // Digest exists only for its open failure: the successes of a pool count for the result with the Digest 0.
 type JobResult struct {
@@ -182,7 +187,7 @@ func (m *Machine) judge(h *Hold, cause Cause, by string, exit Exit) {
 	}
 	for _, id := range ids {
 		earlier := m.results.get(id).Failure
-		if d.Continues && earlier != nil && earlier.Cause.Interrupts() {
+		if earlier != nil && run.takesOver(earlier, d.Continues) {
 			m.results.takeBack(id)
 		}
 		m.noteResult(id, run, h.Run != nil && h.Run.Once)

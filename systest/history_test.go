@@ -19,9 +19,9 @@ func TestHistoryTellsWhoHeldAndWhoBrokeALock(t *testing.T) {
 	u.start(server, "lockersh --lock db/b --for $$ --notice 0 && lockctl break db/b --by =eve >/dev/null && lockctl runs db/b").
 		want(0, `HOST .*\n.* lost: broken .*_ann +=eve\n`)
 	u.start(server, "lockctl pause 'db/*' --reason upgrade").want(0, "(?s).*")
-	u.until(agent, "lockctl history 'db/*'", `START .*\n.* db/\* .* pause +\(upgrade\)\n.* db/b +root@.* break +\(as =eve\)\n.* db/b +ann .* broken by =eve .*\n.* db/a +ann .* exit 3 +sh job.sh\n$`)
-	u.start(agent, "lockctl history --user =eve --csv").want(0, `kind,.*\nhold,.*,db/b,,ann,.*,broken,'=eve,.*\n`)
+	u.until(agent, "lockctl history 'db/*'", `START .*\n.* db/\* .* pause +\(upgrade\)\n.* db/b +root@.* break +\(as =eve\)\n.* db/b +root .* broken by =eve .*\n.* db/a +root .* exit 3 +sh job.sh\n$`)
+	u.start(agent, "lockctl history --user =eve --csv").want(0, `kind,.*\nhold,.*,db/b,,root,.*,broken,'=eve,.*\n`)
 	u.start(server, "lockctl history --json --host "+agent.Hostname()).want(0, `\[\n\{"kind":"hold","locks":\["db/a"\].*"status":3,.*\}\n\]\n`)
-	u.start(agent, "lockctl usage db/a").want(0, `(?s)db/a from .*holds +1, of which 1 failed.*\nann +1 .*`)
+	u.start(agent, "lockctl usage db/a").want(0, `(?s)db/a from .*holds +1, of which 1 failed.*\nroot +1 .*`)
 	u.start(agent, "lockctl history --since 7").want(64, "lockctl: --since .*such as.*\n")
 }

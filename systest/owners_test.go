@@ -10,10 +10,10 @@ import (
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
-// Ann's name is of the kind that a directory gives out.
+// Ann's name is of the kind that a directory gives out. $USER names a user whose uid is not in passwd(5).
 const twoUsers = `exec 2>&1; set -x
-ann() { USER='ann lee@corp' "$@"; }
-bob() { USER=bob "$@"; }
+ann() { USER='ann lee@corp' unshare --map-user=54321 "$@"; }
+bob() { USER=bob unshare --map-user=54322 "$@"; }
 refused() { "$@" 2>&1 | grep -e '--break owner'; }
 
 ann lockersh --lock db --for $$ --hold 1h

@@ -57,7 +57,7 @@ func TestRequestsForSeveralPools(t *testing.T) {
 	})
 	run("cancel and break", func(u *user) {
 		u.start(at, "lockctl reserve ci/a --reason x && lockctl reserve cd --reason x").want(0, ".*\n.*\n")
-		ann, bob := u.start(at, "USER=ann lockersh --lock ci/a echo ran"), u.start(at, "USER=bob lockersh --lock ci/a echo ran")
+		ann, bob := u.start(at, "USER=ann unshare --map-user=54321 lockersh --lock ci/a echo ran"), u.start(at, "USER=bob lockersh --lock ci/a echo ran")
 		u.until(at, "lockctl cancel --prefix ci/ --dry-run | grep -c ^Would", "2")
 		u.start(at, "lockctl cancel ci/a --host elsewhere").want(1, ".*no such request.*\n")
 		u.start(at, "lockctl break --prefix ci/ --dry-run").want(0, "Would break: ci/a, .*\n")

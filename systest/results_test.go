@@ -27,18 +27,19 @@ func TestFailedJobsAndTheirLastLinesAreFoundFromAnotherHost(t *testing.T) {
 	u.start(server, "lockctl jobs --check").want(1, `(?s)NOT OK: 1 of 1 .*\nci +FAILED +0 +0 +exit 3 .*`)
 	u.start(server, "lockersh --lock ci --log log -- echo mine; head -1 log; stat -c %a log").want(0, "1\n600\n")
 	u.start(agent, "lockctl logs ci").want(0, "lockctl: .*exit 0; its 5 bytes .*\nmine\n$")
-	u.start(agent, "lockctl jobs c --check").want(0, "OK: .*\n")
+	u.start(agent, "lockctl jobs c --check").want(1, "(?s)NOT OK: .*seq has failed .*") // another program has succeeded
+	u.start(agent, "lockctl dismiss ci; lockctl jobs c --check").want(0, "Dismissed: ci\nOK: .*\n")
 	u.start(agent, "lockctl jobs typo --check").want(1, "NOT OK: .*\n")
 	u.start(agent, "lockctl logs --failed 'c*' | tail -2").want(0, `lockctl: .*exit 3.*\n5000\nred.*\n$`)
 	u.start(agent, "lockctl logs --failed | tail -2").want(0, `lockctl: .*exit 3.*\n5000\nred.*\n$`)
 	u.start(agent, "lockctl history --failed").want(0, `START .* FENCE +COMMAND\n.* ci .* exit 3 +\d+ .*\n$`)
 
-	u.start(agent, "lockctl runs --failed ci").want(0, `HOST .*\n.* exit 3 +\d+ +ann +seq\n$`)
+	u.start(agent, "lockctl runs --failed ci").want(0, `HOST .*\n.* exit 3 +\d+ +\S+ +seq\n$`)
 
 	// The runs of a pool are separate pieces of work, and the table's last ten have no failure.
 	u.start(agent, `for i in $(seq 13); do lockersh --lock pool --slots 4 --log pool$i "echo piece $i; test $i -gt 2"; done`).want(0, "")
 	u.start(server, "lockctl jobs --check pool").want(1, `(?s)NOT OK: 1 of 1 .*\npool +FAILED +0 +0 +exit 0 .* 2 of 13 failed\n.*`)
-	u.start(agent, "lockctl why pool").want(0, `(?s).*\n2 runs have failed in the last 24 hours: see lockctl runs --failed pool\n.*`)
+	u.start(agent, "lockctl why pool").want(0, `(?s).*\n2 jobs have failed, and not succeeded since: see lockctl jobs --lock pool\n.*`)
 	u.start(agent, "lockctl runs --failed pool").want(0, `HOST .*\n(.* exit 1 .*\n){2}$`)
 	u.start(agent, "lockctl history --failed pool").want(0, `START .*\n(.* exit 1 .*\n){2}$`)
 	u.start(agent, "lockctl logs --failed pool 2>/dev/null").want(0, "piece 1\npiece 2\n$")
@@ -62,14 +63,14 @@ func TestFailedJobsAndTheirLastLinesAreFoundFromAnotherHost(t *testing.T) {
 		}
 		u.start(server, "lockersh --once 1h --lock "+name+" echo ran").want(0, "ran\n")
 		u.start(agent, "lockersh --once 1h --lock "+name+" -- not-in-path").want(127, "lockersh: cannot run .*\n$")
-		u.start(server, "lockctl jobs --check "+name).want(0, "OK: .*\n")
+		u.start(server, "lockctl jobs "+name).want(0, `(?s).* 1 of 2 failed\n.*`)
 	}
 	u.start(agent, "for i in 1 2; do lockersh --lock again --once 1h --once-retry false; done; lockctl jobs again").want(0, `(?s).*again +FAILED +0 .*`)
 
 	// The path is known while the job runs, and the last lines after a break.
 	held := u.start(agent, "lockersh --lock long --log long -- sh -c 'echo begun; exec sleep 600'")
 	u.until(server, "lockctl logs long || true", `running; it has not reported its last lines: see .*/long\n`)
-	u.start(server, "lockctl locks --user ann").want(0, `LOCK .* COMMAND\nlong .* \w+\n$`)
+	u.start(server, "lockctl locks --user $(id -un)").want(0, `LOCK .* COMMAND\nlong .* \w+\n$`)
 	u.start(server, "lockctl locks --user bob").want(0, "Nothing is held.\n")
 	u.until(agent, "cat long", "begun")
 	u.start(server, "lockctl break long").want(0, "(?s).*")
@@ -81,7 +82,7 @@ func TestFailedJobsAndTheirLastLinesAreFoundFromAnotherHost(t *testing.T) {
 	u.until(server, "lockctl logs left || true", "\norphan\n")
 
 	u.start(agent, "lockersh --lock last 'exit 4'").want(4, "")
-	events.shows(`"kind":"released","locks":\["last"\].*"time_unix_ms":\d{13},"status":4,"failed":true`)
+	events.shows(`"kind":"released","locks":\["last"\].*"time_unix_ms":\d{13},"verdict":"failed","status":4,"failed":true`)
 	must(t, events.Process.Signal(syscall.SIGTERM))
 	events.want(0, "(?s).*")
 }

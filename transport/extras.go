@@ -55,6 +55,9 @@ type Extras struct {
 	Inside     []Outer // the holds under which the client runs
 	NoDeadlock bool    // fail if waiting would cause a deadlock
 
+	Login string // the login name of the client's user; it counts unless the server can prove the user
+	Job   Job    // for a LOCK
+
 	Exit   Exit   // for an UNLOCK
 	Output Output // for an OUTPUT
 	OnHost string // for HOLDS: list only the holds and waiters of this host
@@ -130,6 +133,7 @@ type Exit struct {
 	Known  bool // the command has ended with Status
 	Status uint8
 	NotRun bool // the command never started; a Status other than 0 says that it could not be started
+	Saved  bool // the work was saved, and has no status yet
 }
 
 // appendTo writes the settings that are not zero.
@@ -212,7 +216,7 @@ func (x *Extras) appendTo(dst []byte) []byte {
 	case x.TieSecret != "":
 		dst = appendLine(dst, "tie", x.TieSecret)
 	}
-	dst = x.Output.appendTo(x.appendPools(dst))
+	dst = x.Output.appendTo(x.appendJob(x.appendPools(dst)))
 	switch {
 	case x.Exit.Known:
 		dst = appendLine(dst, "exit", strconv.Itoa(int(x.Exit.Status)))
@@ -404,6 +408,8 @@ func (x *Extras) takePools(key string, rest []byte) (fault *Fault) {
 		if x.Ticket, err = ParseTicket(firstWord(rest)); err != nil {
 			return Faultf(WordBadRequest, "%v", err)
 		}
+	default:
+		return x.takeJob(key, rest)
 	}
 	return fault
 }

@@ -244,6 +244,7 @@ func (c *Client) exchange(ctx context.Context, node seek.Server, req *http.Reque
 		req.URL.Host = "lockerd"
 	}
 	req.Header.Set(transport.ProgramHeader, "client/admin")
+	req.Header.Set(account.LoginHeader, account.AsWord(account.Login()))
 	if c.options.Token != "" {
 		req.Header.Set("Authorization", "Bearer "+c.options.Token)
 	}

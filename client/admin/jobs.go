@@ -29,3 +29,8 @@ func (c *Client) Jobs(ctx context.Context, q JobQuery) (api.Jobs, error) {
 func (c *Client) Output(ctx context.Context, lock string, fence uint64) (api.Output, error) {
 	return call[api.Output](ctx, c, get("/v1/output", "lock", lock, "fence", strconv.FormatUint(fence, 10)))
 }
+
+// Dismiss closes the open failures and the overdue runs of jobs. It is for the jobs' user, and for administrators.
+func (c *Client) Dismiss(ctx context.Context, r api.DismissRequest) (api.DismissAnswer, error) {
+	return call[api.DismissAnswer](ctx, c, post("/v1/dismiss", r))
+}

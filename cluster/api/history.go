@@ -29,7 +29,7 @@ type Record struct {
 	Took   int64    `json:"took_ms"` // how long a hold has lasted
 
 	Owner   string   `json:"owner,omitempty"`
-	User    string   `json:"user,omitempty"` // USER of an owner HOST_PID_USER, or else the whole owner
+	User    string   `json:"user,omitempty"` // as in Hold, but never absent for a hold or a wait
 	Host    string   `json:"host,omitempty"`
 	PID     int32    `json:"pid,omitempty"`
 	Command string   `json:"command,omitempty"` // the name of the program; administrators also get the name of its script
@@ -43,12 +43,16 @@ type Record struct {
 	Under    uint64 `json:"under,omitempty"` // the fence of the reservation under which the command ran
 
 	Status *int   `json:"status,omitempty"`  // the exit status; absent if it was never reported
-	Failed bool   `json:"failed,omitempty"`  // the status is not 0, or the hold was taken away
+	Failed bool   `json:"failed,omitempty"`  // the verdict is failed
 	NotRun bool   `json:"not_run,omitempty"` // the grant was given back unused
 	Cause  string `json:"cause,omitempty"`   // why it has ended, or is ending, as in Event
 	By     string `json:"by,omitempty"`      // the user who has ended it, or has acted
 
-	// Moved is set instead of Failed if the run has failed over, lost its lease or given way, and its job goes on. MovedTo is the
+	// Verdict is succeeded, failed or unknown for a hold that has ended. A wait has one only if it has failed, because
+	// its time limit has passed.
+	Verdict string `json:"verdict,omitempty"`
+
+	// Moved is set if the run has failed over, lost its lease or given way, and its job goes on from a checkpoint. MovedTo is the
 	// host that has continued the job; it is absent while the job waits.
 	Moved   bool   `json:"moved,omitempty"`
 	MovedTo string `json:"moved_to,omitempty"`

@@ -7,6 +7,19 @@ type Jobs struct {
 	Since int64  `json:"since_unix_ms"`   // the list may lack the runs that ended before this time
 	Gaps  bool   `json:"gaps,omitempty"`  // no reachable server has some later runs
 	Stale bool   `json:"stale,omitempty"` // as in History
+
+	Forgotten []Forgotten `json:"forgotten,omitempty"` // open failures that may belong to the query, and that no job shows
+
+	// Recorded says that the lock table has the open failures, so gaps in the history hide none. Until all nodes are
+	// upgraded, only a failed last run counts as open.
+	Recorded bool `json:"recorded,omitempty"`
+}
+
+// Forgotten counts a user's open failures for which the cluster had no room.
+type Forgotten struct {
+	User     string `json:"user,omitempty"`   // absent if they belong to several users
+	Prefix   string `json:"prefix,omitempty"` // the beginning of the names of their locks
+	Failures int    `json:"failures"`
 }
 
 // Job sums up the commands of one lock. Its records have no locks.
@@ -18,13 +31,13 @@ type Job struct {
 	Runs     int `json:"runs"`     // the recent runs that have ended: at most 50
 	Failures int `json:"failures"` // among these
 
-	// EarlierFailures counts up to 50 failures of a pool or a shared lock that came before these runs, but
-	// within the last 24 hours. LastFailure and Recent include them.
+	// EarlierFailures counts up to 50 open failures that came before these runs. LastFailure and Recent include them.
 	EarlierFailures int `json:"earlier_failures,omitempty"`
 
-	// OpenFailures counts the last run if it has failed. For a pool or a shared lock, it also counts the other
-	// failures of the last 24 hours.
-	OpenFailures int `json:"open_failures,omitempty"`
+	// OpenFailures counts the users' programs that have failed, and have neither succeeded nor been dismissed since.
+	// In a pool or a shared lock, each command line counts by itself.
+	OpenFailures int           `json:"open_failures,omitempty"`
+	Open         []OpenFailure `json:"open,omitempty"` // the latest 50 of them
 
 	Last        *Record  `json:"last,omitempty"` // the run that ended last
 	LastSuccess *Record  `json:"last_success,omitempty"`
@@ -34,11 +47,50 @@ type Job struct {
 	Period  int64 `json:"period_ms,omitempty"` // of a job with lockersh --once that has run twice
 	Overdue bool  `json:"overdue,omitempty"`   // such a job has not succeeded in its usual time
 
-	Warning string `json:"warning,omitempty"` // of one of its running holds: see Hold
+	Warning     string `json:"warning,omitempty"`      // of one of its running holds: see Hold
+	OverdueHost string `json:"overdue_host,omitempty"` // a running hold's host, which has been silent for too long
+
+	Laggard       *Laggard `json:"laggard,omitempty"`                // absent if no run has had a verdict, except on a terminal
+	Retired       bool     `json:"retired,omitempty"`                // lockctl dismiss --retired has said that it will not run again
+	SilencedUntil int64    `json:"silenced_until_unix_ms,omitempty"` // until then, lockctl dismiss --for hides the trouble of one or all users
 }
 
-// NeedsAttention reports whether the job has an open failure or a warning, or its schedule is overdue.
-func (j Job) NeedsAttention() bool { return j.Overdue || j.Warning != "" || j.OpenFailures > 0 }
+// NeedsAttention reports whether the job has an open failure or a warning, or its schedule or a run's host is overdue.
+func (j Job) NeedsAttention() bool {
+	return j.Overdue || j.OverdueHost != "" || j.Warning != "" || j.OpenFailures > 0
+}
+
+// OpenFailure describes a program of one user that has failed, and has not succeeded since.
+type OpenFailure struct {
+	Runs  int    `json:"runs"`          // how often it has failed
+	Since int64  `json:"since_unix_ms"` // the first of these times
+	Last  Record `json:"last"`          // the last of them, with the user and the program
+}
+
+// Laggard names the user's program under a lock whose last success is the oldest.
+type Laggard struct {
+	User      string `json:"user"`
+	Command   string `json:"command,omitempty"`
+	Succeeded int64  `json:"succeeded_unix_ms,omitempty"` // absent if no success is known
+}
+
+// DismissRequest is the body of POST /v1/dismiss.
+type DismissRequest struct {
+	Lock    string `json:"lock"`
+	Prefix  bool   `json:"prefix,omitempty"`  // Lock is the beginning of the names, and may be empty
+	User    string `json:"user,omitempty"`    // only the jobs of this user; only an administrator can name another one
+	For     int64  `json:"for_ms,omitempty"`  // also silence the jobs for this time, at most 366 days
+	Retired bool   `json:"retired,omitempty"` // the jobs will not run again
+	By      string `json:"by,omitempty"`      // the caller's login name; it counts only if the node cannot tell who the caller is
+}
+
+// DismissAnswer names the locks whose jobs have changed.
+type DismissAnswer struct {
+	Count     int      `json:"count"`
+	Locks     []string `json:"locks"`                // the first of them
+	User      string   `json:"user,omitempty"`       // whose jobs were chosen; absent for all users
+	OtherUser string   `json:"other_user,omitempty"` // another user, whose trouble under these names stays
+}
 
 // Output is the answer to GET /v1/output: what a run with lockersh --log has written.
 type Output struct {

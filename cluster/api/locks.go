@@ -16,6 +16,7 @@ type Hold struct {
 	Lock       string      `json:"lock"` // the first of Locks
 	Locks      []string    `json:"locks"`
 	Owner      string      `json:"owner"`
+	User       string      `json:"user,omitempty"` // the proven user, or else the stated login name; absent if it is USER of an owner HOST_PID_USER, or the whole of another owner
 	Fence      uint64      `json:"fence"`
 	Mode       string      `json:"mode"`            // exclusive, shared or slots
 	Slots      uint32      `json:"slots,omitempty"` // the count of Lock: see Pool
@@ -92,6 +93,7 @@ type Suspension struct {
 type Waiter struct {
 	Locks  []string `json:"locks"`
 	Owner  string   `json:"owner"`
+	User   string   `json:"user,omitempty"` // as in Hold
 	Ticket uint64   `json:"ticket"`
 	Place  int      `json:"place"`          // position in the queue; 1 is next
 	Away   bool     `json:"away,omitempty"` // passed over: its node is disconnected, or its host is drained
@@ -141,8 +143,9 @@ type Event struct {
 	AtMS uint64 `json:"at_ms"`                  // when it happened, in milliseconds on the table's own clock; not Unix time
 	Time int64  `json:"time_unix_ms,omitempty"` // the same on the leader's wall clock
 
-	// Only the event released has these, as in Record.
-	Status *int  `json:"status,omitempty"` // the exit status; absent if it was never reported
-	Failed bool  `json:"failed,omitempty"`
-	Took   int64 `json:"took_ms,omitempty"`
+	// Only the event released has these, as in Record. The event withdrawn has Verdict and Failed if a run has given up.
+	Verdict string `json:"verdict,omitempty"`
+	Status  *int   `json:"status,omitempty"` // the exit status; absent if it was never reported
+	Failed  bool   `json:"failed,omitempty"`
+	Took    int64  `json:"took_ms,omitempty"`
 }

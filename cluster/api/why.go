@@ -45,16 +45,18 @@ type Holder struct {
 
 // Run is a command that has held a lock.
 type Run struct {
-	Fence  uint64 `json:"fence"`
-	Owner  string `json:"owner"`
-	Host   string `json:"host,omitempty"`
-	Began  int64  `json:"began_unix_ms"`
-	Took   int64  `json:"took_ms"`
-	Status *int   `json:"status,omitempty"` // the exit status; absent if it was never reported
-	Failed bool   `json:"failed,omitempty"` // as in Record
-	Cause  string `json:"cause"`            // why the hold ended, as in Event
-	By     string `json:"by,omitempty"`     // the user who ended it, if not its owner
-	Once   bool   `json:"once,omitempty"`   // the run counts for lockersh --once
+	Fence   uint64 `json:"fence"`
+	Owner   string `json:"owner"`
+	Host    string `json:"host,omitempty"`
+	Began   int64  `json:"began_unix_ms"`
+	Took    int64  `json:"took_ms"`
+	Status  *int   `json:"status,omitempty"`  // the exit status; absent if it was never reported
+	Failed  bool   `json:"failed,omitempty"`  // as in Record
+	Verdict string `json:"verdict,omitempty"` // as in Record
+	User    string `json:"user,omitempty"`    // as in Hold
+	Cause   string `json:"cause"`             // why the hold ended, as in Event
+	By      string `json:"by,omitempty"`      // the user who ended it, if not its owner
+	Once    bool   `json:"once,omitempty"`    // the run counts for lockersh --once
 
 	// Moved and MovedTo are as in Record. Only the HTTP API sets them.
 	Moved   bool   `json:"moved,omitempty"`

@@ -1,9 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"time"
 
@@ -17,23 +19,32 @@ import (
 
 func (p *program) jobsCommand() *cobra.Command {
 	var q admin.JobQuery
-	var check bool
+	var check, quiet bool
+	var within string
 	c := &cobra.Command{
 		Use:   "jobs [PREFIX]",
 		Short: "List the jobs with their last results, failures first",
-		Long: `jobs has a line for each lock under which commands have run. RECENT counts its last 50 runs. A job is
-FAILED if its last run has failed. A pool or a shared lock also stays FAILED for 24 hours after each failure.
-A run that has failed over or given way is a failure only if the same user and program do not continue it.
-A job with lockersh --once is OVERDUE if it has not succeeded in its usual time. A running job has a WARNING
-if its checkpoints fail.
+		Long: `jobs has a line for each lock under which commands have run. RECENT counts its last 50 runs. A lock is
+FAILED while a user's program has failed under it, and has neither succeeded nor been dismissed since: see
+lockctl dismiss. A job with lockersh --once is OVERDUE if it has not run in its usual time. A running job
+is IN DOUBT if its host is overdue, and has a WARNING if its checkpoints fail.
 
-With --check, jobs lists only the jobs in these three states. The exit status is
-0 if there are none, 1 if there are some or no job matches, and 69 if the cluster cannot tell.`,
+With --check, jobs lists only the jobs in these states. With --within, it also lists as LATE those that have
+not succeeded in that time. The exit status is 0 if there are none, 1 if there are some or no job matches,
+and 69 if the cluster cannot tell.`,
 		Example: `  lockctl jobs
   lockctl jobs ci/ --user alice --failed
-  lockctl jobs nightly/ --check`,
+  lockctl jobs nightly/ --check --quiet
+  lockctl jobs --lock nightly/export --check --within 24h`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			span, err := spanFlag(cmd, "within", within)
+			switch {
+			case err != nil:
+				return err
+			case !check && (quiet || span != 0):
+				return errors.New("--within and --quiet need --check")
+			}
 			q.Lock, q.User = transport.ToUTF8(q.Lock), transport.ToUTF8(q.User)
 			if len(args) == 1 {
 				if q.Lock != "" || args[0] == "" {
@@ -51,19 +62,23 @@ With --check, jobs lists only the jobs in these three states. The exit status is
 				p.noteInnerStar(pattern{text: q.Prefix})
 			}
 			if check {
-				return p.checkJobs(all)
+				return p.checkJobs(all, span, quiet)
 			}
+			p.noteGaps(all)
+			defer p.printLostFailures(all)
 			if q.Failed {
-				return p.printJobs(all.Jobs, "No such job has failed recently.")
+				return p.printJobs(all.Jobs, 0, "No such job has failed recently.")
 			}
-			return p.printJobs(all.Jobs, "No such job has run since "+explain.Time(all.Since)+".")
+			return p.printJobs(all.Jobs, 0, "No such job has run since "+explain.Time(all.Since)+".")
 		},
 	}
 	f := c.Flags()
 	f.StringVar(&q.Lock, "lock", "", "list only the lock with exactly this `name`")
 	f.StringVar(&q.User, "user", "", "count only the runs and waiters of the user with this `name`")
 	f.BoolVar(&q.Failed, "failed", false, "list only the jobs that are overdue, or have a warning or a failure among their recent runs")
-	f.BoolVar(&check, "check", false, "for monitors: end with status 1 if a job is FAILED or OVERDUE, or has a WARNING")
+	f.BoolVar(&check, "check", false, "for monitors: end with status 1 if a job is FAILED, OVERDUE or IN DOUBT, or has a WARNING")
+	f.StringVar(&within, "within", "", "with --check: each job must also have succeeded in this `time`, such as 26h or 7d")
+	f.BoolVar(&quiet, "quiet", false, "with --check: print nothing if all is well, as cron wants it")
 	return c
 }
 
@@ -77,37 +92,96 @@ func (p *program) allJobs(ctx context.Context, q admin.JobQuery) (all api.Jobs, 
 		}
 		all.Jobs, q.After = append(all.Jobs, page.Jobs...), page.Next
 		all.Since, all.Gaps, all.Stale = page.Since, all.Gaps || page.Gaps, all.Stale || page.Stale
+		all.Forgotten, all.Recorded = page.Forgotten, page.Recorded
 	}
 	if all.Stale {
 		fmt.Fprintln(p.errs, staleNote)
-	}
-	if all.Gaps {
-		fmt.Fprintln(p.errs, "lockctl: some runs may be missing, because no reachable server has a part of the history: see lockctl history")
 	}
 	explain.SortJobs(all.Jobs)
 	return all, nil
 }
 
-func (p *program) checkJobs(all api.Jobs) error {
-	total := len(all.Jobs)
-	bad := slices.DeleteFunc(all.Jobs, func(j api.Job) bool { return !j.NeedsAttention() })
-	switch {
-	case len(bad) == 0 && all.Stale:
-		return exitStatus(exitNoAnswer)
-	case total == 0:
-		return errors.Join(p.printJobs(bad, "NOT OK: no such job has run."), exitStatus(exitRefused))
-	case len(bad) == 0:
-		return p.printJobs(bad, fmt.Sprintf("OK: 0 of %d jobs have failed or are overdue.", total))
-	case !p.json && slices.ContainsFunc(bad, func(j api.Job) bool { return j.Warning != "" }):
-		fmt.Fprintf(p.out, "NOT OK: %d of %d jobs have failed, are overdue or have a warning.\n", len(bad), total)
-	case !p.json:
-		fmt.Fprintf(p.out, "NOT OK: %d of %d jobs have failed or are overdue.\n", len(bad), total)
+func (p *program) noteGaps(all api.Jobs) {
+	if all.Gaps {
+		fmt.Fprintln(p.errs, "lockctl: some runs may be missing, because no reachable server has a part of the history: see lockctl history")
 	}
-	return errors.Join(p.printJobs(bad, ""), exitStatus(exitRefused))
+}
+
+// printLostFailures names the open failures that no line shows.
+func (p *program) printLostFailures(all api.Jobs) {
+	var out io.Writer = p.out
+	if p.json {
+		out = p.errs
+	}
+	for _, f := range all.Forgotten {
+		fmt.Fprintf(out, "The cluster had no room for %d open failures of %s: see lockctl history --failed, and then use lockctl dismiss %s\n",
+			f.Failures, cmp.Or(plain(f.User), "several users"), explain.Argument(f.Prefix+"*"))
+	}
+}
+
+func (p *program) checkJobs(all api.Jobs, within time.Duration, quiet bool) error {
+	jobs := slices.DeleteFunc(all.Jobs, func(j api.Job) bool { return within != 0 && j.Retired })
+	total, silenced := len(jobs), 0
+	bad := []api.Job{}
+	for _, j := range jobs {
+		switch {
+		case j.NeedsAttention() || isLate(j, within):
+			bad = append(bad, j)
+		case j.SilencedUntil != 0:
+			silenced++
+		}
+	}
+	trouble := "have failed or are overdue"
+	switch {
+	case within != 0:
+		trouble = "have failed, are overdue or have not succeeded within " + duration(within.Milliseconds())
+	case slices.ContainsFunc(bad, func(j api.Job) bool { return j.Warning != "" }):
+		trouble = "have failed, are overdue or have a warning"
+	}
+	summary := fmt.Sprintf("%d of %d jobs %s.", len(bad), total, trouble)
+	if silenced > 0 {
+		summary += fmt.Sprintf(" Silenced: %d.", silenced)
+	}
+	defer p.printLostFailures(all)
+	switch {
+	case len(bad) > 0:
+		if !p.json {
+			fmt.Fprintln(p.out, "NOT OK:", summary)
+		}
+		return errors.Join(p.printJobs(bad, within, ""), exitStatus(exitRefused))
+	case all.Stale:
+		return exitStatus(exitNoAnswer)
+	case all.Gaps && !all.Recorded:
+		p.noteGaps(all)
+		return exitStatus(exitNoAnswer)
+	case len(all.Forgotten) > 0:
+		return errors.Join(p.printJobs(bad, 0, "NOT OK: some failures are not listed."), exitStatus(exitRefused))
+	case total == 0:
+		return errors.Join(p.printJobs(bad, 0, "NOT OK: no such job has run."), exitStatus(exitRefused))
+	case quiet:
+		return nil
+	}
+	return p.printJobs(bad, 0, "OK: "+summary)
+}
+
+// isLate reports whether a program of the job has not succeeded within a time, where 0 is no limit.
+func isLate(j api.Job, within time.Duration) bool {
+	return within != 0 && time.Since(time.UnixMilli(laggardOf(j).Succeeded)) > within
+}
+
+// laggardOf takes the lock's last success if the cluster expects no particular program.
+func laggardOf(j api.Job) api.Laggard {
+	switch {
+	case j.Laggard != nil:
+		return *j.Laggard
+	case j.LastSuccess != nil:
+		return api.Laggard{User: j.LastSuccess.User, Command: j.LastSuccess.Command, Succeeded: j.LastSuccess.Ended}
+	}
+	return api.Laggard{}
 }
 
 // printJobs prints a list, or the sentence none if the list is empty.
-func (p *program) printJobs(list []api.Job, none string) error {
+func (p *program) printJobs(list []api.Job, within time.Duration, none string) error {
 	if p.json {
 		return p.printJSON(list)
 	}
@@ -128,23 +202,73 @@ func (p *program) printJobs(list []api.Job, none string) error {
 			recent += fmt.Sprintf(", and %d before", j.EarlierFailures)
 		}
 		if j.LastSuccess != nil {
-			success = max(time.Since(time.UnixMilli(j.LastSuccess.Ended)), 0).Round(time.Second).String() + " ago"
+			success = ago(j.LastSuccess.Ended)
 		}
-		fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%s\t%s\t%s\t%s\n", plain(j.Lock), jobState(j), j.Running, j.Waiters, result, host, ended, success, recent)
+		fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%s\t%s\t%s\t%s\n", plain(j.Lock), jobState(j, within), j.Running, j.Waiters, result, host, ended, success, recent)
 	}
 	w.Flush()
 	for _, j := range list {
-		if j.Warning != "" {
-			fmt.Fprintf(p.out, "%s: %s\n", plain(j.Lock), explain.Warning(j.Warning))
-		}
+		p.printTrouble(j, within)
 	}
 	if first := list[0]; first.LastFailure != nil {
 		fmt.Fprintf(p.errs, "lockctl: to read the last lines of failed runs, use lockctl logs --failed %s\n", explain.Argument(first.Lock))
 	}
+	if first := list[0]; first.OpenFailures > 0 || first.Overdue {
+		fmt.Fprintf(p.errs, "lockctl: if the job need not run again, use lockctl dismiss %s\n", explain.Argument(first.Lock))
+	}
 	return nil
 }
 
-func jobState(j api.Job) string {
+func ago(unixMS int64) string {
+	return max(time.Since(time.UnixMilli(unixMS)), 0).Round(time.Second).String() + " ago"
+}
+
+// printTrouble prints a line for each reason why a job needs attention.
+func (p *program) printTrouble(j api.Job, within time.Duration) {
+	say := func(format string, args ...any) {
+		fmt.Fprintf(p.out, "%s: %s\n", plain(j.Lock), fmt.Sprintf(format, args...))
+	}
+	for _, f := range j.Open {
+		r := f.Last
+		what := "has failed"
+		switch {
+		case f.Runs > 1:
+			what = fmt.Sprintf("has failed %d times, last", f.Runs)
+		case !r.Failed:
+			what = "was left unfinished"
+		}
+		say("%s %s at %s on %s: %s", programOf(r.User, r.Command), what, explain.Time(r.Ended), orDash(r.Host), explain.Outcome(r))
+	}
+	if len(j.Open) > 0 && j.OpenFailures > len(j.Open) {
+		say("%d more failures are open", j.OpenFailures-len(j.Open))
+	}
+	if j.OverdueHost != "" {
+		say("a run may be lost, because %s does not answer: see lockctl why %s", plain(j.OverdueHost), explain.Argument(j.Lock))
+	}
+	if j.Warning != "" {
+		say("%s", explain.Warning(j.Warning))
+	}
+	switch l := laggardOf(j); {
+	case !isLate(j, within):
+	case l.Succeeded == 0:
+		say("no success of %s is known", programOf(l.User, l.Command))
+	default:
+		say("%s has last succeeded %s", programOf(l.User, l.Command), ago(l.Succeeded))
+	}
+	if j.SilencedUntil != 0 {
+		say("silenced until %s", explain.Time(j.SilencedUntil))
+	}
+}
+
+// programOf names a user's program. Both may be unknown.
+func programOf(user, command string) string {
+	if user == "" {
+		return "this job"
+	}
+	return plain(user) + "'s " + cmp.Or(plain(command), "job")
+}
+
+func jobState(j api.Job, within time.Duration) string {
 	failed := j.OpenFailures > 0
 	switch {
 	case failed && j.Overdue:
@@ -153,13 +277,21 @@ func jobState(j api.Job) string {
 		return "FAILED"
 	case j.Overdue:
 		return "OVERDUE"
+	case j.OverdueHost != "":
+		return "IN DOUBT"
 	case j.Warning != "":
 		return "WARNING"
+	case isLate(j, within):
+		return "LATE"
+	case j.SilencedUntil != 0:
+		return "silenced"
+	case j.Retired:
+		return "retired"
 	case j.Last != nil && j.Last.MovedTo != "":
 		return "moved, running"
 	case j.Last != nil && j.Last.Moved:
 		return "moved, waiting"
-	case j.Last != nil && j.Last.Status != nil && *j.Last.Status == 0:
+	case j.Last != nil && explain.Succeeded(*j.Last):
 		return "ok"
 	}
 	return "-"

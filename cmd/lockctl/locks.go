@@ -86,12 +86,13 @@ func (p *program) showLocksOf(ctx context.Context, q admin.LockQuery, host, user
 
 // ofUser keeps the holds and waiters of one user.
 func ofUser(t api.Locks, user string) api.Locks {
-	isOther := func(owner string) bool {
+	isOther := func(owner, its string) bool {
 		owner = transport.FromUTF8(owner)
-		return owner != user && account.OfOwner(owner) != account.AsWord(user)
+		its = cmp.Or(transport.FromUTF8(its), account.OfOwner(owner))
+		return owner != user && its != account.AsWord(user)
 	}
-	t.Holds = slices.DeleteFunc(t.Holds, func(h api.Hold) bool { return isOther(h.Owner) })
-	t.Waiters = slices.DeleteFunc(t.Waiters, func(w api.Waiter) bool { return isOther(w.Owner) })
+	t.Holds = slices.DeleteFunc(t.Holds, func(h api.Hold) bool { return isOther(h.Owner, h.User) })
+	t.Waiters = slices.DeleteFunc(t.Waiters, func(w api.Waiter) bool { return isOther(w.Owner, w.User) })
 	return t
 }
 

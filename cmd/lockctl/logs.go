@@ -67,6 +67,7 @@ func (p *program) printFailedOutputs(ctx context.Context, name pattern) (status 
 	if err != nil {
 		return err
 	}
+	p.noteGaps(all)
 	if !slices.ContainsFunc(all.Jobs, func(j api.Job) bool { return j.LastFailure != nil }) {
 		fmt.Fprintln(p.errs, "lockctl: no recent run of such a job has failed; lockctl jobs lists the names")
 		return exitStatus(exitRefused)
@@ -74,6 +75,10 @@ func (p *program) printFailedOutputs(ctx context.Context, name pattern) (status 
 	for _, j := range all.Jobs {
 		for _, r := range slices.Backward(j.Recent) {
 			if !r.Failed {
+				continue
+			}
+			if r.Kind == api.RecordWait {
+				fmt.Fprintf(p.errs, "lockctl: %s, asked %s on %s: gave up after %s, so it has no output\n", plain(j.Lock), explain.Time(r.Began), orDash(r.Host), duration(r.Waited))
 				continue
 			}
 			switch err := p.printOutput(ctx, j.Lock, r.Fence); {

@@ -25,26 +25,31 @@ func (p *program) runsCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p.findAdminSocket(cmd, sameNode) // a lock rule may hide the lock, but not at the admin socket
 			if failed {
-				return p.printFailedRuns(cmd.Context(), args[0])
+				return p.printRecentRuns(cmd.Context(), args[0], true)
 			}
-			_, err := show(cmd, p, knownOr(noPrefix("runs", args...), whyOf(args[0], "")), p.printRuns)
-			return err
+			known := false
+			_, err := show(cmd, p, knownOr(noPrefix("runs", args...), whyOf(args[0], "")), func(why api.Why) { known = p.printRuns(why) })
+			if err != nil || known || p.json {
+				return err
+			}
+			return p.printRecentRuns(cmd.Context(), args[0], false)
 		},
 	}
 	c.Flags().BoolVar(&failed, "failed", false, "list only the recent runs that have failed, as jobs counts them")
 	return c
 }
 
-// printFailedRuns reads the list of jobs, because the table's ten runs would miss most failures of a pool.
-func (p *program) printFailedRuns(ctx context.Context, lock string) error {
+// printRecentRuns reads the list of jobs. The table's ten runs would miss most failures of a pool, and all runs of the libraries.
+func (p *program) printRecentRuns(ctx context.Context, lock string, onlyFailed bool) error {
 	name := transport.ToUTF8(lock)
 	all, err := p.allJobs(ctx, admin.JobQuery{Lock: name, Recent: true})
 	if err != nil {
 		return err
 	}
+	p.noteGaps(all)
 	list := []api.Record{}
 	for _, j := range all.Jobs {
-		list = append(list, slices.DeleteFunc(j.Recent, func(r api.Record) bool { return !r.Failed })...)
+		list = append(list, slices.DeleteFunc(j.Recent, func(r api.Record) bool { return onlyFailed && !r.Failed })...)
 	}
 	complaint := noPrefix("runs", lock)
 	switch {
@@ -52,7 +57,7 @@ func (p *program) printFailedRuns(ctx context.Context, lock string) error {
 		return errors.New(complaint)
 	case p.json:
 		return p.printJSON(list)
-	case len(all.Jobs) == 0:
+	case len(all.Jobs) == 0, len(list) == 0 && !onlyFailed:
 		fmt.Fprintf(p.out, "No run of %s is known.\n", plain(name))
 		return nil
 	case len(list) == 0:
@@ -69,10 +74,10 @@ func (p *program) printFailedRuns(ctx context.Context, lock string) error {
 	return nil
 }
 
-func (p *program) printRuns(why api.Why) {
+// printRuns prints the table's runs, and reports whether there are any.
+func (p *program) printRuns(why api.Why) bool {
 	if len(why.Runs)+len(why.Holders) == 0 {
-		fmt.Fprintf(p.out, "No run of %s is known.\n", plain(why.Lock))
-		return
+		return false
 	}
 	w := p.columns()
 	fmt.Fprintln(w, "HOST\tSTART\tDURATION\tSTATUS\tONCE\tFENCE\tOWNER\tBY")
@@ -102,6 +107,8 @@ func (p *program) printRuns(why api.Why) {
 			row(r, "moved: "+plain(r.Cause))
 		case r.Status != nil:
 			row(r, strconv.Itoa(*r.Status))
+		case r.Failed && (r.Cause == "owner" || r.Cause == "process"):
+			row(r, "failed: no status")
 		case r.Cause == "owner":
 			row(r, "released")
 		case r.Cause == "process":
@@ -112,4 +119,5 @@ func (p *program) printRuns(why api.Why) {
 	}
 	w.Flush()
 	p.printDoubts(holds)
+	return true
 }

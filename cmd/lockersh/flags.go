@@ -362,6 +362,7 @@ func (s *settings) readCommand(r *raw, words []string, literal bool) (err error)
 	if err := s.readBatch(r); err != nil {
 		return err
 	}
+	s.describeJob(words)
 	err = s.readRest(r)
 	if err != nil {
 		return err

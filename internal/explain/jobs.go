@@ -40,7 +40,7 @@ func lastRun(r api.Run) string {
 	if r.Failed {
 		verb = "failed"
 	}
-	text := fmt.Sprintf("the last run %s (%s)", verb, howEnded(api.Record{Ended: max(ended, 1), Status: r.Status, Cause: r.Cause, By: r.By}))
+	text := fmt.Sprintf("the last run %s (%s)", verb, howEnded(api.Record{Ended: max(ended, 1), Status: r.Status, Failed: r.Failed, Cause: r.Cause, By: r.By}))
 	if r.Host != "" {
 		text += " on " + Name(r.Host)
 	}
@@ -58,14 +58,14 @@ func lastRun(r api.Run) string {
 
 // openFailures mentions the failures that the line about the last run does not show.
 func openFailures(why api.Why) string {
-	count := fmt.Sprint(why.OpenFailures, " runs have")
+	count := fmt.Sprint(why.OpenFailures, " jobs have")
 	switch {
 	case why.OpenFailures == 0, why.OpenFailures == 1 && len(why.Runs) > 0 && why.Runs[0].Failed:
 		return ""
 	case why.OpenFailures == 1:
-		count = "1 run has"
+		count = "1 job has"
 	}
-	return count + " failed in the last 24 hours: see lockctl runs --failed " + Argument(why.Lock)
+	return count + " failed, and not succeeded since: see lockctl jobs --lock " + Argument(why.Lock)
 }
 
 var colour = regexp.MustCompile("\x1b\\[[0-9;]*[mK]")

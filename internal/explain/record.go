@@ -21,6 +21,14 @@ func Saved(cause string, status *int) bool {
 	return (cause == "preempted" || cause == "drained") && status != nil && *status == statusSaved
 }
 
+// Succeeded reports whether a record's verdict is succeeded. An older node sends only the status.
+func Succeeded(r api.Record) bool {
+	if r.Verdict != "" {
+		return r.Verdict == "succeeded"
+	}
+	return !r.Failed && !r.Moved && r.Status != nil && *r.Status == 0
+}
+
 // Outcome says in a few words how a record of the history has ended.
 func Outcome(r api.Record) string {
 	switch {
@@ -51,6 +59,8 @@ func howEnded(r api.Record) string {
 		return "ending: " + cause
 	case r.NotRun && voluntary:
 		return "not run"
+	case r.Status == nil && r.Failed && voluntary:
+		return "ended without a status"
 	case r.Status == nil:
 		return cause
 	case Saved(r.Cause, r.Status):

@@ -99,9 +99,10 @@ type (
 type Run int
 
 const (
-	Finished Run = iota // the work has ended with an exit status
-	NoResult            // the work has no exit status, or has none yet
-	NotRun              // the work has not begun, so the hold does not count as a run
+	Finished  Run = iota // the work has ended with an exit status
+	NoResult             // the work has no exit status
+	Postponed            // the work was saved, and has no exit status yet
+	NotRun               // the work has not begun, so the hold does not count as a run
 )
 
 // News is the kind of a message.

@@ -60,7 +60,7 @@ func (s *step) run() Run {
 	case s.noRun:
 		return NotRun
 	case c.Saved(status) && !s.givingWay.saving: // the job goes on later, and this status would count as a failure
-		return NoResult
+		return Postponed
 	}
 	return Finished
 }

@@ -255,7 +255,7 @@ func describe(action Action) string {
 	case RunHook:
 		details = a.Cause
 	case Release:
-		details = map[Run]string{Finished: fmt.Sprint("status ", a.Status), NoResult: "no result", NotRun: "not run"}[a.As] + " within " + a.Patience.String()
+		details = map[Run]string{Finished: fmt.Sprint("status ", a.Status), NoResult: "no result", Postponed: "postponed", NotRun: "not run"}[a.As] + " within " + a.Patience.String()
 	case Exit:
 		details = fmt.Sprint(a.Status) + flags(a.Interrupted, "interrupted") + flags(a.Cancelled, "cancelled") + flags(a.GaveWay, "gave way")
 	}

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -20,14 +21,9 @@ func UserOfActor(by string) string {
 	return by
 }
 
-// owns reports whether an owner names the caller's user.
-func (c Caller) owns(owner string) bool {
-	return c.User != "" && account.AsWord(UserOf(owner)) == account.AsWord(c.User)
-}
-
 // NoteActor tells the history who has acted on the locks, if the caller has given another name as by.
 func (a *Control) NoteActor(ctx context.Context, c Caller, action, by string, locks []string) {
-	if c.User == "" || c.User == by || c.User == UserOfActor(by) || c.owns(by) {
+	if c.User == "" || c.User == by || c.User == UserOfActor(by) || c.is(UserOf(by)) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), noteWait) // the caller may have hung up
@@ -55,18 +51,18 @@ func (a *Control) MayReportDeathOf(c Caller, pid int32, onHost func() (api.Locks
 	if err != nil {
 		return err
 	}
-	var owners []string
+	var users []string
 	for _, h := range l.Holds {
 		if h.PID == pid {
-			owners = append(owners, h.Owner)
+			users = append(users, cmp.Or(h.User, UserOf(h.Owner)))
 		}
 	}
 	for _, w := range l.Waiters {
 		if w.PID == pid {
-			owners = append(owners, w.Owner)
+			users = append(users, cmp.Or(w.User, UserOf(w.Owner)))
 		}
 	}
-	if len(owners) == 0 || slices.ContainsFunc(owners, func(owner string) bool { return !c.owns(transport.FromUTF8(owner)) }) {
+	if len(users) == 0 || slices.ContainsFunc(users, func(user string) bool { return !c.is(transport.FromUTF8(user)) }) {
 		return a.MayReportDeath(c)
 	}
 	return nil

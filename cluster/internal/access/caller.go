@@ -30,6 +30,7 @@ type Caller struct {
 	Account string
 
 	named   bool   // a token or a certificate fixes User
+	login   string // see Stating
 	proof   string // where Role or User comes from, for the log
 	tls     bool
 	unix    bool

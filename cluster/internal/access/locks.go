@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -26,7 +27,10 @@ type Hold struct {
 	Fence fsm.Fence `json:"fence"`
 	Owner string    `json:"owner"`
 	Locks []string  `json:"locks"`
+	User  string    `json:"user,omitempty"` // an older server sends none
 }
+
+func (h Hold) userName() string { return transport.FromUTF8(cmp.Or(h.User, UserOf(h.Owner))) }
 
 // Answer looks the query up in a table.
 func (q HoldQuery) Answer(m *fsm.Machine) (answer []Hold) {
@@ -40,7 +44,7 @@ func (q HoldQuery) Answer(m *fsm.Machine) (answer []Hold) {
 	for _, h := range holds {
 		if h != nil && !seen[h.Fence] {
 			seen[h.Fence] = true
-			answer = append(answer, Hold{Fence: h.Fence, Owner: transport.ToUTF8(h.Owner), Locks: transport.ListToUTF8(h.Locks)})
+			answer = append(answer, Hold{Fence: h.Fence, Owner: transport.ToUTF8(h.Owner), Locks: transport.ListToUTF8(h.Locks), User: transport.ToUTF8(h.UserName())})
 		}
 	}
 	return answer
@@ -192,12 +196,12 @@ func (a *Control) checkBreak(ctx context.Context, c Caller, b fsm.Break) (holds 
 	}
 	holds, err = a.cluster.Holds(ctx, HoldQuery{Locks: transport.ListToUTF8(b.Locks), Fence: b.Fence})
 	advice := askOperator
-	own := slices.IndexFunc(holds, func(h Hold) bool { return c.owns(transport.FromUTF8(h.Owner)) })
+	own := slices.IndexFunc(holds, func(h Hold) bool { return c.is(h.userName()) })
 	if own >= 0 {
 		advice = fmt.Sprintf("add --fence %d to break only your own hold", holds[own].Fence)
 	}
 	for i := 0; i < len(holds) && err == nil; i++ {
-		err = a.mayEnd(c, what, advice, transport.FromUTF8(holds[i].Owner), transport.ListFromUTF8(holds[i].Locks)) // the hold may cover more than b.Locks
+		err = a.mayEnd(c, what, advice, transport.FromUTF8(holds[i].Owner), holds[i].userName(), transport.ListFromUTF8(holds[i].Locks)) // the hold may cover more than b.Locks
 	}
 	return holds, true, err
 }
@@ -209,11 +213,11 @@ func (a *Control) MayCancel(c Caller, waits []*fsm.Wait) error {
 	const what = "cancel waiters"
 	err := a.mayBreakAny(c, what)
 	advice := askOperator
-	if slices.ContainsFunc(waits, func(w *fsm.Wait) bool { return c.owns(w.Request.Owner) }) {
+	if slices.ContainsFunc(waits, func(w *fsm.Wait) bool { return c.is(w.Request.UserName()) }) {
 		advice = fmt.Sprintf("add --user %s to cancel only your own requests", transport.Excerpt(account.AsWord(c.User)))
 	}
 	for i := 0; i < len(waits) && err == nil && a.limitsBreaks(c); i++ {
-		err = a.mayEnd(c, what, advice, waits[i].Request.Owner, waits[i].Request.Locks)
+		err = a.mayEnd(c, what, advice, waits[i].Request.Owner, waits[i].Request.UserName(), waits[i].Request.Locks)
 	}
 	return err
 }
@@ -230,9 +234,9 @@ func (a *Control) mayBreakAny(c Caller, what string) error {
 }
 
 // mayEnd makes the checks of a break for one hold or waiter.
-func (a *Control) mayEnd(c Caller, what, advice, owner string, locks []string) error {
+func (a *Control) mayEnd(c Caller, what, advice, owner, user string, locks []string) error {
 	err := a.mayBreak(c, locks)
-	if err == nil && a.cfg.Break == "owner" && !c.isOperator() && !c.owns(owner) {
+	if err == nil && a.cfg.Break == "owner" && !c.isOperator() && !c.is(user) {
 		return a.Refuse(c, Permission, what, "this node runs with --break owner, and %s is not the user %q: %s", a.shownOwner(c, owner, locks), transport.Excerpt(c.User), advice)
 	}
 	return err

@@ -185,7 +185,7 @@ func (p *webPort) why(w http.ResponseWriter, r *http.Request) {
 		failNode(w, err)
 		return
 	}
-	p.verdicts().Correct(ctx, &why)
+	p.sequels().Correct(ctx, &why)
 	if !who.IsAdmin() {
 		view.HideArguments(why)
 	}
@@ -247,7 +247,7 @@ func (p *webPort) breakLocks(w http.ResponseWriter, r *http.Request) {
 	defer stop()
 	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
 	defer cancel()
-	who = who.Claiming(access.UserOfActor(req.By))
+	who = claiming(who, r, req.By)
 	b := fsm.Break{Locks: req.Locks, By: req.By, Fence: fsm.Fence(req.Fence), Now: now}
 	if req.DryRun {
 		answerDryBreak(w, p.access.MayBreak(ctx, who, b))

@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
@@ -38,7 +37,7 @@ func (p *webPort) cancelWaiters(w http.ResponseWriter, r *http.Request) {
 			waits, chosen = append(waits, wait), append(chosen, v.Waiter(i))
 		}
 	}
-	who = who.Claiming(access.UserOfActor(req.By))
+	who = claiming(who, r, req.By)
 	err = p.access.MayCancel(who, waits)
 	if err != nil {
 		failNode(w, err)
@@ -87,7 +86,7 @@ func selects(req api.CancelRequest, a *fsm.Acquire, sites fsm.Sites) bool {
 		return slices.Contains(req.Locks, lock) || req.Prefix != "" && strings.HasPrefix(lock, req.Prefix)
 	}
 	return slices.ContainsFunc(a.Locks, named) &&
-		(req.User == "" || req.User == a.Owner || req.User == access.UserOf(a.Owner)) &&
+		(req.User == "" || req.User == a.Owner || req.User == a.UserName()) &&
 		(req.Host == "" || sites.Means(req.Host, a.Process.Origin()))
 }
 

@@ -12,6 +12,7 @@ import (
 	"sync"
 
 	"github.com/lockerd/lockerd/cluster/internal/access"
+	"github.com/lockerd/lockerd/internal/account"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -163,4 +164,9 @@ func failDenied(w http.ResponseWriter, err error) bool {
 	}
 	fail(w, code, denied)
 	return true
+}
+
+// claiming adds the names that a request to end holds or waiters states. They count only if no user is proven.
+func claiming(who access.Caller, r *http.Request, by string) access.Caller {
+	return who.Claiming(access.UserOfActor(by)).Stating(r.Header.Get(account.LoginHeader))
 }

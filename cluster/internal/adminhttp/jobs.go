@@ -23,13 +23,13 @@ func (p *webPort) jobs(ctx context.Context, h historyRead) (any, error) {
 	return history.JobSource(node.Jobs).Visible(ctx, q, h.sees, h.admin)
 }
 
-// verdicts returns the verdicts for one answer.
-func (p *webPort) verdicts() *history.Verdicts {
+// sequels returns the sequels for one answer.
+func (p *webPort) sequels() *history.Sequels {
 	node, ok := p.node.(console.JobLister)
 	if !ok {
-		return new(history.Verdicts)
+		return new(history.Sequels)
 	}
-	return &history.Verdicts{Source: node.Jobs}
+	return &history.Sequels{Source: node.Jobs}
 }
 
 // output answers GET /v1/output.
@@ -37,10 +37,10 @@ func (p *webPort) output(ctx context.Context, h historyRead) (any, error) {
 	var mayMove bool
 	o, err := h.source.Output(ctx, h.query, h.sees, func(r *history.Record) error {
 		mayMove = r.MayMove()
-		return p.access.MayReadOutput(h.who, r.Owner)
+		return p.access.MayReadOutput(h.who, r.UserName())
 	}, h.admin)
 	if err == nil && mayMove {
-		history.CopyVerdict(&o.Run, h.verdicts.Job(ctx, string(h.query.Lock)))
+		history.CopySequel(&o.Run, h.sequels.Job(ctx, string(h.query.Lock)))
 	}
 	if errors.Is(err, history.ErrNoRun) {
 		err = fmt.Errorf("%w of %s: lockctl jobs lists the names, and lockctl history --failed the fences", err, transport.Excerpt(string(h.query.Lock)))

@@ -7,6 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
@@ -28,6 +29,11 @@ var (
 	onceRecent  = runSeries("once_recent_period_seconds", "The longest time between the starts of two of the last runs of lockersh --once; absent until the second run.", "lock")
 	onceOmitted = runSeries("once_omitted", "Locks of lockersh --once that have no series, because there are too many or this scraper may not list them.")
 
+	jobFailures    = runSeries("job_open_failures", "A user's programs under a lock that have failed, and have neither succeeded nor been dismissed since; absent if there are none.", "lock", "user")
+	jobOverdue     = runSeries("job_overdue", "1 if a job of lockersh --once has not run in its usual time; absent otherwise.", "lock")
+	jobHostOverdue = runSeries("job_host_overdue", "1 if the host of a running job has been silent for too long; absent otherwise.", "lock")
+	jobsOmitted    = runSeries("jobs_omitted", "Jobs in trouble that have no series, because there are too many or this scraper may not list them.")
+
 	poolSlots    = runSeries("pool_slots", "The stored count of a pool's slots.", "lock")
 	poolUsed     = runSeries("pool_slots_used", "Slots of a pool that are held or reserved. After the count was lowered, this may exceed it.", "lock")
 	poolWaiters  = runSeries("pool_waiters", "Requests that wait for a pool.", "lock")
@@ -42,7 +48,7 @@ func (p *webPort) runMetrics(r *http.Request) prometheus.Collector {
 	if node, ok := p.node.(interface{ Runs() *history.Runs }); ok {
 		c.Runs = node.Runs()
 	}
-	if c.Runs == nil || len(c.Schedules)+len(c.Pools) == 0 {
+	if c.Runs == nil || len(c.Schedules)+len(c.Pools)+len(c.Trouble.Jobs) == 0 {
 		return c
 	}
 	who := connected(r)
@@ -53,6 +59,7 @@ func (p *webPort) runMetrics(r *http.Request) prometheus.Collector {
 	hidden := func(lock string) bool { return shut || !p.access.Sees(who, []string{lock}) }
 	pools := slices.DeleteFunc(slices.Clone(c.Pools), func(v history.Pool) bool { return hidden(v.Lock) })
 	c.namedPools = pools[:min(len(pools), maxLockLabels)]
+	c.namedJobs = slices.DeleteFunc(slices.Clone(c.Trouble.Jobs), func(j api.Job) bool { return hidden(transport.FromUTF8(j.Lock)) })
 	list := slices.DeleteFunc(slices.Clone(c.Schedules), func(s fsm.Schedule) bool { return hidden(s.Lock) })
 	// Names that have run only once cannot push a regular job out.
 	slices.SortFunc(list, func(a, b fsm.Schedule) int { return cmp.Or(cmp.Compare(b.Runs, a.Runs), cmp.Compare(a.Lock, b.Lock)) })
@@ -64,6 +71,7 @@ type runCollector struct {
 	*history.Runs
 	named      []fsm.Schedule
 	namedPools []history.Pool
+	namedJobs  []api.Job
 }
 
 // Describe implements prometheus.Collector.
@@ -79,6 +87,7 @@ func (c runCollector) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstHistogram(desc, count, sum, buckets)
 	}
 	c.collectPools(ch)
+	c.collectJobs(ch)
 	ch <- prometheus.MustNewConstMetric(onceOmitted, prometheus.GaugeValue, float64(len(c.Schedules)-len(c.named)))
 	for _, s := range c.named {
 		seconds := func(desc *prometheus.Desc, ms fsm.Millis) {
@@ -102,5 +111,34 @@ func (c runCollector) collectPools(ch chan<- prometheus.Metric) {
 		gauge(poolUsed, float64(p.Used))
 		gauge(poolWaiters, float64(p.Waiting))
 		gauge(poolWait, float64(p.LongestWait)/1000)
+	}
+}
+
+func (c runCollector) collectJobs(ch chan<- prometheus.Metric) {
+	gauge := func(desc *prometheus.Desc, value int, labels ...string) {
+		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(value), labels...)
+	}
+	omitted := len(c.Trouble.Jobs) - len(c.namedJobs)
+	if c.Trouble.Next != "" {
+		omitted++ // at least
+	}
+	for _, f := range c.Trouble.Forgotten {
+		omitted += f.Failures
+	}
+	gauge(jobsOmitted, omitted)
+	for _, j := range c.namedJobs {
+		byUser := make(map[string]int)
+		for _, open := range j.Open {
+			byUser[open.Last.User]++
+		}
+		for user, n := range byUser {
+			gauge(jobFailures, n, j.Lock, user)
+		}
+		if j.Overdue {
+			gauge(jobOverdue, 1, j.Lock)
+		}
+		if j.OverdueHost != "" {
+			gauge(jobHostOverdue, 1, j.Lock)
+		}
 	}
 }

@@ -142,6 +142,7 @@ func (p *webPort) routes() http.Handler {
 	m.HandleFunc("POST /v1/break", p.breakLocks)
 	m.HandleFunc("POST /v1/cancel", p.cancelWaiters)
 	m.HandleFunc("POST /v1/unschedule", p.unschedule)
+	m.HandleFunc("POST /v1/dismiss", p.dismiss)
 	m.HandleFunc("POST /v1/transfer", p.transfer)
 	m.HandleFunc("POST /v1/remove", p.remove)
 	m.HandleFunc("POST /v1/tokens/revoke", p.revoke)

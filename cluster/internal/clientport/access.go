@@ -11,10 +11,7 @@ func (s *session) caller(q *transport.Request) access.Caller {
 	if s.client == nil {
 		s.client = new(s.cfg.Access.ClientOf(s.conn))
 	}
-	if s.client.User != "" {
-		return *s.client
-	}
-	return s.client.Claiming(access.UserOf(q.User))
+	return s.client.Claiming(access.UserOf(q.User)).Stating(q.Login)
 }
 
 // checkPlaintext returns an error if this client needs TLS and does not use it. The line "proto 2"

@@ -288,7 +288,7 @@ func (s *session) await(h *sessionHold, place int) bool {
 			toldToMove = true
 		}
 		if !s.waitEnd.IsZero() && !time.Now().Before(s.waitEnd) {
-			s.withdraw(h.claim)
+			s.endWait(h)
 			return s.refuse(waitTimeout(h))
 		}
 		if s.isAbsent(h) && time.Since(s.rollCall.began) >= rollCallTime {
@@ -296,7 +296,7 @@ func (s *session) await(h *sessionHold, place int) bool {
 			return s.waitWhileAbsent(h)
 		}
 		if s.proto >= 2 && s.in.TakeCancel() {
-			s.withdraw(h.claim)
+			s.endWait(h)
 			return s.refuse(errCancelled)
 		}
 		err := s.in.Fill()
@@ -478,14 +478,6 @@ func (s *session) addHold(h *sessionHold) {
 	s.detached = slices.DeleteFunc(s.detached, func(f fsm.Fence) bool { return f == h.fence })
 }
 
-// withUser makes a request count for the user that the kernel has named, whatever its owner says.
-func (s *session) withUser(a fsm.Acquire, q *transport.Request) fsm.Acquire {
-	if user := s.caller(q).Account; user != "" && user != a.UserName() {
-		a.User = user
-	}
-	return a
-}
-
 // acquireCommand converts a LOCK request to the command for the lock table.
 func acquireCommand(q *transport.Request) fsm.Acquire {
 	a := fsm.Acquire{
@@ -495,6 +487,7 @@ func acquireCommand(q *transport.Request) fsm.Acquire {
 		Autounlock: q.Autounlock,
 		Returned:   q.Returned,
 		Guests:     q.Guests,
+		Job:        fsm.Job(q.Job),
 		Yield:      fsm.Yield{PreemptAfter: millis(q.PreemptAfter), Movable: q.Movable, Seniority: millis(q.Seniority)},
 		Extras: fsm.Extras{
 			Priority: q.Priority, Record: q.Record, Once: millis(q.Once), Retry: q.Retry, NoDeadlock: q.NoDeadlock,

@@ -161,6 +161,8 @@ func exitOf(e transport.Exit) fsm.Exit {
 	switch {
 	case e.Known:
 		return fsm.Exited(e.Status)
+	case e.Saved:
+		return fsm.ExitSaved
 	case e.NotRun && e.Status != 0:
 		return fsm.Unstarted(e.Status)
 	case e.NotRun:
@@ -393,7 +395,7 @@ func (s *session) storeOutput(q *transport.Request) bool {
 		return false
 	}
 	o := q.Output
-	res, err := s.node.Submit(s.ctx, fsm.Output{Owner: q.User, Locks: q.Locks, Fence: fsm.Fence(q.Fence), Path: o.Path, Ended: o.Ended, Size: o.Size, Tail: o.Tail})
+	res, err := s.node.Submit(s.ctx, fsm.Output{Owner: q.User, User: s.userOf(q), Locks: q.Locks, Fence: fsm.Fence(q.Fence), Path: o.Path, Ended: o.Ended, Size: o.Size, Tail: o.Tail})
 	switch {
 	case err != nil:
 		return s.refuse(fault(err))

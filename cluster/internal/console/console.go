@@ -168,6 +168,7 @@ func (c *Console) serve(kind, param string, body func(context.Context, *page) an
 		code := c.signIn(r, p)
 		p.Hides = c.access.HidesLocks() && !p.Who.IsAdmin()
 		p.table = c.access.Visible(p.Who, s.table)
+		p.Verdict = c.withJobs(p.Verdict, p)
 		p.Body = body(r.Context(), p)
 
 		var b bytes.Buffer

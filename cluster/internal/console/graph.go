@@ -1,13 +1,13 @@
 package console
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"net/url"
 	"slices"
 	"strings"
 
-	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -107,7 +107,7 @@ func graphOf(t fsm.Table) graph {
 	shown := first(queues, graphLocks)
 	g := graph{More: shown.More, Deadlocks: first(stuck.texts, graphFan)}
 	owners := make(map[string]*box)
-	owner := func(name string, p fsm.Process) *box {
+	owner := func(name, user string, p fsm.Process) *box {
 		if owners[name] == nil {
 			where, _, _ := strings.Cut(p.Host, ".")
 			if _, err := netip.ParseAddr(p.Host); err == nil {
@@ -116,7 +116,7 @@ func graphOf(t fsm.Table) graph {
 			if p.PID != 0 {
 				where = fmt.Sprintf("%s pid %d", where, p.PID)
 			}
-			owners[name] = g.add(name, history.UserOf(name), label(where), "/console/search?q="+url.QueryEscape(name))
+			owners[name] = g.add(name, cmp.Or(user, name), label(where), "/console/search?q="+url.QueryEscape(name))
 		}
 		return owners[name]
 	}
@@ -126,15 +126,15 @@ func graphOf(t fsm.Table) graph {
 		lock := g.add(q.name, q.name, fmt.Sprintf("%d waiting, %v", len(q.waits), span(t.Age(q.since))), lockURL(q.name))
 		lock.Lock = true
 		for _, h := range first(prefer(prefer(q.holds, holderWaits), stuck.hasHold), graphFan).Rows {
-			connect(lock, owner(h.Owner, h.Process))
+			connect(lock, owner(h.Owner, h.UserName(), h.Process))
 			jobs[fsm.Outer{Fence: h.Fence, ID: h.ID}] = owners[h.Owner]
 		}
 		for _, w := range first(prefer(prefer(q.waits, waiterHolds), stuck.hasWait), graphFan).Rows {
-			connect(owner(w.Request.Owner, w.Request.Process), lock)
+			connect(owner(w.Request.Owner, w.Request.UserName(), w.Request.Process), lock)
 			waits = append(waits, w)
 		}
 		for _, w := range first(stuck.ahead[q.name], graphFan).Rows {
-			connect(lock, owner(w.Request.Owner, w.Request.Process))
+			connect(lock, owner(w.Request.Owner, w.Request.UserName(), w.Request.Process))
 		}
 	}
 	for _, w := range waits {

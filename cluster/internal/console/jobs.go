@@ -18,8 +18,7 @@ import (
 )
 
 const (
-	// The first page shows at most topFailures jobs. A failure stays there for history.FailureAge, or
-	// until the job's next run if that comes later.
+	// The first page shows at most topFailures of the jobs that need attention.
 	topFailures = 10
 
 	// jobPages is how many pages of jobs a page of the console reads for one query.
@@ -45,7 +44,8 @@ type jobRow struct {
 	api.Job
 	Name                   string
 	Result, Success, Fault *runRow
-	Strip                  []runRow // the oldest first
+	Strip                  []runRow      // the oldest first
+	Faults                 some[*runRow] // the open ones
 }
 
 type runRow struct {
@@ -111,12 +111,47 @@ func (c *Console) jobList(ctx context.Context, p *page) any {
 	return b
 }
 
-// recentFailures returns the jobs for the first page.
-func (c *Console) recentFailures(ctx context.Context, p *page) some[jobRow] {
+// openFailures returns the jobs for the first page.
+func (c *Console) openFailures(ctx context.Context, p *page) some[jobRow] {
 	list, _ := c.jobs(ctx, p, history.JobQuery{Prefix: true, Failed: true}, jobPages)
-	return describe(keep(list, func(j api.Job) bool {
-		return j.NeedsAttention() || time.Since(time.UnixMilli(j.LastFailure.Ended)) < history.FailureAge
-	}), topFailures, p.job)
+	return describe(keep(list, api.Job.NeedsAttention), topFailures, p.job)
+}
+
+// readTrouble reads the jobs that need attention, for the banner.
+func (s *states) readTrouble(ctx context.Context, st *state) {
+	node, ok := s.node.(JobLister)
+	if !ok || st.status.LeaderID == "" { // the banner is red without a leader
+		return
+	}
+	st.trouble, st.troubleErr = ask(ctx, func(ctx context.Context, _ bool) (api.Jobs, error) {
+		return node.Jobs(ctx, history.JobQuery{Prefix: true, Failed: true, Trouble: true})
+	}, false)
+}
+
+// withJobs keeps the banner from being green above jobs that need attention.
+func (c *Console) withJobs(v verdict, p *page) verdict {
+	if v.Red {
+		return v
+	}
+	all := p.state.trouble
+	bad := keep(all.Jobs, func(j api.Job) bool {
+		return j.NeedsAttention() && c.access.Sees(p.Who, []string{transport.FromUTF8(j.Lock)})
+	})
+	var text string
+	switch {
+	case p.state.troubleErr != nil:
+		text = "the results of its jobs are not known"
+	case len(bad) == 1:
+		text = "the job " + explain.Name(bad[0].Lock) + " needs attention"
+	case len(bad) > 1 && all.Next == "":
+		text = fmt.Sprint(len(bad), " jobs need attention")
+	case all.Next != "" || len(all.Forgotten) > 0:
+		text = "many jobs need attention"
+	default:
+		return v
+	}
+	v.Red, v.Line = true, api.Problem{Text: "The cluster works, but " + text + ".", Do: "See lockctl jobs --check."}
+	return v
 }
 
 func (c *Console) job(ctx context.Context, p *page) any {
@@ -139,10 +174,10 @@ func (c *Console) job(ctx context.Context, p *page) any {
 		func(r *history.Record) error {
 			run := r.Describe(p.Who.IsAdmin())
 			if b.Job != nil && r.MayMove() {
-				history.CopyVerdict(&run, b.Job.Job)
+				history.CopySequel(&run, b.Job.Job)
 			}
 			b.Run = p.run(p.Query, &run)
-			if !p.Who.ReadsOutputOf(r.Owner) {
+			if !p.Who.ReadsOutputOf(r.UserName()) {
 				return errOthersRun
 			}
 			return nil
@@ -162,6 +197,8 @@ func (c *Console) job(ctx context.Context, p *page) any {
 func (p *page) job(j api.Job) jobRow {
 	name := transport.FromUTF8(j.Lock)
 	r := jobRow{Job: j, Name: name, Result: p.run(name, j.Last), Success: p.run(name, j.LastSuccess), Fault: p.run(name, j.LastFailure)}
+	r.Faults = describe(j.Open, topHolders, func(f api.OpenFailure) *runRow { return p.run(name, &f.Last) })
+	r.Faults.More = max(j.OpenFailures-len(r.Faults.Rows), 0)
 	for _, v := range slices.Backward(j.Recent) {
 		r.Strip = append(r.Strip, *p.run(name, &v))
 	}
@@ -178,10 +215,13 @@ func (p *page) run(lock string, r *api.Record) *runRow {
 		Record: *r, Outcome: explain.Outcome(*r), Class: "unknown", Time: at.In(p.zone).Format(time.DateTime + " MST"),
 		URL: fmt.Sprint("/console/job?name=", url.QueryEscape(lock), "&fence=", r.Fence), Ago: span(time.Since(at).Milliseconds()), Held: span(r.Took),
 	}
+	if r.Kind == api.RecordWait { // it has no output
+		row.URL = "/console/job?name=" + url.QueryEscape(lock)
+	}
 	switch {
 	case r.Failed:
 		row.Class = "failed"
-	case !r.Moved && r.Status != nil && *r.Status == 0:
+	case explain.Succeeded(*r):
 		row.Class = "succeeded"
 	}
 	return row

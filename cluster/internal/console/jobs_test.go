@@ -31,11 +31,12 @@ func TestPagesShowFailedJobsAndTheirOutputAsText(t *testing.T) {
 	s := serve(t, access.Rule{Prefix: "hr/", List: []string{"role:admin"}})
 	s.Backdate(time.Hour)
 	s.logged("ann", "backup", "fine", 0)
-	s.check("/", "", "!Recent failures")
+	s.check("/", "", "verdict green", "!need attention")
 	first := s.logged("ann", "nightly", "<script>\x1b]0;title\a\xff", 3)
 	s.logged("ann", "nightly", "second", 4)
 	s.logged("ann", "hr/pay", "hidden", 1)
-	s.check("/", "", "Recent failures", ">nightly<", "exit 4", "!backup", "!hr/pay")
+	s.check("/console/hosts", "", "the job nightly needs attention", "!verdict green")
+	s.check("/", "", "Jobs that need attention", ">nightly<", "exit 4", "!backup", "!hr/pay")
 	s.check("/console/jobs", "", ">nightly<", `class="failed"`, `class="failed"`, "2 of 2 failed", ">backup<", `class="succeeded"`, "!hr/pay")
 	s.check("/console/jobs?show=failed", "", ">nightly<", "!backup")
 	s.check("/v1/jobs?recent=1", "", "nightly", "!hr/pay", "!private.sh")
@@ -49,12 +50,12 @@ func TestPagesAndRoutesAgreeOnPoolsAndMovedJobs(t *testing.T) {
 	s := serve(t)
 	s.Backdate(time.Hour)
 	request := func(host, lock string) fsm.Acquire {
-		return fsm.Acquire{Owner: host + "_1_ann", Locks: []string{lock}, Block: true, Process: fsm.Process{Host: host, PID: 1}, Extras: fsm.Extras{Record: true, Command: "work"}}
+		return fsm.Acquire{Owner: host + "_1_ann", Locks: []string{lock}, Block: true, Process: fsm.Process{Host: host, PID: 1}, Extras: fsm.Extras{Record: true, Command: "work"}, Job: fsm.Job{Reports: true}}
 	}
 	s.Apply(fsm.SetSlots{Lock: "gpu", Count: 4})
-	for _, status := range []uint8{1, 1, 0} {
+	for i, status := range []uint8{1, 1, 0} {
 		a := request("h1", "gpu")
-		a.Terms = &fsm.Terms{Take: 1}
+		a.Terms, a.Job.Digest = &fsm.Terms{Take: 1}, uint64(i+1)
 		s.Apply(fsm.Release{Fence: s.Apply(a).Fence, Exit: fsm.Exited(status)})
 	}
 	a := request("h1", "render")
@@ -71,13 +72,16 @@ func TestPagesAndRoutesAgreeOnPoolsAndMovedJobs(t *testing.T) {
 	for range 30 {
 		s.Advance(10 * time.Second)
 	}
-	s.check("/", "", "Recent failures", ">left<", ">gpu<", "2 failed in 24 hours", "!job?name=render")
-	s.check("/console/jobs", "", ">gpu<", `tag bad">failed`, ">render<", "1 running", "failed over, continued on h2")
-	s.check("/console/jobs?show=failed", "", ">left<", ">gpu<", "!>render<")
-	s.check("/console/job?name=render", "", "<b>failed over, continued on h2</b>")
-	s.check("/v1/history?lock=render", "", "moved_to", `!"failed"`)
-	s.check("/v1/history?failed=1", "", `"left"`, `"gpu"`, "!render")
-	s.check("/v1/output?lock=render", s.Token(keys.Reader), "moved_to", `!"failed"`)
+	s.check("/", "", "3 jobs need attention", ">render<", ">gpu<", "ann, work", "ann, work")
+	s.Apply(fsm.NoteCheckpoint{Owner: "h2_1_ann", Fence: fence + 1, Turn: 1, Continues: true})
+	s.check("/", "", "2 jobs need attention", ">left<", ">gpu<", "!job?name=render")
+	s.check("/console/jobs", "", ">render<", "1 running", "failed over, continued on h2")
+	s.check("/console/job?name=render", "", ">failed over, continued on h2</b>")
+	s.check("/v1/history?lock=render", "", `"failed"`, "moved_to")
+	s.check("/v1/history?failed=1", "", `"render"`, `"left"`, `"gpu"`)
+	s.check("/v1/output?lock=render", s.Token(keys.Reader), `"failed"`, "moved_to")
+	s.Apply(fsm.Dismiss{Selection: fsm.Selection{Prefix: true}})
+	s.check("/", "", "verdict green")
 }
 
 func TestAnotherUserReadsNoOutputThroughAnyRoute(t *testing.T) {

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/transport"
@@ -91,7 +90,7 @@ func (p *page) guestLabel(under fsm.Fence) string {
 		return "part of another hold"
 	}
 	outer := p.table.Holds[i]
-	user := transport.Excerpt(history.UserOf(outer.Owner))
+	user := transport.Excerpt(outer.UserName())
 	if outer.IsReservation() {
 		return "uses the reservation of " + user
 	}

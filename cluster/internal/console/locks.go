@@ -22,6 +22,7 @@ const (
 type party struct {
 	Locks   some[string]
 	Owner   string
+	User    string
 	Process fsm.Process
 	Command string // printable
 	For     span
@@ -37,7 +38,7 @@ type party struct {
 }
 
 func (p *page) holder(h *fsm.Hold) *party {
-	r := &party{Locks: first(h.Locks, maxNames), Owner: h.Owner, Process: h.Process, For: span(p.table.Age(h.Granted)), Fence: h.Fence}
+	r := &party{Locks: first(h.Locks, maxNames), Owner: h.Owner, User: h.UserName(), Process: h.Process, For: span(p.table.Age(h.Granted)), Fence: h.Fence}
 	t := p.table
 	alone := fsm.Table{Now: t.Now, Clock: t.Clock, Hosts: t.Hosts, Sites: t.Sites, Holds: []*fsm.Hold{h}}
 	r.States = keep(explain.States(view.Of(alone).Hold(0)), func(s explain.State) bool { return s.Word != "" })
@@ -58,7 +59,7 @@ func (p *page) holder(h *fsm.Hold) *party {
 
 func (p *page) waiter(w *fsm.Wait) *party {
 	q := w.Request
-	r := &party{Locks: first(q.Locks, maxNames), Owner: q.Owner, Process: q.Process, For: span(p.table.Age(w.Since))}
+	r := &party{Locks: first(q.Locks, maxNames), Owner: q.Owner, User: q.UserName(), Process: q.Process, For: span(p.table.Age(w.Since))}
 	switch {
 	case p.table.Away[w.Ticket]:
 		r.Note = "passed over: its node is disconnected, or its host is drained"

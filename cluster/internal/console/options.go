@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -63,7 +62,7 @@ func (p *page) sorted(holds []*fsm.Hold, waits []*fsm.Wait) (holders, waiters so
 		case "newest":
 			return cmp.Compare(b.since, a.since)
 		case "user":
-			return cmp.Compare(history.UserOf(a.owner), history.UserOf(b.owner))
+			return cmp.Compare(a.user, b.user)
 		case "host":
 			return cmp.Compare(a.host, b.host)
 		}
@@ -76,14 +75,16 @@ func (p *page) sorted(holds []*fsm.Hold, waits []*fsm.Wait) (holders, waiters so
 }
 
 type sortKey struct {
-	lock, owner, host string
-	since             fsm.Millis
+	lock, user, host string
+	since            fsm.Millis
 }
 
-func holdKey(h *fsm.Hold) sortKey { return sortKey{h.Locks[0], h.Owner, h.Process.Host, h.Granted} }
+func holdKey(h *fsm.Hold) sortKey {
+	return sortKey{h.Locks[0], h.UserName(), h.Process.Host, h.Granted}
+}
 
 func waitKey(w *fsm.Wait) sortKey {
-	return sortKey{w.Request.Locks[0], w.Request.Owner, w.Request.Process.Host, w.Since}
+	return sortKey{w.Request.Locks[0], w.Request.UserName(), w.Request.Process.Host, w.Since}
 }
 
 // top returns the first n elements that a stable sort would give, without sorting the whole list.

@@ -77,7 +77,7 @@ func (c *Console) overview(ctx context.Context, p *page) any {
 		Nodes:  first(nodesOf(p.state), topNodes),
 		Holds:  describe(top(p.table.Holds, topHolds, func(a, b *fsm.Hold) int { return cmp.Compare(b.Fence, a.Fence) }), topHolds, p.holder),
 	}
-	b.Failures = c.recentFailures(ctx, p)
+	b.Failures = c.openFailures(ctx, p)
 	b.Holds.More = len(p.table.Holds) - len(b.Holds.Rows)
 	c.commands.fill(ctx, c.node, holders, p.Who.IsAdmin())
 

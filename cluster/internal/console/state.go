@@ -32,6 +32,9 @@ type state struct {
 	table    fsm.Table
 	hasTable bool
 	notes    []string
+
+	trouble    api.Jobs // of all users
+	troubleErr error
 }
 
 // states reads the node's state for all pages, one read at a time.
@@ -86,6 +89,7 @@ func (s *states) read(ctx context.Context) (*state, error) {
 	} else {
 		s.readServerTable(ctx, st)
 	}
+	s.readTrouble(ctx, st)
 	switch c := status.Counts; {
 	case c != nil && c.Orders == 0:
 	case status.LeaderID == "" && c != nil:

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"html/template"
@@ -8,7 +9,6 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -19,7 +19,7 @@ var helpers = template.FuncMap{
 	"path":    func(s string) string { return transport.Printable(transport.FromUTF8(s)) },
 	"one":     func(r *jobRow) []jobRow { return []jobRow{*r} },
 	"whole":   transport.Printable,
-	"user":    func(owner string) string { return transport.Excerpt(history.UserOf(owner)) },
+	"user":    func(p *party) string { return transport.Excerpt(cmp.Or(p.User, p.Owner)) },
 	"lockURL": lockURL,
 	"poolURL": func(name string) string { return "/console/pools?pool=" + url.QueryEscape(name) },
 	"span":    func(ms int64) span { return span(ms) },

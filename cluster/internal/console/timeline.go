@@ -257,7 +257,7 @@ func (p *page) title(b bar) string {
 	if b.holds > 1 {
 		return fmt.Sprintf("%d holds from %s on: %s", b.holds, r.Start, b.Class)
 	}
-	who := transport.Excerpt(history.UserOf(b.first.Owner))
+	who := transport.Excerpt(b.first.UserName())
 	if r.Host != "" {
 		who += " on " + transport.Excerpt(b.first.Host)
 	}

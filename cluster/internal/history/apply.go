@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -66,14 +65,14 @@ func (s *Store) addEvent(e *fsm.Event, sites fsm.Sites, now int64) {
 		if r.Cause, r.By, r.Exit, r.Count = e.Cause, e.By, e.Exit, e.Count; isNew {
 			s.holds.add(r.Ended - r.Began)
 		}
-		if offset := s.add(&r); e.Hold.Run != nil && e.Exit == fsm.ExitUnknown && s.isOn() {
+		if offset := s.add(&r); e.Hold.IsRun() && e.Exit == fsm.ExitUnknown && s.isOn() {
 			s.lacksExit[e.Fence] = lateExit{e.Owner, offset}
 		}
 	case e.Kind == fsm.EventWithdrawn && e.Cause != fsm.CauseSkipped:
 		r := Record{
 			Kind: Wait, Locks: e.Locks, Began: now - int64(e.Wait.Waited(s.now)), Ended: now, Mode: e.Mode, Cause: e.Cause, By: e.By,
 			Owner: e.Owner, Host: e.Process.Host, PID: e.Process.PID, Command: e.Wait.Request.Command, Reason: e.Wait.Request.Wants().Reason,
-			On: sites.HostOf(e.Process.Origin()),
+			On: sites.HostOf(e.Process.Origin()), User: e.Wait.Request.User, GaveUp: e.GaveUp,
 		}
 		if e.Cause == fsm.CauseUnfit {
 			r.Reason, r.By = e.By, ""
@@ -95,7 +94,8 @@ func holdRecord(h *fsm.Hold, sites fsm.Sites, now fsm.Moment) Record {
 	d := h.Details()
 	return Record{
 		Locks: h.Locks, Began: min(began, int64(now.Unix)), Ended: int64(now.Unix), Waited: int64(h.Waited),
-		Fence: h.Fence, Mode: h.ShownMode(), Slots: d.Numbers, Takes: d.Takes, Reserved: d.Reserved && !h.Lingers(), Under: h.Under(), Run: view.IsRun(h),
+		Fence: h.Fence, Mode: h.ShownMode(), Slots: d.Numbers, Takes: d.Takes, Reserved: d.Reserved && !h.Lingers(), Under: h.Under(), Run: h.IsRun(),
+		User: d.User, Job: d.Job, Continues: d.Continues,
 		Owner: h.Owner, Host: h.Process.Host, PID: h.Process.PID, Command: h.Command, Reason: d.Reason, On: sites.HostOf(h.Process.Origin()),
 	}
 }

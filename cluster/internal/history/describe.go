@@ -24,12 +24,15 @@ func (r *Record) Describe(admin bool) api.Record {
 	case Wait:
 		d.Kind, d.Waited = api.RecordWait, r.Ended-r.Began
 	default:
-		d.Waited, d.Took, d.Failed, d.NotRun = r.Waited, r.Ended-r.Began, r.Failed(), r.Exit == fsm.ExitNotRun
+		d.Waited, d.Took, d.NotRun = r.Waited, r.Ended-r.Began, r.Exit == fsm.ExitNotRun
+	}
+	if r.Kind == Hold || r.GaveUp {
+		d.Verdict, d.Failed = r.Verdict().String(), r.Failed()
 	}
 	if r.Kind == Running {
 		d.Ended = 0
 	}
-	d.Owner, d.User, d.PID, d.Command = text(r.Owner), text(UserOf(r.Owner)), r.PID, text(r.Command)
+	d.Owner, d.User, d.PID, d.Command = text(r.Owner), text(r.UserName()), r.PID, text(r.Command)
 	d.Fence, d.Mode, d.Slots, d.Takes = uint64(r.Fence), r.Mode.String(), r.Slots, r.Takes
 	d.Reserved, d.Under = r.Reserved, uint64(r.Under)
 	if !admin {
@@ -41,5 +44,12 @@ func (r *Record) Describe(admin bool) api.Record {
 	if r.Cause != fsm.CauseNone {
 		d.Cause = r.Cause.String()
 	}
+	return d
+}
+
+// summary describes a run for the list of jobs, which has no owners and no modes.
+func (r *Record) summary() api.Record {
+	d := r.Describe(true)
+	d.Owner, d.Mode = "", ""
 	return d
 }

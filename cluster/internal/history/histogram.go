@@ -1,5 +1,7 @@
 package history
 
+import "github.com/lockerd/lockerd/cluster/api"
+
 import "github.com/lockerd/lockerd/fsm"
 
 // Runs is the input for the metrics of jobs.
@@ -7,6 +9,7 @@ type Runs struct {
 	Waits, Holds Histogram
 	Schedules    []fsm.Schedule
 	Pools        []Pool
+	Trouble      api.Jobs // the jobs that need attention
 }
 
 // bounds are the upper limits of a histogram's buckets, in milliseconds.

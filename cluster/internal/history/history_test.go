@@ -196,7 +196,7 @@ func TestRecordSaysWhoWaitedAndWhoBrokeTheHold(t *testing.T) {
 		now := time.Now().UnixMilli()
 		want := api.Record{
 			Kind: "hold", Locks: a.Locks, Began: now - 3000, Ended: now, Waited: 2000, Took: 3000, Owner: a.Owner, User: "bob", Host: "n1.example.com", PID: 7,
-			Command: "sh", Reason: "why", Fence: 2, Mode: "exclusive", Status: new(143), Failed: true, Cause: "broken", By: "eve@n2",
+			Command: "sh", Reason: "why", Fence: 2, Mode: "exclusive", Status: new(143), Failed: true, Verdict: "failed", Cause: "broken", By: "eve@n2",
 		}
 		if got := s.read(Query{User: []byte("eve")}); len(got) != 1 || !reflect.DeepEqual(got[0].Describe(false), want) {
 			t.Errorf("got %+v, want %+v", got, want)

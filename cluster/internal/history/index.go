@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// maxRecent is the number of results that the index keeps for a lock. It keeps as many earlier failures of a pool.
+	// maxRecent is the number of results that the index keeps for a lock.
 	maxRecent = 50
 
 	// maxIndexBytes limits the memory of the index, by the estimate of job.bytes.
@@ -57,19 +57,19 @@ type stretch struct {
 // job is an entry of the index.
 type job struct {
 	name   string
-	recent []result // the latest first; never empty. Only failures in a pool follow the first maxRecent
+	recent []result // the latest first; never empty
 	good   result   // the last success, or zero
 }
 
 // result is a small form of a run's record.
 type result struct {
-	fence        fsm.Fence
-	began, ended int64
-	actors       unique.Handle[actors]
-	owner        uint32 // see ownerSum
-	exit         fsm.Exit
-	cause        fsm.Cause
-	pooled       bool // see Record.sharesLock
+	fence             fsm.Fence
+	began, ended      int64
+	actors            unique.Handle[actors]
+	job               fsm.Job // its Digest is 0 unless the run had only slots or shared locks
+	exit              fsm.Exit
+	cause             fsm.Cause
+	continues, gaveUp bool
 }
 
 // actors are the texts that most runs of a job share.
@@ -80,33 +80,39 @@ func newIndex() *index {
 	return &index{turn: make(chan struct{}, 1), head: origin, all: btree.NewG(32, byName), failing: btree.NewG(32, byName)}
 }
 
-func resultOf(r *Record, lock string) result {
-	return result{r.Fence, r.Began, r.Ended, unique.Make(actors{UserOf(r.Owner), r.Host, r.Command, r.By}), ownerSum(r.Owner), r.Exit, r.Cause, r.sharesLock(lock)}
+func resultOf(r *Record) result {
+	v := result{r.Fence, r.Began, r.Ended, unique.Make(actors{r.UserName(), r.Host, r.Command, r.By}), r.Job, r.Exit, r.Cause, r.Continues, r.GaveUp}
+	if !r.isPooled() {
+		v.job.Digest = 0
+	}
+	return v
 }
 
 func (r result) record() *Record {
 	a := r.actors.Value()
-	return &Record{Fence: r.fence, Began: r.began, Ended: r.ended, Exit: r.exit, Cause: r.cause, Owner: a.user, Host: a.host, Command: a.command, By: a.by}
+	v := &Record{Fence: r.fence, Began: r.began, Ended: r.ended, Exit: r.exit, Cause: r.cause, Job: r.job, User: a.user, Host: a.host, Command: a.command, By: a.by}
+	if r.gaveUp {
+		v.Kind, v.GaveUp = Wait, true
+	}
+	return v
 }
 
-func (r result) failed() bool { return (&Record{Exit: r.exit, Cause: r.cause}).Failed() }
-
-func (r result) mayFail() bool { return r.failed() || !r.pooled && interrupts(r.cause) }
-
-func (r result) succeeded() bool {
-	return r.exit == fsm.Exited(0) && !r.failed() && !interrupts(r.cause)
+func (r result) jobID(lock string) fsm.JobID {
+	a := r.actors.Value()
+	return fsm.JobID{Lock: lock, User: a.user, Program: a.command, Digest: r.job.Digest}
 }
 
-// staysOpen reports whether the result is a failure that no later run has ended at this time.
-func (r result) staysOpen(now int64) bool {
-	return r.pooled && r.failed() && now-r.ended < FailureAge.Milliseconds()
+func (r result) verdict() fsm.Verdict {
+	return (&Record{Exit: r.exit, Cause: r.cause, Job: r.job, GaveUp: r.gaveUp}).Verdict()
 }
+
+func (r result) failed() bool { return r.verdict() == fsm.VerdictFailed }
 
 func latestFirst(a, b result) int {
-	return cmp.Or(cmp.Compare(b.ended, a.ended), cmp.Compare(b.fence, a.fence))
+	return cmp.Or(cmp.Compare(b.ended, a.ended), cmp.Compare(b.fence, a.fence), cmp.Compare(b.began, a.began))
 }
 
-func (j *job) bytes() int { return 160 + len(j.name) + 48*len(j.recent) }
+func (j *job) bytes() int { return 160 + len(j.name) + 56*len(j.recent) }
 
 // add inserts a result, or replaces its earlier version.
 func (j *job) add(r result) {
@@ -116,11 +122,8 @@ func (j *job) add(r result) {
 	} else {
 		j.recent = slices.Insert(j.recent, i, r)
 	}
-	if len(j.recent) > maxRecent {
-		earlier := slices.DeleteFunc(j.recent[maxRecent:], func(r result) bool { return !r.staysOpen(j.recent[0].ended) })
-		j.recent = j.recent[:maxRecent+min(len(earlier), maxRecent)]
-	}
-	if r.succeeded() && latestFirst(r, j.good) < 0 {
+	j.recent = j.recent[:min(len(j.recent), maxRecent)]
+	if r.verdict() == fsm.VerdictSucceeded && latestFirst(r, j.good) < 0 {
 		j.good = r
 	}
 }
@@ -135,7 +138,7 @@ func (x *index) put(name string, r result) {
 		x.all.ReplaceOrInsert(j)
 	}
 	j.add(r)
-	if slices.ContainsFunc(j.recent, result.mayFail) {
+	if slices.ContainsFunc(j.recent, result.failed) {
 		x.failing.ReplaceOrInsert(j)
 	} else {
 		x.failing.Delete(j)
@@ -272,11 +275,11 @@ func (x *index) addPage(p Page, from Position) {
 	}
 	_ = eachRecord(p.Data, func(e encoded) { // the scan has checked the data
 		r, _, err := e.decode()
-		if err != nil || !r.IsRun() { // an older server sends all kinds
+		if err != nil || !r.hasResult() { // an older server sends all kinds
 			return
 		}
 		for _, name := range r.Locks {
-			x.put(name, resultOf(&r, name))
+			x.put(name, resultOf(&r))
 		}
 	})
 }

@@ -8,7 +8,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/view"
@@ -16,15 +15,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-const (
-	// pageJobs is the number of jobs in a page. With their recent runs, a page has a tenth of that.
-	pageJobs = 1000
-
-	// A schedule is overdue after a tenth more than its period, and overdueSlack. It counts as given up
-	// retiredAfter later. The alert LockerdJobMissed has the same rule.
-	overdueSlack = 30 * time.Minute
-	retiredAfter = 7 * 24 * time.Hour
-)
+// pageJobs is the number of jobs in a page. With their recent runs, a page has a tenth of that.
+const pageJobs = 1000
 
 // JobQuery selects jobs. Nodes send it as JSON, so its texts are bytes.
 type JobQuery struct {
@@ -35,15 +27,16 @@ type JobQuery struct {
 	Failed bool   // only the jobs that are overdue, or have a warning or a recent failure
 	Recent bool   // set Job.Recent
 	Stale  bool   // as in Query
+
+	// Trouble is for a summary. With Failed, it selects only the jobs that need attention, and does not wait for the index.
+	Trouble bool
 }
 
 func (q *JobQuery) wantsName(name string) bool {
 	return name > string(q.After) && strings.HasPrefix(name, string(q.Lock)) && (q.Prefix || len(name) == len(q.Lock))
 }
 
-func (q *JobQuery) wantsOwner(owner string) bool {
-	return len(q.User) == 0 || UserOf(owner) == string(q.User)
-}
+func (q *JobQuery) wantsUser(user string) bool { return len(q.User) == 0 || user == string(q.User) }
 
 // JobSource returns one page of jobs. It applies no lock rules, and hides no part of a command.
 type JobSource func(context.Context, JobQuery) (api.Jobs, error)
@@ -56,6 +49,11 @@ func (src JobSource) Visible(ctx context.Context, q JobQuery, sees func(locks []
 			return p, err
 		}
 		p.Jobs = slices.DeleteFunc(p.Jobs, func(j api.Job) bool { return !sees([]string{transport.FromUTF8(j.Lock)}) })
+		for i, f := range p.Forgotten {
+			if !sees([]string{transport.FromUTF8(f.Prefix)}) {
+				p.Forgotten[i].Prefix = ""
+			}
+		}
 		if p.Next != "" && len(p.Jobs) == 0 {
 			q.After = []byte(transport.FromUTF8(p.Next))
 			continue
@@ -79,24 +77,24 @@ func hideArguments(j *api.Job) {
 	for i := range j.Recent {
 		j.Recent[i].Command = view.Program(j.Recent[i].Command)
 	}
+	for i := range j.Open {
+		j.Open[i].Last.Command = view.Program(j.Open[i].Last.Command)
+	}
+	if j.Laggard != nil {
+		j.Laggard.Command = view.Program(j.Laggard.Command)
+	}
 }
 
-// present is what the table knows of a job.
-type present struct {
-	holds      []*fsm.Hold // only runs
-	waits      []*fsm.Wait
-	hasCommand bool
-	schedule   fsm.Schedule
-	runs       []*fsm.Run // of a schedule, whose period may be longer than the history
-}
-
-// Jobs is the [JobSource] of a server. Its cost depends on the answer and the table, not on the history.
+// Jobs is the [JobSource] of a server. The table has the open failures and the last successes, and the index adds
+// the recent runs. The cost depends on the answer and the table, not on the history.
 func (r Reader) Jobs(ctx context.Context, q JobQuery) (api.Jobs, error) {
 	// The table comes first, so a run that ends meanwhile is in at least one of the two.
-	now, table := time.Now().UnixMilli(), r.presentJobs(&q)
-	err := r.catchUp(ctx, q.Stale)
-	if err != nil {
-		return api.Jobs{}, fmt.Errorf("the server is still reading its history: %w", err)
+	table := r.readTable(&q)
+	if !q.Trouble {
+		err := r.catchUp(ctx, q.Stale)
+		if err != nil {
+			return api.Jobs{}, fmt.Errorf("the server is still reading its history: %w", err)
+		}
 	}
 	limit := pageJobs
 	if q.Recent {
@@ -106,14 +104,14 @@ func (r Reader) Jobs(ctx context.Context, q JobQuery) (api.Jobs, error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	since := r.indexSince()
-	p := api.Jobs{Jobs: []api.Job{}, Since: max(since, x.born), Stale: q.Stale}
+	p := api.Jobs{Jobs: []api.Job{}, Since: max(since, x.born), Stale: q.Stale, Forgotten: table.forgotten, Recorded: table.judges}
 	p.Gaps = slices.ContainsFunc(x.gaps, func(g stretch) bool { return g.ended >= since })
 	add := func(name string) bool {
 		j, _ := x.all.Get(&job{name: name})
-		d := describeJob(name, j, table[name], &q, since, now)
-		wanted := d.Last != nil || table[name].hasCommand
+		d := table.describe(name, j, &q, since)
+		wanted := d.Last != nil || table.of(name).hasCommand
 		if q.Failed {
-			wanted = d.LastFailure != nil || d.NeedsAttention()
+			wanted = d.LastFailure != nil && !q.Trouble || d.NeedsAttention()
 		}
 		if wanted {
 			p.Jobs = append(p.Jobs, d)
@@ -123,7 +121,7 @@ func (r Reader) Jobs(ctx context.Context, q JobQuery) (api.Jobs, error) {
 		}
 		return p.Next == ""
 	}
-	tree, names := x.all, slices.Sorted(maps.Keys(table))
+	tree, names := x.all, slices.Sorted(maps.Keys(table.byLock))
 	if q.Failed {
 		tree = x.failing
 	}
@@ -142,113 +140,76 @@ func (r Reader) Jobs(ctx context.Context, q JobQuery) (api.Jobs, error) {
 	return p, nil
 }
 
-// presentJobs reads the holds and waiters from a snapshot, so that their number delays no grant.
-// A query for one lock reads only that lock.
-func (r Reader) presentJobs(q *JobQuery) map[string]present {
-	jobs := make(map[string]present)
-	var table *fsm.Snapshot
-	var holds []*fsm.Hold
-	var waits []*fsm.Wait
-	r.Table(func(m *fsm.Machine) {
-		if q.Prefix {
-			table = m.Snapshot()
-		} else {
-			holds, waits = m.Holders(string(q.Lock)), slices.Collect(m.Queue(string(q.Lock)))
-		}
-		for _, s := range m.Schedules() {
-			if q.wantsName(s.Lock) {
-				jobs[s.Lock] = present{schedule: s, runs: m.Runs(s.Lock)}
-			}
-		}
-	})
-	if table != nil {
-		holds, waits = table.Holds(), table.Waits()
-	}
-	for _, h := range holds {
-		for _, name := range h.Locks {
-			if view.IsRun(h) && q.wantsName(name) && q.wantsOwner(h.Owner) {
-				p := jobs[name]
-				p.holds, p.hasCommand = append(p.holds, h), true
-				jobs[name] = p
-			}
-		}
-	}
-	for _, w := range waits {
-		for _, name := range w.Request.Locks {
-			if q.wantsName(name) && q.wantsOwner(w.Request.Owner) {
-				p := jobs[name]
-				p.waits, p.hasCommand = append(p.waits, w), p.hasCommand || w.Request.Command != ""
-				jobs[name] = p
-			}
-		}
-	}
-	return jobs
-}
-
-// describeJob combines an entry of the index, which may be nil, with the table.
-func describeJob(name string, j *job, p present, q *JobQuery, since, now int64) api.Job {
+// describe combines an entry of the index, which may be nil, with the table.
+func (t *presentJobs) describe(name string, j *job, q *JobQuery, since int64) api.Job {
+	p := t.of(name)
 	if j == nil || j.recent[0].ended < since {
 		j, since = new(job), 0
 		for _, r := range p.runs {
 			began := int64(r.At.Unix)
-			j.add(resultOf(&Record{Fence: r.Fence, Began: began, Ended: began + int64(r.Took), Exit: r.Exit, Cause: r.Cause, Owner: r.Owner, Host: r.Host, By: r.By}, name))
+			j.add(resultOf(&Record{
+				Fence: r.Fence, Began: began, Ended: began + int64(r.Took), Exit: r.Exit, Cause: r.Cause, Job: r.Job, User: r.UserName(), Host: r.Host, By: r.By,
+			}))
 		}
 	}
-	d := api.Job{Lock: transport.ToUTF8(name), Running: len(p.holds), Waiters: len(p.waits)}
-	for _, h := range p.holds {
-		d.Warning = cmp.Or(d.Warning, transport.ToUTF8(h.Warning()))
+	d := api.Job{Lock: transport.ToUTF8(name), Running: len(p.holds), Waiters: p.waiters}
+	j.addRuns(&d, name, p, q, since)
+	t.addTrouble(&d, name, q)
+	p.addSuccesses(&d, name)
+	if d.Last == nil && len(p.results) > 0 {
+		d.Last = new(describeRun(p.results[0], p.results[0].Last))
 	}
-	wanted := func(r result) bool {
-		return r.fence != 0 && (len(q.User) == 0 || r.actors.Value().user == string(q.User))
+	if !t.judges && d.Last != nil && d.Last.Failed {
+		d.OpenFailures, d.Open = 1, []api.OpenFailure{{Runs: 1, Since: d.Last.Ended, Last: *d.Last}}
 	}
-	describe := func(r result, v verdict) *api.Record {
-		d := r.record().Describe(true)
-		d.Owner, d.Mode, d.User = "", "", transport.ToUTF8(r.actors.Value().user)
-		d.Failed, d.Moved, d.MovedTo = v.failed, v.moved, transport.ToUTF8(v.movedTo)
-		return &d
-	}
-	for i, r := range j.recent {
-		if !wanted(r) || r.ended < since || i >= maxRecent && !r.staysOpen(now) {
+	for _, open := range d.Open {
+		isRecent := func(r result) bool {
+			return r.ended >= since && uint64(r.fence) == open.Last.Fence && (!r.gaveUp || r.ended == open.Last.Ended)
+		}
+		if slices.ContainsFunc(j.recent, isRecent) {
 			continue
 		}
-		v := judge(r, j.recent[:i], p, now)
-		if v.failed && (d.Last == nil || r.staysOpen(now)) {
-			d.OpenFailures++
-		}
-		switch {
-		case i >= maxRecent:
-			d.EarlierFailures++
-		case v.failed:
-			d.Runs, d.Failures = d.Runs+1, d.Failures+1
-		default:
-			d.Runs++
-		}
-		if d.Last == nil {
-			d.Last = describe(r, v)
-		}
-		if v.failed && d.LastFailure == nil {
-			d.LastFailure = describe(r, v)
-		}
-		if r.succeeded() && d.LastSuccess == nil {
-			d.LastSuccess = describe(r, v)
-		}
+		d.EarlierFailures++
+		d.LastFailure = cmp.Or(d.LastFailure, new(open.Last))
 		if q.Recent {
-			d.Recent = append(d.Recent, *describe(r, v))
+			d.Recent = append(d.Recent, open.Last)
 		}
-	}
-	if d.LastSuccess == nil && wanted(j.good) {
-		d.LastSuccess = describe(j.good, verdict{})
-	}
-	if s := p.schedule; s.Runs > 1 && d.Runs > 0 {
-		d.Period, d.Overdue = int64(s.Period), isOverdue(s, max(int64(s.Succeeded), j.good.ended), now)
 	}
 	return d
 }
 
-// isOverdue reports whether a schedule has missed its time. A successful run by hand counts too.
-func isOverdue(s fsm.Schedule, succeeded, now int64) bool {
-	allowed := int64(s.Period + s.Period/10)
-	return now-succeeded > allowed+overdueSlack.Milliseconds() && now-int64(s.Ended) < allowed+retiredAfter.Milliseconds()
+// addRuns sets the fields of a job that follow from its recent runs.
+func (j *job) addRuns(d *api.Job, lock string, p *present, q *JobQuery, since int64) {
+	wanted := func(r result) bool { return r != result{} && q.wantsUser(r.actors.Value().user) }
+	for i, r := range j.recent {
+		if !wanted(r) || r.ended < since {
+			continue
+		}
+		describe := func() *api.Record {
+			v, s := r.record().summary(), sequelOf(r, j.recent[:i], lock, p)
+			v.Moved, v.MovedTo = s.moved, transport.ToUTF8(s.to)
+			return &v
+		}
+		d.Runs++
+		if d.Last == nil {
+			d.Last = describe()
+		}
+		if r.failed() {
+			d.Failures++
+		}
+		if r.failed() && d.LastFailure == nil {
+			d.LastFailure = describe()
+		}
+		if r.verdict() == fsm.VerdictSucceeded && d.LastSuccess == nil {
+			d.LastSuccess = describe()
+		}
+		if q.Recent {
+			d.Recent = append(d.Recent, *describe())
+		}
+	}
+	if d.LastSuccess == nil && wanted(j.good) {
+		d.LastSuccess = new(j.good.record().summary())
+	}
 }
 
 // ErrNoRun is the error of [Source.Output] if the history has no such run.
@@ -279,7 +240,7 @@ func (src Source) Output(ctx context.Context, q Query, sees func(locks []string)
 	o.Run = run.Describe(admin)
 	q.Runs, q.Outputs, q.Fence, q.Since = false, true, run.Fence, run.Began
 	_, err = src.Walk(ctx, q, func(r *Record) bool {
-		if r.Kind == Output && r.Fence == run.Fence && r.Owner == run.Owner && !o.Ended {
+		if r.Kind == Output && r.Fence == run.Fence && r.Owner == run.Owner && cmp.Or(r.User, run.UserName()) == run.UserName() && !o.Ended {
 			o.Path, o.Tail = transport.ToUTF8(r.Command), transport.ToUTF8(r.Reason)
 			o.Ended, o.Size = r.Waited >= 0, max(r.Waited, 0)
 		}
@@ -290,7 +251,7 @@ func (src Source) Output(ctx context.Context, q Query, sees func(locks []string)
 
 // outputRecord returns a record of the kind Output.
 func outputRecord(c fsm.Output, now int64) *Record {
-	r := &Record{Kind: Output, Locks: c.Locks, Began: now, Ended: now, Fence: c.Fence, Owner: c.Owner, Command: c.Path, Reason: c.Tail, Waited: -1}
+	r := &Record{Kind: Output, Locks: c.Locks, Began: now, Ended: now, Fence: c.Fence, Owner: c.Owner, User: c.User, Command: c.Path, Reason: c.Tail, Waited: -1}
 	if c.Ended {
 		r.Waited = int64(c.Size)
 	}

@@ -58,14 +58,14 @@ func TestJobsHaveTheirLastResultsAlsoAfterARestart(t *testing.T) {
 		queued.Block = true
 		s.do(queued)
 		for _, snapshot := range []int{0, len(s.log), 3} {
-			s.wantJobs(JobQuery{}, "ci/0 0/0 running waiting, ci/a 1/2, ci/b 1/1!, db 0/1")
+			s.wantJobs(JobQuery{}, "ci/0 0/0 running waiting, ci/a 1/2!, ci/b 1/1!, db 0/1")
 			s.wantJobs(JobQuery{Lock: []byte("ci/"), After: []byte("ci/a")}, "ci/b 1/1!")
-			s.wantJobs(JobQuery{Failed: true}, "ci/a 1/2, ci/b 1/1!")
+			s.wantJobs(JobQuery{Failed: true}, "ci/a 1/2!, ci/b 1/1!")
 			s.wantJobs(JobQuery{User: []byte("bob")}, "ci/a 0/1, db 0/1")
 			s.restart(snapshot)
 		}
 		time.Sleep(3 * time.Hour)
-		s.wantJobs(JobQuery{}, "ci/0 0/0 running waiting")
+		s.wantJobs(JobQuery{}, "ci/0 0/0 running waiting, ci/a 0/0!, ci/b 0/0!, db 0/0") // the table outlasts the history
 	})
 }
 
@@ -94,6 +94,8 @@ func TestSuccessInAPoolHidesNoFailure(t *testing.T) {
 		simulate(t, func(t *testing.T, s *server) {
 			run := func(n int, status uint8) {
 				for range n {
+					time.Sleep(time.Millisecond)
+					a.Job.Digest++
 					s.finish(a, status)
 				}
 			}
@@ -114,8 +116,8 @@ func TestSuccessInAPoolHidesNoFailure(t *testing.T) {
 			want("pool 0/50!", 2, 2)
 			run(200, 1)
 			run(1, 0)
-			want("pool 49/50!", 99, 50)
-			time.Sleep(FailureAge)
+			want("pool 49/50!", 202, 1)
+			s.do(fsm.Dismiss{Selection: fsm.Selection{Lock: "pool"}})
 			want("pool 49/50", 0, 0)
 		}, func(c *Config) { c.Age = 48 * time.Hour })
 	}
@@ -136,60 +138,70 @@ func TestLateFailureInABusyPoolIsKept(t *testing.T) {
 	})
 }
 
-func TestInterruptedRunFailsOnlyIfNothingContinuesIt(t *testing.T) {
-	request := func(host, user, program string) fsm.Acquire {
+func TestOnlyARunThatSaysSoContinuesAnother(t *testing.T) {
+	request := func(host, user string) fsm.Acquire {
 		a := command(user, "a")
-		a.Owner, a.Process.Host, a.Command, a.Block = host+"_7_"+user, host, program, true
+		a.Owner, a.Process.Host, a.Command, a.Block = host+"_7_"+user, host, "render", true
+		a.Job, a.PreemptAfter, a.Notice, a.Failover = fsm.Job{Reports: true, Resumes: true}, 1, 1000, 60_000
 		return a
 	}
-	for _, cause := range []fsm.Cause{fsm.CauseFailover, fsm.CauseLease, fsm.CauseDrained, fsm.CausePreempted} {
-		simulate(t, func(t *testing.T, s *server) {
-			want := func(text string, moved bool, to string) {
-				t.Helper()
-				list := s.wantJobs(JobQuery{Recent: true}, text).Jobs[0].Recent
-				if r := list[len(list)-1]; r.Cause != cause.String() || r.Moved != moved || r.MovedTo != to {
-					t.Errorf("%v, %s: got %+v, want moved %v to %q", cause, text, r, moved, to)
+	for _, cause := range []fsm.Cause{fsm.CauseFailover, fsm.CauseDrained} {
+		for _, restored := range []bool{false, true} {
+			simulate(t, func(t *testing.T, s *server) {
+				want := func(open int, moved bool, to string) {
+					t.Helper()
+					p, err := s.indexReader().Jobs(t.Context(), JobQuery{Prefix: true, Recent: true})
+					s.must(err)
+					j := p.Jobs[0]
+					r := j.Recent[len(j.Recent)-1]
+					if r.Cause != cause.String() || r.Failed != (cause == fsm.CauseFailover) || r.Moved != moved || r.MovedTo != to || j.OpenFailures != open {
+						t.Errorf("%v: got %d open failures and %+v, want %d and moved %v to %q", cause, j.OpenFailures, r, open, moved, to)
+					}
 				}
-			}
-			job, other := request("h1", "ann", "render"), request("h2", "bob", "render")
-			job.PreemptAfter, job.Notice, job.Failover = 1, 1000, 60_000
-			if cause == fsm.CauseLease {
-				job.Failover, job.Lease = 0, 60_000
-			}
-			fence := s.do(job).Fence
-			time.Sleep(time.Second)
-			switch cause {
-			case fsm.CauseFailover, fsm.CauseLease:
-				other = request("h2", "ann", "backup")
-				s.do(other)
+				holder := func() fsm.Fence { return s.m.Holders("a")[0].Fence }
+				fence := s.do(request("h1", "ann")).Fence
+				s.do(request("h2", "bob"))
+				if cause == fsm.CauseDrained {
+					s.do(fsm.Pause{Scope: fsm.ScopeHost, Name: "h1"}, fsm.Vacate{Host: "h1"}, fsm.Release{Fence: fence, Exit: fsm.Exited(169)})
+				}
 				for s.m.Hold(fence) != nil && time.Since(s.born) < time.Hour {
 					time.Sleep(10 * time.Second)
 					s.do(fsm.Tick{})
 				}
-			case fsm.CauseDrained:
-				s.do(fsm.Pause{Scope: fsm.ScopeHost, Name: "h1"}, fsm.Vacate{Host: "h1"}, fsm.Release{Fence: fence, Exit: fsm.Exited(169)})
-				s.do(other)
-			default:
-				other = request("h2", "ann", "render") // only its priority tells it from the job
-				other.Priority = 1
-				s.do(other)
-				s.do(fsm.Release{Fence: fence, Exit: fsm.Exited(169)})
-			}
-			want("a 0/1 running", false, "")
-			time.Sleep(returnTime)
-			want("a 1/1 running!", false, "")
-			s.wantJobs(JobQuery{Failed: true}, "a 1/1 running!")
+				want(1, false, "")
 
-			s.do(request("h3", "ann", "render"))
-			want("a 0/1 running waiting", true, "")
-			s.do(fsm.Release{Fence: s.m.Holders("a")[0].Fence, Exit: fsm.Exited(0)})
-			want("a 0/2 running", true, "h3")
-			s.do(fsm.Release{Fence: s.m.Holders("a")[0].Fence, Exit: fsm.Exited(0)})
-			s.restart(len(s.log))
-			want("a 0/3", true, "h3")
-			s.wantJobs(JobQuery{Failed: true}, "")
-		})
+				// A job that was saved goes on when it asks again. After a failover, only a restore tells.
+				saved, open := cause == fsm.CauseDrained, 1
+				if saved {
+					open = 0
+				}
+				s.do(request("h3", "ann"))
+				want(open, saved, "")
+				s.do(fsm.Release{Fence: holder(), Exit: fsm.Exited(0)})
+				want(open, saved, "")
+				to := ""
+				if restored {
+					to = "h3"
+					s.do(fsm.NoteCheckpoint{Owner: "h3_7_ann", Fence: holder(), Turn: 1, Continues: true})
+					want(0, true, to)
+				}
+				s.do(fsm.Release{Fence: holder(), Exit: fsm.Exited(0)})
+				s.restart(len(s.log))
+				want(0, restored, to)
+			})
+		}
 	}
+}
+
+func TestSilenceHidesAFailureOnlyForItsTime(t *testing.T) {
+	simulate(t, func(_ *testing.T, s *server) {
+		s.do(fsm.Dismiss{Selection: fsm.Selection{Lock: "night/", Prefix: true, User: "ann"}, For: 60_000})
+		s.finish(command("ann", "night/a"), 1)
+		s.finish(command("bob", "night/b"), 1)
+		s.wantJobs(JobQuery{}, "night/a 1/1, night/b 1/1!")
+		time.Sleep(time.Minute)
+		s.wantJobs(JobQuery{}, "night/a 1/1!, night/b 1/1!")
+	})
 }
 
 func TestScheduleIsOverdueAlsoBeyondTheHistory(t *testing.T) {

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -30,9 +29,10 @@ type Query struct {
 	Distinct     bool      // a page needs only the latest ended hold for each list of locks
 	Pools        bool      // with Distinct: and only if that hold had slots of a single pool
 	Fence        fsm.Fence // only the records with this fence
-	Runs         bool      // only the holds under which a command has run
-	Failed       bool      // only the holds that have failed, or may have: see Verdicts
+	Runs         bool      // only the holds under which a command has run, and the runs that gave up their waits
+	Failed       bool      // only the records whose verdict is failed
 	Outputs      bool      // only the records of the kind Output
+	Whole        bool      // only for Store.Scan: all records of one block, whatever the other conditions say
 	Stale        bool      // do not ask the leader how far the log goes
 	Limit        int       // records in a page; 0 means MaxLimit
 
@@ -67,6 +67,8 @@ type Page struct {
 	Gap  *Span  // set instead of Data: the records up to Next are missing
 	Next Cursor
 	Done bool
+
+	Block *BlockTimes `json:",omitempty"` // for Query.Whole
 
 	Now   int64
 	Since int64 // the history does not reach further back: the query, the age limit or the cluster begins here
@@ -143,7 +145,7 @@ func (q *Query) wantsTime(began, ended int64) bool {
 
 // wants checks all conditions but the locks.
 func (q *Query) wants(r *Record) bool {
-	if q.Outputs != (r.Kind == Output) || q.Fence != 0 && q.Fence != r.Fence || q.Runs && !r.IsRun() || q.Failed && !r.Failed() && !r.MayMove() {
+	if q.Outputs != (r.Kind == Output) || q.Fence != 0 && q.Fence != r.Fence || q.Runs && !r.hasResult() || q.Failed && !r.Failed() {
 		return false
 	}
 	if !q.wantsTime(r.Began, r.Ended) || len(q.Host) > 0 && !fsm.MeansHost(string(q.Host), r.Host) && !fsm.MeansHost(string(q.Host), r.On) {
@@ -154,5 +156,5 @@ func (q *Query) wants(r *Record) bool {
 		by = by[:i]
 	}
 	user := string(q.User)
-	return user == "" || user == r.Owner || user == r.By || user == by || strings.HasSuffix(r.Owner, user) && user == access.UserOf(r.Owner)
+	return user == "" || user == r.Owner || user == r.By || user == by || user == r.UserName()
 }

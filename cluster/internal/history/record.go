@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/internal/request"
 )
 
@@ -21,9 +22,11 @@ type Position struct {
 // origin is where the log of a new cluster begins.
 var origin = Position{Index: 1}
 
-func (p Position) before(q Position) bool {
-	return cmp.Or(cmp.Compare(p.Epoch, q.Epoch), cmp.Compare(p.Index, q.Index), cmp.Compare(p.Seq, q.Seq)) < 0
+func (p Position) compare(q Position) int {
+	return cmp.Or(cmp.Compare(p.Epoch, q.Epoch), cmp.Compare(p.Index, q.Index), cmp.Compare(p.Seq, q.Seq))
 }
+
+func (p Position) before(q Position) bool { return p.compare(q) < 0 }
 
 func later(p, q Position) Position {
 	if p.before(q) {
@@ -60,7 +63,7 @@ type Record struct {
 	Takes        []uint32 // see fsm.Detail
 	Count        uint32   // of the first lock, when the hold ended
 	Reserved     bool
-	Run          bool      // see view.IsRun; earlier releases did not store it
+	Run          bool      // see fsm.Hold.IsRun; earlier releases did not store it
 	Under        fsm.Fence // the reservation whose locks the hold has used
 	PID          int32
 	Cause        fsm.Cause
@@ -69,7 +72,15 @@ type Record struct {
 	Owner, Host, Command, Reason, By string
 
 	On string // see fsm.Sites.HostOf
+
+	User      string // may be empty: see UserName
+	Job       fsm.Job
+	Continues bool // see fsm.Detail
+	GaveUp    bool // of a Wait: see fsm.GiveUp
 }
+
+// UserName is like [fsm.Hold.UserName]. If the owner names an empty user, it returns the whole owner.
+func (r *Record) UserName() string { return cmp.Or(r.User, ident.UserOf(r.Owner), r.Owner) }
 
 // IsHold reports whether r is a hold, ended or not.
 func (r *Record) IsHold() bool { return r.Kind == Hold || r.Kind == Running }
@@ -79,9 +90,27 @@ func (r *Record) SlotsOf(lock string) []uint32 {
 	return request.Part(r.Slots, r.Takes, len(r.Locks), slices.Index(r.Locks, lock))
 }
 
-// Failed reports whether a hold's command has failed, or the hold was taken away.
-func (r *Record) Failed() bool {
-	return r.Kind == Hold && view.Failed(r.Cause, r.Exit, r.Reserved)
+// Verdict returns the verdict on an ended hold, or on a wait that has given up.
+func (r *Record) Verdict() fsm.Verdict {
+	switch {
+	case r.GaveUp:
+		return fsm.VerdictFailed
+	case r.Kind != Hold:
+		return fsm.VerdictUnknown
+	}
+	return view.Verdict(r.Job, r.Cause, r.Exit, r.Reserved)
+}
+
+// Failed reports whether the verdict is fsm.VerdictFailed.
+func (r *Record) Failed() bool { return r.Verdict() == fsm.VerdictFailed }
+
+// hasResult reports whether the record counts among the runs of a job.
+func (r *Record) hasResult() bool { return r.IsRun() || r.GaveUp }
+
+// isPooled reports whether a hold had only slots or shared locks.
+func (r *Record) isPooled() bool {
+	hasWhole := len(r.Takes) > 0 && slices.Contains(r.Takes, 0)
+	return r.Mode != fsm.Exclusive && !hasWhole
 }
 
 // IsRun reports whether a command has run under a hold.
@@ -101,6 +130,11 @@ const (
 
 // A record stores in one number what its hold was for.
 const useReserved, useRun = 1, 2
+
+// facts lists the fields that a record stores as the bits of one number.
+func (r *Record) facts() [5]*bool {
+	return [...]*bool{&r.Job.Reports, &r.Job.Resumes, &r.Job.Attended, &r.Continues, &r.GaveUp}
+}
 
 var errDamaged = errors.New("the data is damaged")
 
@@ -124,14 +158,24 @@ func appendRecord(b []byte, at Position, r *Record) []byte {
 		b = binary.AppendUvarint(b, uint64(n))
 	}
 	b = appendTexts(b, r.Owner, r.Host, r.Command, r.Reason, r.By)
-	if len(r.Takes) > 0 || r.On != "" {
+	bits := uint64(0)
+	for i, set := range r.facts() {
+		if *set {
+			bits |= 1 << i
+		}
+	}
+	hasJob := bits != 0 || r.User != "" || r.Job.Digest != 0
+	if len(r.Takes) > 0 || r.On != "" || hasJob {
 		b = binary.AppendUvarint(b, uint64(len(r.Takes)))
 		for _, n := range r.Takes {
 			b = binary.AppendUvarint(b, uint64(n))
 		}
 	}
-	if r.On != "" {
+	if r.On != "" || hasJob {
 		b = appendTexts(b, r.On)
+	}
+	if hasJob {
+		b = binary.AppendUvarint(binary.AppendUvarint(appendTexts(b, r.User), bits), r.Job.Digest)
 	}
 	binary.LittleEndian.PutUint32(b[start:], uint32(len(b)-start))
 	return b
@@ -202,6 +246,14 @@ func (e encoded) decode() (r Record, at Position, err error) {
 	}
 	if len(d.rest) > 0 {
 		r.On = text()
+	}
+	if len(d.rest) > 0 {
+		r.User = text()
+		bits := d.number()
+		for i, set := range r.facts() {
+			*set = bits>>i&1 == 1
+		}
+		r.Job.Digest = d.number()
 	}
 	return r, at, d.err
 }

@@ -63,6 +63,9 @@ type scan struct {
 }
 
 func (c *scan) run() Page {
+	if c.q.Whole {
+		return c.copyBlock()
+	}
 	for c.goesOn() {
 		b := c.current()
 		switch {

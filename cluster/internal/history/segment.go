@@ -31,10 +31,11 @@ type segment struct {
 
 	// Only the writer uses these.
 	size        int64
-	first, last int64  // the lowest and the highest header.Last
-	closed      bool   // it gets no more blocks: it is from an earlier process, or has had an error
-	made        bool   // this process has created the file
-	sum         uint32 // of the whole file, after the last write
+	first, last int64    // the lowest and the highest header.Last
+	end         Position // the highest header.To
+	closed      bool     // it gets no more blocks: it is from an earlier process, or has had an error
+	made        bool     // this process has created the file
+	sum         uint32   // of the whole file, after the last write
 }
 
 // update runs a transaction. bbolt gets only a new file, or one that is exactly as bbolt has left it.

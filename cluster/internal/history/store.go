@@ -42,11 +42,12 @@ type Store struct {
 
 	jobs *index
 
-	loaded  chan struct{}      // closed when stored has the blocks of earlier processes
-	flushes chan chan struct{} // the writer closes each of these channels after a write
-	stop    chan struct{}
-	stopped chan struct{}
-	scans   chan struct{} // a semaphore
+	loaded    chan struct{}      // closed when stored has the blocks of earlier processes
+	flushes   chan chan struct{} // the writer closes each of these channels after a write
+	adoptions chan adoption
+	stop      chan struct{}
+	stopped   chan struct{}
+	scans     chan struct{} // a semaphore
 
 	mu     sync.Mutex // never held during I/O
 	stored []*block   // sorted by To, like queued
@@ -68,7 +69,7 @@ func New(c Config) *Store {
 	return &Store{
 		cfg: c, started: now, open: newBlock(origin, now), lacksExit: map[fsm.Fence]lateExit{},
 		loaded: make(chan struct{}), flushes: make(chan chan struct{}), stop: make(chan struct{}), stopped: make(chan struct{}),
-		scans: make(chan struct{}, maxScans), jobs: newIndex(),
+		scans: make(chan struct{}, maxScans), jobs: newIndex(), adoptions: make(chan adoption),
 	}
 }
 

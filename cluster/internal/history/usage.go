@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -123,7 +122,7 @@ func (t *tally) addHold(r *Record) {
 		t.waits[round(r.Waited)]++
 		t.LongestWait = max(t.LongestWait, r.Waited)
 	}
-	u := t.user(UserOf(r.Owner))
+	u := t.user(r.UserName())
 	u.Holds++
 	u.Held += int64(slots) * max(t.at-max(r.Began, t.Since), 0)
 }
@@ -194,10 +193,6 @@ func round(n int64) int64 {
 	}
 	return n / unit * unit
 }
-
-// UserOf returns the USER part of an owner of the form HOST_PID_USER. If that part is missing or
-// empty, it returns the whole owner.
-func UserOf(owner string) string { return cmp.Or(access.UserOf(owner), owner) }
 
 type openHold struct {
 	began int64

@@ -57,6 +57,8 @@ func (w *writer) run() {
 		case done := <-w.flushes:
 			w.flush(true)
 			close(done)
+		case a := <-w.adoptions:
+			a.stored <- w.writeFetched(a.blocks)
 		case <-w.stop:
 			w.flush(true)
 			return
@@ -82,6 +84,33 @@ func (w *writer) load() {
 		}
 		w.note(g, blocks)
 	}
+	w.sortSegments()
+}
+
+// sortSegments moves the segments with fetched blocks before the later ones.
+func (w *writer) sortSegments() {
+	slices.SortStableFunc(w.segments, func(a, b *segment) int { return a.end.compare(b.end) })
+}
+
+// newSegment adds a segment that has no file yet.
+func (w *writer) newSegment() (*segment, error) {
+	err := os.Mkdir(w.cfg.Dir, 0o700)
+	if err != nil && !errors.Is(err, fs.ErrExist) {
+		return nil, err
+	}
+	return w.addSegment(w.number + 1), nil
+}
+
+// writeNew is the first write to a segment. After an error, the segment is gone, unless a file was in its place.
+func (w *writer) writeNew(g *segment, blocks []*block) (stored []*block, err error) {
+	stored, err = g.write(blocks)
+	switch {
+	case err == nil:
+		_ = atomicfile.SyncDir(w.cfg.Dir) // at worst, a power failure leaves a gap
+	case !errors.Is(err, fs.ErrExist):
+		w.remove(g)
+	}
+	return stored, err
 }
 
 func (w *writer) addSegment(number uint64) *segment {
@@ -100,13 +129,19 @@ func (w *writer) note(g *segment, blocks []*block) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, b := range blocks {
-		if !w.end.before(b.To) {
+		i, _ := slices.BinarySearchFunc(w.stored, b.To, func(v *block, to Position) int { return v.To.compare(to) })
+		switch {
+		case w.end.before(b.To):
+			if i > 0 && w.stored[i-1].From == b.From {
+				w.stored = w.stored[:i-1]
+			}
+			w.stored, w.end = append(w.stored, b), b.To
+		case i == len(w.stored) || b.From.before(w.stored[i].From) && w.stored[i].To != b.To: // it fills a hole
+			w.stored = slices.Insert(w.stored, i, b)
+		default:
 			continue
 		}
-		if n := len(w.stored); n > 0 && w.stored[n-1].From == b.From {
-			w.stored = w.stored[:n-1]
-		}
-		w.stored, w.end = append(w.stored, b), b.To
+		g.end = later(g.end, b.To)
 		g.first, g.last = min(cmp.Or(g.first, b.Last), b.Last), max(g.last, b.Last)
 	}
 }
@@ -159,24 +194,23 @@ func (w *writer) write(blocks []*block) (left int, err error) {
 			g = w.segments[len(w.segments)-1]
 		}
 		isNew := g == nil || g.closed || g.size >= limit || blocks[0].Last-g.first > w.cfg.Age.Milliseconds()/leastSegments
+		store := (*segment).write
 		if isNew {
-			if err := os.Mkdir(w.cfg.Dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
-				return len(blocks), err
-			}
-			g = w.addSegment(w.number + 1)
+			store = w.writeNew
+			g, err = w.newSegment()
 		}
-		stored, err := g.write(blocks[:n])
+		if err != nil {
+			return len(blocks), err
+		}
+		stored, err := store(g, blocks[:n])
 		switch {
 		case err != nil && isNew && !errors.Is(err, fs.ErrExist):
-			w.remove(g)
 			return len(blocks), err
 		case err != nil:
 			w.cfg.Log.Warn("cannot extend a file of the history; trying a new one", "error", err)
 			g.closed = true
 			w.note(g, nil)
 			continue
-		case isNew:
-			_ = atomicfile.SyncDir(w.cfg.Dir) // at worst, a power failure leaves a gap
 		}
 		w.note(g, stored)
 		blocks = blocks[n:]

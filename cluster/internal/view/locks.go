@@ -77,7 +77,7 @@ func (v *View) Hold(i int) api.Hold {
 	h, now := v.table.Holds[i], v.table.Now
 	d := api.Hold{
 		Lock: transport.ToUTF8(h.Locks[0]), Locks: transport.ListToUTF8(h.Locks), Owner: transport.ToUTF8(h.Owner),
-		Fence: uint64(h.Fence), Mode: h.ShownMode().String(), Program: transport.ToUTF8(Program(h.Command)),
+		User: transport.ToUTF8(h.Details().User), Fence: uint64(h.Fence), Mode: h.ShownMode().String(), Program: transport.ToUTF8(Program(h.Command)),
 		Host: h.Process.Host, PID: h.Process.PID, GrantedAgo: int64(v.table.Age(h.Granted)), Lease: int64(h.Lease),
 		Autounlock: h.Autounlock, Waiters: v.waiters[i], KeptBy: transport.ToUTF8(h.KeptBy()),
 		Failover: int64(h.Failover), Overdue: h.Overdue(now), Pinned: h.Pin.Pinned,
@@ -136,7 +136,7 @@ func (v *View) Waiter(i int) api.Waiter {
 	return api.Waiter{
 		Displaces: w.Displaces, Take: terms.Take, Takes: Takes(w.Request.Amounts), Newest: terms.Newest, Reason: transport.ToUTF8(terms.Reason),
 		Locks: transport.ListToUTF8(w.Request.Locks), Owner: transport.ToUTF8(w.Request.Owner), Ticket: uint64(w.Ticket),
-		Place: v.places[i], Away: v.table.Away[w.Ticket], Priority: w.Request.Priority, Deadlocked: v.cycles[w.Ticket] != nil,
+		User: transport.ToUTF8(w.Request.User), Place: v.places[i], Away: v.table.Away[w.Ticket], Priority: w.Request.Priority, Deadlocked: v.cycles[w.Ticket] != nil,
 		Mode: w.Request.ShownMode().String(), Choice: choice, Program: transport.ToUTF8(Program(w.Request.Command)),
 		Host: w.Request.Process.Host, PID: w.Request.Process.PID, Waited: int64(v.table.Age(w.Since)), On: v.hostAround(w.Request.Process),
 	}

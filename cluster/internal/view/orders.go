@@ -33,6 +33,9 @@ func Event(e fsm.Event) api.Event {
 	if e.Kind == fsm.EventReleased && e.Hold != nil {
 		addResult(&d, e)
 	}
+	if e.GaveUp {
+		d.Verdict, d.Failed = fsm.VerdictFailed.String(), true
+	}
 	if e.Cause != fsm.CauseNone {
 		d.Cause = e.Cause.String()
 	}

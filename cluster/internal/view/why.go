@@ -111,10 +111,11 @@ func (l *Lock) Why(now time.Time, commands func([]fsm.Process) []string) api.Why
 }
 
 func describeRun(r *fsm.Run) api.Run {
+	v := r.Job.Judge(r.Cause, r.Exit)
 	d := api.Run{
 		Fence: uint64(r.Fence), Owner: transport.ToUTF8(r.Owner), Host: r.Host,
 		Began: int64(r.At.Unix), Took: int64(r.Took), Cause: r.Cause.String(), By: transport.ToUTF8(r.By), Once: r.Once,
-		Failed: Failed(r.Cause, r.Exit, false),
+		User: transport.ToUTF8(r.User), Verdict: v.String(), Failed: v == fsm.VerdictFailed,
 	}
 	if status, known := r.Exit.Status(); known {
 		d.Status = new(int(status))

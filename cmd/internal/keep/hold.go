@@ -116,6 +116,8 @@ func (h *Hold) release(r holder.Release) holder.Released {
 		err = h.Lock.Finish(ctx, uint8(r.Status))
 	case holder.NoResult:
 		err = h.Lock.Unlock(ctx)
+	case holder.Postponed:
+		err = h.Lock.Postpone(ctx)
 	case holder.NotRun:
 		err = h.Lock.Undo(ctx)
 	}

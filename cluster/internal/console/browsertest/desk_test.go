@@ -89,7 +89,7 @@ func TestUserAtADeskOpensPoolsAndJobs(t *testing.T) {
 		for status in 0 0 3; do lockersh --lock nightly --log log "echo '<b>disk</b> is full'; exit $status" || true; done
 		USER=bob lockersh --lock report --log log -- echo for bob only`)
 	b.open("")
-	b.await("Recent failures")
+	b.await("Jobs that need attention")
 	b.do(chromedp.Navigate(eval[string](b, `document.querySelector("nav a[href$=jobs]").href`)))
 	b.await("1 of 3 failed")
 	b.do(chromedp.Navigate(eval[string](b, `document.querySelector(".strip .failed").href`)))

@@ -158,6 +158,7 @@ func (n *Node) Runs() *history.Runs {
 	r := new(history.Runs)
 	r.Waits, r.Holds = n.past.Durations()
 	n.With(func(*Facts) { r.Schedules = n.m.Schedules() })
+	r.Trouble, _ = n.Jobs(context.Background(), history.JobQuery{Prefix: true, Failed: true, Trouble: true})
 	r.Pools = history.StoredPools(func(f func(*fsm.Machine)) { n.With(func(*Facts) { f(n.m) }) })
 	return r
 }

@@ -1,0 +1,61 @@
+package access
+
+import (
+	"cmp"
+
+	"github.com/lockerd/lockerd/internal/account"
+	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// isProven reports whether a token, a certificate or the kernel has named the caller's user.
+func (c Caller) isProven() bool { return c.named || c.Account != "" }
+
+// Stating returns c with the login name from a request, which may be empty. It counts only if no user is proven.
+func (c Caller) Stating(login string) Caller {
+	if !c.isProven() {
+		c.login = login
+	}
+	return c
+}
+
+// UserFor returns the user of a hold that the caller takes for an owner: the proven one, or else the stated
+// login name. The owner's text counts only for a client that states nothing else.
+func (c Caller) UserFor(owner string) string {
+	switch {
+	case c.login != "":
+		return c.login
+	case c.isProven(), c.tls && c.Role == keys.Client.String():
+		return cmp.Or(account.AsWord(c.User), UserOf(owner))
+	}
+	return UserOf(owner)
+}
+
+// is reports whether the caller is this user.
+func (c Caller) is(user string) bool {
+	return user != "" && (account.AsWord(user) == account.AsWord(c.User) || user == c.login)
+}
+
+// MayDismiss returns the caller with its name, and the user whose failures it may dismiss. For an administrator,
+// that is the wanted user, where "" means all. A caller without credentials may claim a name where it could break a hold.
+func (a *Control) MayDismiss(c Caller, claimed, wanted string) (_ Caller, user string, err error) {
+	const what = "dismiss failures"
+	if a.cfg.Break != "admin" {
+		c = c.Claiming(claimed)
+	}
+	err = a.MayConnect(c, what)
+	switch {
+	case err != nil:
+		return c, "", err
+	case c.IsAdmin():
+		return c, account.AsWord(wanted), nil
+	case c.Role == keys.Reader:
+		return c, "", a.Refuse(c, Permission, what, "a reader cannot dismiss failures: use a token with the role operator")
+	case c.User == "":
+		return c, "", a.Refuse(c, Permission, what, "the node cannot tell who you are: use a key or a token, or ask on a node's host")
+	case wanted != "" && !c.is(wanted):
+		return c, "", a.Refuse(c, Permission, what, "only the user %s and administrators may dismiss these failures, and you are %s",
+			transport.Excerpt(wanted), transport.Excerpt(c.User))
+	}
+	return c, account.AsWord(c.User), nil
+}

@@ -1,0 +1,60 @@
+package adminhttp
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// dismiss answers POST /v1/dismiss.
+func (p *webPort) dismiss(w http.ResponseWriter, r *http.Request) {
+	who, ok := p.caller(w, r)
+	if !ok {
+		return
+	}
+	var req api.DismissRequest
+	code, err := readJSON(r, &req)
+	if err != nil {
+		fail(w, code, err)
+		return
+	}
+	who, user, err := p.access.MayDismiss(who, transport.FromUTF8(req.By), transport.FromUTF8(req.User))
+	if failDenied(w, err) {
+		return
+	}
+	c := fsm.Dismiss{
+		Selection: fsm.Selection{Lock: transport.FromUTF8(req.Lock), Prefix: req.Prefix, User: user},
+		By:        orderedBy(who), For: fsm.Millis(max(req.For, 0)), Retired: req.Retired,
+	}
+	if req.For < 0 {
+		err = errors.New("for_ms is negative")
+	}
+	err = cmp.Or(err, fsm.Validate(c))
+	if err != nil {
+		fail(w, http.StatusBadRequest, err)
+		return
+	}
+	ctx, cancel := context.WithTimeoutCause(r.Context(), httpWait, fmt.Errorf("no answer within %v", httpWait))
+	defer cancel()
+	res, err := p.node.Submit(ctx, c)
+	p.log.Info("dismiss", "lock", transport.Excerpt(c.Lock), "prefix", c.Prefix, "user", transport.Excerpt(user), "locks", res.Place,
+		"who", who.String(), "from", who.From, "error", err)
+	switch {
+	case err != nil:
+		failAdmin(w, fmt.Errorf("the failures may or may not have been dismissed: %w", err))
+	case res.Code == fsm.Refused:
+		failAdmin(w, Refusal(res.Reason))
+	default:
+		a := api.DismissAnswer{Count: res.Place, Locks: append([]string{}, transport.ListToUTF8(res.Locks)...), User: transport.ToUTF8(user)}
+		if !p.access.HidesLocks() || who.IsAdmin() {
+			a.OtherUser = transport.ToUTF8(res.Owner)
+		}
+		answer(w, http.StatusOK, a)
+	}
+}

@@ -1,0 +1,227 @@
+package history
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// present is what the table knows of the jobs of one lock.
+type present struct {
+	holds      []*fsm.Hold // only runs
+	inDoubt    []*fsm.Hold // those of holds whose hosts are overdue
+	waiters    int
+	hasCommand bool
+	sequels    map[fsm.JobID]sequel
+	results    []*fsm.JobResult
+	schedule   fsm.Schedule
+	runs       []*fsm.Run // of a schedule, whose period may be longer than the history
+}
+
+// presentJobs is the table's part of the answer to a query.
+type presentJobs struct {
+	byLock    map[string]*present
+	now       int64
+	judges    bool       // the table has the results of jobs: see fsm.FormatResults
+	mutes     []fsm.Mute // those that have not run out
+	forgotten []api.Forgotten
+}
+
+func (t *presentJobs) of(lock string) *present {
+	p := t.byLock[lock]
+	if p == nil {
+		p = new(present)
+		t.byLock[lock] = p
+	}
+	return p
+}
+
+// readTable reads the holds and waiters from a snapshot, so that their number delays no grant.
+// A query for one lock reads only that lock.
+func (r Reader) readTable(q *JobQuery) *presentJobs {
+	t := &presentJobs{byLock: make(map[string]*present), now: time.Now().UnixMilli()}
+	var table *fsm.Snapshot
+	var holds []*fsm.Hold
+	var waits []*fsm.Wait
+	var results []*fsm.JobResult
+	var forgotten []fsm.Forgotten
+	var hosts fsm.Hosts
+	var tableTime fsm.Millis
+	r.Table(func(m *fsm.Machine) {
+		if q.Prefix {
+			table, results = m.Snapshot(), m.AllResults()
+		} else {
+			holds, waits, results = m.Holders(string(q.Lock)), slices.Collect(m.Queue(string(q.Lock))), m.Results(string(q.Lock))
+		}
+		for _, s := range m.Schedules() {
+			if q.wantsName(s.Lock) {
+				t.byLock[s.Lock] = &present{schedule: s, runs: m.Runs(s.Lock)}
+			}
+		}
+		t.judges, t.mutes = m.Format() >= fsm.FormatResults, slices.Clone(m.Mutes())
+		forgotten, hosts, tableTime = m.Forgotten(), m.Hosts(), m.NowAt(fsm.Millis(t.now))
+	})
+	if table != nil {
+		holds, waits = table.Holds(), table.Waits()
+	}
+	t.mutes = slices.DeleteFunc(t.mutes, func(v fsm.Mute) bool { return int64(v.Until) <= t.now })
+	for _, j := range results {
+		if q.wantsName(j.Lock) && q.wantsUser(j.User) {
+			p := t.of(j.Lock)
+			p.results = append(p.results, j)
+		}
+	}
+	for _, h := range holds {
+		if h.IsRun() && q.wantsUser(h.UserName()) {
+			t.addHold(q, h, isOverdue(h, hosts, tableTime))
+		}
+	}
+	for _, w := range waits {
+		if q.wantsUser(w.Request.UserName()) {
+			t.addWaiter(q, &w.Request)
+		}
+	}
+	for _, f := range forgotten {
+		overlaps := strings.HasPrefix(string(q.Lock), f.Prefix) || q.Prefix && strings.HasPrefix(f.Prefix, string(q.Lock))
+		if overlaps && (f.User == "" || q.wantsUser(f.User)) {
+			t.forgotten = append(t.forgotten, api.Forgotten{User: transport.ToUTF8(f.User), Prefix: transport.ToUTF8(f.Prefix), Failures: int(f.Failures)})
+		}
+	}
+	return t
+}
+
+// isOverdue reports whether the host of a run has been silent for longer than the run may wait for it.
+func isOverdue(h *fsm.Hold, hosts fsm.Hosts, now fsm.Millis) bool {
+	host := hosts.Doubt(h)
+	return h.Overdue(now) || host != nil && host.State == fsm.HostSilent && h.SilenceLeft(now) == 0
+}
+
+func (t *presentJobs) addHold(q *JobQuery, h *fsm.Hold, overdue bool) {
+	for _, name := range h.Locks {
+		if !q.wantsName(name) {
+			continue
+		}
+		p, d := t.of(name), h.Details()
+		p.holds, p.hasCommand = append(p.holds, h), true
+		switch {
+		case overdue:
+			p.inDoubt = append(p.inDoubt, h)
+		case d.Continues:
+			p.noteSequel(h.Jobs(), h.Process.Host)
+		case d.Job.Resumes:
+			p.noteSequel(h.Jobs(), "")
+		}
+	}
+}
+
+func (t *presentJobs) addWaiter(q *JobQuery, a *fsm.Acquire) {
+	for _, name := range a.Locks {
+		if !q.wantsName(name) {
+			continue
+		}
+		p := t.of(name)
+		p.waiters, p.hasCommand = p.waiters+1, p.hasCommand || a.Command != ""
+		if a.Job.Resumes {
+			p.noteSequel(a.Jobs(), "")
+		}
+	}
+}
+
+// addTrouble sets the fields of a job that call for a person.
+func (t *presentJobs) addTrouble(d *api.Job, lock string, q *JobQuery) {
+	p := t.of(lock)
+	heard := func(user string) bool {
+		until := t.mutedUntil(lock, user)
+		d.SilencedUntil = max(d.SilencedUntil, until)
+		return until == 0
+	}
+	slices.SortFunc(p.results, func(a, b *fsm.JobResult) int {
+		return cmp.Or(cmp.Compare(b.Last.Ended, a.Last.Ended), a.Compare(b.JobID))
+	})
+	for _, j := range p.results {
+		goesOn := j.Failures == 1 && j.Failure.Cause.Interrupts() && p.sequel(j.JobID, j.Failure.Saved()).moved
+		if !heard(j.User) || j.Failure == nil || goesOn {
+			continue
+		}
+		d.OpenFailures++
+		if len(d.Open) < maxRecent {
+			d.Open = append(d.Open, api.OpenFailure{Runs: int(j.Failures), Since: int64(j.Since), Last: describeRun(j, j.Failure)})
+		}
+	}
+	for _, h := range p.holds {
+		if heard(h.UserName()) {
+			d.Warning = cmp.Or(d.Warning, transport.ToUTF8(h.Warning()))
+		}
+	}
+	for _, h := range p.inDoubt {
+		if heard(h.UserName()) {
+			d.OverdueHost = transport.ToUTF8(cmp.Or(h.Process.Host, "its host"))
+		}
+	}
+	s := p.schedule
+	if s.Runs > 1 && q.wantsUser(s.User) {
+		d.Period, d.Overdue = int64(s.Period), heard(s.User) && s.IsOverdue(fsm.Millis(t.now))
+	}
+}
+
+// mutedUntil returns 0 unless the jobs of a user under a lock are silenced.
+func (t *presentJobs) mutedUntil(lock, user string) (until int64) {
+	for _, v := range t.mutes {
+		if v.Has(lock, user) {
+			until = max(until, int64(v.Until))
+		}
+	}
+	return until
+}
+
+// addSuccesses sets Job.Laggard and Job.Retired, and corrects Job.LastSuccess by the table, which forgets less than the index.
+func (p *present) addSuccesses(d *api.Job, lock string) {
+	succeeded := make(map[fsm.JobID]int64) // of the expected programs, whatever their digests
+	expected := make(map[fsm.JobID]bool)
+	d.Retired = len(p.results) > 0 && len(p.holds)+p.waiters == 0
+	for _, j := range p.results {
+		id := fsm.JobID{User: j.User, Program: j.Program}
+		d.Retired = d.Retired && j.Retired
+		expected[id] = expected[id] || j.Expected && !j.Retired
+		if j.Success == nil {
+			continue
+		}
+		succeeded[id] = int64(j.Success.Ended)
+		if d.LastSuccess == nil || d.LastSuccess.Ended < succeeded[id] {
+			d.LastSuccess = new(describeRun(j, j.Success))
+		}
+	}
+	for _, h := range p.holds {
+		job := h.Details().Job
+		if job.Reports && !job.Attended && slices.ContainsFunc(h.Jobs(), func(id fsm.JobID) bool { return id.Lock == lock }) {
+			expected[fsm.JobID{User: h.UserName(), Program: h.Command}] = true
+		}
+	}
+	var laggard *fsm.JobID
+	for id, isExpected := range expected {
+		if isExpected && (laggard == nil || cmp.Or(cmp.Compare(succeeded[id], succeeded[*laggard]), id.Compare(*laggard)) < 0) {
+			laggard = &id
+		}
+	}
+	if laggard != nil {
+		d.Laggard = &api.Laggard{User: transport.ToUTF8(laggard.User), Command: transport.ToUTF8(laggard.Program), Succeeded: succeeded[*laggard]}
+	}
+}
+
+// describeRun describes a run from the table as those from the index are described.
+func describeRun(j *fsm.JobResult, run *fsm.JobRun) api.Record {
+	ended := int64(run.Ended)
+	r := Record{
+		Fence: run.Fence, Began: ended - int64(run.Took), Ended: ended, Exit: run.Exit, Cause: run.Cause, Job: run.Job,
+		User: j.User, Host: run.Host, Command: j.Program, By: run.By,
+	}
+	if run.Fence == 0 {
+		r.Kind, r.GaveUp, r.Began = Wait, true, ended-int64(run.Waited)
+	}
+	return r.summary()
+}

@@ -1,0 +1,123 @@
+package history
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// sequelTime is how long one answer may wait for the sequels of its runs.
+const sequelTime = 2 * time.Second
+
+// MayMove reports whether a later run can continue the run.
+func (r *Record) MayMove() bool { return r.Kind == Hold && r.Cause.Interrupts() && r.IsRun() }
+
+// sequel says whether the job of an interrupted run goes on. It does not change the verdict on that run.
+type sequel struct {
+	moved bool
+	to    string // the host; empty while the job waits
+}
+
+// sequelOf returns the sequel of a run. The list later has the runs that ended after it, the latest first.
+// Only the job's next run can continue it, and must say so.
+func sequelOf(r result, later []result, lock string, p *present) sequel {
+	if !r.cause.Interrupts() {
+		return sequel{}
+	}
+	id := r.jobID(lock)
+	for _, next := range slices.Backward(later) {
+		switch {
+		case next.gaveUp || next.jobID(lock) != id:
+		case next.continues:
+			return sequel{true, next.actors.Value().host}
+		default:
+			return sequel{}
+		}
+	}
+	return p.sequel(id, r.job.Resumes && r.cause.GivesWay())
+}
+
+// sequel looks among the holders and waiters. A job that was saved goes on as soon as it asks for its lock again.
+func (p *present) sequel(id fsm.JobID, saved bool) sequel {
+	s := p.sequels[id]
+	if s.to == "" && !saved {
+		return sequel{}
+	}
+	return s
+}
+
+// noteSequel notes a holder or waiter that resumes its jobs. host is empty unless it has been restored.
+func (p *present) noteSequel(ids []fsm.JobID, host string) {
+	if p.sequels == nil {
+		p.sequels = make(map[fsm.JobID]sequel)
+	}
+	for _, id := range ids {
+		p.sequels[id] = sequel{true, max(host, p.sequels[id].to)}
+	}
+}
+
+// Sequels tells one answer about runs which of them were continued. The answer is useful without
+// that, so Sequels knows nothing if the list of jobs is slow or fails.
+type Sequels struct {
+	Source JobSource // may be nil
+
+	jobs  map[string]api.Job
+	spent time.Duration
+}
+
+// Job returns the job of a lock with its recent runs, or the zero value.
+func (v *Sequels) Job(ctx context.Context, lock string) api.Job {
+	j, known := v.jobs[lock]
+	if known || v.Source == nil || v.spent >= sequelTime {
+		return j
+	}
+	began := time.Now()
+	ctx, cancel := context.WithTimeout(ctx, sequelTime-v.spent)
+	defer cancel()
+	p, err := v.Source(ctx, JobQuery{Lock: []byte(lock), Recent: true})
+	if err == nil && len(p.Jobs) > 0 {
+		j = p.Jobs[0]
+	}
+	if v.jobs == nil {
+		v.jobs = make(map[string]api.Job)
+	}
+	v.jobs[lock], v.spent = j, v.spent+time.Since(began)
+	return j
+}
+
+// Describe is [Record.Describe] with the sequel of an interrupted run.
+func (v *Sequels) Describe(ctx context.Context, r *Record, admin bool) api.Record {
+	d := r.Describe(admin)
+	if r.MayMove() && len(r.Locks) > 0 {
+		CopySequel(&d, v.Job(ctx, r.Locks[0]))
+	}
+	return d
+}
+
+// CopySequel adds its sequel to a record that is among the job's recent runs.
+func CopySequel(d *api.Record, j api.Job) {
+	for _, r := range j.Recent {
+		if r.Fence == d.Fence {
+			d.Moved, d.MovedTo = r.Moved, r.MovedTo
+		}
+	}
+}
+
+// Correct adds the sequels and the open failures to the description of a lock.
+func (v *Sequels) Correct(ctx context.Context, why *api.Why) {
+	if len(why.Runs) == 0 {
+		return
+	}
+	j := v.Job(ctx, transport.FromUTF8(why.Lock))
+	why.OpenFailures = j.OpenFailures
+	for i := range why.Runs {
+		r := &why.Runs[i]
+		d := api.Record{Fence: r.Fence}
+		CopySequel(&d, j)
+		r.Moved, r.MovedTo = d.Moved, d.MovedTo
+	}
+}

@@ -1,0 +1,118 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lockerd/lockerd/client/admin"
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/timespan"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// maxDismissed is the number of names that dismiss prints.
+const maxDismissed = 20
+
+func (p *program) dismissCommand() *cobra.Command {
+	var req api.DismissRequest
+	var silence string
+	c := &cobra.Command{
+		Use:   "dismiss NAME",
+		Short: "Close the open failures and overdue runs of a job, or silence it for a time",
+		Long: `dismiss says that you know of a job's trouble, so that lockctl jobs --check no longer reports it. An overdue
+job stays quiet until it has run again. NAME can be 'PREFIX*'. A user dismisses the user's own jobs, and an
+administrator those of all users. The history records who has done it.
+
+With --for, the job is not reported for that time. A failure that is still open afterwards shows then. Another
+dismiss ends the silence early.`,
+		Example: `  lockctl dismiss night/report
+  lockctl dismiss 'night/*' --for 2d
+  lockctl dismiss night/old-export --retired`,
+		Args: oneLock,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			span, err := spanFlag(cmd, "for", silence)
+			switch {
+			case err != nil:
+				return err
+			case cmd.Flags().Changed("user") && req.User == "":
+				return errors.New("--user is empty; is a variable not set?")
+			}
+			name := parsePattern(args[0])
+			req.Lock, req.Prefix, req.For = name.text, name.isPrefix, span.Milliseconds()
+			req.User, req.By = transport.ToUTF8(req.User), transport.ToUTF8(userName())
+			p.findAdminSocket(cmd, sameCluster)
+			a, err := show(cmd, p, with((*admin.Client).Dismiss, req), func(a api.DismissAnswer) { p.printDismissed(a, args[0], span) })
+			if err != nil {
+				return err
+			}
+			return p.explainDismissal(cmd, name, a, span)
+		},
+	}
+	f := c.Flags()
+	f.StringVar(&silence, "for", "", "also silence new failures and overdue runs for this `time`, such as 2h or 7d")
+	f.BoolVar(&req.Retired, "retired", false, "the job will not run again, so jobs --check --within expects no more successes")
+	f.StringVar(&req.User, "user", "", "choose only the jobs of the user with this `name`")
+	return c
+}
+
+// spanFlag returns the time in an option, or 0 without the option.
+func spanFlag(cmd *cobra.Command, name, text string) (time.Duration, error) {
+	if !cmd.Flags().Changed(name) {
+		return 0, nil
+	}
+	span, err := timespan.Parse(text)
+	switch {
+	case err != nil:
+		return 0, fmt.Errorf("--%s: %w", name, err)
+	case span < time.Millisecond:
+		return 0, fmt.Errorf("--%s needs a time above 0, such as 26h or 7d", name)
+	}
+	return span, nil
+}
+
+func (p *program) printDismissed(a api.DismissAnswer, arg string, silence time.Duration) {
+	listed := a.Locks[:min(len(a.Locks), maxDismissed)]
+	for _, lock := range listed {
+		fmt.Fprintf(p.out, "Dismissed: %s\n", plain(lock))
+	}
+	if a.Count > len(listed) {
+		fmt.Fprintf(p.out, "Dismissed %d more, %d in all.\n", a.Count-len(listed), a.Count)
+	}
+	if silence == 0 {
+		return
+	}
+	whose := "all users"
+	if a.User != "" {
+		whose = plain(a.User)
+	}
+	fmt.Fprintf(p.out, "Silenced until %s: the jobs of %s under %s\n", explain.Time(time.Now().Add(silence).UnixMilli()), whose, plain(transport.ToUTF8(arg)))
+}
+
+// explainDismissal says what has stayed open, and why nothing has changed.
+func (p *program) explainDismissal(cmd *cobra.Command, name pattern, a api.DismissAnswer, silence time.Duration) error {
+	if a.OtherUser != "" && !cmd.Flags().Changed("user") {
+		return fmt.Errorf("%w: a job of %s stays in trouble, because only that user and administrators may dismiss it", errRefused, plain(a.OtherUser))
+	}
+	if a.Count > 0 {
+		return nil
+	}
+	var q admin.JobQuery
+	q.Lock, q.Prefix = name.query()
+	known, err := ask(cmd.Context(), p, with((*admin.Client).Jobs, q))
+	switch {
+	case err != nil:
+		return err
+	case len(known.Jobs) == 0 && silence > 0:
+		fmt.Fprintln(p.errs, "lockctl: no such job has run so far; lockctl jobs lists the names")
+	case len(known.Jobs) == 0:
+		p.noteInnerStar(name)
+		return fmt.Errorf("%w: no such job has run: lockctl jobs lists the names, and a prefix needs a * at its end", errRefused)
+	case silence == 0:
+		fmt.Fprintln(p.errs, "lockctl: there was no open failure and no overdue run to dismiss")
+	}
+	return nil
+}
