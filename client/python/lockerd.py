@@ -297,6 +297,79 @@ def _has_ended(pid: int, start: str) -> bool:
     return False
 
 
+# ---- _threads.py: The threads of this client, which a fork must not catch inside OpenSSL.
+
+_END_TIME = 2 if sys.platform == "linux" else 0.02  # how long a thread may take to end; Linux shows when it has ended
+_FORK_POLL = 0.0005
+_MAX_ENDING = 64
+
+# A thread first enters itself, and then looks for the other side. There is no mutex, which a fork could leave locked.
+_forking: set[int] = set()  # the threads that are about to fork
+_in_openssl: set[int] = set()
+_ending: dict[int, float] = {}  # by the kernel's id of the thread: since when
+
+
+def _run_thread(function: Callable[..., object], *args: object) -> None:
+    """Is the first function of each thread."""
+    try:
+        function(*args)
+    finally:
+        if not _is_green() and hasattr(threading, "get_native_id"):
+            with _delaying_forks():
+                _ending[threading.get_native_id()] = time.monotonic()
+            if len(_ending) > _MAX_ENDING:
+                _drop_ended()
+
+
+@contextlib.contextmanager
+def _delaying_forks() -> Iterator[None]:
+    """Keeps other threads from forking during the block."""
+    me = _thread.get_ident()
+    try:
+        _in_openssl.add(me)
+        for _ in _until(lambda: not _forking - {me}, time.monotonic() + _END_TIME + _TICK):
+            _in_openssl.discard(me)
+            time.sleep(_FORK_POLL)
+            _in_openssl.add(me)
+        yield
+    finally:
+        _in_openssl.discard(me)
+
+
+def _drop_ended() -> None:
+    for thread, since in _ending.copy().items():
+        is_gone = sys.platform == "linux" and not os.path.exists(f"/proc/self/task/{thread}")
+        if is_gone or time.monotonic() > since + _END_TIME:
+            _ending.pop(thread, None)
+
+
+def _await_quiet_threads() -> None:
+    """Waits until no thread is inside OpenSSL, or is ending."""
+
+    def are_quiet() -> bool:
+        _drop_ended()
+        return not _in_openssl and not _ending
+
+    for _ in _until(are_quiet, time.monotonic() + _END_TIME + _TICK):
+        time.sleep(_FORK_POLL)
+
+
+def _begin_fork() -> None:
+    _forking.add(_thread.get_ident())
+    _await_quiet_threads()
+
+
+def _end_fork() -> None:
+    _forking.discard(_thread.get_ident())
+
+
+def _forget_threads() -> None:
+    """Is for the child of a fork."""
+    _forking.clear()
+    _in_openssl.clear()
+    _ending.clear()
+
+
 # ---- _toml.py: The syntax of client.toml.
 
 class _Toml:
@@ -647,7 +720,10 @@ class _Connection:
         self.ending = ""  # the cause in the line "ending"
         self.asked = 0.0  # the time of the last request, by _lease_clock
         self.events = selectors.EVENT_WRITE
-        self._tls = None if isinstance(address, str) or not cluster.tls else _Session(cluster.tls.context())
+        self._tls: _Session | None = None
+        if cluster.tls and not isinstance(address, str):
+            with _delaying_forks():
+                self._tls = _Session(cluster.tls.context())
         self._input, self._output = b"", b"proto 2\nFEATURES\nVERSION\n"
         self._unsent = b""  # the output as it goes over the wire
         self._status = _Reply()
@@ -842,7 +918,7 @@ class _Session:
         """Returns the text that must wait for the handshake, and the bytes to send."""
         if self._failure:
             raise self._failure
-        with _tls_errors():
+        with _delaying_forks(), _tls_errors():
             self._shake_hands()
             while text:
                 text = text[self._tls.write(text) :]
@@ -852,7 +928,7 @@ class _Session:
         text = b""
         self._incoming.write(data)
         try:
-            with _tls_errors():
+            with _delaying_forks(), _tls_errors():
                 self._shake_hands()
                 while part := self._tls.read():
                     text += part
@@ -970,7 +1046,7 @@ class _Background(Generic[_T]):
         self._running = threading.Lock()
         self._running.acquire()
         try:
-            _thread.start_new_thread(self._run, (function,))
+            _thread.start_new_thread(_run_thread, (self._run, function))
         except RuntimeError as e:
             if "new thread" not in str(e):
                 raise
@@ -1892,7 +1968,7 @@ class _Tie:
                 family = _Family(cluster, process)
                 request = family.join(self)
                 try:
-                    _thread.start_new_thread(family.run, ())
+                    _thread.start_new_thread(_run_thread, (family.run,))
                 except RuntimeError:  # there are too many threads, or the program is ending
                     return ""
                 _families.append(family)
@@ -2549,6 +2625,7 @@ def _before_fork() -> None:
     _notice_fork()
     for request in _held_requests():
         request.bequeath()
+    _begin_fork()
 
 
 def _after_fork_in_child() -> None:
@@ -2573,6 +2650,7 @@ def _notice_fork() -> None:
 
 def _leave_parent() -> list[_Family]:
     """Forgets the state of the parent process, and returns its families. The descriptors that keep its holds stay open."""
+    _forget_threads()
     _inherited.extend(_requests)
     _requests.clear()
     while _connections:
@@ -2619,7 +2697,7 @@ def _watch_workers() -> None:
 def _watch_children() -> None:
     _watch_workers()
     if hasattr(os, "register_at_fork"):
-        os.register_at_fork(before=_before_fork, after_in_child=_after_fork_in_child)
+        os.register_at_fork(before=_before_fork, after_in_parent=_end_fork, after_in_child=_after_fork_in_child)
 
 
 # ---- _barrier.py: The wait for the end of processes.
@@ -2974,6 +3052,7 @@ class _Use:
         for _ in _until(lambda: not self.request or self.request.is_settled(), time.monotonic() + _SHORT_PATIENCE):
             time.sleep(0.01)
         time.sleep(0.05)
+        _await_quiet_threads()
 
     async def run_async(self, steps: Iterator[float]) -> None:
         import asyncio
@@ -3003,7 +3082,7 @@ class _Use:
                     self._fail(Busy(f"{self.lock.name} is in use by another thread or task that shares this Lock"))
                 _watch_workers()
                 request = self.request = _Request(self, inside)
-                _thread.start_new_thread(request.run, ())  # unlike Thread.start, this is atomic
+                _thread.start_new_thread(_run_thread, (request.run,))  # unlike Thread.start, this is atomic
                 yield from _until(lambda: self.ended or request.fence or request.error, math.inf)
         if self.ended or not self.request:
             self._fail(Error(f"release() was called while acquire() waited for {self.lock.name}"))
@@ -3569,7 +3648,8 @@ def _exit_status(exception: object) -> int:
 #   _lock, _uses, _blocks, _barrier             what the program wants; runs in the program's threads
 #   _children, _request, _tie, _outer, _terms   one thread for each request, which makes the cluster agree with that
 #   _search, _connection                        finding a server, and the wire protocol
-#   _config, _toml, _host, _times, _errors      the configuration
+#   _config, _toml, _host, _threads, _times,    the configuration, and helpers
+#   _errors
 #
 # A signal handler can raise an exception at almost any point of the first layer. So a Lock does
 # not talk to servers, and gives up a hold by setting one attribute. The wake-up call that follows is

@@ -12,7 +12,8 @@ IPCLOCKER_HOST or client.toml. See docs/guides/clients.md.
 #   _lock, _uses, _blocks, _barrier             what the program wants; runs in the program's threads
 #   _children, _request, _tie, _outer, _terms   one thread for each request, which makes the cluster agree with that
 #   _search, _connection                        finding a server, and the wire protocol
-#   _config, _toml, _host, _times, _errors      the configuration
+#   _config, _toml, _host, _threads, _times,    the configuration, and helpers
+#   _errors
 #
 # A signal handler can raise an exception at almost any point of the first layer. So a Lock does
 # not talk to servers, and gives up a hold by setting one attribute. The wake-up call that follows is

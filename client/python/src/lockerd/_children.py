@@ -11,6 +11,7 @@ import weakref
 from ._connection import _connections
 from ._errors import _log
 from ._request import _Request, _requests
+from ._threads import _begin_fork, _end_fork, _forget_threads
 from ._tie import _disown_ties, _Family, _ties_for_worker
 
 _MAX_PASSED = 100  # anchors for one worker, and as many descriptors of ties; a fork server takes about 250
@@ -28,6 +29,7 @@ def _before_fork() -> None:
     _notice_fork()
     for request in _held_requests():
         request.bequeath()
+    _begin_fork()
 
 
 def _after_fork_in_child() -> None:
@@ -52,6 +54,7 @@ def _notice_fork() -> None:
 
 def _leave_parent() -> list[_Family]:
     """Forgets the state of the parent process, and returns its families. The descriptors that keep its holds stay open."""
+    _forget_threads()
     _inherited.extend(_requests)
     _requests.clear()
     while _connections:
@@ -98,4 +101,4 @@ def _watch_workers() -> None:
 def _watch_children() -> None:
     _watch_workers()
     if hasattr(os, "register_at_fork"):
-        os.register_at_fork(before=_before_fork, after_in_child=_after_fork_in_child)
+        os.register_at_fork(before=_before_fork, after_in_parent=_end_fork, after_in_child=_after_fork_in_child)

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Callable, Iterator, NamedTuple, Sequence
 from ._config import _Address, _Cluster, _subject
 from ._errors import Cancelled, Error, Replaced, Skipped, Stale
 from ._host import _is_green
+from ._threads import _delaying_forks
 from ._times import _TICK, _lease_clock
 
 if TYPE_CHECKING:
@@ -95,7 +96,10 @@ class _Connection:
         self.ending = ""  # the cause in the line "ending"
         self.asked = 0.0  # the time of the last request, by _lease_clock
         self.events = selectors.EVENT_WRITE
-        self._tls = None if isinstance(address, str) or not cluster.tls else _Session(cluster.tls.context())
+        self._tls: _Session | None = None
+        if cluster.tls and not isinstance(address, str):
+            with _delaying_forks():
+                self._tls = _Session(cluster.tls.context())
         self._input, self._output = b"", b"proto 2\nFEATURES\nVERSION\n"
         self._unsent = b""  # the output as it goes over the wire
         self._status = _Reply()
@@ -290,7 +294,7 @@ class _Session:
         """Returns the text that must wait for the handshake, and the bytes to send."""
         if self._failure:
             raise self._failure
-        with _tls_errors():
+        with _delaying_forks(), _tls_errors():
             self._shake_hands()
             while text:
                 text = text[self._tls.write(text) :]
@@ -300,7 +304,7 @@ class _Session:
         text = b""
         self._incoming.write(data)
         try:
-            with _tls_errors():
+            with _delaying_forks(), _tls_errors():
                 self._shake_hands()
                 while part := self._tls.read():
                     text += part

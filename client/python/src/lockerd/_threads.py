@@ -1,0 +1,88 @@
+"""The threads of this client, which a fork must not catch inside OpenSSL.
+
+OpenSSL has locks of its own, and takes them without the interpreter's lock. It also takes one while a thread
+ends, after the thread's last line of Python. A child that inherited a locked one would hang at its first connection.
+"""
+
+from __future__ import annotations
+
+import _thread
+import contextlib
+import os
+import sys
+import threading
+import time
+from typing import Callable, Iterator
+
+from ._host import _is_green
+from ._times import _TICK, _until
+
+_END_TIME = 2 if sys.platform == "linux" else 0.02  # how long a thread may take to end; Linux shows when it has ended
+_FORK_POLL = 0.0005
+_MAX_ENDING = 64
+
+# A thread first enters itself, and then looks for the other side. There is no mutex, which a fork could leave locked.
+_forking: set[int] = set()  # the threads that are about to fork
+_in_openssl: set[int] = set()
+_ending: dict[int, float] = {}  # by the kernel's id of the thread: since when
+
+
+def _run_thread(function: Callable[..., object], *args: object) -> None:
+    """Is the first function of each thread."""
+    try:
+        function(*args)
+    finally:
+        if not _is_green() and hasattr(threading, "get_native_id"):
+            with _delaying_forks():
+                _ending[threading.get_native_id()] = time.monotonic()
+            if len(_ending) > _MAX_ENDING:
+                _drop_ended()
+
+
+@contextlib.contextmanager
+def _delaying_forks() -> Iterator[None]:
+    """Keeps other threads from forking during the block."""
+    me = _thread.get_ident()
+    try:
+        _in_openssl.add(me)
+        for _ in _until(lambda: not _forking - {me}, time.monotonic() + _END_TIME + _TICK):
+            _in_openssl.discard(me)
+            time.sleep(_FORK_POLL)
+            _in_openssl.add(me)
+        yield
+    finally:
+        _in_openssl.discard(me)
+
+
+def _drop_ended() -> None:
+    for thread, since in _ending.copy().items():
+        is_gone = sys.platform == "linux" and not os.path.exists(f"/proc/self/task/{thread}")
+        if is_gone or time.monotonic() > since + _END_TIME:
+            _ending.pop(thread, None)
+
+
+def _await_quiet_threads() -> None:
+    """Waits until no thread is inside OpenSSL, or is ending."""
+
+    def are_quiet() -> bool:
+        _drop_ended()
+        return not _in_openssl and not _ending
+
+    for _ in _until(are_quiet, time.monotonic() + _END_TIME + _TICK):
+        time.sleep(_FORK_POLL)
+
+
+def _begin_fork() -> None:
+    _forking.add(_thread.get_ident())
+    _await_quiet_threads()
+
+
+def _end_fork() -> None:
+    _forking.discard(_thread.get_ident())
+
+
+def _forget_threads() -> None:
+    """Is for the child of a fork."""
+    _forking.clear()
+    _in_openssl.clear()
+    _ending.clear()
