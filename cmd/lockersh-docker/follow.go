@@ -187,7 +187,7 @@ func (r *relay) passSignal(q *http.Request, w *work, verb, stopSignal string) {
 	query := q.URL.Query()
 	sent := query.Get("signal")
 	if verb == "stop" {
-		sent = cmp.Or(sent, stopSignal, "TERM")
+		sent, w.stopped = cmp.Or(sent, stopSignal, "TERM"), true
 	}
 	own := firstSignal(syscall.SIGTERM, stopSignal, "")
 	if verb == "kill" && signalName(sent) == "SIGTERM" && own != "SIGTERM" {

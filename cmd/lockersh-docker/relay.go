@@ -155,7 +155,7 @@ func (r *relay) admit(fresh *work) (*work, error) {
 		}
 		r.add(w)
 	}
-	w.Role = fresh.Role
+	w.Role, w.stopped = fresh.Role, false
 	r.beginLull(w) // the wait may have ended during the sleep above
 	r.repairHome()
 	err := r.saveWork(w)

@@ -120,6 +120,7 @@ type sight struct {
 	running, paused bool
 	restarting      bool // the engine waits to start it again; running is set too
 	policy          bool // it has a restart policy
+	stopped         bool // the job has asked Docker to stop it, which suspends that policy
 	removing        bool // it has run with --rm, and the engine has not given up its removal
 
 	mayStart bool          // a start is under way
@@ -141,7 +142,7 @@ func (s sight) fate() fate {
 		return unknown
 	case s.missing:
 		return ended
-	case s.process == alive, s.policy && s.downFor < settleTime, s.removing && s.downFor < removalTime:
+	case s.process == alive, s.policy && !s.stopped && s.downFor < settleTime, s.removing && s.downFor < removalTime:
 		return alive
 	}
 	return ended

@@ -57,6 +57,7 @@ func TestOnlyEvidenceEndsWork(t *testing.T) {
 		"the engine is removing it":          {sight{removing: true}, alive},
 		"the engine fails to remove it":      {sight{removing: true, downFor: removalTime}, ended},
 		"its policy may start it again":      {sight{policy: true}, alive},
+		"the job has stopped it":             {sight{policy: true, stopped: true}, ended},
 		"its policy has let it go":           {sight{policy: true, downFor: settleTime}, ended},
 		"a forgotten exec":                   {sight{exec: true, missing: true}, unknown},
 		"a forgotten exec that runs":         {sight{exec: true, missing: true, process: alive}, alive},

@@ -39,6 +39,7 @@ type work struct {
 	stopSignal string
 	sent       string // the job's last signal to it
 	sentAt     time.Time
+	stopped    bool // the job has asked for its stop, and for no start since
 
 	still      bool // the engine has confirmed that it takes no step
 	outlasts   bool // the engine has confirmed that it runs after the end of the job's processes
@@ -119,6 +120,7 @@ func (r *relay) observe(w *work) (sight, error) {
 		exec: isExec(w.Path), missing: errors.Is(err, errMissing),
 		running: d.runs(), paused: d.State.Paused, restarting: d.State.Restarting,
 		policy:   cmp.Or(d.HostConfig.RestartPolicy.Name, "no") != "no",
+		stopped:  w.stopped && !r.engine.isPodman.Load(), // Podman ignores a stop between two runs
 		removing: d.HostConfig.AutoRemove && d.State.Status != "created" && d.State.Status != "dead",
 	}
 	if s.missing && s.exec {
