@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"strconv"
 	"strings"
@@ -102,4 +103,13 @@ func statusNumber(d procfs.Dir, name string) int64 {
 	text, _ := d.Status(name)
 	n, _ := strconv.ParseInt(strings.TrimSpace(strings.TrimSuffix(text, "kB")), 10, 64)
 	return n
+}
+
+// anonymousShare returns the bytes of a process that belong to no file. A page that a fork shares with its
+// parent counts half. Before Linux 5.3, the result is 0.
+func anonymousShare(d procfs.Dir) (size int64) {
+	text, _ := os.ReadFile(d.Path("smaps_rollup"))
+	_, rest, _ := strings.Cut(string(text), "\nPss_Anon:")
+	_, _ = fmt.Sscan(rest, &size)
+	return size << 10
 }

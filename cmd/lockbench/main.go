@@ -133,6 +133,7 @@ Exit status:
   lockbench command
   lockbench farm --hosts 100 --jobs 10000
   lockbench memory
+  lockbench costs --baseline /opt/old/bin
   lockbench pairs --connect node1:1751,node2:1751 --clients 16`,
 		Version:           product.Version,
 		SilenceErrors:     true,
@@ -148,7 +149,7 @@ Exit status:
 	f.StringVar(&p.lockerd, "lockerd", "", "`path` of lockerd (default: beside lockbench)")
 	f.BoolVar(&p.json, "json", false, "print JSON, for programs")
 	root.AddCommand(p.pairsCommand(), p.handoffCommand(), p.failoverCommand(), p.deathsCommand(), p.electionsCommand(), p.commandCommand(),
-		p.farmCommand(), p.memoryCommand(),
+		p.farmCommand(), p.memoryCommand(), p.costsCommand(),
 		hidden("spin", "Be a busy loop", func(ctx context.Context) {
 			for ctx.Err() == nil {
 			}
@@ -184,7 +185,7 @@ type unfinished struct {
 func (p *program) bind(c *cobra.Command, m measurement) *cobra.Command {
 	c.Args = cobra.NoArgs
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		if err := getopt.RefuseEmpty(c.Flags(), "lockerd", "lockersh"); err != nil {
+		if err := getopt.RefuseEmpty(c.Flags(), "lockerd", "lockersh", "baseline"); err != nil {
 			return err
 		}
 		if err := m.validate(); err != nil {
