@@ -16,6 +16,16 @@ const sequelTime = 2 * time.Second
 // MayMove reports whether a later run can continue the run.
 func (r *Record) MayMove() bool { return r.Kind == Hold && r.Cause.Interrupts() && r.IsRun() }
 
+// jobLock returns the lock that names the run's job: the first one without slots, or else the first one.
+func (r *Record) jobLock() string {
+	for _, name := range r.Locks {
+		if len(r.SlotsOf(name)) == 0 {
+			return name
+		}
+	}
+	return r.Locks[0]
+}
+
 // sequel says whether the job of an interrupted run goes on. It does not change the verdict on that run.
 type sequel struct {
 	moved bool
@@ -93,7 +103,7 @@ func (v *Sequels) Job(ctx context.Context, lock string) api.Job {
 func (v *Sequels) Describe(ctx context.Context, r *Record, admin bool) api.Record {
 	d := r.Describe(admin)
 	if r.MayMove() && len(r.Locks) > 0 {
-		CopySequel(&d, v.Job(ctx, r.Locks[0]))
+		CopySequel(&d, v.Job(ctx, r.jobLock()))
 	}
 	return d
 }
