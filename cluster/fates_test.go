@@ -112,8 +112,11 @@ func TestSimulatedFates(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // the goroutines mostly wake each other
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	first, count := uint64(1), uint64(len(fateFaults)+faultsPerSeed-1)/faultsPerSeed
-	if testenv.Thorough() {
+	switch {
+	case testenv.Thorough():
 		count *= 4
+	case testenv.Race: // a seed takes ten times as long
+		count = 3
 	}
 	if n := seedSetting(t, "LOCKERD_SIM_SEED"); n > 0 {
 		first, count = n, 1
