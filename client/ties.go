@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
@@ -35,7 +36,7 @@ func (c *commons) newKeeper(o *Options) *tie.Keeper {
 func (c *commons) tieConfig(o *Options) tie.Config {
 	return tie.Config{
 		Names: c.servers.Names, Resolve: addressesOf, Dial: o.dialTie, Home: c.home.name,
-		Process:   fmt.Sprintf("user %s\npid %d\nhostname %s\nstart %d\nboot %s\n", o.User, o.PID, c.host, c.start, c.boot),
+		Process:   fmt.Sprintf("user %s\nlogin %s\npid %d\nhostname %s\nstart %d\nboot %s\n", o.User, cmp.Or(o.login(), o.User), o.PID, c.host, c.start, c.boot),
 		Unsettled: func() bool { return c.unsettled.count() > 0 },
 	}
 }

@@ -111,6 +111,8 @@ _SHORT_PATIENCE = 5  # the same with timeout=0; enough for an election
 _DOUBT_AFTER = 5  # how long nobody must have answered for a process before wait() warns
 _LOCAL_POLL = 0.02  # the time between two looks at the processes of this host
 _LENDER_POLL = 10  # the time between two checks of the hold of an outer lockersh
+_TIMEOUT_ANSWER = 0.5  # how long after its timeout a with statement waits for the server to end the wait
+_LONGEST_TOLD_WAIT = 365 * 86400  # a longer timeout is not sent to the server
 _TICK = 1  # the longest sleep of any thread
 _CONFIRM_TIME = 1  # with once: after this time, a RENEW confirms that the work has begun
 _NOTICE = 20  # how long the next holder waits for a holder that has been told to stop
@@ -186,6 +188,25 @@ def _account() -> tuple[str, str]:
 
 def _login_name() -> str:
     return os.environ.get("USER", "").strip() or os.environ.get("LOGNAME", "").strip() or _account()[0]
+
+
+@functools.lru_cache(maxsize=1)
+def _listed_name(uid: int) -> str:
+    """Returns the name of this user in passwd(5) as one word, or "" if there is none."""
+    name = _account()[0]
+    return re.sub("[\x00-\x20\x7f]", "_", name) if name != str(uid) else ""
+
+
+def _describe_job(reports: bool) -> str:
+    """Returns the settings of a LOCK that name the user, and that tell the cluster how to judge a run."""
+    listed = _listed_name(os.geteuid()) if hasattr(os, "geteuid") else ""
+    text = f"login {listed or _user_name()}\n"
+    if not reports:
+        return text
+    words = [os.fsencode(word) for word in getattr(sys, "argv", None) or [""]]
+    digest = hashlib.sha256(b"\0".join(words)).hexdigest()[:16]
+    script = re.sub("[^!-~]", "?", os.path.basename(words[0]).decode("latin-1"))[:100]
+    return f"{text}reports 1\nattended {os.isatty(2):d}\ndigest {digest}\ncommand python {script}\n"
 
 
 def _user_name() -> str:
@@ -1486,6 +1507,7 @@ class _Call(NamedTuple):
     began: float  # by _lease_clock
     pid: int
     reentrant: bool
+    reports: bool = False  # a with statement will report a status
 
 
 def _ticket(text: str) -> str:
@@ -2237,7 +2259,8 @@ class _Request:
         if self.lender:
             return
         if not self.terms.secret and not self._turn:  # a reservation outlives its program
-            self.id = self.tie.begin(self.cluster, user + self._process, (deadline - time.monotonic()) / 2) or self.id
+            greeting = user + _describe_job(reports=False) + self._process
+            self.id = self.tie.begin(self.cluster, greeting, (deadline - time.monotonic()) / 2) or self.id
         self._take(patience, deadline)
 
     def _borrow(self, patience: float, deadline: float) -> None:
@@ -2348,9 +2371,16 @@ class _Request:
             text += f"deadlock warn\ninside {' '.join(inside[:_MAX_INSIDE])}\n"
         if not self._has_one_server():
             text += "news 1\n"
+        text += _describe_job(call.reports and not terms.secret)
+        if self._tells_timeout():
+            text += f"wait {max(call.deadline - time.monotonic(), _TICK):.3f}\n"  # the server then notes that the run gave up
         self._turn += 1
         self._in_cluster = True
         return f"{self._settings}{self._process}{text}request {self.id} {self._turn}\nLOCK\n"
+
+    def _tells_timeout(self) -> bool:
+        """A server would not even grant a free lock within a very short timeout."""
+        return self._call.reports and _TICK <= (self._call.timeout or 0) < _LONGEST_TOLD_WAIT
 
     def _has_one_server(self) -> bool:
         return sum(len(name.addresses) for name in self.servers.names) < 2
@@ -2363,6 +2393,7 @@ class _Request:
         open, to keep the place in the queue. Probes get rarer as the wait lasts.
         """
         probe, pinged, began = None, False, time.monotonic()
+        deadline = self._call.deadline + (_TIMEOUT_ANSWER if self._tells_timeout() else 0)
         due = math.inf if self._has_one_server() else began + _PROBE_TIME
         try:
             while True:
@@ -2375,11 +2406,13 @@ class _Request:
                     if reply.kind == "deadlock":
                         self._on_cycle(reply.text)
                     if reply.kind == "status":
+                        if reply.error == "timeout":
+                            raise self._timed_out(conn)
                         if reply.error and reply.error not in _FINAL_ERRORS:
                             raise OSError(reply.text)
                         return reply
                 now = time.monotonic()
-                if now >= self._call.deadline:
+                if now >= deadline:
                     raise self._timed_out(conn)
                 leave = self.servers.home.seek(self.servers, conn)
                 if leave:
@@ -2402,7 +2435,7 @@ class _Request:
                     if probe:
                         probe.close()
                     probe, pinged, due = None, False, now + _PING_INTERVAL
-                _poll([conn, probe] if probe else [conn], min(due, self._call.deadline) - now)
+                _poll([conn, probe] if probe else [conn], min(due, deadline) - now)
         except Busy:  # it is an OSError too
             raise
         except OSError:
@@ -2535,8 +2568,8 @@ class _Request:
         target = f"fence {self.fence}" if self.fence else f"request {self.id}"
         if self._first.status is not None:
             target += f"\nexit {self._first.status}"
-        elif self.terms.once and not self._first.fence:  # the work has never begun, so another host must do it
-            target += "\nexit none"
+        elif (self.terms.once or self._call.reports) and not self._first.fence:
+            target += "\nexit none"  # the work has never begun, so it is no run
         final = ("lost",) if self.fence else _FINAL_ERRORS  # a server that refuses the LOCK refuses its withdrawal too
         conn, reply = _Search(self.servers, lambda _: f"{self._settings}{target}\nUNLOCK\n", final=final).run(patience)
         conn.close()
@@ -3138,6 +3171,7 @@ class _Use:
         blocks = [block for block in self._turns.open_blocks() if block.caller is self.caller]
         if blocks and not (blocks[-1].use and blocks[-1].use.is_open()):
             self.block, blocks[-1].use = blocks[-1], self
+            self.call = self.call._replace(reports=True)
         self._turns.uses[self] = None
 
     def _holds(self) -> list[tuple[_Use, _Request]]:
@@ -3625,6 +3659,8 @@ class Lock:
         use = self._turns.to_release()
         if use and status is not None:
             use.note_status(_exit_status(SystemExit(status)))
+        elif use and use.block and use.status is None:  # the body of a with statement releases its lock early
+            use.note_status(0)
         return use
 
     def _wish(self) -> Choice:

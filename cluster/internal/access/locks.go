@@ -196,7 +196,7 @@ func (a *Control) checkBreak(ctx context.Context, c Caller, b fsm.Break) (holds 
 	}
 	holds, err = a.cluster.Holds(ctx, HoldQuery{Locks: transport.ListToUTF8(b.Locks), Fence: b.Fence})
 	advice := askOperator
-	own := slices.IndexFunc(holds, func(h Hold) bool { return c.is(h.userName()) })
+	own := slices.IndexFunc(holds, func(h Hold) bool { return c.owns(h.userName(), transport.FromUTF8(h.Owner)) })
 	if own >= 0 {
 		advice = fmt.Sprintf("add --fence %d to break only your own hold", holds[own].Fence)
 	}
@@ -213,7 +213,7 @@ func (a *Control) MayCancel(c Caller, waits []*fsm.Wait) error {
 	const what = "cancel waiters"
 	err := a.mayBreakAny(c, what)
 	advice := askOperator
-	if slices.ContainsFunc(waits, func(w *fsm.Wait) bool { return c.is(w.Request.UserName()) }) {
+	if slices.ContainsFunc(waits, func(w *fsm.Wait) bool { return c.owns(w.Request.UserName(), w.Request.Owner) }) {
 		advice = fmt.Sprintf("add --user %s to cancel only your own requests", transport.Excerpt(account.AsWord(c.User)))
 	}
 	for i := 0; i < len(waits) && err == nil && a.limitsBreaks(c); i++ {
@@ -236,7 +236,7 @@ func (a *Control) mayBreakAny(c Caller, what string) error {
 // mayEnd makes the checks of a break for one hold or waiter.
 func (a *Control) mayEnd(c Caller, what, advice, owner, user string, locks []string) error {
 	err := a.mayBreak(c, locks)
-	if err == nil && a.cfg.Break == "owner" && !c.isOperator() && !c.is(user) {
+	if err == nil && a.cfg.Break == "owner" && !c.isOperator() && !c.owns(user, owner) {
 		return a.Refuse(c, Permission, what, "this node runs with --break owner, and %s is not the user %q: %s", a.shownOwner(c, owner, locks), transport.Excerpt(c.User), advice)
 	}
 	return err

@@ -2,6 +2,7 @@ package access
 
 import (
 	"cmp"
+	"strings"
 
 	"github.com/lockerd/lockerd/internal/account"
 	"github.com/lockerd/lockerd/internal/keys"
@@ -33,7 +34,15 @@ func (c Caller) UserFor(owner string) string {
 
 // is reports whether the caller is this user.
 func (c Caller) is(user string) bool {
-	return user != "" && (account.AsWord(user) == account.AsWord(c.User) || user == c.login)
+	return user != "" && account.AsWord(user) == account.AsWord(c.User)
+}
+
+// owns reports whether a hold or a waiter is the caller's. A caller whose $USER is wrong states two names. It owns only
+// the holds that have stated both, so that $USER still keeps people apart who share a login.
+func (c Caller) owns(user, owner string) bool {
+	lastPart := func(name string) string { return name[strings.LastIndexByte(name, '_')+1:] }
+	statesBoth := c.login != "" && user == c.login && lastPart(owner) == lastPart(account.AsWord(c.User))
+	return c.is(user) || statesBoth
 }
 
 // MayDismiss returns the caller with its name, and the user whose failures it may dismiss. For an administrator,

@@ -30,7 +30,7 @@ func (s *session) endWait(h *sessionHold) {
 	defer cancel()
 	q := &h.request
 	isRun := q.Job.Reports || q.Record || q.Once != 0
-	timeIsUp := !s.waitEnd.IsZero() && time.Until(s.waitEnd) <= min(timerLead, q.Wait/4)
+	timeIsUp := !s.waitEnd.IsZero() && time.Until(s.waitEnd) <= timerLead
 	if isRun && timeIsUp {
 		_, _ = s.node.Submit(ctx, fsm.GiveUp{Ask: h.claim.Ask()}) // the withdrawal matters more, and follows anyway
 	}

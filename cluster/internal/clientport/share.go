@@ -43,7 +43,7 @@ func (s *Server) Fills() []share.Fill {
 // shareUser returns the name under which a request counts. Released clients name no user in a WATCH.
 func (s *session) shareUser(q *transport.Request) string {
 	c := s.caller(q)
-	return cmp.Or(c.User, c.IP.String())
+	return cmp.Or(c.UserFor(q.User), c.User, c.IP.String())
 }
 
 // joinShare counts the session, unless it counts already. It returns a refusal if there is no room, and if the

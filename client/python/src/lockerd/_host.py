@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import _thread
+import functools
+import hashlib
 import os
 import re
 import socket
@@ -44,6 +46,25 @@ def _account() -> tuple[str, str]:
 
 def _login_name() -> str:
     return os.environ.get("USER", "").strip() or os.environ.get("LOGNAME", "").strip() or _account()[0]
+
+
+@functools.lru_cache(maxsize=1)
+def _listed_name(uid: int) -> str:
+    """Returns the name of this user in passwd(5) as one word, or "" if there is none."""
+    name = _account()[0]
+    return re.sub("[\x00-\x20\x7f]", "_", name) if name != str(uid) else ""
+
+
+def _describe_job(reports: bool) -> str:
+    """Returns the settings of a LOCK that name the user, and that tell the cluster how to judge a run."""
+    listed = _listed_name(os.geteuid()) if hasattr(os, "geteuid") else ""
+    text = f"login {listed or _user_name()}\n"
+    if not reports:
+        return text
+    words = [os.fsencode(word) for word in getattr(sys, "argv", None) or [""]]
+    digest = hashlib.sha256(b"\0".join(words)).hexdigest()[:16]
+    script = re.sub("[^!-~]", "?", os.path.basename(words[0]).decode("latin-1"))[:100]
+    return f"{text}reports 1\nattended {os.isatty(2):d}\ndigest {digest}\ncommand python {script}\n"
 
 
 def _user_name() -> str:

@@ -347,6 +347,8 @@ class Lock:
         use = self._turns.to_release()
         if use and status is not None:
             use.note_status(_exit_status(SystemExit(status)))
+        elif use and use.block and use.status is None:  # the body of a with statement releases its lock early
+            use.note_status(0)
         return use
 
     def _wish(self) -> Choice:

@@ -17,7 +17,7 @@ from typing import Callable, Protocol
 
 from ._connection import _FINAL_ERRORS, _Connection, _connections, _Hold, _poll, _Reply, _word
 from ._errors import Busy, Deadlock, Error, Lost, Unavailable, _log
-from ._host import _hostname, _process, _user_name
+from ._host import _describe_job, _hostname, _process, _user_name
 from ._outer import _find_loan, _lockersh_holds, _Outer
 from ._search import _Name, _note_failure, _Search, _Servers, _Unwanted
 from ._terms import _MAX_INSIDE, _Call
@@ -26,12 +26,14 @@ from ._times import (
     _ANSWER_TIME,
     _CONFIRM_TIME,
     _LENDER_POLL,
+    _LONGEST_TOLD_WAIT,
     _PATIENCE,
     _PING_INTERVAL,
     _PROBE_TIME,
     _REATTACH_INTERVAL,
     _SHORT_PATIENCE,
     _TICK,
+    _TIMEOUT_ANSWER,
     _lease_clock,
     _until,
 )
@@ -241,7 +243,8 @@ class _Request:
         if self.lender:
             return
         if not self.terms.secret and not self._turn:  # a reservation outlives its program
-            self.id = self.tie.begin(self.cluster, user + self._process, (deadline - time.monotonic()) / 2) or self.id
+            greeting = user + _describe_job(reports=False) + self._process
+            self.id = self.tie.begin(self.cluster, greeting, (deadline - time.monotonic()) / 2) or self.id
         self._take(patience, deadline)
 
     def _borrow(self, patience: float, deadline: float) -> None:
@@ -352,9 +355,16 @@ class _Request:
             text += f"deadlock warn\ninside {' '.join(inside[:_MAX_INSIDE])}\n"
         if not self._has_one_server():
             text += "news 1\n"
+        text += _describe_job(call.reports and not terms.secret)
+        if self._tells_timeout():
+            text += f"wait {max(call.deadline - time.monotonic(), _TICK):.3f}\n"  # the server then notes that the run gave up
         self._turn += 1
         self._in_cluster = True
         return f"{self._settings}{self._process}{text}request {self.id} {self._turn}\nLOCK\n"
+
+    def _tells_timeout(self) -> bool:
+        """A server would not even grant a free lock within a very short timeout."""
+        return self._call.reports and _TICK <= (self._call.timeout or 0) < _LONGEST_TOLD_WAIT
 
     def _has_one_server(self) -> bool:
         return sum(len(name.addresses) for name in self.servers.names) < 2
@@ -367,6 +377,7 @@ class _Request:
         open, to keep the place in the queue. Probes get rarer as the wait lasts.
         """
         probe, pinged, began = None, False, time.monotonic()
+        deadline = self._call.deadline + (_TIMEOUT_ANSWER if self._tells_timeout() else 0)
         due = math.inf if self._has_one_server() else began + _PROBE_TIME
         try:
             while True:
@@ -379,11 +390,13 @@ class _Request:
                     if reply.kind == "deadlock":
                         self._on_cycle(reply.text)
                     if reply.kind == "status":
+                        if reply.error == "timeout":
+                            raise self._timed_out(conn)
                         if reply.error and reply.error not in _FINAL_ERRORS:
                             raise OSError(reply.text)
                         return reply
                 now = time.monotonic()
-                if now >= self._call.deadline:
+                if now >= deadline:
                     raise self._timed_out(conn)
                 leave = self.servers.home.seek(self.servers, conn)
                 if leave:
@@ -406,7 +419,7 @@ class _Request:
                     if probe:
                         probe.close()
                     probe, pinged, due = None, False, now + _PING_INTERVAL
-                _poll([conn, probe] if probe else [conn], min(due, self._call.deadline) - now)
+                _poll([conn, probe] if probe else [conn], min(due, deadline) - now)
         except Busy:  # it is an OSError too
             raise
         except OSError:
@@ -539,8 +552,8 @@ class _Request:
         target = f"fence {self.fence}" if self.fence else f"request {self.id}"
         if self._first.status is not None:
             target += f"\nexit {self._first.status}"
-        elif self.terms.once and not self._first.fence:  # the work has never begun, so another host must do it
-            target += "\nexit none"
+        elif (self.terms.once or self._call.reports) and not self._first.fence:
+            target += "\nexit none"  # the work has never begun, so it is no run
         final = ("lost",) if self.fence else _FINAL_ERRORS  # a server that refuses the LOCK refuses its withdrawal too
         conn, reply = _Search(self.servers, lambda _: f"{self._settings}{target}\nUNLOCK\n", final=final).run(patience)
         conn.close()

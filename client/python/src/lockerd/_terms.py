@@ -156,6 +156,7 @@ class _Call(NamedTuple):
     began: float  # by _lease_clock
     pid: int
     reentrant: bool
+    reports: bool = False  # a with statement will report a status
 
 
 def _ticket(text: str) -> str:

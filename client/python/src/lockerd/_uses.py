@@ -184,6 +184,7 @@ class _Use:
         blocks = [block for block in self._turns.open_blocks() if block.caller is self.caller]
         if blocks and not (blocks[-1].use and blocks[-1].use.is_open()):
             self.block, blocks[-1].use = blocks[-1], self
+            self.call = self.call._replace(reports=True)
         self._turns.uses[self] = None
 
     def _holds(self) -> list[tuple[_Use, _Request]]:
