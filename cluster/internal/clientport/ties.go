@@ -167,6 +167,9 @@ func (s *session) keepTie(q *transport.Request) {
 		s.closeGracefully()
 		return
 	}
+	key, cover := secret.Key(), tie.Partial
+	untrack := s.cfg.Ties.track(key, s.conn, q.TieRound) // before the answer, so that a later round finds this tie
+	defer untrack()
 	if s.flush() != nil {
 		return
 	}
@@ -177,11 +180,9 @@ func (s *session) keepTie(q *transport.Request) {
 		_ = s.conn.SetReadDeadline(time.Time{}) // if it fails, the connection has ended
 	}
 	s.mu.Unlock()
-	key, cover := secret.Key(), tie.Partial
 	s.cfg.Ties.note(key, tie.None, cover)
 	s.cfg.Holders.noteTie(s, q, true)
 	defer s.cfg.Holders.noteTie(s, q, false)
-	defer s.cfg.Ties.track(key, s.conn, q.TieRound)()
 	err := tie.Follow(s.conn, func(now tie.Cover) {
 		s.cfg.Ties.note(key, cover, now)
 		cover = now
