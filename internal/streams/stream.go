@@ -106,10 +106,13 @@ func (s *Stream) fail(err error) {
 
 // HasEnded reports whether no more bytes can arrive: one side has closed the stream, too many
 // bytes were unread, or the connection has ended.
-func (s *Stream) HasEnded() bool {
+func (s *Stream) HasEnded() bool { return s.Err() != nil }
+
+// Err returns why the stream has ended, or nil.
+func (s *Stream) Err() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.err != nil
+	return s.err
 }
 
 // Write implements net.Conn. It returns when the bytes are queued. So most failures show only

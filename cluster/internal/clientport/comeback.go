@@ -1,11 +1,13 @@
 package clientport
 
 import (
+	"context"
 	"errors"
 	"net"
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/streams"
 )
 
 const (
@@ -16,10 +18,35 @@ const (
 	comebackEvery = 20 * time.Millisecond
 )
 
-// mayComeBack reports whether a read has failed because this node has closed the connection, for example
-// after the removal of a key, and whether the client can repeat its request.
+// mayComeBack reports whether err means that this node has closed the connection, for example after the
+// removal of a key, and whether the client can repeat its request.
 func (s *session) mayComeBack(h *sessionHold, err error) bool {
 	return errors.Is(err, net.ErrClosed) && s.proto >= 2 && h.request.ID != [16]byte{}
+}
+
+// dropGrant undoes a grant that cannot be reported, because the connection has ended with err. A client that
+// may come back first gets time for that.
+func (s *session) dropGrant(h *sessionHold, err error) {
+	if s.mayComeBack(h, err) {
+		s.awaitComeback(h, true)
+		return
+	}
+	h.claim.Cancel()
+}
+
+// streamError returns why a stream has ended. It is nil for any other connection.
+func streamError(conn net.Conn) error {
+	st, ok := conn.(*streams.Stream)
+	if !ok {
+		return nil
+	}
+	return st.Err()
+}
+
+// hangUpLater gives up an unanswered LOCK after comebackTime.
+func (w *hangupWatch) hangUpLater() {
+	t := time.AfterFunc(comebackTime, func() { w.cancel(errHungUp) })
+	context.AfterFunc(w.ctx, func() { t.Stop() })
 }
 
 // awaitComeback keeps the request of h until the client has repeated it, here or at another node. If the

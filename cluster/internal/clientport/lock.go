@@ -126,7 +126,7 @@ func (s *session) lockUntil(q *transport.Request, end time.Time) bool {
 // longer than slowLock, the session watches the connection, because a client that hangs up
 // must not get a grant.
 func (s *session) requestLock(h *sessionHold) (fsm.Result, error) {
-	w := s.armWatch()
+	w := s.armWatch(h)
 	ctx := w.ctx
 	if !s.waitEnd.IsZero() {
 		var stop context.CancelFunc
@@ -175,41 +175,46 @@ func (s *session) withdraw(c Claim) {
 type hangupWatch struct {
 	ctx    context.Context // ends when the client gives up
 	cancel context.CancelCauseFunc
+	hold   *sessionHold // the LOCK that it watches
 	timer  *time.Timer
 	over   chan struct{} // closed when watchForHangup has returned
 }
 
 // armWatch returns a watch that starts after slowLock.
-func (s *session) armWatch() *hangupWatch {
+func (s *session) armWatch(h *sessionHold) *hangupWatch {
 	if s.hangup != nil {
+		s.hangup.hold = h
 		s.hangup.timer.Reset(slowLock)
 		return s.hangup
 	}
-	w := &hangupWatch{over: make(chan struct{})}
+	w := &hangupWatch{hold: h, over: make(chan struct{})}
 	w.ctx, w.cancel = context.WithCancelCause(s.ctx)
 	w.timer = time.AfterFunc(slowLock, func() {
 		defer close(w.over)
-		s.watchForHangup(w.cancel)
+		s.watchForHangup(w)
 	})
 	s.hangup = w
 	return w
 }
 
 // watchForHangup reads from the connection until the request is answered. If the client hangs
-// up or sends CANCEL, it calls giveUp with the reason.
-func (s *session) watchForHangup(giveUp context.CancelCauseFunc) {
+// up or sends CANCEL, it cancels w with the reason.
+func (s *session) watchForHangup(w *hangupWatch) {
 	for s.startRead() {
 		err := s.in.Fill()
 		switch f := (*transport.Fault)(nil); {
 		case errors.Is(err, errWoken):
 		case errors.As(err, &f):
-			giveUp(f)
+			w.cancel(f)
+			return
+		case s.mayComeBack(w.hold, err):
+			w.hangUpLater()
 			return
 		case err != nil:
-			giveUp(errHungUp)
+			w.cancel(errHungUp)
 			return
 		case s.proto >= 2 && s.in.TakeCancel():
-			giveUp(errCancelled)
+			w.cancel(errCancelled)
 			return
 		}
 	}
@@ -364,7 +369,7 @@ func (s *session) answerWait(n notice, later []notice) bool {
 			return s.refuse(lost)
 		}
 		if hungUp(s.conn) {
-			h.claim.Cancel()
+			s.dropGrant(h, streamError(s.conn))
 			return false
 		}
 		if p := processOf(&h.request); s.node.Stopped(p) {
@@ -425,17 +430,18 @@ func (s *session) answerGranted(h *sessionHold, fence fsm.Fence, locks []string,
 	if q.Choice == transport.ChoiceAny {
 		s.in.Narrow(q.LocksGen, locks)
 	}
-	ok := s.answer(transport.Status{Obtained: waited, Owner: q.User, Locked: true, Locks: locks, Fence: uint64(fence), Slots: slots, Takes: takes})
+	s.out = transport.Status{Obtained: waited, Owner: q.User, Locked: true, Locks: locks, Fence: uint64(fence), Slots: slots, Takes: takes}.Append(s.out, s.proto)
+	err := s.flush()
 	switch {
-	case !ok:
-		h.claim.Cancel()
+	case err != nil:
+		s.dropGrant(h, err)
 	case s.proto < 2:
 		h.claim.Forget()
 	default:
 		s.addHold(h)
 		s.last = h
 	}
-	return ok
+	return err == nil
 }
 
 // hungUp reports whether the client has closed the connection, or its sending side. Writing the

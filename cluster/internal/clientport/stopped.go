@@ -33,7 +33,8 @@ var errNoSign = errors.New("the client gives no sign of life")
 func (s *session) probe(h *sessionHold, grant fsm.Event) bool {
 	s.out = transport.AppendProbe(s.out)
 	var f *transport.Fault
-	switch err := s.awaitHere(h); {
+	err := s.awaitHere(h)
+	switch {
 	case err == nil:
 		return s.answerGranted(h, grant.Fence, grant.Locks, grant.Slots, grant.Takes, true)
 	case errors.Is(err, errNoSign):
@@ -42,11 +43,8 @@ func (s *session) probe(h *sessionHold, grant fsm.Event) bool {
 	case errors.As(err, &f):
 		s.withdraw(h.claim)
 		return s.refuse(f)
-	case s.mayComeBack(h, err):
-		s.awaitComeback(h, true)
-		return false
 	}
-	h.claim.Cancel()
+	s.dropGrant(h, err)
 	return false
 }
 
