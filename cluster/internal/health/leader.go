@@ -9,14 +9,18 @@ import (
 // ownChecks judge one node and its connections, so the leader's result says nothing about an agent.
 var ownChecks = []string{"stopped", "bootstrap", "majority", "client-port", "clock", "certificate", "backup"}
 
-// addLeaders adds the leader's results of the checks in which this node has found nothing itself.
+// addLeaders adds the leader's results of the checks in which this node has found nothing itself. A notice of
+// this node hides no warning of the leader, or the node would be called healthy.
 func (f *Facts) addLeaders(p *findings) {
 	if f.LeaderSilent {
 		p.add(api.Warning, "server", "ask again; if this lasts, run lockctl status on the leader's host", "the leader has not sent its findings in time")
 	}
 	own := *p
 	for _, found := range f.AtLeader {
-		same := func(o api.Problem) bool { return o.Check == found.Check && o.Share == nil && found.Share == nil }
+		same := func(o api.Problem) bool {
+			milder := o.Severity == api.Notice && found.Severity != api.Notice
+			return o.Check == found.Check && o.Share == nil && found.Share == nil && !milder
+		}
 		if slices.Contains(ownChecks, found.Check) || slices.ContainsFunc(own, same) {
 			continue
 		}
