@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 )
 
 func TestJoinedFindsTheServersBehindNames(t *testing.T) {
@@ -47,4 +49,25 @@ func TestJoinedFindsTheServersBehindNames(t *testing.T) {
 			t.Errorf("%+v: got %q, stale %v, known %v", c, servers, stale, known)
 		}
 	}
+}
+
+// The status advises to correct the name in DNS. That needs no restart.
+func TestJoinedFollowsAChangeInDNS(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		living, inDNS := net.ParseIP("192.0.2.1"), net.ParseIP("192.0.2.9")
+		g := &Gossip{Config: Config{Context: t.Context(), Join: []string{"locks:1754"}, Cluster: func() string { return "" }}}
+		g.members = map[string]Member{"1": {ID: "1", IP: living, gossipAddr: "192.0.2.1:1754"}}
+		g.addresses.lookup = func(string) ([]net.IP, error) { return []net.IP{inDNS}, nil }
+		g.joinNames = g.newJoinNames()
+		servers, stale, _ := g.Joined(t.Context())
+		if len(servers) != 0 || !stale {
+			t.Errorf("before the change: got %q, stale %v", servers, stale)
+		}
+		inDNS = living
+		time.Sleep(joinLookupAge)
+		servers, stale, _ = g.Joined(t.Context())
+		if len(servers) != 1 || stale {
+			t.Errorf("after the change: got %q, stale %v", servers, stale)
+		}
+	})
 }
