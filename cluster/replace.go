@@ -12,8 +12,8 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/votes"
 )
 
-// changeVotes runs one round of the plan: it gives learners their votes, and replaces dead servers. All
-// changes of a replacement follow each other at once, so the cluster lacks a voter only for one commit.
+// changeVotes runs one round of the plan: it gives learners their votes, and replaces dead servers. The
+// changes of a round follow each other at once, so the cluster lacks a voter only for one commit.
 func (m *membership) changeVotes(ctx context.Context) {
 	done, err := m.lead.server.serialize(ctx)
 	if err != nil {

@@ -27,6 +27,10 @@ var (
 	startNew = remedy{`start a new server|back or replaced`, func(a *autoscaled, _ string) { a.add("new") }}
 	removeIt = remedy{`run lockctl remove (\w+)`, (*autoscaled).remove}
 
+	removeMissing = remedy{`back or removed`, func(a *autoscaled, _ string) { a.remove("s1") }}
+	upgradeAll    = remedy{`^upgrade the older nodes; restart one server at a time`, func(a *autoscaled, _ string) {
+		a.restartAll(func(c *Config) { c.Version = "2" })
+	}}
 	removeReplaced = remedy{`run lockctl remove NAME for each server that was replaced, before you stop it`, func(a *autoscaled, _ string) {
 		for _, name := range []string{"s1", "s2", "s3"} {
 			a.remove(name)
@@ -105,7 +109,7 @@ func TestSimulatedAdviceOnServersIsSafe(t *testing.T) {
 		remedies []remedy
 	}{
 		{"s1 is not reachable", 0, oneDies, []remedy{startIt, removeIt}},
-		{"s1 is not reachable", 0, newcomerWaits, []remedy{startIt, removeIt}},
+		{"only 3 of 4 voters", 0, newcomerWaits, []remedy{removeMissing}},
 		{"s1 is not reachable", after, oneDies, []remedy{startIt, startNew}},
 		{"s1 is not reachable", after, newcomerWaits, []remedy{justWait}},
 		{"s1 is not reachable", after, func(a *autoscaled) { a.addVoters("s4"); a.killOldest() }, []remedy{justWait}},
@@ -121,6 +125,10 @@ func TestSimulatedAdviceOnServersIsSafe(t *testing.T) {
 		}, []remedy{lowerExpect}},
 		{"there are 6 voters", after, func(a *autoscaled) { a.addVoters("s4", "s5", "s6") }, []remedy{removeReplaced}},
 		{"there are 5 voters", after, func(a *autoscaled) { a.addVoters("s4", "s5") }, []remedy{raiseExpect}},
+		{"different versions", after, func(a *autoscaled) {
+			versions := map[string]string{"s1": "1", "s2": "1", "s3": "2"}
+			a.restartAll(func(c *Config) { c.Version = versions[c.Name] })
+		}, []remedy{upgradeAll}},
 		{"come back without its data", 0, func(a *autoscaled) {
 			a.killOldest()
 			cfg := a.configs[a.down[0].cfg.DataDir]

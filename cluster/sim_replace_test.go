@@ -137,6 +137,18 @@ func (a *autoscaled) mustGrant() {
 	}
 }
 
+func TestSimulatedOperatorMayRemoveADeadServerLast(t *testing.T) {
+	testenv.Slow(t)
+	inAutoscaledLAN(t, 0, func(_ *testing.T, a *autoscaled) {
+		a.killOldest()
+		a.add("s4")
+		a.awaitVoters(4)
+		a.remove("s1")
+		a.awaitVoters(3)
+		a.mustGrant()
+	})
+}
+
 func (a *autoscaled) killNewest() {
 	a.up[len(a.up)-1].kill()
 	a.up = a.up[:len(a.up)-1]
@@ -144,17 +156,15 @@ func (a *autoscaled) killNewest() {
 
 func TestSimulatedDeathOfANewServerKeepsTheMajority(t *testing.T) {
 	testenv.Slow(t)
-	for _, after := range []time.Duration{0, 2 * time.Minute} {
-		t.Run(fmt.Sprint("it came after the death, --replace-after ", after), func(t *testing.T) {
-			inAutoscaledLAN(t, after, func(_ *testing.T, a *autoscaled) {
-				a.killOldest()
-				a.add("s4")
-				time.Sleep(30 * time.Second)
-				a.killNewest()
-				a.mustGrant()
-			})
+	t.Run("it came after the death", func(t *testing.T) {
+		inAutoscaledLAN(t, 2*time.Minute, func(_ *testing.T, a *autoscaled) {
+			a.killOldest()
+			a.add("s4")
+			time.Sleep(30 * time.Second)
+			a.killNewest()
+			a.mustGrant()
 		})
-	}
+	})
 	t.Run("it came before the death", func(t *testing.T) {
 		inAutoscaledLAN(t, 2*time.Minute, func(_ *testing.T, a *autoscaled) {
 			a.add("s4")

@@ -77,16 +77,12 @@ func (f *Facts) checkServers(p *findings) {
 func (f *Facts) unreachableAdvice(s api.ServerStatus, arg string) string {
 	_, reachable := f.votes()
 	newcomers := f.servers(isNewcomer)
-	replacesIt := s.Voter && len(newcomers) > 0
-	byHand := "start it; if it is lost for good, run lockctl remove " + arg
 	switch {
-	case f.ReplaceAfter == 0 && replacesIt:
-		return byHand + " (a new server waits for its vote: " + listed(newcomers) + ")"
 	case f.ReplaceAfter == 0:
-		return byHand
+		return "start it; if it is lost for good, run lockctl remove " + arg
 	case f.Expect > 0 && reachable >= f.Expect:
 		return fmt.Sprintf("wait: enough servers are there, so the leader removes it when it has been silent for %v", f.ReplaceAfter)
-	case replacesIt:
+	case s.Voter && len(newcomers) > 0:
 		return fmt.Sprintf("wait: a new server is there (%s), and replaces it when it has been silent for %v", listed(newcomers), f.ReplaceAfter)
 	}
 	return fmt.Sprintf("start it, or start a new server, which replaces it when it has been silent for %v", f.ReplaceAfter)
@@ -102,8 +98,11 @@ func (f *Facts) checkVotes(p *findings) {
 		return
 	}
 	if reachable < voters && reachable == votes.Majority(voters) {
-		p.add(api.Warning, "server", "stop no other server until the missing ones are back or replaced",
-			"only %d of %d voters are reachable: the loss of one more would end the majority", reachable, voters)
+		do := "stop no other server until the missing ones are back or removed"
+		if f.ReplaceAfter > 0 {
+			do = "stop no other server until the missing ones are back or replaced"
+		}
+		p.add(api.Warning, "server", do, "only %d of %d voters are reachable: the loss of one more would end the majority", reachable, voters)
 	}
 	if mayLose(voters) < mayLose(f.Expect) {
 		p.add(api.Warning, "server", f.fewVotersAdvice(voters),
@@ -120,7 +119,7 @@ func (f *Facts) fewVotersAdvice(voters int) string {
 	newcomers := f.servers(isNewcomer)
 	switch {
 	case len(newcomers) > 0:
-		return "wait, and stop no server: a new server is there (" + listed(newcomers) + "), and votes when it has caught up and the voters are reachable"
+		return "wait, and stop no server: a new server is there (" + listed(newcomers) + "), and votes when it has caught up"
 	case voters < replacing.MinServers: // the restart for another option would end the majority
 		return add
 	}

@@ -27,6 +27,7 @@ type host struct {
 	is            condition
 	at            string // the id of the member whose address it has taken
 	deadFor       int    // rounds
+	awayFor       int    // rounds in which it was cut or dead
 }
 
 func (h host) address() string { return cmp.Or(h.at, h.id) }
@@ -80,6 +81,10 @@ func (w *world) round(t *testing.T, limit int) (made int) {
 		if h.is != dead {
 			h.deadFor = 0
 		}
+		h.awayFor++
+		if h.is == up {
+			h.awayFor = 0
+		}
 		if h.member {
 			works := h.is == up
 			seen = append(seen, Server{
@@ -123,13 +128,17 @@ func (w *world) change(t *testing.T, c Change) {
 		require(allUp || w.spare(c.ID) >= before.spare(""), "the death of the new voter would leave the cluster worse off")
 		return
 	}
-	require(w.plan.ReplaceAfter > 0 && h.is == dead, "a server must keep its place")
+	require(h.is == dead, "a server must keep its place")
 	replaced := w.voters() >= w.plan.Voters || w.isDisplaced(c.ID)
 	if c.Action == TakeVote {
 		require(replaced || w.plan.Next().Action == GiveVote, "no other server gets the vote")
 		return
 	}
-	require(time.Duration(h.deadFor)*Round > w.plan.ReplaceAfter, "the time is not up")
+	rounds := h.deadFor
+	if w.isDisplaced(c.ID) {
+		rounds = h.awayFor
+	}
+	require(time.Duration(rounds)*Round > w.plan.ReplaceAfter, "the time is not up")
 	require(replaced, "the server has no replacement")
 }
 
@@ -176,7 +185,7 @@ func (w world) successors(t *testing.T) []world {
 func (w world) checkSettled(t *testing.T) {
 	hasCut := w.count(func(h host) bool { return h.is == cut }) > 0
 	enough := w.count(func(h host) bool { return h.is == up }) >= w.plan.Voters
-	if w.plan.ReplaceAfter == 0 || w.spare("") < 0 || hasCut || !enough {
+	if w.spare("") < 0 || hasCut || !enough {
 		return
 	}
 	misplaced := w.count(func(h host) bool { return h.is == up && !h.voter || h.is == dead && h.member })
@@ -192,7 +201,8 @@ func (w world) key() string {
 	for _, h := range w.hosts {
 		s, _ := w.plan.first(func(s tracked) bool { return s.ID == h.id })
 		parts = append(parts, fmt.Sprint(h.member, h.voter, h.is, w.isMember(h.at), w.isDisplaced(h.id), capped(h.deadFor, searchAfter),
-			capped(int(s.answering), Steady), capped(int(s.silent), searchAfter), capped(int(s.displaced), Steady)))
+			capped(int(s.answering), Steady), capped(int(s.silent), searchAfter), capped(int(s.displaced), Steady),
+			capped(h.awayFor, searchAfter), capped(int(s.unreached), searchAfter)))
 	}
 	slices.Sort(parts)
 	return strings.Join(parts, "|")
@@ -205,7 +215,7 @@ func TestNoSequenceOfEventsCostsTheMajority(t *testing.T) {
 	if os.Getenv("VOTES_SEARCH") == "deep" {
 		depth = 9
 	}
-	for _, plan := range []Plan{{searchAfter, 3, nil}, {searchAfter, 5, nil}, {0, 3, nil}, {0, 5, nil}} {
+	for _, plan := range []Plan{{searchAfter, 3, nil}, {searchAfter, 5, nil}} {
 		first := world{plan: plan}
 		for i := range plan.Voters {
 			first.hosts = append(first.hosts, host{id: fmt.Sprint("s", i), member: true, voter: true, is: up})

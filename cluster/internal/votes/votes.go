@@ -1,11 +1,13 @@
 // Package votes decides which server gets a vote, loses it, or is removed. It is pure: the leader asks
 // the servers once in each [Round], and makes the changes that [Plan.Next] returns, one at a time.
 //
-// Invariants:
+// Without [Plan.ReplaceAfter], every learner gets its vote when it is ready, and the rest is the operator's
+// job. With it, these are the invariants:
 //   - No change lowers the number of servers that the cluster can lose.
 //   - While a voter does not answer, no change raises the majority. So the death of a new server leaves
 //     the cluster no worse off than if that server had never come.
 //   - A server is removed only after it has been silent for the whole time, and only if it has a replacement.
+//     If the replacement has its address, the time in which only gossip heard it counts too.
 package votes
 
 import (
@@ -72,7 +74,7 @@ func (s streak) lasted(d time.Duration) bool { return s > 0 && time.Duration(s-1
 // tracked is a server with its past.
 type tracked struct {
 	Server
-	answering, silent, displaced streak
+	answering, unreached, silent, displaced streak
 }
 
 // isReady reports whether the server is a learner that could vote.
@@ -100,6 +102,7 @@ func (p Plan) Observe(servers []Server) Plan {
 		next[i] = tracked{
 			Server:    s,
 			answering: was.answering.next(s.Answered),
+			unreached: was.unreached.next(!s.Answered && !s.Connected),
 			silent:    was.silent.next(s.isSilent()),
 			displaced: was.displaced.next(s.Displaced),
 		}
@@ -130,7 +133,7 @@ func (p Plan) Next() Change {
 	}
 	newcomer, hasNewcomer := p.first(tracked.isReady)
 	voteIsSafe := answering == voters || Majority(voters+1) == Majority(voters)
-	if hasNewcomer && voteIsSafe {
+	if hasNewcomer && (voteIsSafe || p.ReplaceAfter == 0) {
 		return Change{GiveVote, newcomer.ID}
 	}
 	if p.ReplaceAfter == 0 {
@@ -138,7 +141,8 @@ func (p Plan) Next() Change {
 	}
 	staying := p.count(func(s tracked) bool { return s.Voter && !s.Leaving })
 	for _, s := range p.servers {
-		timeIsUp := s.isGone(p.ReplaceAfter)
+		// The time runs from the leader's last contact, because an autoscaler cannot know how long gossip needs.
+		timeIsUp := s.isGone(0) && s.unreached.lasted(p.ReplaceAfter)
 		switch {
 		case timeIsUp && s.displaced.lasted(Steady):
 			// Raft allows each address only once, so this new server can get the log only after the removal.
@@ -148,7 +152,7 @@ func (p Plan) Next() Change {
 		case s.Voter && s.isGone(0) && staying > p.Voters:
 			// Its replacement votes already. If the server returns in time, it gets its vote back.
 			return Change{TakeVote, s.ID}
-		case !s.Voter && timeIsUp && staying >= p.Voters:
+		case !s.Voter && s.isGone(p.ReplaceAfter) && staying >= p.Voters:
 			return Change{Remove, s.ID}
 		}
 	}
