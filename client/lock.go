@@ -281,6 +281,10 @@ func (a *attempt) noteProgress(r transport.Reply) {
 		if a.opts.Hooks.Place != nil {
 			a.opts.Hooks.Place(r.Place)
 		}
+	case transport.ReplySoon, transport.ReplyObtained:
+		if a.opts.Hooks.Soon != nil {
+			a.opts.Hooks.Soon()
+		}
 	case transport.ReplyDeadlock:
 		if a.opts.Hooks.Deadlock != nil {
 			a.opts.Hooks.Deadlock(transport.Printable(r.Text))

@@ -213,6 +213,7 @@ type Options struct {
 type Hooks struct {
 	Waiting  func(owner string)                   // the lock is busy
 	Place    func(n int)                          // the place in the queue; 1 is next
+	Soon     func()                               // a waiter may be next, or its grant has just arrived; a hint, which may repeat
 	Obtained func()                               // the lock is granted; called only after Waiting
 	Broke    func(owner string)                   // a hold of this owner has been broken
 	Retry    func(delay time.Duration, err error) // no server is available; the client tries again after delay

@@ -29,6 +29,9 @@ func parseNews(word string) (News, *Fault) {
 // AppendAlive tells a waiter that its server reaches the leader, and will say so again within this time.
 func AppendAlive(dst []byte, within time.Duration) []byte { return appendSeconds(dst, "alive", within) }
 
+// AppendSoon tells a waiter that it may be next, because it is now the oldest waiter for its lock at this node.
+func AppendSoon(dst []byte) []byte { return append(dst, "soon\n"...) }
+
 func parseAlive(rest []byte) (Reply, error) {
 	within, fault := seconds("alive", rest)
 	if fault != nil {

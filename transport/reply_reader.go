@@ -38,6 +38,7 @@ const (
 	ReplyWatcher                       // Watcher
 	ReplyProcess                       // Process
 	ReplyAlive                         // Within
+	ReplySoon                          // no fields
 )
 
 // Reply is one line of a reply, or a status block.
@@ -202,6 +203,8 @@ func (r *ReplyReader) takeLine(key string, rest []byte) (Reply, error) {
 		return parseProcessReport(rest)
 	case "alive":
 		return parseAlive(rest)
+	case "soon":
+		return Reply{Kind: ReplySoon}, nil
 	case "probe":
 		return Reply{Kind: ReplyProbe}, nil
 	case "watcher":

@@ -1,6 +1,7 @@
 package clientport
 
 import (
+	"container/list"
 	"context"
 	"slices"
 	"sync"
@@ -35,6 +36,7 @@ type newsDesk struct {
 
 	mu          sync.Mutex
 	subscribers map[*subscriber]struct{}
+	queues      map[string]*list.List // the subscribers by their first lock, oldest first: see leaveQueue
 }
 
 // subscriber is a waiting LOCK with the setting "news".
@@ -44,6 +46,8 @@ type subscriber struct {
 	place   int
 	wake    func()
 	unsent  atomic.Pointer[[]byte]
+	soon    atomic.Bool   // the line "soon" is unsent
+	queued  *list.Element // nil after unsubscribe
 
 	since, told time.Time
 	pause       time.Duration // from told until the next news
@@ -52,6 +56,7 @@ type subscriber struct {
 // serveNews runs the desk until the server closes.
 func (s *Server) serveNews() {
 	d := &newsDesk{read: s.cfg.Obstacles, first: make(chan struct{}, 1), subscribers: make(map[*subscriber]struct{})}
+	d.queues = make(map[string]*list.List)
 	s.cfg.news = d
 	ctx, cancel := context.WithCancel(s.ctx)
 	s.wg.Go(func() { d.run(ctx) })
@@ -84,19 +89,19 @@ func (d *newsDesk) run(ctx context.Context) {
 
 // due returns the subscribers for a round. If one needs its news, others get theirs early, so that their
 // rounds fall together.
-func (d *newsDesk) due(now time.Time) (list []*subscriber, idle bool) {
+func (d *newsDesk) due(now time.Time) (round []*subscriber, idle bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	needed := false
 	for v := range d.subscribers {
 		if age := now.Sub(v.told); age >= v.pause/2 {
-			list, needed = append(list, v), needed || age >= v.pause
+			round, needed = append(round, v), needed || age >= v.pause
 		}
 	}
 	if !needed {
-		list = nil
+		round = nil
 	}
-	return list, len(d.subscribers) == 0
+	return round, len(d.subscribers) == 0
 }
 
 // concerns yields the concerns of the request, first those about its own process.
@@ -110,12 +115,12 @@ func (v *subscriber) concerns(yield func(view.Concern)) {
 	}
 }
 
-func (d *newsDesk) tell(ctx context.Context, list []*subscriber) {
-	lines, err := d.gather(ctx, list)
+func (d *newsDesk) tell(ctx context.Context, round []*subscriber) {
+	lines, err := d.gather(ctx, round)
 	if err != nil {
 		return
 	}
-	for _, v := range list {
+	for _, v := range round {
 		var holds [][]byte
 		if v.mayAsk && len(lines) > 0 {
 			v.concerns(func(c view.Concern) { holds = append(holds, lines[c]...) })
@@ -132,10 +137,10 @@ func (d *newsDesk) tell(ctx context.Context, list []*subscriber) {
 }
 
 // gather returns a line for each hold that concerns the subscribers.
-func (d *newsDesk) gather(ctx context.Context, list []*subscriber) (map[view.Concern][][]byte, error) {
+func (d *newsDesk) gather(ctx context.Context, round []*subscriber) (map[view.Concern][][]byte, error) {
 	var all []view.Concern
 	seen := make(map[view.Concern]bool)
-	for _, v := range list {
+	for _, v := range round {
 		v.concerns(func(c view.Concern) {
 			if !seen[c] {
 				seen[c], all = true, append(all, c)
@@ -174,6 +179,7 @@ func (s *session) subscribe(h *sessionHold, place int) *subscriber {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.subscribers[v] = struct{}{}
+	d.joinQueue(v)
 	if len(d.subscribers) == 1 && len(d.first) == 0 {
 		d.first <- struct{}{}
 	}
@@ -186,14 +192,21 @@ func (s *session) unsubscribe(v *subscriber) {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		delete(d.subscribers, v)
+		d.leaveQueue(v)
 	}
 }
 
 // sendNews drops the news for a client that has stopped reading, because a blocked write would end its wait.
 func (s *session) sendNews(v *subscriber) {
-	news := v.unsent.Swap(nil)
+	news, soon := v.unsent.Swap(nil), v.soon.Swap(false)
 	ready, known := poll(s.conn, unix.POLLOUT)
-	if news != nil && (ready || !known) {
+	if known && !ready {
+		return
+	}
+	if news != nil {
 		s.out = append(s.out, *news...)
+	}
+	if soon {
+		s.out = transport.AppendSoon(s.out)
 	}
 }
