@@ -29,6 +29,9 @@
 // when the last one has ended. The shepherd exists from [Prepare] until [Job.Close], so a lock can be
 // tied to its pid.
 //
+// With Options.Dormant, the shepherd begins as a mere fork of this process, with one thread. It executes
+// the program at [Job.Wake], and keeps its pid.
+//
 // Each of the two covers the other's death, which also kills the command. If we are killed, the
 // shepherd goes on as the wrapper ([AtShepherd]). It has a session of its own, so that a kill of our
 // group spares it. If the shepherd is killed, we adopt its tree, because we are a subreaper too. The

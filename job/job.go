@@ -37,6 +37,12 @@ type Options struct {
 	// killed. The program must then call [AtShepherd] in main, and [Job.Close] after the job. Systems
 	// other than Linux ignore this option.
 	Shepherd bool
+	// Dormant suits a job with a shepherd that may wait long for its start. Until [Job.Wake], the shepherd
+	// is a process with one thread, and this process has only a small reserve of threads. Prepare then puts
+	// our limit on open files back to its value at the start of the program, before Go raised it. It also
+	// ends idle threads, so no other child of ours may have a parent-death signal, and it lets the timers
+	// of some threads be 1 ms late.
+	Dormant bool
 	// If Pause is not nil, the job is paused at its deadline instead of being killed: see [Job.Extend].
 	// It goes on when the deadline is extended. The Job calls Pause after each change. A job that is
 	// [Job.Pinned] is paused only in part, or not at all: see [Job.ExtendPinned]. SIGTERM or SIGINT kills
@@ -138,6 +144,8 @@ type Job struct {
 	done    chan struct{}
 	exit    Exit
 
+	dormant        bool          // Wake has yet to succeed; only the goroutine that follows the job changes it
+	ready          bool          // the shepherd has said that it has its threads, so it may have started the command
 	link           *link         // nil without a shepherd
 	deadline       *deadline     // nil without a shepherd
 	leave, dismiss chan struct{} // Leave and Close send on them
@@ -179,6 +187,19 @@ func (j *Job) after(d time.Duration, f func()) { time.AfterFunc(d, func() { j.po
 // The others serve short system calls and the network poller, or wait for a processor on a busy host.
 const spareThreads = 6
 
+const (
+	// dormantThreads is the wrapper's reserve until [Job.Wake]: a thread for the network poller, one that
+	// runs, and one for a system call that takes long.
+	dormantThreads = 3
+	// trimTime is how long a job stays dormant before the wrapper ends its further threads.
+	trimTime = time.Second
+	// runtimeThreads is how many threads Go keeps for itself in a program that catches signals.
+	runtimeThreads = 4
+	// wakeTasks is how many tasks a dormant job needs in order to run: the rest of the wrapper's reserve, the
+	// shepherd's further threads, the sentinel and the command.
+	wakeTasks = (spareThreads - dormantThreads) + (runtimeThreads + spareThreads - 1) + 2
+)
+
 // change is one result of wait4(2).
 type change struct {
 	pid    int
@@ -200,6 +221,9 @@ func (j *Job) deliver(c change) bool {
 // waits ("at the gate") until the caller calls Open or Abandon, and the caller must call one of them.
 // The program's main function must have called [AtGate]. Prepare fails if the command is not in
 // PATH. [StartCode] turns the error into an exit status.
+//
+// With Options.Dormant, it fails with EAGAIN if the limit of tasks leaves no room for [Job.Wake] now.
+// Otherwise waiting jobs could fill that limit, and none of them would ever run.
 func Prepare(o Options) (*Job, error) {
 	if len(o.Argv) == 0 || o.Argv[0] == "" {
 		return nil, &StartError{Name: "", Err: errors.New("empty command")}
@@ -222,7 +246,7 @@ func Prepare(o Options) (*Job, error) {
 
 	o.Shepherd = o.Shepherd && runtime.GOOS == "linux"
 	j := newJob(o)
-	j.path, j.gate, j.tty = path, gate, HasTerminal()
+	j.path, j.gate, j.tty, j.dormant = path, gate, HasTerminal(), o.Shepherd && o.Dormant
 	if o.Shepherd {
 		j.link = newLink(gate)
 		// A shell that executes us in its own process leaves us its children, such as the tee of
@@ -238,10 +262,49 @@ func Prepare(o Options) (*Job, error) {
 	if !o.Shepherd {
 		j.command = j.pid
 	}
+	dormant := j.dormant
 	go newSupervisor(j, newDriver(j, o.terms())).run()
-	threads.Reserve(spareThreads)
+	if !dormant {
+		threads.Reserve(spareThreads)
+		return j, nil
+	}
+	threads.Calm()
+	threads.Reserve(dormantThreads - 1) // one of them runs
+	j.after(trimTime, j.trim)
+	if !threads.Room(wakeTasks) {
+		j.Abandon()
+		return nil, j.shortOfTasks()
+	}
 	return j, nil
 }
+
+// Wake ends Options.Dormant: the shepherd starts, and both processes reserve their threads. Call it as
+// soon as the job is about to run, and before [Job.Bequeath]. Otherwise Open calls it. If the limit of
+// tasks leaves no room for the job, the error is a [StartError] with EAGAIN, and the job stays dormant.
+// Wake may be repeated.
+func (j *Job) Wake() (err error) {
+	j.post(func() {
+		switch {
+		case !j.dormant:
+		case !threads.Room(wakeTasks):
+			err = j.shortOfTasks()
+		default:
+			j.dormant = false
+			j.link.send(request{}, nil)
+			threads.Reserve(spareThreads)
+		}
+	})
+	return err
+}
+
+// trim ends the threads that a busy host has added during the start of a job that is still dormant.
+func (j *Job) trim() {
+	if j.dormant {
+		threads.Trim(runtimeThreads+dormantThreads, int(j.forker.Load()))
+	}
+}
+
+func (j *Job) shortOfTasks() error { return &StartError{Name: j.opts.Argv[0], Err: syscall.EAGAIN} }
 
 // Open runs the command. Each entry of changes sets a variable of the command's environment
 // (NAME=VALUE) or unsets one (NAME). If inherited is not nil, the command and all its descendants
@@ -262,15 +325,20 @@ func (j *Job) OpenOrUndo(changes []string, inherited *os.File, undo func()) erro
 // OpenOrReport is like [Job.OpenOrUndo], and passes the [StartError] to undo.
 func (j *Job) OpenOrReport(changes []string, inherited *os.File, undo func(error)) error {
 	notifying.Wait()
+	err := j.Wake()
+	if err != nil {
+		undo(err)
+		j.Abandon()
+		return err
+	}
 	select {
 	case j.opened <- struct{}{}:
 	case <-j.done:
 		_ = j.gate.Close()
-		return &StartError{Name: j.opts.Argv[0], Err: gateEnded(os.ErrProcessDone)}
+		return &StartError{Name: j.opts.Argv[0], Err: j.whyEnded(gateEnded(os.ErrProcessDone))}
 	}
 	_ = syscall.Kill(j.pid, syscall.SIGCONT) // it may have been stopped while we waited
 	var w *sentinel
-	var err error
 	if j.link != nil {
 		if j.tty { // the command runs before we learn of it, and Ctrl-Z must not stop us ahead of the command
 			defer signal.Stop(notifyStops())
@@ -293,12 +361,21 @@ func (j *Job) OpenOrReport(changes []string, inherited *os.File, undo func(error
 	}
 	if err != nil {
 		<-j.done
-		if errors.Is(err, ErrGateEnded) && j.exit.Signaled {
-			err = gateEnded(startSignal(j.exit.Code - 128))
-		}
-		return &StartError{Name: j.opts.Argv[0], Err: err}
+		return &StartError{Name: j.opts.Argv[0], Err: j.whyEnded(err)}
 	}
 	return nil
+}
+
+// whyEnded adds the cause to an error of Open, if that error is [ErrGateEnded]. The job must be done.
+func (j *Job) whyEnded(err error) error {
+	switch {
+	case !errors.Is(err, ErrGateEnded):
+	case j.exit.Signaled:
+		return gateEnded(startSignal(j.exit.Code - 128))
+	case j.exit.Code == threads.ExitStatus && !j.ready:
+		return gateEnded(syscall.EAGAIN)
+	}
+	return err
 }
 
 // takeOver is called just before the process at the gate executes the command. That process ignored

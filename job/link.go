@@ -16,7 +16,7 @@ import (
 // The wrapper and its shepherd exchange lines of JSON over a socket. The wrapper sends requests,
 // and the shepherd sends reports. Both run the same program file, so the format needs no version.
 
-// A request has one of its fields set.
+// A request has at most one of its fields set. An empty one only wakes a dormant shepherd.
 type request struct {
 	Will   []byte      `json:",omitempty"` // see [Job.Bequeath]
 	Open   *opening    `json:",omitempty"`
@@ -39,6 +39,7 @@ type opening struct {
 }
 
 // A report contains all that the wrapper needs to know, so a later one can replace an earlier one.
+// The first one is empty, and says that the shepherd has its threads.
 type report struct {
 	herd.Progress
 	Errno syscall.Errno // why the command could not be started

@@ -202,6 +202,9 @@ func TestJobThatCannotBePausedUnseenIsPinned(t *testing.T) {
 	p.deadline.set(bootTime(t) | pinBit)
 	p.deadline.mu.Unlock()
 	time.Sleep((maxNudges + 2) * herd.CheckInterval)
+	before := p.count()
+	testwait.Until(t, "steps after the deadline", func() bool { return p.count() > before+2 })
+	p.move(t, time.Hour) // without its program, gdb would be paused before it can exit
 	p.finish(t)
 }
 

@@ -3,6 +3,8 @@ package job
 import (
 	"syscall"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/testwait"
 )
 
 // startClone starts a child that ends at once, and without SIGCHLD.
@@ -17,14 +19,16 @@ func startClone() (int, syscall.Errno) {
 	return int(pid), errno
 }
 
-// Before Linux 4.7, wait4 treats a traced thread like such a clone.
+// Before Linux 4.7, wait4 treats a traced thread like such a clone. But the end of that thread causes SIGCHLD, so the
+// reaper does not have to notice the end of this clone by itself.
 func TestClonesAreReaped(t *testing.T) {
 	pid, errno := startClone()
 	if errno != 0 {
 		t.Fatal(errno)
 	}
+	testwait.Until(t, "the end of the clone", func() bool { return hasEnded(pid) })
 	j := &Job{changes: make(chan change), resume: make(chan bool)}
-	go j.reapChildren()
+	go j.reapChildren(notifyChildren())
 	reaped := false
 	for c := range j.changes {
 		reaped = c.pid == pid

@@ -51,11 +51,8 @@ func newSentinel() *sentinel {
 	// Block all signals during the fork: a child inherits the signal mask of the forking thread.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	var all, old unix.Sigset_t
-	for i := range all.Val {
-		all.Val[i] = ^all.Val[i]
-	}
-	_ = unix.PthreadSigmask(unix.SIG_SETMASK, &all, &old)
+	var old unix.Sigset_t
+	blockSignals(&old)
 	pid, err := syscall.ForkExec(sentinelProgram, []string{"cat"}, &syscall.ProcAttr{Files: []uintptr{uintptr(r), uintptr(null), uintptr(null)}})
 	_ = unix.PthreadSigmask(unix.SIG_SETMASK, &old, nil)
 	if err != nil {

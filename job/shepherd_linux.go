@@ -22,7 +22,7 @@ import (
 
 // forkShepherd starts a shepherd. Its arguments are the descriptors of its socket and its deadline,
 // and the name of its desk.
-func forkShepherd(sock int, files []uintptr) (pid int, d *deadline, err error) {
+func forkShepherd(sock int, files []uintptr, dormant bool) (pid int, d *deadline, err error) {
 	if d, err = newDeadline(); err != nil {
 		return 0, nil, err
 	}
@@ -30,7 +30,12 @@ func forkShepherd(sock int, files []uintptr) (pid int, d *deadline, err error) {
 	if err == nil {
 		defer unix.Close(timer)
 		argv := []string{procfs.ShepherdName, strconv.Itoa(sock), strconv.Itoa(timer), strconv.FormatUint(rand.Uint64(), 16)}
-		pid, err = syscall.ForkExec(reexec.Program, argv, &syscall.ProcAttr{Env: threads.Environ(""), Files: files})
+		attr := &syscall.ProcAttr{Env: threads.Environ(""), Files: files}
+		if dormant {
+			pid, err = forkDormant(sock, argv, attr)
+		} else {
+			pid, err = syscall.ForkExec(reexec.Program, argv, attr)
+		}
 	}
 	if err != nil {
 		d.close()
@@ -54,17 +59,19 @@ func AtShepherd(heir Heir) {
 	if sockErr != nil || timerErr != nil {
 		return
 	}
+	threads.Calm()
 	unix.CloseOnExec(sock)
 	unix.CloseOnExec(timer)
 	_ = unix.SetNonblock(sock, true) // see socketPair
 	s := &shepherd{
 		wrapper: os.Getppid(), link: newLink(os.NewFile(uintptr(sock), "wrapper")), deadline: &deadline{fd: timer},
-		signals: Notify(), heir: heir,
+		signals: Notify(), children: notifyChildren(), heir: heir,
 	}
 	setName(procfs.ShepherdName)
 	adoptOrphans()
 	s.desk = openDesk(os.Args[3])
-	threads.Reserve(spareThreads + 1) // one will wait for children
+	threads.Reserve(spareThreads)
+	s.link.send(report{}, nil)
 	j := s.serve()
 	if will := s.will.Load(); will != nil {
 		closeInherited()
@@ -81,6 +88,7 @@ type shepherd struct {
 	desk     *desk
 	signals  chan os.Signal
 	halts    chan os.Signal // see stops
+	children chan os.Signal // see notifyChildren
 	will     atomic.Pointer[[]byte]
 	heir     Heir
 
@@ -125,6 +133,7 @@ func (s *shepherd) start(o *opening) (r report) {
 	// goroutine ends while it is locked to one. So the reaping needs no locked thread: see threads.Reserve.
 	var err error
 	runtime.LockOSThread()
+	threads.Punctual()
 	s.job.forker.Store(int32(unix.Gettid()))
 	s.job.command, err = o.fork(s.link.received)
 	runtime.UnlockOSThread()
@@ -133,7 +142,7 @@ func (s *shepherd) start(o *opening) (r report) {
 		errors.As(err, &r.Errno)
 		return r
 	}
-	go s.job.reapChildren()
+	go s.job.reapChildren(s.children)
 	s.herd = newDriver(s.job, o.Terms)
 	s.herd.handle(herd.Started{Command: s.job.command, Session: sessionOf(0)})
 	// A kill of the job's group must spare the shepherd. A new group in the same session would not do:

@@ -38,6 +38,7 @@ func (j *Job) openShepherd(changes []string, inherited *os.File) (w *sentinel, e
 	}
 	j.link.send(request{Open: o}, inherited)
 	var r report
+	j.ready = j.link.next(&r)
 	switch {
 	case !j.link.next(&r):
 		return w, gateEnded(io.EOF)

@@ -3,43 +3,66 @@ package job
 import (
 	"fmt"
 	"os"
+	"os/signal"
 	"runtime"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/reexec"
+	"github.com/lockerd/lockerd/internal/threads"
 )
 
 // wait forks the shepherd, or the child that will execute the command (see gate.go). Then it reaps
 // our children.
 //
-// The kernel kills the child when the thread that forked it ends (PR_SET_PDEATHSIG, prctl(2)). So
-// wait locks itself to its thread, which keeps that thread alive as long as the command runs.
+// The kernel kills a child at the gate when the thread that forked it ends (PR_SET_PDEATHSIG, prctl(2)).
+// So wait then stays locked to its thread, which keeps that thread alive as long as the command runs.
 func (j *Job) wait(path string, sock int, started chan<- error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 
+	threads.Punctual()
 	var err error
 	if j.link != nil {
-		j.pid, j.deadline, err = forkShepherd(sock, j.opts.files())
+		j.pid, j.deadline, err = forkShepherd(sock, j.opts.files(), j.dormant)
 	} else {
 		j.pid, err = forkGate(sock, path, j.opts.Argv, j.opts.files())
 	}
 	_ = unix.Close(sock)
 	j.forker.Store(int32(unix.Gettid()))
-	if started <- err; err == nil {
-		j.reapChildren()
+	if j.link != nil {
+		runtime.UnlockOSThread() // a second call does nothing
 	}
+	if err != nil {
+		started <- err
+		return
+	}
+	changed := notifyChildren()
+	started <- nil
+	j.reapChildren(changed)
+}
+
+// notifyChildren catches SIGCHLD. A blocking wait4(2) would cost a thread for as long as the job exists.
+func notifyChildren() chan os.Signal {
+	changed := make(chan os.Signal, 1)
+	signal.Notify(changed, syscall.SIGCHLD)
+	return changed
 }
 
 // reapChildren delivers every result of wait4(2), until no child is left or no more are wanted.
-func (j *Job) reapChildren() {
+// The channel is from notifyChildren.
+func (j *Job) reapChildren(changed chan os.Signal) {
+	defer signal.Stop(changed)
 	defer close(j.changes)
 	for {
 		var status syscall.WaitStatus
 		// Before Linux 4.7, only WALL reports traced threads. A process cannot end until they are reaped.
-		pid, err := syscall.Wait4(-1, &status, syscall.WUNTRACED|syscall.WCONTINUED|syscall.WALL, nil)
+		pid, err := syscall.Wait4(-1, &status, syscall.WUNTRACED|syscall.WCONTINUED|syscall.WALL|syscall.WNOHANG, nil)
+		if err == nil && pid == 0 {
+			<-changed
+			continue
+		}
 		if err == syscall.EINTR || err == nil && status.Stopped() && status>>16 == unix.PTRACE_EVENT_STOP {
 			continue // a pause causes such a stop for each thread of the job
 		}

@@ -218,6 +218,9 @@ func (s *supervisor) childChanged(c change) {
 	case s.phase == phaseAtGate:
 		if c.pid == s.pid && c.ended() {
 			s.herd.Ended, s.herd.Empty = true, true
+			if c.status.Exited() {
+				s.herd.Status = c.status
+			}
 			if s.shepherded {
 				s.forgetShepherd()
 			}

@@ -24,22 +24,38 @@ func (a *attempt) mustWait(status int) bool {
 // standAside pauses after mustWait, so that another host gets the lock. waited is how long the last
 // request took. If lockersh should not ask again, code or err says how it ends.
 func (s *settings) standAside(waited time.Duration, signals <-chan os.Signal) (code int, err error) {
-	b, o := s.batch, &s.locker
+	b := s.batch
 	b.aside = min(max(2*b.aside, firstAside), lastAside)
-	switch {
-	case b.terminated.Load():
+	if b.terminated.Load() {
 		return 0, signalled(syscall.SIGTERM)
-	case o.Try || o.WaitLimit > 0 && o.WaitLimit <= waited+b.aside:
-		return exitTempFail, nil
-	case o.WaitLimit > 0:
-		o.WaitLimit -= waited + b.aside
 	}
-	o.Newest, o.Replace = false, false // the host that continues the job must keep the lock
+	if !s.mayAskAgain(waited + b.aside) {
+		return exitTempFail, nil
+	}
 	s.notice("leaving the lock %s to other hosts for %v", s.shownNames(), b.aside)
+	return 0, sleep(b.aside, signals)
+}
+
+// mayAskAgain reports whether the options allow another request, when the time spent has passed since the
+// previous one began. If so, it sets the terms of that request.
+func (s *settings) mayAskAgain(spent time.Duration) bool {
+	o := &s.locker
+	switch {
+	case o.Try || o.WaitLimit > 0 && o.WaitLimit <= spent:
+		return false
+	case o.WaitLimit > 0:
+		o.WaitLimit -= spent
+	}
+	o.Newest, o.Replace = false, false // the job that gets the lock meanwhile must keep it
+	return true
+}
+
+// sleep returns an error if a signal ends the sleep.
+func sleep(d time.Duration, signals <-chan os.Signal) error {
 	select {
-	case <-time.After(b.aside):
-		return 0, nil
+	case <-time.After(d):
+		return nil
 	case sig := <-signals:
-		return 0, signalled(sig.(syscall.Signal))
+		return signalled(sig.(syscall.Signal))
 	}
 }

@@ -125,7 +125,8 @@ Exit status: that of the command, 128+n if signal n ended it, or
    69  no server answered (see --connect-tries); or the cluster refused the
        request; or this host cannot make checkpoints
    70  lockersh itself failed; its message says why
-   71  the command's checkpoint cannot be restored on this host; or, with
+   71  the limit of tasks has left no room to start the command; or
+       the command's checkpoint cannot be restored on this host; or, with
        --checkpoint, another job with checkpoints on this host has a lock of
        the same name, but in another cluster
    74  the output of --locklist, --help or --version cannot be written

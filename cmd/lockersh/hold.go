@@ -61,11 +61,20 @@ func runAsChild(s *settings) (code int, err error) {
 	if err != nil {
 		return exitStatus(err), err
 	}
+	shortages := 0
 	for first := client.Clock(); ; s.locker.Seniority = client.Clock() - first {
 		a := &attempt{settings: s, terms: s.holderTerms()}
 		current.Store(a)
 		began := time.Now()
 		code, err = a.run(signals)
+		if a.waitsForTasks(err) {
+			code, err = a.awaitTasks(time.Since(began), shortages, signals)
+			if err != nil {
+				return code, err
+			}
+			shortages++
+			continue
+		}
 		if err == nil && a.mustWait(code) && !a.exit.Cancelled {
 			if code, err = s.standAside(time.Since(began), signals); code != 0 || err != nil {
 				return code, err
@@ -124,7 +133,7 @@ func (a *attempt) run(signals <-chan os.Signal) (code int, err error) {
 
 // prepare starts the shepherd, and the relay of --docker.
 func (a *attempt) prepare() (code int, err error) {
-	a.job.Shepherd = true
+	a.job.Shepherd, a.job.Dormant = true, !a.locker.Try
 	if a.locker.Failover > 0 {
 		a.job.Pause = func(paused bool) {
 			a.work.Paused.Store(paused)
@@ -136,6 +145,9 @@ func (a *attempt) prepare() (code int, err error) {
 		a.notice("a killed command's processes may outlast the lock, and the lock cannot fail over, because %v", err)
 	}
 	a.work.Processes, err = job.Prepare(a.job)
+	if errors.Is(err, syscall.EAGAIN) {
+		return exitNoTasks, errNoTasks
+	}
 	if err != nil {
 		a.reportUnstarted(err)
 		return job.StartCode(err), err
@@ -156,6 +168,7 @@ func (a *attempt) takeLock(signals <-chan os.Signal) (code int, err error) {
 		o.PID = os.Getpid() // this system has no shepherds, and the hold must outlast the command
 	}
 	o.Notice = a.endingTime()
+	o.Hooks.Soon = func() { _ = processes.Wake() } // after the grant, a failure counts
 	a.saveToGiveWay()
 	granted := a.work.FollowRenewals(a.terms, &o.Hooks)
 	if os.Getpid() == 1 && containers == nil { // an engine's containers would outlive this one
@@ -166,8 +179,16 @@ func (a *attempt) takeLock(signals <-chan os.Signal) (code int, err error) {
 		return exitUsage, misuse{err}
 	}
 	code, err = a.awaitLock(l, signals, processes.Done(), nil)
+	if errors.Is(err, errShepherdEnded) && processes.Wait().Code == exitNoTasks {
+		return exitNoTasks, errNoTasks
+	}
 	if err != nil {
 		return code, err
+	}
+	err = processes.Wake()
+	if err != nil {
+		release(l)
+		return exitNoTasks, errNoTasks
 	}
 	granted(l.Grant().Since)
 	a.log.begin(a.batch != nil)
@@ -227,6 +248,8 @@ func (a *attempt) start(signals <-chan os.Signal) (code int, err error) {
 	switch {
 	case sig != 0:
 		return 0, signalled(sig)
+	case errors.Is(err, syscall.EAGAIN):
+		return exitNoTasks, errNoTasks
 	case errors.Is(err, job.ErrExpired):
 		return exitLost, fmt.Errorf("the command was not started, because no server had renewed the hold of %s in time", a.shownNames())
 	}

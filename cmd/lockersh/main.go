@@ -40,6 +40,7 @@ var version = product.Version
 const (
 	exitUsage        = 64
 	exitUnavailable  = holder.StatusUnavailable
+	exitNoTasks      = threads.ExitStatus
 	exitCannotCreate = 73
 	exitTempFail     = 75
 	exitLost         = holder.StatusLost

@@ -105,6 +105,8 @@ func TestScripts(t *testing.T) {
 			switch cond {
 			case "root":
 				return os.Getuid() == 0 && !testing.Short(), nil
+			case "race":
+				return testenv.Race, nil
 			case "criu":
 				return missing == nil && !testing.Short(), nil
 			case "host": // in the first pid namespace, so not in a container

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"syscall"
 	"time"
 
 	"github.com/lockerd/lockerd/client"
@@ -16,7 +17,8 @@ const unstartedTime = 5 * time.Second
 // releaseUnstarted releases a lock whose command has not started. If the command itself is the cause, the
 // cluster lists a failure. In no case does the hold count for --once.
 func (s *settings) releaseUnstarted(l *client.Locker, cause error) {
-	if !errors.As(cause, new(*job.StartError)) || errors.Is(cause, job.ErrGateEnded) || errors.Is(cause, job.ErrExpired) {
+	notTheCommand := errors.Is(cause, job.ErrGateEnded) || errors.Is(cause, job.ErrExpired) || errors.Is(cause, syscall.EAGAIN)
+	if !errors.As(cause, new(*job.StartError)) || notTheCommand {
 		release(l)
 		return
 	}

@@ -19,6 +19,8 @@ import (
 // server has answered, because --quiet and --busy-status must not hide a dead cluster.
 type busy struct{ error }
 
+var errShepherdEnded = errors.New("the process that waited to execute the command has been killed")
+
 // setHooks installs the client hooks that report events during the wait for the lock.
 func (s *settings) setHooks() {
 	s.queued, s.deadlock = make(chan int, 1), make(chan string, 1)
@@ -139,7 +141,7 @@ func (s *settings) awaitLock(l *client.Locker, signals <-chan os.Signal, killed 
 		if sig := delayedSignal(signals); sig != 0 {
 			return 0, signalled(sig)
 		}
-		return exitInternal, errors.New("the process that waited to execute the command has been killed")
+		return exitInternal, errShepherdEnded
 	}
 }
 

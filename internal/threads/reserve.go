@@ -10,6 +10,9 @@ import (
 	"sync"
 )
 
+// ExitStatus is the status of a program that ends because it gets no thread: EX_OSERR of sysexits(3).
+const ExitStatus = 71
+
 // Reserve starts threads until n are idle. With one processor (see [Limit]), a program needs a
 // thread for each goroutine that is in a system call, and one for the network poller.
 //
@@ -23,6 +26,7 @@ func Reserve(n int) {
 		ended.Go(func() {
 			runtime.LockOSThread()
 			defer runtime.UnlockOSThread()
+			Punctual()
 			locked.Done()
 			locked.Wait()
 		})

@@ -1,0 +1,41 @@
+package main
+
+import (
+	"errors"
+	"math/rand/v2"
+	"os"
+	"time"
+
+	"github.com/lockerd/lockerd/cmd/internal/docker"
+	"github.com/lockerd/lockerd/cmd/internal/nothread"
+)
+
+// errNoTasks is the error if the limit of tasks leaves no room for the job. Its command has not run.
+var errNoTasks = errors.New("the command was not started: " + nothread.Advice)
+
+// The longest pause before lockersh asks again for a job that had no room. It doubles at first.
+const (
+	firstTasksPause = time.Second
+	tasksDoublings  = 4
+)
+
+// waitsForTasks reports whether the attempt has ended at the limit of tasks, and another one should follow.
+// A call that has had no room from its start ends instead, and so leaves the room to the older ones.
+func (a *attempt) waitsForTasks(err error) bool {
+	return errors.Is(err, errNoTasks) && (a.work.Processes != nil || a.locker.Seniority > 0)
+}
+
+// awaitTasks pauses after waitsForTasks. waited is how long the attempt took, and earlier is the number of
+// such pauses so far. An error ends lockersh.
+func (a *attempt) awaitTasks(waited time.Duration, earlier int, signals <-chan os.Signal) (code int, err error) {
+	a.work.Containers.Order(docker.Order{Close: true})
+	longest := firstTasksPause << min(earlier, tasksDoublings)
+	pause := longest/2 + rand.N(longest/2) // jobs that have failed together must not return together
+	if !a.mayAskAgain(waited + pause) {
+		return exitNoTasks, errNoTasks
+	}
+	if earlier == 0 {
+		a.notice("giving the lock %s back, and asking again until the job can start: %s", a.shownNames(), nothread.Advice)
+	}
+	return 0, sleep(pause, signals)
+}
