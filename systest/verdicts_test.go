@@ -50,7 +50,7 @@ var verdictEndings = []struct {
 	{"fails", `hold 'exit 3'`, func(_, hasValue bool) string { return either(hasValue, "failed", "unknown") }},
 	{"killed", `start; all=$(family $!); kill -STOP $all; kill -KILL $all`, func(reports, _ bool) string { return either(reports, "failed", "unknown") }},
 	{"broken", `start; lockctl break --now $L`, func(_, _ bool) string { return "failed" }},
-	{"timeout", `block; WAIT=8 LIMIT='--timeout 8'; hold true`, func(_, _ bool) string { return "failed" }},
+	{"timeout", `block; WAIT=5 LIMIT='--timeout 5'; hold true`, func(_, _ bool) string { return "failed" }},
 	{"skipped", `block; WAIT=0 LIMIT=--try; hold true`, func(_, _ bool) string { return "" }},
 	{"host-dies", `start`, func(_, _ bool) string { return "doubt" }},
 }
@@ -133,8 +133,8 @@ func TestEachHolderAndEndingHasItsVerdict(t *testing.T) {
 
 	want := make(map[string]string)
 	var holders sync.WaitGroup
-	for _, h := range verdictHolders {
-		for _, e := range verdictEndings {
+	for _, e := range verdictEndings {
+		for _, h := range verdictHolders {
 			hosts := map[string]*testhost.Host{"server": server}
 			switch e.name {
 			case "host-dies":
@@ -156,8 +156,8 @@ func TestEachHolderAndEndingHasItsVerdict(t *testing.T) {
 				})
 			}
 		}
+		holders.Wait() // all cells at once would starve a call until its time limit
 	}
-	holders.Wait()
 	f.powerOff()
 
 	testwait.Within(t, 90*time.Second, "the verdicts", func() error {
