@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/lockerd/lockerd/transport"
@@ -25,8 +26,8 @@ type Hold struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
-	lost     func() error // says why the hold is lost; call it only after the loss
-	released sync.Once
+	lost     func() error  // says why the hold is lost; call it only after the loss
+	released atomic.Bool   // the release has begun
 	over     chan struct{} // closed after the release
 	err      error         // the result of the release
 }
@@ -135,26 +136,33 @@ func (h *Hold) Context() context.Context { return h.ctx }
 // within 10 s. Further calls return the same result.
 func (h *Hold) Unlock() error { return h.release(transport.Exit{}) }
 
+// release lets later callers wait on a channel. In a sync.Once, they would stop the clock of testing/synctest.
 func (h *Hold) release(exit transport.Exit) error {
-	h.released.Do(func() {
-		defer h.client.active.done()
-		defer close(h.over)
-		h.cancel(nil)
-		if h.lender != nil && !h.lender.locker.Locked() {
-			h.err = fmt.Errorf("%w: the outer hold has ended", ErrLost)
-		}
-		if h.locker == nil {
-			return
-		}
-		defer guests.Delete(h.locker)
-		ctx, cancel := context.WithTimeoutCause(context.Background(), unlockTime, ErrUnconfirmed)
-		defer cancel()
-		wasLost := !h.locker.Locked()
-		if h.err = h.locker.unlockWith(ctx, exit); wasLost {
-			h.err = h.lost()
-		}
-	})
+	begun := h.released.Swap(true)
+	if !begun {
+		h.releaseOnce(exit)
+	}
+	<-h.over
 	return h.err
+}
+
+func (h *Hold) releaseOnce(exit transport.Exit) {
+	defer h.client.active.done()
+	defer close(h.over)
+	h.cancel(nil)
+	if h.lender != nil && !h.lender.locker.Locked() {
+		h.err = fmt.Errorf("%w: the outer hold has ended", ErrLost)
+	}
+	if h.locker == nil {
+		return
+	}
+	defer guests.Delete(h.locker)
+	ctx, cancel := context.WithTimeoutCause(context.Background(), unlockTime, ErrUnconfirmed)
+	defer cancel()
+	wasLost := !h.locker.Locked()
+	if h.err = h.locker.unlockWith(ctx, exit); wasLost {
+		h.err = h.lost()
+	}
 }
 
 // excludes reports whether a request with the options o can get a lock of h only after the end of h.
