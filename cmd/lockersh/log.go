@@ -41,6 +41,10 @@ type jobLog struct {
 
 // openLog opens the file of --log, if there is one.
 func (s *settings) openLog() error {
+	if s.batch != nil && s.logPath == "" { // an outer lockersh may have a log, whose pipe a checkpoint cannot contain
+		logpipe.Bypass(syscall.Stdout)
+		logpipe.Bypass(syscall.Stderr)
+	}
 	if s.logPath == "" {
 		return nil
 	}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -41,8 +42,10 @@ func Start(file *os.File) (p *Pipe, err error) {
 	}
 	// A process of the job that has changed its user may open /dev/stderr too. Nobody else can name the pipe.
 	_ = unix.Fchmod(ends[1], 0o622)
+	var pipe unix.Stat_t
+	_ = unix.Fstat(ends[1], &pipe) // it cannot fail for a pipe
 	c := &copier{pipe: ends[0], port: -1, file: file}
-	p = &Pipe{Input: os.NewFile(uintptr(ends[1]), "log"), Address: Address("@lockersh-log-" + rand.Text())}
+	p = &Pipe{Input: os.NewFile(uintptr(ends[1]), "log"), Address: Address(addressPrefix(&pipe) + rand.Text())}
 	life, err := c.start(p.Address)
 	if err != nil {
 		_, _, _ = unix.Close(c.pipe), unix.Close(c.port), p.Input.Close()
@@ -158,7 +161,12 @@ func (c *copier) copyPending(buffer []byte) {
 	}
 }
 
+// answer hands our own user the file, for [Bypass]. It then says what the file lacks.
 func (c *copier) answer(asker int) {
+	peer, err := unix.GetsockoptUcred(asker, unix.SOL_SOCKET, unix.SO_PEERCRED)
+	if err == nil && slices.Contains([]int{0, os.Geteuid()}, int(peer.Uid)) {
+		_ = unix.Sendmsg(asker, []byte("\n"), unix.UnixRights(int(c.file.Fd())), nil, unix.MSG_NOSIGNAL)
+	}
 	if c.missing > 0 {
 		_ = unix.Sendto(asker, fmt.Appendf(nil, "%d bytes of the output are missing: %v", c.missing, c.cause), unix.MSG_NOSIGNAL, nil)
 	}

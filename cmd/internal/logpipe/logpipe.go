@@ -8,6 +8,7 @@
 package logpipe
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -41,6 +42,7 @@ func (a Address) Flush() error {
 		defer c.Close()
 		_ = c.SetDeadline(time.Now().Add(flushTime))
 		answer, err = io.ReadAll(io.LimitReader(c, maxAnswer))
+		answer = bytes.TrimSpace(answer) // a newline carries the file, which a plain read drops
 	}
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, syscall.ECONNRESET): // it has reached the pipe's end
