@@ -52,9 +52,15 @@ test -e go || fail 'the log has a copier'
 wait $job
 want "$(wc -l <log)" 100000`},
 
-		{"a full disk is reported", `
-lockersh --lock e --log /run/small/log -- head -c 100000 /dev/zero 2>said
-want "$(cat said)" "lockersh: the log /run/small/log is incomplete: 91808 bytes of the output are missing: no space left on device"`},
+		{"a run whose output is lost has failed", `
+status() { "$@" 2>said && echo 0 || echo $?; }
+want "$(status lockersh --lock e --log /run/small/log -- head -c 100000 /dev/zero)" 74
+want "$(cat said)" "lockersh: the log /run/small/log is incomplete: 91808 bytes of the output are missing: no space left on device"
+lockctl jobs >jobs || true
+grep -q '^e .*74' jobs || fail 'the cluster knows of the failure'
+want "$(status lockersh --lock e --log /run/small/log 'echo words; exit 3')" 3
+want "$(status lockersh --lock e --log /run/small/log true)" 0
+want "$(status lockersh --lock e -- lockersh --lock e --reentrant --log /run/small/log echo words)" 74`},
 
 		{"why shows both locks of a name with a colon", `
 lockersh --lock deploy:prod -- lockctl why deploy:prod >why 2>said

@@ -263,6 +263,7 @@ func jobFrontend(l *client.Locker, j *keep.Job, hook *lostHook, log *jobLog) kee
 		Tell:         func(t holder.Tell) { tellOfJob(t, names, l, j) },
 		RunHook:      func(cause string) { hook.start(l, cause, j.Processes.CommandPID()) },
 		ReportOutput: func(patience time.Duration) { log.report(l, patience) },
+		OutputLost:   log.lacksOutput,
 	}
 }
 

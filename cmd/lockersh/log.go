@@ -16,6 +16,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/logpipe"
+	"github.com/lockerd/lockerd/internal/holder"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -111,7 +112,19 @@ func (s *settings) runLogged(changes []string) (code int, err error) {
 		s.log.flush()
 		job.Interrupt()
 	}
+	if exit.Code == 0 && s.log.lacksOutput() {
+		return holder.StatusOutputLost, nil
+	}
 	return exit.Code, nil
+}
+
+// lacksOutput flushes the log, and reports whether some output is missing or may be.
+func (g *jobLog) lacksOutput() bool {
+	if g == nil {
+		return false
+	}
+	g.flush()
+	return g.gaps != ""
 }
 
 // flush waits until the file has the job's output so far, and says if some of it is missing.

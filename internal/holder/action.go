@@ -130,6 +130,7 @@ const (
 // These are the exit statuses that the rules choose. Any other status is the job's own.
 const (
 	StatusUnavailable = 69
+	StatusOutputLost  = 74
 	StatusLost        = 76
 	StatusSuspended   = 79
 	StatusGaveWay     = 82

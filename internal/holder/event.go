@@ -102,13 +102,14 @@ type (
 	}
 )
 
-// Result says how a job has ended. Its fields are those of job.Exit.
+// Result says how a job has ended. Apart from OutputLost, its fields are those of job.Exit.
 type Result struct {
 	Status      int  // as a shell gives it
 	Interrupted bool // SIGINT has ended the command, so lockersh must end by that signal too
 	Lost        bool // the job was ended by [EndJob] or at its deadline
 	Expired     bool // the job was ended at its deadline
 	Survivors   int  // the number of processes that have survived SIGKILL
+	OutputLost  bool // the log may lack some output, and the job could not notice that
 }
 
 // bySignal reports whether the status is the one that a shell gives for a signal.

@@ -22,6 +22,9 @@ func (s *step) releaseJob() {
 	if r.Expired && !s.lossKnown {
 		s.reportExpiry()
 	}
+	if r.OutputLost && r.Status == 0 { // without the pipe of the log, a write of the job would have failed
+		r.Status = StatusOutputLost
+	}
 	if r.Lost {
 		r.Status, r.Interrupted = StatusLost, false
 	}

@@ -25,7 +25,7 @@ import (
 //	signal NAME                                    lockersh gets a signal
 //	command-ended, holder-killed, anchor-closed
 //	lingers STATUS [busy] [survivors]              a busy job has used much processor time
-//	ended STATUS [lost] [expired] [paused] [interrupted] [signalled] [norun] [survivors]
+//	ended STATUS [lost] [expired] [paused] [interrupted] [signalled] [norun] [survivors] [diskfull]
 //	input-ended [STATUS]
 //	wait TIME
 //	granted TIME, renewed TIME, report pinned|unpinned   calls of the Deadline; TIME is the start of a term
@@ -116,6 +116,7 @@ func (p *player) play(words []string) {
 	status, _ := strconv.Atoi(arg)
 	span, _ := time.ParseDuration(arg)
 	result := Result{Status: status, Lost: has("lost") || has("expired"), Expired: has("expired"), Interrupted: has("interrupted")}
+	result.OutputLost = has("diskfull")
 	if has("survivors") {
 		result.Survivors = 1
 	}

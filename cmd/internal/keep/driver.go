@@ -24,6 +24,8 @@ type Frontend struct {
 
 	// NoRun, if not nil, gives holder.JobEnded.NoRun for the status of the runner.
 	NoRun func(status int) bool
+	// OutputLost, if not nil, gives holder.Result.OutputLost. It may wait for a disk, so Run asks only after a success.
+	OutputLost func() bool
 
 	Signals <-chan os.Signal   // see holder.Signalled
 	GiveWay <-chan client.Loss // see holder.AskedToGiveWay

@@ -21,6 +21,10 @@ func Run(start *holder.Holder, hold *Hold, j *Job, front Frontend) holder.Exit {
 		commandEnded: p.Ended(), holderKilled: p.Alone(), ended: p.Done(),
 		endEvent: func() holder.Event {
 			result := resultOf(p.Wait())
+			succeeded := result.Status == 0 && !result.Lost
+			if succeeded && front.OutputLost != nil {
+				result.OutputLost = front.OutputLost()
+			}
 			noRun := front.NoRun != nil && front.NoRun(result.Status)
 			return holder.JobEnded{Result: result, Paused: j.Paused.Load(), Signalled: len(front.Signals) > 0, NoRun: noRun}
 		},
