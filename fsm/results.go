@@ -55,7 +55,7 @@ func (r *JobRun) takesOver(earlier *JobRun, restored bool) bool {
 }
 
 // JobResult is what the table remembers of a job. It is never changed, so snapshots share it. A result with a
-// Digest exists only for its open failure: the successes of a pool count for the result with the Digest 0.
+// Digest exists only for its open failure: all else about the runs of a pool is in the result with the Digest 0.
 type JobResult struct {
 	JobID
 	Last     *JobRun
@@ -213,12 +213,16 @@ func (m *Machine) judgeLate(c Release) {
 			if j.Last.Fence != c.Fence || j.Last.Owner != c.Owner || j.Last.Exit != ExitUnknown {
 				continue
 			}
-			if j.Failure != nil && j.Failure.Fence == c.Fence {
-				m.results.takeBack(j.JobID)
+			run, id := *j.Last, j.JobID
+			if run.Pooled { // both of its results lead to the same one
+				id.Digest = run.Job.Digest
 			}
-			run := *j.Last
+			counted := m.results.get(id).Failure
+			if counted != nil && counted.Fence == c.Fence {
+				m.results.takeBack(id)
+			}
 			run.Exit = c.Exit
-			m.noteResult(j.JobID, &run, false)
+			m.noteResult(id, &run, false)
 			break // a run has one job for each lock
 		}
 	}
@@ -228,18 +232,23 @@ func (m *Machine) judgeLate(c Release) {
 // noteResult adds a run to a job's result. The caller must call trimResults.
 func (m *Machine) noteResult(id JobID, run *JobRun, once bool) {
 	rs, verdict := &m.results, run.Verdict()
-	if id.Digest != 0 && !run.opens() {
-		if verdict == VerdictSucceeded {
-			rs.remove(id)
-		}
-		id.Digest = 0
-	}
-	j := rs.get(id)
+	program := id
+	program.Digest = 0
+	j := rs.get(program)
 	j.Repeated = j.Repeated || j.Last != nil && j.Last.Fence != run.Fence
 	j.Expected = j.Expected || !run.Job.Attended && verdict != VerdictUnknown
 	j.Last, j.Retired, j.once = run, false, j.once || once
 	if verdict != VerdictFailed {
 		j.served = run.Ended
+	}
+	switch {
+	case id.Digest == 0:
+	case run.opens():
+		rs.put(j)
+		j = rs.get(id)
+		j.Last = run
+	case verdict == VerdictSucceeded:
+		rs.remove(id)
 	}
 	switch {
 	case run.opens():
@@ -264,7 +273,8 @@ func (m *Machine) openEarlierFailures() {
 		run := &JobRun{Fence: r.Fence, Owner: r.Owner, Host: r.Host, By: r.By, Ended: r.At.Unix + r.Took, Took: r.Took, Cause: r.Cause, Exit: r.Exit}
 		continued := r.Cause.Interrupts() && m.locks[h.name] != nil
 		if run.opens() && !continued {
-			m.noteResult(JobID{Lock: h.name, User: r.UserName(), Digest: anyProgram}, run, false)
+			id := JobID{Lock: h.name, User: r.UserName(), Digest: anyProgram}
+			m.results.put(JobResult{JobID: id, Last: run, Failure: run, Failures: 1, Since: run.Ended})
 		}
 	}
 	m.trimResults()

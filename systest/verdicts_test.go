@@ -198,7 +198,7 @@ func TestEachHolderAndEndingHasItsVerdict(t *testing.T) {
 	f.want(1, `no such job`, "lockctl dismiss typo")
 	f.want(0, `OK: 0 of`, "lockctl dismiss 'slot.fails*'; lockctl jobs --check slot.fails")
 	f.want(0, `daemon@.* dismiss`, "lockctl history slot.fails.bare")
-	f.want(1, `LATE(?s:.*)no success of`, "lockctl jobs --check --within 1d slot.fails")
+	f.want(1, `LATE(?s:.*)no success of daemon's exit`, "lockctl jobs --check --within 1d slot.fails")
 	f.want(0, `OK: 0 of 2`, "lockctl jobs --check --within 1d slot.succeeds")
 	f.want(1, `has last succeeded`, "lockctl jobs --check --within 1s slot.succeeds")
 	f.want(0, `Silenced: 1`, "lockctl dismiss command.host-dies.agent --for 1h; lockctl jobs --check command.host-dies")
