@@ -241,7 +241,7 @@ func (c *Client) take(ctx context.Context, name string, options []Option) (*Hold
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(c.open, func() { cancel(ErrClosed) })()
-	holds := outer.Parse(os.Getenv(outer.Variable))
+	holds := outer.Current(os.Getenv(outer.Variable))
 	o.nameOuterHolds(holds, cancel)
 	h, err := c.obtain(ctx, &o, holds)
 	if err != nil {

@@ -131,7 +131,7 @@ func (c *Client) Reserve(ctx context.Context, name string, limit time.Duration, 
 	defer cancel(nil)
 	defer context.AfterFunc(c.open, func() { cancel(ErrClosed) })()
 	o.Notice = 0 // a reservation has no work to stop
-	o.nameOuterHolds(outer.Parse(os.Getenv(outer.Variable)), cancel)
+	o.nameOuterHolds(outer.Current(os.Getenv(outer.Variable)), cancel)
 	return c.base.sibling(o).Reserve(ctx, keep)
 }
 

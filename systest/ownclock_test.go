@@ -76,6 +76,9 @@ func TestContinuedJobKeepsItsClockAndPids(t *testing.T) {
 os.system("grep -cE '^Cap(Inh|Prm|Eff|Amb):.0+$' /proc/$PPID/status; stat -c 'root is %u' /; echo fence $LOCKER_FENCE $(cat $LOCKERSH_FENCE_FILE)")`)
 	d.eventually(`is True 4711 3 ''\n4\nroot is 65534\nfence \d+ \d+\n`, log)
 	d.expect(0, "", `awk '$1 == "fence" { exit $3 <= $2 }' /run/ann/job.log`)
+	d.order(`os.system("""test $(lockersh --lock job --reentrant --try printenv LOCKER_FENCE) = $(cat $LOCKERSH_FENCE_FILE); echo reentrant $?
+lockersh --lock other -- lockersh --lock job --reentrant --try true; echo nested $?""")`)
+	d.eventually("reentrant 0\nnested 0\n", log)
 	d.expect(0, "", asAnn("w2", "kill -USR1 $(cat second.pid)"))
 	d.eventually("got USR1", log)
 	d.order(`print("answer", subprocess.call(["cr_checkpoint", "--self", "own.ckpt"]))`)
@@ -133,6 +136,26 @@ save()`)
 			before[i] = now
 		}
 	}
+}
+
+func TestContinuedJobKeepsSetuidProgramsOrSaysSo(t *testing.T) {
+	d := newObedientJob(t)
+	if d == nil {
+		return
+	}
+	const order = `print("runs as", subprocess.getoutput("./id -u"))`
+	d.expect(0, "", "install -o 4712 -m 4755 $(command -v id) /run/ann/id")
+	d.expect(0, "", startAsAnn("w2", "with", strings.Replace(obedientJob, " -- ", " --checkpoint-setuid -- ", 1)+" & echo $! >with.pid; wait $!"))
+	d.eventually("clock has jumped ahead.*--checkpoint-setuid", "cat /run/ann/with.log")
+	d.order(order)
+	d.eventually("runs as 4712", "cat /run/ann/job.log")
+	d.expect(0, "", asAnn("w2", "kill $(cat with.pid)"))
+	d.eventually("status 143\n", "cat /run/ann/with.log")
+
+	d.continueObedient("w2", "without")
+	d.eventually("sudo .* gain no rights.*--checkpoint-setuid", "cat /run/ann/without.log")
+	d.order(order + "; exit()")
+	d.eventually("runs as 4711", "cat /run/ann/job.log")
 }
 
 func TestJobWithoutNamespacesIsWarnedOfItsClock(t *testing.T) {

@@ -36,6 +36,7 @@ func TestDatabaseJobInAPoolContinuesOrSaysWhyNot(t *testing.T) {
 	d.expect(0, "urgent", asAnn("w2", "lockersh --slots cpu=2 --take cpu=1 --priority 5 echo urgent"))
 	d.eventually("(?s)restored from a checkpoint.*last good checkpoint is from 2.*locked or mapped them: /run/ann/db", asAnn("w2", "lockctl why load"))
 	d.expect(0, "if the host dies.*/run/ann/db", "cat /run/ann/w1.log")
+	d.expect(0, "OK", asAnn("w2", "lockctl jobs --lock load --check")) // nobody has to act on that warning
 
 	// A move keeps the database and the memory together.
 	d.expect(0, "", startAsAnn("w2", "w2", job))

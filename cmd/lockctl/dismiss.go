@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -111,6 +112,8 @@ func (p *program) explainDismissal(cmd *cobra.Command, name pattern, a api.Dismi
 	case len(known.Jobs) == 0:
 		p.noteInnerStar(name)
 		return fmt.Errorf("%w: no such job has run: lockctl jobs lists the names, and a prefix needs a * at its end", errRefused)
+	case silence == 0 && slices.ContainsFunc(known.Jobs, func(j api.Job) bool { return j.Warning != "" }):
+		fmt.Fprintln(p.errs, "lockctl: a warning lasts until its cause or its run has ended; to silence it for a time, add --for")
 	case silence == 0:
 		fmt.Fprintln(p.errs, "lockctl: there was no open failure and no overdue run to dismiss")
 	}

@@ -47,6 +47,8 @@ type batchCommand struct {
 // s.batch nil.
 func (s *settings) readBatch(r *raw) error {
 	switch {
+	case r.checkpoint == "" && r.setuid:
+		return errors.New("--checkpoint-setuid needs --checkpoint")
 	case r.checkpoint == "" && (r.zstd && !r.checkpointable || r.trust || time.Duration(r.every) != everyDefault):
 		return errors.New("--checkpoint-every and --checkpoint-trust need --checkpoint; --checkpoint-zstd needs --checkpoint or --checkpointable")
 	case r.checkpoint == "" && !r.checkpointable && time.Duration(r.wait) != waitDefault:
@@ -56,7 +58,7 @@ func (s *settings) readBatch(r *raw) error {
 	case r.wait <= 0:
 		return fmt.Errorf("--checkpoint-wait %v: the time must be more than 0", time.Duration(r.wait))
 	}
-	s.batch = &batchCommand{Job: batch.Job{Compress: r.zstd, Verbose: r.verbose, Wait: time.Duration(r.wait), Trust: r.trust}}
+	s.batch = &batchCommand{Job: batch.Job{Compress: r.zstd, Verbose: r.verbose, Wait: time.Duration(r.wait), Trust: r.trust, Setuid: r.setuid}}
 	s.batch.Lock = s.lockNames()
 	if r.checkpoint == "" {
 		return nil

@@ -26,14 +26,15 @@ var defaultRules = map[string]defaultRule{
 	"timeout": {}, "busy-status": {}, "priority": {}, "fail-on-deadlock": {}, "quiet": {},
 	"lease": {}, "failover": {}, "on-lost-run": {}, "grace": {}, "wait-all": {}, "kill-rest": {}, "docker": {},
 
-	"hold":             {commandOnly: true}, // the process would lose its lock without notice
-	"on-lost":          {commandOnly: true}, // the signal could end a script that does not expect it
-	"verbose":          {commandOnly: true}, // its lines would mix with the output of --fence-fd 1
-	"once-retry":       {needs: "--once=1"},
-	"min-run":          {needs: "--preemptible"},
-	"checkpoint-every": {needs: "--checkpoint=/"},
-	"checkpoint-wait":  {needs: "--checkpoint=/"},
-	"checkpoint-zstd":  {needs: "--checkpoint=/"},
+	"hold":              {commandOnly: true}, // the process would lose its lock without notice
+	"on-lost":           {commandOnly: true}, // the signal could end a script that does not expect it
+	"verbose":           {commandOnly: true}, // its lines would mix with the output of --fence-fd 1
+	"once-retry":        {needs: "--once=1"},
+	"min-run":           {needs: "--preemptible"},
+	"checkpoint-every":  {needs: "--checkpoint=/"},
+	"checkpoint-wait":   {needs: "--checkpoint=/"},
+	"checkpoint-setuid": {needs: "--checkpoint=/"},
+	"checkpoint-zstd":   {needs: "--checkpoint=/"},
 }
 
 // site is what lockersh knows besides its command line.

@@ -31,7 +31,7 @@ type outerHold struct {
 
 // outerHolds reads a value of holdsVariable.
 func outerHolds(value string) (list []outerHold) {
-	for _, h := range outer.Parse(value) {
+	for _, h := range outer.Current(value) {
 		list = append(list, outerHold{h.Outer, h.PID, h.Mode, h.Owner, h.Common, h.Saved})
 	}
 	return list

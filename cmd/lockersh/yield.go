@@ -67,8 +67,10 @@ func (a *attempt) waitsAgain(code int) bool {
 	if !a.exit.GaveWay {
 		return false
 	}
-	cancelled := a.exit.Cancelled || len(a.cancels) > 0 || a.batch.terminated.Load()
-	switch facts := a.reports.latest().Facts; {
+	facts := a.reports.latest().Facts
+	signalled := a.exit.Cancelled && !facts.Survived
+	cancelled := signalled || len(a.cancels) > 0 || a.batch.terminated.Load()
+	switch {
 	case cancelled, facts.Finished, facts.NoRun:
 		return false
 	case code == 128+int(batch.SaveAndEnd), code == exitLost:

@@ -52,8 +52,10 @@ type Order struct {
 	// disk yet. If Signal is 0 or SIGCONT, the processes are running again.
 	Copied func()
 	Locks  []Lock // recorded in the manifest
-	// Command is recorded in the manifest.
-	Command CommandLine
+	// These say how the job was first started, and are only recorded in the manifest.
+	Command    CommandLine
+	Directory  Path   // the working directory
+	FirstFence uint64 // the fence that the job has in its environment
 	// Fingerprint records the state of the files that the job has locked, or has mapped for writing.
 	// [Restart] then refuses the checkpoint if such a file has changed. The job stays frozen while they are read.
 	Fingerprint bool
@@ -338,7 +340,8 @@ func (o *Order) readFrozen(ctx context.Context, dump *criuProcess, mapped mapped
 // completeManifest adds the facts that are not in CRIU's images.
 func (o *Order) completeManifest(m *Manifest, pipes []*outerPipe, seen risks) {
 	m.Target, m.TCP, m.Locks, m.CRIU = o.Target.String(), string(o.TCP), o.Locks, o.CRIU.Version
-	m.Asker, m.Suspended, m.Command = o.Asker, o.Suspended, o.Command
+	m.Asker, m.Suspended = o.Asker, o.Suspended
+	m.Command, m.Directory, m.FirstFence = o.Command, o.Directory, o.FirstFence
 	m.Streams, seen.pipes = splitPipes(pipes)
 	if o.File != "" {
 		seen.local = localFiles(m.Files, filepath.Dir(o.File), isLocal)

@@ -96,3 +96,15 @@ func (c *CommandLine) UnmarshalJSON(text []byte) error {
 	}
 	return err
 }
+
+// Path is the path of a file, which need not be UTF-8.
+type Path string
+
+// MarshalText encodes the path with package jsonname.
+func (p Path) MarshalText() ([]byte, error) { return []byte(jsonname.Encode(string(p))), nil }
+
+// UnmarshalText reads the text of MarshalText.
+func (p *Path) UnmarshalText(text []byte) error {
+	*p = Path(jsonname.Decode(string(text)))
+	return nil
+}

@@ -45,7 +45,9 @@ type Manifest struct {
 
 	Runtime []RuntimeFile `json:"runtime,omitempty"`
 
-	Command      CommandLine   `json:"command,omitempty"` // Order.Command
+	Command      CommandLine   `json:"command,omitempty"`     // Order.Command
+	Directory    Path          `json:"directory,omitempty"`   // Order.Directory
+	FirstFence   uint64        `json:"first_fence,omitempty"` // Order.FirstFence
 	Fingerprints []Fingerprint `json:"fingerprints,omitempty"`
 
 	Clocks *Clocks `json:"clocks,omitempty"` // nil if unknown, as in older files

@@ -55,10 +55,11 @@ type Job struct {
 	Dir      string        `json:"dir,omitempty"`   // where checkpoints are kept; "" without --checkpoint
 	Every    time.Duration `json:"every,omitempty"` // time from one checkpoint to the next, in ns
 	Compress bool          `json:"zstd,omitempty"`
-	Wait     time.Duration `json:"wait"`            // the value of --checkpoint-wait, in ns
-	Trust    bool          `json:"trust,omitempty"` // restore checkpoints that other users could have written
-	Ended    uint64        `json:"ended,omitempty"` // fence of the job's last run that ended by itself
-	Facts    bool          `json:"facts,omitempty"` // lockersh reads the Facts of a Report
+	Wait     time.Duration `json:"wait"`             // the value of --checkpoint-wait, in ns
+	Trust    bool          `json:"trust,omitempty"`  // restore checkpoints that other users could have written
+	Setuid   bool          `json:"setuid,omitempty"` // an ordinary user's job gets no namespaces, in which sudo would fail
+	Ended    uint64        `json:"ended,omitempty"`  // fence of the job's last run that ended by itself
+	Facts    bool          `json:"facts,omitempty"`  // lockersh reads the Facts of a Report
 	Verbose  bool          `json:"verbose,omitempty"`
 	Apart    bool          `json:"apart,omitempty"` // lockersh-checkpoint is the first process of a new pid namespace
 }

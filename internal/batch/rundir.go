@@ -35,7 +35,10 @@ func FencePath(lock string) string {
 // SlotsVariable names the file that has the job's current value of LOCKER_SLOTS.
 const SlotsVariable = "LOCKERSH_SLOTS_FILE"
 
-const slotsSuffix = ".slots"
+const (
+	slotsSuffix = ".slots"
+	holdsSuffix = ".holds" // that of outer.File, whose package the freezer must not link
+)
 
 // SlotsPath returns the file of SlotsVariable for this user's job with the given lock.
 func SlotsPath(lock string) string { return SlotsBeside(FencePath(lock)) }
@@ -45,10 +48,11 @@ func SlotsBeside(fencePath string) string {
 	return strings.TrimSuffix(fencePath, filepath.Ext(fencePath)) + slotsSuffix
 }
 
-// IsHoldFile reports whether a path is a fence file or a slots file. lockersh writes these anew for each hold.
+// IsHoldFile reports whether a path is a fence file, a slots file or an outer.File. lockersh writes these anew for each hold.
 func IsHoldFile(path string) bool {
 	inRunDir := InUserDir(path) || filepath.Dir(path) == fencefile.Dir
-	return inRunDir && (strings.HasSuffix(path, slotsSuffix) || fencefile.Is(filepath.Join(fencefile.Dir, filepath.Base(path))))
+	besideFence := strings.HasSuffix(path, slotsSuffix) || strings.HasSuffix(path, holdsSuffix)
+	return inRunDir && (besideFence || fencefile.Is(filepath.Join(fencefile.Dir, filepath.Base(path))))
 }
 
 // OpenRunDir creates RunDir if it is missing. While the result is open, systemd-tmpfiles(8) leaves the

@@ -31,6 +31,7 @@ type Facts struct {
 	Continues bool  `json:"continues,omitempty"` // the command was restored from a checkpoint
 	Saved     int64 `json:"saved,omitempty"`     // the time of its last good checkpoint, in Unix milliseconds
 	Finished  bool  `json:"finished,omitempty"`  // the command has ended by itself
+	Survived  bool  `json:"survived,omitempty"`  // it has run on after each signal that could have cancelled it
 	NoRun     bool  `json:"no_run,omitempty"`    // the command has not run: it has ended elsewhere, or has to wait
 }
 

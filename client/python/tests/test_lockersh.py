@@ -4,6 +4,7 @@ import contextlib
 import os
 import random
 import subprocess
+import tempfile
 from typing import Iterator
 from unittest import mock
 
@@ -68,6 +69,18 @@ class UnderLockersh(Case):
                 self.assertTrue(lock.lost.wait(PATIENCE))
             with lock:
                 self.assertGreater(lock.fence, self.fence)
+
+    def test_continued_job_finds_its_current_hold(self) -> None:
+        with self.lockersh(), tempfile.TemporaryDirectory() as folder:
+            with open(f"{folder}/job.holds", "w") as file:
+                file.write("9000007 " + os.environ["LOCKER_HOLDS"])
+            first = f":{'ab' * 16}/12/exclusive/ann saved"
+            with mock.patch.dict(os.environ, LOCKER_HOLDS="9000007" + first, LOCKERSH_FENCE_FILE=f"{folder}/job.fence"):
+                with Lock(self.name, reentrant=True, timeout=PATIENCE) as lock:
+                    self.assertEqual(lock.fence, self.fence)
+                os.environ["LOCKER_HOLDS"] = "9000006" + first  # as in a daemon of an earlier job
+                with self.assertRaises(Busy), Lock(self.name, reentrant=True, timeout=0):
+                    pass
 
     def test_damaged_input_is_skipped_or_refused(self) -> None:
         choose = random.Random(1)

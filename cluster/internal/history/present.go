@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -154,7 +155,7 @@ func (t *presentJobs) addTrouble(d *api.Job, lock string, q *JobQuery) {
 		}
 	}
 	for _, h := range p.holds {
-		if heard(h.UserName()) {
+		if heard(h.UserName()) && !strings.HasPrefix(h.Warning(), explain.Caveat) {
 			d.Warning = cmp.Or(d.Warning, transport.ToUTF8(h.Warning()))
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/lockerd/lockerd/freezer/checkpoint/fencefile"
 	"github.com/lockerd/lockerd/internal/atomicfile"
 	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/outer"
 	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/job"
 )
@@ -35,7 +36,7 @@ func (r *runner) begin() (code int, err error) {
 	if err != nil {
 		return batch.ExitInternal, fmt.Errorf("the lock has no fence: %w", err)
 	}
-	r.series = r.newSeries(fence)
+	r.series, r.firstFence = r.newSeries(fence), fence
 	done, err := r.series.lastEnding()
 	if err != nil {
 		return batch.ExitInternal, err
@@ -43,6 +44,10 @@ func (r *runner) begin() (code int, err error) {
 	ours, err := r.series.endingSince(r.Ended, done)
 	if err != nil {
 		return batch.ExitInternal, err
+	}
+	if differ(ours.Directory, r.series.directory) { // it may be this job or another, so neither its status nor a run is safe
+		return batch.ExitOS, fmt.Errorf("the same command has ended on %s, with status %d, but in another directory than %s; if this is another job, start it again, with a lock of its own",
+			ours.Host, ours.Status, quote(r.directory))
 	}
 	if ours.Fence != 0 {
 		r.say("the command has already ended on %s, with status %d, while this host waited", ours.Host, ours.Status)
@@ -75,7 +80,11 @@ func (r *runner) begin() (code int, err error) {
 }
 
 func (r *runner) newSeries(fence uint64) *series {
-	return &series{dir: r.Dir, name: r.Name, command: digest(r.argv), fence: fence}
+	s := &series{dir: r.Dir, name: r.Name, command: digest(r.argv), fence: fence}
+	if r.directory != "" {
+		s.directory = digest([]string{r.directory})
+	}
+	return s
 }
 
 // writeHoldFiles tells the job its fence and its slots. A restored job has those of its first hold in its environment.
@@ -94,6 +103,7 @@ func (r *runner) writeHoldFiles() error {
 func (r *runner) removeHoldFiles() {
 	_ = os.Remove(batch.FencePath(r.Lock))
 	_ = os.Remove(batch.SlotsPath(r.Lock))
+	_ = os.Remove(outer.File(batch.FencePath(r.Lock)))
 }
 
 // restore restores the newest context that can be restored. It renames damaged contexts, so
@@ -103,12 +113,11 @@ func (r *runner) restore(contexts []contextID) (code int, err error) {
 	var first error // why the newest undamaged context cannot be restored
 	for _, id := range contexts {
 		path := r.series.path(id, contextSuffix)
-		other := r.otherCommand(path)
-		if other != nil {
-			return batch.ExitOS, fmt.Errorf("the checkpoint belongs to the command %s, not to %s; use another lock or directory, or drop the saved job with: %s",
-				showCommand(other), showCommand(r.argv), r.series.removeCommand())
+		err := r.claim(path)
+		if err != nil {
+			return batch.ExitOS, err
 		}
-		err := r.restart(path)
+		err = r.restart(path)
 		switch e := (*checkpoint.Error)(nil); {
 		case err == nil:
 			if first != nil {
@@ -143,24 +152,42 @@ func (r *runner) waitStatus() int {
 	return batch.ExitTempFail
 }
 
-// otherCommand returns the command of a context, unless it is ours or the file names none. If the file
-// cannot be read, the restart says why.
-func (r *runner) otherCommand(path string) []string {
-	f, err := os.Open(path)
+// claim returns an error if a context belongs to another command. Otherwise it prepares what the job must find
+// when it continues. A file that names no command or no directory fits all. If the file cannot be read, the restart says why.
+func (r *runner) claim(path string) error {
+	m, err := r.readManifest(path)
+	switch {
+	case err != nil:
+		return nil
+	case len(m.Command) > 0 && !slices.Equal(m.Command, r.argv):
+		return fmt.Errorf("the checkpoint belongs to the command %s, not to %s; use another lock or directory, or drop the saved job with: %s",
+			showCommand(m.Command), showCommand(r.argv), r.series.removeCommand())
+	case differ(string(m.Directory), r.directory):
+		return fmt.Errorf("the checkpoint belongs to this command in %s, not in %s; to continue that job, start lockersh there; otherwise use another lock, or drop the saved job with: %s",
+			quote(string(m.Directory)), quote(r.directory), r.series.removeCommand())
+	}
+	err = atomicfile.Write(outer.File(batch.FencePath(r.Lock)), outer.Renewal(firstFence(m), os.Getenv(outer.Variable)), 0o600)
 	if err != nil {
-		return nil
+		return fmt.Errorf("tell the job its hold: %w", err)
 	}
-	defer f.Close()
-	m, err := checkpoint.Inspect(f, false)
-	if err != nil || len(m.Command) == 0 || slices.Equal(m.Command, r.argv) {
-		return nil
+	return nil
+}
+
+// differ reports whether two values are both known, and unequal.
+func differ(a, b string) bool { return a != "" && b != "" && a != b }
+
+// firstFence returns the fence in a saved job's environment. An older file has only the fence of the hold
+// that saved the job, which is the same until the job first continues.
+func firstFence(m *checkpoint.Manifest) uint64 {
+	if m.FirstFence == 0 && len(m.Locks) > 0 {
+		return m.Locks[0].Fence
 	}
-	return m.Command
+	return m.FirstFence
 }
 
 // continueWith takes a restored job for the command, and says so.
 func (r *runner) continueWith(m *checkpoint.Manifest) {
-	r.root, r.lastSaved = m.Root, m.Created
+	r.root, r.lastSaved, r.firstFence = m.Root, m.Created, firstFence(m)
 	r.warnings.facts.Continues, r.warnings.facts.Saved = true, m.Created.UnixMilli()
 	_, warning := r.databases.update(m.Fingerprints)
 	r.warnings.set(topicDatabases, warning)

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
+	"github.com/lockerd/lockerd/internal/explain"
 )
 
 // maxNamedFiles is how many files a message names.
@@ -35,7 +36,7 @@ func (d *databases) update(now []checkpoint.Fingerprint) (news, warning string) 
 	if more := len(names) - maxNamedFiles; more > 0 {
 		list += fmt.Sprintf(" and %d more", more)
 	}
-	warning = "if the host dies, the job can continue only if these files are unchanged since its last checkpoint, because it has locked or mapped them: " + list
+	warning = explain.Caveat + "these files are unchanged since its last checkpoint, because it has locked or mapped them: " + list
 	if !d.told {
 		news, d.told = warning+"; a move with a last checkpoint works", true
 	}

@@ -20,11 +20,12 @@ import (
 
 // ending is the content of NAME.done, and a line of NAME.earlier: how a job has ended by itself.
 type ending struct {
-	Fence   uint64    `json:"fence"` // the fence of the hold under which the job ended
-	Status  int       `json:"status"`
-	Host    string    `json:"host"`
-	Time    time.Time `json:"time"`
-	Command string    `json:"command,omitempty"` // its digest; "" in older files
+	Fence     uint64    `json:"fence"` // the fence of the hold under which the job ended
+	Status    int       `json:"status"`
+	Host      string    `json:"host"`
+	Time      time.Time `json:"time"`
+	Command   string    `json:"command,omitempty"`   // its digest; "" in older files
+	Directory string    `json:"directory,omitempty"` // the digest of its working directory; "" if unknown
 }
 
 // isOf reports whether the ending counts for a command.
@@ -158,7 +159,7 @@ func (s *series) finish(status int) error {
 	}
 	if err == nil {
 		host, _ := os.Hostname()
-		err = s.writeEndings(doneSuffix, ending{Fence: s.fence, Status: status, Host: host, Time: time.Now().Truncate(time.Second), Command: s.command})
+		err = s.writeEndings(doneSuffix, ending{Fence: s.fence, Status: status, Host: host, Time: time.Now().Truncate(time.Second), Command: s.command, Directory: s.directory})
 	}
 	full := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 	if err == nil || full { // the next try needs the room

@@ -70,7 +70,13 @@ func (r *runner) restart(path string) error {
 		r.say("%v; the command continues in a new pid namespace instead", err)
 		return r.restartApart(path)
 	}
-	obstacle := r.restartApart(path)
+	obstacle := errSetuid
+	if !r.Setuid {
+		obstacle = r.restartApart(path)
+	}
+	if obstacle == nil {
+		r.say("from now on, sudo and other set-user-id programs gain no rights in the job; if it uses them, check its result, and add --checkpoint-setuid")
+	}
 	if obstacle == nil || canPass(obstacle) {
 		return obstacle
 	}
@@ -88,6 +94,8 @@ func (r *runner) restart(path string) error {
 	}
 	return nil
 }
+
+var errSetuid = errors.New("--checkpoint-setuid rules out namespaces")
 
 // canPass reports whether a later restore in namespaces may work, so that the command need not give up its clock.
 func canPass(err error) bool {

@@ -42,10 +42,12 @@ import (
 // in the same way. While the command runs, the runner is a state machine: see [state].
 type runner struct {
 	batch.Job
-	argv    []string
-	criu    *checkpoint.CRIU
-	series  *series // nil without Dir
-	signals chan os.Signal
+	argv       []string
+	directory  string // the working directory, without symbolic links; "" if it was removed
+	firstFence uint64 // the fence in the command's environment
+	criu       *checkpoint.CRIU
+	series     *series // nil without Dir
+	signals    chan os.Signal
 
 	listener *net.UnixListener // for the command's requests
 	inner    *innerRunner      // nil unless the command continues in namespaces of its own
@@ -70,6 +72,7 @@ type runner struct {
 	overdue        bool                 // nextTime fired while a checkpoint was being saved
 
 	toldToEnd bool      // the command got a signal that should end it
+	hint      hint      // its last signal that may or may not end it
 	lastSaved time.Time // the time of the last good checkpoint, or zero
 	advice    string    // the last Manifest.Advice that was printed, to avoid repeating it
 	warnings  warnings
@@ -100,6 +103,7 @@ func Run(args []string) int {
 	if len(r.argv) == 0 {
 		return check(r.Job)
 	}
+	r.directory, _ = unix.Getwd()
 	code, err := r.run()
 	if err != nil {
 		r.say("%v", err)
@@ -192,7 +196,14 @@ func (r *runner) end() (code int, sig syscall.Signal) {
 	killed := r.state == saved || job.BySignal(r.status)
 	if r.series != nil {
 		r.removeHoldFiles()
-		if !killed && !r.toldToEnd { // the command has finished its work
+		hinted := r.hint.counts(r.Wait)
+		r.warnings.facts.Survived = r.hint.signal != 0 && !hinted && !r.toldToEnd
+		r.warnings.send()
+		if hinted && !killed {
+			r.say("the command has exited soon after %s, so it counts as cut short", unix.SignalName(r.hint.signal))
+		}
+		cutShort := killed || r.toldToEnd || hinted
+		if !cutShort {
 			r.recordEnd()
 			checkpoint.Sweep(r.Dir) // the next checkpoint would also do this, but it may not come for a long time
 		} else if !r.lastSaved.IsZero() {

@@ -25,6 +25,7 @@ import (
 type series struct {
 	dir, name string
 	command   string // the digest of our command
+	directory string // the digest of its working directory; "" if unknown
 	fence     uint64 // the fence of our hold
 	number    uint64 // the number of the last context
 }

@@ -19,7 +19,7 @@ type topic int
 const (
 	topicSaving topic = iota // the first, because lockctl looks for batch.Unsaved
 	topicClock
-	topicDatabases
+	topicDatabases // the last: see explain.Caveat
 	topics
 )
 

@@ -14,7 +14,6 @@ import (
 	"github.com/lockerd/lockerd/freezer/checkpoint/fencefile"
 	"github.com/lockerd/lockerd/freezer/checkpoint/self"
 	"github.com/lockerd/lockerd/internal/batch"
-	"github.com/lockerd/lockerd/job"
 )
 
 // state says what the runner does while its command runs. Three "checkpoint signals" make it save
@@ -119,7 +118,7 @@ func (r *runner) noteLateSignals() {
 	signal.Notify(unused, syscall.SIGURG)
 	signal.Stop(unused)
 	for len(r.signals) > 0 {
-		r.toldToEnd = job.Cancels((<-r.signals).(syscall.Signal)) || r.toldToEnd
+		r.noteSignal((<-r.signals).(syscall.Signal))
 	}
 }
 
@@ -155,7 +154,7 @@ func (r *runner) handleSignal(s syscall.Signal) {
 			r.cancel()
 		}
 	default:
-		r.toldToEnd = r.toldToEnd || job.Cancels(s)
+		r.noteSignal(s)
 		// SIGQUIT postpones no checkpoint, because operators send it repeatedly for Java's thread dumps.
 		if s == syscall.SIGINT && r.series != nil {
 			r.postponeSaving()
@@ -248,7 +247,7 @@ func (r *runner) save(why syscall.Signal, from *commandRequest) {
 	}
 	if r.series != nil {
 		o.File, o.User, o.Exclusive, o.Locks[0].Fence = r.series.next(), nil, true, r.series.fence
-		o.Command, o.Fingerprint = r.argv, true
+		o.Command, o.Directory, o.FirstFence, o.Fingerprint = r.argv, checkpoint.Path(r.directory), r.firstFence, true
 	}
 	if why >= batch.SaveAndEnd {
 		o.Signal = syscall.SIGKILL
@@ -304,6 +303,7 @@ func (r *runner) finished(a attempt) {
 	}
 	if a.err == nil {
 		r.lastSaved, r.overdue = a.report.Manifest.Created, false
+		r.hint.saves++
 		r.noteSaved(a.report.Manifest)
 		if text := a.report.Manifest.Advice(); text != "" && text != r.advice {
 			r.advice = text

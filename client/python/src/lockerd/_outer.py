@@ -29,9 +29,26 @@ class _Loan(NamedTuple):
 
 
 def _lockersh_holds() -> list[_Outer]:
-    """Reads LOCKER_HOLDS, which has the innermost hold last. A later lockersh may add other words."""
+    """Reads LOCKER_HOLDS. For a job that has continued from a checkpoint, a file replaces the holds up to its first one."""
+    holds = _parse_outers(os.environ.get("LOCKER_HOLDS", ""))
+    fence_path = os.environ.get("LOCKERSH_FENCE_FILE")
+    if not fence_path:
+        return holds
+    try:
+        with open(os.path.splitext(fence_path)[0] + ".holds", "rb") as file:
+            first, _, now = os.fsdecode(file.read(64 << 10)).partition(" ")
+    except OSError:  # the job has not continued
+        return holds
+    for i, hold in enumerate(holds):
+        if hold.saved and str(hold.fence) == first:
+            return (_parse_outers(now) + holds[i + 1 :])[-_MAX_INSIDE:]
+    return holds
+
+
+def _parse_outers(value: str) -> list[_Outer]:
+    """Reads a list of holds, which has the innermost last. A later lockersh may add other words."""
     holds: list[_Outer] = []
-    for word in os.environ.get("LOCKER_HOLDS", "").split(" "):
+    for word in value.split(" "):
         hold = re.fullmatch(r"([1-9][0-9]{0,18}):([0-9a-f]{32})/[0-9]+/[^/]*/([^\x00-\x20\x7f]{1,1024})", word)
         common = re.fullmatch("common=([1-9][0-9]{0,18})", word)
         if hold:
