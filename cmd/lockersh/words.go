@@ -4,6 +4,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/job"
@@ -25,28 +27,32 @@ func (s *settings) shellCommand(words []string) []string {
 	last, scripts := len(words)-1, findScripts(words)
 	isInner, innerNeedsQuotes := endsWithInnerCommand(words)
 	joined := slices.Clone(words)
-	var lost []string
+	var damage string // what the shell does to the first word that it harms
 	for i, word := range words {
-		isScript := scripts[i] && !isQuotedAgain(word) && !leavesQuoteOpen(strings.Join(joined[:i], " "))
+		isInQuotes := func() bool { return leavesQuoteOpen(strings.Join(joined[:i], " ")) }
+		isScript := scripts[i] && !isQuotedAgain(word) && !isInQuotes()
 		switch {
 		case isScript, i == last && innerNeedsQuotes:
 			joined[i] = spelled(word)
 		case i == last && isInner: // the inner lockersh joins the parts again
+		case damage != "": // one line is enough
+		case strings.TrimSpace(word) == "":
+			damage = "drops an empty word"
+		case strings.HasPrefix(word, "#") && !isInQuotes():
+			damage = "drops " + getopt.Quote(word) + " and all after it as a comment"
+		case hasApostrophe(word) && !isInQuotes():
+			damage = "takes the apostrophe in " + getopt.Quote(word) + " for a quote"
 		case fallsApart(word):
-			lost = append(lost, word)
+			damage = "splits " + getopt.Quote(word)
 		}
 	}
-	if len(lost) > 0 {
-		s.warnOfLostQuotes(lost[0], words)
+	if damage != "" {
+		s.warnOfLostQuotes(damage, words)
 	}
 	return job.Shell(joined)
 }
 
-func (s *settings) warnOfLostQuotes(lost string, words []string) {
-	effect := "splits " + getopt.Quote(lost)
-	if strings.TrimSpace(lost) == "" {
-		effect = "drops an empty word"
-	}
+func (s *settings) warnOfLostQuotes(effect string, words []string) {
 	spelling := []string{"--"}
 	if variable, _, assigns := strings.Cut(words[0], "="); assigns && !strings.Contains(variable, "/") {
 		spelling = append(spelling, "env")
@@ -73,12 +79,9 @@ func spelled(word string) string {
 	return word
 }
 
-// fallsApart reports whether a shell reads a word as several words, or as none. An operator at its edge,
+// fallsApart reports whether a shell reads a word as several words. An operator at its edge,
 // or a word that is a redirection, does not count: the user has quoted these for that shell.
 func fallsApart(word string) bool {
-	if strings.TrimSpace(word) == "" {
-		return true
-	}
 	const separators = operators + " \t"
 	core := strings.Trim(word, separators)
 	if target := strings.TrimLeft(core, "0123456789"); strings.IndexAny(target, "<>") == 0 {
@@ -89,6 +92,15 @@ func fallsApart(word string) bool {
 		return size < len(core)
 	}
 	return strings.ContainsAny(unquoted(core), separators+"<>")
+}
+
+// hasApostrophe reports whether a word opens a quote after a letter, and does not close it, as "it's" does.
+// An option such as -m'text does not count.
+func hasApostrophe(word string) bool {
+	before, _, found := strings.Cut(word, "'")
+	letter, _ := utf8.DecodeLastRuneInString(before)
+	followsLetter := found && unicode.IsLetter(letter) && !strings.HasPrefix(word, "-")
+	return followsLetter && leavesQuoteOpen(word)
 }
 
 // isQuotedAgain reports whether a script was quoted a second time, for the shell that gets the joined words.

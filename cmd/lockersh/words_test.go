@@ -63,23 +63,27 @@ func TestAScriptStaysOneWord(t *testing.T) {
 func TestOtherWordsAreJoinedAndWarnIfTheyFallApart(t *testing.T) {
 	for line, warns := range map[string]bool{
 		"cd x && make": false,
-		"cd·x·&&·make·>·log·2>&1·<in·>> a": false,
-		"make;·(·ls·)·&":                   false,
-		"echo·$HOME·*.o·$(date -d 1am)":    false,
-		`echo·'a b'·"c; d"·e\ f`:           false,
-		"sh·-c·'cd x && make'":             false,
-		`sh·-c·"$SCRIPT"`:                  false,
-		`sh·-c·cd\ x\ \&\&\ make`:          false,
-		"sh·-c·'cd·x·&&·make'":             false,
-		"sh·-c·'cd x && make' >log":        true,
-		"ssh·h·'·sh·-c·a b·'":              true,
-		"sh·-e·my script":                  true,
-		"python3·train.py·-c·a b":          true,
-		"grep·-e·a|b·file":                 true,
-		"echo·a>b":                         true,
-		"echo·1 2":                         true,
-		"cp··a·b":                          true,
-		"psql·-c·select f(1), 2":           true,
+		"cd·x·&&·make·>·log·2>&1·<in·>> a":     false,
+		"make;·(·ls·)·&":                       false,
+		"echo·$HOME·*.o·$(date -d 1am)":        false,
+		`echo·'a b'·"c; d"·e\ f`:               false,
+		"sh·-c·'cd x && make'":                 false,
+		`sh·-c·"$SCRIPT"`:                      false,
+		`sh·-c·cd\ x\ \&\&\ make`:              false,
+		"sh·-c·'cd·x·&&·make'":                 false,
+		"sh·-c·'cd x && make' >log":            true,
+		"ssh·h·'·sh·-c·a b·'":                  true,
+		"sh·-e·my script":                      true,
+		"python3·train.py·-c·a b":              true,
+		"grep·-e·a|b·file":                     true,
+		"notify·#ops·done":                     true,
+		"mv·Ann's file·Bob's file":             true,
+		"echo·it's":                            true,
+		"echo·a#b·$#·'c·#d·e'·-m'f·g'·h='i·j'": false,
+		"echo·a>b":                             true,
+		"echo·1 2":                             true,
+		"cp··a·b":                              true,
+		"psql·-c·select f(1), 2":               true,
 	} {
 		got, warnings := joinWords(line)
 		if got != strings.ReplaceAll(line, "·", " ") || warns != (len(warnings) == 1) {
@@ -91,6 +95,7 @@ func TestOtherWordsAreJoinedAndWarnIfTheyFallApart(t *testing.T) {
 func TestTheWarningSpellsTheCommand(t *testing.T) {
 	for line, want := range map[string]string{
 		"git·commit·-m·it's done·a b": `: -- git commit -m 'it'\''s done' 'a b'`,
+		"notify·#ops·done":            `: -- notify '#ops' done`,
 		"A=x y·make":                  `: -- env 'A=x y' make`,
 		"echo·a\nb":                   `: -- echo ...`,
 	} {
