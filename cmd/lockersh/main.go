@@ -82,7 +82,7 @@ func run(args []string) int {
 	}
 	s, err := parseArgs(args)
 	if err != nil {
-		fmt.Fprintf(os.Stderr, "%%Error: %v\n", err)
+		fmt.Fprintf(os.Stderr, "%%Error: %v\n", blameColons(err, args))
 		return exitUsage
 	}
 	if s.Help {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"syscall"
@@ -81,6 +82,26 @@ func (s *settings) warnOfChoice(r *raw, terminal bool) {
 	case terminal && areUnlike(o.Locks):
 		s.warn("a repeated --lock "+effect+"use --all for all of them, or --take 1 or --name if any one is right", names)
 	}
+}
+
+// blameColons adds advice to the refusal of a command line, if the line would be right without the
+// colons in a value of --lock.
+func blameColons(refusal error, args []string) error {
+	var r raw
+	_, _, err := getopt.ParseCommand(flags(&r), args)
+	split := r.locks.split
+	if err != nil || split == "" {
+		return refusal
+	}
+	var without []string
+	for _, arg := range args {
+		without = append(without, strings.Replace(arg, split, strings.ReplaceAll(split, ":", "_"), 1))
+	}
+	_, err = parseArgs(without)
+	if err != nil {
+		return refusal
+	}
+	return fmt.Errorf("%w; --lock %s names several locks, so use --name for one lock with this name", refusal, transport.Excerpt(split))
 }
 
 // areUnlike reports whether some names differ in more than their numbers, as gpu0 and gpu1 do not.

@@ -48,3 +48,22 @@ func TestAnyOneOfSeveralLocksGetsAWarningUnlessItIsClearlyMeant(t *testing.T) {
 		}
 	}
 }
+
+func TestARefusalThatComesFromColonsAdvisesName(t *testing.T) {
+	for args, advises := range map[string]bool{
+		"--lock deploy:prod --once 1m":          true,
+		"--lock=deploy:prod --once 1m":          true,
+		"--lock a --lock b --once 1m":           false,
+		"--lock deploy:prod --shared --slots 2": false,
+		"--lock deploy:prod --no-such-option":   false,
+	} {
+		words := strings.Fields(args + " true")
+		_, err := parseArgs(words)
+		if err == nil {
+			t.Fatalf("%s is not refused", args)
+		}
+		if line := blameColons(err, words).Error(); strings.Contains(line, "use --name") != advises {
+			t.Errorf("%s: got %q", args, line)
+		}
+	}
+}
