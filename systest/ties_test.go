@@ -42,6 +42,10 @@ type tieFarm struct {
 
 // newTieFarm returns nil outside the test's own network namespace.
 func newTieFarm(t *testing.T, servers int) *tieFarm {
+	return newTieFarmOf(t, farm.Options{Servers: servers, Bare: 1})
+}
+
+func newTieFarmOf(t *testing.T, o farm.Options) *tieFarm {
 	testenv.NeedRoot(t, "creating hosts needs root")
 	testenv.NeedProgram(t, "python3")
 	if os.Getenv(insideEnv) == "" {
@@ -52,7 +56,8 @@ func newTieFarm(t *testing.T, servers int) *tieFarm {
 	if !isInside {
 		return nil
 	}
-	f := newJobFarm(t, farm.Options{Servers: servers, Bare: 1, Args: shortHangups})
+	o.Args = shortHangups
+	f := newJobFarm(t, o)
 	f.install("../client/python/lockerd.py")
 	return &tieFarm{f, map[string]string{
 		"go":     must1(f.site.Install("goservice", filepath.Dir(lockerd)+"/goservice", 0o755))(t),

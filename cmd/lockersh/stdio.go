@@ -21,7 +21,7 @@ import (
 )
 
 // errInputEnded is the result of --stdio if the caller has given up its wait.
-var errInputEnded = errors.New("the input has ended before the grant: --stdio holds the lock only while its input is open")
+var errInputEnded = errors.New("the input has ended before the grant: --stdio holds the lock only until the line release, or the end of its input")
 
 // readStdio checks the rest of a command line with --stdio.
 func readStdio(words []string) error {
