@@ -161,7 +161,7 @@ func (h *hold) monitor(ctx context.Context) *Loss {
 			if loss := h.reattach(ctx); loss != nil || ctx.Err() != nil {
 				return loss
 			}
-			h.l.ties.Renew(lost)
+			h.l.renewTies(lost)
 		}
 		h.reportRenewed()
 		if loss := h.watchConn(ctx); loss != nil || ctx.Err() != nil {

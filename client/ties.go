@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"time"
 
 	"github.com/lockerd/lockerd/internal/tie"
 )
@@ -42,14 +43,15 @@ func (c *commons) tieConfig(o *Options) tie.Config {
 }
 
 // deputize implements clienthost.Deputize.
-func deputize(ctx context.Context, options any, secret tie.Secret) {
+func deputize(ctx context.Context, options any, secret tie.Secret) *tie.Keeper {
 	l, err := New(options.(Options))
 	if err != nil || l.opts.Dial != nil {
-		return
+		return nil
 	}
 	k := &tie.Keeper{Config: l.tieConfig(&l.opts)}
 	k.Deputy = &secret
 	k.Begin(ctx) // this use never ends, so the ties stay
+	return k
 }
 
 // addressesOf returns nothing if the lookup fails. The requests report that.
@@ -92,6 +94,15 @@ func (l *Locker) beginTies(ctx context.Context) *tie.Use {
 		u.Warn = l.opts.untiedWarning()
 	}
 	return u
+}
+
+// renewTies says that a hold has a connection again, after it had lost one at the given time.
+func (l *Locker) renewTies(lost time.Time) {
+	if l.ties == nil {
+		tie.RenewDelegated()
+		return
+	}
+	l.ties.Renew(lost)
 }
 
 // untiedWarning returns the value for tie.Use.Warn.

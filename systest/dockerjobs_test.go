@@ -129,13 +129,22 @@ mkdir "$2/unit"
 sh -c 'echo 0 >"$0/cgroup.procs" && exec "$@"' "$2/unit" lockersh --docker --lock $1 -- $run --name unit job sh /w/work unit 2>log &
 await test -e unit
 await sh -c 'lockctl why unit | grep "includes container unit"'
+
+# A new address breaks the relay's tie without a sign.
+link=$(ip -o route get "$4" | sed 's/.* dev //; s/ .*//')
+old=$(ip -o -4 address show dev "$link" | awk '{print $4}')
+ip address del "$old" dev "$link"
+ip address add "${old%.*}.222/${old#*/}" dev "$link"
+renewed() { [ "$(ss -Htnp state established dst "$4" | grep job-docker | grep -cv '[.]222:')" = 0 ]; }
+await renewed "$@"
+
 echo 1 >"$2/unit/cgroup.kill"
 if lockersh --lock $1 --timeout $3 true; then fail 'the lock is held'; fi
 lockctl why $1 >log
 grep 'container unit may still run' log || fail 'why names the container'
 docker stop unit
 $(grep -o 'lockctl break .*' log)
-lockersh --lock $1 --try true`, "unit", f.cgroup, (2*failoverTime).String())))
+lockersh --lock $1 --try true`, "unit", f.cgroup, (2*failoverTime).String(), f.servers[0].Host)))
 
 	// Ties that fall silent prevent no failover.
 	awaitWorkers(t, dockerEngine.startJob(f, "cut"))

@@ -95,9 +95,10 @@ type Extras struct {
 
 	Checkpoint Checkpoint // for KEPT_BY
 
-	Tie       Tie    // for a LOCK, a RENEW, or with TieSecret
-	TieSecret string // for a VERSION: the connection is to show the end of the client's program
-	TieRound  uint32 // with TieSecret: how often the program has renewed its ties
+	Tie         Tie    // for a LOCK, a RENEW, or with TieSecret
+	TieSecret   string // for a VERSION: the connection is to show the end of the client's program
+	TieRound    uint32 // with TieSecret: how often the program has renewed its ties
+	TieReplaces bool   // with TieRound: no child needs the ties of earlier rounds
 }
 
 // Pin says whether a job has a process that cannot be paused. A pinned hold does not fail over.
@@ -211,6 +212,8 @@ func (x *Extras) appendTo(dst []byte) []byte {
 		dst = appendLine(dst, "tied", x.Tie.Client.String(), x.Tie.Server.String())
 	}
 	switch {
+	case x.TieSecret != "" && x.TieReplaces:
+		dst = appendLine(dst, "tie", x.TieSecret, strconv.FormatUint(uint64(x.TieRound), 10), TieChildless)
 	case x.TieSecret != "" && x.TieRound != 0:
 		dst = appendLine(dst, "tie", x.TieSecret, strconv.FormatUint(uint64(x.TieRound), 10))
 	case x.TieSecret != "":
@@ -317,7 +320,7 @@ func (x *Extras) take(key string, rest []byte) (fault *Fault) {
 	case "tied":
 		x.Tie, fault = parseTie(rest)
 	case "tie":
-		x.TieSecret, x.TieRound, fault = parseTieSecret(rest)
+		fault = x.parseTieSecret(rest)
 	case "stand_in":
 		x.StandIn = isTrue(rest)
 	case "probe":

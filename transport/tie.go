@@ -35,13 +35,18 @@ func parseTie(rest []byte) (Tie, *Fault) {
 	return Tie{portable(client), portable(server)}, nil
 }
 
-// parseTieSecret reads SECRET [ROUND]. Like earlier releases, it ignores other words after the secret.
-func parseTieSecret(line []byte) (secret string, round uint32, _ *Fault) {
+// TieChildless follows the round of a tie that no child inherits. Such a tie replaces those of earlier rounds at once.
+const TieChildless = "childless"
+
+// parseTieSecret reads SECRET [ROUND [childless]]. Like earlier releases, it ignores other words after the secret.
+func (x *Extras) parseTieSecret(line []byte) (fault *Fault) {
 	first, rest := word(line)
-	secret, fault := name("secret", string(first))
-	n, err := strconv.ParseUint(firstWord(rest), 10, 32)
+	second, rest := word(rest)
+	x.TieSecret, fault = name("secret", string(first))
+	round, err := strconv.ParseUint(string(second), 10, 32)
 	if err != nil || fault != nil {
-		return secret, 0, fault
+		round = 0
 	}
-	return secret, uint32(n), nil
+	x.TieRound, x.TieReplaces = uint32(round), round > 0 && firstWord(rest) == TieChildless
+	return fault
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/lockerd/lockerd/cmd/internal/holdref"
 	"github.com/lockerd/lockerd/internal/clienthost"
 	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/tie"
 )
 
 const (
@@ -68,7 +69,6 @@ func (r *relay) keepNote(hold *holdref.Ref) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	n := &r.note
-	tied := false
 	for last := (time.Time{}); !n.over; {
 		awaited := !n.failed && (len(r.work) > 0 && !n.covers() || len(r.work) == 0 && r.Closed)
 		if wait := noteInterval - time.Since(last); wait > 0 && !awaited {
@@ -81,15 +81,21 @@ func (r *relay) keepNote(hold *holdref.Ref) {
 			continue
 		}
 		n.stale = n.stale || text == "" || n.text == "" // a change of names leaves the hold covered
-		err := r.ask(func(ctx context.Context) error {
-			if text != "" && !tied { // on a host without a node, only ties tell our kill from the death of the host
-				clienthost.Deputize(ctx, o, r.setup.Ties)
-				tied = true
-			}
-			return client.NoteOutside(ctx, o, hold.Fence, text)
-		})
+		if text != "" && r.ties == nil {                // on a host without a node, only ties tell our kill from the death of the host
+			r.openTies(o)
+		}
+		err := r.ask(func(ctx context.Context) error { return client.NoteOutside(ctx, o, hold.Fence, text) })
 		n.text, n.stale, n.failed, last = text, err != nil, err != nil, time.Now()
 		n.over = errors.Is(err, client.ErrLost) || errors.Is(err, client.ErrUnsupported)
 		r.announce()
 	}
+}
+
+func (r *relay) openTies(o client.Options) {
+	var ties *tie.Keeper
+	_ = r.ask(func(ctx context.Context) error { // it cannot fail
+		ties = clienthost.Deputize(ctx, o, r.setup.Ties)
+		return nil
+	})
+	r.ties = ties
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/docker"
 	"github.com/lockerd/lockerd/internal/pidfd"
+	"github.com/lockerd/lockerd/internal/tie"
 )
 
 // lastTry is how long the relay goes on after lockersh, if work does not end, or the engine or the
@@ -38,6 +39,7 @@ type relay struct {
 	changed   chan struct{}    // closed and replaced when the orders, the set of work or the note change
 	note      note
 	home      home
+	ties      *tie.Keeper // nil before the first note
 }
 
 // orders are the sum of all docker.Order.
@@ -216,6 +218,9 @@ func (r *relay) obey(o docker.Order) (report docker.Report) {
 	if o.Hold != nil && r.setup.Hold == nil {
 		r.setup.Hold = o.Hold
 		go r.keepNote(o.Hold)
+	}
+	if o.Retie {
+		r.ties.Renew(time.Now())
 	}
 	before, wasLate := r.orders, r.late()
 	r.orders = orders{max(r.Until, o.Until), r.Ending || o.Ending, r.Closed || o.Close}

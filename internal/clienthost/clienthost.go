@@ -32,6 +32,6 @@ var (
 	// NewClient returns the *client.Client of a process, for a list of servers.
 	NewClient func(p *Process, servers []string) (any, error)
 	// Deputize opens the ties of a deputy, to the servers of some client.Options: see tie.Delegate. It waits briefly
-	// for the first ones. They are kept until this process ends, unless a node watches it.
-	Deputize func(ctx context.Context, options any, secret tie.Secret)
+	// for the first ones. They are kept until this process ends, unless a node watches it. The result may be nil.
+	Deputize func(ctx context.Context, options any, secret tie.Secret) *tie.Keeper
 )

@@ -490,8 +490,12 @@ func (f *family) greet(ctx context.Context, conn net.Conn, round uint32) (Answer
 	if t := transport.TieOf(conn.LocalAddr(), conn.RemoteAddr()); !canMark && t != (transport.Tie{}) {
 		ends = fmt.Sprintf("tied %v %v\n", t.Client, t.Server)
 	}
+	suffix := ""
+	if f.Deputy != nil { // its ties never become whole, so they would replace no earlier ones
+		suffix = " " + transport.TieChildless
+	}
 	var answer Answer
-	_, err := fmt.Fprintf(conn, "proto 2\n%s%stie %x %d\nVERSION\n", f.Process, ends, f.secret[:], round)
+	_, err := fmt.Fprintf(conn, "proto 2\n%s%stie %x %d%s\nVERSION\n", f.Process, ends, f.secret[:], round, suffix)
 	if err == nil {
 		answer, err = readAnswer(conn)
 	}

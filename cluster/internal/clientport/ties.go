@@ -121,7 +121,7 @@ func (ts *Ties) track(key tie.Key, conn net.Conn, round uint32) (untrack func())
 	}
 }
 
-// resetEarlier ends the ties that a whole tie of this round has replaced. The program resets them too, but that
+// resetEarlier ends the ties that a tie of this round has replaced. The program resets them too, but that
 // reset may not get through, and an open tie would keep its locks after its end.
 func (ts *Ties) resetEarlier(key tie.Key, round uint32) {
 	var earlier []net.Conn
@@ -183,6 +183,9 @@ func (s *session) keepTie(q *transport.Request) {
 	s.cfg.Ties.note(key, tie.None, cover)
 	s.cfg.Holders.noteTie(s, q, true)
 	defer s.cfg.Holders.noteTie(s, q, false)
+	if q.TieReplaces {
+		s.cfg.Ties.resetEarlier(key, q.TieRound)
+	}
 	err := tie.Follow(s.conn, func(now tie.Cover) {
 		s.cfg.Ties.note(key, cover, now)
 		cover = now

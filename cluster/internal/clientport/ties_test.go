@@ -100,11 +100,11 @@ func TestANodeForgetsOldClosesOfTies(t *testing.T) {
 }
 
 // greetTie returns a connection and the server's answer to its greeting.
-func greetTie(t *testing.T, addr net.Addr, user string, secret tie.Secret, round int) (net.Conn, tie.Answer) {
+func greetTie(t *testing.T, addr net.Addr, user string, secret tie.Secret, round any) (net.Conn, tie.Answer) {
 	conn, err := tie.UsualMark.Dial(t.Context(), "tcp", addr.String())
 	nodetest.Must(t, err)
 	t.Cleanup(func() { conn.Close() })
-	fmt.Fprintf(conn, "proto 2\nuser desk_7_%s\npid 7\nhostname desk\ntie %x %d\nVERSION\n", user, secret, round)
+	fmt.Fprintf(conn, "proto 2\nuser desk_7_%s\npid 7\nhostname desk\ntie %x %v\nVERSION\n", user, secret, round)
 	replies := bufio.NewScanner(conn)
 	replies.Scan() // the protocol's version
 	replies.Scan()
@@ -126,6 +126,21 @@ func TestAWholeTieReplacesThoseOfEarlierRounds(t *testing.T) {
 	nodetest.Must(t, nodetest.WaitUntil("the end of the first tie", func() bool { return s.clients() == 3 }))
 	if got := ties.Sights([]tie.Key{secret.Key()})[secret.Key()]; got != (tie.Sight{Open: tie.Whole}) {
 		t.Errorf("got %+v, want an open tie and no close", got)
+	}
+}
+
+// The tie of a deputy never becomes whole. An earlier one that stayed open would hide the deputy's end.
+func TestAChildlessTieReplacesEarlierOnesAtOnce(t *testing.T) {
+	var ties Ties
+	s, addr := startTestServer(t, nodetest.New(t), "tcp", func(cfg *Config) { cfg.Ties, cfg.HangupGrace = &ties, time.Second })
+	secret := tie.Secret{1}
+	greetTie(t, addr, "ann", secret, "0 childless")
+	renewed, _ := greetTie(t, addr, "ann", secret, "1 childless")
+	socket, _ := transport.Find[*net.TCPConn](renewed)
+	socket.Close()
+	nodetest.Must(t, nodetest.WaitUntil("the end of both ties", func() bool { return s.clients() == 0 }))
+	if got := ties.Sights([]tie.Key{secret.Key()})[secret.Key()]; got.Open != tie.None || got.Closed != tie.Partial {
+		t.Errorf("got %+v, want only the close of a partial tie", got)
 	}
 }
 

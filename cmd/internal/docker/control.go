@@ -84,6 +84,7 @@ type Order struct {
 	End    syscall.Signal // the containers get this signal, and SIGKILL after the grace
 	Ending bool           // each later container may run only for the grace
 	Close  bool           // the job's processes have ended: start nothing more
+	Retie  bool           // the hold has lost a connection, so the ties may be broken too
 	Hold   *holdref.Ref   // see Setup.Hold
 }
 

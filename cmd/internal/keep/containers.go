@@ -48,7 +48,7 @@ func StartRelay(setup docker.Setup) (c *Containers, err error) {
 	if err != nil {
 		return nil, err
 	}
-	c.Ties = tie.Delegate()
+	c.Ties = tie.Delegate(func() { go c.Order(docker.Order{Retie: true}) }) // ends within docker.OrderTime of its turn
 	err = c.launch()
 	if err != nil {
 		_ = os.RemoveAll(c.Dir)
