@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// sharedReportAge is how long a server gives all other nodes the same status. Every scrape of their
-	// metrics asks for it.
+	// sharedReportAge is how long a server gives all other nodes the same status, if the voters do not
+	// change. Every scrape of their metrics asks for it.
 	sharedReportAge = time.Second
 
 	leaderReportWait = 2 * time.Second
@@ -31,7 +31,9 @@ func (n *Node) answerReports() func(context.Context, string) (api.Status, error)
 		if name != "" {
 			return n.ReportOf(ctx, name)
 		}
-		if r := shared.Load(); r != nil && time.Since(r.made) < sharedReportAge {
+		r := shared.Load()
+		isRecent := r != nil && time.Since(r.made) < sharedReportAge
+		if isRecent && n.hasVoters(ctx, r.Servers) {
 			return r.Status, nil
 		}
 		s, err := n.ReportOf(ctx, n.cfg.Name)
@@ -40,6 +42,21 @@ func (n *Node) answerReports() func(context.Context, string) (api.Status, error)
 		}
 		return s, err
 	}
+}
+
+// hasVoters reports whether a list of servers still says rightly who votes, and which voters are reachable.
+func (n *Node) hasVoters(ctx context.Context, servers []api.ServerStatus) bool {
+	voters, same := n.role.voterIDs(ctx), 0
+	for _, s := range servers {
+		if !s.Voter {
+			continue
+		}
+		if !voters[s.ID] || s.Reachable != n.router.isConnected(s.ID) {
+			return false
+		}
+		same++
+	}
+	return same == len(voters)
 }
 
 // consultLeader returns the leader's problems to an agent, which has no table to check. A follower gets only
