@@ -30,3 +30,24 @@ func TestAJobInsideALoggedOneCanBeSaved(t *testing.T) {
 		}
 	}
 }
+
+func TestAProcessOfALoggedJobIsSavedAndAppendsToTheLog(t *testing.T) {
+	d := newUserHosts(t, "w1")
+	if d == nil {
+		return
+	}
+	// Python closes the anchor, which cannot be saved.
+	const script = `import subprocess
+subprocess.call(["sh", "-c", "echo before; echo $$ >pid; until [ -e go ]; do sleep 0.05; done; echo after; echo error >&2"],
+    stdin=subprocess.DEVNULL, start_new_session=True)
+print("between")
+`
+	d.expect(0, "", "cat >/run/ann/outer.py <<'END'\n"+script+"END\nchmod 644 /run/ann/outer.py")
+	d.expect(0, "", asAnn("w1", `lockersh --lock outer --log "$(printf 'caf\351')" -- python3 outer.py &
+		until [ -s pid ]; do sleep 0.05; done
+		cr_checkpoint -f first.ckpt $(cat pid); cr_checkpoint --kill -f job.ckpt $(cat pid); wait; touch go`))
+	for _, file := range []string{"job.ckpt", "first.ckpt"} {
+		d.eventually("restarted", asAnn("w1", "cr_restart "+file+" && echo restarted")) // the old pids must be free
+	}
+	d.expect(0, "before\n(lockersh: .*\n)*between\n(lockersh: .*\n)*after\nerror\nafter\nerror\n$", "cat /run/ann/caf*")
+}

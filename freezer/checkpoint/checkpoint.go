@@ -277,6 +277,10 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 			return nil, err
 		}
 	}
+	err = replaceLogPipes(private.images(), pipes)
+	if err != nil {
+		return nil, err
+	}
 	r.Manifest.Runtime, r.Manifest.Fingerprints = runtimeFiles, fingerprints
 	o.completeManifest(r.Manifest, pipes, seen)
 	if o.User != nil {

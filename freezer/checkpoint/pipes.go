@@ -15,7 +15,9 @@ import (
 
 // A pipe or FIFO cannot be restored if a process outside the checkpoint has its other end. The job
 // would see a false end of its input, or die of SIGPIPE. So the checkpoint of such a job is refused,
-// before it has ended any of the job's processes. There are two exceptions.
+// before it has ended any of the job's processes. There are three exceptions.
+//
+// The pipe of lockersh --log is saved as the file to which it leads: see logpipe.go.
 //
 // With Order.Reconnect, the standard streams may be such pipes, because the restart replaces them.
 //
@@ -65,11 +67,12 @@ func pipeEnds(pid int) map[pipeEnd]int {
 // outerPipe is a pipe end of the job whose opposite end is open outside the checkpoint.
 type outerPipe struct {
 	pipeEnd
-	pid, fd  int   // fd is the job's lowest descriptor for this end, and pid the process that has it
-	both     bool  // the job has the opposite end too
-	peers    []int // the outside processes that have the opposite end
-	sharers  []int // the outside processes that have the same end, except lockersh and its children
-	accepted bool  // an earlier check has accepted this end
+	pid, fd  int    // fd is the job's lowest descriptor for this end, and pid the process that has it
+	both     bool   // the job has the opposite end too
+	peers    []int  // the outside processes that have the opposite end
+	sharers  []int  // the outside processes that have the same end, except lockersh and its children
+	accepted bool   // an earlier check has accepted this end
+	log      string // the file of lockersh --log, if the pipe leads there
 }
 
 // isStandard reports whether the pipe is the job's standard input, output or error output.
@@ -77,7 +80,7 @@ func (p *outerPipe) isStandard() bool { return p.fd < len(streamNames) }
 
 // carryOver merges into p what an earlier call of checkPipes found for the same pipe end.
 func (p *outerPipe) carryOver(earlier *outerPipe) {
-	p.accepted = true
+	p.accepted, p.log = true, earlier.log
 	if len(p.peers) == 0 { // the peers have ended, but a restart breaks the pipe all the same
 		p.peers = earlier.peers
 	}
@@ -193,7 +196,11 @@ func (p *outerPipe) String() string {
 func checkPipes(all table, members []process, reconnect bool, earlier []*outerPipe) ([]*outerPipe, error) {
 	pipes := findOuterPipes(all, members, earlier)
 	for _, p := range pipes {
+		if p.log == "" {
+			p.log = p.findLog()
+		}
 		switch {
+		case p.log != "":
 		case !p.isStandard():
 			// Do not ask carriesData again about a pipe that an earlier check has accepted. Its
 			// answer depends on outside processes, which may have ended since.
@@ -229,9 +236,11 @@ func recheckPipes(m *Manifest, reconnect bool, earlier []*outerPipe) ([]*outerPi
 // and the other descriptors, whose pipes a restart breaks.
 func splitPipes(pipes []*outerPipe) (replaced []Stream, broken []int) {
 	for _, p := range pipes {
-		if p.isStandard() {
+		switch {
+		case p.log != "":
+		case p.isStandard():
 			replaced = append(replaced, Stream{FD: p.fd, Pipe: uint32(p.ino)})
-		} else {
+		default:
 			broken = append(broken, p.fd)
 		}
 	}

@@ -58,7 +58,7 @@ func (p *Plan) reconnect(private *privateDir, m *Manifest) (all []inherited, err
 		if p.Streams[s.FD] == nil {
 			return all, fail(Env, syscall.EPIPE, "%s of the job %w: restart it with cr_restart FILE, which replaces the pipe by its own stream", streamNames[s.FD], ErrStreams)
 		}
-		if err := replacePipe(private.images(), s); err != nil {
+		if err := replacePipe(private.images(), s.Pipe, s.name(), 0); err != nil {
 			return all, err
 		}
 		in := inherited{file: p.Streams[s.FD], name: s.name()[1:]}
@@ -87,8 +87,8 @@ func closeStreams(all []inherited) {
 	}
 }
 
-// replacePipe replaces a pipe in the images by a file.
-func replacePipe(dir string, s Stream) error {
+// replacePipe replaces a pipe in the images by a file, which gets the pipe's flags and the given ones.
+func replacePipe(dir string, id uint32, name string, flags uint32) error {
 	files, err := readFiles(dir)
 	if err != nil {
 		return err
@@ -100,15 +100,16 @@ func replacePipe(dir string, s Stream) error {
 	}
 	replaced := make(map[uint32]bool)
 	err = editImage(filepath.Join(dir, "files.img"), func(e *fdinfo.FileEntry) bool {
-		file := &regfile.RegFileEntry{Id: e.Id, Pos: proto.Uint64(0), Name: proto.String(s.name())}
+		file := &regfile.RegFileEntry{Id: e.Id, Pos: proto.Uint64(0), Name: proto.String(name)}
 		switch pipe, fifo := e.GetPipe(), e.GetFifo(); {
-		case pipe != nil && pipe.GetPipeId() == s.Pipe:
+		case pipe != nil && pipe.GetPipeId() == id:
 			file.Flags, file.Fown = pipe.Flags, pipe.Fown
-		case fifo != nil && fifo.GetPipeId() == s.Pipe && paths[fifo.GetRegfId()] != nil:
+		case fifo != nil && fifo.GetPipeId() == id && paths[fifo.GetRegfId()] != nil:
 			file.Flags, file.Fown = paths[fifo.GetRegfId()].Flags, paths[fifo.GetRegfId()].Fown
 		default:
 			return false
 		}
+		file.Flags = proto.Uint32(file.GetFlags() | flags)
 		e.Pipe, e.Fifo, e.Reg, e.Type = nil, nil, file, fdinfo.FdTypes_REG.Enum()
 		replaced[e.GetId()] = true
 		return true

@@ -7,6 +7,10 @@ const ShepherdName = "job-shepherd"
 // DecoyName is the name of the process that a hold names when lockersh or its shepherd has ended.
 const DecoyName = "job-decoy"
 
+// CopierName is the name of the process that appends a job's output to the file of lockersh --log. It lacks
+// "lockersh", so that a kill by that name spares it.
+const CopierName = "job-log"
+
 // RunnerName is argv[0] of the process between a shepherd and a command that can be saved: see package
 // batch. Its first argument has its settings, and the others are the command.
 const RunnerName = "lockersh-batch"

@@ -11,13 +11,13 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/internal/reexec"
 	"github.com/lockerd/lockerd/internal/threads"
 )
 
 const (
-	// name is the copier's name. It lacks "lockersh", so that a kill by that name spares it.
-	name = "job-log"
+	name = procfs.CopierName
 	// bufferSize is the capacity of a pipe (pipe(7)). So a line stays whole beside those of other jobs.
 	bufferSize = 64 << 10
 	// endTime is how long Close waits for a copier that has no writer left.
