@@ -25,6 +25,7 @@ var pure = []string{
 // constants of such a package.
 var pureFunctions = []string{
 	"time.UnixMilli", "regexp.MustCompile",
+	"maphash.Comparable", "maphash.MakeSeed", // only for fsm/index.go, where the seed decides no more than that of a map
 	"hosts.DepartureRecord", "hosts.GroupsBy", "hosts.UptimeIn", "liveness.KeyOf",
 	"tie.Abandoned", "tie.Judge", "transport.Excerpt", "transport.FromUTF8",
 }
@@ -39,7 +40,8 @@ func TestFSMIsDeterministic(t *testing.T) {
 			for _, spec := range f.Imports {
 				path := strings.Trim(spec.Path.Value, `"`)
 				readersMarks := path == "sync/atomic" && name == "fsm/pagedlist.go" // see TestRenewalInPlaceIsInvisible
-				if !slices.Contains(pure, path) && !readersMarks {
+				seedsIndex := path == "hash/maphash" && name == "fsm/index.go"      // like the seed of a map
+				if !slices.Contains(pure, path) && !readersMarks && !seedsIndex {
 					t.Errorf("%s imports %s, which is not known to be pure", name, spec.Path.Value)
 				}
 			}

@@ -104,7 +104,7 @@ func (m *Machine) acquire(ask Ask, a Acquire) Result {
 // claimsOf returns a claimant's first hold and all its waiters on the locks.
 func (m *Machine) claimsOf(me claimant, locks []string) (held *claim, waits []*claim) {
 	for _, name := range locks {
-		l := m.locks[name]
+		l := m.locks.get(name)
 		if l == nil {
 			continue
 		}
@@ -194,7 +194,7 @@ func (m *Machine) rejoin(ask Ask, a Acquire, c *claim) Result {
 		if locks != nil {
 			checks := m.checks(a, locks[0])
 			m.grantWaiters()
-			h := m.locks[locks[0]].find(c.claimant()).claim.hold
+			h := m.locks.get(locks[0]).find(c.claimant()).claim.hold
 			return h.granted(m.blocker(a.Locks), checks)
 		}
 		m.grantWaiters()
@@ -260,7 +260,7 @@ func (m *Machine) Repeats(a Acquire) bool {
 	ask, ok := m.LatestAsk(0, a.Owner, a.ID, a.Locks)
 	hold, wait := m.Claim(ask)
 	m.resolveTicket(&a)
-	m.resolveTake(&a, m.asks[ask])
+	m.resolveTake(&a, m.asks.get(ask))
 	return ok && (hold != nil || wait != nil && a.Block && sameRequest(wait.Request, a))
 }
 
@@ -275,7 +275,7 @@ func (m *Machine) grantable(next *Wait, from Contact) []string {
 	}
 	first := func(l *lock) bool { return l.queue.head == nil || place.before(l.queue.head.claim.wait.rank()) }
 	return m.chooseLocks(a, from, func(i int) (*lock, bool) {
-		l := m.locks[a.Locks[i]]
+		l := m.locks.get(a.Locks[i])
 		return l, l == nil || first(l) || m.mayPass(l, a, place)
 	})
 }
@@ -288,7 +288,7 @@ func (m *Machine) slotsConflict(a Acquire, me claimant) string {
 		return ""
 	}
 	for _, name := range a.Locks {
-		l := m.locks[name]
+		l := m.locks.get(name)
 		if l == nil || l.pool == nil || l.pool.agreed == a.Slots {
 			continue
 		}
@@ -310,7 +310,7 @@ func (m *Machine) slotsConflict(a Acquire, me claimant) string {
 // nobody holds that lock, blocker returns the owner of the first waiter in its queue.
 func (m *Machine) blocker(names []string) string {
 	for _, name := range names {
-		if l := m.locks[name]; l != nil {
+		if l := m.locks.get(name); l != nil {
 			if c := l.first(); c != nil {
 				return c.claimant().owner
 			}
@@ -322,7 +322,7 @@ func (m *Machine) blocker(names []string) string {
 // obstacle returns the owner that a request has to wait for. If a pause applies to the request and
 // none of its locks is held, it returns a placeholder such as [OwnerPaused].
 func (m *Machine) obstacle(a Acquire) string {
-	held := func(name string) bool { l := m.locks[name]; return l != nil && l.holders.head != nil }
+	held := func(name string) bool { l := m.locks.get(name); return l != nil && l.holders.head != nil }
 	if owner := m.pauseOwner(a.Locks, a.Process); owner != "" && !slices.ContainsFunc(a.Locks, held) {
 		return owner
 	}
@@ -342,7 +342,7 @@ func (m *Machine) checks(a Acquire, granted string) []Check {
 		if name == granted {
 			break
 		}
-		l := m.locks[name]
+		l := m.locks.get(name)
 		if l == nil || l.holders.head == nil {
 			continue
 		}

@@ -27,7 +27,7 @@ func (c Cancel) validate() error {
 
 func (m *Machine) cancel(c Cancel) (r Result) {
 	for _, t := range c.Tickets {
-		if cl := m.waits.byKey[uint64(t)]; cl != nil {
+		if cl := m.waits.byKey.get(uint64(t)); cl != nil {
 			m.turns.note(turn{who: cl.claimant(), cancelled: cl.ask(), cancelledBy: c.By, at: m.now})
 			m.dismiss(cl.wait, CauseCancelled, c.By)
 			r.Tickets = append(r.Tickets, t)

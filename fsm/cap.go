@@ -33,7 +33,7 @@ func (h *Hold) countsForCap() bool { return h.Under() == 0 && h.Contact < Contac
 // SlotsByUser returns how many slots of a lock count against the cap of each user.
 func (m *Machine) SlotsByUser(name string) map[string]uint32 {
 	used := make(map[string]uint32)
-	if l := m.locks[name]; l != nil {
+	if l := m.locks.get(name); l != nil {
 		for s := l.holders.head; s != nil; s = s.next {
 			if h := s.claim.hold; h.countsForCap() {
 				used[h.UserName()] += s.share().Take
@@ -49,7 +49,7 @@ func (m *Machine) exceedsCap(a *Acquire, name string) bool {
 	if limit == 0 {
 		return false
 	}
-	l := m.locks[name]
+	l := m.locks.get(name)
 	if l == nil || l.pool == nil || a.parent() != 0 {
 		return false
 	}
@@ -92,7 +92,7 @@ func (m *Machine) beyondCap(a *Acquire) string {
 // applyCaps sorts the waiters of the capped pools that have changed. The caller must call grantWaiters.
 func (m *Machine) applyCaps() {
 	for _, c := range m.caps {
-		if l := m.locks[c.Lock]; l != nil && l.pool != nil && l.pool.changed {
+		if l := m.locks.get(c.Lock); l != nil && l.pool != nil && l.pool.changed {
 			m.applyCap(l)
 		}
 	}

@@ -46,11 +46,11 @@ func (m *Machine) check(indexes bool) error {
 }
 
 func checkPagedList[T any](r *pagedList[T], indexes bool, check func(c *claim, indexes bool) error) error {
-	if len(r.claims) != len(r.byKey) || len(r.claims) > len(r.pages)*pageRows {
+	if len(r.claims) != r.byKey.n || len(r.claims) > len(r.pages)*pageRows {
 		return errors.New("I8: the indexes of a list differ in size")
 	}
 	for i, c := range r.claims {
-		if c.pos != i {
+		if int(c.pos) != i {
 			return fmt.Errorf("I8: the claim at position %d has position %d", i, c.pos)
 		}
 		if err := check(c, indexes); err != nil {
@@ -63,7 +63,7 @@ func checkPagedList[T any](r *pagedList[T], indexes bool, check func(c *claim, i
 func (m *Machine) checkHold(c *claim, indexes bool) error {
 	h := c.hold
 	switch {
-	case h == nil || c.wait != nil || m.holds.at(c.pos) != h || indexes && m.holds.byKey[uint64(h.Fence)] != c:
+	case h == nil || c.wait != nil || m.holds.at(c.pos) != h || indexes && m.holds.byKey.get(uint64(h.Fence)) != c:
 		return errors.New("I8: the list of holds is inconsistent")
 	case h.Fence == 0 || h.Fence > m.fence:
 		return fmt.Errorf("I2: fence %d has not been given out yet", h.Fence)
@@ -91,7 +91,7 @@ func (m *Machine) checkHold(c *claim, indexes bool) error {
 func (m *Machine) checkWait(c *claim, indexes bool) error {
 	w := c.wait
 	switch {
-	case w == nil || c.hold != nil || m.waits.at(c.pos) != w || indexes && m.waits.byKey[uint64(w.Ticket)] != c:
+	case w == nil || c.hold != nil || m.waits.at(c.pos) != w || indexes && m.waits.byKey.get(uint64(w.Ticket)) != c:
 		return errors.New("I8: the list of waits is inconsistent")
 	case w.Ticket == 0 || w.Ticket > m.ticket:
 		return fmt.Errorf("I2: ticket %d has not been given out yet", w.Ticket)
@@ -137,19 +137,19 @@ func (m *Machine) checkClaim(c *claim, indexes bool) error {
 		return fmt.Errorf("I6: a claim has %d seats for %d locks", len(c.seats()), len(names))
 	}
 	for i := range c.seats() {
-		if s := &c.seats()[i]; s.claim != c || s.lock != m.locks[names[i]] || s.lock.name != names[i] {
+		if s := &c.seats()[i]; s.claim != c || s.lock != m.locks.get(names[i]) || s.lock.name != names[i] {
 			return fmt.Errorf("I6: a seat for %s belongs to another claim or lock", brief(names[i]))
 		}
 	}
-	if ask := c.ask(); ask.Node != 0 && m.asks[ask] != c {
+	if ask := c.ask(); ask.Node != 0 && m.asks.get(ask) != c {
 		return errors.New("I8: a claim is not found by its request")
 	}
 	return nil
 }
 
-// checkLocks reaches each lock through its first claim, not through the map m.locks, whose order is
+// checkLocks reaches each lock through its first claim, not through m.locks, whose order is
 // random. A lock without claims is never reached, so checkLocks also compares the count with
-// len(m.locks).
+// m.locks.n.
 func (m *Machine) checkLocks() error {
 	if !m.noCrowd.unused() {
 		return errors.New("I8: a lock has changed the crowd that locks share")
@@ -171,8 +171,8 @@ func (m *Machine) checkLocks() error {
 			}
 		}
 	}
-	if locks != len(m.locks) {
-		return fmt.Errorf("I9: %d locks are in use and %d in the table", locks, len(m.locks))
+	if locks != m.locks.n {
+		return fmt.Errorf("I9: %d locks are in use and %d in the table", locks, m.locks.n)
 	}
 	if seats != wanted {
 		return fmt.Errorf("I6: the locks have %d seats, and the claims have %d", seats, wanted)
@@ -272,7 +272,7 @@ func (m *Machine) checkDeadlines() error {
 		}
 		timed++
 		switch {
-		case c.timer < 0 || c.timer >= len(m.deadlines) || m.deadlines[c.timer] != c.timerAt(at):
+		case c.timer < 0 || int(c.timer) >= len(m.deadlines) || m.deadlines[c.timer] != c.timerAt(at):
 			return fmt.Errorf("I7: the deadline of fence %d is misplaced", c.hold.Fence)
 		case at <= m.now:
 			return fmt.Errorf("I7: fence %d should have ended at %d", c.hold.Fence, at)
@@ -315,7 +315,7 @@ func (m *Machine) checkSessions() error {
 // upToDate reports whether a remembered answer matches the hold or waiter that the request has
 // now.
 func (m *Machine) upToDate(ask Ask, r *Result) bool {
-	c := m.asks[ask]
+	c := m.asks.get(ask)
 	switch {
 	case r.Place != 0:
 		return false
@@ -362,7 +362,7 @@ func (m *Machine) checkIndexes() error {
 		waits -= len(s.waits)
 	}
 	switch {
-	case asks != len(m.asks):
+	case asks != m.asks.n:
 		return errors.New("I8: the index of requests has entries without a claim")
 	case waits != 0:
 		return errors.New("I8: nodes have waiters that have ended")

@@ -46,8 +46,8 @@ func sampleTable(t *testing.T) *Machine {
 // TestCheckFindsDamagedTables damages one part of a table at a time. Check must find it: all
 // other tests rely on Check.
 func TestCheckFindsDamagedTables(t *testing.T) {
-	hold := func(m *Machine, f Fence) *claim { return m.holds.byKey[uint64(f)] }
-	wait := func(m *Machine, n Ticket) *claim { return m.waits.byKey[uint64(n)] }
+	hold := func(m *Machine, f Fence) *claim { return m.holds.byKey.get(uint64(f)) }
+	wait := func(m *Machine, n Ticket) *claim { return m.waits.byKey.get(uint64(n)) }
 	editHold := func(m *Machine, f Fence, edit func(*Hold)) {
 		c := hold(m, f)
 		h := *c.hold
@@ -68,7 +68,7 @@ func TestCheckFindsDamagedTables(t *testing.T) {
 	}{
 		{"I4: dirty locks or events are left", func(m *Machine) { m.dirty = append(m.dirty, candidate{}) }},
 		{"I4: dirty locks or events are left", func(m *Machine) { m.events = append(m.events, Event{}) }},
-		{"I4: \"a\" is left", func(m *Machine) { m.locks["a"].dirty = true }},
+		{"I4: \"a\" is left", func(m *Machine) { m.locks.get("a").dirty = true }},
 		{"I2: incarnation", func(m *Machine) { m.incarnation = 1 }},
 		{"I2: incarnation", func(m *Machine) { m.sessions[0], m.sessions[1] = m.sessions[1], m.sessions[0] }},
 		{"I10: incarnation 1 has no name", func(m *Machine) { m.sessions[0].node.Name = "" }},
@@ -81,7 +81,7 @@ func TestCheckFindsDamagedTables(t *testing.T) {
 		{"out of date", func(m *Machine) { m.sessions[0].answers[0].result = &Result{} }},
 		{"out of date", func(m *Machine) { m.sessions[0].answers[0].result = &Result{Fence: 9} }},
 		{"out of date", func(m *Machine) { m.sessions[0].answers[0].result = &Result{Code: Granted, Fence: 1, Place: 1} }},
-		{"I8: the indexes of a list", func(m *Machine) { delete(m.holds.byKey, 1) }},
+		{"I8: the indexes of a list", func(m *Machine) { m.holds.byKey.delete(1) }},
 		{"I8: the claim at position 0", func(m *Machine) { m.holds.claims[0].pos = 1 }},
 		{"I8: the list of holds", func(m *Machine) { h := *hold(m, 1).hold; m.holds.set(0, &h) }},
 		{"I8: the list of waits", func(m *Machine) { w := *wait(m, 1).wait; m.waits.set(0, &w) }},
@@ -99,27 +99,32 @@ func TestCheckFindsDamagedTables(t *testing.T) {
 		{"I7: ticket 1 has a deadline", func(m *Machine) { wait(m, 1).timer = 0 }},
 		{"I10: ticket", func(m *Machine) { m.sessions = m.sessions[:1] }},
 		{"is missing from its node", func(m *Machine) { delete(m.sessions[1].waits, 1) }},
-		{"I6: a claim has 1 seats for", func(m *Machine) { *wait(m, 1).several = wait(m, 1).seats()[:1] }},
-		{"I6: a seat for \"b\" belongs to another", func(m *Machine) { wait(m, 1).seats()[1].lock = m.locks["a"] }},
-		{"I6: a seat for \"c\" belongs to another", func(m *Machine) { delete(m.locks, "c") }},
+		{"I6: a claim has 1 seats for", func(m *Machine) { wait(m, 1).several = wait(m, 1).seats()[:1] }},
+		{"I6: a seat for \"b\" belongs to another", func(m *Machine) { wait(m, 1).seats()[1].lock = m.locks.get("a") }},
+		{"I6: a seat for \"c\" belongs to another", func(m *Machine) { m.locks.delete("c") }},
 		{"I5: two claims of one claimant on \"a\"", func(m *Machine) { editWait(m, 2, func(w *Wait) { w.Request.Owner = "ann" }) }},
-		{"I8: a claim is not found by its request", func(m *Machine) { m.sessions[0].forget(99); delete(m.asks, hold(m, 1).hold.Ask) }},
+		{"I8: a claim is not found by its request", func(m *Machine) { m.sessions[0].forget(99); m.asks.delete(hold(m, 1).hold.Ask) }},
 		{"I10: a request without a node", func(m *Machine) { m.sessions[0].forget(99); editHold(m, 1, func(h *Hold) { h.Ask.Node = 0 }) }},
-		{"I9: 6 locks are in use and 7", func(m *Machine) { m.locks["empty"] = &lock{name: "empty"} }},
+		{"I9: 6 locks are in use and 7", func(m *Machine) { m.locks.put("empty", &lock{name: "empty"}) }},
 		{"I6: the seats of \"a\" are inconsistent", func(m *Machine) { wait(m, 2).seats()[0].prev = nil }},
-		{"I6: the number of seats of \"s\"", func(m *Machine) { m.locks["s"].holders.n = 3 }},
-		{"I6: the number of seats of \"a\"", func(m *Machine) { m.locks["a"].queue.tail = nil }},
-		{"I3: the seats of \"s\" are out of order", func(m *Machine) { l := m.locks["s"]; s := l.holders.head; l.holders.remove(s); l.holders.push(s) }},
-		{"I3: the seats of \"crowd\" are out of order", func(m *Machine) { l := m.locks["crowd"]; s := l.queue.head.next; l.queue.remove(s); l.queue.push(s) }},
+		{"I6: the number of seats of \"s\"", func(m *Machine) { m.locks.get("s").holders.n = 3 }},
+		{"I6: the number of seats of \"a\"", func(m *Machine) { m.locks.get("a").queue.tail = nil }},
+		{"I3: the seats of \"s\" are out of order", func(m *Machine) { l := m.locks.get("s"); s := l.holders.head; l.holders.remove(s); l.holders.push(s) }},
+		{"I3: the seats of \"crowd\" are out of order", func(m *Machine) {
+			l := m.locks.get("crowd")
+			s := l.queue.head.next
+			l.queue.remove(s)
+			l.queue.push(s)
+		}},
 		{"I1: \"s\" has both", func(m *Machine) { editHold(m, 5, func(h *Hold) { h.Slots = 3 }) }},
 		{"I1: \"s\" has holders that exclude", func(m *Machine) { editHold(m, 5, func(h *Hold) { h.Mode, h.Slots = Shared, 0 }) }},
 		{"I1: \"s\" has 2 holders for 1 slots", func(m *Machine) {
 			editHold(m, 4, func(h *Hold) { h.Slots = 1 })
 			editHold(m, 5, func(h *Hold) { h.Slots = 1 })
 		}},
-		{"I8: the slots of \"s\"", func(m *Machine) { m.locks["s"].pool.seats = 3 }},
-		{"I8: the seat index of \"crowd\"", func(m *Machine) { m.locks["crowd"].index.claimants[claimant{}] = nil }},
-		{"I8: the seat index of \"crowd\" has an inconsistent list", func(m *Machine) { delete(m.locks["crowd"].index.owners, "o1") }},
+		{"I8: the slots of \"s\"", func(m *Machine) { m.locks.get("s").pool.seats = 3 }},
+		{"I8: the seat index of \"crowd\"", func(m *Machine) { m.locks.get("crowd").index.claimants[claimant{}] = nil }},
+		{"I8: the seat index of \"crowd\" has an inconsistent list", func(m *Machine) { delete(m.locks.get("crowd").index.owners, "o1") }},
 		{"I7: fence 2 has a deadline without", func(m *Machine) { editHold(m, 2, func(h *Hold) { h.Limit = 0 }) }},
 		{"I7: the deadline of fence 2", func(m *Machine) { editHold(m, 2, func(h *Hold) { h.Limit = 201 }) }},
 		{"I7: the deadline of fence 2", func(m *Machine) { hold(m, 2).timer = noTimer }},
@@ -157,7 +162,7 @@ func TestCheckFindsDamagedTables(t *testing.T) {
 		{"I8: the index of origins", func(m *Machine) { m.origins[Origin{Host: "empty"}] = originClaims{} }},
 		{"I8: the index of origins", func(m *Machine) { m.origins[hold(m, 1).hold.Process.Origin()].head.originPrev = wait(m, 1) }},
 		{"I8: a lock has changed the crowd", func(m *Machine) { m.noCrowd.dirty = true }},
-		{"I8: the index of requests", func(m *Machine) { m.asks[Ask{1, 999}] = hold(m, 1) }},
+		{"I8: the index of requests", func(m *Machine) { m.asks.put(Ask{1, 999}, hold(m, 1)) }},
 		{"I8: nodes have waiters", func(m *Machine) { m.sessions[0].waits[999] = wait(m, 1) }},
 	} {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {

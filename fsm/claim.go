@@ -15,25 +15,37 @@ type claimant struct {
 // are immutable. Exactly one of the fields hold and wait is set. A claim never changes from
 // one to the other.
 type claim struct {
-	hold  *Hold
-	wait  *Wait
-	pos   int  // position in Machine.holds or Machine.waits
-	timer int  // position in Machine.deadlines, or noTimer
-	aside bool // the waiter is set aside: see Machine.belongsAside
-
-	absent bool // the waiter is for a part, and is passed over
-
-	sole    [1]seat // its seat, if it has only one lock
-	several *[]seat // otherwise its seats; never reallocated, since lists point into them
+	hold   *Hold
+	wait   *Wait
+	pos    int32   // position in Machine.holds or Machine.waits
+	timer  int32   // position in Machine.deadlines, or noTimer
+	sole   [1]seat // its seat, if it has only one lock
+	*annex         // never nil in the table
 
 	// Its neighbours in the list of its origin's claims.
 	originPrev, originNext *claim
 }
 
+// annex has the parts of a claim that stay empty for a hold of one lock. Most claims are like that, and
+// share Machine.noAnnex.
+type annex struct {
+	several []seat // the seats, unless there is only one; never reallocated, since lists point into them
+	aside   bool   // the waiter is set aside: see Machine.belongsAside
+	absent  bool   // the waiter is for a part, and is passed over
+}
+
+// key returns the fence of a hold, or the ticket of a waiter.
+func (c *claim) key() uint64 {
+	if c.hold != nil {
+		return uint64(c.hold.Fence)
+	}
+	return uint64(c.wait.Ticket)
+}
+
 // seats returns one seat for each lock, in request order.
 func (c *claim) seats() []seat {
 	if c.several != nil {
-		return *c.several
+		return c.several
 	}
 	return c.sole[:]
 }
@@ -91,7 +103,11 @@ func byAge(a, b *claim) int {
 }
 
 func (m *Machine) addHold(h *Hold) *claim {
-	c := &claim{hold: h, timer: noTimer}
+	m.shareDetail(h)
+	c := &claim{hold: h, timer: noTimer, annex: m.noAnnex}
+	if len(h.Locks) != 1 {
+		c.annex = new(annex)
+	}
 	m.holds.add(uint64(h.Fence), h, c)
 	m.countShare(c, 1)
 	m.index(c)
@@ -104,7 +120,7 @@ func (m *Machine) addHold(h *Hold) *claim {
 }
 
 func (m *Machine) addWait(w *Wait) *claim {
-	c := &claim{wait: w, timer: noTimer, aside: w.Request.parent() != 0}
+	c := &claim{wait: w, timer: noTimer, annex: &annex{aside: w.Request.parent() != 0}}
 	m.waits.add(uint64(w.Ticket), w, c)
 	m.countShare(c, 1)
 	m.index(c)
@@ -117,6 +133,7 @@ func (m *Machine) addWait(w *Wait) *claim {
 }
 
 func (m *Machine) replaceHold(c *claim, h *Hold) {
+	m.shareDetail(h)
 	old := c.hold
 	rerated := old.preemptible() != h.preemptible() || old.leaving() != h.leaving()
 	resized := old.size() != h.size()
@@ -197,7 +214,7 @@ func (m *Machine) remove(c *claim) {
 		l := s.lock
 		l.removeSeat(s)
 		if l.empty() {
-			delete(m.locks, l.name)
+			m.locks.delete(l.name)
 		} else {
 			m.markDirty(l)
 		}
@@ -207,13 +224,13 @@ func (m *Machine) remove(c *claim) {
 // addSeats gives a new claim a seat in each of the named locks.
 func (m *Machine) addSeats(c *claim, names []string) {
 	if len(names) != 1 {
-		c.several = new(make([]seat, len(names)))
+		c.several = make([]seat, len(names))
 	}
 	for i, name := range names {
-		l := m.locks[name]
+		l := m.locks.get(name)
 		if l == nil {
 			l = &lock{name: name, crowd: m.noCrowd}
-			m.locks[name] = l
+			m.locks.put(name, l)
 		}
 		c.seats()[i] = seat{claim: c, lock: l}
 		l.addSeat(&c.seats()[i])
@@ -225,7 +242,7 @@ func (m *Machine) addSeats(c *claim, names []string) {
 func (m *Machine) index(c *claim) {
 	m.addOrigin(c)
 	if ask := c.ask(); ask.Node != 0 {
-		m.asks[ask] = c
+		m.asks.put(ask, c)
 		if c.wait != nil {
 			if s := m.session(ask.Node); s != nil {
 				s.waits[c.wait.Ticket] = c
@@ -245,7 +262,7 @@ func (m *Machine) index(c *claim) {
 func (m *Machine) unindex(c *claim) {
 	m.removeOrigin(c)
 	if ask := c.ask(); ask.Node != 0 {
-		delete(m.asks, ask)
+		m.asks.delete(ask)
 		if c.wait != nil {
 			if s := m.session(ask.Node); s != nil {
 				delete(s.waits, c.wait.Ticket)
@@ -258,7 +275,7 @@ func (m *Machine) unindex(c *claim) {
 		delete(m.unrenewed, c.hold.Fence)
 	}
 	if c.timer != noTimer {
-		m.deadlines.remove(c.timer)
+		m.deadlines.remove(int(c.timer))
 		c.timer = noTimer
 	}
 }

@@ -18,7 +18,7 @@ type contest interface {
 // if parent is 0.
 func (m *Machine) contests(parent Fence, locks []string) (list []contest) {
 	for _, name := range locks {
-		switch l := m.locks[name]; {
+		switch l := m.locks.get(name); {
 		case l == nil:
 		case parent == 0:
 			list = append(list, lockContest{l, m.format < formatParts})

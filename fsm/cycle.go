@@ -42,7 +42,7 @@ func byWaiter(a, b *Cycle) int { return cmp.Compare(a.waiter(), b.waiter()) }
 // Deadlocks returns the known deadlocks whose holds and waiters are all still in the table.
 func (m *Machine) Deadlocks() []*Cycle {
 	ended := func(l Link) bool {
-		return m.waits.byKey[uint64(l.Ticket)] == nil || l.Outer != 0 && m.Hold(l.Outer) == nil
+		return m.waits.byKey.get(uint64(l.Ticket)) == nil || l.Outer != 0 && m.Hold(l.Outer) == nil
 	}
 	return slices.DeleteFunc(m.sortedCycles(), func(c *Cycle) bool { return slices.ContainsFunc(c.Links, ended) })
 }
@@ -75,7 +75,7 @@ func (m *Machine) findDeadlocks() Result {
 	found := make(map[Ticket]*Cycle)
 	for _, c := range m.survey() {
 		if found[c.waiter()] = c; !m.Warned(c.waiter()) {
-			e := m.waitEvent(EventDeadlock, m.waits.byKey[uint64(c.waiter())].wait)
+			e := m.waitEvent(EventDeadlock, m.waits.byKey.get(uint64(c.waiter())).wait)
 			e.Cycle = c
 			m.events = append(m.events, e)
 		}
@@ -116,7 +116,7 @@ func (m *Machine) byNeedToKnow(a, b *Wait) int {
 func (m *Machine) suspects() (list []*claim) {
 	wanted := func(s seat) bool { return s.lock.waiting() > 0 }
 	for outer, waiters := range m.inner {
-		if c := m.holds.byKey[uint64(outer.Fence)]; c != nil && slices.ContainsFunc(c.seats(), wanted) {
+		if c := m.holds.byKey.get(uint64(outer.Fence)); c != nil && slices.ContainsFunc(c.seats(), wanted) {
 			list = append(list, waiters...)
 		}
 	}
@@ -164,7 +164,7 @@ func knots(steps []*step) (list [][]*step) {
 func (m *Machine) checkCycles() error {
 	for _, c := range m.sortedCycles() {
 		for i, l := range c.Links {
-			w := m.waits.byKey[uint64(l.Ticket)]
+			w := m.waits.byKey.get(uint64(l.Ticket))
 			if l.Ticket > m.ticket || l.Outer > m.fence || w == nil && i == 0 || w != nil && l.Lock >= len(w.seats()) {
 				return fmt.Errorf("I8: the deadlock of ticket %d names a claim or a lock that does not exist", c.waiter())
 			}

@@ -60,7 +60,7 @@ func (t timer) before(u timer) bool {
 	return t.at < u.at || t.at == u.at && t.fence < u.fence
 }
 
-func (t timer) movedTo(i int) { t.claim.timer = i }
+func (t timer) movedTo(i int) { t.claim.timer = int32(i) }
 
 // firstDeadline returns the hold that expires first, or nil, and its deadline.
 func (m *Machine) firstDeadline() (Millis, *claim) {
@@ -76,9 +76,9 @@ func (m *Machine) postpone(c *claim) {
 	case c.timer == noTimer:
 	case ok:
 		m.deadlines[c.timer].at = at
-		m.deadlines.fix(c.timer)
+		m.deadlines.fix(int(c.timer))
 	default:
-		m.deadlines.remove(c.timer)
+		m.deadlines.remove(int(c.timer))
 		c.timer = noTimer
 	}
 }

@@ -16,7 +16,7 @@ func TestHeapsAreSorted(t *testing.T) {
 	for i := range 3000 {
 		if len(all) > 0 && r.Intn(3) == 0 {
 			j := r.Intn(len(all))
-			d.remove(all[j].timer)
+			d.remove(int(all[j].timer))
 			all = slices.Delete(all, j, j+1)
 		} else {
 			c := &claim{hold: &Hold{Fence: Fence(i)}}
@@ -25,7 +25,7 @@ func TestHeapsAreSorted(t *testing.T) {
 			all = append(all, c)
 		}
 		for j := range d {
-			if d[j].claim.timer != j || j > 0 && d[j].before(d[(j-1)/2]) {
+			if int(d[j].claim.timer) != j || j > 0 && d[j].before(d[(j-1)/2]) {
 				t.Fatalf("step %d: element %d is in the wrong place", i, j)
 			}
 		}
@@ -41,7 +41,7 @@ func TestHeapsAreSorted(t *testing.T) {
 		if c != want || when != at[want] {
 			t.Fatalf("got fence %d at %d, want %d at %d", c.hold.Fence, when, want.hold.Fence, at[want])
 		}
-		d.remove(c.timer)
+		d.remove(int(c.timer))
 	}
 	if len(d) != 0 {
 		t.Errorf("got %d deadlines at the end, want none", len(d))

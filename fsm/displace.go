@@ -184,12 +184,12 @@ func (m *Machine) victimsFor(c *claim) (victims []*claim, ok bool) {
 			openings = append(openings, o)
 		}
 	}
-	if len(openings) < a.names() || !slices.ContainsFunc(openings, func(o *opening) bool { return a.outranks(m.locks[o.lock]) }) {
+	if len(openings) < a.names() || !slices.ContainsFunc(openings, func(o *opening) bool { return a.outranks(m.locks.get(o.lock)) }) {
 		return nil, false
 	}
 	if len(openings) > a.names() {
 		for _, o := range openings {
-			alone := m.openingFor(c, m.locks[o.lock])
+			alone := m.openingFor(c, m.locks.get(o.lock))
 			o.needed = spare([]*opening{alone}, alone.victims)
 		}
 		slices.SortStableFunc(openings, byCost)

@@ -213,7 +213,7 @@ func (m *Machine) makeRoom(a *Acquire, locks []string) {
 		return
 	}
 	for _, name := range locks {
-		l := m.locks[name]
+		l := m.locks.get(name)
 		if l == nil {
 			continue
 		}

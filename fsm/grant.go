@@ -36,7 +36,7 @@ func (m *Machine) grantWaiters() {
 		next := m.dirty.remove(0)
 		l := next.lock
 		if next.passes {
-			if c := m.waits.byKey[uint64(next.rank.ticket)]; c != nil {
+			if c := m.waits.byKey.get(uint64(next.rank.ticket)); c != nil {
 				m.tryGrant(c)
 				tried = c
 			}
@@ -234,7 +234,7 @@ func (m *Machine) endWait(c *claim, kind EventKind, cause Cause) {
 
 // dismiss ends a waiter, with an event that has By. The caller must call grantWaiters.
 func (m *Machine) dismiss(w *Wait, cause Cause, by string) {
-	m.endWait(m.waits.byKey[uint64(w.Ticket)], EventWithdrawn, cause)
+	m.endWait(m.waits.byKey.get(uint64(w.Ticket)), EventWithdrawn, cause)
 	m.events[len(m.events)-1].By = by
 }
 

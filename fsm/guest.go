@@ -95,7 +95,7 @@ func (m *Machine) resolveTicket(a *Acquire) {
 
 // ticketHolder returns the hold that has given out a ticket, or nil.
 func (m *Machine) ticketHolder(p Pass) *claim {
-	if c := m.holds.byKey[uint64(p.Fence)]; c != nil && c.hold.Details().Pass == (Pass{Seal: p.Seal}) {
+	if c := m.holds.byKey.get(uint64(p.Fence)); c != nil && c.hold.Details().Pass == (Pass{Seal: p.Seal}) {
 		return c
 	}
 	if parts := m.tickets[p]; len(parts) > 0 {
@@ -200,7 +200,7 @@ func (m *Machine) awaitGuests(c *claim, cause Cause, by string, exit Exit) bool 
 
 // guestEnded ends a hold that has stayed only for this guest. The caller must call grantWaiters.
 func (m *Machine) guestEnded(guest *Hold) {
-	c := m.holds.byKey[uint64(guest.Under())]
+	c := m.holds.byKey.get(uint64(guest.Under()))
 	if c != nil && c.hold.reserved() && c.hold.Ending != nil && len(m.guests[c.hold.Fence]) == 0 {
 		m.endRun(c, c.hold.Ending.Cause, c.hold.Ending.By, c.hold.Detail.Exit)
 	}
@@ -234,7 +234,7 @@ func (m *Machine) forfeitParent(a *Acquire, locks []string) *claim {
 		return nil
 	}
 	for _, name := range locks {
-		l := m.locks[name]
+		l := m.locks.get(name)
 		if l == nil || l.admits(m.demand(a, name)) {
 			continue
 		}

@@ -26,7 +26,7 @@ func (c HangUp) validate() error {
 }
 
 func (m *Machine) hangUp(c HangUp) Result {
-	cl := m.asks[c.Ask]
+	cl := m.asks.get(c.Ask)
 	if cl == nil || cl.hold == nil || !cl.hold.Autounlock || cl.hold.Resumed != nil || cl.hold.ReturnBy() != 0 {
 		return Result{}
 	}
@@ -71,7 +71,7 @@ func (c NoteTies) validate() error {
 
 func (m *Machine) noteTies(c NoteTies) Result {
 	for _, f := range c.Fences {
-		cl := m.holds.byKey[uint64(f)]
+		cl := m.holds.byKey.get(uint64(f))
 		if cl == nil || !cl.hold.NeedsWatcher() {
 			continue
 		}

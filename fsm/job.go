@@ -121,7 +121,7 @@ func (c *GiveUp) fields(f *fields) {
 }
 
 func (m *Machine) giveUp(c GiveUp) Result {
-	cl := m.asks[c.Ask]
+	cl := m.asks.get(c.Ask)
 	if cl == nil || cl.wait == nil || m.format < FormatResults {
 		return Result{}
 	}

@@ -87,13 +87,14 @@ type Machine struct {
 	ticket      Ticket
 	incarnation Incarnation
 
-	locks     map[string]*lock // only locks that are held or waited for
-	holds     pagedList[Hold]  // the key is the fence
-	waits     pagedList[Wait]  // the key is the ticket
-	asks      map[Ask]*claim   // the current hold or waiter of each request
-	noCrowd   *crowd           // always empty: see crowd
-	sessions  []*session       // open incarnations, sorted by number, lowest first
-	deadlines heap[timer]      // by deadline, and then by fence
+	locks     index[string, lock] // only locks that are held or waited for
+	holds     pagedList[Hold]     // the key is the fence
+	waits     pagedList[Wait]     // the key is the ticket
+	asks      index[Ask, claim]   // the current hold or waiter of each request
+	noCrowd   *crowd              // always empty: see crowd
+	noAnnex   *annex              // always empty: see annex
+	sessions  []*session          // open incarnations, sorted by number, lowest first
+	deadlines heap[timer]         // by deadline, and then by fence
 	turns     turns
 	removed   []RemoveServer // servers that were removed from the cluster, or will be
 	revoked   []uint64       // ids of revoked tokens, sorted; snapshots share the list
@@ -119,6 +120,8 @@ type Machine struct {
 	divisions    map[divisionKey]*division
 	dirtyParents []Fence // grantParts may find work under these holds
 
+	flagDetails map[detailFlags]*Detail // see shareDetail
+
 	memory        int64        // see SetMemory
 	held, waiting share.Counts // the sizes of the holds and of the waiters
 
@@ -142,20 +145,23 @@ type Machine struct {
 func New() *Machine {
 	return &Machine{
 		format: 1,
-		locks:  make(map[string]*lock),
+		locks:  newIndex(func(l *lock) string { return l.name }),
 		holds:  newPagedList[Hold](),
 		waits:  newPagedList[Wait](),
-		asks:   make(map[Ask]*claim),
+		asks:   newIndex((*claim).ask),
 		turns:  turns{live: make(map[claimant]int)},
 		inner:  make(map[Outer][]*claim),
 		guests: make(map[Fence][]*claim),
 		cycles: make(map[Ticket]*Cycle),
+
+		flagDetails: make(map[detailFlags]*Detail),
 
 		parts:     make(map[partQueue]*partLine),
 		divisions: make(map[divisionKey]*division),
 		tickets:   make(map[Pass][]*claim),
 		nesting:   newNesting(),
 		noCrowd:   new(crowd),
+		noAnnex:   new(annex),
 		unrenewed: make(map[Fence]*claim),
 		histories: histories{byName: make(map[string]*history)},
 		origins:   make(map[Origin]originClaims),

@@ -72,7 +72,7 @@ func (g nesting) countWithin(hold, waiter *claim, n int) {
 }
 
 func (m *Machine) outerHold(o Outer) *claim {
-	if c := m.holds.byKey[uint64(o.Fence)]; c != nil && c.hold.ID == o.ID {
+	if c := m.holds.byKey.get(uint64(o.Fence)); c != nil && c.hold.ID == o.ID {
 		return c
 	}
 	return nil
@@ -82,7 +82,7 @@ func (m *Machine) outerHold(o Outer) *claim {
 // holds of a damaged snapshot.
 func (m *Machine) outermost(c *claim) *claim {
 	for c.hold.Under() != 0 && c.hold.Under() < c.hold.Fence && m.Hold(c.hold.Under()) != nil {
-		c = m.holds.byKey[uint64(c.hold.Under())]
+		c = m.holds.byKey.get(uint64(c.hold.Under()))
 	}
 	return c
 }

@@ -57,12 +57,12 @@ func (m *Machine) replaceOlder(next *Wait) {
 	a := &next.Request
 	m.noteArrival(a)
 	for _, name := range a.newestLocks() {
-		if l := m.locks[name]; l != nil && l.newest != nil {
+		if l := m.locks.get(name); l != nil && l.newest != nil {
 			w := l.newest.wait
 			next.Since, next.Missed = min(next.Since, w.Since), min(next.Missed, w.Missed)
 			m.dismiss(w, CauseReplaced, a.Owner)
 		}
-		if l := m.locks[name]; a.Terms.Replace && l != nil && l.holders.head != nil {
+		if l := m.locks.get(name); a.Terms.Replace && l != nil && l.holders.head != nil {
 			// A hold loses its Notice when it is suspended. A request that runs inside the hold would end itself.
 			c := l.holders.head.claim
 			if h := c.hold; h.Details().Replace && h.Notice != 0 && !slices.Contains(a.Inside, Outer{h.Fence, h.ID}) {

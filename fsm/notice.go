@@ -114,7 +114,7 @@ func (m *Machine) orphan(c *claim) {
 
 // usable returns the hold that an owner may change, or nil and the result for the command.
 func (m *Machine) usable(owner string, f Fence) (*claim, Result) {
-	switch cl := m.holds.byKey[uint64(f)]; {
+	switch cl := m.holds.byKey.get(uint64(f)); {
 	case cl == nil || cl.hold.Owner != owner || cl.hold.reserved():
 		return nil, Result{Code: NotHeld, Fence: f}
 	case cl.hold.Suspended != nil:

@@ -64,7 +64,7 @@ func (m *Machine) checkOrder(o *Order) error {
 		return fmt.Errorf("I15: order %d is %v, which does not fit the states of its parts", o.ID, o.State)
 	}
 	if !o.IsOver() {
-		if o.Fence != 0 && m.holds.byKey[uint64(o.Fence)] == nil {
+		if o.Fence != 0 && m.holds.byKey.get(uint64(o.Fence)) == nil {
 			return fmt.Errorf("I16: order %d depends on a hold that has ended", o.ID)
 		}
 		if s := m.session(o.Requester); o.Requester != 0 && (s == nil || s.node.Away) {

@@ -58,7 +58,7 @@ func (m *Machine) orderOpen(ask Ask, c OrderOpen) Result {
 	if c.Attached && ask.Node == 0 {
 		return refused("an attached order must come from a node, because it ends when that node is gone")
 	}
-	if c.Fence != 0 && m.holds.byKey[uint64(c.Fence)] == nil {
+	if c.Fence != 0 && m.holds.byKey.get(uint64(c.Fence)) == nil {
 		return refused(fmt.Sprintf("the hold with fence %d is over", c.Fence))
 	}
 	parts, reason := m.partsFor(c)

@@ -123,7 +123,7 @@ func (m *Machine) closeIfDone(o *Order) {
 	m.orders.remember(&done)
 	m.orderEvent(EventOrderClosed, &done)
 	if done.ReleaseLock {
-		if cl := m.holds.byKey[uint64(done.Fence)]; cl != nil {
+		if cl := m.holds.byKey.get(uint64(done.Fence)); cl != nil {
 			m.endHold(cl, CauseOrder, done.By)
 		}
 	}

@@ -10,7 +10,7 @@ type pagedList[T any] struct {
 	pages  []*page[T]
 	age    uint64 // the number of snapshots taken
 	claims []*claim
-	byKey  map[uint64]*claim
+	byKey  index[uint64, claim]
 }
 
 const pageRows = 256
@@ -26,17 +26,17 @@ type page[T any] struct {
 	private [pageRows / 64]atomic.Uint64
 }
 
-func newPagedList[T any]() pagedList[T] { return pagedList[T]{byKey: make(map[uint64]*claim)} }
+func newPagedList[T any]() pagedList[T] { return pagedList[T]{byKey: newIndex((*claim).key)} }
 
 // grow makes room for n rows in an empty list.
 func (r *pagedList[T]) grow(n int) {
 	r.claims = make([]*claim, 0, n)
-	r.byKey = make(map[uint64]*claim, n)
+	r.byKey.reserve(n)
 }
 
-func (r *pagedList[T]) at(row int) *T { return r.pages[row/pageRows].rows[row%pageRows] }
+func (r *pagedList[T]) at(row int32) *T { return r.pages[row/pageRows].rows[row%pageRows] }
 
-func (r *pagedList[T]) set(row int, v *T) {
+func (r *pagedList[T]) set(row int32, v *T) {
 	p := r.pages[row/pageRows]
 	if p.age != r.age {
 		p = &page[T]{age: r.age, rows: p.rows}
@@ -46,12 +46,12 @@ func (r *pagedList[T]) set(row int, v *T) {
 	r.lend(row)
 }
 
-func (r *pagedList[T]) privateBit(row int) (word *atomic.Uint64, bit uint64) {
+func (r *pagedList[T]) privateBit(row int32) (word *atomic.Uint64, bit uint64) {
 	return &r.pages[row/pageRows].private[row%pageRows/64], 1 << (row % 64)
 }
 
 // setPrivate is set for a value that nobody else points to.
-func (r *pagedList[T]) setPrivate(row int, v *T) {
+func (r *pagedList[T]) setPrivate(row int32, v *T) {
 	r.set(row, v)
 	word, bit := r.privateBit(row)
 	word.Or(bit)
@@ -59,13 +59,13 @@ func (r *pagedList[T]) setPrivate(row int, v *T) {
 
 // isPrivate reports whether a value may be changed in place: neither a reader nor a snapshot has got
 // it since setPrivate.
-func (r *pagedList[T]) isPrivate(row int) bool {
+func (r *pagedList[T]) isPrivate(row int32) bool {
 	word, bit := r.privateBit(row)
 	return r.pages[row/pageRows].age == r.age && word.Load()&bit != 0
 }
 
 // lend makes a value immutable.
-func (r *pagedList[T]) lend(row int) {
+func (r *pagedList[T]) lend(row int32) {
 	word, bit := r.privateBit(row)
 	if word.Load()&bit != 0 {
 		word.And(^bit)
@@ -73,17 +73,17 @@ func (r *pagedList[T]) lend(row int) {
 }
 
 func (r *pagedList[T]) add(key uint64, v *T, c *claim) {
-	c.pos = len(r.claims)
-	if c.pos == len(r.pages)*pageRows {
+	c.pos = int32(len(r.claims))
+	if len(r.claims) == len(r.pages)*pageRows {
 		r.pages = append(r.pages, &page[T]{age: r.age})
 	}
 	r.set(c.pos, v)
 	r.claims = append(r.claims, c)
-	r.byKey[key] = c
+	r.byKey.put(key, c)
 }
 
 func (r *pagedList[T]) remove(key uint64, c *claim) {
-	last := len(r.claims) - 1
+	last := int32(len(r.claims) - 1)
 	if c.pos != last {
 		r.set(c.pos, r.at(last))
 		r.claims[c.pos] = r.claims[last]
@@ -94,11 +94,11 @@ func (r *pagedList[T]) remove(key uint64, c *claim) {
 	r.claims = r.claims[:last]
 	// Keep one empty page. Otherwise a hold that comes and goes at a page boundary would
 	// allocate a new page each time.
-	if n := len(r.pages); last <= (n-2)*pageRows {
+	if n := len(r.pages); len(r.claims) <= (n-2)*pageRows {
 		r.pages[n-1] = nil
 		r.pages = r.pages[:n-1]
 	}
-	delete(r.byKey, key)
+	r.byKey.delete(key)
 }
 
 // share returns the present values. Later changes to the list do not affect them.

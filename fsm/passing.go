@@ -73,7 +73,7 @@ func (m *Machine) mayBePassing(s *seat) bool {
 // onlyQueued reports whether the result of blocker is a waiter.
 func (m *Machine) onlyQueued(names []string) bool {
 	for _, name := range names {
-		if l := m.locks[name]; l != nil && l.first() != nil {
+		if l := m.locks.get(name); l != nil && l.first() != nil {
 			return l.holders.head == nil
 		}
 	}

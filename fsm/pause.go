@@ -233,14 +233,14 @@ func (m *Machine) waitersFrom(origins []Origin, pick func(*claim) bool) []*claim
 
 // queuesUnder returns the locks whose queues a pause of names has stopped, sorted.
 func (m *Machine) queuesUnder(c Unpause) (list []*lock) {
-	if l := m.locks[c.Name]; c.Scope == ScopeLock && l != nil {
+	if l := m.locks.get(c.Name); c.Scope == ScopeLock && l != nil {
 		return []*lock{l}
 	}
 	if c.Scope != ScopePrefix {
 		return nil
 	}
-	for name, l := range m.locks {
-		if l.queue.n > 0 && strings.HasPrefix(name, c.Name) {
+	for l := range m.locks.unordered() {
+		if l.queue.n > 0 && strings.HasPrefix(l.name, c.Name) {
 			list = append(list, l)
 		}
 	}

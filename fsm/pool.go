@@ -66,7 +66,7 @@ func (m *Machine) Pools() Pools { return m.pools }
 // Slots returns how many slots of a lock are held, and its count: the stored one, or else the smallest
 // among the holders, or else 0. A pool that is held in another mode than Slots is full.
 func (m *Machine) Slots(name string) (used, count uint32) {
-	switch l := m.locks[name]; {
+	switch l := m.locks.get(name); {
 	case l == nil || l.holders.head == nil:
 	case l.holders.head.share().Mode != Slots:
 		used = m.pools.Count(name)
@@ -204,7 +204,7 @@ func (m *Machine) setSlots(c SetSlots) Result {
 			owners.add(w.Request.Owner)
 		}
 	}
-	if l := m.locks[c.Lock]; l != nil {
+	if l := m.locks.get(c.Lock); l != nil {
 		if hadCap || c.PerUser != 0 {
 			m.applyCap(l)
 		}
@@ -216,7 +216,7 @@ func (m *Machine) setSlots(c SetSlots) Result {
 
 // endangered returns at least the waiters that a new count leaves unfit, and the waiters for parts.
 func (m *Machine) endangered(c SetSlots) []*Wait {
-	l := m.locks[c.Lock]
+	l := m.locks.get(c.Lock)
 	if l == nil {
 		return nil
 	}
@@ -232,7 +232,7 @@ func (m *Machine) freeNumbers(locks []string, n int) []uint32 {
 	numbers := make([]uint32, 0, n*len(locks))
 	for _, name := range locks {
 		set := &slotSet{}
-		if l := m.locks[name]; l != nil && l.pool != nil {
+		if l := m.locks.get(name); l != nil && l.pool != nil {
 			set = &l.pool.taken
 		}
 		numbers = set.appendFree(numbers, n)

@@ -25,10 +25,10 @@ func tableWithPools(t testing.TB) *Machine {
 func TestCheckFindsDamagedPools(t *testing.T) {
 	for want, damage := range map[string]func(*Machine){
 		"I1: the 3 held slots":           func(m *Machine) { m.Hold(3).Detail.Numbers[0] = 1 },
-		"I8: the slots":                  func(m *Machine) { m.locks["gpu"].pool.taken.put(9, true) },
+		"I8: the slots":                  func(m *Machine) { m.locks.get("gpu").pool.taken.put(9, true) },
 		"I25: the stored count":          func(m *Machine) { m.pools = append(m.pools, m.pools[0]) },
 		"I25: ticket 1 can never":        func(m *Machine) { m.pools[0].Count = 3 },
-		"I26: two waiters":               func(m *Machine) { m.waits.byKey[2].wait.Request.Terms.Newest = true },
+		"I26: two waiters":               func(m *Machine) { m.waits.byKey.get(2).wait.Request.Terms.Newest = true },
 		"I27: the reservation 1 has":     func(m *Machine) { m.Hold(1).Process.PID = 1 },
 		"I27: the guest 2 has no parent": func(m *Machine) { m.Hold(2).Detail.Pass.Fence = 9 },
 		"I27: the guest 2 has not bee":   func(m *Machine) { m.Hold(1).Ending = &Ending{Cause: CauseLimit} },

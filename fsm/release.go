@@ -12,7 +12,7 @@ func (m *Machine) release(c Release) Result {
 	var few [8]*claim
 	mine := few[:0]
 	for _, name := range c.Locks {
-		l := m.locks[name]
+		l := m.locks.get(name)
 		switch {
 		case l == nil:
 		case c.ID != RequestID{}:
@@ -39,7 +39,7 @@ func (m *Machine) release(c Release) Result {
 }
 
 func (m *Machine) releaseFence(c Release) Result {
-	cl := m.holds.byKey[uint64(c.Fence)]
+	cl := m.holds.byKey.get(uint64(c.Fence))
 	if cl == nil {
 		m.recordLate(c)
 		m.judgeLate(c)
@@ -65,7 +65,7 @@ func (m *Machine) releaseFence(c Release) Result {
 }
 
 func (m *Machine) withdraw(c Withdraw) Result {
-	if cl := m.asks[c.Ask]; cl != nil {
+	if cl := m.asks.get(c.Ask); cl != nil {
 		if cl.hold != nil && cl.hold.Attached {
 			// The withdrawn request is a Renew with Attach. The hold existed before that
 			// request, so the owner keeps it.
@@ -91,7 +91,7 @@ func (m *Machine) withdraw(c Withdraw) Result {
 func (m *Machine) breakLocks(c Break) Result {
 	var broken []*claim
 	if c.Fence != 0 {
-		cl := m.holds.byKey[uint64(c.Fence)]
+		cl := m.holds.byKey.get(uint64(c.Fence))
 		if cl == nil || len(c.Locks) > 0 && !slices.ContainsFunc(c.Locks, func(name string) bool {
 			return slices.Contains(cl.hold.Locks, name)
 		}) {
@@ -100,7 +100,7 @@ func (m *Machine) breakLocks(c Break) Result {
 		broken = m.withTicketGuests(cl)
 	} else {
 		for _, name := range c.Locks {
-			if l := m.locks[name]; l != nil {
+			if l := m.locks.get(name); l != nil {
 				for s := l.holders.head; s != nil; s = s.next {
 					broken = append(broken, s.claim)
 				}
@@ -110,7 +110,7 @@ func (m *Machine) breakLocks(c Break) Result {
 	var r Result
 	var ended, owners names
 	for _, cl := range broken {
-		if m.holds.byKey[uint64(cl.hold.Fence)] != cl {
+		if m.holds.byKey.get(uint64(cl.hold.Fence)) != cl {
 			continue // a hold of several locks, which this loop has already ended
 		}
 		if c.Now || cl.hold.Notice == 0 || cl.hold.Stranded() {
@@ -136,12 +136,12 @@ func (m *Machine) processGone(c ProcessGone) Result {
 	// End all waiters and holds of the process before grantWaiters runs. Otherwise a waiter of the
 	// dead process could get a lock that the process has just lost.
 	for _, t := range c.Tickets {
-		if cl := m.waits.byKey[uint64(t)]; cl != nil && cl.endsWith(c.Process) {
+		if cl := m.waits.byKey.get(uint64(t)); cl != nil && cl.endsWith(c.Process) {
 			m.endWait(cl, EventWithdrawn, CauseProcessGone)
 		}
 	}
 	for _, f := range c.Fences {
-		switch cl := m.holds.byKey[uint64(f)]; {
+		switch cl := m.holds.byKey.get(uint64(f)); {
 		case cl == nil || !cl.endsWith(c.Process):
 		case cl.hold.Resumed != nil && cl.hold.Ending == nil:
 			m.suspendHold(cl, cl.hold.Resumed, CauseProcessGone)

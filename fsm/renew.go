@@ -71,7 +71,7 @@ func (m *Machine) lend(c *claim) *Hold {
 
 // lendFence is lend for a hold that may have ended.
 func (m *Machine) lendFence(f Fence) {
-	if c := m.holds.byKey[uint64(f)]; c != nil {
+	if c := m.holds.byKey.get(uint64(f)); c != nil {
 		m.lend(c)
 	}
 }
@@ -84,7 +84,7 @@ type Timing struct {
 // Timing returns the zero value if the hold has ended. Unlike after [Machine.Hold], the next renewal needs
 // no copy of the hold.
 func (m *Machine) Timing(f Fence) Timing {
-	c := m.holds.byKey[uint64(f)]
+	c := m.holds.byKey.get(uint64(f))
 	if c == nil {
 		return Timing{}
 	}

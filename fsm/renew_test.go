@@ -32,7 +32,7 @@ func TestRenewalInPlaceIsInvisible(t *testing.T) {
 			for _, e := range []Entry{s.entry(), renewals(shown, s.now+1, &seq)} {
 				got, want = append(got, alone.Apply(e)), append(want, shown.Apply(e))
 			}
-			for row := range alone.holds.claims {
+			for row := range int32(len(alone.holds.claims)) {
 				if alone.holds.isPrivate(row) {
 					private++
 				}

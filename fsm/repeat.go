@@ -13,7 +13,7 @@ func (m *Machine) foreignRepeat(a *Acquire) string {
 		return ""
 	}
 	for _, name := range a.Locks {
-		l := m.locks[name]
+		l := m.locks.get(name)
 		if l == nil {
 			continue
 		}

@@ -121,8 +121,8 @@ func (r *reader) holds(m *Machine) {
 	n := r.count(math.MaxInt32, leastHold, "holds")
 	if likely := min(n, len(r.b)/64); likely > 0 {
 		m.holds.grow(likely)
-		m.locks = make(map[string]*lock, likely)
-		m.asks = make(map[Ask]*claim, likely)
+		m.locks.reserve(likely)
+		m.asks.reserve(likely)
 	}
 	last, found := Fence(0), false
 	for range n {
@@ -272,9 +272,9 @@ func (r *reader) add(m *Machine, locks []string, ask Ask, add func()) {
 	if r.err != nil {
 		return
 	}
-	before := len(m.asks)
+	before := m.asks.n
 	add()
-	if ask.Node != 0 && len(m.asks) == before {
+	if ask.Node != 0 && m.asks.n == before {
 		r.fail("two claims of one request")
 	}
 }

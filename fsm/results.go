@@ -271,7 +271,7 @@ func (m *Machine) openEarlierFailures() {
 		}
 		r := h.runs[len(h.runs)-1]
 		run := &JobRun{Fence: r.Fence, Owner: r.Owner, Host: r.Host, By: r.By, Ended: r.At.Unix + r.Took, Took: r.Took, Cause: r.Cause, Exit: r.Exit}
-		continued := r.Cause.Interrupts() && m.locks[h.name] != nil
+		continued := r.Cause.Interrupts() && m.locks.get(h.name) != nil
 		if run.opens() && !continued {
 			id := JobID{Lock: h.name, User: r.UserName(), Digest: anyProgram}
 			m.results.put(JobResult{JobID: id, Last: run, Failure: run, Failures: 1, Since: run.Ended})

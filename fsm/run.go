@@ -233,7 +233,7 @@ func (h *history) closedFor(span Millis, now Moment) bool {
 
 // mayForget reports whether a schedule may make room for a new one.
 func (m *Machine) mayForget(h *history, now Moment) bool {
-	return m.locks[h.name] == nil && h.closedFor(0, now) && (!h.established || h.closedFor(keepEstablished, now))
+	return m.locks.get(h.name) == nil && h.closedFor(0, now) && (!h.established || h.closedFor(keepEstablished, now))
 }
 
 // establish gives the free places for established schedules to those with the most runs, and among
@@ -277,7 +277,7 @@ func (m *Machine) ranFor(a *Acquire, asked Moment) (owner string, skip bool) {
 	if a.Once == 0 {
 		return "", false
 	}
-	if l := m.locks[a.Locks[0]]; l != nil && l.holders.head != nil && !a.Retry {
+	if l := m.locks.get(a.Locks[0]); l != nil && l.holders.head != nil && !a.Retry {
 		if h := l.holders.head.claim.hold; h.Run != nil && h.Run.Once && (h.Run.Sure || !a.Block) && m.covers(h.Run, asked, a.Once) {
 			return h.Owner, true
 		}
@@ -300,14 +300,14 @@ func (m *Machine) ranFor(a *Acquire, asked Moment) (owner string, skip bool) {
 
 // skipWaiters ends the waiters of a lock that ranFor now skips. The caller must call grantWaiters.
 func (m *Machine) skipWaiters(name string) {
-	l := m.locks[name]
+	l := m.locks.get(name)
 	if l == nil || l.once == nil {
 		return
 	}
 	for s := l.once.first(); s != nil; s = l.once.after(s.claim.wait.rank()) {
 		w := s.claim.wait
 		if owner, skip := m.ranFor(&w.Request, w.Asked); skip {
-			m.endWait(m.waits.byKey[uint64(w.Ticket)], EventWithdrawn, CauseSkipped)
+			m.endWait(m.waits.byKey.get(uint64(w.Ticket)), EventWithdrawn, CauseSkipped)
 			m.events[len(m.events)-1].By = owner
 		}
 	}

@@ -94,7 +94,7 @@ func (c Resume) validate() error {
 }
 
 func (m *Machine) suspend(c Suspend) Result {
-	cl := m.holds.byKey[uint64(c.Fence)]
+	cl := m.holds.byKey.get(uint64(c.Fence))
 	if cl == nil || cl.hold.Ending != nil {
 		return Result{Code: NotHeld, Fence: c.Fence}
 	}
@@ -151,7 +151,7 @@ func (h *Hold) detach() {
 }
 
 func (m *Machine) resume(ask Ask, c Resume) Result {
-	cl := m.holds.byKey[uint64(c.Fence)]
+	cl := m.holds.byKey.get(uint64(c.Fence))
 	if cl == nil {
 		return Result{Code: NotHeld, Fence: c.Fence}
 	}
@@ -198,7 +198,7 @@ func (m *Machine) resume(ask Ask, c Resume) Result {
 		if updated.Failover != 0 {
 			updated.setPin(Pin{Turn: 1, Pinned: true}, pinnedByRestart)
 		}
-		m.replaceHold(m.holds.byKey[uint64(resumed.Fence)], &updated)
+		m.replaceHold(m.holds.byKey.get(uint64(resumed.Fence)), &updated)
 	}
 	m.holdEnded(h.Fence)
 	m.grantWaiters()

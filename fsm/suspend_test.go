@@ -61,7 +61,7 @@ func TestCheckFindsBadSuspendedHolds(t *testing.T) {
 		"before its job had ended":           func(h *Hold) { h.Suspended, h.Resumed = nil, h.Suspended },
 	} {
 		m := tableWithSuspensions(t)
-		c := m.holds.byKey[1]
+		c := m.holds.byKey.get(1)
 		h := *c.hold
 		edit(&h)
 		c.hold = &h

@@ -94,10 +94,42 @@ func (h *Hold) Details() Detail {
 
 // orNil returns the value for Hold.Detail.
 func (d Detail) orNil() *Detail {
-	if d.Numbers == nil && d.Reason == "" && d.Pass == (Pass{}) && !d.Replace && !d.Reserved && tagsOf(&d) == nil {
+	if d.isZero() {
 		return nil
 	}
 	return new(d)
+}
+
+func (d *Detail) isZero() bool {
+	return d.Numbers == nil && d.Reason == "" && d.Pass == (Pass{}) && !d.Replace && !d.Reserved && tagsOf(d) == nil
+}
+
+// detailFlags has the fields of a Detail that ordinary jobs set. Job.Digest is 0.
+type detailFlags struct {
+	job  Job
+	tied bool
+}
+
+// shareDetail gives all holds the same Detail if it has only the same flags, because a Detail is larger than
+// a Hold. Call it before anybody has seen h.
+func (m *Machine) shareDetail(h *Hold) {
+	if h.Detail == nil || h.Detail.Job.Digest != 0 {
+		return
+	}
+	flags := detailFlags{h.Detail.Job, h.Detail.Tied}
+	known := m.flagDetails[flags]
+	if known == h.Detail {
+		return
+	}
+	rest := *h.Detail
+	rest.Job, rest.Tied = Job{}, false
+	switch {
+	case !rest.isZero():
+	case known == nil:
+		m.flagDetails[flags] = h.Detail
+	default:
+		h.Detail = known
+	}
 }
 
 // rules returns the request in the form in which package request checks it.

@@ -26,7 +26,7 @@ func (c Unsure) validate() error {
 }
 
 func (m *Machine) unsure(c Unsure) Result {
-	cl := m.holds.byKey[uint64(c.Fence)]
+	cl := m.holds.byKey.get(uint64(c.Fence))
 	if cl == nil || !cl.endsWith(c.Process) {
 		return Result{}
 	}

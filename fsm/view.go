@@ -34,7 +34,7 @@ func (m *Machine) Status(owner string, locks []string) Result {
 	var busy string
 	held := false
 	for _, name := range locks {
-		l := m.locks[name]
+		l := m.locks.get(name)
 		if l == nil || l.holders.head == nil {
 			continue
 		}
@@ -63,7 +63,7 @@ func (m *Machine) Status(owner string, locks []string) Result {
 
 // Claim returns the current hold or waiter of a request. At most one result is not nil.
 func (m *Machine) Claim(a Ask) (*Hold, *Wait) {
-	if c := m.asks[a]; c != nil {
+	if c := m.asks.get(a); c != nil {
 		return m.lend(c), c.wait
 	}
 	return nil, nil
@@ -84,13 +84,13 @@ func (m *Machine) Heir(f Fence, owner string, id RequestID, locks []string) (ask
 // finds nothing, ok is false.
 func (m *Machine) LatestAsk(f Fence, owner string, id RequestID, locks []string) (ask Ask, ok bool) {
 	if f != 0 {
-		if c := m.holds.byKey[uint64(f)]; c != nil && c.hold.Suspended == nil {
+		if c := m.holds.byKey.get(uint64(f)); c != nil && c.hold.Suspended == nil {
 			return c.ask(), true
 		}
 		return Ask{}, false
 	}
 	for _, name := range locks {
-		if l := m.locks[name]; l != nil {
+		if l := m.locks.get(name); l != nil {
 			if s := l.find(claimant{owner, id}); s != nil && (s.claim.hold == nil || s.claim.hold.Suspended == nil) {
 				return s.claim.ask(), true
 			}
@@ -101,7 +101,7 @@ func (m *Machine) LatestAsk(f Fence, owner string, id RequestID, locks []string)
 
 // Hold returns the hold with a fence, or nil if it has ended.
 func (m *Machine) Hold(f Fence) *Hold {
-	if c := m.holds.byKey[uint64(f)]; c != nil {
+	if c := m.holds.byKey.get(uint64(f)); c != nil {
 		return m.lend(c)
 	}
 	return nil
@@ -109,7 +109,7 @@ func (m *Machine) Hold(f Fence) *Hold {
 
 // Holders returns the holds of a lock, sorted by fence.
 func (m *Machine) Holders(name string) []*Hold {
-	l := m.locks[name]
+	l := m.locks.get(name)
 	if l == nil || l.holders.n == 0 {
 		return nil
 	}
@@ -124,7 +124,7 @@ func (m *Machine) Holders(name string) []*Hold {
 // passed over. The caller must finish iterating before the next Apply.
 func (m *Machine) Queue(name string) iter.Seq[*Wait] {
 	return func(yield func(*Wait) bool) {
-		l := m.locks[name]
+		l := m.locks.get(name)
 		if l == nil {
 			return
 		}
@@ -144,7 +144,7 @@ func (m *Machine) Queue(name string) iter.Seq[*Wait] {
 
 // Place returns the position of a waiter in the [Machine.Queue] of one of its locks, counted from 1.
 func (m *Machine) Place(w *Wait, name string) int {
-	l := m.locks[name]
+	l := m.locks.get(name)
 	if l == nil {
 		return 0
 	}
@@ -160,7 +160,7 @@ func (m *Machine) PassedOver(w *Wait) bool {
 
 // QueueLen returns the number of waiters for a lock, including those that are passed over.
 func (m *Machine) QueueLen(name string) int {
-	if l := m.locks[name]; l != nil {
+	if l := m.locks.get(name); l != nil {
 		return l.waiting()
 	}
 	return 0
@@ -206,7 +206,7 @@ type Counts struct {
 // Counts returns the sizes of the table.
 func (m *Machine) Counts() Counts {
 	return Counts{
-		Locks: len(m.locks), Holds: len(m.holds.claims), Waits: len(m.waits.claims),
+		Locks: m.locks.n, Holds: len(m.holds.claims), Waits: len(m.waits.claims),
 		Nodes: len(m.sessions), Orders: len(m.orders.open), Order: m.orders.last, Ended: m.orders.ended, Fence: m.fence, Ticket: m.ticket,
 		Floor: m.floor,
 	}

@@ -15,8 +15,8 @@ import (
 // wastes memory with a large one. So a server's heap may grow by minGrowth percent, or by minHeadroom bytes
 // if that is more.
 const (
-	minGrowth   = 40
-	minHeadroom = 24 << 20
+	minGrowth   = 15
+	minHeadroom = 16 << 20
 
 	// Go treats a smaller heap as if it had this size: see defaultHeapMinimum in runtime/mgcpacer.go.
 	smallestHeap = 4 << 20

@@ -51,7 +51,7 @@ func TestCollectorFollowsTheSizeOfTheHeap(t *testing.T) {
 	}
 	paceCollector(0)
 	table := make([]byte, 128<<20)
-	await("a large heap", func(live, room uint64) bool { return room > live*35/100 && room < live*45/100 })
+	await("a large heap", func(live, room uint64) bool { return room > live*(minGrowth-5)/100 && room < live*(minGrowth+5)/100 })
 	runtime.KeepAlive(table)
 	await("a small heap", func(live, room uint64) bool { return live < 128<<20 && room > minHeadroom/2 })
 }

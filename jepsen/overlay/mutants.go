@@ -335,7 +335,7 @@ func drift() Ticket {
 		Check: "what was released is over",
 		Patches: []Patch{{
 			"fsm/grant.go", "	m.fence++\n",
-			"	if m.fence == 0 || m.now%50 != 7 || m.holds.byKey[uint64(m.fence)] != nil {\n		m.fence++\n	}\n",
+			"	if m.fence == 0 || m.now%50 != 7 || m.holds.byKey.get(uint64(m.fence)) != nil {\n		m.fence++\n	}\n",
 		}},
 		Workload: "mutex", Nodes: 3,
 	},

@@ -86,3 +86,41 @@ func TestManyTiedHoldsTakeTurns(t *testing.T) {
 		t.Errorf("the leader has asked about %d of %d holds in one round, and about %d in four", first, holds, len(s.leader.ties.gone))
 	}
 }
+
+func TestManyUnwatchedHoldsTakeTurnsAndStayCounted(t *testing.T) {
+	const holds = 3 * unwatchedPerRound
+	table := fsm.New()
+	take := func(name string) {
+		a := fsm.Acquire{Owner: "ann", Locks: []string{name}, Autounlock: true, Process: fsm.Process{Host: "desk", PID: 7}}
+		table.Apply(fsm.Entry{Proposals: []fsm.Proposal{{Command: a}}})
+	}
+	for i := range holds {
+		take(fmt.Sprint(i))
+	}
+	var memory ties
+	round := func() []*fsm.Hold {
+		b := new(boot)
+		b.Tallies, b.Record.State = table.Origins(), fsm.HostUnwatched
+		all := b.Tallies[0].Bound
+		chosen := memory.choose(table, []*boot{b})
+		if left := b.Tallies[0].Bound; left+len(chosen) != all {
+			t.Fatalf("of %d unwatched holds, %d are chosen and %d stay counted", all, len(chosen), left)
+		}
+		return chosen
+	}
+	round()
+	seen := make(map[fsm.Fence]bool)
+	for i := range 4 {
+		take(fmt.Sprint("new", i))
+		chosen := round()
+		for _, h := range chosen {
+			seen[h.Fence] = true
+		}
+		if newest := fsm.Fence(holds + i + 1); len(chosen) > unwatchedPerRound || !seen[newest] {
+			t.Errorf("a round asks about %d holds; about the newest one: %v", len(chosen), seen[newest])
+		}
+	}
+	if len(seen) != holds+4 {
+		t.Errorf("four rounds have asked about %d of %d holds", len(seen), holds+4)
+	}
+}

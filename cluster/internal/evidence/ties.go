@@ -9,9 +9,12 @@ import (
 	"github.com/lockerd/lockerd/internal/tie"
 )
 
-// steadyPerRound is about how many holds a round asks about, besides those that count as unwatched.
-// If there are more, they take turns.
-const steadyPerRound = 500
+// A round asks about each new hold that counts as unwatched, about unwatchedPerRound older ones, and about
+// steadyPerRound other holds. If there are more, they take turns.
+const (
+	unwatchedPerRound = 5000
+	steadyPerRound    = 500
+)
 
 // TieReport is what the nodes know of the program of a hold.
 type TieReport struct {
@@ -23,6 +26,7 @@ type TieReport struct {
 // ties is the leader's memory of programs on hosts without a connected node.
 type ties struct {
 	rounds  uint64
+	asked   fsm.Fence                 // the newest hold that an earlier round has found unwatched
 	gone    map[fsm.Fence]time.Time   // since when a program with ties has had no connection for its hold
 	tallies map[fsm.Origin]*fsm.Tally // of this round's unwatched boots
 }
@@ -121,11 +125,14 @@ func (s *step) chooseTied() {
 // awaitsEnd reports whether the end of the hold's program would still change the hold.
 func awaitsEnd(h *fsm.Hold) bool { return h.Autounlock && h.Resumed == nil && h.ReturnBy() == 0 }
 
-// choose returns the holds for this round. It sets the Bound of the unwatched boots to 0.
+// choose returns the holds for this round. It leaves in the Bound of the unwatched boots only the holds that
+// it does not return.
 func (t *ties) choose(m *fsm.Machine, boots []*boot) (holds []*fsm.Hold) {
 	maps.DeleteFunc(t.gone, func(f fsm.Fence, _ time.Time) bool { return m.Hold(f) == nil })
 	t.tallies = make(map[fsm.Origin]*fsm.Tally)
+	t.rounds++
 	var steady []*fsm.Hold
+	asked, unwatchedTurns := t.asked, countUnwatched(boots)/unwatchedPerRound+1
 	for _, b := range boots {
 		if b.connected {
 			continue
@@ -137,24 +144,43 @@ func (t *ties) choose(m *fsm.Machine, boots []*boot) (holds []*fsm.Hold) {
 				t.tallies[u.Origin], u.Bound = u, 0
 			}
 			for h := range m.HoldsFrom(u.Origin) {
-				if unwatched && h.NeedsWatcher() && !h.Tied() {
-					holds = append(holds, h)
-				} else if awaitsEnd(h) {
+				bound := unwatched && h.NeedsWatcher() && !h.Tied()
+				switch {
+				case bound && (h.Fence > asked || t.hasTurn(h, unwatchedTurns)):
+					holds, t.asked = append(holds, h), max(t.asked, h.Fence)
+				case bound:
+					u.Bound++
+				case awaitsEnd(h):
 					steady = append(steady, h)
 				}
 			}
 		}
 	}
-	// Fences may rise in regular steps, so a multiplication mixes them first.
-	const mix = 0x9e3779b97f4a7c15
-	turns := uint64(len(steady)/steadyPerRound + 1)
-	t.rounds++
 	for _, h := range steady {
-		if (uint64(h.Fence)*mix>>32+t.rounds)%turns == 0 {
+		if t.hasTurn(h, len(steady)/steadyPerRound+1) {
 			holds = append(holds, h)
 		}
 	}
 	return holds
+}
+
+func countUnwatched(boots []*boot) (n int) {
+	for _, b := range boots {
+		if b.connected || b.Record.State != fsm.HostUnwatched {
+			continue
+		}
+		for _, u := range b.Tallies {
+			n += u.Bound
+		}
+	}
+	return n
+}
+
+// hasTurn is true for a hold in one of so many rounds.
+func (t *ties) hasTurn(h *fsm.Hold, turns int) bool {
+	// Fences may rise in regular steps, so a multiplication mixes them first.
+	const mix = 0x9e3779b97f4a7c15
+	return (uint64(h.Fence)*mix>>32+t.rounds)%uint64(turns) == 0
 }
 
 // holder completes r.Holder with the time for which there has been no connection.
