@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/holdtime"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -36,13 +37,13 @@ func (h *hold) watchConn(ctx context.Context) *Loss {
 		case err != nil:
 			return nil
 		case r.Kind == transport.ReplyPong:
-			p.answered()
+			p.answered(r.Within)
 		case r.Kind == transport.ReplyStatus && h.conn.unansweredRenewals > 0:
 			p.confirm = p.confirm && !r.Status.Locked
 			if loss := h.finishRenewal(r.Status, p.sent); loss != nil {
 				return loss
 			}
-			p.answered()
+			p.answered(0)
 			if f := r.Status.Fault; f != nil && (h.l.opts.Failover > 0 || f.Word == transport.WordNoLeader && !h.l.servers.Single()) {
 				h.l.servers.Demote(h.conn.at)
 				return nil
@@ -77,6 +78,7 @@ type pinger struct {
 	wake     time.Time
 	interval time.Duration // from an answer to the next ping
 	timeout  time.Duration // how long an answer may take
+	rest     time.Duration // replaces interval if the server agrees; 0 if the hold cannot rest
 
 	pending bool          // the last ping has not been answered yet
 	sent    time.Duration // when the last ping was sent, on CLOCK_BOOTTIME
@@ -88,6 +90,7 @@ func (h *hold) startPinger() pinger {
 	o := &h.l.opts
 	p := pinger{h: h, confirm: o.Once > 0}
 	p.interval, p.timeout = o.times().Pings()
+	p.rest = o.times().Rest(o.Notice)
 	first := p.interval
 	if o.times().Term() > 0 {
 		// Count from the start of the current lease. Part of the lease may have passed while the last
@@ -125,15 +128,17 @@ func (p *pinger) ping(now time.Duration) error {
 	p.sent, p.pending = now, true
 	p.wakeIn(p.timeout)
 	if !renew {
-		return h.conn.send([]byte("PING\n\n"))
+		return h.conn.send(transport.AppendPing(nil, p.rest))
 	}
 	h.conn.unansweredRenewals++
 	return h.conn.request(h.renewal())
 }
 
-func (p *pinger) answered() {
+// answered plans the next ping. allowed is the rest that the answer allows, or 0.
+func (p *pinger) answered(allowed time.Duration) {
 	p.pending = false
-	p.wakeIn(min(p.interval, p.untilRenewal(p.h.l.opts.now())))
+	rest := holdtime.OnRestGrid(time.Duration(time.Now().UnixNano()), min(allowed, p.rest))
+	p.wakeIn(min(max(p.interval, rest), p.untilRenewal(p.h.l.opts.now())))
 }
 
 // untilRenewal returns the time until a hold with Options.Failover needs its next renewal.

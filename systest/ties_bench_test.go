@@ -16,7 +16,7 @@ import (
 )
 
 // BenchmarkIdlePrograms measures what a server pays for 10,000 programs on 100 hosts without a node, with TLS.
-// First each has only its tie. Then each also holds a lock, and pings as the libraries do.
+// First each has only its tie. Then each also holds a lock, and pings as a holder that cannot rest.
 func BenchmarkIdlePrograms(b *testing.B) {
 	const span, pingInterval = 30 * time.Second, 3 * time.Second
 	check := func(err error) {

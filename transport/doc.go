@@ -37,7 +37,7 @@
 //	RENEW    renews the lease of the hold that "fence" names; a later "lost" line comes on this connection
 //	CANCEL   ends the waiting LOCK, or releases the hold that the last LOCK got
 //	HOLDS    "hold JSON" and "waiter JSON" lines, and a blank line
-//	PING     "pong"
+//	PING     "pong"; to "PING SECONDS", "pong SECONDS" if the holder may rest that long
 //	ANCHOR   "anchored FENCE": see below
 //	FEATURES "features WORD ...": the server's optional features; older servers do not answer
 //	WHY      "why JSON": the holders, the queue and the last runs of the first lock

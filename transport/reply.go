@@ -124,6 +124,14 @@ func AppendProto(dst []byte, node string) []byte { return appendLine(dst, "proto
 // AppendPong answers PING.
 func AppendPong(dst []byte) []byte { return append(dst, "pong\n"...) }
 
+// AppendPongRest is AppendPong that allows the holder to wait this long until its next PING, unless rest is 0.
+func AppendPongRest(dst []byte, rest time.Duration) []byte {
+	if rest == 0 {
+		return AppendPong(dst)
+	}
+	return appendSeconds(dst, "pong", rest)
+}
+
 // AppendStreams answers VERSION if the client has sent the line "streams" before it. The answer
 // tells the client that the connection carries streams from now on.
 func AppendStreams(dst []byte) []byte { return append(dst, "streams\n"...) }

@@ -21,7 +21,7 @@ const (
 	ReplyLock                          // Lock, Owner: one line of LOCK_LIST
 	ReplyVersion                       // Text: the server's version and start time, as sent
 	ReplyProto                         // Text: the name of the node
-	ReplyPong                          // no fields
+	ReplyPong                          // Within: the rest that the server allows, or 0
 	ReplyHold                          // Text: JSON
 	ReplyWaiter                        // Text: JSON
 	ReplyLost                          // Fence, Cause, By
@@ -183,7 +183,7 @@ func (r *ReplyReader) takeLine(key string, rest []byte) (Reply, error) {
 		_, name := word(rest)
 		return Reply{Kind: ReplyProto, Text: firstWord(name)}, nil
 	case "pong":
-		return Reply{Kind: ReplyPong}, nil
+		return Reply{Kind: ReplyPong, Within: parseRest(rest)}, nil
 	case "streams":
 		return Reply{Kind: ReplyStreams}, nil
 	case "anchored":

@@ -128,6 +128,8 @@ type Request struct {
 	DeadPID  int32
 
 	Watched *Watched // VerbWatch
+
+	Rest time.Duration // VerbPing: how long the holder would like to wait until its next PING; 0 = as usual
 }
 
 // Append writes the request as a client sends it, with the settings first. With Proto 1, the result
@@ -252,6 +254,14 @@ func appendBool(dst []byte, key string, v bool) []byte {
 		return appendLine(dst, key, "1")
 	}
 	return appendLine(dst, key, "0")
+}
+
+// AppendPing writes a PING alone. For rest, see [Request.Rest]. Earlier servers ignore it.
+func AppendPing(dst []byte, rest time.Duration) []byte {
+	if rest == 0 {
+		return append(dst, "PING\n\n"...)
+	}
+	return append(appendSeconds(dst, "PING", rest), '\n')
 }
 
 func appendSeconds(dst []byte, key string, d time.Duration) []byte {

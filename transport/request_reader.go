@@ -166,7 +166,12 @@ func (r *Reader) take(line []byte) Verb {
 				return VerbNone
 			}
 			r.set.Proto = 2
-		case VerbRenew, VerbPing, VerbCancel, VerbHolds, VerbAnchor, VerbFeatures, VerbWhy, VerbMove, VerbKeptBy, VerbHere, VerbReserve, VerbUnreserve, VerbExtend, VerbOutput:
+		case VerbPing:
+			if r.set.Proto < 2 {
+				return VerbNone
+			}
+			r.set.Rest = parseRest(rest)
+		case VerbRenew, VerbCancel, VerbHolds, VerbAnchor, VerbFeatures, VerbWhy, VerbMove, VerbKeptBy, VerbHere, VerbReserve, VerbUnreserve, VerbExtend, VerbOutput:
 			if r.set.Proto < 2 {
 				return VerbNone
 			}
@@ -287,7 +292,7 @@ var processSettings = []int{setHost, setPID, setStart, setBoot}
 
 func (r *Reader) request(verb Verb) Request {
 	q := r.set
-	q.Verb, r.set.Watched = verb, nil
+	q.Verb, r.set.Watched, r.set.Rest = verb, nil, 0
 	if verb != VerbDeadPID {
 		q.DeadHost, q.DeadPID = "", 0
 	}
@@ -468,4 +473,13 @@ func quote(v string) string {
 		return strconv.QuoteToASCII(v[:maxShown]) + "..."
 	}
 	return strconv.QuoteToASCII(v)
+}
+
+// parseRest reads the number after PING or pong. Anything else there has always been ignored, and means no rest.
+func parseRest(text []byte) time.Duration {
+	if len(text) == 0 {
+		return 0
+	}
+	rest, _ := seconds("rest", text)
+	return rest
 }

@@ -24,10 +24,16 @@ const (
 	// Never is a time that does not come.
 	Never = time.Duration(math.MaxInt64)
 
-	// PingInterval is the longest time between two pings, and PingTimeout is the longest wait for an
+	// PingInterval is the longest time between two pings without a rest, and PingTimeout is the longest wait for an
 	// answer. If a connection fails without an error, the holder notices that within their sum.
 	PingInterval = 3 * time.Second
 	PingTimeout  = 5 * time.Second
+
+	// MaxRest is the longest time between two pings of a holder whose server allows it to rest.
+	MaxRest = 10 * time.Second
+	// Rests end at multiples of RestGrid on the wall clock. If the hosts' clocks agree, a server then wakes
+	// once for many pings. Waking costs it more than answering.
+	RestGrid = 250 * time.Millisecond
 )
 
 // Terms are the times that a holder has asked for. Zero means none. Lease and Failover exclude each other.
@@ -70,6 +76,20 @@ func (t Terms) NextRenewal(renewed time.Duration) time.Duration {
 func (t Terms) Pings() (interval, timeout time.Duration) {
 	return t.within(PingInterval, 4), t.within(PingTimeout, 4)
 }
+
+// Rest returns the time between two pings for which a holder asks its server, or 0 if it needs the usual pings.
+// A hold with Terms does, to renew in time and to notice a sleep of its host. Any other holder must only leave
+// a hung server before a notice has passed.
+func (t Terms) Rest(notice time.Duration) time.Duration {
+	rest := min(cmp.Or(notice/2, MaxRest), MaxRest)
+	if t != (Terms{}) || rest <= PingInterval {
+		return 0
+	}
+	return rest
+}
+
+// OnRestGrid shortens a rest that begins at a time of the wall clock, so that it ends on the RestGrid.
+func OnRestGrid(wall, rest time.Duration) time.Duration { return rest - (wall+rest)%RestGrid }
 
 // HomePatience shortens the wait for the node of the holder's own host, so that other servers can be
 // tried before the next renewal.

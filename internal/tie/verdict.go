@@ -1,6 +1,10 @@
 package tie
 
-import "time"
+import (
+	"time"
+
+	"github.com/lockerd/lockerd/internal/holdtime"
+)
 
 // Sight is what servers have seen of the ties with one key.
 type Sight struct {
@@ -35,8 +39,12 @@ type Holder struct {
 	Quiet time.Duration
 }
 
-// patience is longer than a running program needs to send a ping, or to move its hold to another server.
-const patience = 7 * time.Second
+const (
+	// patience is longer than a running program needs to move its hold to another server.
+	patience = 7 * time.Second
+	// pingPatience is longer than it needs to send a ping, even after a rest.
+	pingPatience = holdtime.MaxRest + 4*time.Second
+)
 
 // Verdict says what is known of a program.
 type Verdict uint8
@@ -52,7 +60,7 @@ const (
 func Judge(s Sight, h Holder) Verdict {
 	// A living program may close descriptors that are not its own. Its next ping shows that, so a close
 	// counts only when the connection of the hold has ended too, or has stayed quiet.
-	hasSpoken, mayYetSpeak := h.Quiet < s.ClosedAgo, s.ClosedAgo < patience
+	hasSpoken, mayYetSpeak := h.Quiet < s.ClosedAgo, s.ClosedAgo < pingPatience
 	if h.Connected && (hasSpoken || mayYetSpeak) {
 		s.Closed = None
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/holdtime"
 	"github.com/lockerd/lockerd/internal/tie"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -74,8 +75,8 @@ func (hs *Holders) noteTie(s *session, q *transport.Request, open bool) {
 	hs.ties.set(processOf(q).Origin(), s, open)
 }
 
-// Signs says what this node hears of the clients on some hosts. Waiters and ties send nothing, so their
-// kernels answer for them. Signs makes the probes of these connections more frequent, for the sake of later calls.
+// Signs says what this node hears of the clients on some hosts. Waiters, ties and resting holders send nothing, so
+// their kernels answer for them. Signs makes the probes of these connections more frequent, for the sake of later calls.
 func (hs *Holders) Signs(sought []hosts.Sought) (signs []hosts.Sign) {
 	note := func(host int, voice hosts.Voice, ages []time.Duration) {
 		if len(ages) > 0 {
@@ -83,22 +84,29 @@ func (hs *Holders) Signs(sought []hosts.Sought) (signs []hosts.Sign) {
 		}
 	}
 	for i, host := range sought {
+		resting := probeAll(hs.resting(host.Fences), holdtime.PingInterval)
+		note(i, hosts.VoiceTie, resting)
+		// Otherwise all ties of a healthy host would soon be probed in every second.
+		answers := len(resting) > 0 && slices.Min(resting) <= holdtime.PingInterval+soughtProbe
 		for _, o := range host.Origins {
-			note(i, hosts.VoiceWaiter, probeAll(hs.some(&hs.waiters, o)))
-			note(i, hosts.VoiceTie, probeAll(hs.some(&hs.ties, o)))
+			note(i, hosts.VoiceWaiter, probeAll(hs.some(&hs.waiters, o), soughtProbe))
+			if !answers {
+				note(i, hosts.VoiceTie, probeAll(hs.some(&hs.ties, o), soughtProbe))
+			}
 		}
 		note(i, hosts.VoiceHolder, slices.Collect(maps.Values(hs.Ages(host.Fences))))
 	}
 	return signs
 }
 
-// probeAll returns how long ago each of the sessions has shown a sign of life.
-func probeAll(sessions []*session) (ages []time.Duration) {
+// probeAll returns how long ago each of the sessions has shown a sign of life. From now on, the kernel
+// probes them after a silence of idle.
+func probeAll(sessions []*session, idle time.Duration) (ages []time.Duration) {
 	for _, s := range sessions {
 		quiet := s.quiet()
 		if tcp, ok := transport.Find[*net.TCPConn](s.conn); ok {
 			silence := transport.Silence(tcp)
-			err := tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: soughtProbe, Interval: time.Second, Count: -1})
+			err := tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: idle, Interval: time.Second, Count: -1})
 			if err == nil { // otherwise the connection has ended, and its silence is unknown
 				quiet = silence
 			}

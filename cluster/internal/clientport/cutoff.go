@@ -61,7 +61,7 @@ func (s *Server) wakeImpatientHolders() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for ss := range s.sessions {
-		if ss.isImpatient(leaderless) && ss.quiet() < 2*holdtime.PingInterval {
+		if ss.isImpatient(leaderless) && ss.quiet() < 2*holdtime.PingInterval+time.Duration(ss.rest.Load()) {
 			ss.notify(&sessionHold{}, fsm.Event{})
 		}
 	}

@@ -89,6 +89,7 @@ type session struct {
 	spoke atomic.Int64 // the time of the last request, in nanoseconds since began
 	// patience is how long its holders can do without a leader, in nanoseconds. It is 0 unless they rely on a notice.
 	patience atomic.Int64
+	rest     atomic.Int64 // the time until the next PING that the latest pong has allowed, in nanoseconds; 0 = as usual
 
 	mu           sync.Mutex
 	notices      []notice

@@ -33,7 +33,7 @@ func (s *session) execute(q *transport.Request) bool {
 			return false
 		}
 		s.tellDetached()
-		s.out = transport.AppendPong(s.out)
+		s.answerPing(q)
 		return s.flushIfFull()
 	case transport.VerbFeatures:
 		s.out = sitefailover.Announce(transport.AppendFeatures(s.out), s.cfg.Failover)
