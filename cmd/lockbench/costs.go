@@ -20,6 +20,8 @@ type costs struct {
 	waiters  []int
 	tasks    int
 	runs     int
+	holders  int
+	holds    int
 	idle     time.Duration
 }
 
@@ -33,6 +35,9 @@ var costParts = []costPart{
 	{"job", (*costs).measureJob},
 	{"handover", (*costs).measureHandOver},
 	{"waiters", (*costs).measureWaiters},
+	{"holders", (*costs).measureHolders},
+	{"memory", (*costs).measureMemory},
+	{"pairs", (*costs).measurePairs},
 }
 
 func costPartNames() (names []string) {
@@ -61,6 +66,8 @@ root, so root's waiters run as an unused user id.`,
 	f.IntSliceVar(&m.waiters, "waiters", []int{100, 1000}, "measure queues of these `lengths`")
 	f.IntVar(&m.tasks, "tasks", 10_000, "allow the waiters this `many` tasks")
 	f.IntVar(&m.runs, "runs", 100, "time this `many` starts and hand-overs")
+	f.IntVar(&m.holders, "holders", 8000, "connect this `many` idle holders without a node")
+	f.IntVar(&m.holds, "holds", 200_000, "measure a server's memory with this `many` holds")
 	f.DurationVar(&m.idle, "idle", 15*time.Second, "measure idle costs for this `long`")
 	return p.bind(c, &m)
 }
@@ -68,12 +75,14 @@ root, so root's waiters run as an unused user id.`,
 // Bounds of the options of costs.
 const (
 	maxWaiters = 10_000
+	maxHolders = 100_000
 	minTasks   = 100
 	maxTasks   = 1 << 22 // PID_MAX_LIMIT: see proc_sys_kernel(5)
 )
 
 func (m *costs) validate() error {
 	err := errors.Join(inRange("tasks", m.tasks, minTasks, maxTasks), inRange("runs", m.runs, 1, maxRuns), inRange("idle", m.idle, time.Millisecond, maxTime))
+	err = errors.Join(err, inRange("holders", m.holders, 1, maxHolders), inRange("holds", m.holds, 1, maxHolds))
 	for _, n := range m.waiters {
 		err = errors.Join(err, inRange("waiters", n, 1, maxWaiters))
 	}
