@@ -102,6 +102,8 @@ _STAGGER = 0.25  # how long a server may be silent before the next one is tried 
 _CONNECT_TIME = 5  # timeout for connecting and the server's greeting
 _ANSWER_TIME = 10  # timeout for an answer
 _PING_INTERVAL = 3  # time between two pings while the lock is held
+_MAX_REST = 10  # replaces _PING_INTERVAL if the server agrees, but at most half of the notice
+_REST_GRID = 0.25  # a rest ends at a multiple of this on the wall clock, so that a server wakes once for many pings
 _PROBE_TIME = 0.4  # the shortest time between two probes of a waiter, and the first timeout of a probe or ping
 _HOME_PATIENCE = 5  # replaces _STAGGER and _PROBE_TIME for the node of this host: see _Home
 _HOME_PAUSE = 20  # the longest time between two checks whether that node works again
@@ -125,6 +127,12 @@ def _lease_clock() -> float:
     """Returns a time that also advances while the host sleeps."""
     clock = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
     return time.monotonic() if clock is None else time.clock_gettime(clock)
+
+
+def _time_to_ping(pong: str, asked: float) -> float:
+    """Returns the time from a pong with this text to the next ping, for a holder that has asked for a rest."""
+    rest = min(float(pong), asked) if re.fullmatch(r"[0-9]{1,2}(\.[0-9]{1,9})?", pong) else 0
+    return max(_PING_INTERVAL, rest - (time.time() + rest) % _REST_GRID)
 
 
 def _until(condition: Callable[[], object], deadline: float) -> Iterator[float]:
@@ -2524,6 +2532,8 @@ class _Request:
     def _watch(self, conn: _Connection, interval: float, check: Callable[[], None]) -> str:
         """Pings and renews on one connection. Returns the cause of a loss, or "" if the server fails."""
         heard, pending = _lease_clock(), False
+        rest = min((self.terms.notice or self.terms.replace) / 2 or _MAX_REST, _MAX_REST)
+        pause: float = _PING_INTERVAL
         try:
             while True:
                 check()
@@ -2534,6 +2544,8 @@ class _Request:
                         if not reply.locked:
                             return "unknown"
                         self._renewed = conn.asked
+                    elif reply.kind == "pong":
+                        pause = _time_to_ping(reply.text, rest)
                     heard, pending = _lease_clock(), False
                 if conn.cause:
                     return conn.cause
@@ -2546,14 +2558,14 @@ class _Request:
                 if self._renewed < self._confirm_at:
                     renew = min(renew, self._confirm_at)
                 tolerance = max(self._tolerance, self.servers.home.patience(conn.address))
-                due = conn.asked + min(tolerance, interval / 2) if pending else min(renew, heard + _PING_INTERVAL)
+                due = conn.asked + min(tolerance, interval / 2) if pending else min(renew, heard + pause)
                 if now < due:
                     _poll([conn], min(due - now, self._lease_left(), math.inf if self.cause else self._expires - now))
                 elif pending:
                     self._suspect(conn)
                     return ""
                 else:
-                    conn.send(self._renewal() if now >= renew else "PING\n")
+                    conn.send(self._renewal() if now >= renew else f"PING {rest:g}\n")
                     pending = True
         except OSError:
             self._drop(conn)

@@ -27,6 +27,7 @@ from ._times import (
     _CONFIRM_TIME,
     _LENDER_POLL,
     _LONGEST_TOLD_WAIT,
+    _MAX_REST,
     _PATIENCE,
     _PING_INTERVAL,
     _PROBE_TIME,
@@ -35,6 +36,7 @@ from ._times import (
     _TICK,
     _TIMEOUT_ANSWER,
     _lease_clock,
+    _time_to_ping,
     _until,
 )
 
@@ -491,6 +493,8 @@ class _Request:
     def _watch(self, conn: _Connection, interval: float, check: Callable[[], None]) -> str:
         """Pings and renews on one connection. Returns the cause of a loss, or "" if the server fails."""
         heard, pending = _lease_clock(), False
+        rest = min((self.terms.notice or self.terms.replace) / 2 or _MAX_REST, _MAX_REST)
+        pause: float = _PING_INTERVAL
         try:
             while True:
                 check()
@@ -501,6 +505,8 @@ class _Request:
                         if not reply.locked:
                             return "unknown"
                         self._renewed = conn.asked
+                    elif reply.kind == "pong":
+                        pause = _time_to_ping(reply.text, rest)
                     heard, pending = _lease_clock(), False
                 if conn.cause:
                     return conn.cause
@@ -513,14 +519,14 @@ class _Request:
                 if self._renewed < self._confirm_at:
                     renew = min(renew, self._confirm_at)
                 tolerance = max(self._tolerance, self.servers.home.patience(conn.address))
-                due = conn.asked + min(tolerance, interval / 2) if pending else min(renew, heard + _PING_INTERVAL)
+                due = conn.asked + min(tolerance, interval / 2) if pending else min(renew, heard + pause)
                 if now < due:
                     _poll([conn], min(due - now, self._lease_left(), math.inf if self.cause else self._expires - now))
                 elif pending:
                     self._suspect(conn)
                     return ""
                 else:
-                    conn.send(self._renewal() if now >= renew else "PING\n")
+                    conn.send(self._renewal() if now >= renew else f"PING {rest:g}\n")
                     pending = True
         except OSError:
             self._drop(conn)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 import time
 from typing import Callable, Iterator
 
@@ -10,6 +11,8 @@ _STAGGER = 0.25  # how long a server may be silent before the next one is tried 
 _CONNECT_TIME = 5  # timeout for connecting and the server's greeting
 _ANSWER_TIME = 10  # timeout for an answer
 _PING_INTERVAL = 3  # time between two pings while the lock is held
+_MAX_REST = 10  # replaces _PING_INTERVAL if the server agrees, but at most half of the notice
+_REST_GRID = 0.25  # a rest ends at a multiple of this on the wall clock, so that a server wakes once for many pings
 _PROBE_TIME = 0.4  # the shortest time between two probes of a waiter, and the first timeout of a probe or ping
 _HOME_PATIENCE = 5  # replaces _STAGGER and _PROBE_TIME for the node of this host: see _Home
 _HOME_PAUSE = 20  # the longest time between two checks whether that node works again
@@ -33,6 +36,12 @@ def _lease_clock() -> float:
     """Returns a time that also advances while the host sleeps."""
     clock = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
     return time.monotonic() if clock is None else time.clock_gettime(clock)
+
+
+def _time_to_ping(pong: str, asked: float) -> float:
+    """Returns the time from a pong with this text to the next ping, for a holder that has asked for a rest."""
+    rest = min(float(pong), asked) if re.fullmatch(r"[0-9]{1,2}(\.[0-9]{1,9})?", pong) else 0
+    return max(_PING_INTERVAL, rest - (time.time() + rest) % _REST_GRID)
 
 
 def _until(condition: Callable[[], object], deadline: float) -> Iterator[float]:
