@@ -336,10 +336,21 @@ _MAX_ENDING = 64
 _forking: set[int] = set()  # the threads that are about to fork
 _in_openssl: set[int] = set()
 _ending: dict[int, float] = {}  # by the kernel's id of the thread: since when
+_started: set[object] = set()  # a token for each thread, from before its start until it is in _ending
 
 
-def _run_thread(function: Callable[..., object], *args: object) -> None:
-    """Is the first function of each thread."""
+def _start_thread(function: Callable[..., object], *args: object) -> None:
+    """Unlike Thread.start, this is atomic: after an exception, the thread either runs or does not exist."""
+    token = object()
+    try:
+        _started.add(token)
+        _thread.start_new_thread(_run_thread, (token, function, *args))
+    except BaseException:
+        _started.discard(token)
+        raise
+
+
+def _run_thread(token: object, function: Callable[..., object], *args: object) -> None:
     try:
         function(*args)
     finally:
@@ -348,6 +359,7 @@ def _run_thread(function: Callable[..., object], *args: object) -> None:
                 _ending[threading.get_native_id()] = time.monotonic()
             if len(_ending) > _MAX_ENDING:
                 _drop_ended()
+        _started.discard(token)
 
 
 @contextlib.contextmanager
@@ -383,6 +395,13 @@ def _await_quiet_threads() -> None:
         time.sleep(_FORK_POLL)
 
 
+def _await_last_thread(is_needed: Callable[[], object]) -> None:
+    """Waits until all threads of this client have ended, or until is_needed says that one has further work."""
+    for _ in _until(lambda: not _started or is_needed(), time.monotonic() + _PATIENCE):
+        time.sleep(_FORK_POLL)
+    _await_quiet_threads()
+
+
 def _begin_fork() -> None:
     _forking.add(_thread.get_ident())
     _await_quiet_threads()
@@ -397,6 +416,7 @@ def _forget_threads() -> None:
     _forking.clear()
     _in_openssl.clear()
     _ending.clear()
+    _started.clear()
 
 
 # ---- _toml.py: The syntax of client.toml.
@@ -1075,7 +1095,7 @@ class _Background(Generic[_T]):
         self._running = threading.Lock()
         self._running.acquire()
         try:
-            _thread.start_new_thread(_run_thread, (self._run, function))
+            _start_thread(self._run, function)
         except RuntimeError as e:
             if "new thread" not in str(e):
                 raise
@@ -2015,7 +2035,7 @@ class _Tie:
                 family = _Family(cluster, process)
                 request = family.join(self)
                 try:
-                    _thread.start_new_thread(_run_thread, (family.run,))
+                    _start_thread(family.run)
                 except RuntimeError:  # there are too many threads, or the program is ending
                     return ""
                 _families.append(family)
@@ -3113,8 +3133,7 @@ class _Use:
         """A thread still needs the interpreter for a moment after it has reported its end: see _is_uwsgi_master."""
         for _ in _until(lambda: not self.request or self.request.is_settled(), time.monotonic() + _SHORT_PATIENCE):
             time.sleep(0.01)
-        time.sleep(0.05)
-        _await_quiet_threads()
+        _await_last_thread(lambda: _requests)
 
     async def run_async(self, steps: Iterator[float]) -> None:
         import asyncio
@@ -3144,7 +3163,7 @@ class _Use:
                     self._fail(Busy(f"{self.lock.name} is in use by another thread or task that shares this Lock"))
                 _watch_workers()
                 request = self.request = _Request(self, inside)
-                _thread.start_new_thread(_run_thread, (request.run,))  # unlike Thread.start, this is atomic
+                _start_thread(request.run)
                 yield from _until(lambda: self.ended or request.fence or request.error, math.inf)
         if self.ended or not self.request:
             self._fail(Error(f"release() was called while acquire() waited for {self.lock.name}"))

@@ -28,15 +28,31 @@ class Forks(Case):
     def test_fork_waits_until_an_ending_thread_is_gone(self) -> None:
         # The destructor of a thread's key sleeps where OpenSSL's destructor takes its lock.
         program = self.program("""
-            import _thread, ctypes, support, threading
+            import ctypes, support, threading
             libc, key, threads = ctypes.CDLL(None), ctypes.c_uint(), []
             libc.pthread_key_create(ctypes.byref(key), libc.usleep)
             def work():
                 libc.pthread_setspecific(key, ctypes.c_void_p(300_000))
                 threads.append(threading.get_native_id())
             with support.tuned(_END_TIME=support.PATIENCE):
-                _thread.start_new_thread(support.private("_run_thread"), (work,))
+                support.private("_start_thread")(work)
                 support.wait_for(lambda: support.private("_ending"))
                 os.fork() or os._exit(0)
             print(os.path.exists(f"/proc/self/task/{threads[0]}"), flush=True)""")
         self.assertEqual(program.stdout.readline(), "False\n")
+
+    @unittest.skipUnless(sys.platform == "linux", "only Linux shows the end of a thread")
+    def test_no_thread_outlasts_a_lock_in_the_master_of_uwsgi(self) -> None:
+        # On a busy host, a thread may get no processor for a while after its last report.
+        for slow in ("_Request", "_Family"):
+            with self.subTest(slow):
+                program = self.program(f"""
+                    import support, time, types
+                    sys.modules["uwsgi"] = types.SimpleNamespace(worker_id=lambda: 0)
+                    slow = support.private("{slow}")
+                    run = slow.run
+                    slow.run = lambda self: (run(self), time.sleep(0.5))
+                    with lockerd.Lock(name):
+                        pass
+                    print(len(os.listdir("/proc/self/task")), flush=True)""")
+                self.assertEqual(program.stdout.readline(), "1\n")

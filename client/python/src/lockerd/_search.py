@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import _socket
-import _thread
 import itertools
 import math
 import random
@@ -17,7 +16,7 @@ from ._config import _Address, _Cluster
 from ._connection import _Connection, _poll, _Refusal, _Reply, _show
 from ._errors import Error, Unavailable, _log
 from ._host import _is_green
-from ._threads import _run_thread
+from ._threads import _start_thread
 from ._times import _ANSWER_TIME, _CONNECT_TIME, _HOME_PATIENCE, _HOME_PAUSE, _STAGGER, _TICK
 
 _T = TypeVar("_T")
@@ -40,7 +39,7 @@ class _Background(Generic[_T]):
         self._running = threading.Lock()
         self._running.acquire()
         try:
-            _thread.start_new_thread(_run_thread, (self._run, function))
+            _start_thread(self._run, function)
         except RuntimeError as e:
             if "new thread" not in str(e):
                 raise

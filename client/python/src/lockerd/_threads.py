@@ -15,7 +15,7 @@ import time
 from typing import Callable, Iterator
 
 from ._host import _is_green
-from ._times import _TICK, _until
+from ._times import _PATIENCE, _TICK, _until
 
 _END_TIME = 2 if sys.platform == "linux" else 0.02  # how long a thread may take to end; Linux shows when it has ended
 _FORK_POLL = 0.0005
@@ -25,10 +25,21 @@ _MAX_ENDING = 64
 _forking: set[int] = set()  # the threads that are about to fork
 _in_openssl: set[int] = set()
 _ending: dict[int, float] = {}  # by the kernel's id of the thread: since when
+_started: set[object] = set()  # a token for each thread, from before its start until it is in _ending
 
 
-def _run_thread(function: Callable[..., object], *args: object) -> None:
-    """Is the first function of each thread."""
+def _start_thread(function: Callable[..., object], *args: object) -> None:
+    """Unlike Thread.start, this is atomic: after an exception, the thread either runs or does not exist."""
+    token = object()
+    try:
+        _started.add(token)
+        _thread.start_new_thread(_run_thread, (token, function, *args))
+    except BaseException:
+        _started.discard(token)
+        raise
+
+
+def _run_thread(token: object, function: Callable[..., object], *args: object) -> None:
     try:
         function(*args)
     finally:
@@ -37,6 +48,7 @@ def _run_thread(function: Callable[..., object], *args: object) -> None:
                 _ending[threading.get_native_id()] = time.monotonic()
             if len(_ending) > _MAX_ENDING:
                 _drop_ended()
+        _started.discard(token)
 
 
 @contextlib.contextmanager
@@ -72,6 +84,13 @@ def _await_quiet_threads() -> None:
         time.sleep(_FORK_POLL)
 
 
+def _await_last_thread(is_needed: Callable[[], object]) -> None:
+    """Waits until all threads of this client have ended, or until is_needed says that one has further work."""
+    for _ in _until(lambda: not _started or is_needed(), time.monotonic() + _PATIENCE):
+        time.sleep(_FORK_POLL)
+    _await_quiet_threads()
+
+
 def _begin_fork() -> None:
     _forking.add(_thread.get_ident())
     _await_quiet_threads()
@@ -86,3 +105,4 @@ def _forget_threads() -> None:
     _forking.clear()
     _in_openssl.clear()
     _ending.clear()
+    _started.clear()

@@ -23,7 +23,7 @@ from ._connection import _Connection, _poll, _Reply, _show
 from ._errors import Error, _log
 from ._host import _is_uwsgi_master
 from ._search import _Name
-from ._threads import _run_thread
+from ._threads import _start_thread
 from ._times import _CONNECT_TIME, _STAGGER, _TICK
 
 _MAX_TIES = 8  # for one family
@@ -427,7 +427,7 @@ class _Tie:
                 family = _Family(cluster, process)
                 request = family.join(self)
                 try:
-                    _thread.start_new_thread(_run_thread, (family.run,))
+                    _start_thread(family.run)
                 except RuntimeError:  # there are too many threads, or the program is ending
                     return ""
                 _families.append(family)

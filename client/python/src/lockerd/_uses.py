@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import _thread
 import contextlib
 import itertools
 import math
@@ -19,7 +18,7 @@ from ._errors import Busy, Deadlock, Error, Lost, Unavailable, _log
 from ._host import _is_green, _is_uwsgi_master
 from ._request import _Request, _requests
 from ._terms import _MAX_INSIDE, _Call
-from ._threads import _await_quiet_threads, _run_thread
+from ._threads import _await_last_thread, _start_thread
 from ._times import _PATIENCE, _SHORT_PATIENCE, _TICK, _lease_clock, _until, _wait_limit
 
 if TYPE_CHECKING:
@@ -97,8 +96,7 @@ class _Use:
         """A thread still needs the interpreter for a moment after it has reported its end: see _is_uwsgi_master."""
         for _ in _until(lambda: not self.request or self.request.is_settled(), time.monotonic() + _SHORT_PATIENCE):
             time.sleep(0.01)
-        time.sleep(0.05)
-        _await_quiet_threads()
+        _await_last_thread(lambda: _requests)
 
     async def run_async(self, steps: Iterator[float]) -> None:
         import asyncio
@@ -128,7 +126,7 @@ class _Use:
                     self._fail(Busy(f"{self.lock.name} is in use by another thread or task that shares this Lock"))
                 _watch_workers()
                 request = self.request = _Request(self, inside)
-                _thread.start_new_thread(_run_thread, (request.run,))  # unlike Thread.start, this is atomic
+                _start_thread(request.run)
                 yield from _until(lambda: self.ended or request.fence or request.error, math.inf)
         if self.ended or not self.request:
             self._fail(Error(f"release() was called while acquire() waited for {self.lock.name}"))
