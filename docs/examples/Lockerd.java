@@ -27,7 +27,6 @@ public final class Lockerd implements AutoCloseable {
     private final CompletableFuture<String> answer = new CompletableFuture<>();
     private final CompletableFuture<String> lost = new CompletableFuture<>();
     private final CompletableFuture<String> last = new CompletableFuture<>();
-    private String status = "";
 
     /** Waits for the lock. The options are those of lockersh, such as "--timeout", "10m". An interrupt ends the wait. */
     public static Lockerd acquire(String name, String... options) throws IOException, InterruptedException {
@@ -70,16 +69,21 @@ public final class Lockerd implements AutoCloseable {
         return lost;
     }
 
-    /** Sets the exit status that the history and --once-retry see. 0 means success. */
+    /** Sets the exit status that the history and --once-retry see. 0 means success. The last status counts, also if this program is killed. */
     public void status(int status) {
-        this.status = status + "\n";
+        try {
+            lockersh.getOutputStream().write((status + "\n").getBytes());
+            lockersh.getOutputStream().flush();
+        } catch (IOException e) {
+            // lockersh has ended, which lost() and close() report.
+        }
     }
 
     /** Releases the lock. It fails if the lock was lost, or if no server has confirmed the release. */
     @Override
     public void close() throws LockException {
         try (var input = lockersh.getOutputStream()) {
-            input.write((status + "release\n").getBytes());
+            input.write("release\n".getBytes());
         } catch (IOException e) {
             // lockersh has ended, or this is a second call. The last event says what has happened.
         }

@@ -50,6 +50,7 @@ export async function withLock(name, work, { options = [], signal } = {}) {
     const grant = await answer;
     if (!grant) throw stop.signal.reason;
     if (grant.event !== "granted") throw new LockError(grant.cause, grant.message);
+    lockersh.stdin.write("1\n"); // the last status counts, so the run has failed if this program is killed
     let result;
     try {
       result = await work({ name: grant.name, fence: grant.fence, slots: grant.slots, signal: stop.signal });
