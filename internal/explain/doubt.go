@@ -25,6 +25,10 @@ func Doubt(h api.Hold) string {
 	if h.Doubt == nil && h.Unsure != "" {
 		return unsure(h)
 	}
+	if !Silent(h) && h.KeptBy == KeptByChild {
+		return fmt.Sprintf("its program or a child of it may still work on %s; end these processes there, and if the lock stays held, run %s",
+			Name(h.Host), BreakCommand(h.Fence, h.Lock))
+	}
 	if !Silent(h) {
 		return fmt.Sprintf("the hold is unwatched: no node on %s would report the end of its job; if the job has ended, run %s",
 			Name(h.Host), BreakCommand(h.Fence, h.Lock))

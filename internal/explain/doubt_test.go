@@ -24,3 +24,13 @@ func TestAStrandedHoldKeepsItsAdviceOnASilentHost(t *testing.T) {
 		}
 	}
 }
+
+// The program has ended, so "if the job has ended" would lead its user to break the lock of a working child.
+func TestAdviceNamesTheChildThatKeepsAHold(t *testing.T) {
+	h := api.Hold{Host: "c1", Lock: "db", Fence: 7, KeptBy: KeptByChild, Doubt: &api.Doubt{State: api.HostUnwatched}}
+	got := Doubt(h)
+	warning, _, hasCommand := strings.Cut(got, "lockctl break --fence 7 db")
+	if !hasCommand || !strings.Contains(warning, "a child of it may still work on c1") {
+		t.Errorf("got %q, want a warning of the child, and then the command", got)
+	}
+}
