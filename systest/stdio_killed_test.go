@@ -23,9 +23,11 @@ func TestKilledProgramInJavaOrNodeHasFailed(t *testing.T) {
 				}
 			}
 		}`, `javac -d . "$EXAMPLES/Lockerd.java" Work.java`, "java -XX:-UsePerfData Work"},
-		{"node", "work.mjs", `import { withLock } from "./lockerd.mjs";
+		{
+			"node", "work.mjs", `import { withLock } from "./lockerd.mjs";
 			await withLock("work", () => new Promise((resolve) => { console.log("held"); setTimeout(resolve, 100_000); }));`,
-			`cp "$EXAMPLES/lockerd.mjs" .`, "node work.mjs"},
+			`cp "$EXAMPLES/lockerd.mjs" .`, "node work.mjs",
+		},
 	} {
 		t.Run(c.tool, func(t *testing.T) {
 			t.Parallel()
