@@ -314,7 +314,7 @@ func TestCommandGetsEachSignalOnce(t *testing.T) {
 	if s := l.next(); s != "ready" {
 		t.Fatalf("got %q, want %q", s, "ready")
 	}
-	// docs/reference/lockersh.md lists the signals that are not passed on. This test needs SIGTERM and the
+	// docs/reference/differences.md lists the signals that are not passed on. This test needs SIGTERM and the
 	// last signal for itself, and SIGTSTP would stop the command.
 	except := []syscall.Signal{
 		syscall.SIGKILL, syscall.SIGSTOP, syscall.SIGTTIN, syscall.SIGTTOU, syscall.SIGCHLD, syscall.SIGURG,

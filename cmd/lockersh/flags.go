@@ -156,7 +156,7 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.BoolVar(&r.try, "try", false, "do not wait: if the lock is busy, end with status 75")
 	fs.Var(&r.timeout, "timeout", "give up after this time, such as 90, 10m or 2h, and end with status 75; 0 means no limit")
 	fs.IntVar(&r.busyStatus, "busy-status", exitTempFail, "exit status `N` if --try or --timeout give up because others have the lock")
-	fs.BoolVar(&r.quiet, "quiet", false, "print no notices, and no message if the lock is busy; errors are still printed")
+	fs.BoolVar(&r.quiet, "quiet", false, "print no remarks, and no message if the lock is busy; errors are still printed")
 	fs.IntVar(&r.priority, "priority", 0, "queue as if the request had come `N` minutes earlier; from -10000 to 10000")
 	fs.BoolVar(&r.preemptible, "preemptible", false, "give way to a waiter with a higher --priority, and to lockctl drain --move. With --checkpoint, the command is saved and waits again; otherwise it is ended, with status 82")
 	r.minRun = getopt.Seconds(minRunDefault)

@@ -129,6 +129,7 @@ Exit status: that of the command, 128+n if signal n ended it, or
        the command's checkpoint cannot be restored on this host; or, with
        --checkpoint, another job with checkpoints on this host has a lock of
        the same name, but in another cluster
+   73  the file of --log cannot be opened
    74  the output of --locklist, --help or --version cannot be written; or the
        command has ended with 0, but the file of --log lacks some output
    75  gave up waiting (--timeout), or the lock is busy (--try); or the

@@ -1,7 +1,7 @@
 // Package keys turns a cluster key into everything that nodes and clients need to trust each
 // other: certificates, TLS connections, the gossip key and tokens. It also loads the
 // certificates of a site that has its own certificate authority (CA, or "authority" for short).
-// docs/reference/security.md explains the design.
+// docs/design/keys.md explains the design.
 //
 // # What is derived from what
 //

@@ -1,6 +1,6 @@
 // Package access decides who may do what at a node's ports. It finds out who is at the other end of
 // a connection, applies the node's settings and lock rules, and logs and counts each refusal. The
-// cryptography is in package keys, and docs/reference/security.md explains the design.
+// cryptography is in package keys, and docs/design/keys.md explains the design.
 //
 // Each port gets its connections through a [Control]. The first byte of a connection decides
 // whether it is TLS or plaintext. Once that byte has been read, [CallerOf] can identify the other
