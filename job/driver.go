@@ -29,11 +29,11 @@ type driver struct {
 	roles map[int]podmanRole // a cache for our children, which are listed after each end of one
 
 	stoppers map[int]func() // by pid: what to do if that child fails
-	retired  map[int]bool   // by the pid of the monitor
+	retired  map[int]bool   // by the pid of the conmon
 }
 
 // podmanRole has the fields of herd.Child that follow from the name of a process.
-type podmanRole struct{ monitor, removes, idle, stoppable bool }
+type podmanRole struct{ conmon, removes, idle, stoppable bool }
 
 func newDriver(j *Job, terms herd.Terms) *driver {
 	d := &driver{job: j, epoch: time.Now(), roles: make(map[int]podmanRole), stoppers: make(map[int]func()), retired: make(map[int]bool)}
@@ -156,7 +156,7 @@ func (d *driver) Adopted() (all []herd.Child) {
 		c := d.child(pid)
 		c.Leaderless = c.Session > 0 && probe(c.Session) == syscall.ESRCH
 		c.Shepherd = c.Session == pid && isShepherd(pid)
-		c.Attached = c.Monitor && isAttached(pid)
+		c.Attached = c.Conmon && isAttached(pid)
 		all = append(all, c)
 	}
 	return all
@@ -168,7 +168,7 @@ func (d *driver) child(pid int) herd.Child {
 	}
 	role := d.roles[pid]
 	return herd.Child{
-		PID: pid, Session: sessionOf(pid), Monitor: role.monitor, Removes: role.removes, Idle: role.idle,
+		PID: pid, Session: sessionOf(pid), Conmon: role.conmon, Removes: role.removes, Idle: role.idle,
 		Stoppable: role.stoppable, Stopper: d.stoppers[pid] != nil,
 	}
 }

@@ -16,7 +16,7 @@ func podmanRoleOf(pid int) podmanRole {
 	dir := procfs.Of(pid)
 	name := dir.Name()
 	return podmanRole{
-		monitor:   name == "conmon",
+		conmon:    name == "conmon",
 		removes:   name == "conmon" && slices.Contains(dir.Args(), "--rm"), // an argument of its exit command
 		stoppable: name == "conmon" && isStoppable(dir.Args()),
 		idle:      slices.Contains(podmanHelpers, name) || name == "catatonit" && slices.Equal(dir.Args(), []string{"catatonit", "-P"}),
@@ -25,13 +25,13 @@ func podmanRoleOf(pid int) podmanRole {
 
 // isAttached reports whether a client is connected to conmon's socket "attach", or cannot be yet. The
 // arguments of conmon are the same for a detached container.
-func isAttached(monitor int) bool {
-	dir, sockets := procfs.Of(monitor), make(map[string]bool)
-	if slices.ContainsFunc(dir.Children(), func(pid int) bool { return sessionOf(pid) == monitor }) {
+func isAttached(conmon int) bool {
+	dir, sockets := procfs.Of(conmon), make(map[string]bool)
+	if slices.ContainsFunc(dir.Children(), func(pid int) bool { return sessionOf(pid) == conmon }) {
 		return true // the runtime still creates the container, which gets a session of its own
 	}
 	if slices.ContainsFunc(dir.Args(), func(arg string) bool { return arg == "passthrough" || arg == "passthrough-tty" }) {
-		return hasClient(monitor) // with this log driver, conmon has no socket
+		return hasClient(conmon) // with this log driver, conmon has no socket
 	}
 	files, _ := dir.OpenFiles()
 	for _, name := range files {
@@ -52,10 +52,10 @@ func isAttached(monitor int) bool {
 	return false
 }
 
-// hasClient reports whether the podman that has started a monitor may still run. With -d, it ends at once.
-func hasClient(monitor int) bool {
-	stat, err := procfs.Read(monitor)
-	return err == nil && slices.ContainsFunc(below(os.Getpid(), func(pid int) bool { return pid == monitor }), func(p process) bool {
+// hasClient reports whether the podman that has started a conmon may still run. With -d, it ends at once.
+func hasClient(conmon int) bool {
+	stat, err := procfs.Read(conmon)
+	return err == nil && slices.ContainsFunc(below(os.Getpid(), func(pid int) bool { return pid == conmon }), func(p process) bool {
 		return p.start <= stat.Start && p.name() == "podman"
 	})
 }

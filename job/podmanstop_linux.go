@@ -22,7 +22,7 @@ const (
 
 // container is what the arguments of conmon say about a container of Podman.
 type container struct {
-	monitor             int
+	conmon              int
 	id, bundle, pidFile string
 	podman              []string // the program with its global options; nil if we must not run it
 }
@@ -32,8 +32,8 @@ func isStoppable(args []string) bool {
 	return slices.Contains(args, "-p") && slices.Contains(args, "-b") && !slices.Contains(args, "--exec-process-spec")
 }
 
-func containerOf(monitor int) container {
-	c, dir := container{monitor: monitor}, procfs.Of(monitor)
+func containerOf(conmon int) container {
+	c, dir := container{conmon: conmon}, procfs.Of(conmon)
 	args := strings.Split(string(readRegular(dir.Path("cmdline"))), "\x00") // Dir.Args would drop empty values
 	var exit []string
 	for i := 1; i+1 < len(args); i++ {
@@ -88,7 +88,7 @@ func (c container) stopSignal() syscall.Signal {
 // signal reaches the container's first process without Podman.
 func (c container) signal(sig syscall.Signal) {
 	first, _ := strconv.Atoi(strings.TrimSpace(string(readRegular(c.pidFile))))
-	for _, p := range below(os.Getpid(), func(pid int) bool { return pid != c.monitor }) {
+	for _, p := range below(os.Getpid(), func(pid int) bool { return pid != c.conmon }) {
 		if p.pid == first {
 			p.signal(sig)
 		}
@@ -98,7 +98,7 @@ func (c container) signal(sig syscall.Signal) {
 // call returns the words and the environment for a silent podman that acts on the container. The job may have chosen its
 // storage by variables, so we use those of conmon, except the ones that describe its namespace and descriptors.
 func (c container) call(words ...string) (argv, env []string) {
-	inherited, _ := procfs.Of(c.monitor).Environ()
+	inherited, _ := procfs.Of(c.conmon).Environ()
 	for entry := range inherited {
 		if !strings.HasPrefix(entry, "_") && !strings.HasPrefix(entry, "LISTEN_") && !strings.HasPrefix(entry, "NOTIFY_SOCKET=") {
 			env = append(env, entry)
@@ -109,14 +109,14 @@ func (c container) call(words ...string) (argv, env []string) {
 
 // stopContainer implements herd.Stop. Its podman is part of the job, so it cannot hit a container that the next job
 // has started again. If podman fails, the container still gets the signal.
-func (d *driver) stopContainer(monitor int, sig syscall.Signal) {
-	c := containerOf(monitor)
+func (d *driver) stopContainer(conmon int, sig syscall.Signal) {
+	c := containerOf(conmon)
 	words := []string{"kill", "--signal", strconv.Itoa(int(sig))}
 	if sig == syscall.SIGTERM { // after "podman kill", some releases restart the container
 		sig, words = c.stopSignal(), []string{"stop", "--time", strconv.Itoa(int(d.Grace.Seconds()) + 1)}
 	}
 	// With --rm, there is nothing to keep down. The direct signal comes before a TERM that the client passes on.
-	if c.podman == nil || d.roles[monitor].removes {
+	if c.podman == nil || d.roles[conmon].removes {
 		c.signal(sig)
 		return
 	}
@@ -127,16 +127,16 @@ func (d *driver) stopContainer(monitor int, sig syscall.Signal) {
 	} else {
 		d.stoppers[pid] = func() { c.signal(sig) }
 	}
-	d.retireContainer(monitor)
+	d.retireContainer(conmon)
 }
 
 // retireContainer implements herd.Retire. Its podman is no part of the job, because it must outlast a kill.
-func (d *driver) retireContainer(monitor int) {
-	if d.retired[monitor] || d.roles[monitor].removes {
+func (d *driver) retireContainer(conmon int) {
+	if d.retired[conmon] || d.roles[conmon].removes {
 		return
 	}
-	d.retired[monitor] = true
-	if c := containerOf(monitor); c.podman != nil {
+	d.retired[conmon] = true
+	if c := containerOf(conmon); c.podman != nil {
 		argv, env := c.call("update", "--restart", "no")
 		_, _, _ = outsiders.start(argv[0], argv, env, nil) // if that fails, as before Podman 5.1, the policy stays
 	}

@@ -77,7 +77,7 @@ func (m *Manifest) process(pid int) *Process {
 }
 
 // missingLeader is a session or group leader that is not in the checkpoint. A restart starts a
-// stand-in with the leader's pid (see stage). The stand-in is a descendant of ours, and an ancestor
+// stage with the leader's pid. That stage is a descendant of ours, and an ancestor
 // of the eldest process.
 type missingLeader struct {
 	PID     int

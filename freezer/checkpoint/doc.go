@@ -51,7 +51,7 @@
 // process becomes a child of the calling program, has its old pid, and joins the caller's session
 // and process group. Other settings may need helper processes, called stages, between the caller
 // and the eldest process. A stage runs the caller's executable (see stage.go). A stage is needed as
-// the first process of a new pid namespace, and as a stand-in for a session or group leader that
+// the first process of a new pid namespace, and in the place of a session or group leader that
 // was not checkpointed.
 //
 // # Invariants

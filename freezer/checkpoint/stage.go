@@ -236,7 +236,7 @@ const (
 // stage.
 const orderVariable = "LOCKERD_CHECKPOINT_STAGE"
 
-// startNext starts the next stage as the stand-in for o.Leaders[0], and passes it the remaining
+// startNext starts the next stage in the place of o.Leaders[0], and passes it the remaining
 // leaders.
 func (o *restoreOrder) startNext() (pid int, err error) {
 	first := o.Leaders[0]

@@ -8,18 +8,18 @@ import (
 
 // stops is the state of Podman's containers that were told to end.
 type stops struct {
-	monitors []int
-	killAt   time.Duration // for their containers, even if the command goes on
+	conmons []int
+	killAt  time.Duration // for their containers, even if the command goes on
 }
 
 func (s *stops) forget(pid int) {
-	s.monitors = slices.DeleteFunc(s.monitors, func(monitor int) bool { return monitor == pid })
+	s.conmons = slices.DeleteFunc(s.conmons, func(conmon int) bool { return conmon == pid })
 }
 
-func (s *step) stop(monitor int, sig syscall.Signal) {
-	if !slices.Contains(s.stops.monitors, monitor) {
-		s.stops.monitors = append(s.stops.monitors, monitor)
-		s.actions = append(s.actions, Action{Stop, Process{PID: monitor}, sig})
+func (s *step) stop(conmon int, sig syscall.Signal) {
+	if !slices.Contains(s.stops.conmons, conmon) {
+		s.stops.conmons = append(s.stops.conmons, conmon)
+		s.actions = append(s.actions, Action{Stop, Process{PID: conmon}, sig})
 	}
 }
 
@@ -56,7 +56,7 @@ func (s *step) stopContainers(workers []Process, sig syscall.Signal) (others []P
 	return others
 }
 
-// killStopped ends the grace of stopAttached. It spares the sessions of the monitors, which clean up.
+// killStopped ends the grace of stopAttached. It spares the sessions of the conmons, which clean up.
 func (s *step) killStopped() {
 	if !s.due(s.stops.killAt) {
 		return
@@ -64,8 +64,8 @@ func (s *step) killStopped() {
 	s.stops.killAt = 0
 	below := make(map[int]bool)
 	for _, p := range s.view.Tree() {
-		below[p.PID] = below[p.Parent] || slices.Contains(s.stops.monitors, p.Parent)
-		if below[p.PID] && !slices.Contains(s.stops.monitors, p.Session) {
+		below[p.PID] = below[p.Parent] || slices.Contains(s.stops.conmons, p.Parent)
+		if below[p.PID] && !slices.Contains(s.stops.conmons, p.Session) {
 			s.send(syscall.SIGKILL, p)
 		}
 	}

@@ -14,7 +14,7 @@ const (
 	KillInterval = 20 * time.Millisecond
 	// stuckInterval replaces KillInterval after KillPatience.
 	stuckInterval = time.Second
-	// cleanupTime is how long the monitor of a killed container may take to remove it. It is less
+	// cleanupTime is how long the conmon of a killed container may take to remove it. It is less
 	// than KillPatience.
 	cleanupTime = 4 * time.Second
 )
@@ -25,8 +25,8 @@ type ending struct {
 	told     map[int]bool   // the processes that have got it, if one of them was hidden
 	killAt   time.Duration  // the next round of SIGKILL
 	stuckAt  time.Duration  // when the survivors count as stuck; 0 before the first round
-	monitors []int          // the sessions that SIGKILL spares for cleanupTime
-	cleaning bool           // in a paused job: only monitors were left, and they run again
+	conmons  []int          // the sessions that SIGKILL spares for cleanupTime
+	cleaning bool           // in a paused job: only conmons were left, and they run again
 }
 
 func (e Reaped) apply(s *step) {
@@ -57,7 +57,7 @@ func (s *step) countRest() {
 		}
 		s.Empty = len(left) == 0
 		s.Working = slices.ContainsFunc(left, func(c Child) bool { return !s.isDaemon(c.Session) })
-		s.hasContainer = slices.ContainsFunc(left, func(c Child) bool { return c.Monitor && !s.isDaemon(c.Session) })
+		s.hasContainer = slices.ContainsFunc(left, func(c Child) bool { return c.Conmon && !s.isDaemon(c.Session) })
 	}
 }
 
@@ -184,9 +184,9 @@ func (s *step) killWhenDue() {
 			if c.Stoppable && !c.Removes && !s.isDaemon(c.Session) {
 				s.do(Retire, Process{PID: c.PID})
 			}
-			cleans := c.Monitor || c.Stopper
+			cleans := c.Conmon || c.Stopper
 			if cleans && c.PID == c.Session && (!s.Held || c.Removes && s.pause.outer == 0) { // others may restart their container
-				e.monitors = append(e.monitors, c.Session)
+				e.conmons = append(e.conmons, c.Session)
 			}
 		}
 	}
@@ -201,19 +201,19 @@ func (s *step) killWhenDue() {
 		slices.Reverse(workers)
 	}
 	if !s.due(e.stuckAt - KillPatience + cleanupTime) {
-		workers = s.spareMonitors(workers)
+		workers = s.spareConmons(workers)
 	}
 	s.send(syscall.SIGKILL, workers...)
 }
 
-// spareMonitors returns the workers that get SIGKILL while monitors may clean up. The monitors of a paused
+// spareConmons returns the workers that get SIGKILL while conmons may clean up. The conmons of a paused
 // job stay stopped until all other processes have ended.
-func (s *step) spareMonitors(workers []Process) (others []Process) {
+func (s *step) spareConmons(workers []Process) (others []Process) {
 	e := &s.ending
 	waiting := s.Held && !e.cleaning
 	var spared []Process
 	for _, p := range workers {
-		if slices.Contains(e.monitors, p.Session) && (!waiting || p.PID == p.Session) {
+		if slices.Contains(e.conmons, p.Session) && (!waiting || p.PID == p.Session) {
 			spared = append(spared, p)
 		} else {
 			others = append(others, p)

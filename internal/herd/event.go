@@ -46,11 +46,11 @@ type Child struct {
 	PID, Session int
 	Leaderless   bool // the leader of its session has ended
 	Shepherd     bool // it is the shepherd of an inner job
-	Monitor      bool // it is the parent of a container of Podman, and cleans up after it
+	Conmon       bool // it is Podman's conmon, the parent of a container, which cleans up after it
 	Attached     bool // a client is attached to that container
-	Removes      bool // the monitor removes its container at the end
+	Removes      bool // the conmon removes its container at the end
 	Idle         bool // it only serves the containers of a rootless Podman, for example with a network
-	Stoppable    bool // the monitor has a whole container, and not an exec, so [Stop] and [Retire] apply
+	Stoppable    bool // the conmon has a whole container, and not an exec, so [Stop] and [Retire] apply
 	Stopper      bool // it carries out a [Stop]
 }
 
@@ -124,6 +124,6 @@ const (
 	Seize               // stop the process so that SIGCONT cannot continue it, or answer Refused
 	Await               // wait briefly until the process has come to a stop
 	Release             // undo each Seize, and answer Released; a thread in a system call may not be ready
-	Stop                // give a monitor's container its own stop signal, or the signal if that is not SIGTERM; and Retire
-	Retire              // keep a monitor's container from being restarted
+	Stop                // give a conmon's container its own stop signal, or the signal if that is not SIGTERM; and Retire
+	Retire              // keep a conmon's container from being restarted
 )

@@ -39,7 +39,7 @@ import (
 //	looks                             how often the herd has read the tree or a state since the last "looks"
 //
 // After a line that ends with "unnoticed", the herd gets no event. The traits are untraceable, hidden,
-// barred, traced, watched, stubborn, shepherd, monitor, attached, removes, idle, stoppable, busy and forks: see herdtest.Process. The output has the
+// barred, traced, watched, stubborn, shepherd, conmon, attached, removes, idle, stoppable, busy and forks: see herdtest.Process. The output has the
 // events that cause actions or change the progress.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
@@ -91,7 +91,7 @@ func traitsOf(has func(string) bool) herdtest.Process {
 	return herdtest.Process{
 		Process:     herd.Process{Hidden: has("hidden"), Barred: has("barred"), Traced: has("traced")},
 		Untraceable: has("untraceable"), Stubborn: has("stubborn"), Shepherd: has("shepherd"), Busy: has("busy"), ForksOnStop: has("forks"),
-		Monitor: has("monitor"), Attached: has("attached"), Removes: has("removes"), Idle: has("idle"), Observed: has("watched"),
+		Conmon: has("conmon"), Attached: has("attached"), Removes: has("removes"), Idle: has("idle"), Observed: has("watched"),
 		Stoppable: has("stoppable"),
 	}
 }

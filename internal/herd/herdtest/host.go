@@ -26,13 +26,13 @@ const (
 // Process is a process of a [Host]. The caller of [Host.Fork] sets its traits, and the host sets the rest.
 type Process struct {
 	herd.Process
-	Untraceable                 bool
-	Observed                    bool // its parent would see a SIGSTOP
-	Stubborn                    bool // it ignores all signals that it can
-	Shepherd, Monitor, Attached bool // see herd.Child
-	Removes, Idle, Stoppable    bool // see herd.Child
-	Busy                        bool // it is in a system call, so it neither stops nor can be released
-	ForksOnStop                 bool // it forks just before it is seized
+	Untraceable                bool
+	Observed                   bool // its parent would see a SIGSTOP
+	Stubborn                   bool // it ignores all signals that it can
+	Shepherd, Conmon, Attached bool // see herd.Child
+	Removes, Idle, Stoppable   bool // see herd.Child
+	Busy                       bool // it is in a system call, so it neither stops nor can be released
+	ForksOnStop                bool // it forks just before it is seized
 
 	Seized, Stopped bool
 	Stopping        bool // it is on its way to a stop, and can still see a child stop
@@ -225,7 +225,7 @@ func (h *Host) Children() (children []herd.Child) {
 		if p.Parent == Reaper {
 			children = append(children, herd.Child{
 				PID: p.PID, Session: p.Session, Leaderless: h.Find(p.Session) == nil, Shepherd: p.Shepherd,
-				Monitor: p.Monitor, Attached: p.Attached, Removes: p.Removes, Idle: p.Idle, Stoppable: p.Stoppable,
+				Conmon: p.Conmon, Attached: p.Attached, Removes: p.Removes, Idle: p.Idle, Stoppable: p.Stoppable,
 			})
 		}
 	}
