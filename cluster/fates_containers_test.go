@@ -163,6 +163,29 @@ func (f *fates) hangEngine() {
 	f.awaitStart(next, settleTime+f.notice())
 }
 
+// outlastCommand lets a command end by itself while its container runs on. The container must keep the lock until
+// it ends too, and a break must end it.
+func (f *fates) outlastCommand() {
+	defer f.endTrial()
+	j, next := f.startContest(containerJob, pickOne(f.rng, f.hostsOf(agentHost, deskHost)))
+	f.locked(func() {
+		f.noteLocked(j.lock, "the command of %s ends before its container", j)
+		j.work.habits[herdtest.Command].endAt = time.Now()
+		j.update()
+	})
+	time.Sleep(f.within(time.Second, 2*f.notice()))
+	if f.chance(2) {
+		f.excuse(excuses{broken: j})
+		f.order(fsm.Break{Locks: []string{j.lock}, Fence: j.fence(), By: "operator"})
+	} else {
+		f.locked(func() {
+			j.work.container.endAt = time.Now()
+			j.update()
+		})
+	}
+	f.awaitStart(next, settleTime+f.notice())
+}
+
 // strandContainer kills a job together with its relay. Nothing would pause the container, so its lock must stay
 // until a reboot, or until an operator has stopped it.
 func (f *fates) strandContainer() {

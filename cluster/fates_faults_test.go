@@ -9,6 +9,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/ctxtime"
+	"github.com/lockerd/lockerd/internal/herd/herdtest"
 )
 
 // A fateFault states its excuses, does its harm, and checks that locks move if they should. The caller
@@ -21,6 +22,7 @@ type fateFault struct {
 var fateFaults = []fateFault{
 	{"cut", (*fates).cutHost},
 	{"early-cut", (*fates).cutYoungJob},
+	{"late-grant", (*fates).delayGrant},
 	{"broken-link", (*fates).cutLink},
 	{"election", (*fates).killLeader},
 	{"servers-down", (*fates).killServers},
@@ -41,6 +43,7 @@ var fateFaults = []fateFault{
 	{"debugger", (*fates).startDebugger},
 	{"hanging-engine", (*fates).hangEngine},
 	{"stranded-container", (*fates).strandContainer},
+	{"lasting-container", (*fates).outlastCommand},
 	{"tied-child", (*fates).outliveProgram},
 	{"closed-ties", (*fates).closeTiesByMistake},
 	{"reboot", (*fates).reboot},
@@ -144,6 +147,34 @@ func (f *fates) cutYoungJob() {
 	f.startHolder(&kind, h)
 	next := f.startTrial(standbyJob, pickOne(f.rng, f.hostsOf(serverHost)))
 	time.Sleep(f.within(0, f.term/2))
+	f.cutOff(h)
+	f.awaitStart(next, f.failoverBound())
+}
+
+// delayGrant lets a waiter hear of its grant late, and cuts it off as soon as its job begins. The table has
+// counted the term from the grant, so the job must not count it from the answer.
+func (f *fates) delayGrant() {
+	defer f.endTrial()
+	h, server := pickOne(f.rng, f.hostsOf(deskHost)), pickOne(f.rng, f.hostsOf(serverHost))
+	first := f.startHolder(standbyJob, server)
+	kind := *pickOne(f.rng, []*holderKind{failoverJob, leasedJob})
+	kind.endless = true
+	j := f.startTrial(&kind, h)
+	time.Sleep(200 * time.Millisecond)
+	next := f.startTrial(standbyJob, server)
+	f.excuse(excuses{silent: []*fateHost{h}, switchOff: h})
+	f.locked(func() {
+		f.noteLocked(trialLock, "%s is stopped, and %s ends", j, first)
+		j.stop()
+		first.work.habits[herdtest.Command].endAt = time.Now()
+		first.update()
+	})
+	time.Sleep(f.within(f.term/4, f.term/2))
+	f.locked(j.resume)
+	for waits, until := true, time.Now().Add(time.Second); waits && time.Now().Before(until); {
+		time.Sleep(10 * time.Millisecond)
+		f.locked(func() { waits = j.waits() })
+	}
 	f.cutOff(h)
 	f.awaitStart(next, f.failoverBound())
 }

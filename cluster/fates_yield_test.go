@@ -144,6 +144,15 @@ func (f *fates) moveJob() {
 		fence = failed.fence()
 	}
 	moved := f.restart(fence)
+	if f.chance(3) { // nothing would pause this job, so its lock must stay
+		f.locked(func() {
+			f.noteLocked(trialLock, "%s runs before its lockersh has taken the hold over", moved)
+			moved.startCommand()
+		})
+		f.cutOff(moved.host)
+		time.Sleep(f.failoverBound())
+		return
+	}
 	f.locked(func() { moved.runIn(moved.wrapper, moved.runMoved) })
 	time.Sleep(f.within(time.Second, f.term))
 	f.locked(func() {
