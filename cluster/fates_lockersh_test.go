@@ -289,16 +289,16 @@ type fateKeeper struct {
 	// heard is guarded by f.mu, and says which events of the job have been posted.
 	heard struct{ commandEnded, lingers, jobEnded bool }
 
-	duties     sync.WaitGroup
-	dutiesCtx  context.Context
-	stopDuties func()
-	anchor     *fateAnchor // only one duty at a time uses it
-	named      bool        // the cluster has the names of the job's rest
+	errands     sync.WaitGroup
+	errandsCtx  context.Context
+	stopErrands func()
+	anchor      *fateAnchor // only one errand at a time uses it
+	named       bool        // the cluster has the names of the job's rest
 }
 
 func (j *fateJob) newKeeper(p *fateProcess) *fateKeeper {
 	k := &fateKeeper{fateProcess: p, events: make(chan holder.Event, 64)}
-	k.dutiesCtx, k.stopDuties = context.WithCancel(j.host.ctx)
+	k.errandsCtx, k.stopErrands = context.WithCancel(j.host.ctx)
 	return k
 }
 
@@ -312,7 +312,7 @@ func (k *fateKeeper) post(e holder.Event) {
 
 // close runs after the end of the process, so it waits until the simulation is over.
 func (k *fateKeeper) close() {
-	k.stopDuties()
+	k.stopErrands()
 	_ = k.lock.Close()
 }
 
@@ -372,9 +372,9 @@ func (k *fateKeeper) perform(action holder.Action) (answer holder.Event) {
 			answer = holder.Left{Accepted: j.work.left}
 		})
 	case holder.WatchAnchor:
-		k.startDuty(k.watchAnchor)
+		k.startErrand(k.watchAnchor)
 	case holder.TakeAnchor:
-		k.startDuty(func(ctx context.Context) holder.Event {
+		k.startErrand(func(ctx context.Context) holder.Event {
 			taken := k.takeAnchor(ctx)
 			if !taken {
 				return holder.AnchorRefused{}
@@ -382,17 +382,17 @@ func (k *fateKeeper) perform(action holder.Action) (answer holder.Event) {
 			return k.watchAnchor(ctx)
 		})
 	case holder.MoveHold:
-		k.startDuty(func(ctx context.Context) holder.Event { return k.move(ctx, a.NewDecoy) })
+		k.startErrand(func(ctx context.Context) holder.Event { return k.move(ctx, a.NewDecoy) })
 	case holder.NameRest:
-		k.startDuty(k.nameRest)
+		k.startErrand(k.nameRest)
 	case holder.Tell:
 		k.do(func() { j.host.judgeNews(j, a) })
 		if j.beside && (a.News == holder.LockLost || a.News == holder.LockEnding) {
 			k.do(k.tellToStop)
 		}
-	case holder.EndDuties:
-		k.stopDuties()
-		k.duties.Wait()
+	case holder.EndErrands:
+		k.stopErrands()
+		k.errands.Wait()
 	case holder.Release:
 		return k.release(a)
 	case holder.Exit:
@@ -401,10 +401,10 @@ func (k *fateKeeper) perform(action holder.Action) (answer holder.Event) {
 	return answer
 }
 
-func (k *fateKeeper) startDuty(duty func(context.Context) holder.Event) {
-	k.duties.Go(func() {
-		result := duty(k.dutiesCtx)
-		if k.dutiesCtx.Err() == nil {
+func (k *fateKeeper) startErrand(errand func(context.Context) holder.Event) {
+	k.errands.Go(func() {
+		result := errand(k.errandsCtx)
+		if k.errandsCtx.Err() == nil {
 			k.post(result)
 		}
 	})

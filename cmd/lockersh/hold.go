@@ -273,7 +273,7 @@ func (a *attempt) frontend(hook *lostHook) keep.Frontend {
 	front := jobFrontend(l, &a.work, hook, a.log)
 	front.Signals = a.cancels
 	if a.log != nil {
-		front.Duties = append(front.Duties, func(ctx context.Context) { a.log.announce(ctx, l) })
+		front.Errands = append(front.Errands, func(ctx context.Context) { a.log.announce(ctx, l) })
 	}
 	if a.batch.restores() {
 		a.connectRunner(&front)

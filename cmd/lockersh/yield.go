@@ -50,7 +50,7 @@ func (a *attempt) connectRunner(front *keep.Frontend) {
 	front.GiveWay = a.giveWay
 	front.SaveJob = func() { offer(a.batch.giveWay, struct{}{}) }
 	front.WarnRunner = func() { a.batch.warnOfLoss(a.work.Processes, a.job.LostSignal) }
-	front.Duties = append(front.Duties, a.passReports)
+	front.Errands = append(front.Errands, a.passReports)
 	front.NoRun = func(status int) bool { return a.reports.latest().NoRun || a.mustWait(status) }
 	tell := front.Tell
 	front.Tell = func(t holder.Tell) {

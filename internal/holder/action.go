@@ -39,7 +39,7 @@ type (
 	Leave struct{}
 )
 
-// These actions start a duty. At most one duty for the anchor is under way, and one of the other two.
+// These actions start an errand. At most one errand for the anchor is under way, and one of the other two.
 type (
 	// WatchAnchor waits for the node to close the present anchor. The result is [AnchorClosed].
 	WatchAnchor struct{}
@@ -71,8 +71,8 @@ type (
 	// RunHook starts the command of --on-lost-run, if there is one.
 	RunHook struct{ Cause string }
 
-	// EndDuties cancels all duties, and waits for them. They report no result.
-	EndDuties struct{}
+	// EndErrands cancels all errands, and waits for them. They report no result.
+	EndErrands struct{}
 
 	// ReportOutput sends the end of the job's log to the cluster, if the job has a log.
 	ReportOutput struct{ Patience time.Duration }
@@ -149,7 +149,7 @@ func (MoveHold) action()       {}
 func (NameRest) action()       {}
 func (Tell) action()           {}
 func (RunHook) action()        {}
-func (EndDuties) action()      {}
+func (EndErrands) action()     {}
 func (ReportOutput) action()   {}
 func (Release) action()        {}
 func (Exit) action()           {}

@@ -44,7 +44,7 @@
 //		}
 //	}
 //
-// Some actions have an answer, which the driver passes before anything else. Others start a duty, which
+// Some actions have an answer, which the driver passes before anything else. Others start an errand, which
 // runs in the background and reports its result as an ordinary event. The comment of each action says which.
 //
 // # Invariants

@@ -206,7 +206,7 @@ func (e Released) apply(s *step) {
 // beginRelease ends everything that would still change the hold.
 func (s *step) beginRelease() {
 	s.phase = releasing
-	s.do(EndDuties{})
+	s.do(EndErrands{})
 }
 
 func (s *step) release(r Release) {

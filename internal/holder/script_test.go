@@ -201,7 +201,7 @@ func (p *player) wait(d time.Duration) {
 	p.t.Fatal("the holder asks for ticks without end")
 }
 
-// step lets the duties end at once, but after the answers.
+// step lets the errands end at once, but after the answers.
 func (p *player) step(e Event) {
 	var results []Event
 	for _, action := range p.holder.Step(p.now, e) {

@@ -143,7 +143,7 @@ func (e Left) apply(s *step) {
 	case s.phase == releasing: // the job has ended, so lockersh exits even without a shepherd
 		s.exit(s.result.Status)
 	case e.Accepted:
-		s.do(EndDuties{})
+		s.do(EndErrands{})
 		s.reportAbandoned()
 		s.exit(s.result.Status)
 	case s.phase == draining:

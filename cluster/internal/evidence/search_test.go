@@ -262,7 +262,7 @@ func (s *search) visit(at state) {
 	if s.keep {
 		s.found = append(s.found, at)
 	}
-	busy := s.tryDuties(&at.world, func(what string, happen func(*world)) { s.try(at, what, happen) })
+	busy := s.tryUrgent(&at.world, func(what string, happen func(*world)) { s.try(at, what, happen) })
 	if !busy {
 		s.try(at, "", s.passSecond)
 	}
@@ -270,9 +270,9 @@ func (s *search) visit(at state) {
 
 type attempt func(what string, happen func(*world))
 
-// tryDuties tries each thing that must happen before time passes, and reports whether there is one.
-func (s *search) tryDuties(w *world, try attempt) (busy bool) {
-	duty := func(due bool, what string, happen func(*world)) {
+// tryUrgent tries each thing that must happen before time passes, and reports whether there is one.
+func (s *search) tryUrgent(w *world, try attempt) (busy bool) {
+	urgent := func(due bool, what string, happen func(*world)) {
 		if due {
 			busy = true
 			try(what, happen)
@@ -280,38 +280,38 @@ func (s *search) tryDuties(w *world, try attempt) (busy bool) {
 	}
 	h, reaches := &w.holder, !w.hosts[holderHost].cut
 	renewalDue := duration(w.now) >= searchTimes.NextRenewal(duration(h.renewed)) || h.pins && !h.pinned
-	duty(h.sent == never && !h.stopped && renewalDue, "the holder sends a renewal", func(w *world) {
+	urgent(h.sent == never && !h.stopped && renewalDue, "the holder sends a renewal", func(w *world) {
 		w.holder.sent, w.holder.sentPin = w.now, w.holder.pins
 	})
-	duty(h.sent != never && !h.applied && reaches, "the table applies the renewal", func(w *world) {
+	urgent(h.sent != never && !h.applied && reaches, "the table applies the renewal", func(w *world) {
 		s.do(w, operation{kind: opRenew, flag: w.holder.sentPin})
 		w.holder.applied, w.holder.tablePin = true, w.holder.sentPin
 		w.renewalApplied()
 	})
-	duty(h.applied && reaches && !h.stopped, "the holder gets the answer", func(w *world) {
+	urgent(h.applied && reaches && !h.stopped, "the holder gets the answer", func(w *world) {
 		h := &w.holder
 		h.renewed, h.pinned, h.sent, h.applied = h.sent, extension(h.sent, h.sentPin).Pinned, never, false
 	})
-	duty(w.linksDue, "the leader looks at its connections", func(w *world) {
+	urgent(w.linksDue, "the leader looks at its connections", func(w *world) {
 		w.linksDue = false
 		s.do(w, operation{kind: opLinks, flag: w.hosts[agentWaiter].seen()})
 	})
-	duty(w.vouchDue, "the leader looks at the watching nodes", func(w *world) {
+	urgent(w.vouchDue, "the leader looks at the watching nodes", func(w *world) {
 		w.vouchDue = false
 		s.do(w, operation{kind: opWatchers, flag: w.hasNode && w.hosts[holderHost].seen()})
 	})
-	duty(w.reportDue && !w.hosts[agentWaiter].cut, "the agent reports its return", func(w *world) {
+	urgent(w.reportDue && !w.hosts[agentWaiter].cut, "the agent reports its return", func(w *world) {
 		w.reportDue = false
 		w.contact.Reported()
 		s.do(w, operation{kind: opNodeReturned, host: agentWaiter, seq: w.nextSeq(agentWaiter)})
 	})
 	deskCut, called := w.hosts[deskWaiter].cut, w.deskCalled != never
-	duty(called && !deskCut, "the desk's waiter answers the roll call", func(w *world) { w.deskCalled = never })
-	duty(called && deskCut && w.now-w.deskCalled >= rollCall, "the desk's waiter misses the roll call", func(w *world) {
+	urgent(called && !deskCut, "the desk's waiter answers the roll call", func(w *world) { w.deskCalled = never })
+	urgent(called && deskCut && w.now-w.deskCalled >= rollCall, "the desk's waiter misses the roll call", func(w *world) {
 		w.deskCalled, w.deskDropped, w.waiters[deskWaiter].queued = never, true, false
 		s.do(w, operation{kind: opWithdraw, host: deskWaiter, seq: w.nextSeq(deskWaiter), ask: w.waiters[deskWaiter].ask})
 	})
-	duty(w.deskDropped && !deskCut, "the desk's waiter asks again", func(w *world) {
+	urgent(w.deskDropped && !deskCut, "the desk's waiter asks again", func(w *world) {
 		w.deskDropped = false
 		w.noteReturn(deskWaiter)
 		s.ask(w, deskWaiter, true)

@@ -11,7 +11,7 @@ import (
 	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
-// A signal that cuts a job short may kill its ssh before the driver can look. So a duty looks from time
+// A signal that cuts a job short may kill its ssh before the driver can look. So an errand looks from time
 // to time: first after firstLook, and then every lookInterval. In a large job it looks less often.
 const (
 	firstLook       = 250 * time.Millisecond

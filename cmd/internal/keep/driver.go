@@ -16,7 +16,7 @@ import (
 // A Frontend is the program's part in keeping a lock. Each function carries out the action of the same
 // name in package holder, and may be nil if the start state and the terms never lead to that action.
 type Frontend struct {
-	Tell         func(holder.Tell) // a duty may call it too, so it must be safe for concurrent use
+	Tell         func(holder.Tell) // an errand may call it too, so it must be safe for concurrent use
 	RunHook      func(cause string)
 	ReportOutput func(patience time.Duration)
 	SaveJob      func()
@@ -30,11 +30,11 @@ type Frontend struct {
 	Signals <-chan os.Signal   // see holder.Signalled
 	GiveWay <-chan client.Loss // see holder.AskedToGiveWay
 
-	// Duties run beside the work. Their context ends at holder.EndDuties, and the release waits for their return.
-	Duties []func(context.Context)
+	// Errands run beside the work. Their context ends at holder.EndErrands, and the release waits for their return.
+	Errands []func(context.Context)
 }
 
-// A driver runs one holder. Only the goroutine of run uses its fields, apart from those of the duties.
+// A driver runs one holder. Only the goroutine of run uses its fields, apart from those of the errands.
 type driver struct {
 	holder *holder.Holder
 	hold   *Hold
@@ -45,7 +45,7 @@ type driver struct {
 	lost       <-chan client.Loss
 	noticeOver <-chan struct{}
 	epoch      time.Time
-	duties     duties
+	errands    errands
 	exit       *holder.Exit // nil until the holder is done
 }
 
@@ -61,18 +61,18 @@ type work struct {
 	lossFirst    bool                   // a loss that has arrived is reported before the end
 }
 
-// duties are the goroutines that work beside the driver's loop.
-type duties struct {
+// errands are the goroutines that work beside the driver's loop.
+type errands struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 	results chan holder.Event
 }
 
-// start starts a duty. Its result, unless nil, becomes an event.
-func (d *duties) start(duty func(context.Context) holder.Event) {
+// start starts an errand. Its result, unless nil, becomes an event.
+func (d *errands) start(errand func(context.Context) holder.Event) {
 	d.running.Go(func() {
-		result := duty(d.ctx)
+		result := errand(d.ctx)
 		if result != nil && d.ctx.Err() == nil {
 			select {
 			case d.results <- result:
@@ -82,7 +82,7 @@ func (d *duties) start(duty func(context.Context) holder.Event) {
 	})
 }
 
-func (d *duties) end() {
+func (d *errands) end() {
 	d.cancel()
 	d.running.Wait()
 }
@@ -90,12 +90,12 @@ func (d *duties) end() {
 // run drives the holder until it is done.
 func (d *driver) run() holder.Exit {
 	d.epoch, d.lost = time.Now(), d.hold.Lock.Lost()
-	d.duties.ctx, d.duties.cancel = context.WithCancel(context.Background())
-	d.duties.results = make(chan holder.Event)
-	defer d.duties.end()
+	d.errands.ctx, d.errands.cancel = context.WithCancel(context.Background())
+	d.errands.results = make(chan holder.Event)
+	defer d.errands.end()
 	d.step(holder.Started{})
-	for _, duty := range d.front.Duties {
-		d.duties.running.Go(func() { duty(d.duties.ctx) })
+	for _, errand := range d.front.Errands {
+		d.errands.running.Go(func() { errand(d.errands.ctx) })
 	}
 	for d.exit == nil {
 		d.step(d.next())
@@ -148,7 +148,7 @@ func (d *driver) next() holder.Event {
 	case <-ended:
 		d.work.ended = nil
 		return d.work.endEvent()
-	case result := <-d.duties.results:
+	case result := <-d.errands.results:
 		return result
 	}
 }
@@ -175,24 +175,24 @@ func (d *driver) perform(action holder.Action) (answer holder.Event) {
 	case holder.Leave:
 		return holder.Left{Accepted: d.job.Processes.Leave()}
 	case holder.WatchAnchor:
-		d.duties.start(d.hold.watchAnchor)
+		d.errands.start(d.hold.watchAnchor)
 	case holder.TakeAnchor:
-		d.duties.start(d.hold.renewAnchor)
+		d.errands.start(d.hold.renewAnchor)
 	case holder.MoveHold:
-		d.duties.start(func(ctx context.Context) holder.Event {
+		d.errands.start(func(ctx context.Context) holder.Event {
 			if a.NewDecoy {
 				d.startDecoy()
 			}
 			return d.hold.move(ctx, d.job.decoy)
 		})
 	case holder.NameRest:
-		d.duties.start(func(ctx context.Context) holder.Event { return d.hold.nameRest(ctx, d.job.Running()) })
+		d.errands.start(func(ctx context.Context) holder.Event { return d.hold.nameRest(ctx, d.job.Running()) })
 	case holder.Tell:
 		d.front.Tell(a)
 	case holder.RunHook:
 		d.front.RunHook(a.Cause)
-	case holder.EndDuties:
-		d.duties.end()
+	case holder.EndErrands:
+		d.errands.end()
 	case holder.ReportOutput:
 		d.front.ReportOutput(a.Patience)
 	case holder.Release:
@@ -205,7 +205,7 @@ func (d *driver) perform(action holder.Action) (answer holder.Event) {
 	return nil
 }
 
-// startDecoy sets Job.decoy, and starts the duty that reports the decoy's death.
+// startDecoy sets Job.decoy, and starts the errand that reports the decoy's death.
 func (d *driver) startDecoy() {
 	pid, killed, err := d.job.Processes.Decoy()
 	if err != nil {
@@ -213,7 +213,7 @@ func (d *driver) startDecoy() {
 		return
 	}
 	d.job.decoy = pid
-	d.duties.start(func(ctx context.Context) holder.Event {
+	d.errands.start(func(ctx context.Context) holder.Event {
 		select {
 		case <-killed:
 		case <-ctx.Done():

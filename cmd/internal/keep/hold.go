@@ -15,7 +15,7 @@ import (
 // AnchorTime is how long a holder waits for the node of its host to give it an anchor.
 const AnchorTime = 5 * time.Second
 
-// A Hold is a granted lock. While the driver runs, only its duties may use the field Anchor.
+// A Hold is a granted lock. While the driver runs, only its errands may use the field Anchor.
 type Hold struct {
 	Lock *client.Locker
 	// Anchor is a file that keeps the lock while any process has it open. It is nil if no node watches

@@ -13,9 +13,9 @@ import (
 func Run(start *holder.Holder, hold *Hold, j *Job, front Frontend) holder.Exit {
 	p := j.Processes
 	defer p.Close()
-	front.Duties = append(front.Duties, j.watchClients)
+	front.Errands = append(front.Errands, j.watchClients)
 	if j.Containers != nil {
-		front.Duties = append(front.Duties, func(ctx context.Context) { j.watchEngine(ctx, front.Tell) })
+		front.Errands = append(front.Errands, func(ctx context.Context) { j.watchEngine(ctx, front.Tell) })
 	}
 	d := &driver{holder: start, hold: hold, job: j, front: front, work: work{
 		commandEnded: p.Ended(), holderKilled: p.Alone(), ended: p.Done(),
