@@ -139,7 +139,7 @@ func (c *Containers) unpaused() string {
 }
 
 func containersOf(r docker.Report) holder.Containers {
-	return holder.Containers{Running: r.Work, Trouble: r.Trouble}
+	return holder.Containers{Running: r.Work, Trouble: r.Trouble, Stay: r.Stays}
 }
 
 // watchEngine tells the user of lasting trouble with the engine while the command runs, because a
