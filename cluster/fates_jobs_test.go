@@ -91,6 +91,7 @@ type fateJob struct {
 
 	ticket     string       // for its guests
 	grant      client.Grant // zero while it waits
+	granted    time.Time    // when the table has last granted its request
 	began      time.Time    // zero until its work starts
 	ended      bool         // its work is over
 	finished   bool         // its command has done all its work

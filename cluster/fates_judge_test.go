@@ -66,6 +66,9 @@ func (h judgedHistory) Apply(m *fsm.Machine, index uint64, appended time.Time, e
 func (f *fates) judgeEvent(e fsm.Event) {
 	j := f.processOf(e.Process).job
 	f.noteLocked(e.Locks[0], "  table: %s %v, fence %d, %v", j, e.Kind, e.Fence, e.Cause)
+	if e.Kind == fsm.EventGranted && j != nil {
+		j.granted = time.Now()
+	}
 	if !slices.Contains([]fsm.EventKind{fsm.EventEnding, fsm.EventSuspended, fsm.EventReleased}, e.Kind) {
 		return
 	}
@@ -112,9 +115,13 @@ func (f *fates) hasAgreedTo(j *fateJob, cause fsm.Cause) bool {
 	return false
 }
 
-// hasHeldFor allows for the drift of clocks.
+// hasHeldFor allows for the drift of clocks. The table counts from its grant, of which a job that is cut off hears late.
 func (j *fateJob) hasHeldFor(d time.Duration) bool {
-	return j.wrapper.kernel.uptime()-j.grant.Since >= d*9/10
+	held := j.wrapper.kernel.uptime() - j.grant.Since
+	if !j.granted.IsZero() {
+		held = max(held, time.Since(j.granted))
+	}
+	return held >= d*9/10
 }
 
 // judgeEnding checks that the holder ends its work only for a reason.
