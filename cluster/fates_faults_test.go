@@ -151,8 +151,8 @@ func (f *fates) cutYoungJob() {
 	f.awaitStart(next, f.failoverBound())
 }
 
-// delayGrant lets a waiter hear of its grant late, and cuts it off as soon as its job begins. The table has
-// counted the term from the grant, so the job must not count it from the answer.
+// delayGrant stops a waiter at one of its first system calls after its grant, and cuts it off as soon as its job
+// begins. The table has counted the term from the grant, so the job must not count it from the answer.
 func (f *fates) delayGrant() {
 	defer f.endTrial()
 	h, server := pickOne(f.rng, f.hostsOf(deskHost)), pickOne(f.rng, f.hostsOf(serverHost))
@@ -163,14 +163,23 @@ func (f *fates) delayGrant() {
 	time.Sleep(200 * time.Millisecond)
 	next := f.startTrial(standbyJob, server)
 	f.excuse(excuses{silent: []*fateHost{h}, switchOff: h})
+	turns := 1 + f.rng.IntN(6)
 	f.locked(func() {
-		f.noteLocked(trialLock, "%s is stopped, and %s ends", j, first)
-		j.stop()
+		f.noteLocked(trialLock, "%s ends, and %s will be stopped at its system call %d", first, j, turns)
+		j.wrapper.atTurn = func() {
+			turns--
+			if turns == 0 {
+				j.stop()
+			}
+		}
 		first.work.habits[herdtest.Command].endAt = time.Now()
 		first.update()
 	})
 	time.Sleep(f.within(f.term/4, f.term/2))
-	f.locked(j.resume)
+	f.locked(func() {
+		j.wrapper.atTurn = nil
+		j.resume()
+	})
 	for waits, until := true, time.Now().Add(time.Second); waits && time.Now().Before(until); {
 		time.Sleep(10 * time.Millisecond)
 		f.locked(func() { waits = j.waits() })
