@@ -14,6 +14,11 @@ var mistakes = []mistake{
 		simulation("clone", 1, "UNPROTECTED"),
 	},
 	{
+		"silence-is-reboot", "a boot that stays away counts as ended without a successor",
+		"cluster/internal/evidence/reboot.go", "own || len(next) > 0 && stayedAway", "own || stayedAway",
+		simulation("cut", 1, "UNPROTECTED"),
+	},
+	{
 		"only-node-answers", "after the power switch, only an answer of the node counts",
 		"cluster/internal/evidence/poweroff.go", "b.heard().After(since.Add(RoundEvery))", "b.node.After(since.Add(RoundEvery))",
 		ownTest(evidence, "TestAnyAnswerAfterThePowerSwitchKeepsTheLocks"),
@@ -45,8 +50,18 @@ var mistakes = []mistake{
 		"fsm/displace.go", "h.Detail.Priority < a.Priority", "h.Detail.Priority <= a.Priority",
 		simulation("pool", 2, "KILLED"),
 	},
+	{
+		"restart-without-pin", "a restarted job can fail over before its lockersh has the hold",
+		"fsm/suspend.go", "updated.setPin(Pin{Turn: 1, Pinned: true}, pinnedByRestart)", "",
+		simulation("moved-job", 1, "UNPROTECTED"),
+	},
 
 	// The holder.
+	{
+		"term-from-answer", "a waiter counts its first term from the answer, and not from a renewal",
+		"internal/holdtime/holdtime.go", "(queued || answeredAfter > t.Term()/2)", "answeredAfter > t.Term()/2",
+		simulation("late-grant", 1, "UNPROTECTED"),
+	},
 	{
 		"late-lease", "a program hears of the loss of its lease after its end",
 		"internal/holdtime/holdtime.go", "renewed + t.Lease - t.Lease/4", "renewed + t.Lease + t.Lease/4",
@@ -76,6 +91,41 @@ var mistakes = []mistake{
 		"trouble-is-end", "a container counts as ended if its engine hangs",
 		"internal/holder/draining.go", "if len(e.Running) == 0 {", `if len(e.Running) == 0 || e.Trouble != "" {`,
 		simulation("hanging-engine", 1, "UNPROTECTED"),
+	},
+	{
+		"loss-spares-containers", "a loss does not end a container that has outlasted its command",
+		"internal/holder/draining.go", "s.endContainers(s.terms.LostSignal)", "s.poll()",
+		simulation("lasting-container", 1, "UNPROTECTED"),
+	},
+	{
+		"containers-given-up", "lockersh stops waiting for a container although its lock is not lost",
+		"internal/holder/draining.go", "s.result.Lost && waited >", "waited >",
+		simulation("hanging-engine", 1, "UNPROTECTED"),
+	},
+	{
+		"loss-spares-job", "a loss does not end the job",
+		"internal/holder/working.go", "true)\n\ts.do(EndJob{})", "true)",
+		simulation("break", 1, "UNPROTECTED"),
+	},
+	{
+		"heir-without-anchor", "the shepherd takes no anchor after the end of lockersh",
+		"internal/holder/holder.go", "s.do(TakeAnchor{})", "",
+		simulation("killed-lockersh", 1, "UNPROTECTED"),
+	},
+	{
+		"no-decoy", "the hold goes on naming a process that was killed",
+		"internal/holder/rest.go", "r.needsDecoy, r.interval = true, 0", "r.interval = 0",
+		simulation("killed-shepherd", 1, "STUCK"),
+	},
+	{
+		"release-not-left", "lockersh does not leave a failed release to the shepherd",
+		"internal/holder/releasing.go", "outcome == Unconfirmed && shepherdMustRetry", "outcome == AlreadyLost && shepherdMustRetry",
+		simulation("end-during-cut", 1, "STUCK"),
+	},
+	{
+		"pause-kills", "a late job with failover is killed, and not paused",
+		"internal/herd/pause.go", "wanted && s.late && !s.Pause", "wanted && s.late",
+		simulation("servers-down", 1, "KILLED"),
 	},
 	{
 		"spared-without-pin", "a late job is spared without a confirmed pin",
