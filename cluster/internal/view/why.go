@@ -126,6 +126,7 @@ func describeRun(r *fsm.Run) api.Run {
 // usual returns the median duration of runs, or nil. Failed runs tend to end early, so
 // they count only if no run has succeeded.
 func usual(runs []*fsm.Run) *int64 {
+	runs = wholeRuns(runs)
 	list := slices.DeleteFunc(slices.Clone(runs), func(r *fsm.Run) bool { return r.Exit != fsm.Exited(0) })
 	if len(list) == 0 {
 		list = slices.Clone(runs)
@@ -135,6 +136,16 @@ func usual(runs []*fsm.Run) *int64 {
 	}
 	slices.SortFunc(list, func(a, b *fsm.Run) int { return cmp.Compare(a.Took, b.Took) })
 	return new(int64(list[(len(list)-1)/2].Took+list[len(list)/2].Took) / 2)
+}
+
+// wholeRuns leaves out the runs that may have done only a part of their job. Once a job with checkpoints
+// has been interrupted, that holds for all runs of such jobs, because the table does not say which of them continued it.
+func wholeRuns(runs []*fsm.Run) []*fsm.Run {
+	isInterrupted := func(r *fsm.Run) bool { return r.Job.Resumes && (r.Cause.Interrupts() || r.Exit == fsm.ExitSaved) }
+	if !slices.ContainsFunc(runs, isInterrupted) {
+		return runs
+	}
+	return slices.DeleteFunc(slices.Clone(runs), func(r *fsm.Run) bool { return r.Job.Resumes })
 }
 
 // HideArguments leaves only the name of the program in each holder's command. Arguments may contain
