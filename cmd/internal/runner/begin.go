@@ -191,7 +191,7 @@ func (r *runner) continueWith(m *checkpoint.Manifest) {
 	r.warnings.facts.Continues, r.warnings.facts.Saved = true, m.Created.UnixMilli()
 	_, warning := r.databases.update(m.Fingerprints)
 	r.warnings.set(topicDatabases, warning)
-	r.say("the command continues from its checkpoint of %s on %s", m.Created.Format(time.RFC3339), m.Host)
+	r.say("the command continues from its checkpoint of %s, which was made on %s", m.Created.Format(time.RFC3339), m.Host)
 	old, _ := procfs.Of(r.root).Getenv(slotsVariable) // empty if the command has ended already
 	if now := os.Getenv(slotsVariable); old != "" && old != now {
 		r.say("the command now has the slots %q, and finds them in $%s; its %s is still %q", now, batch.SlotsVariable, slotsVariable, old)
