@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"strconv"
@@ -12,6 +13,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/keep"
 	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/internal/threads"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -19,6 +21,10 @@ import (
 // keeperName is the process name of the keeper. With --exec, the command replaces lockersh, so the
 // keeper does the rest: it releases the lock after the command, or ends the command if the lock is lost.
 const keeperName = "lockersh-keeper"
+
+// keeperTasks is about how many tasks a keeper and its launcher have together. If a keeper has
+// ended early and there is less room than this, the limit of tasks counts as the cause.
+const keeperTasks = 12
 
 // maxMessage is the largest size of the message that a keeper reads, in bytes.
 const maxMessage = 8 << 20
@@ -36,6 +42,9 @@ func runInPlace(s *settings) (code int, err error) {
 	id := newID()
 	// Start the keeper now. If it cannot start, lockersh fails before it waits for the lock.
 	keeper, err := job.Detach(keeperName)
+	if errors.Is(err, syscall.EAGAIN) {
+		return exitNoTasks, errNoTasks
+	}
 	if err != nil {
 		return exitInternal, err
 	}
@@ -59,7 +68,11 @@ func executeUnder(l *client.Locker, s *settings, signals chan os.Signal, keeper 
 		return exitInternal, err
 	}
 	anchor := keep.NewHold(l).Anchor
-	if err := handOver(keeper, s, l, id, anchor); err != nil {
+	err = handOver(keeper, s, l, id, anchor)
+	if err != nil && !threads.Room(keeperTasks) {
+		return exitNoTasks, errNoTasks
+	}
+	if err != nil {
 		return exitInternal, err
 	}
 	job.Release(signals)

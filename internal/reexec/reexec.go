@@ -12,6 +12,8 @@ import (
 	"os"
 	"strconv"
 	"syscall"
+
+	"github.com/lockerd/lockerd/internal/threads"
 )
 
 const (
@@ -71,6 +73,8 @@ func awaitLauncher(pid int) error {
 			return fmt.Errorf("the process that launches it was killed by signal %d", status.Signal())
 		case status.ExitStatus() > launchFailed:
 			return syscall.Errno(status.ExitStatus() - launchFailed)
+		case status.ExitStatus() == threads.ExitStatus:
+			return syscall.EAGAIN // as if the limit of tasks had refused the fork
 		case status.ExitStatus() != 0: // the Go runtime also exits by itself if it cannot get memory or threads
 			return fmt.Errorf("the process that launches it exited with status %d", status.ExitStatus())
 		}
