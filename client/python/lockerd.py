@@ -3381,6 +3381,16 @@ class _Turns:
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 _Self = TypeVar("_Self", bound="Lock")
+_Result = TypeVar("_Result")
+
+
+def _call_in_thread(function: Callable[[], _Result]) -> _Result:
+    """The thread outlasts its result by a moment, in which uWSGI must not fork: see _is_uwsgi_master."""
+    try:
+        return _Background(function).result()
+    finally:
+        if _is_uwsgi_master():
+            _await_last_thread(lambda: _requests)
 
 
 class Reservation(NamedTuple):
@@ -3487,7 +3497,7 @@ class Lock:
         )
         self._terms.check(self._wish())
         self._timeout, self._on_lost, self._reentrant, self._blocking = timeout, on_lost, reentrant, blocking
-        self._cluster = _Background(lambda: _find_cluster(servers)).result()
+        self._cluster = _call_in_thread(lambda: _find_cluster(servers))
         self._turns: _Turns = _Turns()
 
     def __repr__(self) -> str:
@@ -3604,7 +3614,7 @@ class Lock:
         with taker:
             request = cast(_Request, taker._turns.grant())
             keep(request.ticket())
-            _Background(lambda: request.use_ticket("RESERVE", _PATIENCE)).result()
+            _call_in_thread(lambda: request.use_ticket("RESERVE", _PATIENCE))
             request.reserved = True
             return Reservation(taker.granted, taker.slots, request.fence)
 
@@ -3619,21 +3629,21 @@ class Lock:
             if own.terms.ticket == self._terms.ticket:
                 own.unreserving = True
         request = _Request(_Use(self, None, blocks_thread=True), [])
-        _Background(request.unreserve).result()
+        _call_in_thread(request.unreserve)
 
     def extend(self, limit: float) -> None:
         """Makes the reservation of this Lock's ticket end in limit seconds from now, or raises Stale."""
         if not self._terms.ticket or not 0 < limit <= 1e9:
             raise ValueError("extend needs a Lock with a ticket, and a limit above 0 and at most 1e9 seconds")
         request = _Request(_Use(self, None, blocks_thread=True), [])
-        _Background(lambda: request.use_ticket("EXTEND", _PATIENCE, float(limit))).result()
+        _call_in_thread(lambda: request.use_ticket("EXTEND", _PATIENCE, float(limit)))
 
     def fileno(self) -> int:
         """Returns a descriptor for the pass_fds of a subprocess, which then keeps the lock as a forked child does."""
         request = self._turns.grant()
         if not request or not request.holds():
             raise Error(f"the lock {self.name} is not held")
-        return _Background(request.descriptor).result()
+        return _call_in_thread(request.descriptor)
 
     def __enter__(self: _Self) -> _Self:
         block = _TrackedExit.new_block(self, _calling_frame())

@@ -44,15 +44,15 @@ class Forks(Case):
     @unittest.skipUnless(sys.platform == "linux", "only Linux shows the end of a thread")
     def test_no_thread_outlasts_a_lock_in_the_master_of_uwsgi(self) -> None:
         # On a busy host, a thread may get no processor for a while after its last report.
-        for slow in ("_Request", "_Family"):
+        use, make = "with lockerd.Lock(name): pass", "lockerd.Lock(name)"
+        for slow, method, statement in (("_Request", "run", use), ("_Family", "run", use), ("_Background", "_run", make)):
             with self.subTest(slow):
                 program = self.program(f"""
                     import support, time, types
                     sys.modules["uwsgi"] = types.SimpleNamespace(worker_id=lambda: 0)
                     slow = support.private("{slow}")
-                    run = slow.run
-                    slow.run = lambda self: (run(self), time.sleep(0.5))
-                    with lockerd.Lock(name):
-                        pass
+                    run = slow.{method}
+                    slow.{method} = lambda *args: (run(*args), time.sleep(0.5))
+                    {statement}
                     print(len(os.listdir("/proc/self/task")), flush=True)""")
                 self.assertEqual(program.stdout.readline(), "1\n")
