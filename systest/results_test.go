@@ -17,8 +17,8 @@ func TestFailedJobsAndTheirLastLinesAreFoundFromAnotherHost(t *testing.T) {
 	f := start(t, farm.Options{Servers: 1, Agents: 1, Hosts: true})
 	server, agent, u := f.Nodes[0], f.Nodes[1], newUser(t, f)
 	u.until(server, "lockctl status --json", `"format": ([89]|\d\d)`)
-	u.start(agent, "lockersh --lock ci --log none/log -- touch ran; echo $?; test ! -e ran").want(0, "lockersh: --log: cannot open none/log: no such .*\n73\n")
-	u.start(agent, "mkfifo fifo; lockersh --lock ci --log fifo true").want(73, ".*not a regular file\n")
+	u.start(agent, "lockersh --lock ci --try --log none/log -- touch ran; echo $?; test ! -e ran").want(0, "lockersh: --log: cannot open none/log: no such .*\n73\n")
+	u.start(agent, "mkfifo fifo; lockersh --lock ci --try --log fifo true").want(73, ".*not a regular file\n")
 
 	events := u.start(agent, "exec lockctl watch --json")
 	u.start(agent, `lockersh --lock ci --log log 'seq 5000; test -p /dev/stdout && printf "\033[31mred\033[0m\033c\n" >&2; exit 3'`).want(3, "")

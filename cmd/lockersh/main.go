@@ -104,6 +104,7 @@ func run(args []string) int {
 	}
 	err = s.openLog()
 	if err != nil {
+		s.reportUnopenedLog()
 		return failed(exitCannotCreate, err)
 	}
 	defer s.log.close()

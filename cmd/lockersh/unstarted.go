@@ -11,7 +11,7 @@ import (
 	"github.com/lockerd/lockerd/job"
 )
 
-// unstartedTime is how long lockersh tries to get a hold under which to report a command that is not in PATH.
+// unstartedTime is how long lockersh tries to get a hold under which to report a job that cannot start.
 const unstartedTime = 5 * time.Second
 
 // releaseUnstarted releases a lock whose command has not started. If the command itself is the cause, the
@@ -30,25 +30,46 @@ func (s *settings) releaseUnstarted(l *client.Locker, cause error) {
 	releaseBy(l, func(ctx context.Context) error { return l.FailToStart(ctx, uint8(job.StartCode(cause))) })
 }
 
-// reportUnstarted tells the cluster of a job with --once that has failed before it asked for its lock.
-// It does not queue: a mistyped command must fail at once. With --try it does nothing, because the
-// hosts that can run the job would give up while we hold the lock.
+// reportUnstarted tells the cluster of a command that has failed before lockersh asked for its lock.
 func (s *settings) reportUnstarted(cause error) {
+	l := s.lockForReport()
+	if l != nil {
+		s.releaseUnstarted(l, cause)
+	}
+}
+
+// reportUnopenedLog tells the cluster of a job that cannot run because the file of --log does not open.
+func (s *settings) reportUnopenedLog() {
+	l := s.lockForReport()
+	if l != nil {
+		releaseBy(l, func(ctx context.Context) error { return l.FailToStart(ctx, exitCannotCreate) })
+	}
+}
+
+// lockForReport returns a hold under which to report a job that cannot start, or nil. It does not queue, because
+// a mistyped command must fail at once, and it displaces no other job. With --try it takes no hold, because
+// the hosts that can run the job would give up meanwhile.
+func (s *settings) lockForReport() *client.Locker {
 	o := s.locker
-	if o.Once == 0 || o.Try {
-		return
+	seenByUser := o.Job.Attended && o.Once == 0
+	if o.Try || seenByUser || s.ticket != "" {
+		return nil
 	}
 	o.Try, o.WaitLimit, o.Notice = true, 0, s.endingTime()
+	o.Newest, o.Replace, o.Job.Resumes = false, false, false
+	if o.Once == 0 {
+		o.ConnectTries = 1
+	}
 	l, err := client.New(o)
 	if err != nil {
-		return
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), unstartedTime)
 	defer cancel()
 	err = l.Lock(ctx)
 	if err != nil {
 		awaitWithdrawal(err)
-		return
+		return nil
 	}
-	s.releaseUnstarted(l, cause)
+	return l
 }
