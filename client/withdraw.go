@@ -49,7 +49,7 @@ func (a *attempt) withdrawByNewConn() {
 	// A server of IPC::Locker forgets a waiter when its connection ends, but keeps a lock that
 	// it has granted. So release the lock over another connection.
 	q := a.newRequest(transport.VerbUnlock)
-	q.ID, q.Exit.NotRun = a.id, a.opts.Record || a.opts.Once > 0 || a.opts.Job.Reports
+	q.ID, q.Exit.NotRun = a.id, a.isRun()
 	err := a.tryEachOnce(ctx, connect, func(c *conn) error {
 		defer c.close()
 		return c.confirm(ctx, &q)
@@ -59,12 +59,19 @@ func (a *attempt) withdrawByNewConn() {
 	}
 }
 
+// isRun reports whether the cluster keeps the result of the request.
+func (a *attempt) isRun() bool { return a.opts.Record || a.opts.Once > 0 || a.opts.Job.Reports }
+
 // cancel sends CANCEL on the request's own connection, and reports whether the server has
 // confirmed it. A grant that was already on its way arrives before the confirmation.
 func (a *attempt) cancel(c *conn) bool {
+	request := "CANCEL\n\n"
+	if a.isRun() && !a.until.IsZero() && !time.Now().Before(a.until) {
+		request = transport.TimeoutSetting + request
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), cancelAnswer)
 	defer cancel()
-	if c.send([]byte("CANCEL\n\n")) != nil {
+	if c.send([]byte(request)) != nil {
 		return false
 	}
 	for {

@@ -2,10 +2,12 @@ package cluster
 
 import (
 	"context"
+	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
@@ -29,5 +31,22 @@ func (srv *server) indexJobs() {
 	}
 	for _ = ctxtime.Sleep(srv.life.ctx, history.IndexEvery); srv.life.ctx.Err() == nil; _ = ctxtime.Sleep(srv.life.ctx, history.IndexEvery) {
 		srv.historyReader().UpdateIndex(srv.life.ctx)
+	}
+}
+
+// handOverFailures gives the table the open failures from before fsm.FormatResults, once the cluster uses that format.
+func (lead *leaderTerm) handOverFailures(ctx context.Context) {
+	const pause = 200 * time.Millisecond
+	for ; ctx.Err() == nil; _ = ctxtime.Sleep(ctx, pause) {
+		if lead.server.format() < fsm.FormatResults {
+			continue
+		}
+		commands, err := lead.server.historyReader().Handover(ctx)
+		for i := 0; i < len(commands) && err == nil; i++ {
+			_, err = lead.do(ctx, commands[i])
+		}
+		if err == nil {
+			return
+		}
 	}
 }

@@ -133,6 +133,7 @@ func (srv *server) serveTerm(ctx context.Context) {
 		lead.useLatestFormat(ctx)
 	}
 	jobs.Go(func() { lead.hosts.Run(ctx) })
+	jobs.Go(func() { lead.handOverFailures(ctx) })
 	srv.settleForFormer(lead) // before the first request
 	srv.peers.setLeading(true)
 	srv.router.setTerm(lead)

@@ -193,16 +193,25 @@ func (m *Machine) excuseSchedules(d *dismissal) {
 	}
 }
 
+// isMistyped reports whether the program has never succeeded, and was not found or not executable at its last run.
+// After a Dismiss, nobody expects its successes.
+func (j *JobResult) isMistyped() bool {
+	const notExecutable, notFound = 126, 127
+	status, _ := j.Last.Exit.Status()
+	return j.Success == nil && (status == notExecutable || status == notFound)
+}
+
 func (m *Machine) closeFailures(d *dismissal) {
 	rs := &m.results
 	for _, old := range m.AllResults() {
-		changes := old.Failure != nil || d.Retired && !old.Retired
+		changes := old.Failure != nil || d.Retired && !old.Retired || old.Expected && old.isMistyped()
 		if !d.selects(old.Lock, old.User, old.Failure != nil) || !changes {
 			continue
 		}
 		j := *old
 		d.failures, d.changed = d.failures+j.Failures, append(d.changed, j.Lock)
 		j.close()
+		j.Expected = j.Expected && !j.isMistyped()
 		j.Retired = j.Retired || d.Retired
 		rs.put(j)
 	}

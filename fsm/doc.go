@@ -170,6 +170,7 @@
 // until the same job succeeds, or a [Dismiss] closes them. A user who has seen a failure on a terminal needs no
 // reminder, so such a failure opens nothing. The table never refuses a run for lack of room. It forgets results
 // of the users who have the most, and counts the open failures among them: see [Forgotten].
+// [Reopen] brings it the failures that were open before format 9.
 //
 // # Shares
 //

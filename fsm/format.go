@@ -37,7 +37,7 @@ import (
 // And it adds [SetMemory], with the shares of users, and [DropSchedules].
 // And it adds [Unstarted] and [NoteWarning].
 // Format 9 adds the tagged fields from tag 96 to tag 254.
-// It also adds [Job], [ExitSaved], Output.User, [GiveUp] and [Dismiss]. Its snapshots include the results of jobs.
+// It also adds [Job], [ExitSaved], Output.User, [GiveUp], [Dismiss] and [Reopen]. Its snapshots include the results of jobs.
 // And it adds [NoteCheckpoint].
 // And it refuses the numbered repeat of another process's request.
 const LatestFormat = 9
@@ -219,7 +219,7 @@ func (m *Machine) useFormat(c UseFormat) Result {
 		m.updateSites()
 	}
 	if before < FormatResults && m.format >= FormatResults {
-		m.openEarlierFailures()
+		m.beginResults()
 	}
 	if c.Format >= formatAmounts {
 		m.grantPassers()

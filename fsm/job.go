@@ -1,6 +1,9 @@
 package fsm
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // FormatResults is the first format with [Job], [JobResult], [ExitSaved], [GiveUp] and [Dismiss].
 const FormatResults = 9
@@ -66,9 +69,6 @@ type JobID struct {
 	Digest              uint64
 }
 
-// anyProgram is the Digest, beside an empty Program, of a failure from before FormatResults, whose program is not known.
-const anyProgram = 1
-
 // IsRun reports whether a command runs under the hold. A reservation is no run.
 func (h *Hold) IsRun() bool {
 	d := h.Details()
@@ -109,32 +109,65 @@ func (a Acquire) Undone() Exit {
 	return a.Extras.Undone()
 }
 
-// GiveUp ends the waiter of the Acquire with this Ask, because the time limit of its wait has passed. That is a
-// failure of its job. GiveUp does nothing if the request no longer waits. It needs [FormatResults].
-type GiveUp struct{ Ask Ask }
+// GiveUp says that the time limit of an Acquire has passed, which is a failure of its job. It ends the waiter with this
+// Ask. It has all facts of the job, because the request may have been granted or withdrawn at the last moment: the
+// result is then NotHeld, and the failure counts too. GiveUp needs [FormatResults].
+type GiveUp struct {
+	Ask                        Ask
+	Owner, User, Host, Program string
+	Locks                      []string // those of [Acquire.Jobs]
+	Job                        Job      // its Digest is that of these jobs
+	Waited                     Millis
+	Once                       bool
+}
+
+// GiveUp returns the command for a request that has reached its time limit.
+func (a *Acquire) GiveUp(ask Ask, waited Millis) GiveUp {
+	c := GiveUp{Ask: ask, Owner: a.Owner, User: a.UserName(), Host: a.Process.Host, Program: a.Command, Job: a.Job, Waited: waited, Once: a.Once != 0}
+	for _, id := range a.Jobs() {
+		c.Locks, c.Job.Digest = append(c.Locks, id.Lock), id.Digest
+	}
+	return c
+}
 
 func (GiveUp) kind() byte { return kindGiveUp }
 
 func (c *GiveUp) fields(f *fields) {
 	numberField(f, &c.Ask.Node)
 	numberField(f, &c.Ask.Seq)
+	f.text(&c.Owner, MaxOwner, "owner")
+	f.text(&c.User, MaxOwner, "user name")
+	f.text(&c.Host, MaxHost, "host name")
+	f.text(&c.Program, MaxProgram, "command")
+	f.names(&c.Locks)
+	c.Job.fields(f)
+	numberField(f, &c.Waited)
+	f.flag(&c.Once)
+}
+
+func (c GiveUp) validate() error {
+	return cmp.Or(checkNames(c.Locks), checkText("owner", c.Owner, MaxOwner), checkText("user name", c.User, MaxOwner),
+		checkText("host name", c.Host, MaxHost), checkText("command", c.Program, MaxProgram))
 }
 
 func (m *Machine) giveUp(c GiveUp) Result {
-	cl := m.asks.get(c.Ask)
-	if cl == nil || cl.wait == nil || m.format < FormatResults {
+	if m.format < FormatResults {
 		return Result{}
 	}
-	w, a := cl.wait, &cl.wait.Request
-	m.endWait(cl, EventWithdrawn, CauseUndelivered)
-	m.events[len(m.events)-1].GaveUp = true
-	run := &JobRun{Owner: a.Owner, Host: a.Process.Host, Ended: m.unix, Waited: w.Waited(m.ago(0)), Cause: CauseUndelivered, Job: a.Job}
-	for _, id := range a.Jobs() {
-		m.noteResult(id, run, a.Once != 0)
+	result := Result{Code: NotHeld}
+	cl := m.asks.get(c.Ask)
+	if cl != nil && cl.wait != nil {
+		result, c.Waited = Result{}, cl.wait.Waited(m.ago(0))
+		m.endWait(cl, EventWithdrawn, CauseUndelivered)
+		m.events[len(m.events)-1].GaveUp = true
+	}
+	run := &JobRun{Owner: c.Owner, Host: c.Host, Ended: m.unix, Waited: c.Waited, Cause: CauseUndelivered, Job: c.Job}
+	for _, lock := range c.Locks {
+		m.noteResult(JobID{lock, c.User, c.Program, c.Job.Digest}, run, c.Once)
 	}
 	m.trimResults()
 	m.grantWaiters()
-	return Result{}
+	return result
 }
 
 // withoutResults drops the fields that need FormatResults.

@@ -62,6 +62,7 @@ const (
 	kindGiveUp               byte = 176
 	kindDismiss              byte = 177
 	kindOutputUser           byte = 178
+	kindReopen               byte = 179
 	kindNoteCheckpoint       byte = 192
 )
 
@@ -128,8 +129,9 @@ var commands = [256]spec{
 	kindOutput:               describe(formatOutput, (*Output).fields, Output.validate, nothing[Output]),
 	kindSetMemory:            describe(FormatShares, (*SetMemory).fields, SetMemory.validate, anyAsk((*Machine).setMemory)),
 	kindDropSchedules:        describe(FormatShares, (*DropSchedules).fields, DropSchedules.validate, anyAsk((*Machine).dropSchedules)),
-	kindGiveUp:               describe(FormatResults, (*GiveUp).fields, nil, anyAsk((*Machine).giveUp)),
+	kindGiveUp:               describe(FormatResults, (*GiveUp).fields, GiveUp.validate, anyAsk((*Machine).giveUp)),
 	kindDismiss:              describe(FormatResults, (*Dismiss).fields, Dismiss.validate, anyAsk((*Machine).dismissJobs)),
+	kindReopen:               describe(FormatResults, (*Reopen).fields, Reopen.validate, anyAsk((*Machine).reopen)),
 	kindOutputUser:           describe(FormatResults, (*Output).userFields, Output.validate, anyAsk((*Machine).output)),
 }
 

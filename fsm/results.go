@@ -97,6 +97,7 @@ type results struct {
 	size      int64
 	forgotten []Forgotten // never changed, like mutes
 	mutes     []Mute
+	handover  Millis // see Machine.HandoverTime
 }
 
 // get returns a copy of a job's result, whose Last is nil if the job is new.
@@ -261,23 +262,6 @@ func (m *Machine) noteResult(id JobID, run *JobRun, once bool) {
 		rs.remove(JobID{Lock: id.Lock, User: id.User, Digest: anyProgram})
 	}
 	rs.put(j)
-}
-
-// openEarlierFailures carries over the locks whose last run has failed, when FormatResults begins.
-func (m *Machine) openEarlierFailures() {
-	for _, h := range m.histories.unsorted() {
-		if len(h.runs) == 0 {
-			continue
-		}
-		r := h.runs[len(h.runs)-1]
-		run := &JobRun{Fence: r.Fence, Owner: r.Owner, Host: r.Host, By: r.By, Ended: r.At.Unix + r.Took, Took: r.Took, Cause: r.Cause, Exit: r.Exit}
-		continued := r.Cause.Interrupts() && m.locks.get(h.name) != nil
-		if run.opens() && !continued {
-			id := JobID{Lock: h.name, User: r.UserName(), Digest: anyProgram}
-			m.results.put(JobResult{JobID: id, Last: run, Failure: run, Failures: 1, Since: run.Ended})
-		}
-	}
-	m.trimResults()
 }
 
 // trimResults frees an eighth of the room for results if it is full, so that it rarely has to sort. The users

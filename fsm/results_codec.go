@@ -5,10 +5,12 @@ import (
 	"slices"
 )
 
-// Lower bounds for the size of an encoded result and mute, in bytes.
+// Lower bounds for the size of an encoded result, mute and earlier failure, in bytes.
 const (
 	leastResult = 20
 	leastMute   = 5
+
+	leastEarlierFailure = 16
 )
 
 func (r *JobRun) fields(f *fields) {
@@ -49,8 +51,9 @@ func (j *JobResult) fields(f *fields) {
 	f.flag(&j.once)
 }
 
-// listFields has the two short lists. The results of the jobs follow them.
+// listFields has the time of the handover, and the two short lists. The results of the jobs follow them.
 func (rs *results) listFields(f *fields) {
+	numberField(f, &rs.handover)
 	listField(f, &rs.forgotten, maxForgotten+1, 3, "forgotten failures", func(v *Forgotten) {
 		f.text(&v.User, MaxOwner, "user name")
 		f.string(&v.Prefix, MaxName, "prefix")
@@ -67,7 +70,7 @@ func (s *Snapshot) writeResults(w *chunkWriter) {
 	if s.format < FormatResults {
 		return
 	}
-	w.b = appendFields(w.b, results{forgotten: s.forgotten, mutes: s.mutes}, (*results).listFields)
+	w.b = appendFields(w.b, results{handover: s.handover, forgotten: s.forgotten, mutes: s.mutes}, (*results).listFields)
 	sorted := slices.SortedFunc(slices.Values(s.results), func(a, b *JobResult) int { return a.Compare(b.JobID) })
 	writeList(w, sorted, func(b []byte, j *JobResult) []byte { return appendFields(b, *j, (*JobResult).fields) })
 }

@@ -160,8 +160,13 @@ func TestWaitThatGivesUpHasFailed(t *testing.T) {
 	b.do(Withdraw{Ask{1, b.seq}})
 	b.wantOpen("")
 	b.do(a)
-	b.do(GiveUp{Ask{1, b.seq}})
+	b.do(a.GiveUp(Ask{1, b.seq}, 5))
 	b.wantOpen("a:ann:sync:1")
+	b.do(a)
+	ask := Ask{1, b.seq}
+	b.do(Withdraw{ask}) // a withdrawal over another connection has come first
+	b.do(a.GiveUp(ask, 5))
+	b.wantOpen("a:ann:sync:2")
 }
 
 func TestUpgradeKeepsAFailureOpen(t *testing.T) {
@@ -174,6 +179,44 @@ func TestUpgradeKeepsAFailureOpen(t *testing.T) {
 	b.wantOpen("db:ann::1")
 	b.run(a, 0, Exited(0))
 	b.wantOpen("")
+}
+
+func TestHandoverHappensOnce(t *testing.T) {
+	b := newJobBench(t, 8)
+	b.run(Acquire{Owner: "gpu_01_7_ann", Locks: []string{"db"}, Extras: Extras{Record: true}}, 0, Exited(1))
+	b.do(UseFormat{FormatResults})
+	long := strings.Repeat("x", MaxOwner)
+	largest := Reopen{Failures: slices.Repeat([]EarlierFailure{{strings.Repeat("x", MaxName), long, JobRun{Host: long[:MaxHost], By: long}}}, MaxReopened)}
+	err := Validate(largest)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := Reopen{Failures: []EarlierFailure{{"pool", "bob", JobRun{Fence: 9, Exit: Exited(1)}}}}
+	b.do(c)
+	b.wantOpen("db:7_ann::1 pool:bob::1")
+	c.Last = true
+	b.do(c)
+	b.wantOpen("db:7_ann::1 pool:bob::1")
+	b.do(Dismiss{Selection: Selection{Prefix: true}})
+	b.do(c)
+	b.wantOpen("")
+}
+
+func TestDismissedTypoIsNotExpected(t *testing.T) {
+	for _, mode := range []Mode{Exclusive, Shared} {
+		b := newJobBench(t, FormatResults)
+		for program, status := range map[string]uint8{"reprot": 127, "report": 1} {
+			a := jobRequest("ann", program, "db")
+			a.Mode, a.Job.Digest = mode, 7
+			b.run(a, 0, Exited(status))
+		}
+		b.do(Dismiss{Selection: Selection{Lock: "db"}})
+		for _, j := range b.m.AllResults() {
+			if j.Expected != (j.Program == "report") {
+				t.Errorf("%v: %s is expected: %v", mode, j.Program, j.Expected)
+			}
+		}
+	}
 }
 
 func TestFloodPushesOutOnlyItsOwnResults(t *testing.T) {

@@ -48,6 +48,7 @@ type Snapshot struct {
 	results     []*JobResult // in no order
 	forgotten   []Forgotten
 	mutes       []Mute
+	handover    Millis
 	memory      int64
 	nextSweep   Millis
 	floor       uint64
@@ -91,6 +92,7 @@ func (m *Machine) Snapshot() *Snapshot {
 		results:     m.AllResults(),
 		forgotten:   m.results.forgotten,
 		mutes:       m.results.mutes,
+		handover:    m.results.handover,
 		memory:      m.memory,
 		nextSweep:   m.histories.nextSweep,
 		floor:       m.floor,
@@ -159,7 +161,7 @@ func (s *Snapshot) away() (away []Incarnation) {
 //	uvarint count, pauses by scope and name; only from format 4 on
 //	uvarints: the number of SetMemory, the time of the next sweep of schedules; only from format 8 on
 //	uvarint count, histories by name; only from format 5 on
-//	forgotten failures, mutes, and results by job, each with a uvarint count; only from format 9 on
+//	the time of the handover; forgotten failures, mutes, and results by job, each with a uvarint count; only from format 9 on
 //	uvarint count, records of hosts by origin; only from format 6 on
 //	uvarint count, stored counts by lock; uvarint count, newest requests by lock; both from format 6 on
 //	uvarints: Now, last fence, last ticket, last incarnation

@@ -10,6 +10,12 @@ type Job struct {
 	Digest   uint64 // of the whole command line; 0 = not known
 }
 
+// TimeoutSetting comes before the CANCEL of a run whose time limit has passed. It says that the command could not be started.
+const TimeoutSetting = "exit none 75\n"
+
+// IsTimeout reports whether the settings of a CANCEL say that its LOCK has given up.
+func (e Exit) IsTimeout() bool { return e.NotRun && e.Status != 0 }
+
 func (x *Extras) appendJob(dst []byte) []byte {
 	if x.Login != "" {
 		dst = appendLine(dst, "login", x.Login)

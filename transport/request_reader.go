@@ -18,6 +18,8 @@ type Reader struct {
 	faults   [settingCount]*Fault
 	searched int  // number of bytes after in.start that takeVerb has searched without finding a verb
 	begun    bool // Next has checked the first byte of the connection
+
+	timedOut bool // see TimedOut
 }
 
 // NewReader reads requests from src.
@@ -87,6 +89,9 @@ func (r *Reader) Buffered() int { return r.in.buffered() }
 // processes the setting lines before the CANCEL, and removes them and the CANCEL from the input.
 func (r *Reader) TakeCancel() bool { return r.takeVerb(VerbCancel) }
 
+// TimedOut reports whether the CANCEL that TakeCancel has just taken came with [TimeoutSetting].
+func (r *Reader) TimedOut() bool { return r.timedOut }
+
 // TakeHere is like TakeCancel, for the verb HERE.
 func (r *Reader) TakeHere() bool { return r.takeVerb(VerbHere) }
 
@@ -108,6 +113,7 @@ func (r *Reader) takeVerb(verb Verb) bool {
 				line, _ := r.in.next()
 				r.take(line)
 			}
+			r.timedOut = r.set.Exit.IsTimeout()
 			r.set.Extras, r.faults[setExtras] = Extras{}, nil
 			return true
 		default:

@@ -114,8 +114,10 @@ func (p *program) explainDismissal(cmd *cobra.Command, name pattern, a api.Dismi
 		return fmt.Errorf("%w: no such job has run: lockctl jobs lists the names, and a prefix needs a * at its end", errRefused)
 	case silence == 0 && slices.ContainsFunc(known.Jobs, func(j api.Job) bool { return j.Warning != "" }):
 		fmt.Fprintln(p.errs, "lockctl: a warning lasts until its cause or its run has ended; to silence it for a time, add --for")
+	case silence == 0 && slices.ContainsFunc(known.Jobs, func(j api.Job) bool { return j.OverdueHost != "" || j.Warning != "" }):
+		return fmt.Errorf("%w: a running job stays in trouble: see lockctl jobs --check, or add --for TIME to silence it", errRefused)
 	case silence == 0:
-		fmt.Fprintln(p.errs, "lockctl: there was no open failure and no overdue run to dismiss")
+		fmt.Fprintln(p.errs, "lockctl: there was no open failure and no overdue run to dismiss; if a job will not run again, add --retired")
 	}
 	return nil
 }

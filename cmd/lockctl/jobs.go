@@ -142,6 +142,7 @@ func (p *program) checkJobs(all api.Jobs, within time.Duration, quiet bool) erro
 	if silenced > 0 {
 		summary += fmt.Sprintf(" Silenced: %d.", silenced)
 	}
+	unsure := slices.IndexFunc(jobs, lacksStatus)
 	defer p.printLostFailures(all)
 	switch {
 	case len(bad) > 0:
@@ -154,6 +155,9 @@ func (p *program) checkJobs(all api.Jobs, within time.Duration, quiet bool) erro
 	case all.Gaps && !all.Recorded:
 		p.noteGaps(all)
 		return exitStatus(exitNoAnswer)
+	case !all.Recorded && unsure >= 0:
+		fmt.Fprintf(p.errs, "lockctl: the last run of %s has no status, and until all nodes are upgraded the cluster cannot tell whether it was killed: see lockctl status\n", plain(jobs[unsure].Lock))
+		return exitStatus(exitNoAnswer)
 	case len(all.Forgotten) > 0:
 		return errors.Join(p.printJobs(bad, 0, "NOT OK: some failures are not listed."), exitStatus(exitRefused))
 	case total == 0:
@@ -162,6 +166,11 @@ func (p *program) checkJobs(all api.Jobs, within time.Duration, quiet bool) erro
 		return nil
 	}
 	return p.printJobs(bad, 0, "OK: "+summary)
+}
+
+// lacksStatus reports whether the job's last run has ended without a status, and nothing continues it.
+func lacksStatus(j api.Job) bool {
+	return j.Last != nil && j.Last.Status == nil && !j.Last.Moved && j.Running+j.Waiters == 0
 }
 
 // isLate reports whether a program of the job has not succeeded within a time, where 0 is no limit.
@@ -196,9 +205,11 @@ func (p *program) printJobs(list []api.Job, within time.Duration, none string) e
 		result, host, ended, success, recent := "-", "-", "-", "-", "-"
 		if j.Last != nil {
 			result, host, ended = explain.Outcome(*j.Last), orDash(j.Last.Host), explain.Time(j.Last.Ended)
+		}
+		if j.Runs > 0 {
 			recent = fmt.Sprintf("%d of %d failed", j.Failures, j.Runs)
 		}
-		if j.EarlierFailures > 0 {
+		if j.Runs > 0 && j.EarlierFailures > 0 {
 			recent += fmt.Sprintf(", and %d before", j.EarlierFailures)
 		}
 		if j.LastSuccess != nil {
@@ -210,13 +221,23 @@ func (p *program) printJobs(list []api.Job, within time.Duration, none string) e
 	for _, j := range list {
 		p.printTrouble(j, within)
 	}
-	if first := list[0]; first.LastFailure != nil {
-		fmt.Fprintf(p.errs, "lockctl: to read the last lines of failed runs, use lockctl logs --failed %s\n", explain.Argument(first.Lock))
-	}
-	if first := list[0]; first.OpenFailures > 0 || first.Overdue {
-		fmt.Fprintf(p.errs, "lockctl: if the job need not run again, use lockctl dismiss %s\n", explain.Argument(first.Lock))
-	}
+	p.adviseOnJob(list[0], within)
 	return nil
+}
+
+// adviseOnJob names the commands that help with a job in its present state.
+func (p *program) adviseOnJob(j api.Job, within time.Duration) {
+	otherTrouble := j.OpenFailures == 0 && !j.Overdue && (j.NeedsAttention() || isLate(j, within))
+	historyHasFailure := j.LastFailure != nil && j.Runs > 0
+	if historyHasFailure && !otherTrouble {
+		fmt.Fprintf(p.errs, "lockctl: to read the last lines of failed runs, use lockctl logs --failed %s\n", explain.Argument(j.Lock))
+	}
+	switch {
+	case j.OpenFailures > 0 || j.Overdue:
+		fmt.Fprintf(p.errs, "lockctl: if the job need not run again, use lockctl dismiss %s\n", explain.Argument(j.Lock))
+	case jobState(j, within) == "LATE" && j.Running == 0:
+		fmt.Fprintf(p.errs, "lockctl: if the job will not run again, use lockctl dismiss %s --retired\n", explain.Argument(j.Lock))
+	}
 }
 
 func ago(unixMS int64) string {

@@ -51,18 +51,21 @@ func (a *Control) MayReportDeathOf(c Caller, pid int32, onHost func() (api.Locks
 	if err != nil {
 		return err
 	}
-	var users []string
+	var owned []bool
+	note := func(user, owner string) {
+		owned = append(owned, c.owns(transport.FromUTF8(cmp.Or(user, UserOf(owner))), transport.FromUTF8(owner)))
+	}
 	for _, h := range l.Holds {
 		if h.PID == pid {
-			users = append(users, cmp.Or(h.User, UserOf(h.Owner)))
+			note(h.User, h.Owner)
 		}
 	}
 	for _, w := range l.Waiters {
 		if w.PID == pid {
-			users = append(users, cmp.Or(w.User, UserOf(w.Owner)))
+			note(w.User, w.Owner)
 		}
 	}
-	if len(users) == 0 || slices.ContainsFunc(users, func(user string) bool { return !c.is(transport.FromUTF8(user)) }) {
+	if len(owned) == 0 || slices.Contains(owned, false) {
 		return a.MayReportDeath(c)
 	}
 	return nil

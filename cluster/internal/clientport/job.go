@@ -2,6 +2,7 @@ package clientport
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
@@ -24,15 +25,39 @@ func (s *session) withUser(a fsm.Acquire, q *transport.Request) fsm.Acquire {
 	return a
 }
 
-// endWait withdraws a waiter. If it is a run whose time limit has come, the cluster first notes that its job has failed.
-func (s *session) endWait(h *sessionHold) {
+// takeCancel returns the answer to a CANCEL that has come for a waiting LOCK, or else nil.
+func (s *session) takeCancel() *transport.Fault {
+	switch {
+	case s.proto < 2 || !s.in.TakeCancel():
+		return nil
+	case s.in.TimedOut():
+		return errGaveUp
+	}
+	return errCancelled
+}
+
+// hasGivenUp reports whether a wait that ends with this answer has reached its time limit.
+func (s *session) hasGivenUp(q *transport.Request, answer error) bool {
+	var f *transport.Fault
+	switch {
+	case !errors.As(answer, &f):
+		return false
+	case f == errCancelled && q.Login == "": // a client of an earlier release does not say why it cancels
+		return !s.waitEnd.IsZero() && time.Until(s.waitEnd) <= timerLead
+	}
+	return f == errGaveUp || f.Word == transport.WordTimeout
+}
+
+// endWait withdraws a request that gets this answer. If it is a run that has given up, the cluster first notes that
+// its job has failed.
+func (s *session) endWait(h *sessionHold, answer error) {
 	ctx, cancel := context.WithTimeout(s.ctx, cancelWait)
 	defer cancel()
 	q := &h.request
 	isRun := q.Job.Reports || q.Record || q.Once != 0
-	timeIsUp := !s.waitEnd.IsZero() && time.Until(s.waitEnd) <= timerLead
-	if isRun && timeIsUp {
-		_, _ = s.node.Submit(ctx, fsm.GiveUp{Ask: h.claim.Ask()}) // the withdrawal matters more, and follows anyway
+	if isRun && s.hasGivenUp(q, answer) {
+		a := s.withUser(acquireCommand(q), q)
+		_, _ = s.node.Submit(ctx, a.GiveUp(h.claim.Ask(), millis(time.Since(h.arrived)))) // the withdrawal matters more, and follows anyway
 	}
 	h.claim.Withdraw(ctx)
 }

@@ -36,6 +36,7 @@ var (
 	// Only the answer to CANCEL has the error word WordCancelled. Clients use that word to
 	// recognise the answer.
 	errCancelled = transport.Faultf(transport.WordCancelled, "the client has sent CANCEL")
+	errGaveUp    = transport.Faultf(transport.WordCancelled, "the client has sent CANCEL at its time limit")
 )
 
 // lock executes LOCK, and reports whether the session goes on.
@@ -140,6 +141,7 @@ func (s *session) requestLock(h *sessionHold) (fsm.Result, error) {
 		defer w.cancel(nil)
 	}
 	cause := context.Cause(ctx)
+	h.claim = claim
 	if err != nil {
 		if cause == nil {
 			return res, err
@@ -147,17 +149,16 @@ func (s *session) requestLock(h *sessionHold) (fsm.Result, error) {
 		if !errors.Is(cause, errHungUp) {
 			// Acquire has begun to withdraw the request. Wait until that is done, because the
 			// answer tells the client that its request is gone.
-			s.withdraw(claim)
+			s.endWait(h, cause)
 		}
 		return res, cause
 	}
-	h.claim = claim
 	switch {
 	case errors.Is(cause, errHungUp):
 		claim.Cancel()
 		return res, cause
-	case errors.Is(cause, errCancelled):
-		s.withdraw(claim)
+	case errors.Is(cause, errCancelled), errors.Is(cause, errGaveUp):
+		s.endWait(h, cause)
 		return res, cause
 	}
 	return res, nil
@@ -201,6 +202,11 @@ func (s *session) armWatch(h *sessionHold) *hangupWatch {
 // up or sends CANCEL, it cancels w with the reason.
 func (s *session) watchForHangup(w *hangupWatch) {
 	for s.startRead() {
+		answer := s.takeCancel() // it may have been read together with the LOCK
+		if answer != nil {
+			w.cancel(answer)
+			return
+		}
 		err := s.in.Fill()
 		switch f := (*transport.Fault)(nil); {
 		case errors.Is(err, errWoken):
@@ -212,9 +218,6 @@ func (s *session) watchForHangup(w *hangupWatch) {
 			return
 		case err != nil:
 			w.cancel(errHungUp)
-			return
-		case s.proto >= 2 && s.in.TakeCancel():
-			w.cancel(errCancelled)
 			return
 		}
 	}
@@ -293,16 +296,17 @@ func (s *session) await(h *sessionHold, place int) bool {
 			toldToMove = true
 		}
 		if !s.waitEnd.IsZero() && !time.Now().Before(s.waitEnd) {
-			s.endWait(h)
+			s.endWait(h, waitTimeout(h))
 			return s.refuse(waitTimeout(h))
 		}
 		if s.isAbsent(h) && time.Since(s.rollCall.began) >= rollCallTime {
 			s.unsubscribe(news)
 			return s.waitWhileAbsent(h)
 		}
-		if s.proto >= 2 && s.in.TakeCancel() {
-			s.endWait(h)
-			return s.refuse(errCancelled)
+		answer := s.takeCancel()
+		if answer != nil {
+			s.endWait(h, answer)
+			return s.refuse(answer)
 		}
 		err := s.in.Fill()
 		if err == nil || errors.Is(err, errWoken) {

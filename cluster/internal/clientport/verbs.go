@@ -83,7 +83,7 @@ func (s *session) execute(q *transport.Request) bool {
 	case transport.VerbRenew:
 		return s.renew(q)
 	case transport.VerbCancel:
-		return s.cancelLast()
+		return s.cancelLast(q)
 	case transport.VerbHolds:
 		return s.holds(q)
 	case transport.VerbWhy:
@@ -407,7 +407,7 @@ func (s *session) storeOutput(q *transport.Request) bool {
 
 // cancelLast answers a CANCEL that arrives while no LOCK waits. The client has sent it while the
 // answer to its last LOCK was on the way. If that LOCK was granted, cancelLast releases the hold.
-func (s *session) cancelLast() bool {
+func (s *session) cancelLast(q *transport.Request) bool {
 	h := s.last
 	if h == nil {
 		return s.refuse(errCancelled)
@@ -415,7 +415,11 @@ func (s *session) cancelLast() bool {
 	if s.flush() != nil {
 		return false
 	}
-	_, err := s.node.Submit(s.ctx, fsm.Release{Owner: h.request.User, Fence: h.fence, Exit: acquireCommand(&h.request).Undone()})
+	exit := acquireCommand(&h.request).Undone()
+	if q.Exit.IsTimeout() { // the grant has come too late, so the run has failed
+		exit = exitOf(q.Exit)
+	}
+	_, err := s.node.Submit(s.ctx, fsm.Release{Owner: h.request.User, Fence: h.fence, Exit: exit})
 	if err != nil && !errors.Is(err, ErrUnsure) {
 		return s.refuse(fault(err))
 	}

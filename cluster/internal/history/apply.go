@@ -35,6 +35,13 @@ func (s *Store) Apply(m *fsm.Machine, index uint64, appended time.Time, e fsm.En
 			if result.Code == fsm.NotHeld {
 				s.addExit(c)
 			}
+		case fsm.GiveUp:
+			if result.Code == fsm.NotHeld { // no event tells of it
+				s.add(&Record{
+					Kind: Wait, Locks: c.Locks, Began: now - int64(c.Waited), Ended: now, Cause: fsm.CauseUndelivered,
+					Owner: c.Owner, Host: c.Host, Command: c.Program, User: c.User, GaveUp: true,
+				})
+			}
 		case fsm.Output:
 			if result.Code == fsm.Done {
 				s.add(outputRecord(c, now))

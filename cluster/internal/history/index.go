@@ -59,6 +59,8 @@ type job struct {
 	name   string
 	recent []result // the latest first; never empty
 	good   result   // the last success, or zero
+
+	poolFailures []result // see notePoolFailure
 }
 
 // result is a small form of a run's record.
@@ -70,6 +72,7 @@ type result struct {
 	exit              fsm.Exit
 	cause             fsm.Cause
 	continues, gaveUp bool
+	pooled            bool
 }
 
 // actors are the texts that most runs of a job share.
@@ -81,8 +84,8 @@ func newIndex() *index {
 }
 
 func resultOf(r *Record) result {
-	v := result{r.Fence, r.Began, r.Ended, unique.Make(actors{r.UserName(), r.Host, r.Command, r.By}), r.Job, r.Exit, r.Cause, r.Continues, r.GaveUp}
-	if !r.isPooled() {
+	v := result{r.Fence, r.Began, r.Ended, unique.Make(actors{r.UserName(), r.Host, r.Command, r.By}), r.Job, r.Exit, r.Cause, r.Continues, r.GaveUp, r.isPooled()}
+	if !v.pooled {
 		v.job.Digest = 0
 	}
 	return v
@@ -112,7 +115,7 @@ func latestFirst(a, b result) int {
 	return cmp.Or(cmp.Compare(b.ended, a.ended), cmp.Compare(b.fence, a.fence), cmp.Compare(b.began, a.began))
 }
 
-func (j *job) bytes() int { return 160 + len(j.name) + 56*len(j.recent) }
+func (j *job) bytes() int { return 160 + len(j.name) + 72*(len(j.recent)+len(j.poolFailures)) }
 
 // add inserts a result, or replaces its earlier version.
 func (j *job) add(r result) {
@@ -126,6 +129,7 @@ func (j *job) add(r result) {
 	if r.verdict() == fsm.VerdictSucceeded && latestFirst(r, j.good) < 0 {
 		j.good = r
 	}
+	j.notePoolFailure(r)
 }
 
 // put adds a run to one of its locks. The caller holds x.mu.
@@ -138,7 +142,7 @@ func (x *index) put(name string, r result) {
 		x.all.ReplaceOrInsert(j)
 	}
 	j.add(r)
-	if slices.ContainsFunc(j.recent, result.failed) {
+	if slices.ContainsFunc(j.recent, result.failed) || len(j.poolFailures) > 0 || j.recent[0].cause.GivesWay() {
 		x.failing.ReplaceOrInsert(j)
 	} else {
 		x.failing.Delete(j)

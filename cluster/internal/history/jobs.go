@@ -88,6 +88,7 @@ func hideArguments(j *api.Job) {
 // Jobs is the [JobSource] of a server. The table has the open failures and the last successes, and the index adds
 // the recent runs. The cost depends on the answer and the table, not on the history.
 func (r Reader) Jobs(ctx context.Context, q JobQuery) (api.Jobs, error) {
+	unjudged := r.unjudgedUntil()
 	// The table comes first, so a run that ends meanwhile is in at least one of the two.
 	table := r.readTable(&q)
 	if !q.Trouble {
@@ -104,11 +105,11 @@ func (r Reader) Jobs(ctx context.Context, q JobQuery) (api.Jobs, error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	since := r.indexSince()
-	p := api.Jobs{Jobs: []api.Job{}, Since: max(since, x.born), Stale: q.Stale, Forgotten: table.forgotten, Recorded: table.judges}
+	p := api.Jobs{Jobs: []api.Job{}, Since: max(since, x.born), Stale: q.Stale, Forgotten: table.forgotten, Recorded: table.judges && unjudged == 0}
 	p.Gaps = slices.ContainsFunc(x.gaps, func(g stretch) bool { return g.ended >= since })
 	add := func(name string) bool {
 		j, _ := x.all.Get(&job{name: name})
-		d := table.describe(name, j, &q, since)
+		d := table.describe(name, j, &q, since, unjudged)
 		wanted := d.Last != nil || table.of(name).hasCommand
 		if q.Failed {
 			wanted = d.LastFailure != nil && !q.Trouble || d.NeedsAttention()
@@ -140,8 +141,8 @@ func (r Reader) Jobs(ctx context.Context, q JobQuery) (api.Jobs, error) {
 	return p, nil
 }
 
-// describe combines an entry of the index, which may be nil, with the table.
-func (t *presentJobs) describe(name string, j *job, q *JobQuery, since int64) api.Job {
+// describe combines an entry of the index, which may be nil, with the table. For unjudged, see unjudgedUntil.
+func (t *presentJobs) describe(name string, j *job, q *JobQuery, since, unjudged int64) api.Job {
 	p := t.of(name)
 	if j == nil || j.recent[0].ended < since {
 		j, since = new(job), 0
@@ -159,8 +160,8 @@ func (t *presentJobs) describe(name string, j *job, q *JobQuery, since int64) ap
 	if d.Last == nil && len(p.results) > 0 {
 		d.Last = new(describeRun(p.results[0], p.results[0].Last))
 	}
-	if !t.judges && d.Last != nil && d.Last.Failed {
-		d.OpenFailures, d.Open = 1, []api.OpenFailure{{Runs: 1, Since: d.Last.Ended, Last: *d.Last}}
+	if unjudged != 0 {
+		t.addEarlierFailures(&d, name, j, q, unjudged)
 	}
 	for _, open := range d.Open {
 		isRecent := func(r result) bool {

@@ -292,6 +292,13 @@ func (n *Node) Counts() fsm.Counts {
 	return n.m.Counts()
 }
 
+// Results returns the results of the jobs of a lock.
+func (n *Node) Results(lock string) []*fsm.JobResult {
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+	return n.m.Results(lock)
+}
+
 func (n *Node) QueueLen(lock string) int {
 	n.Mu.Lock()
 	defer n.Mu.Unlock()

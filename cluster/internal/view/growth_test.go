@@ -68,7 +68,7 @@ var works = []work{
 	{"Output", "crowd", flat, func(c *crowd) { c.do(fsm.Output{Owner: "o", Locks: []string{"a"}, Fence: 1, Path: "/l"}) }},
 	{"Settle", "crowd", flat, func(c *crowd) { c.do(fsm.Settle{Fence: 1}) }},
 	{"Withdraw", "crowd", flat, func(c *crowd) { c.do(fsm.Withdraw{Ask: c.waiter.Ask}) }},
-	{"GiveUp", "crowd", flat, func(c *crowd) { c.do(fsm.GiveUp{Ask: c.waiter.Ask}) }},
+	{"GiveUp", "crowd", flat, func(c *crowd) { c.do(c.waiter.Request.GiveUp(c.waiter.Ask, 0)) }},
 	{"Cancel", "crowd", flat, func(c *crowd) {
 		c.do(fsm.Cancel{Tickets: []fsm.Ticket{c.waiter.Ticket, c.waiter.Ticket - 1}, By: "root"})
 	}},
@@ -99,7 +99,7 @@ var works = []work{
 	{"Pause a lock", "crowd", flat, pauseOf(fsm.ScopeLock, "licence")},
 	{"SetSlots", "crowd", flat, func(c *crowd) { c.do(fsm.SetSlots{Lock: "licence", Count: 3}) }},
 	{"FindDeadlocks", "crowd", flat, func(c *crowd) { c.DeadlocksChanged(); c.do(fsm.FindDeadlocks{}) }},
-	{"Tick Vouch Reprieve Note NoteHosts RevokeToken SetMemory DropSchedules Dismiss RemoveServer", "crowd", flat, func(c *crowd) {
+	{"Tick Vouch Reprieve Note NoteHosts RevokeToken SetMemory DropSchedules Dismiss Reopen RemoveServer", "crowd", flat, func(c *crowd) {
 		for _, cmd := range []fsm.Command{
 			fsm.Tick{},
 			fsm.Vouch{Fences: []fsm.Fence{c.board}},
@@ -110,6 +110,7 @@ var works = []work{
 			fsm.SetMemory{Bytes: 1 << 40},
 			fsm.DropSchedules{User: "nobody"},
 			fsm.Dismiss{Selection: fsm.Selection{Prefix: true}},
+			fsm.Reopen{Last: true},
 			fsm.RemoveServer{ID: "1"},
 		} {
 			c.do(cmd)
