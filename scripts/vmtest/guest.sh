@@ -188,16 +188,22 @@ join_as_agent() {
 }
 
 # Two lines stand for two hosts. As after make install, lockersh is not in cron's own PATH.
+# The job fails in silence, and a file stands for the mailbox.
 step_cron() {
 	fresh cron
 	touch /srv/cron.end
 	ln -sf /usr/bin/lockersh /usr/local/bin/local-lockersh
+	printf '#!/bin/sh\n/usr/local/bin/nightly\nexit 3\n' | install /dev/stdin /usr/local/bin/failing
+	printf '#!/bin/sh\ncat >>/srv/cron.mail\n' | install /dev/stdin /usr/sbin/sendmail
 	recipe '0 3 * * *' |
-		sed '/^0 3/ { s/^0 3/* */; s/lockersh --lock nightly/local-lockersh --lock cron/; s,$,; echo $? >>/srv/cron.statuses,; p }' |
+		sed '/^0 3/ { s/^0 3/* */; s/lockersh/local-&/; s,bin/nightly,bin/failing,; s/nightly/cron/g; s,$,; echo >>/srv/cron.ended,; p }' |
 		crontab -u batch -
-	await shows '^0 0' xargs -a /srv/cron.statuses
+	await awk 'END { exit NR < 2 }' /srv/cron.ended
 	crontab -u batch -r
 	runs cron 1
+	await grep 'on guest: exit 3' /srv/cron.mail
+	prints 1 grep -c '^To: ops@example.com' /srv/cron.mail
+	rm /usr/sbin/sendmail
 }
 
 step_timer() {
@@ -255,14 +261,18 @@ step_notify() {
 	rm -r $units/scheduler.service.d # with it, a boot on standby never counts as finished
 }
 
-step_slurm() {
+start_slurm() {
 	cp scripts/vmtest/slurm.conf /etc/slurm/
 	echo CgroupPlugin=autodetect >/etc/slurm/cgroup.conf
 	systemctl start munge slurmctld slurmd
-	fresh report
-	recipe '#SBATCH' | sed 's,\./report,job,; s/lockersh/& --failover 20/' >/srv/report.sh
-	local id submit=(runuser -u batch -- sbatch --parsable --chdir /srv /srv/report.sh)
 	await prints idle sinfo -h -o %t
+}
+
+step_slurm() {
+	start_slurm
+	fresh report
+	recipe '#SBATCH --requeue' | sed 's,\./report,job,; s/lockersh/& --failover 20/' >/srv/report.sh
+	local id submit=(runuser -u batch -- sbatch --parsable --chdir /srv /srv/report.sh)
 
 	id=$("${submit[@]}")
 	await runs report 1
@@ -286,6 +296,35 @@ step_slurm() {
 	id=$("${submit[@]}")
 	await shows JobState=COMPLETED scontrol show job "$id"
 	runs report 3
+	systemctl stop slurmd slurmctld munge
+}
+
+# Slurm's signal before the time limit saves the job, and the next submission continues it.
+step_timelimit() {
+	local id log=/home/batch/sim.log
+	start_slurm
+	lockctl allow-checkpoints batch
+	fresh ticking
+	as_batch mkdir -p -m 700 ckpt
+	install scripts/vmtest/ticking /home/batch/sim
+	recipe '#SBATCH --signal' >/srv/sim.sh
+
+	id=$(as_batch sbatch --parsable /srv/sim.sh)
+	await shows '^sim.*ckpt$' ls /home/batch/ckpt
+	await ticks_after 0 $log
+	scontrol update JobId="$id" TimeLimit=2
+	await shows JobState=FAILED scontrol show job "$id"
+	shows ExitCode=143:0 scontrol show job "$id"
+	free sim
+
+	id=$(as_batch sbatch --parsable /srv/sim.sh)
+	await ticks_after 1 $log
+	touch /srv/ticking.end
+	await shows JobState=COMPLETED scontrol show job "$id"
+	each_step_once $log
+	fresh ticking
+	rm /home/batch/ckpt/sim.done
+	lockctl allow-checkpoints --revoke
 	systemctl stop slurmd slurmctld munge
 }
 
@@ -408,8 +447,11 @@ start_ticking() {
 	await ticks_after 0
 }
 
-# ticks_after N succeeds if the job has taken a step after its Nth restore.
-ticks_after() { awk -v n="$1" '/continues from its checkpoint/ { n-- } /^step/ && n == 0 { found = 1 } END { exit !found }' /home/batch/ticking.log; }
+# ticks_after N [LOG] succeeds if the job has taken a step after its Nth restore.
+ticks_after() { awk -v n="$1" '/continues from its checkpoint/ { n-- } /^step/ && n == 0 { found = 1 } END { exit !found }' "${2:-/home/batch/ticking.log}"; }
+
+# each_step_once LOG succeeds if no step is lost or repeated, and the clock never goes back.
+each_step_once() { awk '/^step/ { if ($2 != ++steps || $4 < last) exit 1; last = $4 }' "$1"; }
 
 check_ticking() {
 	local log=/home/batch/ticking.log uptime clock
@@ -421,8 +463,7 @@ check_ticking() {
 	await ticks_after 2
 	touch /srv/ticking.end
 	await state ticking inactive
-	# No step is lost or repeated, and the clock never goes back.
-	awk '/^step/ { if ($2 != ++steps || $4 < last) exit 1; last = $4 }' $log
+	each_step_once $log
 	not grep clock $log
 	prints ticking.done ls /home/batch/ticking
 	systemctl disable ticking
