@@ -41,7 +41,7 @@ type Options struct {
 	// is a process with one thread, and this process has only a small reserve of threads. Prepare then puts
 	// our limit on open files back to its value at the start of the program, before Go raised it. It also
 	// ends idle threads, so no other child of ours may have a parent-death signal, and it lets the timers
-	// of some threads be 1 ms late.
+	// of some threads be 1 ms late. Far from the limit of tasks, one job of each user is awake from the start.
 	Dormant bool
 	// If Pause is not nil, the job is paused at its deadline instead of being killed: see [Job.Extend].
 	// It goes on when the deadline is extended. The Job calls Pause after each change. A job that is
@@ -145,6 +145,7 @@ type Job struct {
 	exit    Exit
 
 	dormant        bool          // Wake has yet to succeed; only the goroutine that follows the job changes it
+	endHeadStart   func()        // see takeHeadStart; nil unless the job has it
 	ready          bool          // the shepherd has said that it has its threads, so it may have started the command
 	link           *link         // nil without a shepherd
 	deadline       *deadline     // nil without a shepherd
@@ -198,6 +199,8 @@ const (
 	// wakeTasks is how many tasks a dormant job needs in order to run: the rest of the wrapper's reserve, the
 	// shepherd's further threads, the sentinel and the command.
 	wakeTasks = (spareThreads - dormantThreads) + (runtimeThreads + spareThreads - 1) + 2
+	// ampleTasks is the room that a job needs for a head start: see takeHeadStart.
+	ampleTasks = 8 * wakeTasks
 )
 
 // change is one result of wait4(2).
@@ -247,6 +250,11 @@ func Prepare(o Options) (*Job, error) {
 	o.Shepherd = o.Shepherd && runtime.GOOS == "linux"
 	j := newJob(o)
 	j.path, j.gate, j.tty, j.dormant = path, gate, HasTerminal(), o.Shepherd && o.Dormant
+	if j.dormant {
+		threads.Calm()
+		j.endHeadStart = takeHeadStart()
+		j.dormant = j.endHeadStart == nil
+	}
 	if o.Shepherd {
 		j.link = newLink(gate)
 		// A shell that executes us in its own process leaves us its children, such as the tee of
@@ -257,6 +265,7 @@ func Prepare(o Options) (*Job, error) {
 	go j.wait(path, sock, started)
 	if err := <-started; err != nil {
 		_ = gate.Close()
+		j.stopWaiting()
 		return nil, &StartError{Name: o.Argv[0], Err: err}
 	}
 	if !o.Shepherd {
@@ -268,7 +277,6 @@ func Prepare(o Options) (*Job, error) {
 		threads.Reserve(spareThreads)
 		return j, nil
 	}
-	threads.Calm()
 	threads.Reserve(dormantThreads - 1) // one of them runs
 	j.after(trimTime, j.trim)
 	if !threads.Room(wakeTasks) {
@@ -283,6 +291,7 @@ func Prepare(o Options) (*Job, error) {
 // tasks leaves no room for the job, the error is a [StartError] with EAGAIN, and the job stays dormant.
 // Wake may be repeated.
 func (j *Job) Wake() (err error) {
+	j.stopWaiting()
 	j.post(func() {
 		switch {
 		case !j.dormant:
@@ -290,11 +299,19 @@ func (j *Job) Wake() (err error) {
 			err = j.shortOfTasks()
 		default:
 			j.dormant = false
-			j.link.send(request{}, nil)
+			// If others take the room now, the shepherd should be the one that lacks a thread: we can try again.
 			threads.Reserve(spareThreads)
+			j.link.send(request{}, nil)
 		}
 	})
 	return err
+}
+
+// stopWaiting leaves the head start to another job.
+func (j *Job) stopWaiting() {
+	if j.endHeadStart != nil {
+		j.endHeadStart()
+	}
 }
 
 // trim ends the threads that a busy host has added during the start of a job that is still dormant.
@@ -395,6 +412,7 @@ func (j *Job) takeOver() *sentinel {
 // Abandon ends a job that has not been opened.
 func (j *Job) Abandon() {
 	defer j.gate.Close()
+	j.stopWaiting()
 	select {
 	case <-j.done:
 	default:

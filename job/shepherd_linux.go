@@ -144,6 +144,7 @@ func (s *shepherd) start(o *opening) (r report) {
 	}
 	go s.job.reapChildren(s.children)
 	s.herd = newDriver(s.job, o.Terms)
+	s.herd.lookout = newLookout(s.job.command, int(s.job.forker.Load()), s.herd.postTick)
 	s.herd.handle(herd.Started{Command: s.job.command, Session: sessionOf(0)})
 	// A kill of the job's group must spare the shepherd. A new group in the same session would not do:
 	// the job's group could then never be orphaned, and a stopped job whose shell has died would stay

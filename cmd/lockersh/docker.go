@@ -30,9 +30,9 @@ func (d *dockerMode) Set(text string) error {
 func (d *dockerMode) String() string { return strconv.FormatBool(d.on) }
 func (d *dockerMode) Type() string   { return "boolfunc" } // see killRest
 
-// startRelay starts the relay for a job that is prepared. It returns nil without --docker. As a default,
+// planRelay plans the relay for a job that is prepared. It returns nil without --docker. As a default,
 // that option does nothing on a host without an engine.
-func (s *settings) startRelay(j *job.Job) (*keep.Containers, error) {
+func (s *settings) planRelay(j *job.Job) (*keep.Containers, error) {
 	if !s.docker.on {
 		return nil, nil
 	}
@@ -44,9 +44,17 @@ func (s *settings) startRelay(j *job.Job) (*keep.Containers, error) {
 		return nil, fmt.Errorf("--docker: %w", err)
 	}
 	setup.Owners, setup.Grace, setup.Pause, setup.All = []int{os.Getpid(), j.PID()}, s.job.Grace, s.locker.Failover > 0, s.docker.all
-	c, err := keep.StartRelay(setup)
+	c, err := keep.PlanRelay(setup)
 	if err != nil {
 		return nil, fmt.Errorf("--docker: %w", err)
 	}
 	return c, nil
+}
+
+func startRelay(c *keep.Containers) error {
+	err := c.Start()
+	if err != nil {
+		return fmt.Errorf("--docker: %w", err)
+	}
+	return nil
 }

@@ -61,13 +61,17 @@ func runAsChild(s *settings) (code int, err error) {
 	if err != nil {
 		return exitStatus(err), err
 	}
-	shortages := 0
+	shortages, shepherdRefused := 0, false
 	for first := client.Clock(); ; s.locker.Seniority = client.Clock() - first {
 		a := &attempt{settings: s, terms: s.holderTerms()}
 		current.Store(a)
 		began := time.Now()
 		code, err = a.run(signals)
+		if shepherdRefused && errors.Is(err, client.ErrSkipped) { // the run that counts may be our own hold
+			return exitNoTasks, errNoTasks
+		}
 		if a.waitsForTasks(err) {
+			shepherdRefused = shepherdRefused || a.shepherdLackedThread()
 			code, err = a.awaitTasks(time.Since(began), shortages, signals)
 			if err != nil {
 				return code, err
@@ -131,7 +135,7 @@ func (a *attempt) run(signals <-chan os.Signal) (code int, err error) {
 	return a.batch.status(a.exit.Status), nil
 }
 
-// prepare starts the shepherd, and the relay of --docker.
+// prepare starts the shepherd, and checks that the helpers of --log and --docker can start later.
 func (a *attempt) prepare() (code int, err error) {
 	a.job.Shepherd, a.job.Dormant = true, !a.locker.Try
 	if a.locker.Failover > 0 {
@@ -152,10 +156,15 @@ func (a *attempt) prepare() (code int, err error) {
 		a.reportUnstarted(err)
 		return job.StartCode(err), err
 	}
-	a.work.Containers, err = a.startRelay(a.work.Processes)
+	a.work.Containers, err = a.planRelay(a.work.Processes)
 	if err != nil {
 		a.work.Processes.Abandon()
 		return exitUnavailable, err
+	}
+	if !a.helpersHaveRoom() {
+		a.work.Processes.Abandon()
+		a.work.Processes = nil // see waitsForTasks
+		return exitNoTasks, errNoTasks
 	}
 	return 0, nil
 }
@@ -168,7 +177,7 @@ func (a *attempt) takeLock(signals <-chan os.Signal) (code int, err error) {
 		o.PID = os.Getpid() // this system has no shepherds, and the hold must outlast the command
 	}
 	o.Notice = a.endingTime()
-	o.Hooks.Soon = func() { _ = processes.Wake() } // after the grant, a failure counts
+	o.Hooks.Soon = func() { _, _ = a.wake() } // after the grant, a failure counts
 	a.saveToGiveWay()
 	granted := a.work.FollowRenewals(a.terms, &o.Hooks)
 	if os.Getpid() == 1 && containers == nil { // an engine's containers would outlive this one
@@ -179,16 +188,16 @@ func (a *attempt) takeLock(signals <-chan os.Signal) (code int, err error) {
 		return exitUsage, misuse{err}
 	}
 	code, err = a.awaitLock(l, signals, processes.Done(), nil)
-	if errors.Is(err, errShepherdEnded) && processes.Wait().Code == exitNoTasks {
+	if errors.Is(err, errShepherdEnded) && a.shepherdLackedThread() {
 		return exitNoTasks, errNoTasks
 	}
 	if err != nil {
 		return code, err
 	}
-	err = processes.Wake()
+	code, err = a.wake()
 	if err != nil {
 		release(l)
-		return exitNoTasks, errNoTasks
+		return code, err
 	}
 	granted(l.Grant().Since)
 	a.log.begin(a.batch != nil)

@@ -63,13 +63,28 @@ func (s *settings) openLog() error {
 	if s.mayBeSaved() { // a checkpoint cannot contain the copier
 		return nil
 	}
-	s.log.pipe, err = logpipe.Start(s.log.file)
+	s.log.pipe, err = logpipe.New(s.log.file)
 	switch {
 	case errors.Is(err, errors.ErrUnsupported):
 	case err != nil:
 		return fmt.Errorf("--log: %w", err)
 	default:
 		s.job.Output, s.log.Copier = s.log.pipe.Input, s.log.pipe.Address
+	}
+	return nil
+}
+
+// lacksCopier reports whether startCopier has yet to start a process.
+func (g *jobLog) lacksCopier() bool { return g != nil && g.pipe != nil && !g.pipe.Started() }
+
+// startCopier must be called before anything is written to the log. It may be repeated.
+func (g *jobLog) startCopier() error {
+	if !g.lacksCopier() {
+		return nil
+	}
+	err := g.pipe.Start()
+	if err != nil {
+		return fmt.Errorf("--log: %w", err)
 	}
 	return nil
 }
@@ -98,6 +113,13 @@ func (s *settings) runLogged(changes []string) (code int, err error) {
 		}
 		err = job.Replace(s.job.Argv, changes, nil)
 		return job.StartCode(err), err
+	}
+	err = s.log.startCopier()
+	if errors.Is(err, syscall.EAGAIN) {
+		return exitNoTasks, errNoTasks
+	}
+	if err != nil {
+		return exitCannotCreate, err
 	}
 	j, err := job.Prepare(job.Options{Argv: s.job.Argv, Signals: job.Notify(), Output: s.job.Output})
 	if err == nil {
@@ -147,6 +169,7 @@ func (g *jobLog) close() {
 // begin notes where the output of a run will start.
 func (g *jobLog) begin(reopened bool) {
 	if g != nil {
+		_ = g.startCopier() // only a job that has failed before its request still lacks it, and says why elsewhere too
 		g.Reopened = reopened
 		g.Start, _ = g.file.Seek(0, io.SeekEnd) // it cannot fail for a regular file
 	}

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/internal/logpipe"
 	"github.com/lockerd/lockerd/cmd/internal/runner"
 	"github.com/lockerd/lockerd/freezer"
 	"github.com/lockerd/lockerd/freezer/checkpoint"
@@ -33,6 +34,7 @@ const testTimeout = time.Minute
 
 func TestMain(m *testing.M) {
 	job.AtGate()
+	logpipe.AtCopier()
 	job.AtShepherd(job.Heir{Inherit: inherit, StandIn: standIn})
 	checkpoint.AtStage()
 	if os.Args[0] == batch.Name {

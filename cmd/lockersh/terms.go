@@ -3,9 +3,11 @@ package main
 import (
 	"errors"
 	"fmt"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -109,7 +111,7 @@ func (s *settings) readTerms(r *raw, fs *pflag.FlagSet, at site) error {
 		return err
 	}
 	s.busyStatus, s.reentrant, s.onLostRun = r.busyStatus, r.reentrant, r.onLostRun
-	s.outer = outerHolds(job.Getenv(holdsVariable))
+	s.outer = outerHolds(enclosingHolds())
 	o := &s.locker
 	o.Record, o.Priority, o.FailOnDeadlock = true, int32(r.priority), r.failOnDeadlock
 	o.Once, o.Retry = time.Duration(r.once), r.onceRetry
@@ -118,3 +120,15 @@ func (s *settings) readTerms(r *raw, fs *pflag.FlagSet, at site) error {
 	}
 	return nil
 }
+
+// enclosingHolds is job.Getenv of holdsVariable. Each default parses the command line again, but our ancestors
+// are searched only once.
+func enclosingHolds() string {
+	value, set := os.LookupEnv(holdsVariable)
+	if set {
+		return value
+	}
+	return holdsOfAncestors()
+}
+
+var holdsOfAncestors = sync.OnceValue(func() string { return job.Getenv(holdsVariable) })

@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"strings"
 	"syscall"
+
+	"github.com/lockerd/lockerd/internal/reexec"
 )
 
 // maxLog limits the server's log, in bytes. A larger log is emptied when a server is started.
@@ -98,7 +100,7 @@ func launch(ctx context.Context, home string, log *os.File) error {
 	sh := exec.Command("/bin/sh", "-c", `"$0" --local &`, program)
 	sh.Dir, sh.Stdout, sh.Stderr, sh.SysProcAttr = "/", out, log, &syscall.SysProcAttr{Setsid: true}
 	sh.Env = []string{"HOME=" + home, "XDG_RUNTIME_DIR=" + os.Getenv("XDG_RUNTIME_DIR")}
-	withoutAdopting(func() {
+	reexec.WithoutAdopting(func() {
 		if err = sh.Start(); err == nil {
 			_ = sh.Wait() // can fail, because package job reaps all children, and may get the shell first
 		}

@@ -35,26 +35,46 @@ type Containers struct {
 	docker.Setup
 	until      atomic.Int64 // the latest deadline; every order repeats it
 	restarting sync.Mutex
+	planned    atomic.Bool // the relay has yet to start, so there are no containers
 }
 
-// StartRelay starts the relay. It fills in the fields Program, Dir and Ties of the setup.
-func StartRelay(setup docker.Setup) (c *Containers, err error) {
+// PlanRelay does all that must precede the request for the lock, and checks that [Containers.Start] can work.
+// It fills in the fields Program and Ties of the setup.
+func PlanRelay(setup docker.Setup) (c *Containers, err error) {
 	c = &Containers{Setup: setup}
+	c.planned.Store(true)
 	c.Program, err = product.FindPart(docker.Program)
 	if err != nil {
 		return nil, err
 	}
-	c.Dir, err = docker.MakeDir()
+	dir, err := docker.MakeDir()
 	if err != nil {
 		return nil, err
 	}
+	_ = os.Remove(dir)                                                      // only a relay could remove it after a kill
 	c.Ties = tie.Delegate(func() { go c.Order(docker.Order{Retie: true}) }) // ends within docker.OrderTime of its turn
+	return c, nil
+}
+
+// Planned reports whether the relay has yet to start.
+func (c *Containers) Planned() bool { return c != nil && c.planned.Load() }
+
+// Start starts the relay if it is planned, and fills in the field Dir of the setup.
+func (c *Containers) Start() (err error) {
+	if !c.Planned() {
+		return nil
+	}
+	c.Dir, err = docker.MakeDir()
+	if err != nil {
+		return err
+	}
 	err = c.launch()
 	if err != nil {
 		_ = os.RemoveAll(c.Dir)
-		return nil, err
+		return err
 	}
-	return c, nil
+	c.planned.Store(false)
+	return nil
 }
 
 // launch starts the relay outside the job, so that it outlasts every signal to the job.
@@ -69,7 +89,7 @@ func (c *Containers) launch() error {
 
 // host returns the job's DOCKER_HOST.
 func (c *Containers) host() string {
-	if c == nil {
+	if c == nil || c.Planned() {
 		return ""
 	}
 	return c.Host()
@@ -100,7 +120,7 @@ func (c *Containers) Environment() []string {
 // Order gives the relay an order, and replaces a relay that was killed. Without an answer, containers
 // count as running.
 func (c *Containers) Order(o docker.Order) docker.Report {
-	if c == nil {
+	if c == nil || c.Planned() {
 		return docker.Report{}
 	}
 	c.restarting.Lock()

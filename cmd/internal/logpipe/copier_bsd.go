@@ -7,8 +7,8 @@ import (
 	"os"
 )
 
-// Start returns errors.ErrUnsupported.
-func Start(*os.File) (*Pipe, error) { return nil, errors.ErrUnsupported }
+// New returns errors.ErrUnsupported.
+func New(*os.File) (*Pipe, error) { return nil, errors.ErrUnsupported }
 
 // Bypass does nothing.
 func Bypass(int) {}

@@ -26,11 +26,10 @@ const (
 	spareThreads = 2
 )
 
-// Start starts a copier for a file. If that process is killed, this one takes its work over. The program
-// must call [AtCopier] and reexec.AtLauncher, and must not be a subreaper yet.
+// New makes a pipe for a file. Nothing reads it until [Pipe.Start].
 //
 // Without /proc, the error is errors.ErrUnsupported. /dev/stderr does not work then either.
-func Start(file *os.File) (p *Pipe, err error) {
+func New(file *os.File) (p *Pipe, err error) {
 	err = reexec.Check()
 	if err != nil {
 		return nil, err
@@ -46,10 +45,18 @@ func Start(file *os.File) (p *Pipe, err error) {
 	_ = unix.Fstat(ends[1], &pipe) // it cannot fail for a pipe
 	c := &copier{pipe: ends[0], port: -1, file: file}
 	p = &Pipe{Input: os.NewFile(uintptr(ends[1]), "log"), Address: Address(addressPrefix(&pipe) + rand.Text())}
-	life, err := c.start(p.Address)
+	p.start = func() error { return c.serve(p) }
+	return p, nil
+}
+
+// serve implements [Pipe.Start].
+func (c *copier) serve(p *Pipe) error {
+	var life *os.File
+	var err error
+	reexec.WithoutAdopting(func() { life, err = c.start(p.Address) })
 	if err != nil {
-		_, _, _ = unix.Close(c.pipe), unix.Close(c.port), p.Input.Close()
-		return nil, fmt.Errorf("cannot start %s: %w", name, err)
+		_ = unix.Close(c.port)
+		return fmt.Errorf("cannot start %s: %w", name, err)
 	}
 	gone := make(chan struct{})
 	go func() {
@@ -68,7 +75,7 @@ func Start(file *os.File) (p *Pipe, err error) {
 		case <-time.After(endTime):
 		}
 	}
-	return p, nil
+	return nil
 }
 
 // start starts the copier's process. The result is a pipe that ends with that process.

@@ -59,11 +59,21 @@ func (a Address) Flush() error {
 type Pipe struct {
 	Input *os.File // for the job's output
 	Address
-	ended func() // waits for the copier's end, if the pipe has no writer left
+	start func() error
+	ended func() // waits for the copier's end, if the pipe has no writer left; nil until it has started
 }
+
+// Start starts the copier, before any job runs. If that process is killed, this one takes its work over. The
+// program must call [AtCopier] and reexec.AtLauncher. After an error, Start may be repeated.
+func (p *Pipe) Start() error { return p.start() }
+
+// Started reports whether Start has succeeded.
+func (p *Pipe) Started() bool { return p.ended != nil }
 
 // Close closes our copy of the input. The copier has ended then, unless the pipe has other writers.
 func (p *Pipe) Close() {
 	_ = p.Input.Close()
-	p.ended()
+	if p.Started() {
+		p.ended()
+	}
 }
