@@ -76,7 +76,10 @@ type result struct {
 }
 
 // actors are the texts that most runs of a job share.
-type actors struct{ user, host, command, by string }
+type actors struct {
+	user, host, command, by string
+	jobLock                 string // only for a run with slots and a whole lock: that lock, which tells it from the pool's other jobs
+}
 
 func newIndex() *index {
 	byName := func(a, b *job) bool { return a.name < b.name }
@@ -84,7 +87,11 @@ func newIndex() *index {
 }
 
 func resultOf(r *Record) result {
-	v := result{r.Fence, r.Began, r.Ended, unique.Make(actors{r.UserName(), r.Host, r.Command, r.By}), r.Job, r.Exit, r.Cause, r.Continues, r.GaveUp, r.isPooled()}
+	who := actors{user: r.UserName(), host: r.Host, command: r.Command, by: r.By}
+	if len(r.Takes) > 0 && !r.isPooled() {
+		who.jobLock = r.jobLock()
+	}
+	v := result{r.Fence, r.Began, r.Ended, unique.Make(who), r.Job, r.Exit, r.Cause, r.Continues, r.GaveUp, r.isPooled()}
 	if !v.pooled {
 		v.job.Digest = 0
 	}
@@ -102,7 +109,7 @@ func (r result) record() *Record {
 
 func (r result) jobID(lock string) fsm.JobID {
 	a := r.actors.Value()
-	return fsm.JobID{Lock: lock, User: a.user, Program: a.command, Digest: r.job.Digest}
+	return fsm.JobID{Lock: cmp.Or(a.jobLock, lock), User: a.user, Program: a.command, Digest: r.job.Digest}
 }
 
 func (r result) verdict() fsm.Verdict {

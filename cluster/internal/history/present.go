@@ -109,12 +109,13 @@ func (t *presentJobs) addHold(q *JobQuery, h *fsm.Hold, overdue bool) {
 		}
 		p, d := t.of(name), h.Details()
 		p.holds, p.hasCommand = append(p.holds, h), true
-		switch {
-		case overdue:
+		if overdue {
 			p.inDoubt = append(p.inDoubt, h)
+		}
+		switch {
 		case d.Continues:
 			p.noteSequel(h.Jobs(), h.Process.Host)
-		case d.Job.Resumes:
+		case d.Job.Resumes && !overdue:
 			p.noteSequel(h.Jobs(), "")
 		}
 	}
