@@ -113,8 +113,6 @@ _SHORT_PATIENCE = 5  # the same with timeout=0; enough for an election
 _DOUBT_AFTER = 5  # how long nobody must have answered for a process before wait() warns
 _LOCAL_POLL = 0.02  # the time between two looks at the processes of this host
 _LENDER_POLL = 10  # the time between two checks of the hold of an outer lockersh
-_TIMEOUT_ANSWER = 0.5  # how long after its timeout a with statement waits for the server to end the wait
-_LONGEST_TOLD_WAIT = 365 * 86400  # a longer timeout is not sent to the server
 _TICK = 1  # the longest sleep of any thread
 _CONFIRM_TIME = 1  # with once: after this time, a RENEW confirms that the work has begun
 _NOTICE = 20  # how long the next holder waits for a holder that has been told to stop
@@ -2401,6 +2399,10 @@ class _Request:
 
     def _timed_out(self, conn: _Connection) -> Busy:
         call = self._call
+        if call.reports and not self.terms.secret:
+            with contextlib.suppress(OSError):
+                conn.send("exit none 75\nCANCEL\n")  # the server then notes that the run gave up
+                conn.read()
         return Busy(f"{call.name} was not granted within {call.timeout} s: the wait began behind {conn.waits_for}")
 
     def _lock_text(self, conn: _Connection) -> str:
@@ -2417,15 +2419,9 @@ class _Request:
         if not self._has_one_server():
             text += "news 1\n"
         text += _describe_job(call.reports and not terms.secret)
-        if self._tells_timeout():
-            text += f"wait {max(call.deadline - time.monotonic(), _TICK):.3f}\n"  # the server then notes that the run gave up
         self._turn += 1
         self._in_cluster = True
         return f"{self._settings}{self._process}{text}request {self.id} {self._turn}\nLOCK\n"
-
-    def _tells_timeout(self) -> bool:
-        """A server would not even grant a free lock within a very short timeout."""
-        return self._call.reports and _TICK <= (self._call.timeout or 0) < _LONGEST_TOLD_WAIT
 
     def _has_one_server(self) -> bool:
         return sum(len(name.addresses) for name in self.servers.names) < 2
@@ -2438,7 +2434,6 @@ class _Request:
         open, to keep the place in the queue. Probes get rarer as the wait lasts.
         """
         probe, pinged, began = None, False, time.monotonic()
-        deadline = self._call.deadline + (_TIMEOUT_ANSWER if self._tells_timeout() else 0)
         due = math.inf if self._has_one_server() else began + _PROBE_TIME
         try:
             while True:
@@ -2451,13 +2446,11 @@ class _Request:
                     if reply.kind == "deadlock":
                         self._on_cycle(reply.text)
                     if reply.kind == "status":
-                        if reply.error == "timeout":
-                            raise self._timed_out(conn)
                         if reply.error and reply.error not in _FINAL_ERRORS:
                             raise OSError(reply.text)
                         return reply
                 now = time.monotonic()
-                if now >= deadline:
+                if now >= self._call.deadline:
                     raise self._timed_out(conn)
                 leave = self.servers.home.seek(self.servers, conn)
                 if leave:
@@ -2480,7 +2473,7 @@ class _Request:
                     if probe:
                         probe.close()
                     probe, pinged, due = None, False, now + _PING_INTERVAL
-                _poll([conn, probe] if probe else [conn], min(due, deadline) - now)
+                _poll([conn, probe] if probe else [conn], min(due, self._call.deadline) - now)
         except Busy:  # it is an OSError too
             raise
         except OSError:

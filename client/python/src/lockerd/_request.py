@@ -26,7 +26,6 @@ from ._times import (
     _ANSWER_TIME,
     _CONFIRM_TIME,
     _LENDER_POLL,
-    _LONGEST_TOLD_WAIT,
     _MAX_REST,
     _PATIENCE,
     _PING_INTERVAL,
@@ -34,7 +33,6 @@ from ._times import (
     _REATTACH_INTERVAL,
     _SHORT_PATIENCE,
     _TICK,
-    _TIMEOUT_ANSWER,
     _lease_clock,
     _time_to_ping,
     _until,
@@ -342,6 +340,10 @@ class _Request:
 
     def _timed_out(self, conn: _Connection) -> Busy:
         call = self._call
+        if call.reports and not self.terms.secret:
+            with contextlib.suppress(OSError):
+                conn.send("exit none 75\nCANCEL\n")  # the server then notes that the run gave up
+                conn.read()
         return Busy(f"{call.name} was not granted within {call.timeout} s: the wait began behind {conn.waits_for}")
 
     def _lock_text(self, conn: _Connection) -> str:
@@ -358,15 +360,9 @@ class _Request:
         if not self._has_one_server():
             text += "news 1\n"
         text += _describe_job(call.reports and not terms.secret)
-        if self._tells_timeout():
-            text += f"wait {max(call.deadline - time.monotonic(), _TICK):.3f}\n"  # the server then notes that the run gave up
         self._turn += 1
         self._in_cluster = True
         return f"{self._settings}{self._process}{text}request {self.id} {self._turn}\nLOCK\n"
-
-    def _tells_timeout(self) -> bool:
-        """A server would not even grant a free lock within a very short timeout."""
-        return self._call.reports and _TICK <= (self._call.timeout or 0) < _LONGEST_TOLD_WAIT
 
     def _has_one_server(self) -> bool:
         return sum(len(name.addresses) for name in self.servers.names) < 2
@@ -379,7 +375,6 @@ class _Request:
         open, to keep the place in the queue. Probes get rarer as the wait lasts.
         """
         probe, pinged, began = None, False, time.monotonic()
-        deadline = self._call.deadline + (_TIMEOUT_ANSWER if self._tells_timeout() else 0)
         due = math.inf if self._has_one_server() else began + _PROBE_TIME
         try:
             while True:
@@ -392,13 +387,11 @@ class _Request:
                     if reply.kind == "deadlock":
                         self._on_cycle(reply.text)
                     if reply.kind == "status":
-                        if reply.error == "timeout":
-                            raise self._timed_out(conn)
                         if reply.error and reply.error not in _FINAL_ERRORS:
                             raise OSError(reply.text)
                         return reply
                 now = time.monotonic()
-                if now >= deadline:
+                if now >= self._call.deadline:
                     raise self._timed_out(conn)
                 leave = self.servers.home.seek(self.servers, conn)
                 if leave:
@@ -421,7 +414,7 @@ class _Request:
                     if probe:
                         probe.close()
                     probe, pinged, due = None, False, now + _PING_INTERVAL
-                _poll([conn, probe] if probe else [conn], min(due, deadline) - now)
+                _poll([conn, probe] if probe else [conn], min(due, self._call.deadline) - now)
         except Busy:  # it is an OSError too
             raise
         except OSError:

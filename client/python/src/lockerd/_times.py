@@ -22,8 +22,6 @@ _SHORT_PATIENCE = 5  # the same with timeout=0; enough for an election
 _DOUBT_AFTER = 5  # how long nobody must have answered for a process before wait() warns
 _LOCAL_POLL = 0.02  # the time between two looks at the processes of this host
 _LENDER_POLL = 10  # the time between two checks of the hold of an outer lockersh
-_TIMEOUT_ANSWER = 0.5  # how long after its timeout a with statement waits for the server to end the wait
-_LONGEST_TOLD_WAIT = 365 * 86400  # a longer timeout is not sent to the server
 _TICK = 1  # the longest sleep of any thread
 _CONFIRM_TIME = 1  # with once: after this time, a RENEW confirms that the work has begun
 _NOTICE = 20  # how long the next holder waits for a holder that has been told to stop
