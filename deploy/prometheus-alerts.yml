@@ -1,4 +1,4 @@
-# Alert rules for Prometheus: add this file to rule_files. See docs/guides/monitoring.md.
+# Alert rules for Prometheus: add this file to rule_files. See docs/guides/alerts.md.
 groups:
   - name: lockerd
     rules:

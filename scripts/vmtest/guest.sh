@@ -423,7 +423,7 @@ hold_in_every_way() {
 	for name in by-cron by-script by-login killed-late slow; do await runs $name 1; done
 }
 
-# The unit has the settings of "Under systemd" in docs/reference/batch.md. CRIU is in /media.
+# The unit has the settings of "Under systemd" in docs/reference/checkpoint.md. CRIU is in /media.
 start_ticking() {
 	lockctl allow-checkpoints batch
 	shows '^clock .* ok' as_batch lockctl doctor checkpoint
