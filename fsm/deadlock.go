@@ -200,7 +200,7 @@ func (m *Machine) dependencies(s stepKey, add func(stepKey) bool) (need int) {
 		s.lock.cappingClaims(s.user, add)
 		return int(s.demand.count - s.demand.take + 1)
 	case s.kind == stepHolders:
-		s.lock.blockingClaims(s.demand, s.seat, add)
+		m.blockingClaims(s.lock, s.demand, s.seat, add)
 		return int(s.demand.count - s.demand.take + 1)
 	case s.kind == stepSeat && m.mayBePassing(s.seat):
 		l := s.seat.lock
@@ -220,8 +220,8 @@ func (m *Machine) dependencies(s stepKey, add func(stepKey) bool) (need int) {
 }
 
 // blockingClaims adds the dependencies of a stepHolders. Guests count through their reservation. If passer
-// is not nil, the waiters ahead of it count too.
-func (l *lock) blockingClaims(d demand, passer *seat, add func(stepKey) bool) {
+// is not nil, the waiters ahead of it count too, but a standby counts through its holder.
+func (m *Machine) blockingClaims(l *lock, d demand, passer *seat, add func(stepKey) bool) {
 	more := true
 	for s := l.holders.head; s != nil && more; s = s.next {
 		if d.mode == Shared && s.share().Mode == Shared {
@@ -231,8 +231,13 @@ func (l *lock) blockingClaims(d demand, passer *seat, add func(stepKey) bool) {
 			more = add(stepKey{claim: s.claim})
 		}
 	}
-	for s := l.queue.head; passer != nil && s != passer && more; s = s.next {
-		more = add(stepKey{claim: s.claim})
+	standbys := 0 // they add no edge, so they need a bound of their own
+	for s := l.queue.head; passer != nil && s != passer && more && standbys <= maxPassed; s = s.next {
+		if m.isStandby(s) {
+			standbys++
+		} else {
+			more = add(stepKey{claim: s.claim})
+		}
 	}
 }
 

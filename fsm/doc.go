@@ -85,6 +85,7 @@
 //
 // Also from format 7 on, a request for slots passes up to 256 waiters for slots, if the pool has room for
 // the holders, these waiters and the request together. The smallest count among all of them applies.
+// From format 9 on, a standby counts with no slots in this sum: see [Machine.StandsBy].
 //
 // From format 8 on, a pool may have a cap for each user (SetSlots.PerUser): see cap.go. A request beyond the cap
 // can never fit. A waiter is set aside, without an event, while caps leave it too few of its locks. Each change of
@@ -449,7 +450,7 @@
 //	     lingering hold have no holder, and are ending only while guests have their ticket. Such
 //	     guests of an ending parent are ending too, if they have a Notice.
 //	I28  A grant never delays a waiter that is ahead in a queue: it leaves room for all such
-//	     waiters together.
+//	     waiters together. The room of a standby is that of the holder for which it waits.
 //	I29  A numbered request whose waiter a [Cancel] has ended gets no claim again, as long as the
 //	     table remembers its turn.
 //	I30  Two parts overlap only if one is cut from the other. Only a guest that is a part waits,

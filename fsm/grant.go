@@ -176,7 +176,10 @@ func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, from *Hold)
 			h.Waited = w.Waited(h.Began)
 		}
 	}
-	m.addHold(h)
+	c := m.addHold(h)
+	if m.format >= formatStandbys && len(d.Amounts) > 1 && h.Under() == 0 {
+		m.markAllDirty(c) // waiters may have become its standbys
+	}
 	e := m.holdEvent(EventGranted, h)
 	if w != nil {
 		e.Waited, e.Ticket, e.Wait = true, w.Ticket, w

@@ -10,12 +10,18 @@ func (m *Machine) mayPass(l *lock, a *Acquire, place rank) bool {
 		return false
 	}
 	d := m.demand(a, l.name)
+	if m.StandsBy(a, l.name) {
+		d.take = 0
+	}
 	if d.mode != Slots || !l.admits(d) {
 		return false
 	}
 	used, smallest, passed := l.pool.used, l.pool.smallest(), 0
 	for s := l.queue.head; s != nil && s.claim.wait.rank().before(place); s = s.next {
 		ahead := s.share()
+		if m.isStandby(s) {
+			ahead.Take = 0
+		}
 		used, smallest, passed = used+ahead.Take, smaller(smallest, ahead.Count), passed+1
 		if ahead.Mode != Slots || !d.fits(used, smallest) || passed > maxPassed {
 			return false
@@ -50,12 +56,12 @@ func (m *Machine) findPasser(l *lock) {
 // all later seats too.
 func (m *Machine) firstWithoutRoom(l *lock) *seat {
 	s := l.queue.head
-	if l.pool == nil || !l.admits(m.demand(&s.claim.wait.Request, l.name)) {
+	if l.pool == nil || !l.admits(m.idleDemand(s)) {
 		return s
 	}
 	used, smallest := l.pool.used, l.pool.smallest()
 	for passed := 0; s != nil && passed <= maxPassed; s, passed = s.next, passed+1 {
-		d := m.demand(&s.claim.wait.Request, l.name)
+		d := m.idleDemand(s)
 		if d.mode != Slots || !d.fits(used, smallest) {
 			break
 		}

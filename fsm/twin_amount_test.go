@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"slices"
 )
 
@@ -55,12 +56,50 @@ func asHold(w Wait, name string) Hold {
 // passes reports whether w would get its slots of a lock if all earlier waiters had theirs.
 func (t *twin) passes(w Wait, name string) bool {
 	others := slices.DeleteFunc(slices.Clone(t.holds), func(h Hold) bool { return !slices.Contains(h.Locks, name) || h.Under() != 0 })
+	count := uint32(0) // the smallest among the standbys
 	for _, o := range t.waits {
 		if queueOrder(o, w) < 0 && !t.away(o) && slices.Contains(o.Request.Locks, name) {
-			others = append(others, asHold(o, name))
+			h := asHold(o, name)
+			if t.standsBy(o.Request, name) {
+				count = smaller(count, h.Slots)
+				continue
+			}
+			others = append(others, h)
 		}
 	}
-	return t.format >= 7 && !t.paused(name) && narrowed(w.Request, name).Mode == Slots && t.fits(w.Request, name, others...)
+	a := narrowed(w.Request, name)
+	if a.Mode == Slots {
+		a.Slots = smaller(a.Slots, count)
+	}
+	a.Amounts = nil
+	if t.standsBy(w.Request, name) { // it needs no slot beside the others, so they must just fit themselves
+		used := uint32(0)
+		for _, h := range others {
+			share := h.ShareOf(name)
+			if share.Mode != Slots {
+				return false
+			}
+			used, a.Slots = used+share.Take, smaller(a.Slots, share.Count)
+		}
+		return !t.paused(name) && used <= cmp.Or(t.stored(name), a.Slots)
+	}
+	return t.format >= 7 && !t.paused(name) && a.Mode == Slots && t.fits(a, name, others...)
+}
+
+// standsBy reports whether a request waits for a whole lock whose holder has enough slots of the pool for it.
+func (t *twin) standsBy(a Acquire, pool string) bool {
+	if t.format < 9 || a.Amounts == nil || a.parent() != 0 || !slices.Contains(a.Locks, pool) || narrowed(a, pool).Mode != Slots {
+		return false
+	}
+	for _, h := range t.holds {
+		for _, name := range h.Locks {
+			whole := slices.Contains(a.Locks, name) && narrowed(a, name).Mode == Exclusive && h.ShareOf(name).Mode == Exclusive
+			if whole && h.Under() == 0 && h.ShareOf(pool).Take >= narrowed(a, pool).Terms.Take {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // mayPass reports whether the search for deadlocks counts the waiters ahead of w like holders.

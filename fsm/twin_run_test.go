@@ -159,6 +159,9 @@ func (t *twin) stuckBehind(ticket Ticket, isNew bool) []twinClaim {
 					found = nil
 				}
 				for _, o := range t.waits {
+					if passing && t.standsBy(o.Request, name) {
+						continue
+					}
 					if queueOrder(o, w) < 0 && !away(o) && !away(w) && slices.Contains(o.Request.Locks, name) && !ends[twinClaim{ticket: o.Ticket}] {
 						found = append(found, twinClaim{ticket: o.Ticket})
 					}

@@ -26,6 +26,9 @@ func (l *Lock) kept() (list []api.Kept) {
 		if l.table.Away[w.Ticket] || a.Wants().Pass.Fence != 0 || l.atCap(a) { // a part waits for slots that its parent has
 			continue
 		}
+		if l.standbys[i] {
+			continue
+		}
 		k := api.Kept{Owner: transport.ToUTF8(a.Owner), Place: l.places[i], Slots: idle}
 		share := a.ShareOf(l.name)
 		switch {

@@ -24,6 +24,7 @@ type Lock struct {
 	name         string
 	table        fsm.Table // with the listed holds and waiters only
 	places       []int
+	standbys     []bool // for each listed waiter
 	holds, queue int
 	used, slots  uint32
 	perUser      uint32
@@ -56,6 +57,7 @@ func LockOf(m *fsm.Machine, now fsm.Millis, name, asker string) *Lock {
 		if l.queue++; l.queue <= maxListed || len(l.places) < 2*maxListed && asker != "" && strings.HasSuffix(w.Request.Owner, asker) {
 			l.table.Waits, l.places = append(l.table.Waits, w), append(l.places, l.queue)
 			l.table.Away[w.Ticket] = m.PassedOver(w)
+			l.standbys = append(l.standbys, m.StandsBy(&w.Request, name))
 		}
 		listed := len(l.places) == 2*maxListed || asker == "" && len(l.places) == maxListed
 		if listed && (l.cycle != nil || len(cycles) == 0) {

@@ -1,0 +1,44 @@
+package fsm
+
+import "slices"
+
+// formatStandbys is the first format in which a standby keeps no idle slots.
+const formatStandbys = 9
+
+// StandsBy reports whether the request is a standby in the pool: it needs a whole lock whose holder has at least as many
+// slots of the pool as it takes. No idle slots are kept for a standby. There are none below format 9.
+func (m *Machine) StandsBy(a *Acquire, pool string) bool {
+	return m.mayStandBy(a) && slices.ContainsFunc(a.Locks, func(name string) bool { return m.locks.get(name).handsOver(a, pool) })
+}
+
+// isStandby is StandsBy for a waiter's seat. It looks up no name, because it runs for each waiter that is passed.
+func (m *Machine) isStandby(s *seat) bool {
+	a := &s.claim.wait.Request
+	return m.mayStandBy(a) && slices.ContainsFunc(s.claim.seats(), func(other seat) bool { return other.lock.handsOver(a, s.lock.name) })
+}
+
+func (m *Machine) mayStandBy(a *Acquire) bool {
+	return m.format >= formatStandbys && len(a.Amounts) > 1 && a.Choice == All && a.parent() == 0
+}
+
+// handsOver reports whether the request needs l whole, and the end of its holder frees both l and as many slots of the
+// pool as the request takes. l may be nil.
+func (l *lock) handsOver(a *Acquire, pool string) bool {
+	if l == nil || l.holders.head == nil {
+		return false
+	}
+	holder, take := l.holders.head, a.ShareOf(pool).Take
+	whole := holder.share().Mode == Exclusive && a.ShareOf(l.name).Mode == Exclusive
+	enough := take > 0 && holder.claim.shareOf(pool).Take >= take
+	return whole && enough && holder.claim.hold.Under() == 0
+}
+
+// idleDemand is the room that a waiter needs beside the present holders. A standby needs none. So others can pass
+// it, and it can pass others when its holder fails over in a full pool.
+func (m *Machine) idleDemand(s *seat) demand {
+	d := m.demand(&s.claim.wait.Request, s.lock.name)
+	if m.isStandby(s) {
+		d.take = 0
+	}
+	return d
+}
