@@ -248,7 +248,12 @@ func nowHint(h api.Hold) string {
 	if !explain.Silent(h) || explain.Stuck(h) {
 		return ""
 	}
-	return "; if the host is certainly down, use --now"
+	hint := "; if the host is certainly down, use --now"
+	stopsItself := h.Failover != 0 && !h.Pinned
+	if stopsItself || h.Reserved {
+		return hint
+	}
+	return "; waiting does not end its job, which may then run beside the next holder: end it on its host" + hint
 }
 
 func (b *breaker) request(r api.BreakRequest) question[api.BreakAnswer] {

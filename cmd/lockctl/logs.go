@@ -112,7 +112,7 @@ func (p *program) printOutput(ctx context.Context, lock string, fence uint64) er
 	run := fmt.Sprintf("lockctl: %s, fence %d, started %s on %s: %s", plain(lock), r.Fence, explain.Time(r.Began), host, explain.Outcome(r))
 	switch {
 	case o.Path == "":
-		fmt.Fprintf(p.errs, "%s; it has reported no output, which needs lockersh --log FILE and a fully upgraded cluster\n", run)
+		fmt.Fprintf(p.errs, "%s; %s\n", run, whyNoOutput(r))
 		return exitStatus(exitRefused)
 	case !o.Ended:
 		fmt.Fprintf(p.errs, "%s; it has not reported its last lines: see %s:%s\n", run, host, plain(o.Path))
@@ -124,4 +124,15 @@ func (p *program) printOutput(ctx context.Context, lock string, fence uint64) er
 	}
 	fmt.Fprint(p.out, explain.OutputText(o))
 	return nil
+}
+
+// exitNoLog is the status of a lockersh that cannot open the file of --log. A job may end with it too.
+const exitNoLog = 73
+
+// whyNoOutput names the likely cause if a run has reported no output.
+func whyNoOutput(r api.Record) string {
+	if r.Status != nil && *r.Status == exitNoLog {
+		return "it has reported no output; lockersh ends with 73 if it cannot open the file of --log, so check that file and its folder"
+	}
+	return "it has reported no output, which needs lockersh --log FILE and a fully upgraded cluster"
 }

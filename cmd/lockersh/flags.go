@@ -302,7 +302,7 @@ func (at site) parse(args []string) (*settings, error) {
 		return nil, err
 	}
 	if len(s.locker.Locks) == 0 && (r.ticket == "" || r.release || r.locks.empty) {
-		return nil, errors.New("--lock not specified; see --help")
+		return nil, noLock(words)
 	}
 	s.warnOfNames(&r)
 	if err := checkSystem(at.goos, &r, fs.Changed("for")); err != nil {

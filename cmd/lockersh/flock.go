@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"os"
+	"strings"
 
 	"github.com/spf13/pflag"
 
@@ -56,4 +57,13 @@ func readFlock(r *raw, fs *pflag.FlagSet, words []string, literal bool) ([]strin
 		return nil, false, errors.New("-c is empty: give a command; is a variable not set?")
 	}
 	return []string{cmp.Or(os.Getenv("SHELL"), "/bin/sh"), "-c", r.command}, true, nil
+}
+
+// noLock is the error for a call without --lock. It helps those who give flock's file before the command.
+func noLock(words []string) error {
+	likeFile := len(words) > 1 && (strings.Contains(words[0], "/") || strings.HasSuffix(words[0], ".lock"))
+	if likeFile {
+		return errors.New("--lock not specified; unlike flock, lockersh takes no file: write --lock NAME -- COMMAND")
+	}
+	return errors.New("--lock not specified; see --help")
 }

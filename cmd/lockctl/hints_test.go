@@ -1,0 +1,30 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/lockerd/lockerd/cluster/api"
+)
+
+func TestBreakWarnsThatWaitingEndsNoSilentJob(t *testing.T) {
+	for _, c := range []struct {
+		hold  api.Hold
+		warns bool
+	}{{api.Hold{}, true}, {api.Hold{Failover: 20_000, Pinned: true}, true}, {api.Hold{Failover: 20_000}, false}} {
+		c.hold.Doubt, c.hold.Ending = &api.Doubt{State: api.HostSilent}, &api.Ending{Left: 10_000}
+		got := nowHint(c.hold)
+		if strings.Contains(got, "beside the next holder") != c.warns {
+			t.Errorf("%+v: got %q", c, got)
+		}
+	}
+}
+
+func TestLogsNamesAFileThatCouldNotBeOpened(t *testing.T) {
+	for status, want := range map[int]string{73: "cannot open the file of --log", 1: "needs lockersh --log FILE"} {
+		got := whyNoOutput(api.Record{Status: &status})
+		if !strings.Contains(got, want) {
+			t.Errorf("status %d: got %q, want %q", status, got, want)
+		}
+	}
+}
