@@ -201,6 +201,9 @@ func TestWorkDoesNotGrowWithQueues(t *testing.T) {
 		if known[key] == 0 {
 			mustRun(t, program, "-test.run="+t.Name(), "-test.coverprofile="+profile, key[0], key[1], key[2])
 			for line := range strings.SplitSeq(readFile(t, profile), "\n") {
+				if strings.Contains(line, "/fsm/index.go:") { // its probes depend on a random seed; the loops of its callers count
+					continue
+				}
 				count, _ := strconv.Atoi(line[strings.LastIndex(line, " ")+1:]) // the heading has none
 				known[key] += count
 			}
