@@ -19,6 +19,7 @@ type script struct {
 	amounts  bool     // with pools: many commands use formatAmounts
 	yields   bool     // many holds give way; table must be set
 	pools    bool     // like extras, for Terms; the table soon moves to FormatPools
+	resumed  bool     // the last command was a Resume, and the next one is to follow it up
 }
 
 func (s *script) done() bool { return len(s.b) == 0 }
@@ -180,6 +181,10 @@ func (s *script) hold() *Hold {
 }
 
 func (s *script) plainCommand() Command {
+	if s.resumed { // a resumed hold is soon renewed or ended, so the death of its process would otherwise be rare
+		s.resumed = false
+		return s.suspension()
+	}
 	switch s.next(20) {
 	case 0, 1, 2, 3, 4, 5, 6:
 		return s.acquire()
@@ -289,6 +294,7 @@ func (s *script) suspension() Command {
 	if !resume {
 		return Suspend{Fence: f, By: [...]string{"root", "ann", ""}[min(2, s.next(12)/5)], Context: [...]string{"", "/c/1"}[s.next(2)], ContextID: [...]string{"", "1", "2"}[min(2, s.next(12)/5)], Ended: s.next(4) != 0}
 	}
+	s.resumed = s.next(2) == 0
 	c := Resume{Fence: f, ContextID: contextID, By: "root", Owner: s.owner(), ID: s.id()}
 	switch s.next(4) {
 	case 0:
