@@ -189,7 +189,7 @@ func (h *hold) renewal() *transport.Request {
 	q.Pin, q.StandIn = h.l.opts.pin(), h.standIn
 	q.Processes = h.l.opts.pinnedBy(q.Pin)
 	if h.l.opts.Failover == 0 {
-		q.Notice = h.l.opts.Notice // a server that loses the leader sends us elsewhere in time
+		q.Notice = min(h.l.opts.Notice, transport.MaxNotice) // a server that loses the leader sends us elsewhere in time
 	}
 	h.pinned.Store(q.Pin.Pinned)
 	return &q
