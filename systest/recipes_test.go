@@ -70,6 +70,7 @@ morning() { rm date; hash -r; }
 }
 
 // The first playbook is cancelled. Its upgrade takes a second to end, and the second playbook must wait for that.
+// ssh makes its descriptors non-blocking, which Ansible refuses, so the two share none.
 func TestRecipeForAnsible(t *testing.T) {
 	testenv.NeedProgram(t, "ansible-playbook")
 	f := newSSHFarm(t, "True", "False")
@@ -92,7 +93,7 @@ END
 printf '[web]\nweb1 ansible_python_interpreter=/usr/bin/python3\n' >hosts
 export HOME=$PWD LC_ALL=C.UTF-8 ANSIBLE_GATHERING=explicit ANSIBLE_REMOTE_TMP=/run/home/tmp ANSIBLE_PIPELINING=`+pipelining+`
 { exec `+recipe[0]+`} &
-until ssh web1 test -s runs; do kill -0 $! || exit; sleep 0.5; done
+until ssh web1 test -s runs </dev/null >/dev/null 2>&1; do kill -0 $! || exit; sleep 0.5; done
 kill $!
 `+recipe[0]+`echo status $?; ssh web1 'cat runs; rm runs ended'`, `\nstatus 0\nbegins\nends\nbegins\n$`)
 	}
