@@ -16,6 +16,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/client/admin"
+	"github.com/lockerd/lockerd/internal/account"
 	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/internal/keys/keystest"
 	"github.com/lockerd/lockerd/internal/testwait"
@@ -173,7 +174,12 @@ func TestLockRulesKeepTeamsApart(t *testing.T) {
 			t.Errorf("the locks of a host: got %+v, want only open", l)
 		}
 	}
-	if got, err := ask(f.Nodes[2].Client(), "user host_9_ann\nlocks open\nBREAK_LOCK", grantTime); err != nil || !strings.Contains(got, "print_broke host_8_ann") {
+	// The hold has stated its login name, so the text of its owner gives nobody a right.
+	if got, err := ask(f.Nodes[2].Client(), "user host_9_ann\nlocks open\nBREAK_LOCK", grantTime); err != nil || !strings.Contains(got, "error refused") {
+		t.Errorf("a namesake breaks the lock: got %q, %v; want a refusal", got, err)
+	}
+	login := account.AsWord(account.Login())
+	if got, err := ask(f.Nodes[2].Client(), "proto 2\nuser host_9_ann\nlogin "+login+"\nlocks open\nBREAK_LOCK", grantTime); err != nil || !strings.Contains(got, "print_broke host_8_ann") {
 		t.Errorf("the owner breaks its lock: got %q, %v", got, err)
 	}
 	must(t, held.Unlock(t.Context()))
