@@ -31,6 +31,9 @@ func (m *costs) measureMemory(ctx context.Context, builds []string, r *costsResu
 // pairRounds is how often each build runs pairs for each number of clients. The median counts.
 const pairRounds = 5
 
+// pairSpan is the length of each of these runs.
+const pairSpan = 750 * time.Millisecond
+
 func (m *costs) measurePairs(ctx context.Context, builds []string, r *costsResult) (err error) {
 	var clusters []*cluster
 	defer func() {
@@ -49,7 +52,7 @@ func (m *costs) measurePairs(ctx context.Context, builds []string, r *costsResul
 		rates, efforts := make([][]float64, len(builds)), make([][]float64, len(builds))
 		for range pairRounds {
 			for i, c := range clusters {
-				rate, effort, err := runPairs(ctx, c, clients, m.idle/(4*pairRounds))
+				rate, effort, err := runPairs(ctx, c, clients, pairSpan)
 				if err != nil {
 					return err
 				}
