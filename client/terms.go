@@ -51,6 +51,9 @@ func (o *Options) addPools() {
 
 // amounts returns Amounts for the wire.
 func (o *Options) amounts() (list []transport.Amount) {
+	if len(o.Amounts) == 0 {
+		return nil // sorting the keys would allocate, for every request
+	}
 	for _, name := range slices.Sorted(maps.Keys(o.Amounts)) {
 		list = append(list, transport.Amount{Lock: name, Take: max(1, o.Amounts[name].Take), Count: o.Amounts[name].Slots})
 	}

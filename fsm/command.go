@@ -191,7 +191,7 @@ type NodesBack struct{ Nodes []Incarnation }
 
 func (a Acquire) kind() byte {
 	switch {
-	case tagsOf(&a) != nil:
+	case formatOfTags(&a) != 0:
 		return kindAcquireTagged
 	case a.needsNotice():
 		return kindAcquireNotice

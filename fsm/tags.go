@@ -93,6 +93,7 @@ func (v *turn) tagged(t *tags) {
 type tags struct {
 	written []byte
 	format  uint64 // the first format that has all written tags, or 0 if there are none
+	dry     bool   // only the format is wanted, so nothing is written
 	reads   bool
 	r       reader
 }
@@ -102,14 +103,13 @@ type hasTags interface {
 }
 
 // tagsOf encodes the optional fields of v, without the end of the list.
-func tagsOf[T hasTags](v *T) []byte { return writeTags(v).written }
+func tagsOf[T hasTags](v *T) []byte { return writeTags(v, tags{}).written }
 
-// formatOfTags returns the first format that can store the optional fields of v.
-func formatOfTags[T hasTags](v *T) uint64 { return writeTags(v).format }
+// formatOfTags returns the first format that can store the optional fields of v, or 0 if it has none.
+func formatOfTags[T hasTags](v *T) uint64 { return writeTags(v, tags{dry: true}).format }
 
 // writeTags uses a type switch, because a call through an interface would move every request and result to the heap.
-func writeTags[T hasTags](v *T) tags {
-	var t tags
+func writeTags[T hasTags](v *T, t tags) tags {
 	switch v := any(v).(type) {
 	case *Acquire:
 		v.tagged(&t)
@@ -152,7 +152,11 @@ func (r *reader) someTags(tagged func(*tags)) {
 func (t *tags) begin(tag byte, set bool) (write, read bool) {
 	switch {
 	case !t.reads && set:
-		t.written, t.format = append(t.written, tag), max(t.format, formatOfTag(tag))
+		t.format = max(t.format, formatOfTag(tag))
+		if t.dry {
+			return false, false
+		}
+		t.written = append(t.written, tag)
 		return true, false
 	case !t.reads || len(t.r.b) == 0 || t.r.b[0] != tag:
 		return false, false

@@ -101,7 +101,7 @@ func (d Detail) orNil() *Detail {
 }
 
 func (d *Detail) isZero() bool {
-	return d.Numbers == nil && d.Reason == "" && d.Pass == (Pass{}) && !d.Replace && !d.Reserved && tagsOf(d) == nil
+	return d.Numbers == nil && d.Reason == "" && d.Pass == (Pass{}) && !d.Replace && !d.Reserved && formatOfTags(d) == 0
 }
 
 // detailFlags has the fields of a Detail that ordinary jobs set. Job.Digest is 0.

@@ -8,6 +8,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 )
 
@@ -257,7 +258,8 @@ func (r *Reader) takeProto2(key string, rest []byte) {
 	case "fence":
 		r.set.Fence, r.faults[setFence] = number("fence", firstWord(rest))
 	default:
-		r.faults[setExtras] = cmp.Or(r.faults[setExtras], r.set.Extras.take(key, rest))
+		// Extras.take moves its key to the heap. The copy keeps the keys of the cases above off it.
+		r.faults[setExtras] = cmp.Or(r.faults[setExtras], r.set.Extras.take(strings.Clone(key), rest))
 	}
 }
 
