@@ -328,7 +328,7 @@ func (j *fateJob) works() bool {
 	return j.work.runsInPart()
 }
 
-// paused reports whether some of the job's work stands still.
+// paused reports whether some of the job's work is stopped.
 func (j *fateJob) paused() bool { return j.holds() && j.work.standsInPart() }
 
 // endsBySilence reports whether the job has agreed that its lock may move while it is silent.

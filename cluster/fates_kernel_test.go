@@ -231,7 +231,7 @@ func (p *fateProcess) dial(ctx context.Context, server string) (net.Conn, error)
 	return &fateConn{Conn: c, process: p, anchor: anchor}, nil
 }
 
-// fateConn is a connection that stands still with its process.
+// fateConn is a connection that blocks while its process is stopped.
 type fateConn struct {
 	net.Conn
 	process *fateProcess

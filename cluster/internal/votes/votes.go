@@ -17,7 +17,7 @@ import (
 
 const (
 	// Round is the least time between two calls of [Plan.Observe]. Times are counted in rounds. Unlike a
-	// clock, that count stands still while the leader is paused, and so observes nothing.
+	// clock, that count stops while the leader is paused, and so observes nothing.
 	Round = time.Second
 
 	// Steady is how long a new server must answer before it counts. An unstable server with a vote would
