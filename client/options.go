@@ -281,7 +281,7 @@ func (o *Options) validate() error {
 	case o.PID < 1 || o.PID > math.MaxInt32:
 		return fmt.Errorf("%d is not a pid: pids go from 1 to %d", o.PID, math.MaxInt32)
 	case o.HoldLimit < 0 || o.Lease < 0 || o.Failover < 0 || o.Once < 0 || o.Notice < 0 || o.PreemptAfter < 0 || o.Seniority < 0 || o.WaitLimit < 0 || o.ConnectDelay < 0 || o.ConnectPatience < 0 || o.ConnectTimeout < 0 || o.ConnectTries < 0:
-		return errors.New("a time limit, a pause or a number of tries is negative")
+		return errors.New("a time limit, a delay or a number of tries is negative")
 	}
 	err := o.CheckTerms()
 	if err == nil && o.Ticket != "" {

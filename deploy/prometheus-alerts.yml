@@ -75,7 +75,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Grants of {{ $labels.job }} have been paused for 12 hours"
+          summary: "Grants of {{ $labels.job }} have been held back for 12 hours"
           description: "See lockctl pauses."
       - alert: LockerdUpgradeUnfinished
         expr: max by (job, check) (lockerd_health{check="upgrade"}) > 0

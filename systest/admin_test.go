@@ -44,7 +44,7 @@ func TestAdministrationFromClientTOML(t *testing.T) {
 		lockersh --lock db/1 -- sh -c 'touch out; until grep -q waiting out; do sleep 0.05; done; echo job >>out' &
 		until [ -e out ]; do sleep 0.05; done
 		`+testenv.Program(t, "./../docs/examples/maintain")+` db/ echo maintenance >>out; cat out; lockctl pauses`,
-	).want(0, `waiting for "db/1"\njob\nmaintenance\nNothing is paused.\n`)
+	).want(0, `waiting for "db/1"\njob\nmaintenance\nNo grants are held back.\n`)
 
 	source.Kill()
 	var err error

@@ -46,7 +46,7 @@ func TestHealthAtAnAgentCoversTheCluster(t *testing.T) {
 	d.expect(0, "", "lockctl --key-file server.key pause x")
 	must(t, f.Nodes[2].Signal(syscall.SIGTERM))
 	d.eventually("^0", "lockctl members | grep -c n3")
-	const want = "(?s)NOT HEALTHY.*server n3 is not reachable.*grants are paused"
+	const want = "(?s)NOT HEALTHY.*server n3 is not reachable.*grants are held back"
 	d.eventually(want, "lockctl status")
 	f.Nodes[3].Kill() // the next agent has never seen n3
 	must(t, f.Nodes[3].Start())

@@ -36,7 +36,7 @@ func TestResumeOfADrainedHostNamesTheOption(t *testing.T) {
 	const lockctl = "lockctl --key-file server.key "
 	d.expect(0, "Paused", lockctl+"drain n1")
 	d.expect(1, "run lockctl resume --node n1\n", lockctl+"resume n1 2>&1")
-	d.expect(1, "there is no pause", lockctl+"resume n2 2>&1")
+	d.expect(1, "no grants are held back", lockctl+"resume n2 2>&1")
 	d.expect(0, "Resumed", lockctl+"resume --node n1")
 }
 

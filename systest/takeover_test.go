@@ -84,7 +84,7 @@ func loseJobHosts(t *testing.T) {
 
 	testwait.Within(t, time.Minute, "an overdue hold", func() error {
 		out, _ := exec.Command(lockctl, "--admin", y.Nodes[0].Admin(), "why", "tried").CombinedOutput()
-		return matches(string(out), "the hold is overdue")
+		return matches(string(out), "the failover time has passed")
 	})
 	y.start("b3", "unwanted", "--once", "1h").wantStatus(0)
 	try := y.start("b3", "tried", "--try")

@@ -59,16 +59,16 @@ type PauseRequest struct {
 	Reason string `json:"reason,omitempty"` // free text for people to read; not used by a resume
 }
 
-// Pause keeps locks from being granted. It is the answer to POST /v1/pause.
+// Pause is a grant stop or a drain: it keeps locks from being granted. It is the answer to POST /v1/pause.
 type Pause struct {
 	Scope   string `json:"scope"`
 	Name    string `json:"name"`
 	By      string `json:"by"`
 	Reason  string `json:"reason,omitempty"`
 	Ago     int64  `json:"ms_ago"`
-	Holds   int    `json:"holds"`             // number of holds of the paused locks, or on the paused host; suspended holds do not count
+	Holds   int    `json:"holds"`             // number of holds of these locks, or on the drained host; suspended holds do not count
 	Overdue int    `json:"overdue,omitempty"` // how many of Holds POST /v1/reclaim can end
-	Waiters int    `json:"waiters"`           // number of waiters for the paused locks, or on the paused host
+	Waiters int    `json:"waiters"`           // number of waiters for these locks, or on the drained host
 }
 
 // Pauses is the answer to GET /v1/pauses.

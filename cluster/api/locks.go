@@ -4,7 +4,7 @@ package api
 type Locks struct {
 	Holds   []Hold   `json:"holds"`
 	Waiters []Waiter `json:"waiters"`
-	Paused  *Pauses  `json:"paused,omitempty"` // the pauses that may apply to these locks, and the remaining settle time
+	Paused  *Pauses  `json:"paused,omitempty"` // the grant stops and drains that may apply to these locks, and the remaining settle time
 	Boots   int      `json:"boots,omitempty"`  // from POST /v1/forget: how many boots are over, so that their processes count as ended
 	Hosts   []string `json:"hosts,omitempty"`  // from POST /v1/forget with silent_for_ms: the names of the forgotten hosts
 	Drains  []string `json:"drains,omitempty"` // from POST /v1/forget: the names of the drains that have ended

@@ -1,6 +1,6 @@
 package api
 
-// Capacity says how full a table is that users share.
+// Capacity says how full a table is that all users fill together.
 type Capacity struct {
 	Table string `json:"table"` // holds, waiters, schedules, watches, event streams, clients or connections
 	Used  int64  `json:"used"`  // in bytes for holds and waiters, and otherwise in entries

@@ -82,8 +82,8 @@ type TableCounts struct {
 	Waits  int    `json:"waits"`
 	Nodes  int    `json:"nodes"`           // nodes that are registered in the table
 	Fence  uint64 `json:"fence"`           // the last fence given out
-	Ticket uint64 `json:"ticket"`          // the last ticket given out
-	Floor  uint64 `json:"floor,omitempty"` // after a restore or a recovery, new fences and tickets start above this
+	Ticket uint64 `json:"ticket"`          // the last queue number given to a waiter
+	Floor  uint64 `json:"floor,omitempty"` // after a restore or a recovery, new fences and queue numbers start above this
 
 	Silent    int `json:"silent_holds,omitempty"`    // holds whose host is silent
 	Unwatched int `json:"unwatched_holds,omitempty"` // holds that would outlive a killed job

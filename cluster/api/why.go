@@ -19,10 +19,11 @@ type Why struct {
 	Kept    []Kept   `json:"kept,omitempty"`     // why the lock is free, or has idle slots, although requests wait
 
 	// Usual is the median duration of Runs. If any of the runs succeeded, only the successful ones
-	// count.
+	// count. If a job that continues from checkpoints was interrupted in one of the runs, all runs of
+	// such jobs are left out, because they may be only parts of a job.
 	Usual *int64 `json:"usual_ms,omitempty"`
 
-	// Paused has the pauses of this lock, and the drained hosts of the entries in Waiters. Its counts
+	// Paused has the grant stops of this lock, and the drained hosts of the entries in Waiters. Its counts
 	// cover only the entries in Holders and Waiters. GET /v1/pauses has the full counts.
 	Paused *Pauses `json:"paused,omitempty"`
 

@@ -61,7 +61,7 @@ Exit status: that of the command, 128+n if signal n ended it, or
        it; the command was not run
    76  thawed too early. freezethaw ends the command if the timeout passes, if the guard
        is killed, or if another program thaws a target. But if another program
-       only continues a stopped process, freezethaw does not notice that until
+       only continues a stopped process, freezethaw does not detect that until
        the command has ended
    77  only root may freeze, thaw, and see what is frozen
   126  the command cannot be executed
@@ -90,7 +90,7 @@ func flags(o *options) *pflag.FlagSet {
 	fs.IntSliceVar(&o.pids, "pid", nil, "target: the processes `PID,...`")
 	fs.IntSliceVar(&o.trees, "tree", nil, "target: the process `PID` and all its descendants")
 	fs.IntSliceVar(&o.sessions, "session", nil, "target: all processes of the session `SID`")
-	fs.StringArrayVar(&o.cgroups, "cgroup", nil, "target: the cgroup (version 2) with this `DIRECTORY`; the kernel freezes it, and its processes do not notice")
+	fs.StringArrayVar(&o.cgroups, "cgroup", nil, "target: the cgroup (version 2) with this `DIRECTORY`; the kernel freezes it, and its processes cannot see that")
 	fs.BoolVar(&o.partial, "partial", false, "run the command even if some processes do not stop")
 	fs.BoolVar(&o.ancestors, "ancestors", false, "also stop the ancestors of freezethaw, if they belong to a target")
 	o.timeout = getopt.SignedSeconds(freezer.DefaultTimeout)

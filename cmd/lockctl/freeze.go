@@ -104,7 +104,7 @@ same on each node.
 	c.Flags().IntSliceVar(&pids, "pid", nil, "target: the `processes`")
 	c.Flags().IntSliceVar(&trees, "tree", nil, "target: the `process` and all its descendants")
 	c.Flags().IntSliceVar(&sessions, "session", nil, "target: all processes of the `session`")
-	c.Flags().StringArrayVar(&cgroups, "cgroup", nil, "target: all processes of the cgroup (version 2) of this `directory`; they do not notice the freeze")
+	c.Flags().StringArrayVar(&cgroups, "cgroup", nil, "target: all processes of the cgroup (version 2) of this `directory`; they cannot see the freeze")
 	c.Flags().BoolVar(&machine, "machine", false, "target: all user processes except the node, lockctl, and their ancestors")
 	c.Flags().BoolVar(&partial, "partial", false, "continue even if some processes cannot be frozen")
 	return c

@@ -32,7 +32,7 @@ lockctl uses the HTTP port of any live node. The addresses come from --addr, $LO
 in client.toml. Without these, lockctl asks this host's node at 127.0.0.1:1755, and then port 1755
 of the servers that lockersh uses.
 
-Only administrators can change the cluster, pause, save a backup, freeze, checkpoint and restart.
+Only administrators can change the cluster, stop grants, save a backup, freeze, checkpoint and restart.
 On a node's host, these are root and the user that lockerd runs as: lockctl uses the node's admin
 socket. On other hosts, give the server key with --key-file, or a token with --token-file.
 

@@ -150,7 +150,7 @@ func (h *heldLock) release(p *program) {
 	switch {
 	case err == nil:
 	case h.options.Autounlock:
-		fmt.Fprintf(p.errs, "lockctl: cannot release the lock: %v; the cluster will release it when it notices the end of this process\n", err)
+		fmt.Fprintf(p.errs, "lockctl: cannot release the lock: %v; the cluster will release it when it learns of the end of this process\n", err)
 	default:
 		fmt.Fprintf(p.errs, "lockctl: cannot release the lock: %v; it may stay held: run lockctl break --fence %d %s\n", err, fence, transport.Printable(h.options.Locks[0]))
 	}

@@ -27,7 +27,7 @@ func (p *program) jobsCommand() *cobra.Command {
 		Long: `jobs has a line for each lock under which commands have run. RECENT counts its last 50 runs. A lock is
 FAILED while a user's program has failed under it, and has neither succeeded nor been dismissed since: see
 lockctl dismiss. A job with lockersh --once is OVERDUE if it has not run in its usual time. A running job
-is IN DOUBT if its host is overdue, and has a WARNING if its checkpoints fail.
+is IN DOUBT if its host has been silent for too long, and has a WARNING if its checkpoints fail.
 
 With --check, jobs lists only the jobs in these states. With --within, it also lists as LATE those that have
 not succeeded in that time. The exit status is 0 if there are none, 1 if there are some or no job matches,

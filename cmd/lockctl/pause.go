@@ -24,9 +24,9 @@ func (p *program) pauseCommand() *cobra.Command {
 	return p.addPauseAction(false, &cobra.Command{
 		Use:   "pause NAME|'PREFIX*'",
 		Short: "Stop new grants of locks, while running jobs finish",
-		Long: `pause stops new grants of one lock. 'PREFIX*' pauses all locks whose names begin with PREFIX, and
-'*' pauses all locks. Existing holds continue. Requests wait as for a busy lock, and keep their
-places. The pause survives restarts, and lasts until lockctl resume.`,
+		Long: `pause stops new grants of one lock. 'PREFIX*' means all locks whose names begin with PREFIX, and
+'*' means all locks. Running jobs go on. Requests wait as for a busy lock, and keep their
+places. This grant stop survives restarts, and lasts until lockctl resume.`,
 		Example: `  lockctl pause deploy --reason "release freeze"
   lockctl pause 'db/*' --wait && ./maintain-database
   lockctl resume 'db/*'`,
@@ -70,7 +70,7 @@ func (p *program) addPauseAction(host bool, c *cobra.Command) *cobra.Command {
 		got, err := show(cmd, p, with((*admin.Client).Pause, req), func(v api.Pause) {
 			fmt.Fprintf(p.out, "Paused: %s. Still held: %d. Waiting: %d.\n", pauseText(v), v.Holds, v.Waiters)
 			if v.Ago > 0 {
-				fmt.Fprintf(p.out, "This pause already exists: %s began it %s ago. Its reason was not changed.\n", plain(v.By), duration(v.Ago))
+				fmt.Fprintf(p.out, "These grants are already held back: %s began that %s ago. The reason was not changed.\n", plain(v.By), duration(v.Ago))
 			}
 		})
 		if err != nil {
@@ -92,7 +92,7 @@ func (p *program) addPauseAction(host bool, c *cobra.Command) *cobra.Command {
 		c.Flags().BoolVar(&anyHost, "host", false, "NODE is the name of a host on which no node runs now")
 		c.Flags().BoolVar(&move, "move", false, "ask the jobs with --checkpoint or --preemptible to give way")
 	}
-	c.Flags().BoolVar(&wait, "wait", false, "return only when the current holds have ended; ends overdue ones")
+	c.Flags().BoolVar(&wait, "wait", false, "return only when the current holds have ended; end those whose failover time has passed")
 	return c
 }
 
@@ -145,7 +145,7 @@ const longWait = 20 * time.Second
 // awaitHolds waits until all holds that the pause covers have ended.
 func (p *program) awaitHolds(ctx context.Context, pause api.Pause) error {
 	sayOverdue := sync.OnceFunc(func() {
-		fmt.Fprintln(p.errs, "lockctl: ending the overdue holds of silent hosts; their jobs are killed if these hosts return")
+		fmt.Fprintln(p.errs, "lockctl: ending the holds whose failover time has passed; their jobs are killed if their hosts return")
 	})
 	sayLong := sync.OnceFunc(func() {
 		fmt.Fprintln(p.errs, "lockctl: still waiting; lockctl locks shows the holds, and lockctl forget frees those of a dead host")
@@ -158,7 +158,7 @@ func (p *program) awaitHolds(ctx context.Context, pause api.Pause) error {
 		i := slices.IndexFunc(all.Pauses, func(v api.Pause) bool { return v.Scope == pause.Scope && v.Name == pause.Name })
 		switch {
 		case i < 0:
-			return fmt.Errorf("%w: somebody has ended the pause of %s", errRefused, pauseText(pause))
+			return fmt.Errorf("%w: somebody has resumed the grants for %s", errRefused, pauseText(pause))
 		case all.Pauses[i].Holds == 0 && all.SettleMS == 0:
 			// Holds == 0 alone is not enough. A restored or recovered cluster may have lost some holds, and
 			// their jobs may still run while the cluster settles (SettleMS > 0).
@@ -185,7 +185,7 @@ func (p *program) resumeCommand() *cobra.Command {
 	var node string
 	c := &cobra.Command{
 		Use:   "resume NAME|'PREFIX*'|--node NODE",
-		Short: "End a pause, or the drain of a host",
+		Short: "End a grant stop, or the drain of a host",
 		Args:  cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			host := cmd.Flags().Changed("node")
@@ -212,7 +212,7 @@ func (p *program) resumeCommand() *cobra.Command {
 func (p *program) pausesCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "pauses",
-		Short: "List the paused locks and the drained hosts",
+		Short: "List the grant stops and the drained hosts",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p.findAdminSocket(cmd, sameNode) // the admin socket also shows the locks that lock rules hide
@@ -228,7 +228,7 @@ func (p *program) printPauses(all api.Pauses) {
 	}
 	if len(all.Pauses) == 0 {
 		if all.SettleMS == 0 {
-			fmt.Fprintln(p.out, "Nothing is paused.")
+			fmt.Fprintln(p.out, "No grants are held back.")
 		}
 		return
 	}

@@ -146,7 +146,7 @@ func (p *program) printBackup(h backup.Header, table *fsm.Machine) error {
 	if h.Stale {
 		fmt.Fprintln(w, "Stale\tyes: the table may be older than the time of saving")
 	}
-	fmt.Fprintf(w, "Table\t%d holds, %d waiting, %d pauses; last fence %d\n", c.Holds, c.Waits, len(table.Pauses()), c.Fence)
+	fmt.Fprintf(w, "Table\t%d holds, %d waiting, %d grant stops and drains; last fence %d\n", c.Holds, c.Waits, len(table.Pauses()), c.Fence)
 	fmt.Fprintf(w, "Digest\t%s of the holds\n", digest)
 	return w.Flush()
 }

@@ -15,7 +15,7 @@ func (p *program) transferCommand() *cobra.Command {
 		Short: "Make another server the leader",
 		Long: `transfer makes the server NODE the leader. NODE is a name, an id or the address of a peer
 port, as lockctl status --json shows them. Without NODE, the leader chooses the server with the
-longest log. transfer returns when the new leader serves. Clients notice only a short delay.`,
+longest log. transfer returns when the new leader serves. Clients see only a short delay.`,
 		Example: `  lockctl transfer
   lockctl transfer lock2`,
 		Args: cobra.MaximumNArgs(1),

@@ -71,7 +71,7 @@ func summary(why api.Why, owner string) string {
 			line += "; " + wait
 		}
 	case why.Paused != nil:
-		line += " is paused (see lockctl pauses)"
+		line += " is held back (see lockctl pauses)"
 	default:
 		line += " is kept for an earlier request"
 	}

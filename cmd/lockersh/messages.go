@@ -71,7 +71,7 @@ func reportUnreleased(names string, patience time.Duration, err error) {
 	if errors.Is(err, context.DeadlineExceeded) {
 		cause = "no lock server has answered within " + patience.String()
 	}
-	fmt.Fprintf(stderr, "lockersh: cannot release the lock %s: %s; the cluster will release it when it notices the end of the command or of the lease\n", names, cause)
+	fmt.Fprintf(stderr, "lockersh: cannot release the lock %s: %s; the cluster will release it when it learns of the end of the command or of the lease\n", names, cause)
 }
 
 // reportPause says that the job has paused at its deadline, or goes on.

@@ -175,7 +175,7 @@ func (s *settings) reportChoice(g client.Grant) {
 
 // unwatched returns the error for a process that no node watches.
 func unwatched(pid int32, cause error) error {
-	return fmt.Errorf("the cluster would not notice the end of process %d: %w; run lockerd on this host, or limit the hold with --hold", pid, cause)
+	return fmt.Errorf("the cluster would not learn of the end of process %d: %w; run lockerd on this host, or limit the hold with --hold", pid, cause)
 }
 
 // chooseOwner sets the owner of the request, and returns the fences of the holds that this owner has

@@ -26,7 +26,7 @@ func checkSystem(goos string, r *raw, hasPID bool) error {
 	case r.lease > 0:
 		option, reason = "--lease", "the shepherd that kills the command before the lease ends runs only on Linux"
 	case hasPID && !r.release && r.hold == 0:
-		option, reason = "--for without --hold", "no node on this host can notice the end of the process"
+		option, reason = "--for without --hold", "no node on this host can detect the end of the process"
 	case mac && r.waitAll:
 		option, reason = "--wait-all", orphans
 	case mac && r.killRest.on:

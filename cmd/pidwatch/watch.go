@@ -95,7 +95,7 @@ func (t *task) watch(ctx context.Context, from deathSource, ready io.WriteCloser
 		if err == nil {
 			cancel()
 		} else if ctx.Err() == nil {
-			log.Printf("cannot notice the end of process %d: %v", fg.PID, err)
+			log.Printf("cannot detect the end of process %d: %v", fg.PID, err)
 		}
 		gone <- err
 	}()

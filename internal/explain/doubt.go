@@ -45,7 +45,7 @@ func stranded(h api.Hold) string {
 		stop += " with docker stop"
 	}
 	if Silent(h) { // a living host without a node falls silent too, when its last job is killed
-		stop = "if that host is down, run " + ForgetCommand(h.Host) + "; otherwise " + stop
+		stop = "if that host is down, " + forgetAdvice(h.Host) + "; otherwise " + stop
 	}
 	return fmt.Sprintf("its job was killed, and %s may still run on %s; %s, and then run %s",
 		Name(h.KeptBy), Name(h.Host), stop, BreakCommand(h.Fence, h.Lock))
@@ -72,6 +72,9 @@ func BreakNowCommand(h api.Hold) string {
 
 // ForgetCommand returns the command that frees the locks of a host.
 func ForgetCommand(host string) string { return "lockctl forget " + Argument(host) }
+
+// forgetAdvice names the administrator, because the cluster refuses the command of an ordinary user.
+func forgetAdvice(host string) string { return "an administrator can run " + ForgetCommand(host) }
 
 // Argument quotes a name as the last word of a command that people may paste into a shell.
 func Argument(name string) string {

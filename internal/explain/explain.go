@@ -68,7 +68,7 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 			say("the cluster replaces a lost one, and grants nothing for another %s", Duration(p.SettleMS))
 		}
 		for _, v := range p.Pauses {
-			say("%s has paused the %s %q: see lockctl pauses", Name(v.By), Name(v.Scope), transport.FromUTF8(v.Name))
+			say("%s has stopped the grants for the %s %q: see lockctl pauses", Name(v.By), Name(v.Scope), transport.FromUTF8(v.Name))
 		}
 	}
 	if why.Usual != nil {

@@ -12,12 +12,12 @@ func TestWaitSaysForWhatAndUntilWhen(t *testing.T) {
 	silent := &api.Doubt{State: api.HostSilent, Heard: time.Now().Add(-time.Hour).UnixMilli(), Left: 278_000}
 	broken := &api.Ending{Cause: "broken", By: "ann", Left: 20_000}
 	for want, h := range map[string]api.Hold{
-		"by itself in 4m38s, unless its job answers":  {Doubt: silent, Failover: 300_000},
-		"by itself when a job asks for it":            {Doubt: silent, Failover: 1000, Overdue: true},
-		"by itself in 20s":                            {Doubt: silent, Pinned: true, Ending: broken},
-		"pinned; if it is down, run lockctl forget n": {Doubt: silent, Failover: 1000, Pinned: true},
-		"run lockctl break --fence 7 a":               {Doubt: silent, KeptBy: KeptByChild, Fence: 7, Lock: "a"},
-		"its job has at most 20s left":                {Ending: broken},
+		"by itself in 4m38s, unless its job answers":                       {Doubt: silent, Failover: 300_000},
+		"by itself when a job asks for it":                                 {Doubt: silent, Failover: 1000, Overdue: true},
+		"by itself in 20s":                                                 {Doubt: silent, Pinned: true, Ending: broken},
+		"pinned; if it is down, an administrator can run lockctl forget n": {Doubt: silent, Failover: 1000, Pinned: true},
+		"run lockctl break --fence 7 a":                                    {Doubt: silent, KeptBy: KeptByChild, Fence: 7, Lock: "a"},
+		"its job has at most 20s left":                                     {Ending: broken},
 	} {
 		h.Host = "n"
 		got := Wait(h)

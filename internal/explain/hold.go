@@ -38,9 +38,9 @@ func States(h api.Hold) (list []State) {
 	case h.Vouched:
 		add("vouched", "only its node vouches for the hold: its job is stopped, or paused because it cannot reach the cluster, as with a refused key")
 	case h.Overdue && h.Under != 0:
-		add("overdue", "the hold is overdue: its host has been silent for over %s, so it gives way to the next job that needs its place", Duration(h.Failover))
+		add("overdue", "the failover time has passed: its host has been silent for over %s, so it gives way to the next job that needs its place", Duration(h.Failover))
 	case h.Overdue:
-		add("overdue", "the hold is overdue: its host has been silent for over %s, so the next job can take the lock", Duration(h.Failover))
+		add("overdue", "the failover time has passed: its host has been silent for over %s, so the next job can take the lock", Duration(h.Failover))
 	case h.Failover > 0:
 		add("", "the lock fails over if its host is silent for %s", Duration(h.Failover))
 	}

@@ -33,11 +33,11 @@ func silentHold(h api.Hold) string {
 	case endsInTime(h):
 		return text + moves + within(h.Ending.Left)
 	case Stuck(h) && h.Pinned:
-		return text + ", and the hold is " + Pin(h.PinnedBy) + "; if it is down, run " + ForgetCommand(h.Host)
+		return text + ", and the hold is " + Pin(h.PinnedBy) + "; if it is down, " + forgetAdvice(h.Host)
 	case Stuck(h) && h.KeptBy == KeptByChild: // the host may be up, and forget would free all its locks
-		return text + "; if it is down, run " + ForgetCommand(h.Host) + "; if only the program and its children have ended, run " + BreakCommand(h.Fence, h.Lock)
+		return text + "; if it is down, " + forgetAdvice(h.Host) + "; if only the program and its children have ended, run " + BreakCommand(h.Fence, h.Lock)
 	case Stuck(h):
-		return text + "; if it is down, run " + ForgetCommand(h.Host)
+		return text + "; if it is down, " + forgetAdvice(h.Host)
 	case h.Overdue:
 		return text + moves + " when a job asks for it"
 	case h.Doubt.Left == 0:
@@ -62,7 +62,7 @@ func HostWait(h api.Host) string {
 func HostAdvice(h api.Host) string {
 	switch {
 	case h.SelfFreeing < h.Holds:
-		return "if it is down, run " + ForgetCommand(h.Name)
+		return "if it is down, " + forgetAdvice(h.Name)
 	case h.Left == 0:
 		return "its locks come free by themselves"
 	}

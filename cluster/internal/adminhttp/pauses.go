@@ -140,7 +140,7 @@ func (p *webPort) vacateHost(ctx context.Context, drain fsm.Pause) (api.Locks, e
 }
 
 func noSuchPause(c fsm.Pause) error {
-	return Refusal(fmt.Sprintf("there is no pause of the %v %q: lockctl pauses lists them", c.Scope, transport.Excerpt(c.Name)))
+	return Refusal(fmt.Sprintf("no grants are held back for the %v %q: see lockctl pauses", c.Scope, transport.Excerpt(c.Name)))
 }
 
 // noPauseOfLock is noSuchPause, unless the name is that of a drained host or node.
@@ -151,7 +151,7 @@ func (p *webPort) noPauseOfLock(ctx context.Context, pauses fsm.Pauses, c fsm.Pa
 		return noSuchPause(c)
 	}
 	name := transport.Excerpt(c.Name)
-	return Refusal(fmt.Sprintf("no lock %q is paused, but a host of that name is drained: run lockctl resume --node %s", name, name))
+	return Refusal(fmt.Sprintf("no lock %q has a grant stop, but a host of that name is drained: run lockctl resume --node %s", name, name))
 }
 
 // readPause converts a request to a command. In the scope "host", the request may name a node
@@ -190,7 +190,7 @@ func (p *webPort) changePause(ctx context.Context, c fsm.Pause, end bool) (api.P
 	case end && i < 0:
 		return api.Pause{}, noSuchPause(c)
 	case t.Format < fsm.FormatPauses:
-		return api.Pause{}, Refusal("grants can be paused once all nodes are upgraded and connected: lockctl status shows which nodes are not")
+		return api.Pause{}, Refusal("grants can be held back once all nodes are upgraded and connected: lockctl status shows which nodes are not")
 	case end:
 		command = fsm.Unpause{Scope: c.Scope, Name: c.Name}
 	}

@@ -65,7 +65,7 @@ func (p *webPort) forViewer(r *http.Request, s api.Status) api.Status {
 }
 
 var (
-	capacityUsed = runSeries("capacity_used_ratio", "How full a table is that users share. At 1, all users are refused.", "table")
+	capacityUsed = runSeries("capacity_used_ratio", "How full a table is that all users fill together. At 1, all users are refused.", "table")
 	shareUsed    = runSeries("share_used_ratio", "How much of a share the largest user has; present only while lockctl status warns. At 1, this user is refused.", "table", "user", "prefix")
 )
 

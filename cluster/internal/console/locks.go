@@ -120,7 +120,7 @@ func queuesOf(t fsm.Table) (list []*queue) {
 func (p *page) blocked(name string) string {
 	switch {
 	case slices.ContainsFunc(p.table.Pauses.Covering([]string{name}, ""), func(i int) bool { return p.table.Pauses[i].Scope != fsm.ScopeHost }):
-		return "paused"
+		return "grants held back"
 	case p.table.Settled > p.table.Now:
 		return "no grants after a restore"
 	}

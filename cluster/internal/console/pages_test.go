@@ -166,7 +166,7 @@ func TestLockRulesHoldInEveryView(t *testing.T) {
 		s.check(path, "", "!secret")
 	}
 	s.check("/console/search?q=pas", "", "!Used recently")
-	s.check("/console/lock?name=hr/secret", "", "A lock rule hides", "!secret-", "!paused")
+	s.check("/console/lock?name=hr/secret", "", "A lock rule hides", "!secret-", "!grants held back")
 }
 
 func TestOrdersPausesAndNodesAreListed(t *testing.T) {

@@ -298,7 +298,7 @@ func (f *Facts) checkTable(p *findings) {
 		p.add(api.Notice, "settle", "wait", "the cluster replaces a lost one, and grants nothing for %v more", left.Round(time.Second))
 	}
 	if len(t.Pauses) > 0 {
-		p.add(api.Notice, "pause", "see lockctl pauses; lockctl resume ends a pause", "some grants are paused (pauses and drained hosts: %d)", len(t.Pauses))
+		p.add(api.Notice, "pause", "see lockctl pauses; lockctl resume ends a grant stop or a drain", "some grants are held back (grant stops and drained hosts: %d)", len(t.Pauses))
 	}
 }
 

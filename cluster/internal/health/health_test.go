@@ -122,7 +122,7 @@ func TestEachTroubleIsFoundAndExplained(t *testing.T) {
 		{"pause", api.Notice, "lockctl pauses", func(f *Facts) { f.Table.Pauses = make(fsm.Pauses, 1) }},
 		{"silent-host", api.Warning, "lockctl forget 'n 7'", func(f *Facts) { f.Hosts = []api.Host{{Name: "n 7", State: api.HostSilent, Holds: 2}} }},
 		{"silent-host", api.Warning, "start its node; its locks come free by themselves", func(f *Facts) { f.Hosts = []api.Host{{State: api.HostSilent, Holds: 2, SelfFreeing: 2}} }},
-		{"silent-host", api.Notice, "only overdue holds: n7", func(f *Facts) { f.Hosts = []api.Host{{Name: "n7", State: api.HostSilent, Holds: 2, Overdue: 2}} }},
+		{"silent-host", api.Notice, "past their failover time: n7", func(f *Facts) { f.Hosts = []api.Host{{Name: "n7", State: api.HostSilent, Holds: 2, Overdue: 2}} }},
 		{"vouched", api.Notice, "jobs on n7 are stopped", func(f *Facts) { f.Table.Vouched = Vouched{Hosts: []string{"n7", "n7"}} }},
 		{"vouched", api.Warning, "(holds: 1)", func(f *Facts) { f.Table.Vouched = Vouched{Hosts: []string{"n7"}, Wanted: true} }},
 		{"unwatched", api.Notice, "pod1 (unwatched holds: 2)", func(f *Facts) { f.Hosts = []api.Host{{Name: "pod1", Unwatched: 2}} }},

@@ -9,7 +9,7 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-const forgetAll = "lockctl forget --silent-for 1d clears all hosts that have been gone for a day"
+const forgetAll = "an administrator can run lockctl forget --silent-for 1d to clear all hosts that have been gone for a day"
 
 // checkHosts reports the holds that may have outlived their jobs.
 func (f *Facts) checkHosts(p *findings) {
@@ -38,11 +38,11 @@ func (f *Facts) checkHosts(p *findings) {
 		p.add(api.Warning, "silent-host", "check the network; see lockctl hosts; "+forgetAll, "more hosts with holds are silent: %s", listed(blocking[maxListed:]))
 	}
 	if len(overdue) > 0 {
-		p.add(api.Notice, "silent-host", "the next jobs can take these locks; "+forgetAll, "silent hosts have only overdue holds: %s", listed(overdue))
+		p.add(api.Notice, "silent-host", "the next jobs can take these locks; "+forgetAll, "all holds of these silent hosts are past their failover time: %s", listed(overdue))
 	}
 	f.Table.Vouched.check(p)
 	if holds > 0 {
-		p.add(api.Notice, "unwatched", "run an agent there, or use lockersh --failover; lockctl forget HOST frees the locks of a host that is gone",
+		p.add(api.Notice, "unwatched", "run an agent there, or use lockersh --failover; if a host is gone, an administrator can free its locks with lockctl forget HOST",
 			"locks stay held if their jobs are killed on %s (unwatched holds: %d)", listed(slices.Compact(unwatched)), holds)
 	}
 }

@@ -122,7 +122,7 @@ func New(c Config, hosts ...string) *Watch {
 // earlier boots.
 func (l *Watch) Start(past []string, open func(dead func(pidprobe.Process), warn func(error)) (Processes, error)) error {
 	l.place.Past = past
-	warn := func(err error) { l.Log.Warn("cannot watch all processes: some deaths are noticed late", "error", err) }
+	warn := func(err error) { l.Log.Warn("cannot watch all processes: some deaths are detected late", "error", err) }
 	procs, err := open(l.died, warn)
 	if err != nil {
 		return fmt.Errorf("watch processes: %w", err)

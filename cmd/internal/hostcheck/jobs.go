@@ -13,7 +13,7 @@ import (
 func Tree(context.Context) Result {
 	switch err := kernel.CheckTree(); {
 	case err != nil:
-		return Missing(err.Error(), "a process can leave its job unnoticed, and no lock fails over")
+		return Missing(err.Error(), "a process can leave its job unseen, and no lock fails over")
 	case procfs.HidesOthers():
 		return Limited("add this user to the group in the mount option gid= of /proc",
 			"/proc has hidepid, so a job with sg, ssh-agent or a setuid program does not fail over")
@@ -32,7 +32,7 @@ func Pause(context.Context) Result {
 // Deadline checks that the timer of a job counts the time in which the host sleeps.
 func Deadline(context.Context) Result {
 	if kernel.TimerClock() != unix.CLOCK_BOOTTIME {
-		return Limited("use Linux 3.15 or later", "after a sleep of this host, an overdue job stops up to 0.25 s late")
+		return Limited("use Linux 3.15 or later", "after a sleep of this host, a job whose deadline has passed stops up to 0.25 s late")
 	}
 	return Fine("deadlines count the time in which this host sleeps")
 }
@@ -46,5 +46,5 @@ func Deaths(ctx context.Context) Result {
 	case pidfds.State != StateFine:
 		return Limited(pidfds.Do, "%s, so a killed holder's lock is free up to 0.5 s late", pidfds.Found)
 	}
-	return Fine("a node notices the end of a holder at once")
+	return Fine("a node detects the end of a holder at once")
 }
