@@ -60,8 +60,8 @@ func takePictures(t *testing.T, browser context.Context) {
 	inventJobs(n)
 	inventFarm(n)
 
-	b.picture("console.png", "/", "light", 1000, 1065)
-	b.picture("console-jobs.png", "/console/jobs", "light", 1200, 460)
+	b.picture("console.png", "/", "light", 1000, 1160)
+	b.picture("console-jobs.png", "/console/jobs", "light", 1200, 572)
 	b.picture("console-phone.png", "/", "dark", 375, 700)
 	b.picture("console-lock.png", "/console/lock?name=gpu", "dark", 1000, 860)
 	b.picture("console-graph.png", "/console/graph", "light", 1000, 400)
