@@ -160,6 +160,7 @@ func (m *Machine) reenter(ask Ask, a Acquire, c *claim) Result {
 	updated := *h
 	d.Reason, d.Replace = cmp.Or(t.Reason, d.Reason), t.Replace
 	d.setYield(&a)
+	d.HadTies = d.HadTies || a.HadTies
 	updated.Detail = d.orNil()
 	updated.Ask, updated.Attached = ask, false
 	updated.Limit, updated.Lease = a.Limit, a.Lease
@@ -212,6 +213,7 @@ func (m *Machine) renewWait(ask Ask, a Acquire, c *claim) {
 	updated := *c.wait
 	updated.Ask, updated.Request = ask, a
 	updated.Request.User = c.wait.Request.User // a repeat may come through a node that cannot tell
+	updated.Request.HadTies = a.HadTies || c.wait.Request.HadTies
 	m.replaceWait(c, &updated)
 	m.events = append(m.events, m.waitEvent(EventRenewed, &updated))
 }

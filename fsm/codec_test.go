@@ -118,6 +118,8 @@ func fullCommands() []Command {
 		Dismiss{Selection: Selection{Lock: "night/", Prefix: true, User: "ann"}, By: "ann@h1", For: 300, Retired: true},
 		NoteCheckpoint{Owner: "ann", Fence: 300, Turn: 301, Saved: 1 << 40, Continues: true},
 		Output{Owner: "o", Locks: []string{"a"}, Fence: 300, Path: "/log", User: "ann"},
+		Acquire{Locks: []string{"a"}, HadTies: true},
+		NoteHadTies{[]Fence{3, 300}},
 	}
 }
 

@@ -88,6 +88,7 @@ type Acquire struct {
 	Process    Process
 	Autounlock bool     // the hold or the waiter ends when Process ends
 	Returned   bool     `json:",omitempty"` // the client has been out of contact until now; dropped below [FormatOutages]
+	HadTies    bool     `json:",omitempty"` // see [Hold.HadTies]; dropped below [FormatHadTies]
 	Amounts    []Amount `json:",omitempty"` // one for each of Locks, or none; needs Choice All and format 7
 
 	// With Guests and a Seal, the hold has a ticket, but does not become a reservation. It needs format 7.

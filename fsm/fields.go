@@ -176,6 +176,8 @@ func (c *NoteTies) fields(f *fields) {
 	f.flag(&c.Tied)
 }
 
+func (c *NoteHadTies) fields(f *fields) { numbersField(f, &c.Fences) }
+
 func (c *Unsure) fields(f *fields) {
 	numberField(f, &c.Fence)
 	f.process(&c.Process)

@@ -38,7 +38,7 @@ import (
 // And it adds [Unstarted] and [NoteWarning].
 // Format 9 adds the tagged fields from tag 96 to tag 254.
 // It also adds [Job], [ExitSaved], Output.User, [GiveUp], [Dismiss] and [Reopen]. Its snapshots include the results of jobs.
-// And it adds [NoteCheckpoint].
+// And it adds [NoteCheckpoint] and [NoteHadTies].
 // And it refuses the numbered repeat of another process's request.
 const LatestFormat = 9
 
@@ -56,6 +56,9 @@ const formatAmounts = 7
 
 // FormatHangups is the first format with [HangUp].
 const FormatHangups = 7
+
+// FormatHadTies is the first format with [Hold.HadTies].
+const FormatHadTies = 9
 
 // formatPeriods is the first format in which Schedule.Period outlasts the remembered runs.
 const formatPeriods = 7
@@ -140,6 +143,10 @@ func ForFormat(c Command, format uint64) (Command, error) {
 	}
 	if a, ok := c.(Acquire); ok && a.User != "" && format < formatUsers {
 		a.User = ""
+		c = a
+	}
+	if a, ok := c.(Acquire); ok && a.HadTies && format < FormatHadTies {
+		a.HadTies = false
 		c = a
 	}
 	needed := FormatOf(c)

@@ -159,7 +159,7 @@ func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, from *Hold)
 	t := a.Wants()
 	d := Detail{Reason: t.Reason, Pass: t.Pass, OwnSeal: t.OwnSeal, Replace: t.Replace, Amounts: a.Amounts, Guests: a.Guests, Part: a.divides(), User: a.User}
 	d.setYield(&a)
-	d.Job = a.Job
+	d.Job, d.HadTies = a.Job, a.HadTies
 	if a.Job.Reports && len(locks) < len(a.Locks) {
 		d.Alternatives = slices.DeleteFunc(slices.Clone(a.Locks), func(name string) bool { return slices.Contains(locks, name) })
 	}

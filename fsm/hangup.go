@@ -85,3 +85,28 @@ func (m *Machine) noteTies(c NoteTies) Result {
 
 // Tied returns what the latest [NoteTies] has said about the hold.
 func (h *Hold) Tied() bool { return h.Detail != nil && h.Detail.Tied }
+
+// NoteHadTies sets [Hold.HadTies] for holds whose request has come before their ties. It needs format 9.
+type NoteHadTies struct{ Fences []Fence }
+
+func (NoteHadTies) kind() byte { return kindNoteHadTies }
+
+func (c NoteHadTies) validate() error { return NoteTies{Fences: c.Fences}.validate() }
+
+func (m *Machine) noteHadTies(c NoteHadTies) Result {
+	for _, f := range c.Fences {
+		cl := m.holds.byKey.get(uint64(f))
+		if cl == nil {
+			continue
+		}
+		h, d := *cl.hold, cl.hold.Details()
+		d.HadTies = true
+		h.Detail = &d
+		m.replaceHold(cl, &h)
+	}
+	return Result{}
+}
+
+// HadTies reports whether a node has ever seen a tie of the hold's program, which its children may have inherited.
+// Unlike [Hold.Tied], this stays true when the ties are lost. No rule of the table depends on it.
+func (h *Hold) HadTies() bool { return h.Detail != nil && h.Detail.HadTies }

@@ -64,6 +64,7 @@ const (
 	kindOutputUser           byte = 178
 	kindReopen               byte = 179
 	kindNoteCheckpoint       byte = 192
+	kindNoteHadTies          byte = 193
 )
 
 // commands is the table of commands. It never changes. A row has these columns:
@@ -120,6 +121,7 @@ var commands = [256]spec{
 	kindExtend:               describe(formatAmounts, (*Extend).fields, Extend.validate, anyAsk((*Machine).extend)),
 	kindHangUp:               describe(FormatHangups, (*HangUp).fields, HangUp.validate, anyAsk((*Machine).hangUp)),
 	kindNoteTies:             describe(FormatHangups, (*NoteTies).fields, NoteTies.validate, anyAsk((*Machine).noteTies)),
+	kindNoteHadTies:          describe(FormatHadTies, (*NoteHadTies).fields, NoteHadTies.validate, anyAsk((*Machine).noteHadTies)),
 	kindUnsure:               describe(formatUnsure, (*Unsure).fields, Unsure.validate, anyAsk((*Machine).unsure)),
 	kindSettle:               describe(formatSettle, (*Settle).fields, nil, anyAsk((*Machine).settle)),
 	kindNoteOutside:          describe(formatOutside, (*NoteOutside).fields, NoteOutside.validate, anyAsk((*Machine).noteOutside)),

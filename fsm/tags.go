@@ -34,6 +34,7 @@ func (a *Acquire) tagged(t *tags) {
 	t.number(42, (*uint64)(&a.Seniority))
 	t.text(60, &a.User, MaxOwner)
 	a.Job.tagged(t)
+	t.flag(102, &a.HadTies)
 }
 
 // A waiter continues the list of its request, so no field of Acquire can have a higher tag than these.
@@ -68,6 +69,7 @@ func (d *Detail) tagged(t *tags) {
 	d.Job.tagged(t)
 	t.names(100, &d.Alternatives)
 	t.flag(101, &d.Continues)
+	t.flag(102, &d.HadTies)
 	t.number(128, &d.Checkpoint)
 	t.number(129, &d.CheckpointTurn)
 }

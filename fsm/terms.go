@@ -50,6 +50,7 @@ type Detail struct {
 
 	ReturnBy Millis `json:",omitempty"` // see [Hold.ReturnBy]; needs format 7
 	Tied     bool   `json:",omitempty"` // see [NoteTies]
+	HadTies  bool   `json:",omitempty"` // see [Hold.HadTies]; needs format 9
 	Unsure   string `json:",omitempty"` // see [Hold.Unsure]; needs format 8
 
 	// These fields need format 8: see [NoteOutside].
@@ -106,8 +107,8 @@ func (d *Detail) isZero() bool {
 
 // detailFlags has the fields of a Detail that ordinary jobs set. Job.Digest is 0.
 type detailFlags struct {
-	job  Job
-	tied bool
+	job           Job
+	tied, hadTies bool
 }
 
 // shareDetail gives all holds the same Detail if it has only the same flags, because a Detail is larger than
@@ -116,13 +117,13 @@ func (m *Machine) shareDetail(h *Hold) {
 	if h.Detail == nil || h.Detail.Job.Digest != 0 {
 		return
 	}
-	flags := detailFlags{h.Detail.Job, h.Detail.Tied}
+	flags := detailFlags{h.Detail.Job, h.Detail.Tied, h.Detail.HadTies}
 	known := m.flagDetails[flags]
 	if known == h.Detail {
 		return
 	}
 	rest := *h.Detail
-	rest.Job, rest.Tied = Job{}, false
+	rest.Job, rest.Tied, rest.HadTies = Job{}, false, false
 	switch {
 	case !rest.isZero():
 	case known == nil:

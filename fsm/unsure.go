@@ -5,8 +5,9 @@ import "cmp"
 // formatUnsure is the first format with [Unsure].
 const formatUnsure = 8
 
-// Unsure says that the node which watches the process of a hold cannot tell whether it lives. Text says who and
-// why, in at most [MaxKeptBy] bytes. An empty Text says that the node can tell again.
+// Unsure says that the node which watches the process of a hold cannot tell whether it lives, or that the leader
+// cannot tell whether its children do. Text says who and why, in at most [MaxKeptBy] bytes. An empty Text says that
+// the doubt is over.
 //
 // No [Vouch] counts for such a hold, so it fails over as on a host without a node. The mark ends when the hold
 // moves, is asked for again, or is suspended. Unsure does nothing if the hold has another process. It needs format 8.

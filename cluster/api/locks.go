@@ -47,7 +47,7 @@ type Hold struct {
 
 	On     string `json:"on,omitempty"`     // the host around its container, if Host is another name
 	Birth  string `json:"birth,omitempty"`  // tells its process from others with the same Host and PID
-	Unsure string `json:"unsure,omitempty"` // which node cannot tell whether its process lives, and why
+	Unsure string `json:"unsure,omitempty"` // why the cluster cannot tell whether its process, or a child of it, lives
 
 	ReturnIn int64 `json:"return_in_ms,omitempty"` // its program has closed its connection; the hold ends unless it returns within this time
 

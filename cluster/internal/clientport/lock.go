@@ -134,7 +134,9 @@ func (s *session) requestLock(h *sessionHold) (fsm.Result, error) {
 		ctx, stop = context.WithDeadlineCause(ctx, s.waitEnd, waitTimeout(h))
 		defer stop()
 	}
-	claim, res, err := s.node.Acquire(ctx, s.withUser(acquireCommand(&h.request), &h.request), func(e fsm.Event) { s.notify(h, e) })
+	a := s.withUser(acquireCommand(&h.request), &h.request)
+	a.HadTies = s.cfg.Ties.covers(a.ID)
+	claim, res, err := s.node.Acquire(ctx, a, func(e fsm.Event) { s.notify(h, e) })
 	if !w.timer.Stop() {
 		s.endWatch(w.over)
 		s.hangup = nil

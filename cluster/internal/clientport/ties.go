@@ -121,6 +121,16 @@ func (ts *Ties) track(key tie.Key, conn net.Conn, round uint32) (untrack func())
 	}
 }
 
+// covers reports whether this node has accepted a tie for a request, and still has it. A nil Ties has none.
+func (ts *Ties) covers(id [16]byte) bool {
+	if ts == nil {
+		return false
+	}
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	return ts.rounds[tie.KeyOf(id)] != nil
+}
+
 // resetEarlier ends the ties that a tie of this round has replaced. The program resets them too, but that
 // reset may not get through, and an open tie would keep its locks after its end.
 func (ts *Ties) resetEarlier(key tie.Key, round uint32) {
@@ -168,7 +178,7 @@ func (s *session) keepTie(q *transport.Request) {
 		return
 	}
 	key, cover := secret.Key(), tie.Partial
-	untrack := s.cfg.Ties.track(key, s.conn, q.TieRound) // before the answer, so that a later round finds this tie
+	untrack := s.cfg.Ties.track(key, s.conn, q.TieRound) // before the answer, so that a request or a later round finds this tie
 	defer untrack()
 	if s.flush() != nil {
 		return

@@ -1,6 +1,7 @@
 package evidence
 
 import (
+	"fmt"
 	"maps"
 	"time"
 
@@ -40,11 +41,16 @@ type TiesSeen struct {
 
 func (e TiesSeen) apply(s *step) {
 	changes := make(map[bool][]fsm.Fence) // by the new state
+	var firstSeen []fsm.Fence
 	s.View(func(m *fsm.Machine) {
 		for _, asked := range e.Holds {
 			h, r := m.Hold(asked.Fence), e.Reports[asked.Fence]
 			if h == nil || h.Ask != asked.Ask || !awaitsEnd(h) {
 				continue
+			}
+			isFirstSight := r.Sight != tie.Sight{} && !h.HadTies()
+			if isFirstSight && m.Format() >= fsm.FormatHadTies {
+				firstSeen = append(firstSeen, h.Fence)
 			}
 			holder := s.ties.holder(h.Fence, r, s.now)
 			if h.Details().Outside != "" && tie.Abandoned(r.Sight, holder) { // this strands the hold
@@ -68,6 +74,9 @@ func (e TiesSeen) apply(s *step) {
 			}
 		}
 	})
+	if firstSeen != nil {
+		s.out.Batch = append(s.out.Batch, fsm.NoteHadTies{Fences: firstSeen})
+	}
 	for _, tied := range []bool{false, true} {
 		if fences := changes[tied]; fences != nil {
 			s.out.Batch = append(s.out.Batch, fsm.NoteTies{Fences: fences, Tied: tied})
@@ -76,7 +85,7 @@ func (e TiesSeen) apply(s *step) {
 }
 
 // DeathReported says that the process of some holds has ended. The report of a pidstatd, of DEAD_PID or of a
-// pidfd covers only that process, and not its children. The step sets Spared.
+// pidfd covers only that process, and not its children. The step sets Spared and Batch.
 type DeathReported struct {
 	ByNode  bool // a node watches the process, and has found no anchor
 	Holds   []*fsm.Hold
@@ -85,8 +94,14 @@ type DeathReported struct {
 
 func (e DeathReported) apply(s *step) {
 	for _, h := range e.Holds {
-		if e.childMayLive(h) {
-			s.out.Spared = append(s.out.Spared, h.Fence)
+		if !e.childMayLive(h) {
+			continue
+		}
+		s.out.Spared = append(s.out.Spared, h.Fence)
+		hasLostTies := h.HadTies() && e.Reports[h.Fence].Sight.Open == tie.None
+		if hasLostTies && h.Unsure() == "" { // nothing may ever show the end of the children, so people must be told
+			text := fmt.Sprintf("process %d has ended, but its ties were lost, so a child of it may still work", h.Process.PID)
+			s.out.Batch = append(s.out.Batch, fsm.Unsure{Fence: h.Fence, Process: h.Process, Text: text})
 		}
 	}
 }
@@ -103,12 +118,13 @@ func (e DeathReported) childMayLive(h *fsm.Hold) bool {
 	case s.Closed != tie.None:
 		return s.Closed != tie.Whole
 	}
-	// The ties are lost, for example after an outage. The table remembers whether they had shown a child.
-	return h.KeptBy() == explain.KeptByChild
+	// No node in reach knows of ties. If there were some, then only their close shows that no child is left.
+	// Before fsm.FormatHadTies, the table remembers ties only if they have shown a child.
+	return h.HadTies() && awaitsEnd(h) || h.KeptBy() == explain.KeptByChild
 }
 
-// HadTies reports whether a leader has noted ties for a hold.
-func HadTies(h *fsm.Hold) bool { return h.Tied() || h.KeptBy() == explain.KeptByChild }
+// HadTies reports whether the table, in any format, shows that a hold has had ties.
+func HadTies(h *fsm.Hold) bool { return h.HadTies() || h.Tied() || h.KeptBy() == explain.KeptByChild }
 
 // hasDeputy reports whether the ties of a hold belong to the relay of lockersh --docker. The job's processes
 // do not inherit those ties, so the ties cannot show whether one of these processes lives.
@@ -208,6 +224,9 @@ func appendConclusions(commands []fsm.Command, h *fsm.Hold, v tie.Verdict, r Tie
 		commands = append(commands, fsm.KeptBy{Fence: h.Fence, Text: explain.KeptByChild})
 	case settled && h.KeptBy() == explain.KeptByChild:
 		commands = append(commands, fsm.KeptBy{Fence: h.Fence})
+	}
+	if v == tie.Ended && h.Unsure() != "" {
+		commands = append(commands, fsm.Unsure{Fence: h.Fence, Process: h.Process})
 	}
 	if v == tie.Ended {
 		commands = append(commands, fsm.HangUp{Ask: h.Ask, Grace: fsm.Millis(r.Sight.Grace.Milliseconds())})

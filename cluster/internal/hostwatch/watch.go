@@ -158,7 +158,12 @@ func (w *Watch) Spared(ctx context.Context, fences []fsm.Fence, byNode bool) []f
 	if len(holds) == 0 {
 		return nil
 	}
-	return w.Step(evidence.DeathReported{ByNode: byNode, Holds: holds, Reports: w.Ties(ctx, holds)}).Spared
+	out := w.Step(evidence.DeathReported{ByNode: byNode, Holds: holds, Reports: w.Ties(ctx, holds)})
+	err := w.Propose(ctx, out)
+	if err != nil {
+		w.Log.Debug("cannot record why a hold outlasts its process; the next report will", "error", err)
+	}
+	return out.Spared
 }
 
 func (w *Watch) lastFence() (f fsm.Fence) {
