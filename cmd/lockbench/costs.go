@@ -65,7 +65,7 @@ root, so root's waiters run as an unused user id.`,
 	f.StringSliceVar(&m.parts, "parts", costPartNames(), "measure only these `parts`")
 	f.IntSliceVar(&m.waiters, "waiters", []int{100, 1000}, "measure queues of these `lengths`")
 	f.IntVar(&m.tasks, "tasks", 10_000, "allow the waiters this `many` tasks")
-	f.IntVar(&m.runs, "runs", 100, "time this `many` starts and hand-overs")
+	f.IntVar(&m.runs, "runs", 100, "time this `many` starts, hand-overs and runs of pairs")
 	f.IntVar(&m.holders, "holders", 8000, "connect this `many` idle holders without a node")
 	f.IntVar(&m.holds, "holds", 200_000, "measure a server's memory with this `many` holds")
 	f.DurationVar(&m.idle, "idle", 15*time.Second, "measure idle costs for this `long`")

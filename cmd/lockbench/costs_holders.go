@@ -55,13 +55,19 @@ func (m *costs) holdIdly(ctx context.Context, build string) (percent, pings floa
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 
+	users, err := usersOf(c, min(m.holders, holderHosts))
+	if err != nil {
+		return 0, 0, err
+	}
 	programs := make([]idleProgram, m.holders)
 	defer func() {
 		for i := range programs {
 			programs[i].close()
 		}
 	}()
-	err = loadgen.Each(ctx, len(programs), holderStarts, func(_ context.Context, i int) error { return programs[i].start(ctx, c, i) })
+	err = loadgen.Each(ctx, len(programs), holderStarts, func(_ context.Context, i int) error {
+		return programs[i].start(ctx, c.Nodes[0].Client(), users[i%len(users)], i, cancel)
+	})
 	if err != nil {
 		return 0, 0, err
 	}
@@ -75,10 +81,24 @@ func (m *costs) holdIdly(ctx context.Context, build string) (percent, pings floa
 	count.Store(0)
 	before, errBefore := processorTime(c.Nodes[0].PID())
 	began := time.Now()
-	_ = ctxtime.Sleep(ctx, spread)
+	_ = ctxtime.Sleep(ctx, m.idle)
 	after, errAfter := processorTime(c.Nodes[0].PID())
 	took := time.Since(began).Seconds()
 	return 100 * (after - before).Seconds() / took, float64(count.Load()) / took, errors.Join(context.Cause(ctx), errBefore, errAfter)
+}
+
+// usersOf returns the credentials of n users. One user's share would not have room for all ties.
+func usersOf(c *cluster, n int) (users []*keys.Credentials, err error) {
+	for i := range n {
+		id := identity
+		id.Name = fmt.Sprint("user", i)
+		creds, err := keys.Load(keys.Files{Keys: c.keyFile(keys.Client)}, id)
+		if err != nil {
+			return nil, err
+		}
+		users = append(users, creds)
+	}
+	return users, nil
 }
 
 // idleProgram stands for a program that holds one lock.
@@ -89,14 +109,13 @@ type idleProgram struct {
 	replies *transport.ReplyReader
 }
 
-func (p *idleProgram) start(ctx context.Context, c *cluster, number int) (err error) {
-	addr := c.Nodes[0].Client()
+func (p *idleProgram) start(ctx context.Context, addr string, user *keys.Credentials, number int, fail func(error)) (err error) {
 	connect := func(ctx context.Context, dial func(context.Context, string, string) (net.Conn, error)) (net.Conn, error) {
 		raw, err := dial(ctx, "tcp", addr)
 		if err != nil {
 			return nil, err
 		}
-		return c.creds.Connect(ctx, raw, keys.Agent)
+		return user.Connect(ctx, raw, keys.Agent)
 	}
 	process := fmt.Sprintf("user u%d\npid %[1]d\nhostname desk%d\nstart 1\nboot b%[2]d/1\n", number+1, number%holderHosts)
 	p.keeper = &tie.Keeper{Config: tie.Config{
@@ -120,6 +139,8 @@ func (p *idleProgram) start(ctx context.Context, c *cluster, number int) (err er
 	if err == nil && !r.Status.Locked {
 		return fmt.Errorf("program %d has not got its lock: %v", number, r.Status.Fault)
 	}
+	p.use.Warn = func(cause string) { fail(fmt.Errorf("program %d has no tie, because %s", number, cause)) }
+	p.use.Hold()
 	return err
 }
 

@@ -28,11 +28,9 @@ func (m *costs) measureMemory(ctx context.Context, builds []string, r *costsResu
 	return nil
 }
 
-// pairRounds is how often each build runs pairs for each number of clients. The median counts.
-const pairRounds = 5
-
-// pairSpan is the length of each of these runs.
-const pairSpan = 750 * time.Millisecond
+// pairSpan is the length of one run of pairs. The builds take turns, and the median run counts. The speed of a
+// disk changes within seconds, so many short runs compare them better than a few long ones.
+const pairSpan = 150 * time.Millisecond
 
 func (m *costs) measurePairs(ctx context.Context, builds []string, r *costsResult) (err error) {
 	var clusters []*cluster
@@ -50,7 +48,7 @@ func (m *costs) measurePairs(ctx context.Context, builds []string, r *costsResul
 	}
 	for _, clients := range []int{1, 16, 256} {
 		rates, efforts := make([][]float64, len(builds)), make([][]float64, len(builds))
-		for range pairRounds {
+		for range m.runs {
 			for i, c := range clusters {
 				rate, effort, err := runPairs(ctx, c, clients, pairSpan)
 				if err != nil {
@@ -62,8 +60,8 @@ func (m *costs) measurePairs(ctx context.Context, builds []string, r *costsResul
 		for i := range builds {
 			slices.Sort(rates[i])
 			slices.Sort(efforts[i])
-			r.add(fmt.Sprintf("%d clients: pairs in a second (more is better)", clients), i, rates[i][pairRounds/2])
-			r.add(fmt.Sprintf("%d clients: server's processor time for a pair, µs", clients), i, efforts[i][pairRounds/2])
+			r.add(fmt.Sprintf("%d clients: pairs in a second (more is better)", clients), i, rates[i][m.runs/2])
+			r.add(fmt.Sprintf("%d clients: server's processor time for a pair, µs", clients), i, efforts[i][m.runs/2])
 		}
 	}
 	return nil

@@ -9,7 +9,7 @@ import (
 
 func TestCostsOfAServerAreMeasured(t *testing.T) {
 	testenv.Slow(t)
-	code, out, errs := lockbench(t, "costs", "--parts", "holders,memory,pairs", "--holders", "20", "--holds", "500", "--idle", "1s", "--json")
+	code, out, errs := lockbench(t, "costs", "--parts", "holders,memory,pairs", "--holders", "20", "--holds", "500", "--idle", "1s", "--runs", "2", "--json")
 	var r costsResult
 	err := json.Unmarshal([]byte(out), &r)
 	if code != 0 || err != nil || len(r.Rows) != 10 {
