@@ -1,7 +1,6 @@
 package clientport
 
 import (
-	"container/list"
 	"context"
 	"slices"
 	"sync"
@@ -36,7 +35,7 @@ type newsDesk struct {
 
 	mu          sync.Mutex
 	subscribers map[*subscriber]struct{}
-	queues      map[string]*list.List // the subscribers by their first lock, oldest first: see leaveQueue
+	queues      map[string]*localQueue // the subscribers by their first lock: see leaveQueue
 }
 
 // subscriber is a waiting LOCK with the setting "news".
@@ -46,8 +45,10 @@ type subscriber struct {
 	place   int
 	wake    func()
 	unsent  atomic.Pointer[[]byte]
-	soon    atomic.Bool   // the line "soon" is unsent
-	queued  *list.Element // nil after unsubscribe
+	soon    atomic.Bool // the line "soon" is unsent
+	ticket  fsm.Ticket
+	queue   *localQueue // nil after unsubscribe
+	index   int         // in queue
 
 	since, told time.Time
 	pause       time.Duration // from told until the next news
@@ -56,7 +57,7 @@ type subscriber struct {
 // serveNews runs the desk until the server closes.
 func (s *Server) serveNews() {
 	d := &newsDesk{read: s.cfg.Obstacles, first: make(chan struct{}, 1), subscribers: make(map[*subscriber]struct{})}
-	d.queues = make(map[string]*list.List)
+	d.queues = make(map[string]*localQueue)
 	s.cfg.news = d
 	ctx, cancel := context.WithCancel(s.ctx)
 	s.wg.Go(func() { d.run(ctx) })
@@ -167,12 +168,12 @@ func (v *subscriber) appendPromise(dst []byte) []byte {
 }
 
 // subscribe begins the news for a waiting LOCK. It returns nil if there will be none.
-func (s *session) subscribe(h *sessionHold, place int) *subscriber {
+func (s *session) subscribe(h *sessionHold, place int, ticket fsm.Ticket) *subscriber {
 	d, now := s.cfg.news, time.Now()
 	if d == nil || s.proto < 2 || h.request.News == transport.NewsNone {
 		return nil
 	}
-	v := &subscriber{request: &h.request, place: place, since: now, told: now, pause: newsTick, wake: func() { s.notify(h, fsm.Event{}) }}
+	v := &subscriber{request: &h.request, place: place, ticket: ticket, since: now, told: now, pause: newsTick, wake: func() { s.notify(h, fsm.Event{}) }}
 	v.mayAsk = s.cfg.Access.MayLearn(s.caller(v.request), h.request.Locks)
 	// The first news comes soon. But a burst of requests can delay it, and checks would add to that load.
 	s.out = transport.AppendAlive(s.out, newsSlack+min(time.Duration(max(place, 1))*newsTick, maxNewsPause))

@@ -1,39 +1,62 @@
 package clientport
 
 import (
-	"container/list"
+	"container/heap"
 	"time"
 )
 
 // soonDelay keeps the preparations of the next waiter from competing with the start of the job before it.
 const soonDelay = 20 * time.Millisecond
 
-// joinQueue makes a subscriber the newest one for its lock. The caller has locked d.mu.
+// localQueue is a heap of the subscribers for one lock. Its first one has the lowest ticket. The order
+// of subscription would not do: requests that share a log entry subscribe in any order.
+type localQueue []*subscriber
+
+func (q localQueue) Len() int           { return len(q) }
+func (q localQueue) Less(i, j int) bool { return q[i].ticket < q[j].ticket }
+
+func (q localQueue) Swap(i, j int) {
+	q[i], q[j] = q[j], q[i]
+	q[i].index, q[j].index = i, j
+}
+
+func (q *localQueue) Push(x any) {
+	v := x.(*subscriber)
+	v.queue, v.index = q, len(*q)
+	*q = append(*q, v)
+}
+
+func (q *localQueue) Pop() any {
+	last := len(*q) - 1
+	v := (*q)[last]
+	v.queue, (*q)[last] = nil, nil
+	*q = (*q)[:last]
+	return v
+}
+
+// joinQueue adds a subscriber to those for its lock. The caller has locked d.mu.
 func (d *newsDesk) joinQueue(v *subscriber) {
 	name := v.request.Locks[0]
 	if d.queues[name] == nil {
-		d.queues[name] = list.New()
+		d.queues[name] = new(localQueue)
 	}
-	v.queued = d.queues[name].PushBack(v)
+	heap.Push(d.queues[name], v)
 }
 
 // leaveQueue removes a subscriber, and may be repeated. If that was the oldest one for its lock, the next
 // one hears "soon". This needs no word from the leader, and alerts at most one waiter of each node and lock.
 // The caller has locked d.mu.
 func (d *newsDesk) leaveQueue(v *subscriber) {
-	if v.queued == nil {
+	queue, wasOldest := v.queue, v.index == 0
+	if queue == nil {
 		return
 	}
-	name := v.request.Locks[0]
-	queue := d.queues[name]
-	wasOldest := queue.Front() == v.queued
-	queue.Remove(v.queued)
-	v.queued = nil
+	heap.Remove(queue, v.index)
 	switch {
 	case queue.Len() == 0:
-		delete(d.queues, name)
+		delete(d.queues, v.request.Locks[0])
 	case wasOldest:
-		next := queue.Front().Value.(*subscriber)
+		next := (*queue)[0]
 		time.AfterFunc(soonDelay, func() { d.tellSoon(next) })
 	}
 }
@@ -41,7 +64,7 @@ func (d *newsDesk) leaveQueue(v *subscriber) {
 func (d *newsDesk) tellSoon(v *subscriber) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if v.queued != nil {
+	if v.queue != nil {
 		v.soon.Store(true)
 		v.wake()
 	}

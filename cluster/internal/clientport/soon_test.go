@@ -1,22 +1,25 @@
 package clientport
 
 import (
-	"container/list"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
 
 func TestOnlyTheOldestWaiterOfALockHearsSoon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := &newsDesk{queues: make(map[string]*list.List)}
+		d := &newsDesk{queues: make(map[string]*localQueue)}
 		var all []*subscriber
 		var told []int
 		for i, lock := range []string{"a", "b", "a", "a", "a", "b", "a"} {
-			all = append(all, &subscriber{request: &transport.Request{Locks: []string{lock}}, wake: func() { told = append(told, i) }})
+			request := &transport.Request{Locks: []string{lock}}
+			all = append(all, &subscriber{request: request, ticket: fsm.Ticket(i + 1), wake: func() { told = append(told, i) }})
+		}
+		for _, i := range []int{4, 6, 5, 2, 0, 3, 1} { // the order of arrival is not that of the table
 			d.joinQueue(all[i])
 		}
 		for _, step := range []struct{ leave, told []int }{
