@@ -68,6 +68,11 @@ func TestReadersKeepTheirHolds(t *testing.T) {
 			return m.Blocking(func(*Hold) bool { return true })[0]
 		},
 		"Unrenewed": func(m *Machine) *Hold { m.Apply(Entry{Now: 9000}); return m.Unrenewed()[0] },
+		"HoldsWithWarnings": func(m *Machine) *Hold {
+			apply(m, NoteWarning{Owner: "ann", Fence: 1, Turn: 1, Text: "no checkpoint"})
+			apply(m, Renew{Owner: "ann", Fence: 1}) // the hold is private again
+			return m.HoldsWithWarnings()[0]
+		},
 	}
 	for method := range reflect.TypeFor[*Machine]().Methods() {
 		if readers[method.Name] == nil && strings.Contains(method.Type.String(), "fsm.Hold") {

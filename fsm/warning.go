@@ -60,3 +60,14 @@ func (m *Machine) checkWarning(h *Hold) error {
 	}
 	return nil
 }
+
+// HoldsWithWarnings returns the holds that have a [Hold.Warning], in no order. It looks at every hold. But unlike
+// a snapshot, it does not make the next renewal copy each of them.
+func (m *Machine) HoldsWithWarnings() (holds []*Hold) {
+	for _, c := range m.holds.claims {
+		if c.hold.Warning() != "" {
+			holds = append(holds, m.lend(c))
+		}
+	}
+	return holds
+}

@@ -93,7 +93,7 @@ func (r Reader) Handover(ctx context.Context) (commands []fsm.Reopen, err error)
 	if until == 0 {
 		return nil, nil
 	}
-	table := r.readTable(&JobQuery{Prefix: true})
+	table := r.readTable(&JobQuery{Prefix: true}, false)
 	err = r.catchUp(ctx, false)
 	if err != nil {
 		return nil, err

@@ -90,7 +90,8 @@ func hideArguments(j *api.Job) {
 func (r Reader) Jobs(ctx context.Context, q JobQuery) (api.Jobs, error) {
 	unjudged := r.unjudgedUntil()
 	// The table comes first, so a run that ends meanwhile is in at least one of the two.
-	table := r.readTable(&q)
+	tableKnowsTrouble := unjudged == 0
+	table := r.readTable(&q, q.Failed && q.Trouble && tableKnowsTrouble)
 	if !q.Trouble {
 		err := r.catchUp(ctx, q.Stale)
 		if err != nil {

@@ -3,6 +3,8 @@ package history
 import (
 	"context"
 	"fmt"
+	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -41,7 +43,50 @@ func (s *server) wantJobs(q JobQuery, want string) api.Jobs {
 	if text := strings.Join(got, ", "); text != want {
 		s.t.Errorf("%+v: got %q, want %q", q, text, want)
 	}
+	s.checkSummary()
 	return p
+}
+
+// checkSummary compares the short way to the jobs in trouble with the full list.
+func (s *server) checkSummary() {
+	s.t.Helper()
+	all, err := s.indexReader().Jobs(context.Background(), JobQuery{Prefix: true})
+	s.must(err)
+	summary, err := s.indexReader().Jobs(context.Background(), JobQuery{Prefix: true, Failed: true, Trouble: true})
+	s.must(err)
+	want := slices.DeleteFunc(all.Jobs, func(j api.Job) bool { return !j.NeedsAttention() })
+	if all.Next == "" && !reflect.DeepEqual(summary.Jobs, want) {
+		s.t.Errorf("the summary has %+v, want %+v", summary.Jobs, want)
+	}
+}
+
+func TestCostOfTheSummaryIgnoresHealthyJobs(t *testing.T) {
+	simulate(t, func(t *testing.T, s *server) {
+		s.finish(command("ann", "failed"), 1)
+		s.do(command("ann", "failed"))
+		waiter := command("bob", "failed")
+		waiter.Block = true
+		s.do(waiter)
+		warned := command("ann", "warned")
+		s.do(fsm.NoteWarning{Owner: warned.Owner, Fence: s.do(warned).Fence, Turn: 1, Text: "checkpoints fail"})
+		silent := command("ann", "silent")
+		silent.Autounlock, silent.Process = true, fsm.Process{Host: "mute", PID: 7}
+		s.do(silent)
+		s.do(fsm.NoteHosts{Set: []fsm.Host{{Origin: silent.Process.Origin(), State: fsm.HostSilent, Heard: 1}}})
+		const troubled = "failed 1/1 running waiting!, silent 0/0 running!, warned 0/0 running!"
+		s.wantJobs(JobQuery{}, troubled)
+		const healthy = 2000
+		for i := range healthy {
+			s.finish(command("ann", fmt.Sprint("healthy/", i)), 0)
+			s.do(command("ann", fmt.Sprint("healthy/", i)))
+		}
+		q := JobQuery{Prefix: true, Failed: true, Trouble: true}
+		s.wantJobs(q, troubled)
+		allocations := testing.AllocsPerRun(3, func() { _, _ = s.indexReader().Jobs(t.Context(), q) })
+		if allocations > healthy/4 {
+			t.Errorf("the summary takes %v allocations beside %d healthy jobs", allocations, healthy)
+		}
+	})
 }
 
 func TestJobsHaveTheirLastResultsAlsoAfterARestart(t *testing.T) {

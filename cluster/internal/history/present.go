@@ -31,6 +31,8 @@ type presentJobs struct {
 	judges    bool       // the table has the results of jobs: see fsm.FormatResults
 	mutes     []fsm.Mute // those that have not run out
 	forgotten []api.Forgotten
+	// suspects has the locks whose jobs may need attention. If it is not nil, the other locks are left out.
+	suspects map[string]bool
 }
 
 func (t *presentJobs) of(lock string) *present {
@@ -43,8 +45,8 @@ func (t *presentJobs) of(lock string) *present {
 }
 
 // readTable reads the holds and waiters from a snapshot, so that their number delays no grant.
-// A query for one lock reads only that lock.
-func (r Reader) readTable(q *JobQuery) *presentJobs {
+// A query for one lock reads only that lock. For onlySuspects, see findSuspects.
+func (r Reader) readTable(q *JobQuery, onlySuspects bool) *presentJobs {
 	t := &presentJobs{byLock: make(map[string]*present), now: time.Now().UnixMilli()}
 	var table *fsm.Snapshot
 	var holds []*fsm.Hold
@@ -54,18 +56,23 @@ func (r Reader) readTable(q *JobQuery) *presentJobs {
 	var hosts fsm.Hosts
 	var tableTime fsm.Millis
 	r.Table(func(m *fsm.Machine) {
-		if q.Prefix {
+		forgotten, hosts, tableTime = m.Forgotten(), m.Hosts(), m.NowAt(fsm.Millis(t.now))
+		schedules := m.Schedules()
+		switch {
+		case q.Prefix && onlySuspects:
+			t.suspects = findSuspects(m, schedules, tableTime)
+			holds, waits, results = readLocks(m, t.suspects)
+		case q.Prefix:
 			table, results = m.Snapshot(), m.AllResults()
-		} else {
+		default:
 			holds, waits, results = m.Holders(string(q.Lock)), slices.Collect(m.Queue(string(q.Lock))), m.Results(string(q.Lock))
 		}
-		for _, s := range m.Schedules() {
+		for _, s := range schedules {
 			if q.wantsName(s.Lock) {
 				t.byLock[s.Lock] = &present{schedule: s, runs: m.Runs(s.Lock)}
 			}
 		}
 		t.judges, t.mutes = m.Format() >= fsm.FormatResults, slices.Clone(m.Mutes())
-		forgotten, hosts, tableTime = m.Forgotten(), m.Hosts(), m.NowAt(fsm.Millis(t.now))
 	})
 	if table != nil {
 		holds, waits = table.Holds(), table.Waits()
@@ -96,6 +103,10 @@ func (r Reader) readTable(q *JobQuery) *presentJobs {
 	return t
 }
 
+func (t *presentJobs) wants(q *JobQuery, lock string) bool {
+	return q.wantsName(lock) && (t.suspects == nil || t.suspects[lock])
+}
+
 // isOverdue reports whether the host of a run has been silent for longer than the run may wait for it.
 func isOverdue(h *fsm.Hold, hosts fsm.Hosts, now fsm.Millis) bool {
 	host := hosts.Doubt(h)
@@ -104,7 +115,7 @@ func isOverdue(h *fsm.Hold, hosts fsm.Hosts, now fsm.Millis) bool {
 
 func (t *presentJobs) addHold(q *JobQuery, h *fsm.Hold, overdue bool) {
 	for _, name := range h.Locks {
-		if !q.wantsName(name) {
+		if !t.wants(q, name) {
 			continue
 		}
 		p, d := t.of(name), h.Details()
@@ -123,7 +134,7 @@ func (t *presentJobs) addHold(q *JobQuery, h *fsm.Hold, overdue bool) {
 
 func (t *presentJobs) addWaiter(q *JobQuery, a *fsm.Acquire) {
 	for _, name := range a.Locks {
-		if !q.wantsName(name) {
+		if !t.wants(q, name) {
 			continue
 		}
 		p := t.of(name)

@@ -80,5 +80,6 @@ func TestRunStaysContinuedIfTheNextHostIsSilent(t *testing.T) {
 		if p.Jobs[0].OverdueHost != "h2" {
 			s.t.Errorf("the job is not in doubt: %+v", p.Jobs[0])
 		}
+		s.checkSummary()
 	})
 }
