@@ -152,10 +152,10 @@ func (d *division) fits(take, size int, stock []uint32, from Contact) bool {
 // checkDivisions builds the indexes of parts anew, and compares them.
 func (m *Machine) checkDivisions() error {
 	fresh := &Machine{format: formatParts, holds: m.holds, divisions: map[divisionKey]*division{}, parts: map[partQueue]*partLine{}}
-	var all []*division
+	var all []divisionKey
 	note := func(parent Fence, locks []string) {
 		for _, name := range locks {
-			all = append(all, fresh.division(parent, name))
+			all = append(all, fresh.divisionKey(parent, name))
 		}
 	}
 	for _, c := range m.holds.claims {
@@ -175,11 +175,12 @@ func (m *Machine) checkDivisions() error {
 		return fmt.Errorf("I8: the indexes of parts have %d and %d entries, not %d and %d", len(m.divisions), len(m.parts), len(fresh.divisions), len(fresh.parts))
 	}
 	seen := make(map[divisionKey]bool)
-	for _, want := range all {
-		if seen[want.key] {
+	for _, key := range all {
+		if seen[key] {
 			continue
 		}
-		seen[want.key] = true
+		seen[key] = true
+		want := cmp.Or(fresh.divisions[key], &division{key: key}) // a waiter that is passed over makes no division
 		numbers := 0
 		for _, w := range want.taken.words {
 			numbers += bits.OnesCount64(w)

@@ -125,6 +125,9 @@ func (old releasedTable) compare(t *testing.T, program string, seed int64) {
 	}
 	want := strings.Split(string(out), "\n")
 	for i := range got {
+		if strings.Contains(want[i], "I8: the parts of fence") { // the release refuses some sound snapshots
+			return
+		}
 		if got[i] != want[i] {
 			t.Errorf("seed %d, line %d: %s\n\ntoday: %s\n\nthe release: %s", seed, i, showLogLine(log[i]), showReplayed(got[i]), showReplayed(want[i]))
 			return
@@ -158,6 +161,13 @@ func (old releasedTable) randomLog(t *testing.T, seed int64) (log, replayed []st
 			}
 		}
 		step("entry", AppendEntry(nil, fitEntry(e, format, r.table, dice)))
+		if len(r.table.parts) == 0 {
+			return
+		}
+		_, err := Restore(encode(t, r.table)) // few other tests reach these states
+		if err != nil {
+			t.Fatalf("seed %d: %v", seed, err)
+		}
 	}
 	r.table.format = max(1, old.first-1)
 	for range seed % 2 * 60 {
