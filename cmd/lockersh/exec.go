@@ -82,6 +82,8 @@ func executeUnder(l *client.Locker, s *settings, signals chan os.Signal, keeper 
 	default:
 	}
 	err = job.Replace(s.job.Argv, s.environment(l, id, os.Getpid()), anchor)
+	// The keeper takes our release for a loss of the lock, and signals this process. That must not replace the status.
+	_ = job.Notify()
 	return job.StartCode(err), err
 }
 
