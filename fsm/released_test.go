@@ -125,9 +125,6 @@ func (old releasedTable) compare(t *testing.T, program string, seed int64) {
 	}
 	want := strings.Split(string(out), "\n")
 	for i := range got {
-		if strings.Contains(want[i], "I8: the parts of fence") { // the release refuses some sound snapshots
-			return
-		}
 		if got[i] != want[i] {
 			t.Errorf("seed %d, line %d: %s\n\ntoday: %s\n\nthe release: %s", seed, i, showLogLine(log[i]), showReplayed(got[i]), showReplayed(want[i]))
 			return
@@ -173,6 +170,9 @@ func (old releasedTable) randomLog(t *testing.T, seed int64) (log, replayed []st
 	for range seed % 2 * 60 {
 		apply(r.table.format)
 	}
+	for old.mayRefuse(r.table) && !s.done() {
+		apply(r.table.format)
+	}
 	log, replayed = nil, nil
 	step("snapshot", encode(t, r.table))
 	format := old.last - uint64(dice.Intn(int(old.last-old.first)+1))
@@ -181,7 +181,7 @@ func (old releasedTable) randomLog(t *testing.T, seed int64) (log, replayed []st
 	}
 	for !s.done() {
 		apply(old.last)
-		if dice.Intn(100) != 0 {
+		if dice.Intn(100) != 0 || old.mayRefuse(r.table) {
 			continue
 		}
 		if dice.Intn(8) == 0 && r.table.format >= FormatPauses {
@@ -190,6 +190,16 @@ func (old releasedTable) randomLog(t *testing.T, seed int64) (log, replayed []st
 		step("snapshot", encode(t, r.table))
 	}
 	return log, replayed
+}
+
+// mayRefuse reports whether the release may call a sound snapshot of the table corrupt. 440d9315 miscounts a
+// division without parts if its first waiter is passed over, and a later one is not.
+func (old releasedTable) mayRefuse(m *Machine) bool {
+	return old.commit == "440d9315" && slices.ContainsFunc(m.waits.claims, func(c *claim) bool {
+		parent := c.wait.Request.parent()
+		hasOnlyWaiters := func(name string) bool { d := m.division(parent, name); return d.parts == 0 && d.queued > 0 }
+		return parent != 0 && c.absent && slices.ContainsFunc(c.locks(), hasOnlyWaiters)
+	})
 }
 
 // fitEntry varies the commands of an entry, and takes out all that needs more than the given format.

@@ -123,7 +123,7 @@ func (e DeathReported) childMayLive(h *fsm.Hold) bool {
 	return h.HadTies() && awaitsEnd(h) || h.KeptBy() == explain.KeptByChild
 }
 
-// HadTies reports whether the table, in any format, shows that a hold has had ties.
+// HadTies reports whether the table, in any format, records any tie of the hold's program, open or lost.
 func HadTies(h *fsm.Hold) bool { return h.HadTies() || h.Tied() || h.KeptBy() == explain.KeptByChild }
 
 // hasDeputy reports whether the ties of a hold belong to the relay of lockersh --docker. The job's processes
