@@ -89,6 +89,20 @@ func (a *autoscaled) restartAll(change func(*Config)) {
 	}
 }
 
+// awaitLinks waits until the servers and the agents are connected to the present process of each server.
+// After a power cut, a link to the earlier process counts as up until its silence is noticed.
+func (a *autoscaled) awaitLinks(agents ...*lanHost) {
+	a.t.Helper()
+	for _, from := range slices.Concat(a.up, agents) {
+		for _, to := range a.up {
+			a.within(time.Minute, fmt.Sprintf("a link from %s to %s", from.Name(), to.Name()), func() bool {
+				l := from.router.link(to.self.id)
+				return from == to || l != nil && l.up() && l.lastBoot() == to.self.boot
+			})
+		}
+	}
+}
+
 func (a *autoscaled) addVoters(names ...string) {
 	for _, name := range names {
 		a.add(name)

@@ -16,6 +16,7 @@ func besideAgent(t *testing.T, f func(t *testing.T, a *autoscaled, agent *lanHos
 	inAutoscaledLAN(t, time.Minute, func(t *testing.T, a *autoscaled) {
 		agent := a.start(Config{Name: "w1", Agent: true, Advertise: "198.18.0.1", Join: []string{"192.0.2.1:1754", "192.0.2.2:1754", "192.0.2.3:1754"}}, "198.18.0.1")
 		a.restartAll(func(c *Config) { c.Join = agent.cfg.Join })
+		a.awaitLinks(agent)
 		a.within(time.Minute, "a healthy agent", func() bool { return len(warningsOf(t, agent)) == 0 })
 		time.Sleep(2 * sharedReportAge)
 		if a.up[0].server.router.leading.Load() != nil {
