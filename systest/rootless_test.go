@@ -176,8 +176,9 @@ until_woken(time.sleep)' >>sleeper.log 2>&1 &
 until [ -s sleeper.log ]; do sleep 0.05; done; kill -STOP $!; sleep 0.1; kill -CONT $!; cr_checkpoint --kill -f sleeper.ckpt $!; touch woken`))
 	d.expect(0, "", asAnn("w2", "cr_restart sleeper.ckpt"))
 
-	// The history has what a job writes after its restore.
-	d.expect(0, "(?s)continues from its checkpoint.*last words", asAnn("w1", `lockersh --lock logged --checkpoint ckpt --preemptible --min-run 0 --log logged.log -- \
+	// The history has what a job writes after its restore. The job already runs when lockersh reports the
+	// restore, so their lines come in either order.
+	d.expect(0, "(?s)continues from its checkpoint.*last words|last words.*continues from its checkpoint", asAnn("w1", `lockersh --lock logged --checkpoint ckpt --preemptible --min-run 0 --log logged.log -- \
 sh -c 'touch began; until [ -e urgent ]; do sleep 0.05; done; echo last words' </dev/null >>lockersh.log 2>&1 &
 until [ -e began ]; do sleep 0.05; done; lockersh --lock logged --priority 5 touch urgent; wait; cat lockersh.log; lockctl logs logged`))
 
