@@ -1,12 +1,14 @@
 package main
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
 	"strconv"
 	"sync"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -25,6 +27,9 @@ const keeperName = "lockersh-keeper"
 // keeperTasks is about how many tasks a keeper and its launcher have together. If a keeper has
 // ended early and there is less room than this, the limit of tasks counts as the cause.
 const keeperTasks = 12
+
+// keeperStartTime is how long lockersh waits for its keeper's pid.
+const keeperStartTime = 10 * time.Second
 
 // maxMessage is the largest size of the message that a keeper reads, in bytes.
 const maxMessage = 8 << 20
@@ -53,28 +58,36 @@ func runInPlace(s *settings) (code int, err error) {
 	if err != nil {
 		return code, err
 	}
-	// From here on, we return only if the command cannot run. Print the reason first, because the
-	// release may take some time.
+	// From here on, we return only if the command cannot run.
 	code, err = executeUnder(l, s, signals, keeper, id)
+	if errors.As(err, new(signalled)) { // to report SIGINT can end this process
+		release(l)
+		return code, err
+	}
+	// Print the reason first, because the release may take some time.
 	code = failed(code, err)
 	s.releaseUnstarted(l, err)
 	return code, nil
 }
 
 // executeUnder executes the command in this process, which holds the lock. It returns only if the
-// command cannot be executed.
+// command cannot be executed. The caller must then release the lock.
 func executeUnder(l *client.Locker, s *settings, signals chan os.Signal, keeper *os.File, id string) (code int, err error) {
 	if err := writeFence(s.fenceFD, s.jobFence(l.Fence())); err != nil {
 		return exitInternal, err
 	}
 	anchor := keep.NewHold(l).Anchor
-	err = handOver(keeper, s, l, id, anchor)
+	keeperPID, err := readKeeperPID(keeper)
+	if err == nil {
+		err = handOver(keeper, s, l, id, anchor)
+	}
 	if err != nil && !threads.Room(keeperTasks) {
 		return exitNoTasks, errNoTasks
 	}
 	if err != nil {
 		return exitInternal, err
 	}
+	defer dismissKeeper(keeperPID)
 	job.Release(signals)
 	select {
 	case sig := <-signals: // the signal came after the grant
@@ -82,9 +95,14 @@ func executeUnder(l *client.Locker, s *settings, signals chan os.Signal, keeper 
 	default:
 	}
 	err = job.Replace(s.job.Argv, s.environment(l, id, os.Getpid()), anchor)
-	// The keeper takes our release for a loss of the lock, and signals this process. That must not replace the status.
-	_ = job.Notify()
 	return job.StartCode(err), err
+}
+
+// dismissKeeper ends a keeper that has just taken the lock over. It would take our release for a loss:
+// it would signal this process, and run the hook.
+func dismissKeeper(pid int) {
+	_ = job.Notify() // only we can release the lock from now on, so a signal must not end us
+	_ = syscall.Kill(pid, syscall.SIGKILL)
 }
 
 // takeLock takes the lock for a process that already exists. A signal ends the wait.
@@ -94,6 +112,22 @@ func takeLock(s *settings, signals <-chan os.Signal) (l *client.Locker, code int
 	}
 	code, err = s.awaitLock(l, signals, nil, nil)
 	return l, code, err
+}
+
+// readKeeperPID reads the pid that a keeper first writes to its socket. The keeper is not our child.
+func readKeeperPID(keeper *os.File) (int, error) {
+	var pid int32
+	read := make(chan error, 1)
+	go func() { read <- binary.Read(keeper, binary.NativeEndian, &pid) }() // ends with this program at the latest
+	select {
+	case err := <-read:
+		if err != nil {
+			return 0, errors.New("cannot hand the lock over to the keeper process: it has ended")
+		}
+		return int(pid), nil
+	case <-time.After(keeperStartTime):
+		return 0, fmt.Errorf("cannot hand the lock over to the keeper process: it has not answered within %v", keeperStartTime)
+	}
 }
 
 // handOver gives the keeper the lock and its anchor (see keep.Hold). From then on the lock ends
@@ -119,6 +153,10 @@ func keeperMain(socket string) int {
 		return exitUsage
 	}
 	unix.CloseOnExec(fd)
+	_, err = unix.Write(fd, binary.NativeEndian.AppendUint32(nil, uint32(os.Getpid())))
+	if err != nil {
+		return exitInternal // lockersh has ended
+	}
 	text, anchor, err := job.Receive(fd, maxMessage)
 	if anchor != nil {
 		defer anchor.Close()
