@@ -56,6 +56,29 @@ func TestSimulatedNewClusterWaitsForTheJobsOfAFormerOne(t *testing.T) {
 	}
 }
 
+// The gossip of a server that has formed its cluster alone may lack the cluster's id.
+func TestSimulatedAgentKnowsTheClusterOfItsFirstGrant(t *testing.T) {
+	for lasts := time.Duration(0); lasts < 2*pingInterval; lasts += pingInterval / 4 {
+		inLAN(t, 1, func(t *testing.T, l *lan) {
+			agent := l.agent("w1")
+			agent.try("db")
+			time.Sleep(lasts)
+			l.all[0].kill()
+			link := agent.router.link(l.all[0].self.id)
+			link.mu.Lock()
+			_ = link.conn.Close() // as the kernel does for a process that is killed
+			link.mu.Unlock()
+			time.Sleep(time.Second)
+			s := l.start(Config{Name: "s1", Advertise: "s1", DataDir: t.TempDir(), LogStore: LogStoreBolt, HistoryAge: -1, BootstrapExpect: 1}, "192.0.2.1")
+			s.awaitReady()
+			time.Sleep(30 * time.Second)
+			if res := s.try("db"); res.Owner != fsm.OwnerSettling {
+				t.Errorf("the server was replaced %v after a grant: got %+v, want a cluster that settles", lasts, res)
+			}
+		})
+	}
+}
+
 func TestSimulatedAgentIsReadyOnlyWithAMajority(t *testing.T) {
 	for _, leaderStays := range []bool{true, false} {
 		t.Run(fmt.Sprint("the leader stays: ", leaderStays), func(t *testing.T) {

@@ -219,13 +219,15 @@ func (rt *router) allLinks() []*link {
 	return list
 }
 
-// leaderCluster returns the id of the leader's cluster. The id is empty without a link to the leader,
-// or if the link connected before the cluster was formed.
+// leaderCluster returns the id of the leader's cluster. The id is empty if this node has never been connected
+// to the leader, or only before the cluster was formed. A link that is down counts too: the node may have
+// holds of that cluster, and must not take a new one for it.
 func (rt *router) leaderCluster() string {
-	if l := rt.leaderLink(); l != nil {
-		return l.cluster()
+	l := rt.link(rt.leader().ID)
+	if l == nil {
+		return ""
 	}
-	return ""
+	return l.cluster()
 }
 
 // isConnected reports whether this node is connected to the server with this id, or is that server itself.
