@@ -89,10 +89,12 @@ race:
 	CGO_ENABLED=1 GORACE=atexit_sleep_ms=10 $(TEST) -race -exec 'env CGO_ENABLED=0' -p 3 -parallel $(RACE_TESTS) -timeout 40m ./systest ./...
 
 # Without the race detector, the random tests run all their rounds, those of ./cluster use all
-# processors, and those of ./freezer start 5,000 processes instead of 300.
+# processors, and those of ./freezer start 5,000 processes instead of 300. The scripts about
+# the limit of tasks run whole only here, because the race detector lets the C library start the threads.
 sim:
 	$(TEST) -run 'Simulated|Cost|AllOrders|SimpleModel|ClosesACycle' ./cluster ./cluster/internal/evidence ./fsm
 	$(TEST) -run '^(TestMachine|TestForkBombsDoNotEscape|TestRepeatedlyForkingProcessIsStopped)$$' ./freezer
+	$(TEST) -run '^TestScripts$$/^limits-' ./cmd/lockersh
 	$(TEST) ./jepsen/mistakes
 
 # The console in a real Chromium. With -v, the test says so if it is skipped.

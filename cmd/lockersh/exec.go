@@ -60,7 +60,7 @@ func runInPlace(s *settings) (code int, err error) {
 	}
 	// From here on, we return only if the command cannot run.
 	code, err = executeUnder(l, s, signals, keeper, id)
-	if errors.As(err, new(signalled)) { // to report SIGINT can end this process
+	if errors.As(err, new(signalled)) { // release first, because the function failed may not return after SIGINT
 		release(l)
 		return code, err
 	}
