@@ -25,7 +25,7 @@ STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.10.0
 CYCLONEDX   := github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0
 APIDIFF     := golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5
-RELEASE     := 440d9315
+RELEASE     := 35bbc3ec
 FUZZTIME    ?= 3s
 RACE_TESTS  ?= $(shell n=$$(getconf _NPROCESSORS_ONLN); echo $$((n + 1)))
 BROWSERTEST := cluster/internal/console/browsertest

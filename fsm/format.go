@@ -36,11 +36,15 @@ import (
 // And it adds Acquire.User, and SetSlots.PerUser. Its snapshots list the caps after the stored counts.
 // And it adds [SetMemory], with the shares of users, and [DropSchedules].
 // And it adds [Unstarted] and [NoteWarning].
-// Format 9 adds the tagged fields from tag 96 to tag 254.
+// Format 9 adds the tagged fields from tag 96 to tag 159.
 // It also adds [Job], [ExitSaved], Output.User, [GiveUp], [Dismiss] and [Reopen]. Its snapshots include the results of jobs.
 // And it adds [NoteCheckpoint] and [NoteHadTies].
 // And it refuses the numbered repeat of another process's request.
-const LatestFormat = 9
+// Format 10 adds the tagged fields from tag 160 to tag 254.
+const LatestFormat = 10
+
+// formatTopTags is the first format with the tags from firstTopTag to lastTopTag.
+const formatTopTags = 10
 
 // formatHighTags is the first format with the tags from firstHighTag to lastHighTag.
 const formatHighTags = 9

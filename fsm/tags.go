@@ -8,12 +8,17 @@ import "math"
 // firstLateTag is the first tag of format 8. All lower tags belong to format 7.
 const firstLateTag = 16
 
-// These tags, and all between them, belong to format 9. The tag after them belongs to format 8.
-const firstHighTag, lastHighTag = 96, 254
+// These tags, and all between them, belong to format 9.
+const firstHighTag, lastHighTag = 96, 159
+
+// These tags, and all between them, belong to format 10. The tag after them belongs to format 8.
+const firstTopTag, lastTopTag = 160, 254
 
 // formatOfTag returns the first format that has the tag.
 func formatOfTag(tag byte) uint64 {
 	switch {
+	case tag >= firstTopTag && tag <= lastTopTag:
+		return formatTopTags
 	case tag >= firstHighTag && tag <= lastHighTag:
 		return formatHighTags
 	case tag >= firstLateTag:
