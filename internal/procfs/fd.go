@@ -59,3 +59,10 @@ func parseFDInfo(text string) (flags uint64, mount int, ok bool) {
 	mount, mountErr := strconv.Atoi(field(text, "mnt_id"))
 	return flags, mount, flagsErr == nil && mountErr == nil && mount >= 0
 }
+
+// FDInode returns the inode number of a descriptor's file, without a call to its file system. Before Linux
+// 5.14, the result is "".
+func (d Dir) FDInode(fd int) string {
+	text, _ := d.read("fdinfo/"+strconv.Itoa(fd), maxFile)
+	return field(text, "ino")
+}
