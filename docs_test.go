@@ -65,7 +65,7 @@ func TestLinksInDocsAreValid(t *testing.T) {
 // The pages of lockersh and lockerd must mention all options of their program.
 func TestOptionsAreDocumented(t *testing.T) {
 	option := regexp.MustCompile(`\bfs\.\w+\([^"\n]*"([a-z][a-z0-9-]+)"|\bact\.\w+\("([a-z][a-z0-9-]+)"`)
-	for program, page := range map[string]string{"lockersh": "docs/reference/lockersh.md", "lockerd": "docs/reference/lockerd.md"} {
+	for program, page := range map[string]string{"lockersh/internal/options": "docs/reference/lockersh.md", "lockerd": "docs/reference/lockerd.md"} {
 		source, err := os.ReadFile("cmd/" + program + "/flags.go")
 		if err != nil {
 			t.Fatal(err)

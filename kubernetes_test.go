@@ -135,6 +135,7 @@ func TestManifestsUseProgramsAndOptionsThatExist(t *testing.T) {
 	if folders["pidwatch"] == "" {
 		t.Error("the image lacks pidwatch, which lockerd-copy needs")
 	}
+	folders["lockersh"] += "/internal/options"
 	for file, pod := range shippedPods(t) {
 		for _, c := range slices.Concat(pod.InitContainers, pod.Containers) {
 			words := slices.Concat(c.Command, c.Args)

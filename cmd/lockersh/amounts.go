@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
 	"github.com/lockerd/lockerd/internal/request"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -50,19 +51,8 @@ func slotVariables(g client.Grant) (changes []string) {
 	return append(changes, slotsVariable+"="+strings.Join(parts, ":"))
 }
 
-// takeOf returns how many slots the request wants of a lock that has slots. 0 stands for the lock itself.
-func (s *settings) takeOf(name string) uint32 {
-	if a, ok := s.locker.Amounts[name]; ok {
-		return max(1, a.Take)
-	}
-	if s.takesSlots(true) {
-		return max(1, s.locker.Take)
-	}
-	return 0
-}
-
 // mixedShareOf is shareOf if the request or the outer hold has amounts by name.
-func (s *settings) mixedShareOf(ctx context.Context, h outerHold) (*client.Grant, error) {
+func (s *runState) mixedShareOf(ctx context.Context, h outerHold) (*client.Grant, error) {
 	l, err := client.New(s.locker)
 	if err != nil {
 		return nil, misuse{err}
@@ -94,12 +84,12 @@ func (s *settings) mixedShareOf(ctx context.Context, h outerHold) (*client.Grant
 }
 
 // partOf reports whether a hold covers what the request wants of one lock, and returns the slots for it.
-func (s *settings) partOf(h client.HoldInfo, name string) (numbers []uint32, covered bool) {
+func (s *runState) partOf(h client.HoldInfo, name string) (numbers []uint32, covered bool) {
 	i := slices.Index(h.Locks, name)
 	if i < 0 {
 		return nil, false
 	}
-	mode, take := h.Mode, s.takeOf(name)
+	mode, take := h.Mode, options.TakeOf(&s.locker, name)
 	if i < len(h.Modes) {
 		mode = h.Modes[i]
 	}
@@ -116,7 +106,7 @@ func (s *settings) partOf(h client.HoldInfo, name string) (numbers []uint32, cov
 }
 
 // checkWholeRelease returns an error if --take names another amount than the hold has.
-func (s *settings) checkWholeRelease(h client.HoldInfo) error {
+func (s *runState) checkWholeRelease(h client.HoldInfo) error {
 	for _, name := range h.Locks {
 		named := cmp.Or(s.locker.Amounts[name].Take, s.locker.Take)
 		held := len(request.NumbersOf(h.Numbers, h.Takes, h.Locks, name))
@@ -128,23 +118,4 @@ func (s *settings) checkWholeRelease(h client.HoldInfo) error {
 		}
 	}
 	return nil
-}
-
-// warnOfStrayAmounts warns of NAME=N where it takes no slots, so that the job would run without them.
-func (s *settings) warnOfStrayAmounts(command []string) {
-	if s.locker.Amounts == nil {
-		return // names such as shard=3 are common
-	}
-	if i := slices.IndexFunc(s.locker.Locks, looksLikeAmount); i >= 0 && !s.quiet {
-		s.warnings = append(s.warnings, transport.Excerpt(s.locker.Locks[i])+" counts as the name of a lock; for slots of a pool, use --take")
-	}
-	if len(command) > 1 && looksLikeAmount(command[0]) {
-		s.warnings = append(s.warnings, transport.Excerpt(command[0])+" counts as a part of the command; for slots of a further pool, repeat --take")
-	}
-}
-
-// looksLikeAmount reports whether a word has the form NAME=N. A name in capitals is that of a variable.
-func looksLikeAmount(word string) bool {
-	name, n, _ := strings.Cut(word, "=")
-	return name != strings.ToUpper(name) && n != "" && strings.Trim(n, "0123456789") == ""
 }

@@ -30,7 +30,7 @@ func isUsableTerminal(fd int) bool {
 }
 
 // announceWait prints one line about a wait that has lasted for announceAfter.
-func (s *settings) announceWait(ctx context.Context, l *client.Locker) {
+func (s *runState) announceWait(ctx context.Context, l *client.Locker) {
 	for ctxtime.Sleep(ctx, announceAfter) == nil {
 		if l.InQueue() {
 			if reason := s.waitReason(ctx, l); ctx.Err() == nil {
@@ -42,7 +42,7 @@ func (s *settings) announceWait(ctx context.Context, l *client.Locker) {
 }
 
 // waitReason describes the first of the wanted locks that is held or paused.
-func (s *settings) waitReason(ctx context.Context, l *client.Locker) string {
+func (s *runState) waitReason(ctx context.Context, l *client.Locker) string {
 	ctx, cancel := context.WithTimeout(ctx, explainTime)
 	defer cancel()
 	for i, name := range s.locker.Locks {

@@ -23,7 +23,7 @@ func (a *attempt) mustWait(status int) bool {
 
 // standAside pauses after mustWait, so that another host gets the lock. waited is how long the last
 // request took. If lockersh should not ask again, code or err says how it ends.
-func (s *settings) standAside(waited time.Duration, signals <-chan os.Signal) (code int, err error) {
+func (s *runState) standAside(waited time.Duration, signals <-chan os.Signal) (code int, err error) {
 	b := s.batch
 	b.aside = min(max(2*b.aside, firstAside), lastAside)
 	if b.terminated.Load() {
@@ -38,7 +38,7 @@ func (s *settings) standAside(waited time.Duration, signals <-chan os.Signal) (c
 
 // mayAskAgain reports whether the options allow another request, when the time spent has passed since the
 // previous one began. If so, it sets the terms of that request.
-func (s *settings) mayAskAgain(spent time.Duration) bool {
+func (s *runState) mayAskAgain(spent time.Duration) bool {
 	o := &s.locker
 	switch {
 	case o.Try || o.WaitLimit > 0 && o.WaitLimit <= spent:

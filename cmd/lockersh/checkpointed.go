@@ -8,8 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
-	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,19 +16,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/batch"
 	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/job"
-)
-
-const (
-	everyDefault      = 5 * time.Minute
-	batchLeaseDefault = 30 * time.Second
-	waitDefault       = time.Minute
-	// minEvery is the minimum of --checkpoint-every. A shorter time is probably a typing error:
-	// the command is frozen during each checkpoint, and would hardly run.
-	minEvery = 100 * time.Millisecond
 )
 
 // batchCommand is a command that can be checkpointed. lockersh does not start it directly, but
@@ -43,53 +31,9 @@ type batchCommand struct {
 	aside       time.Duration // the last pause of standAside
 }
 
-// readBatch reads the options for a command that can be checkpointed. Without them it leaves
-// s.batch nil.
-func (s *settings) readBatch(r *raw) error {
-	switch {
-	case r.checkpoint == "" && r.setuid:
-		return errors.New("--checkpoint-setuid needs --checkpoint")
-	case r.checkpoint == "" && (r.zstd && !r.checkpointable || r.trust || time.Duration(r.every) != everyDefault):
-		return errors.New("--checkpoint-every and --checkpoint-trust need --checkpoint; --checkpoint-zstd needs --checkpoint or --checkpointable")
-	case r.checkpoint == "" && !r.checkpointable && time.Duration(r.wait) != waitDefault:
-		return errors.New("--checkpoint-wait needs --checkpoint or --checkpointable")
-	case r.checkpoint == "" && !r.checkpointable:
-		return nil
-	case r.wait <= 0:
-		return fmt.Errorf("--checkpoint-wait %v: the time must be more than 0", time.Duration(r.wait))
-	}
-	s.batch = &batchCommand{Job: batch.Job{Compress: r.zstd, Verbose: r.verbose, Wait: time.Duration(r.wait), Trust: r.trust, Setuid: r.setuid}}
-	s.batch.Lock = s.lockNames()
-	if r.checkpoint == "" {
-		return nil
-	}
-	whole := slices.DeleteFunc(slices.Clone(s.locker.Locks), func(name string) bool { return s.takeOf(name) != 0 })
-	if len(whole) != 1 {
-		return errors.New("--checkpoint takes exactly one --lock as a whole, which names the job and its files; add slots as in --lock JOB --take POOL=4")
-	}
-	s.batch.Lock = whole[0]
-	if time.Duration(r.every) < minEvery {
-		return fmt.Errorf("--checkpoint-every %v: the time must be at least %v", time.Duration(r.every), minEvery)
-	}
-	var err error
-	if s.batch.Name, err = batch.FileName(s.batch.Lock); err != nil {
-		return err
-	}
-	if s.batch.Dir, err = filepath.Abs(r.checkpoint); err != nil {
-		return fmt.Errorf("--checkpoint %s: %w", r.checkpoint, err)
-	}
-	s.batch.Every, s.batch.Facts = time.Duration(r.every), true
-	s.locker.NeedFence = true
-	if r.lease == 0 && s.locker.Failover == 0 {
-		r.lease = getopt.Seconds(batchLeaseDefault)
-		s.locker.Lease = batchLeaseDefault
-	}
-	return nil
-}
-
 // prepareBatch checks that the command can be checkpointed, before lockersh waits for the
 // lock. It then makes the job execute a runner instead of the command.
-func prepareBatch(s *settings) (code int, err error) {
+func prepareBatch(s *runState) (code int, err error) {
 	if s.batch == nil {
 		return 0, nil
 	}
@@ -161,7 +105,7 @@ func restorable(f *os.File) error {
 // notify catches the signals. With --checkpoint, SIGTERM is passed on as batch.Drain, which makes
 // the runner save the command if possible, and then end it. Signals that ask for a checkpoint are
 // ignored until the command runs. A paused job cannot be saved, so SIGTERM then cancels it as usual.
-func (b *batchCommand) notify(s *settings, paused func() bool) <-chan os.Signal {
+func (b *batchCommand) notify(s *runState, paused func() bool) <-chan os.Signal {
 	if b == nil {
 		all := job.Notify()
 		s.job.Signals = all

@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/complete"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/clientconfig"
 )
@@ -21,7 +22,7 @@ const completeWord = "__complete"
 // of a lock or a server. The shell then completes options or files.
 func printCompletions(words []string) int {
 	before, option, value := lastOption(words)
-	fs := flags(&raw{})
+	fs := options.Flags()
 	command, literal, err := getopt.ParseCommand(fs, before)
 	if err != nil || literal || len(command) > 0 {
 		return 1
@@ -78,15 +79,16 @@ func lockSources(fs *pflag.FlagSet, prefix string) []complete.Source {
 			args = append(args, "--"+name+"="+fs.Lookup(name).Value.String())
 		}
 	}
-	s, err := parseArgs(args)
+	opt, err := options.Parse(args, false)
 	if err != nil {
 		return nil
 	}
-	if changed(fs, "dhost", "port", "path") {
+	s := newRunState(opt)
+	if fs.Changed("dhost") || fs.Changed("port") || fs.Changed("path") {
 		return []complete.Source{s.heldNames}
 	}
 	question := []string{completeWord, "why"}
-	if s.local {
+	if s.opt.Local {
 		question = append(question, "--local")
 	}
 	return []complete.Source{s.heldNames, func(ctx context.Context) []string {
@@ -95,7 +97,7 @@ func lockSources(fs *pflag.FlagSet, prefix string) []complete.Source {
 	}}
 }
 
-func (s *settings) heldNames(ctx context.Context) (names []string) {
+func (s *runState) heldNames(ctx context.Context) (names []string) {
 	l, err := client.New(s.locker)
 	if err != nil {
 		return nil

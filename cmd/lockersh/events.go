@@ -44,7 +44,7 @@ func emitError(err error) {
 }
 
 // granted describes a grant. The ticket is that of --guests.
-func (s *settings) granted(g client.Grant, ticket string) event {
+func (s *runState) granted(g client.Grant, ticket string) event {
 	e := event{Event: "granted", Fence: s.jobFence(g.Fence), Slots: append([]uint32{}, g.Slots...), Pools: map[string][]uint32{}}
 	for _, name := range g.Locks {
 		e.Names = append(e.Names, transport.ToUTF8(name))
@@ -53,7 +53,7 @@ func (s *settings) granted(g client.Grant, ticket string) event {
 		}
 	}
 	e.Name = e.Names[max(0, slices.Index(g.Locks, s.locker.Locks[0]))]
-	if s.guests {
+	if s.opt.Guests {
 		e.Ticket = cmp.Or(ticket, s.locker.Ticket)
 	}
 	return e

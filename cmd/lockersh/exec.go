@@ -37,7 +37,7 @@ const maxMessage = 8 << 20
 // runInPlace takes the lock for this process and executes the command in it, as IPC::Locker
 // does. A second process, the keeper, releases the lock when the command has ended. If the lock
 // is lost, the keeper ends the command.
-func runInPlace(s *settings) (code int, err error) {
+func runInPlace(s *runState) (code int, err error) {
 	// A mistyped command must fail at once, and not after the wait for the lock.
 	if err := job.Find(s.job.Argv); err != nil {
 		s.reportUnstarted(err)
@@ -72,8 +72,8 @@ func runInPlace(s *settings) (code int, err error) {
 
 // executeUnder executes the command in this process, which holds the lock. It returns only if the
 // command cannot be executed. The caller must then release the lock.
-func executeUnder(l *client.Locker, s *settings, signals chan os.Signal, keeper *os.File, id string) (code int, err error) {
-	if err := writeFence(s.fenceFD, s.jobFence(l.Fence())); err != nil {
+func executeUnder(l *client.Locker, s *runState, signals chan os.Signal, keeper *os.File, id string) (code int, err error) {
+	if err := writeFence(s.opt.FenceFD, s.jobFence(l.Fence())); err != nil {
 		return exitInternal, err
 	}
 	anchor := keep.NewHold(l).Anchor
@@ -106,7 +106,7 @@ func dismissKeeper(pid int) {
 }
 
 // takeLock takes the lock for a process that already exists. A signal ends the wait.
-func takeLock(s *settings, signals <-chan os.Signal) (l *client.Locker, code int, err error) {
+func takeLock(s *runState, signals <-chan os.Signal) (l *client.Locker, code int, err error) {
 	if l, err = client.New(s.locker); err != nil {
 		return nil, exitUsage, misuse{err}
 	}
@@ -134,7 +134,7 @@ func readKeeperPID(keeper *os.File) (int, error) {
 // when the keeper releases it, or when the keeper and the command have both ended. handOver returns
 // only after the keeper has begun to watch this process, so the keeper cannot miss the command's
 // end.
-func handOver(keeper *os.File, s *settings, l *client.Locker, id string, anchor *os.File) error {
+func handOver(keeper *os.File, s *runState, l *client.Locker, id string, anchor *os.File) error {
 	w := s.describe(l, os.Getpid())
 	w.ID = id
 	if err := job.Send(keeper, w.encode(), anchor); err != nil {

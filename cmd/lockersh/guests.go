@@ -14,19 +14,19 @@ import (
 
 // jobFence returns the fence that the command sees. A store accepts only the highest fence, so all
 // guests use that of their outermost parent.
-func (s *settings) jobFence(own uint64) uint64 { return cmp.Or(s.commonFence, own) }
+func (s *runState) jobFence(own uint64) uint64 { return cmp.Or(s.commonFence, own) }
 
 // ticketVariables returns the changes to the environment for --guests. A guest that takes a part has a
 // ticket of its own, and any other guest passes on the one that it has got.
-func (s *settings) ticketVariables(l *client.Locker) []string {
-	if !s.guests {
+func (s *runState) ticketVariables(l *client.Locker) []string {
+	if !s.opt.Guests {
 		return nil
 	}
 	return []string{ticket.Variable + "=" + cmp.Or(l.Ticket(), s.locker.Ticket)}
 }
 
 // runGuest runs the command under a ticket.
-func (s *settings) runGuest() (code int, err error) {
+func (s *runState) runGuest() (code int, err error) {
 	code, err = s.runLocked()
 	if !s.locker.Guests || hasJob.Load() || !errors.Is(err, client.ErrUnsupported) {
 		return code, err
@@ -37,12 +37,12 @@ func (s *settings) runGuest() (code int, err error) {
 }
 
 // divides reports whether a request under another hold wants only a part of it.
-func (s *settings) divides() bool {
+func (s *runState) divides() bool {
 	return (s.locker.Take > 0 || s.locker.Amounts != nil) && !s.locker.Shared
 }
 
 // runInside runs the command under the outer hold h, whose share g covers the request.
-func (s *settings) runInside(ctx context.Context, h outerHold, g *client.Grant) (code int, err error) {
+func (s *runState) runInside(ctx context.Context, h outerHold, g *client.Grant) (code int, err error) {
 	s.commonFence = h.common
 	const undivided = "other inner calls may get the same slots, because "
 	switch {
@@ -56,10 +56,10 @@ func (s *settings) runInside(ctx context.Context, h outerHold, g *client.Grant) 
 		}
 		s.notice(undivided + "not all nodes of the cluster are upgraded")
 	}
-	if s.stdio {
+	if s.opt.Stdio {
 		return s.lendToCaller(*g), nil
 	}
-	err = writeFence(s.fenceFD, h.common)
+	err = writeFence(s.opt.FenceFD, h.common)
 	if err != nil {
 		return exitInternal, err
 	}
@@ -71,7 +71,7 @@ func (s *settings) runInside(ctx context.Context, h outerHold, g *client.Grant) 
 }
 
 // runPart runs the command with a part of the outer hold h. The outer job's times cover the part.
-func (s *settings) runPart(ctx context.Context, h outerHold) (code int, err error) {
+func (s *runState) runPart(ctx context.Context, h outerHold) (code int, err error) {
 	locks, err := s.locksHeldBy(ctx, h)
 	if err != nil {
 		return exitStatus(err), err
@@ -83,7 +83,7 @@ func (s *settings) runPart(ctx context.Context, h outerHold) (code int, err erro
 	if h.common == h.Fence { // the part of a guest competes with other hosts, so it must fail over by itself
 		o.Failover, part.siteTerms = 0, nil
 	}
-	o.Newest, o.Record, part.onLostRun = false, false, ""
+	o.Newest, o.Record = false, false
 	o.PreemptAfter = 0 // a part gives way with its outer job
 	return part.runLocked()
 }

@@ -15,22 +15,22 @@ import (
 // will adds the options for hooks and logs to a keep.Will.
 type will struct {
 	keep.Will
-	Common    uint64  // see settings.jobFence
+	Common    uint64  // see runState.jobFence
 	OnLostRun string  // in the form of transport.ToUTF8
 	Log       *jobLog // nil without --log
 	ID        string  // for the keeper, the mark of the command's processes: see newID
 }
 
 // describe describes the hold l, which is tied to the process pid.
-func (s *settings) describe(l *client.Locker, pid int) *will {
+func (s *runState) describe(l *client.Locker, pid int) *will {
 	g, o := l.Grant(), &s.locker
 	return &will{
 		Will: keep.Will{
-			Ref: holdref.Of(l, o, s.config, s.local), Terms: s.holderTerms(),
+			Ref: holdref.Of(l, o, s.opt.Config, s.opt.Local), Terms: s.holderTerms(),
 			PID: pid, Request: g.ID, Slots: g.Slots, Takes: g.Takes,
 			Since: g.Since, Limit: o.HoldLimit, Once: o.Once, Notice: o.Notice,
 		},
-		Common: s.commonFence, OnLostRun: transport.ToUTF8(s.onLostRun), Log: s.log,
+		Common: s.commonFence, OnLostRun: transport.ToUTF8(s.onLostRun()), Log: s.log,
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
 	"github.com/lockerd/lockerd/internal/clientconfig"
 )
 
@@ -21,8 +22,9 @@ func TestHeirKeepsItsClusterWhenTheConfigurationChanges(t *testing.T) {
 	file, socket := filepath.Join(dir, "client.toml"), filepath.Join(dir, "first")
 	t.Setenv(clientconfig.Variable, file)
 	check(os.WriteFile(file, []byte("servers = '"+socket+"'"), 0o600))
-	s, err := parseArgs([]string{"--lock", "a", "true"})
+	opt, err := options.Parse([]string{"--lock", "a", "true"}, false)
 	check(err)
+	s := newRunState(opt)
 	l, err := client.Adopt(s.locker, client.Grant{Locks: []string{"a"}, Fence: 1})
 	check(err)
 	defer l.Close()

@@ -16,18 +16,18 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/internal/docker"
 	"github.com/lockerd/lockerd/cmd/internal/keep"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
 	"github.com/lockerd/lockerd/freezer/checkpoint/fencefile"
 	"github.com/lockerd/lockerd/internal/batch"
 	"github.com/lockerd/lockerd/internal/holder"
 	"github.com/lockerd/lockerd/internal/tie"
 	"github.com/lockerd/lockerd/job"
-	"github.com/lockerd/lockerd/transport"
 )
 
 const (
 	releaseTime = holder.ReleaseTime
-	killTime    = holder.KillTime
 	anchorTime  = keep.AnchorTime
 	// A signal from the terminal goes to our whole process group, but may reach lockersh later than
 	// the other processes. signalLag is the longest delay that lockersh allows for.
@@ -37,7 +37,8 @@ const (
 // An attempt is one request for the lock, and the run of the command under its hold. A job with
 // --checkpoint may need several.
 type attempt struct {
-	*settings
+	runState // a copy, so that nothing of one attempt reaches the next
+
 	work  keep.Job
 	terms holder.Terms
 	hold  *keep.Hold  // nil until the grant
@@ -51,7 +52,7 @@ type attempt struct {
 
 // runAsChild takes the lock for the command's shepherd, runs the command and releases the lock. Like
 // lockForProcess and runInPlace, it returns the exit status of lockersh.
-func runAsChild(s *settings) (code int, err error) {
+func runAsChild(s *runState) (code int, err error) {
 	if code, err = prepareBatch(s); err != nil {
 		return code, err
 	}
@@ -63,7 +64,7 @@ func runAsChild(s *settings) (code int, err error) {
 	}
 	shortages, shepherdRefused := 0, false
 	for first := client.Clock(); ; s.locker.Seniority = client.Clock() - first {
-		a := &attempt{settings: s, terms: s.holderTerms()}
+		a := s.newAttempt()
 		current.Store(a)
 		began := time.Now()
 		code, err = a.run(signals)
@@ -72,7 +73,8 @@ func runAsChild(s *settings) (code int, err error) {
 		}
 		if a.waitsForTasks(err) {
 			shepherdRefused = shepherdRefused || a.shepherdLackedThread()
-			code, err = a.awaitTasks(time.Since(began), shortages, signals)
+			a.work.Containers.Order(docker.Order{Close: true})
+			code, err = s.awaitTasks(time.Since(began), shortages, signals)
 			if err != nil {
 				return code, err
 			}
@@ -93,7 +95,7 @@ func runAsChild(s *settings) (code int, err error) {
 }
 
 // holderTerms returns the options that the holder's rules depend on.
-func (s *settings) holderTerms() holder.Terms {
+func (s *runState) holderTerms() holder.Terms {
 	t := holder.Terms{
 		Lease: s.locker.Lease, Failover: s.locker.Failover,
 		Grace: s.job.Grace, LostSignal: s.job.LostSignal, WaitAll: s.job.WaitAll, AnyEnd: s.job.AnyEnd,
@@ -125,7 +127,7 @@ func (a *attempt) run(signals <-chan os.Signal) (code int, err error) {
 	}
 	stopSignals := a.batch.startSignals()
 	defer stopSignals()
-	hook := &lostHook{command: a.onLostRun, commonFence: a.commonFence}
+	hook := &lostHook{command: a.onLostRun(), commonFence: a.commonFence}
 	a.exit = keep.Run(holder.ForCommand(a.terms, a.hold.Anchored()), a.hold, &a.work, a.frontend(hook))
 	if a.exit.Interrupted {
 		flushMessages()
@@ -207,7 +209,7 @@ func (a *attempt) takeLock(signals <-chan os.Signal) (code int, err error) {
 		will.Docker = &containers.Setup
 	}
 	processes.Bequeath(will.encode())
-	err = writeFence(a.fenceFD, a.jobFence(l.Fence()))
+	err = writeFence(a.opt.FenceFD, a.jobFence(l.Fence()))
 	if err != nil {
 		release(l)
 		return exitInternal, err
@@ -221,8 +223,8 @@ func (a *attempt) takeLock(signals <-chan os.Signal) (code int, err error) {
 }
 
 // endingTime returns how long the job may need to end after a break, or at the limit of --hold.
-func (s *settings) endingTime() time.Duration {
-	return holder.Notice(min(s.job.Grace, transport.MaxNotice))
+func (s *runState) endingTime() time.Duration {
+	return options.EndingTime(s.job.Grace)
 }
 
 // start lets the command run. If that fails, the grant does not count as a run for --once.
@@ -347,7 +349,7 @@ func exitStatus(err error) int {
 
 // environment returns the variables that describe the lock to the command, as changes to our own
 // environment. The parameter pid is the process of the hold.
-func (s *settings) environment(l *client.Locker, id string, pid int) []string {
+func (s *runState) environment(l *client.Locker, id string, pid int) []string {
 	changes := append(s.grantVariables(l.Grant()), holdsVariable+"="+s.holdsValue(l, pid), job.Mark(id))
 	changes = append(changes, s.ticketVariables(l)...)
 	if s.batch.restores() {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
 	"github.com/lockerd/lockerd/internal/outer"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
@@ -25,7 +26,7 @@ type outerHold struct {
 	mode  string
 	owner string
 
-	common uint64 // see settings.jobFence
+	common uint64 // see runState.jobFence
 	saved  bool   // the job may be saved to disk, and a connection to the cluster would prevent that
 }
 
@@ -38,9 +39,9 @@ func outerHolds(value string) (list []outerHold) {
 }
 
 // holdsValue returns the value of holdsVariable for the process pid, which runs under the hold l.
-func (s *settings) holdsValue(l *client.Locker, pid int) string {
+func (s *runState) holdsValue(l *client.Locker, pid int) string {
 	own := outerHold{transport.Outer{Fence: l.Fence(), ID: l.Grant().ID}, pid, s.mode(len(l.Slots()) > 0 && l.Grant().Takes == nil), l.User(), s.jobFence(l.Fence()), s.batch != nil}
-	if l.Grant().Takes != nil && (s.locker.Amounts != nil || s.ticket != "" || s.locker.Divide != 0) || s.ticket != "" && own.mode == exclusive {
+	if l.Grant().Takes != nil && (s.locker.Amounts != nil || s.opt.Ticket != "" || s.locker.Divide != 0) || s.opt.Ticket != "" && own.mode == exclusive {
 		own.mode = mixed
 	}
 	var words []string
@@ -61,7 +62,7 @@ func (s *settings) holdsValue(l *client.Locker, pid int) string {
 const exclusive = "exclusive"
 
 // mode returns the mode of a hold for holdsVariable. numbered says that the hold has slot numbers.
-func (s *settings) mode(numbered bool) string {
+func (s *runState) mode(numbered bool) string {
 	switch {
 	case s.locker.Shared:
 		return "shared"
@@ -72,14 +73,14 @@ func (s *settings) mode(numbered bool) string {
 }
 
 // fitsInto reports whether the outer hold h is exclusive, or may have the requested mode.
-func (s *settings) fitsInto(h outerHold) bool {
-	return h.mode == exclusive || h.mode == mixed || s.locker.Amounts != nil || h.mode == s.mode(false) || h.inSlots() && s.takesSlots(true)
+func (s *runState) fitsInto(h outerHold) bool {
+	return h.mode == exclusive || h.mode == mixed || s.locker.Amounts != nil || h.mode == s.mode(false) || h.inSlots() && options.TakesSlots(&s.locker, true)
 }
 
 func (h outerHold) inSlots() bool { return strings.HasPrefix(h.mode, "slots") }
 
 // shareOf returns the part of the outer hold h that covers the request, or nil.
-func (s *settings) shareOf(ctx context.Context, h outerHold) (*client.Grant, error) {
+func (s *runState) shareOf(ctx context.Context, h outerHold) (*client.Grant, error) {
 	if h.mode == mixed || s.locker.Amounts != nil {
 		return s.mixedShareOf(ctx, h)
 	}
@@ -89,7 +90,7 @@ func (s *settings) shareOf(ctx context.Context, h outerHold) (*client.Grant, err
 		return nil, err
 	}
 	g := &client.Grant{Locks: held[:n], Fence: h.Fence}
-	if !s.takesSlots(h.inSlots()) {
+	if !options.TakesSlots(&s.locker, h.inSlots()) {
 		return g, nil
 	}
 	take := max(1, s.locker.Take)
@@ -107,7 +108,7 @@ func (s *settings) shareOf(ctx context.Context, h outerHold) (*client.Grant, err
 }
 
 // slotsHeldBy returns the slots that the outer hold h has in one lock. An exclusive hold has them all.
-func (s *settings) slotsHeldBy(ctx context.Context, h outerHold, name string) (numbers []uint32, err error) {
+func (s *runState) slotsHeldBy(ctx context.Context, h outerHold, name string) (numbers []uint32, err error) {
 	l, err := client.New(s.locker)
 	if err != nil {
 		return nil, misuse{err}
@@ -134,7 +135,7 @@ func (s *settings) slotsHeldBy(ctx context.Context, h outerHold, name string) (n
 }
 
 // locksHeldBy asks the cluster which of the wanted locks belong to the outer hold h now.
-func (s *settings) locksHeldBy(ctx context.Context, h outerHold) (held []string, err error) {
+func (s *runState) locksHeldBy(ctx context.Context, h outerHold) (held []string, err error) {
 	for _, name := range s.locker.Locks {
 		o := s.locker
 		o.User, o.Locks, o.Amounts = h.owner, []string{name}, nil
@@ -155,7 +156,7 @@ func (s *settings) locksHeldBy(ctx context.Context, h outerHold) (held []string,
 
 // reenter runs the command under an outer hold that covers the requested locks and mode. Without such
 // a hold, it takes the lock.
-func reenter(s *settings) (code int, err error) {
+func reenter(s *runState) (code int, err error) {
 	ctx, cancel := withWaitLimit(s.locker.WaitLimit)
 	defer cancel()
 	for _, h := range slices.Backward(s.outer) {
@@ -183,7 +184,7 @@ const proofPause = 100 * time.Millisecond
 //
 // The exception is a wait that cannot end: there is no --timeout, and the command that has the
 // lock certainly waits for this lockersh. Then watchDeadlock returns an error.
-func (s *settings) watchDeadlock(ctx context.Context) error {
+func (s *runState) watchDeadlock(ctx context.Context) error {
 	var cycle string
 	select {
 	case cycle = <-s.deadlock:
@@ -200,7 +201,7 @@ func (s *settings) watchDeadlock(ctx context.Context) error {
 		return nil
 	}
 	remedy := "take the lock in one call only"
-	if len(held) == len(s.locker.Locks) && s.fitsInto(s.outer[i]) && !s.reentrant && s.locker.Once == 0 && s.process == 0 && s.batch == nil {
+	if len(held) == len(s.locker.Locks) && s.fitsInto(s.outer[i]) && (!s.opt.Reentrant || s.opt.Ticket != "") && s.locker.Once == 0 && s.opt.Process == 0 && s.batch == nil {
 		remedy = "use --reentrant"
 	}
 	for last, warned := "", false; ; {

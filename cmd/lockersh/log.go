@@ -41,23 +41,23 @@ type jobLog struct {
 }
 
 // openLog opens the file of --log, if there is one.
-func (s *settings) openLog() error {
-	if s.batch != nil && s.logPath == "" { // an outer lockersh may have a log, whose pipe a checkpoint cannot contain
+func (s *runState) openLog() error {
+	if s.batch != nil && s.opt.LogPath == "" { // an outer lockersh may have a log, whose pipe a checkpoint cannot contain
 		logpipe.Bypass(syscall.Stdout)
 		logpipe.Bypass(syscall.Stderr)
 	}
-	if s.logPath == "" {
+	if s.opt.LogPath == "" {
 		return nil
 	}
-	path, err := filepath.Abs(s.logPath)
+	path, err := filepath.Abs(s.opt.LogPath)
 	if err == nil {
-		s.job.Output, err = openRegular(s.logPath)
+		s.job.Output, err = openRegular(s.opt.LogPath)
 	}
 	if cause := new(fs.PathError); errors.As(err, &cause) {
 		err = cause.Err
 	}
 	if err != nil {
-		return fmt.Errorf("--log: cannot open %s: %w", transport.Printable(s.logPath), err)
+		return fmt.Errorf("--log: cannot open %s: %w", transport.Printable(s.opt.LogPath), err)
 	}
 	s.log = &jobLog{Path: transport.ToUTF8(path), file: s.job.Output}
 	if s.mayBeSaved() { // a checkpoint cannot contain the copier
@@ -90,8 +90,8 @@ func (g *jobLog) startCopier() error {
 }
 
 // mayBeSaved reports whether the command has checkpoints, or runs under the hold of a job that has.
-func (s *settings) mayBeSaved() bool {
-	return s.batch != nil || s.reentrant && slices.ContainsFunc(s.outer, func(o outerHold) bool { return o.saved })
+func (s *runState) mayBeSaved() bool {
+	return s.batch != nil || s.opt.Reentrant && slices.ContainsFunc(s.outer, func(o outerHold) bool { return o.saved })
 }
 
 func openRegular(path string) (*os.File, error) {
@@ -104,7 +104,7 @@ func openRegular(path string) (*os.File, error) {
 
 // runLogged runs a command that has no hold of its own. With a copier, the command cannot replace
 // lockersh, because the file must be complete when lockersh ends.
-func (s *settings) runLogged(changes []string) (code int, err error) {
+func (s *runState) runLogged(changes []string) (code int, err error) {
 	if s.log.pipe == nil {
 		file := int(s.log.file.Fd())
 		err = errors.Join(unix.Dup2(file, syscall.Stdout), unix.Dup2(file, syscall.Stderr))

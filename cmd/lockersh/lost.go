@@ -13,7 +13,7 @@ import (
 // lostHook runs the command of --on-lost-run.
 type lostHook struct {
 	command     string        // empty without that option
-	commonFence uint64        // see settings.jobFence
+	commonFence uint64        // see runState.jobFence
 	done        chan struct{} // nil until the command is started
 }
 

@@ -5,7 +5,7 @@
 // no command, and an existing process gets the lock (process.go). With --stdio, lockersh holds the lock for
 // the program that has started it (stdio.go).
 //
-// This package has the options, the messages and the exit statuses, and takes the lock. From the start
+// This package has the messages and the exit statuses, and takes the lock. From the start
 // of the work to the release, the rules are in internal/holder, and cmd/internal/keep carries them out.
 package main
 
@@ -23,6 +23,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/columns"
 	"github.com/lockerd/lockerd/cmd/internal/logpipe"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/batch"
 	"github.com/lockerd/lockerd/internal/holder"
@@ -42,7 +43,7 @@ const (
 	exitUnavailable  = holder.StatusUnavailable
 	exitNoTasks      = threads.ExitStatus
 	exitCannotCreate = 73
-	exitTempFail     = 75
+	exitTempFail     = options.StatusBusy
 	exitLost         = holder.StatusLost
 	exitDeadlock     = 77
 	exitReplaced     = 80
@@ -80,26 +81,27 @@ func run(args []string) int {
 	if len(args) == 2 && args[0] == batch.MovedOption {
 		return keepMoved(args[1])
 	}
-	s, err := parseArgs(args)
+	opt, err := options.Parse(args, isUsableTerminal(syscall.Stderr))
 	if err != nil {
-		fmt.Fprintf(os.Stderr, "%%Error: %v\n", blameColons(err, args))
+		fmt.Fprintf(os.Stderr, "%%Error: %v\n", err)
 		return exitUsage
 	}
-	if s.Help {
-		return program.Print(helpText())
+	if opt.Help {
+		return program.Print(options.HelpText())
 	}
-	if s.Version {
-		return program.Answer(s.Standard, nil)
+	if opt.Version {
+		return program.Answer(opt.Standard, nil)
 	}
+	s := newRunState(opt)
 	s.setHooks()
-	if s.list {
+	if s.opt.List {
 		l, err := client.New(s.locker)
 		if err != nil {
 			return failed(exitUsage, misuse{err})
 		}
 		return list(l, s)
 	}
-	for _, line := range s.warnings {
+	for _, line := range s.opt.Warnings {
 		fmt.Fprintln(os.Stderr, "lockersh:", line)
 	}
 	err = s.openLog()
@@ -108,46 +110,46 @@ func run(args []string) int {
 		return failed(exitCannotCreate, err)
 	}
 	defer s.log.close()
-	s.allowSiteFailover(args)
-	if s.ticket != "" && !s.release {
+	s.allowSiteFailover()
+	if s.opt.Ticket != "" && !s.opt.Release {
 		if err := s.findReservation(); err != nil {
 			return s.ended(exitStatus(err), err)
 		}
 		return s.ended(s.runGuest())
 	}
-	if s.reentrant {
+	if s.opt.Reentrant {
 		return s.ended(reenter(s))
 	}
 	return s.ended(s.runLocked())
 }
 
 // runLocked takes a hold, and uses it as the mode of lockersh says.
-func (s *settings) runLocked() (code int, err error) {
+func (s *runState) runLocked() (code int, err error) {
 	do := runAsChild
 	switch {
-	case s.process > 0:
+	case s.opt.Process > 0:
 		do = lockForProcess
-	case s.stdio:
+	case s.opt.Stdio:
 		do = holdForCaller
-	case s.exec:
+	case s.opt.Exec:
 		do = runInPlace
 	}
 	return do(s)
 }
 
 // ended prints why lockersh ends, as --quiet and --verbose allow, and returns the exit status.
-func (s *settings) ended(code int, err error) int {
-	if s.stdio {
+func (s *runState) ended(code int, err error) int {
+	if s.opt.Stdio {
 		reportDenial(err)
 		defer awaitSettlement()
 	}
 	switch {
 	case errors.Is(err, client.ErrSkipped):
-		if s.verbose {
+		if s.opt.Verbose {
 			fmt.Fprintln(os.Stderr, "lockersh:", err)
 		}
 		return 0
-	case err == nil, s.quiet && (errors.As(err, new(busy)) || errors.Is(err, errInputEnded)):
+	case err == nil, s.opt.Quiet && (errors.As(err, new(busy)) || errors.Is(err, errInputEnded)):
 		return code
 	case errors.As(err, new(*job.StartError)) && errors.Is(err, syscall.ENOENT) && len(s.job.Argv) == 1 && strings.Contains(s.job.Argv[0], " "):
 		err = fmt.Errorf("%w; to run this text with a shell, leave out --", err)
@@ -184,11 +186,11 @@ func failed(code int, err error) int {
 }
 
 // list prints the held locks and their owners.
-func list(l *client.Locker, s *settings) int {
+func list(l *client.Locker, s *runState) int {
 	ctx := context.Background()
 	var err error
 	var text strings.Builder
-	if s.json {
+	if s.opt.JSON {
 		var t client.Table
 		if t, err = l.Table(ctx); err == nil {
 			text.WriteString(getopt.JSON(t))

@@ -14,10 +14,10 @@ import (
 	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
-
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/internal/complete"
 	"github.com/lockerd/lockerd/cmd/internal/logpipe"
 	"github.com/lockerd/lockerd/cmd/internal/runner"
 	"github.com/lockerd/lockerd/freezer"
@@ -231,3 +231,5 @@ func cmdEventually(ts *testscript.TestScript, _ bool, args []string) {
 		time.Sleep(10 * time.Millisecond)
 	}
 }
+
+func init() { complete.Patience = time.Minute } // the machine may be busy

@@ -75,7 +75,7 @@ func reportUnreleased(names string, patience time.Duration, err error) {
 }
 
 // reportPause says that the job has paused at its deadline, or goes on.
-func (s *settings) reportPause(j *keep.Job, paused bool) {
+func (s *runState) reportPause(j *keep.Job, paused bool) {
 	if !paused {
 		s.notice("the job still has the lock %s, and goes on", s.shownNames())
 		return

@@ -14,6 +14,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/holdref"
 	"github.com/lockerd/lockerd/cmd/internal/keep"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
 	"github.com/lockerd/lockerd/internal/atomicfile"
 	"github.com/lockerd/lockerd/internal/batch"
 	"github.com/lockerd/lockerd/internal/holder"
@@ -30,7 +31,7 @@ func keepMoved(text string) int {
 		return failed(exitUsage, fmt.Errorf("%s is only for a lockerd of the same release: %w", batch.MovedOption, err))
 	}
 	unix.CloseOnExec(batch.MovedLockershFD)
-	j, notice := new(keep.Job), cmp.Or(m.Notice, noticeDefault)
+	j, notice := new(keep.Job), cmp.Or(m.Notice, options.NoticeDefault)
 	signals := make(chan os.Signal)
 	go func(all <-chan os.Signal) { // as long as this process lives
 		for sig := range all {

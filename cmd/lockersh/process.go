@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/internal/explain"
@@ -28,16 +29,16 @@ const lostGrantTime = 2 * time.Second
 
 // lockForProcess takes the lock for a process that runs already. That process holds the lock
 // until it ends. With --release, lockForProcess releases the process's lock instead.
-func lockForProcess(s *settings) (code int, err error) {
-	p, err := pidprobe.Lookup(s.process)
+func lockForProcess(s *runState) (code int, err error) {
+	p, err := pidprobe.Lookup(s.opt.Process)
 	if err != nil {
 		return exitUsage, err
 	}
-	if isThread(s.process) {
-		return exitUsage, fmt.Errorf("--for %d: this is the number of a thread; give the pid of its process", s.process)
+	if isThread(s.opt.Process) {
+		return exitUsage, fmt.Errorf("--for %d: this is the number of a thread; give the pid of its process", s.opt.Process)
 	}
-	s.locker.PID = int(s.process)
-	if s.release {
+	s.locker.PID = int(s.opt.Process)
+	if s.opt.Release {
 		return releaseForProcess(s, p)
 	}
 	signals := job.Notify()
@@ -64,7 +65,7 @@ func lockForProcess(s *settings) (code int, err error) {
 		case errors.As(err, new(signalled)):
 			return exitStatus(err), err
 		case errors.Is(err, client.ErrElsewhere):
-			return exitUnavailable, unwatched(s.process, err)
+			return exitUnavailable, unwatched(s.opt.Process, err)
 		}
 	}
 	if code, err := s.awaitLock(l, signals, nil, earlier); err != nil {
@@ -104,10 +105,10 @@ func lockForProcess(s *settings) (code int, err error) {
 	case errors.Is(anchorErr, client.ErrElsewhere) && s.locker.HoldLimit != client.NoLimit:
 		// The lock then ends when the time of --hold has passed.
 	default:
-		return exitUnavailable, unwatched(s.process, anchorErr)
+		return exitUnavailable, unwatched(s.opt.Process, anchorErr)
 	}
 	if pidprobe.Check(p) == pidprobe.Dead {
-		return exitLost, fmt.Errorf("process %d has ended", s.process)
+		return exitLost, fmt.Errorf("process %d has ended", s.opt.Process)
 	}
 	if s.job.LostSignal != 0 && !slices.Contains(earlier, l.Fence()) {
 		err := s.startTeller(l, p)
@@ -115,10 +116,10 @@ func lockForProcess(s *settings) (code int, err error) {
 			return exitInternal, err
 		}
 	}
-	if err := writeFence(s.fenceFD, s.jobFence(l.Fence())); err != nil {
+	if err := writeFence(s.opt.FenceFD, s.jobFence(l.Fence())); err != nil {
 		return exitInternal, err
 	}
-	if s.printEnv {
+	if s.opt.PrintEnv {
 		if err := printVariables(s.grantVariables(l.Grant())); err != nil {
 			return getopt.ExitOutput, err
 		}
@@ -127,7 +128,7 @@ func lockForProcess(s *settings) (code int, err error) {
 	case !slices.Contains(earlier, l.Fence()):
 		s.reportChoice(l.Grant())
 	case s.locker.HoldLimit == client.NoLimit || os.Getppid() != int(s.shells.caller()) || l.User() != s.shells.owner(): // otherwise the holder renews its limit
-		s.notice("process %d already holds %s: this call takes nothing more, and one --release ends the hold", s.process, showNames(got))
+		s.notice("process %d already holds %s: this call takes nothing more, and one --release ends the hold", s.opt.Process, showNames(got))
 	}
 	return 0, nil
 }
@@ -137,7 +138,7 @@ const nodeRestartTime = 30 * time.Second
 
 // awaitNode repeats a request for an anchor while the node of this host may be restarting. A hold with
 // a time limit needs no node, so it does not wait.
-func (s *settings) awaitNode(signals <-chan os.Signal, ask func(context.Context) error) error {
+func (s *runState) awaitNode(signals <-chan os.Signal, ask func(context.Context) error) error {
 	giveUp := time.Now().Add(min(nodeRestartTime, cmp.Or(s.locker.WaitLimit, nodeRestartTime)))
 	var backoff seek.Backoff
 	for {
@@ -160,16 +161,16 @@ func (s *settings) awaitNode(signals <-chan os.Signal, ask func(context.Context)
 }
 
 // reportChoice tells the caller of --for what the cluster has chosen.
-func (s *settings) reportChoice(g client.Grant) {
+func (s *runState) reportChoice(g client.Grant) {
 	switch {
-	case s.printEnv:
+	case s.opt.PrintEnv:
 	case (s.locker.Take > 0 || s.locker.Amounts != nil) && len(g.Slots) > 0:
-		s.notice("process %d holds %s", s.process, explain.Parts(g.Slots, g.Takes, g.Locks))
+		s.notice("process %d holds %s", s.opt.Process, explain.Parts(g.Slots, g.Takes, g.Locks))
 	case len(g.Locks) >= len(s.locker.Locks):
 	case len(g.Locks) == 1:
-		s.notice("process %d holds %s, which is one of %s", s.process, showNames(g.Locks), s.shownNames())
+		s.notice("process %d holds %s, which is one of %s", s.opt.Process, showNames(g.Locks), s.shownNames())
 	default:
-		s.notice("process %d holds %s, which are %d of %s", s.process, showNames(g.Locks), len(g.Locks), s.shownNames())
+		s.notice("process %d holds %s, which are %d of %s", s.opt.Process, showNames(g.Locks), len(g.Locks), s.shownNames())
 	}
 }
 
@@ -181,7 +182,7 @@ func unwatched(pid int32, cause error) error {
 // chooseOwner sets the owner of the request, and returns the fences of the holds that this owner has
 // already. If the calling shell has one of the locks, the request repeats the owner of that hold.
 // A signal ends the wait for the server's answer.
-func (s *settings) chooseOwner(signals <-chan os.Signal) (earlier []uint64, err error) {
+func (s *runState) chooseOwner(signals <-chan os.Signal) (earlier []uint64, err error) {
 	l, err := client.New(s.locker)
 	if err != nil {
 		return nil, misuse{err}
@@ -229,18 +230,18 @@ func (s *settings) chooseOwner(signals <-chan os.Signal) (earlier []uint64, err 
 
 // renews reports whether the request renews a time limit that the main shell has set. Scripts do that
 // in a background loop.
-func (s *settings) renews(h shellHold) bool {
+func (s *runState) renews(h shellHold) bool {
 	return s.locker.HoldLimit != client.NoLimit && h.Left != nil && h.Owner == s.shells[:1].owner()
 }
 
 // holdsOf returns the holds of the wanted locks that belong to one of the shells.
-func (s *settings) holdsOf(ctx context.Context, l *client.Locker, shells lineage) ([]shellHold, error) {
+func (s *runState) holdsOf(ctx context.Context, l *client.Locker, shells lineage) ([]shellHold, error) {
 	all, err := holders(ctx, l, s.locker.Locks)
 	return s.holdsAmong(all, shells), err
 }
 
-func (s *settings) holdsAmong(all []client.HoldInfo, shells lineage) []shellHold {
-	return slices.DeleteFunc(shellHolds(all, s.locker.Locks), func(h shellHold) bool { return h.PID != s.process || !shells.has(h.shell) })
+func (s *runState) holdsAmong(all []client.HoldInfo, shells lineage) []shellHold {
+	return slices.DeleteFunc(shellHolds(all, s.locker.Locks), func(h shellHold) bool { return h.PID != s.opt.Process || !shells.has(h.shell) })
 }
 
 // holders returns at least this host's holds of the locks.
@@ -265,7 +266,7 @@ func holders(ctx context.Context, l *client.Locker, locks []string) (holds []cli
 // watchOwnHolds returns an error if the request of --for waits for a hold of the calling shell, or
 // of a shell above it. Such a hold can also appear during the wait, when a parallel subshell ends
 // without a release. The checks become rarer as the wait gets longer.
-func (s *settings) watchOwnHolds(ctx context.Context, l *client.Locker, earlier []uint64) error {
+func (s *runState) watchOwnHolds(ctx context.Context, l *client.Locker, earlier []uint64) error {
 	suspect := s.shellsHeld
 	for pause := 100 * time.Millisecond; ctxtime.Sleep(ctx, pause) == nil; pause = min(2*pause, time.Minute) {
 		if !l.InQueue() {
@@ -287,7 +288,7 @@ func (s *settings) watchOwnHolds(ctx context.Context, l *client.Locker, earlier 
 }
 
 // ownDeadlock returns an error if the request of this owner cannot be granted beside the shells' holds.
-func (s *settings) ownDeadlock(holds []shellHold, owner string, earlier []uint64) error {
+func (s *runState) ownDeadlock(holds []shellHold, owner string, earlier []uint64) error {
 	// A new hold of our own owner is the grant that we wait for.
 	holds = slices.DeleteFunc(holds, func(h shellHold) bool { return h.Owner == owner && !slices.Contains(earlier, h.Fence) })
 	blocked := s.blockedBy(holds)
@@ -295,7 +296,7 @@ func (s *settings) ownDeadlock(holds []shellHold, owner string, earlier []uint64
 	case len(blocked) == 0 || len(s.locker.Locks)-len(blocked) >= s.wantedNames(holds[0].Mode == "slots"):
 		return nil
 	case holds[0].shell == s.shells.caller():
-		return fmt.Errorf("%w: process %d already holds %s, and would wait for itself: use --release first", client.ErrDeadlock, s.process, showNames(blocked))
+		return fmt.Errorf("%w: process %d already holds %s, and would wait for itself: use --release first", client.ErrDeadlock, s.opt.Process, showNames(blocked))
 	}
 	return fmt.Errorf("%w: this subshell would wait for its own shell %d, which has taken %s or has inherited it from a subshell that has ended: use --release first, or --for $BASHPID in every subshell",
 		client.ErrDeadlock, holds[0].shell, showNames(blocked))
@@ -303,7 +304,7 @@ func (s *settings) ownDeadlock(holds []shellHold, owner string, earlier []uint64
 
 // blockedBy returns the locks that a queued request cannot get until one of the holds ends. A shared
 // hold counts too: a shared request is queued only behind a writer, which waits for that hold.
-func (s *settings) blockedBy(holds []shellHold) (blocked []string) {
+func (s *runState) blockedBy(holds []shellHold) (blocked []string) {
 	for _, name := range s.locker.Locks {
 		var taken uint32
 		for _, h := range holds {
@@ -311,7 +312,7 @@ func (s *settings) blockedBy(holds []shellHold) (blocked []string) {
 				continue
 			}
 			taken += uint32(max(1, len(request.NumbersOf(h.Numbers, h.Takes, h.Locks, name))))
-			if take := s.takeOf(name); take == 0 || taken+take > h.Slots {
+			if take := options.TakeOf(&s.locker, name); take == 0 || taken+take > h.Slots {
 				blocked = append(blocked, name)
 				break
 			}

@@ -14,7 +14,7 @@ import (
 
 // releaseForProcess carries out --release. It never releases a lock that the command line does not
 // name, or one that a parallel subshell uses.
-func releaseForProcess(s *settings, p pidprobe.Process) (code int, err error) {
+func releaseForProcess(s *runState, p pidprobe.Process) (code int, err error) {
 	l, err := client.New(s.locker)
 	if err != nil {
 		return exitUsage, misuse{err}
@@ -59,9 +59,9 @@ func releaseForProcess(s *settings, p pidprobe.Process) (code int, err error) {
 
 // releasable selects the holds that --release means: those of the nearest calling shell that has
 // any. For a caller outside the process p, it selects all holds of p.
-func (s *settings) releasable(all []shellHold, p pidprobe.Process) []shellHold {
+func (s *runState) releasable(all []shellHold, p pidprobe.Process) []shellHold {
 	shells := lineage{p}
-	if s.namesProcess {
+	if s.opt.NamesProcess {
 		all = slices.DeleteFunc(slices.Clone(all), func(h shellHold) bool { return h.PID != p.PID })
 		var inside bool
 		if shells, inside = findLineage(p); !inside {
@@ -79,7 +79,7 @@ func (s *settings) releasable(all []shellHold, p pidprobe.Process) []shellHold {
 }
 
 // relinquish releases the holds that the owner and process of h have on its locks.
-func (s *settings) relinquish(ctx context.Context, h client.HoldInfo) error {
+func (s *runState) relinquish(ctx context.Context, h client.HoldInfo) error {
 	o := s.locker
 	o.User, o.PID, o.Locks, o.Amounts = h.Owner, int(h.PID), h.Locks, nil
 	l, err := client.New(o)

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/internal/clientconfig"
 	"github.com/lockerd/lockerd/internal/sitefailover"
 	"github.com/lockerd/lockerd/job"
 )
@@ -16,27 +15,19 @@ import (
 // shortestWait is what the request itself gets of --timeout, however long the question before it has taken.
 const shortestWait = time.Second
 
-// siteTerms are the settings that depend on whether a job has a failover time, but not on its length.
-type siteTerms struct{ lease, notice, grace time.Duration }
-
-// allowSiteFailover lets the job take the failover time of the servers, unless the command line args or
-// client.toml decide that. The time acts like a default at the top of client.toml.
-func (s *settings) allowSiteFailover(args []string) {
-	if s.local || s.locker.Failover > 0 {
+// allowSiteFailover lets the job take the failover time of the servers, if its options allow that.
+func (s *runState) allowSiteFailover() {
+	if s.opt.SiteTerms == nil {
 		return
 	}
-	with, err := parseArgs(args, clientconfig.Default{Name: "failover", Value: "1h"})
-	if err != nil || with.locker.Failover == 0 {
-		return
-	}
-	err = job.Find(s.job.Argv)
+	err := job.Find(s.job.Argv)
 	if err == nil { // a mistyped command fails at once, even without a server
-		s.siteTerms = &siteTerms{with.locker.Lease, with.locker.Notice, with.job.Grace}
+		s.siteTerms = s.opt.SiteTerms
 	}
 }
 
 // adoptSiteFailover asks for the servers' failover time, if the job may take it.
-func (s *settings) adoptSiteFailover(signals <-chan os.Signal) error {
+func (s *runState) adoptSiteFailover(signals <-chan os.Signal) error {
 	terms := s.siteTerms
 	if terms == nil {
 		return nil
@@ -44,13 +35,13 @@ func (s *settings) adoptSiteFailover(signals <-chan os.Signal) error {
 	s.siteTerms = nil
 	d, err := s.askSiteFailover(signals)
 	if d > 0 {
-		s.locker.Failover, s.locker.Lease, s.locker.Notice, s.job.Grace = d, terms.lease, terms.notice, terms.grace
+		s.locker.Failover, s.locker.Lease, s.locker.Notice, s.job.Grace = d, terms.Lease, terms.Notice, terms.Grace
 	}
 	return err
 }
 
 // askSiteFailover is a part of the wait for the lock. So a signal ends it, and so does --timeout.
-func (s *settings) askSiteFailover(signals <-chan os.Signal) (d time.Duration, err error) {
+func (s *runState) askSiteFailover(signals <-chan os.Signal) (d time.Duration, err error) {
 	limit, began := s.locker.WaitLimit, time.Now()
 	if s.locker.Try {
 		limit = 0

@@ -13,6 +13,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/keep"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
 	"github.com/lockerd/lockerd/internal/holder"
 	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/internal/tie"
@@ -23,20 +24,12 @@ import (
 // errInputEnded is the result of --stdio if the caller has given up its wait.
 var errInputEnded = errors.New("the input has ended before the grant: --stdio holds the lock only until the line release, or the end of its input")
 
-// readStdio checks the rest of a command line with --stdio.
-func readStdio(words []string) error {
-	if len(words) > 0 {
-		return errors.New("--stdio runs no command: remove the words after the options, or see --help")
-	}
-	return nil
-}
-
 // holdForCaller carries out --stdio: it holds the lock until the line "release", or until its input ends.
 //
 // The hold names the calling process, and this process has its anchor. So on a host with a node, the
 // death of only one of the two frees nothing. But then only our release ends the hold of a caller that
 // lives on, so lockersh stays until the cluster has confirmed it: see awaitSettlement.
-func holdForCaller(s *settings) (code int, err error) {
+func holdForCaller(s *runState) (code int, err error) {
 	signals := leaveCallersGroup()
 	defer job.Release(signals)
 	tie.DeclareSole() // on a host without a node, nothing else could tell the cluster that both processes are gone
@@ -71,7 +64,7 @@ func holdForCaller(s *settings) (code int, err error) {
 }
 
 // lendToCaller is holdForCaller for --reentrant, if an outer lockersh has the hold g.
-func (s *settings) lendToCaller(g client.Grant) int {
+func (s *runState) lendToCaller(g client.Grant) int {
 	defer job.Release(leaveCallersGroup())
 	in := readInput()
 	emit(s.granted(g, ""))
@@ -94,13 +87,13 @@ func leaveCallersGroup() chan os.Signal {
 }
 
 // nameCaller makes the request name the calling process, and returns that process.
-func (s *settings) nameCaller() pidprobe.Process {
+func (s *runState) nameCaller() pidprobe.Process {
 	pid := os.Getppid()
 	if pid == 0 { // the caller is in another pid namespace
 		pid = os.Getpid()
 	}
 	s.locker.PID = pid
-	s.locker.Command = programName(procfs.Of(pid).Args(), true)
+	s.locker.Command = options.ProgramName(procfs.Of(pid).Args(), true)
 	p, err := pidprobe.Lookup(int32(pid))
 	if err != nil {
 		return pidprobe.Process{PID: int32(pid)}
@@ -109,7 +102,7 @@ func (s *settings) nameCaller() pidprobe.Process {
 }
 
 // tellCaller prints the holder's news as events.
-func (s *settings) tellCaller(t holder.Tell) {
+func (s *runState) tellCaller(t holder.Tell) {
 	switch t.News {
 	case holder.LockEnding:
 		emit(event{Event: "ending", Cause: t.Loss.Cause, By: t.Loss.By})

@@ -67,27 +67,6 @@ func TestStdioHoldsTheLockUntilItsInputEnds(t *testing.T) {
 	}
 }
 
-func TestOptionsOfStdio(t *testing.T) {
-	for line, want := range map[string]string{
-		"--stdio --lease 30 --replace --guests": "",
-		"--stdio true":                          "runs no command",
-		"--stdio --failover 1m":                 "nothing can pause",
-		"--stdio --grace 3":                     "--notice",
-		"--stdio --for 1":                       "cannot be used with",
-		"--stdio --fence-fd 1":                  "cannot be used with",
-		"--stdio --locklist":                    "cannot be used with",
-		"--stdio --notice 2h":                   "at most",
-		"--stdio --replace --notice 0":          "needs a notice",
-		"--notice 5 true":                       "--grace",
-		"--not true":                            "", // short for --no-try
-	} {
-		_, err := site{goos: "linux"}.parse(strings.Fields("--lock x " + line))
-		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: got the error %v, want %q", line, err, want)
-		}
-	}
-}
-
 // Only the beginning of a long line is read, so a message that quoted it would describe another line.
 func TestLongLineIsRefusedForItsLength(t *testing.T) {
 	blanks := strings.Repeat(" ", maxInputLine)

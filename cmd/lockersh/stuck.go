@@ -19,7 +19,7 @@ const stuckEvery = 3 * time.Second
 
 // watchHolders prints one line if the wait is behind a silent host, or a hold that may never end. An unwatched hold is
 // usual on hosts without a node, so it counts only if the user sees explanations of waits.
-func (s *settings) watchHolders(ctx context.Context, l *client.Locker, explains bool) {
+func (s *runState) watchHolders(ctx context.Context, l *client.Locker, explains bool) {
 	for pause := stuckEvery; ctxtime.Sleep(ctx, pause) == nil; {
 		if !l.InQueue() {
 			continue
@@ -49,7 +49,7 @@ func (s *settings) watchHolders(ctx context.Context, l *client.Locker, explains 
 
 // reportStuck explains why the command has not run, if a hold that may never end is in its way. It
 // ignores --quiet, because a schedule would otherwise stop for good without a word.
-func (s *settings) reportStuck(ctx context.Context, l *client.Locker) {
+func (s *runState) reportStuck(ctx context.Context, l *client.Locker) {
 	if h, _, _ := s.stuckHolder(ctx, l); h != nil && explain.Stuck(*h) {
 		fmt.Fprintln(os.Stderr, "lockersh: not run:", stuckText(h))
 	}
@@ -85,7 +85,7 @@ func moreStuck(stuck *api.Hold, h api.Hold) *api.Hold {
 }
 
 // stuckHolder is like mostStuck, but asks for the holds of the wanted locks. It also returns our place in a queue.
-func (s *settings) stuckHolder(ctx context.Context, l *client.Locker) (stuck *api.Hold, place int, err error) {
+func (s *runState) stuckHolder(ctx context.Context, l *client.Locker) (stuck *api.Hold, place int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, explainTime)
 	defer cancel()
 	for _, name := range s.locker.Locks {

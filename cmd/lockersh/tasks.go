@@ -7,7 +7,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/cmd/internal/docker"
 	"github.com/lockerd/lockerd/cmd/internal/nothread"
 	"github.com/lockerd/lockerd/internal/threads"
 )
@@ -76,15 +75,14 @@ func (a *attempt) waitsForTasks(err error) bool {
 
 // awaitTasks pauses after waitsForTasks. waited is how long the attempt took, and earlier is the number of
 // such pauses so far. An error ends lockersh.
-func (a *attempt) awaitTasks(waited time.Duration, earlier int, signals <-chan os.Signal) (code int, err error) {
-	a.work.Containers.Order(docker.Order{Close: true})
+func (s *runState) awaitTasks(waited time.Duration, earlier int, signals <-chan os.Signal) (code int, err error) {
 	longest := firstTasksPause << min(earlier, tasksDoublings)
 	pause := longest/2 + rand.N(longest/2) // jobs that have failed together must not return together
-	if !a.mayAskAgain(waited + pause) {
+	if !s.mayAskAgain(waited + pause) {
 		return exitNoTasks, errNoTasks
 	}
 	if earlier == 0 {
-		a.notice("giving the lock %s back, and asking again until the job can start: %s", a.shownNames(), nothread.Advice)
+		s.notice("giving the lock %s back, and asking again until the job can start: %s", s.shownNames(), nothread.Advice)
 	}
 	return 0, sleep(pause, signals)
 }

@@ -31,8 +31,8 @@ type tellerOrder struct {
 }
 
 // startTeller starts the teller for the hold l of the process p.
-func (s *settings) startTeller(l *client.Locker, p pidprobe.Process) error {
-	order, _ := json.Marshal(tellerOrder{holdref.Of(l, &s.locker, s.config, s.local), p, s.job.LostSignal}) // cannot fail for these types
+func (s *runState) startTeller(l *client.Locker, p pidprobe.Process) error {
+	order, _ := json.Marshal(tellerOrder{holdref.Of(l, &s.locker, s.opt.Config, s.opt.Local), p, s.job.LostSignal}) // cannot fail for these types
 	teller, err := job.Detach(tellerName)
 	if err == nil {
 		err = job.Send(teller, order, nil)

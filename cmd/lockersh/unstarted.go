@@ -16,7 +16,7 @@ const unstartedTime = 5 * time.Second
 
 // releaseUnstarted releases a lock whose command has not started. If the command itself is the cause, the
 // cluster lists a failure. In no case does the hold count for --once.
-func (s *settings) releaseUnstarted(l *client.Locker, cause error) {
+func (s *runState) releaseUnstarted(l *client.Locker, cause error) {
 	notTheCommand := errors.Is(cause, job.ErrGateEnded) || errors.Is(cause, job.ErrExpired) || errors.Is(cause, syscall.EAGAIN)
 	if !errors.As(cause, new(*job.StartError)) || notTheCommand {
 		release(l)
@@ -31,7 +31,7 @@ func (s *settings) releaseUnstarted(l *client.Locker, cause error) {
 }
 
 // reportUnstarted tells the cluster of a command that has failed before lockersh asked for its lock.
-func (s *settings) reportUnstarted(cause error) {
+func (s *runState) reportUnstarted(cause error) {
 	l := s.lockForReport()
 	if l != nil {
 		s.releaseUnstarted(l, cause)
@@ -39,7 +39,7 @@ func (s *settings) reportUnstarted(cause error) {
 }
 
 // reportUnopenedLog tells the cluster of a job that cannot run because the file of --log does not open.
-func (s *settings) reportUnopenedLog() {
+func (s *runState) reportUnopenedLog() {
 	l := s.lockForReport()
 	if l != nil {
 		releaseBy(l, func(ctx context.Context) error { return l.FailToStart(ctx, exitCannotCreate) })
@@ -49,10 +49,10 @@ func (s *settings) reportUnopenedLog() {
 // lockForReport returns a hold under which to report a job that cannot start, or nil. It does not queue, because
 // a mistyped command must fail at once, and it displaces no other job. With --try it takes no hold, because
 // the hosts that can run the job would give up meanwhile.
-func (s *settings) lockForReport() *client.Locker {
+func (s *runState) lockForReport() *client.Locker {
 	o := s.locker
 	seenByUser := o.Job.Attended && o.Once == 0
-	if o.Try || seenByUser || s.ticket != "" {
+	if o.Try || seenByUser || s.opt.Ticket != "" {
 		return nil
 	}
 	o.Try, o.WaitLimit, o.Notice = true, 0, s.endingTime()

@@ -22,19 +22,17 @@ type busy struct{ error }
 var errShepherdEnded = errors.New("the process that waited to execute the command has been killed")
 
 // setHooks installs the client hooks that report events during the wait for the lock.
-func (s *settings) setHooks() {
-	s.queued, s.deadlock = make(chan int, 1), make(chan string, 1)
-	s.locker.Hooks.Place = func(n int) { offer(s.queued, n) }
-	s.locker.Hooks.Deadlock = func(cycle string) { offer(s.deadlock, cycle) }
+func (s *runState) setHooks() {
+	s.openChannels()
 	s.locker.Hooks.KeyRefused = func(err error) {
 		s.notice("the cluster refuses the key of this job, which holds %s: %v; put the current key into the job's key file", s.shownNames(), err)
 	}
 	switch {
-	case s.verbose && (s.printEnv || s.stdio):
+	case s.opt.Verbose && (s.opt.PrintEnv || s.opt.Stdio):
 		s.locker.Verbose = stderr // a program reads standard output
-	case s.verbose:
+	case s.opt.Verbose:
 		s.locker.Verbose = stdout
-	case !s.quiet && !s.local:
+	case !s.opt.Quiet && !s.opt.Local:
 		report := s.retryFilter(isUsableTerminal(syscall.Stderr))
 		s.locker.Hooks.Retry = func(delay time.Duration, err error) {
 			if report(time.Now()) {
@@ -42,6 +40,13 @@ func (s *settings) setHooks() {
 			}
 		}
 	}
+}
+
+// openChannels makes the channels for one request.
+func (s *runState) openChannels() {
+	s.queued, s.deadlock = make(chan int, 1), make(chan string, 1)
+	s.locker.Hooks.Place = func(n int) { offer(s.queued, n) }
+	s.locker.Hooks.Deadlock = func(cycle string) { offer(s.deadlock, cycle) }
 }
 
 // offer sends a value if the channel has room.
@@ -64,13 +69,13 @@ func withWaitLimit(limit time.Duration) (context.Context, context.CancelFunc) {
 // execute the command dies. The channel "killed" is closed at that death, and is nil if there is no
 // such process. If awaitLock gives up, it releases a grant that has already arrived. It keeps a hold
 // that an earlier lockersh took; "earlier" lists the fences of such holds (see releaseNew).
-func (s *settings) awaitLock(l *client.Locker, signals <-chan os.Signal, killed <-chan struct{}, earlier []uint64) (code int, err error) {
+func (s *runState) awaitLock(l *client.Locker, signals <-chan os.Signal, killed <-chan struct{}, earlier []uint64) (code int, err error) {
 	defer func() { awaitWithdrawal(err) }()
 	var observers sync.WaitGroup
 	defer observers.Wait()
 	ctx, cancel := context.WithCancelCause(context.Background())
 	defer cancel(nil)
-	if s.verbose {
+	if s.opt.Verbose {
 		observers.Go(func() {
 			select {
 			case <-s.queued:
@@ -78,13 +83,13 @@ func (s *settings) awaitLock(l *client.Locker, signals <-chan os.Signal, killed 
 			case <-ctx.Done():
 			}
 		})
-	} else if !s.quiet && isUsableTerminal(syscall.Stderr) {
+	} else if !s.opt.Quiet && isUsableTerminal(syscall.Stderr) {
 		observers.Go(func() { s.announceWait(ctx, l) })
 	}
-	if !s.quiet && !s.local {
-		observers.Go(func() { s.watchHolders(ctx, l, s.verbose || isUsableTerminal(syscall.Stderr)) })
+	if !s.opt.Quiet && !s.opt.Local {
+		observers.Go(func() { s.watchHolders(ctx, l, s.opt.Verbose || isUsableTerminal(syscall.Stderr)) })
 	}
-	if s.process > 0 {
+	if s.opt.Process > 0 {
 		observers.Go(func() {
 			if err := s.watchOwnHolds(ctx, l, earlier); err != nil {
 				cancel(err)
@@ -119,18 +124,18 @@ func (s *settings) awaitLock(l *client.Locker, signals <-chan os.Signal, killed 
 	select {
 	case err := <-answer:
 		switch {
-		case errors.Is(err, client.ErrBusy) && s.verbose:
+		case errors.Is(err, client.ErrBusy) && s.opt.Verbose:
 			s.explainWait(ctx, l)
 		case errors.Is(err, client.ErrBusy), errors.Is(err, client.ErrSkipped):
 			s.reportStuck(ctx, l)
 		case errors.Is(err, client.ErrTimeout) && l.InQueue():
 			s.reportStuck(ctx, l)
-			return s.busyStatus, s.gaveUp(l, namingHolder(l, err))
+			return s.opt.BusyStatus, s.gaveUp(l, namingHolder(l, err))
 		case errors.Is(err, client.ErrTimeout):
 			err = fmt.Errorf("%w: no lock server has answered", err)
 		}
 		if errors.Is(err, client.ErrBusy) {
-			return s.busyStatus, s.gaveUp(l, err)
+			return s.opt.BusyStatus, s.gaveUp(l, err)
 		}
 		return exitStatus(err), err
 	case sig := <-signals:
@@ -162,11 +167,11 @@ func awaitWithdrawal(err error) {
 const ownerTime = 500 * time.Millisecond
 
 // gaveUp returns the error for a busy lock, with the slots in use and the holder's reason.
-func (s *settings) gaveUp(l *client.Locker, err error) busy {
+func (s *runState) gaveUp(l *client.Locker, err error) busy {
 	switch {
 	case strings.Contains(err.Error(), "held by ("): // a pause has a name in parentheses
 		return busy{fmt.Errorf("%w; see lockctl pauses", err)}
-	case s.locker.Divide != 0 || s.ticket != "" && s.divides():
+	case s.locker.Divide != 0 || s.opt.Ticket != "" && s.divides():
 		// The lock's holder and its free slots would mislead: a part competes only with other parts.
 		cause := client.ErrBusy
 		if errors.Is(err, client.ErrTimeout) {
@@ -176,7 +181,7 @@ func (s *settings) gaveUp(l *client.Locker, err error) busy {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), explainTime)
 	defer cancel()
-	for i := 0; i < len(s.locker.Locks) && !s.quiet; i++ {
+	for i := 0; i < len(s.locker.Locks) && !s.opt.Quiet; i++ {
 		if why, failed := l.Why(ctx, s.locker.Locks[i]); failed != nil || why.Holds > 0 {
 			return busy{fmt.Errorf("%w%s", err, explain.Obstacle(why))}
 		}
@@ -216,7 +221,7 @@ const explainTime = 2 * time.Second
 
 // explainWait prints why the lock is not granted. It uses standard error, because on standard
 // output --verbose prints only the lines that IPC::Locker prints, and scripts may parse them.
-func (s *settings) explainWait(ctx context.Context, l *client.Locker) {
+func (s *runState) explainWait(ctx context.Context, l *client.Locker) {
 	ctx, cancel := context.WithTimeout(ctx, explainTime)
 	defer cancel()
 	for _, name := range s.locker.Locks {

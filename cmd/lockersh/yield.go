@@ -2,11 +2,7 @@ package main
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
-	"time"
-
-	"github.com/spf13/pflag"
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/keep"
@@ -14,20 +10,6 @@ import (
 	"github.com/lockerd/lockerd/internal/holder"
 	"github.com/lockerd/lockerd/transport"
 )
-
-const minRunDefault = time.Minute
-
-// readYield reads --preemptible and --min-run.
-func (s *settings) readYield(r *raw, fs *pflag.FlagSet) error {
-	switch {
-	case r.preemptible:
-		s.locker.PreemptAfter = max(time.Duration(r.minRun), time.Millisecond) // 0 would mean never
-	case fs.Changed("min-run"):
-		return errors.New("--min-run needs --preemptible")
-	}
-	s.locker.Movable = r.checkpoint != ""
-	return nil
-}
 
 // givingWayTo says for whom a job gives way.
 func givingWayTo(why client.Loss) string {

@@ -1,4 +1,4 @@
-package main
+package options
 
 import (
 	"errors"
@@ -27,11 +27,11 @@ func (k *killRest) String() string { return strconv.FormatBool(k.on) }
 func (k *killRest) Type() string   { return "boolfunc" } // for "bool", package getopt replaces the error of Set
 
 // readRest reads what becomes of the processes that the command leaves behind.
-func (s *settings) readRest(r *raw) error {
+func (s *Options) readRest(r *raw) error {
 	switch {
 	case r.killRest.always && r.waitAll:
 		return errors.New("--kill-rest=always and --wait-all exclude each other: leftover processes are either ended or waited for")
-	case s.batch != nil, r.lease > 0 && !r.killRest.on:
+	case s.Batch != nil, r.lease > 0 && !r.killRest.on:
 		s.job.Rest = job.KillRest
 	case r.killRest.on:
 		s.job.Rest = job.EndRest
@@ -39,7 +39,7 @@ func (s *settings) readRest(r *raw) error {
 		s.job.Rest = job.AwaitRest
 	}
 	if r.killRest.on && s.locker.Command == "always" {
-		s.warnings = append(s.warnings, "the word always counts as the command here: write --kill-rest=always")
+		s.Warnings = append(s.Warnings, "the word always counts as the command here: write --kill-rest=always")
 	}
 	s.job.AnyEnd = r.killRest.always
 	return nil

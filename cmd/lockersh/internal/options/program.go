@@ -1,4 +1,4 @@
-package main
+package options
 
 import (
 	"cmp"
@@ -20,9 +20,9 @@ var (
 	prefixes = []string{"exec", "env", "time", "nice", "nohup", "command", "{", "!", "if", "while", "until", "then", "else", "elif", "do"}
 )
 
-// programName names a command for the history, which everybody may read. Arguments and variables may
+// ProgramName names a command for the history, which everybody may read. Arguments and variables may
 // be secrets, so it adds only a first argument that is a file, as in "python3 train.py".
-func programName(words []string, literal bool) string {
+func ProgramName(words []string, literal bool) string {
 	commands := [][]string{words}
 	switch {
 	case !literal:

@@ -1,12 +1,10 @@
-package main
+package options
 
 import (
 	"errors"
 	"fmt"
 	"os"
-	"runtime"
 	"slices"
-	"strings"
 	"syscall"
 	"time"
 
@@ -17,11 +15,11 @@ import (
 	"github.com/lockerd/lockerd/cmd/internal/amounts"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/clientconfig"
+	"github.com/lockerd/lockerd/internal/holder"
 	"github.com/lockerd/lockerd/internal/holdtime"
 	"github.com/lockerd/lockerd/internal/suggest"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/pidprobe"
-	"github.com/lockerd/lockerd/transport"
 )
 
 // Defaults for a command whose lock is lost: the signal that it gets, and the time until
@@ -31,73 +29,11 @@ const (
 	graceDefault  = 10 * time.Second
 )
 
-// noticeDefault is the default of --notice. It is as long as a command has by default: see endingTime.
-const noticeDefault = graceDefault + killTime
+// NoticeDefault is the default of --notice. It is as long as a command has by default: see EndingTime.
+const NoticeDefault = graceDefault + holder.KillTime
 
-// settings are the checked command line, in the form that the other packages expect.
-type settings struct {
-	getopt.Standard
-	list, json, verbose, quiet bool
-	ignoreDefaults             bool
-
-	config  clientconfig.Config
-	locker  client.Options
-	job     job.Options
-	fenceFD int // -1 for none
-
-	siteTerms *siteTerms // nil unless the job may take the failover time of the servers
-
-	logPath string  // the value of --log
-	log     *jobLog // nil without --log
-
-	batch   *batchCommand // nil for a command that is not checkpointed
-	exec    bool
-	process int32 // the process that gets the lock; 0 if the command gets it
-	release bool
-	stdio   bool
-
-	docker          dockerMode
-	dockerIsDefault bool
-
-	namesProcess bool     // the command line has --for
-	shells       lineage  // with --for: see findLineage
-	shellsHeld   bool     // one of shells had a wanted lock before the request
-	warnings     []string // about a command line that may not do what the user means
-
-	local       bool // --local is in effect
-	mayBeLocal  bool // no --local, and all servers are on this host: see localHint
-	busyStatus  int
-	onLostRun   string
-	reentrant   bool
-	printEnv    bool
-	ticket      string // the value of --ticket
-	guests      bool
-	commonFence uint64      // see jobFence
-	outer       []outerHold // the holds that this lockersh runs under
-
-	// The hooks of the client send to these channels.
-	queued   chan int
-	deadlock chan string
-}
-
-// lockNames returns the names of the wanted locks, with colons between.
-func (s *settings) lockNames() string { return strings.Join(s.locker.Locks, ":") }
-
-// shownNames returns lockNames in a form that is safe to print.
-func (s *settings) shownNames() string { return showNames(s.locker.Locks) }
-
-func showNames(names []string) string { return transport.Printable(strings.Join(names, ":")) }
-
-func (s *settings) warn(format string, args ...any) {
-	s.warnings = append(s.warnings, fmt.Sprintf(format, args...))
-}
-
-// notice prints a line that --quiet turns off.
-func (s *settings) notice(format string, args ...any) {
-	if !s.quiet {
-		fmt.Fprintf(stderr, "lockersh: "+format+"\n", args...)
-	}
-}
+// StatusBusy is the default of --busy-status.
+const StatusBusy = 75
 
 // raw contains the values of the flags, before they are checked.
 type raw struct {
@@ -131,7 +67,7 @@ type raw struct {
 	local, quiet           bool
 	onceRetry, reentrant   bool
 	ignoreDefaults         bool
-	docker                 dockerMode
+	docker                 DockerMode
 	failOnDeadlock         bool
 	priority, busyStatus   int
 	onLostRun, command     string
@@ -155,7 +91,7 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.BoolVar(&r.replace, "replace", false, "like --newest, and also end a running job that gave --replace")
 	fs.BoolVar(&r.try, "try", false, "do not wait: if the lock is busy, end with status 75")
 	fs.Var(&r.timeout, "timeout", "give up after this time, such as 90, 10m or 2h, and end with status 75; 0 means no limit")
-	fs.IntVar(&r.busyStatus, "busy-status", exitTempFail, "exit status `N` if --try or --timeout give up because others have the lock")
+	fs.IntVar(&r.busyStatus, "busy-status", StatusBusy, "exit status `N` if --try or --timeout give up because others have the lock")
 	fs.BoolVar(&r.quiet, "quiet", false, "print no remarks, and no message if the lock is busy; errors are still printed")
 	fs.IntVar(&r.priority, "priority", 0, "queue as if the request had come `N` minutes earlier; from -10000 to 10000")
 	fs.BoolVar(&r.preemptible, "preemptible", false, "give way to a waiter with a higher --priority, and to lockctl drain --move. With --checkpoint, the command is saved and waits again; otherwise it is ended, with status 82")
@@ -190,7 +126,7 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.BoolVar(&r.printEnv, "print-env", false, "with --for: print shell commands that set LOCKER_LOCK, LOCKER_FENCE and LOCKER_SLOTS")
 	fs.BoolVar(&r.release, "release", false, "release a lock that --for took. Its holder is the process of --for, or else the process that calls lockersh")
 	fs.BoolVar(&r.stdio, "stdio", false, "run no command, but hold the lock for the program that has started lockersh. Print each event as a line of JSON, and release the lock at the end of the input")
-	r.notice = getopt.Seconds(noticeDefault)
+	r.notice = getopt.Seconds(NoticeDefault)
 	fs.Var(&r.notice, "notice", "with --stdio or --for: after a break, the next holder waits for the release, but at most for this time. --for with --hold or --ticket has no default")
 	fs.IntVar(&r.fenceFD, "fence-fd", -1, "write the fence and a newline to the inherited descriptor `N`; it stays open for the command")
 	fs.Lookup("fence-fd").DefValue = "0" // so that the help shows no default
@@ -215,40 +151,17 @@ func flags(r *raw) *pflag.FlagSet {
 // changed reports whether one of the options was given.
 func changed(fs *pflag.FlagSet, names ...string) bool { return slices.ContainsFunc(names, fs.Changed) }
 
-// parseArgs turns a command line and client.toml into settings. The defaults of client.toml win over
-// those in weaker.
-func parseArgs(args []string, weaker ...clientconfig.Default) (*settings, error) {
-	config, configErr := clientconfig.Load()
-	config.Lockersh = append(weaker, config.Lockersh...)
-	at := site{config, runtime.GOOS}
-	switch s, err := at.parse(args); {
-	case err != nil || s.Asked():
-		return s, err
-	case configErr != nil:
-		return nil, configErr
-	case s.ignoreDefaults:
-		return s, nil
-	default:
-		explicit := s.docker.on
-		s, err = at.addDefaults(s, args)
-		if err == nil {
-			s.dockerIsDefault = !explicit
-		}
-		return s, err
-	}
-}
-
 // parse turns a command line into settings. It runs several times, so it must have no side effects.
-func (at site) parse(args []string) (*settings, error) {
+func (at site) parse(args []string) (*Options, error) {
 	var r raw
 	fs := flags(&r)
 	words, literal, err := getopt.ParseCommand(fs, args)
 	if err != nil {
 		return nil, suggest.Or(err, ", see lockersh --help")
 	}
-	s := &settings{Standard: r.Standard, list: r.list, json: r.json, verbose: r.verbose, quiet: r.quiet, ignoreDefaults: r.ignoreDefaults, fenceFD: -1}
-	s.docker, s.stdio, s.logPath = r.docker, r.stdio, r.log
-	s.config = clientconfig.Config{Servers: at.Servers, Keys: at.Keys}
+	s := &Options{Standard: r.Standard, List: r.list, JSON: r.json, Verbose: r.verbose, Quiet: r.quiet, FenceFD: -1, ignoreDefaults: r.ignoreDefaults, terminal: at.terminal}
+	s.Docker, s.Stdio, s.LogPath = r.docker, r.stdio, r.log
+	s.Config = clientconfig.Config{Servers: at.Servers, Keys: at.Keys}
 	if s.Asked() {
 		return s, nil
 	}
@@ -297,7 +210,7 @@ func (at site) parse(args []string) (*settings, error) {
 		return s, nil
 	}
 	s.locker.Locks = r.locks.list
-	s.warnings, err = r.amounts.Apply(&s.locker)
+	s.Warnings, err = r.amounts.Apply(&s.locker)
 	if err != nil {
 		return nil, err
 	}
@@ -338,18 +251,18 @@ func (at site) parse(args []string) (*settings, error) {
 		if err := checkInherited(r.fenceFD); err != nil {
 			return nil, fmt.Errorf("--fence-fd %d: %w", r.fenceFD, err)
 		}
-		s.fenceFD = r.fenceFD
+		s.FenceFD = r.fenceFD
 		s.locker.NeedFence = true
 	}
 	return s, s.checkRequest()
 }
 
 // readCommand reads the settings for a command that runs under the lock.
-func (s *settings) readCommand(r *raw, words []string, literal bool) (err error) {
+func (s *Options) readCommand(r *raw, words []string, literal bool) (err error) {
 	if len(words) == 0 || words[0] == "" {
 		return errors.New("No command specified") //lint:ignore ST1005 the text is that of IPC::Locker
 	}
-	s.locker.Command = programName(words, literal)
+	s.locker.Command = ProgramName(words, literal)
 	s.warnOfStrayAmounts(words)
 	if s.job.Argv = words; !literal {
 		s.job.Argv = s.shellCommand(words)
@@ -359,7 +272,7 @@ func (s *settings) readCommand(r *raw, words []string, literal bool) (err error)
 	}
 	s.job.Grace = time.Duration(r.grace)
 	s.job.WaitAll = r.waitAll
-	s.exec = r.exec
+	s.Exec = r.exec
 	if err := s.readBatch(r); err != nil {
 		return err
 	}
@@ -376,21 +289,21 @@ func (s *settings) readCommand(r *raw, words []string, literal bool) (err error)
 
 // readProcess reads the settings for a process that runs already (--for, --release). hasPID
 // means that the command line has --for.
-func (s *settings) readProcess(r *raw, words []string, hasPID bool) (err error) {
+func (s *Options) readProcess(r *raw, words []string, hasPID bool) (err error) {
 	if len(words) > 0 {
 		return errors.New("--for and --release run no command: remove the words after the options, or see --help")
 	}
-	s.release, s.namesProcess = r.release, hasPID
-	s.process = int32(os.Getppid())
+	s.Release, s.NamesProcess = r.release, hasPID
+	s.Process = int32(os.Getppid())
 	if hasPID {
-		if s.process, err = pidprobe.ParsePID(r.process); err != nil {
+		if s.Process, err = pidprobe.ParsePID(r.process); err != nil {
 			return fmt.Errorf("--for %q: %w", r.process, err)
 		}
 	}
-	if int(s.process) == os.Getpid() && !r.release {
-		return fmt.Errorf("--for %d names lockersh itself, so the lock would end at once: that shell has no further command; give a process that goes on, or a command", s.process)
+	if int(s.Process) == os.Getpid() && !r.release {
+		return fmt.Errorf("--for %d names lockersh itself, so the lock would end at once: that shell has no further command; give a process that goes on, or a command", s.Process)
 	}
-	if s.process == 1 && !hasPID {
+	if s.Process == 1 && !hasPID {
 		return errors.New("the process that called lockersh has ended, or has pid 1: give the holder's pid with --for")
 	}
 	return nil
@@ -410,6 +323,14 @@ func checkInherited(fd int) error {
 	mode, err := unix.FcntlInt(uintptr(fd), unix.F_GETFL, 0)
 	if err != nil || mode&unix.O_ACCMODE == unix.O_RDONLY {
 		return errors.New("the descriptor is not open for writing")
+	}
+	return nil
+}
+
+// readStdio checks the rest of a command line with --stdio.
+func readStdio(words []string) error {
+	if len(words) > 0 {
+		return errors.New("--stdio runs no command: remove the words after the options, or see --help")
 	}
 	return nil
 }

@@ -1,7 +1,9 @@
-package main
+package options
 
 import (
+	"os"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +13,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/getopttest"
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 func TestOptionsCanBeAbbreviated(t *testing.T) {
@@ -113,8 +116,30 @@ func FuzzOptions(f *testing.F) {
 	f.Add("--slots\x004\x00--no-verbose\x00--\x00a")
 	f.Fuzz(func(t *testing.T, line string) {
 		s, err := parseArgs(strings.Split(line, "\x00"))
-		if err == nil && !s.Help && !s.Version && !s.list && (len(s.locker.Locks) == 0 || len(s.job.Argv) == 0 && s.process == 0) {
+		if err == nil && !s.Help && !s.Version && !s.List && (len(s.locker.Locks) == 0 || len(s.job.Argv) == 0 && s.Process == 0) {
 			t.Errorf("%q was accepted without a lock or a command", line)
 		}
 	})
+}
+
+func TestMain(m *testing.M) { os.Exit(testenv.Isolated(m).Run()) }
+
+func parseArgs(args []string) (*Options, error) {
+	o, err := Parse(args, false)
+	return &o, err
+}
+
+func TestARunCannotChangeTheOptions(t *testing.T) {
+	args := strings.Fields("--dhost h --lock a --take gpu=2 -- job")
+	o, err := Parse(args, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	request := o.Request()
+	request.Locks[0], request.Hosts[0], o.Job().Argv[0] = "b", "i", "other"
+	clear(request.Amounts)
+	request = o.Request()
+	if slices.Contains(request.Locks, "b") || request.Hosts[0] != "h" || len(request.Amounts) == 0 || o.Job().Argv[0] != "job" {
+		t.Errorf("got %+v", o)
+	}
 }

@@ -1,21 +1,16 @@
-package main
+package options
 
 import (
 	"os"
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/spf13/pflag"
-
-	"github.com/lockerd/lockerd/cmd/internal/complete"
 )
 
-func init() { complete.Patience = time.Minute } // the machine may be busy
-
 func TestHelpNamesEveryOption(t *testing.T) {
-	text := helpText()
+	text := HelpText()
 	for line := range strings.SplitSeq(text, "\n") {
 		if len(line) > 79 {
 			t.Errorf("the help has a line of %d columns, want at most 79: %s", len(line), line)
@@ -30,7 +25,7 @@ func TestHelpNamesEveryOption(t *testing.T) {
 }
 
 func TestManualHasTheGroupsOfTheHelp(t *testing.T) {
-	page, err := os.ReadFile("../../docs/reference/lockersh.md")
+	page, err := os.ReadFile("../../../../docs/reference/lockersh.md")
 	if err != nil {
 		t.Fatal(err)
 	}

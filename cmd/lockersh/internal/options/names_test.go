@@ -1,4 +1,4 @@
-package main
+package options
 
 import (
 	"strings"
@@ -33,13 +33,13 @@ func TestAnyOneOfSeveralLocksGetsAWarningUnlessItIsClearlyMeant(t *testing.T) {
 		}
 		var r raw
 		getopt.ParseCommand(flags(&r), words)
-		s.warnings = nil
+		s.Warnings = nil
 		s.warnOfChoice(&r, false)
 		s.warnOfChoice(&r, true)
-		if len(s.warnings) != want {
-			t.Errorf("%s: got the warnings %q", args, s.warnings)
+		if len(s.Warnings) != want {
+			t.Errorf("%s: got the warnings %q", args, s.Warnings)
 		}
-		for _, line := range s.warnings {
+		for _, line := range s.Warnings {
 			for _, option := range []string{"--name", "--all", "--take 1"} {
 				if !strings.Contains(line, option) {
 					t.Errorf("%q does not name %s", line, option)
@@ -62,7 +62,7 @@ func TestARefusalThatComesFromColonsAdvisesName(t *testing.T) {
 		if err == nil {
 			t.Fatalf("%s is not refused", args)
 		}
-		if line := blameColons(err, words).Error(); strings.Contains(line, "use --name") != advises {
+		if line := err.Error(); strings.Contains(line, "use --name") != advises {
 			t.Errorf("%s: got %q", args, line)
 		}
 	}

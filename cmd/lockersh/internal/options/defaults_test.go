@@ -1,4 +1,4 @@
-package main
+package options
 
 import (
 	"os"
@@ -6,13 +6,12 @@ import (
 	"reflect"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/lockerd/lockerd/internal/clientconfig"
 )
 
 // parseWithFile parses a command line on a host whose client.toml has the given text.
-func parseWithFile(t *testing.T, text, args string) (*settings, error) {
+func parseWithFile(t *testing.T, text, args string) (*Options, error) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "client.toml")
 	if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
@@ -69,35 +68,8 @@ func TestWrongDefaultIsNamedWithItsLine(t *testing.T) {
 
 func TestServersOfTheFileOverrideLocal(t *testing.T) {
 	for _, args := range []string{"--local c", "c"} {
-		if s, err := parseWithFile(t, "servers = ['lock1']", args); err != nil || s.locker.Dial != nil || s.localHint() != "" {
+		if s, err := parseWithFile(t, "servers = ['lock1']", args); err != nil || s.locker.Dial != nil || s.MayBeLocal {
 			t.Errorf("%s: got %+v, %v; want the cluster, and no hint about --local", args, s, err)
-		}
-	}
-}
-
-func TestOutageIsReportedOnceAndOnlyIfItLasts(t *testing.T) {
-	for _, c := range []struct {
-		args     string
-		terminal bool
-		want     []int // the seconds with a message
-	}{
-		{"c", false, []int{31}},
-		{"c", true, []int{1, 31, 61}},
-		{"--connect-tries 4 c", false, []int{1}},
-	} {
-		s, err := parseWithFile(t, "", c.args)
-		if err != nil {
-			t.Fatal(err)
-		}
-		var got []int
-		report := s.retryFilter(c.terminal)
-		for _, second := range []int{1, 31, 61} {
-			if report(time.Unix(int64(second), 0)) {
-				got = append(got, second)
-			}
-		}
-		if !reflect.DeepEqual(got, c.want) {
-			t.Errorf("%+v: got messages at %v", c, got)
 		}
 	}
 }

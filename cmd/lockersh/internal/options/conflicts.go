@@ -1,4 +1,4 @@
-package main
+package options
 
 import (
 	"fmt"
@@ -59,11 +59,11 @@ func firstInEffect(fs *pflag.FlagSet, options string) string {
 }
 
 // checkRequest applies the limits and conflicts of a request to the finished settings.
-func (s *settings) checkRequest() error {
-	if !s.stdio && (s.locker.Replace || s.locker.PreemptAfter > 0 || s.locker.Movable || s.guests || s.locker.Failover > 0) {
-		s.locker.Notice = s.endingTime()
+func (s *Options) checkRequest() error {
+	if !s.Stdio && (s.locker.Replace || s.locker.PreemptAfter > 0 || s.locker.Movable || s.Guests || s.locker.Failover > 0) {
+		s.locker.Notice = EndingTime(s.job.Grace)
 	}
 	o := s.locker
-	o.Ticket = s.ticket
+	o.Ticket = s.Ticket
 	return o.CheckTerms()
 }

@@ -1,4 +1,4 @@
-package main
+package options
 
 import (
 	"strings"
@@ -27,17 +27,17 @@ func TestInnerCommandKeepsItsQuotesOrGetsAWarning(t *testing.T) {
 		if c.quoted {
 			want = c.first + " '" + c.last + "'"
 		}
-		var s settings
-		if got := s.shellCommand(append(strings.Fields(c.first), c.last))[2]; got != want || c.warns != (len(s.warnings) > 0) {
-			t.Errorf("got %s with the warnings %q; want %s, warning %v", got, s.warnings, want, c.warns)
+		var s Options
+		if got := s.shellCommand(append(strings.Fields(c.first), c.last))[2]; got != want || c.warns != (len(s.Warnings) > 0) {
+			t.Errorf("got %s with the warnings %q; want %s, warning %v", got, s.Warnings, want, c.warns)
 		}
 	}
 }
 
 // In these tables, "·" separates the words.
 func joinWords(line string) (command string, warnings []string) {
-	var s settings
-	return s.shellCommand(strings.Split(line, "·"))[2], s.warnings
+	var s Options
+	return s.shellCommand(strings.Split(line, "·"))[2], s.Warnings
 }
 
 func TestAScriptStaysOneWord(t *testing.T) {
@@ -120,7 +120,7 @@ func TestProgramNameHasNoSecrets(t *testing.T) {
 		"go words.go": {"/bin/sh", "-c", "go ./words.go secret"},
 		"make":        {"bash", "-c", "TOKEN=secret make"},
 	} {
-		if got := programName(words, true); got != want {
+		if got := ProgramName(words, true); got != want {
 			t.Errorf("%q: got %q, want %q", words, got, want)
 		}
 	}
@@ -129,7 +129,7 @@ func TestProgramNameHasNoSecrets(t *testing.T) {
 func TestProgramNameSkipsPreparations(t *testing.T) {
 	for line, want := range map[string]string{
 		"cd x && VAR=1 ./train secret":                             "train",
-		"cd ..;go lockersh/words.go":                               "go words.go",
+		"cd ..;go options/words.go":                                "go words.go",
 		`A="a secret" B='b;secret' C=c\ secret exec env D=1 make`:  "make",
 		`A="$(get "a secret")" B=${C:-a secret} D=$((1 + 2)) make`: "make",
 		"A=`get secret` make":                                      "make",
@@ -149,7 +149,7 @@ func TestProgramNameSkipsPreparations(t *testing.T) {
 		`A=$'a\' secret' make`:                                     "",
 		`A="a secret`:                                              "",
 	} {
-		if got := programName([]string{line}, false); got != want {
+		if got := ProgramName([]string{line}, false); got != want {
 			t.Errorf("%s: got %q, want %q", line, got, want)
 		}
 	}
@@ -159,7 +159,7 @@ func FuzzProgramNameIgnoresValues(f *testing.F) {
 	f.Add(`a "b" $(c) 'd'; e`)
 	f.Fuzz(func(t *testing.T, text string) {
 		simpleCommands(text)
-		if got := programName([]string{"A=" + quoted(text), "make"}, false); got != "make" {
+		if got := ProgramName([]string{"A=" + Quoted(text), "make"}, false); got != "make" {
 			t.Fatalf("got %q", got)
 		}
 	})

@@ -1,4 +1,4 @@
-package main
+package options
 
 import "fmt"
 
@@ -21,7 +21,7 @@ func checkSystem(goos string, r *raw, hasPID bool) error {
 		option, reason = "--checkpointable", "it needs CRIU, which runs only on Linux"
 	case r.failover.Seconds > 0:
 		option, reason = "--failover", "the shepherd that pauses the command runs only on Linux"
-	case r.docker.on:
+	case r.docker.On:
 		option, reason = "--docker", "its relay runs only on Linux"
 	case r.lease > 0:
 		option, reason = "--lease", "the shepherd that kills the command before the lease ends runs only on Linux"

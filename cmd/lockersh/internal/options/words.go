@@ -1,4 +1,4 @@
-package main
+package options
 
 import (
 	"path/filepath"
@@ -20,7 +20,7 @@ const maxSpelling = 300
 // Joining the words drops their quotes, and the command lines of IPC::Locker rely on that. Where the
 // result cannot be what the user means, shellCommand restores the quotes: for the script of an
 // interpreter, and for the command of an inner lockersh. Where it may be, shellCommand only warns.
-func (s *settings) shellCommand(words []string) []string {
+func (s *Options) shellCommand(words []string) []string {
 	if len(words) == 1 {
 		return job.Shell(words)
 	}
@@ -52,7 +52,7 @@ func (s *settings) shellCommand(words []string) []string {
 	return job.Shell(joined)
 }
 
-func (s *settings) warnOfLostQuotes(effect string, words []string) {
+func (s *Options) warnOfLostQuotes(effect string, words []string) {
 	spelling := []string{"--"}
 	if variable, _, assigns := strings.Cut(words[0], "="); assigns && !strings.Contains(variable, "/") {
 		spelling = append(spelling, "env")
@@ -67,14 +67,14 @@ func (s *settings) warnOfLostQuotes(effect string, words []string) {
 	s.warn("without --, the shell %s; give the whole command as one word, or keep each word whole with: %s", effect, text)
 }
 
-// quoted returns a text as one word for the shell.
-func quoted(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
+// Quoted returns a text as one word for the shell.
+func Quoted(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
 
-// spelled is like quoted, but leaves a plain word as it is.
+// spelled is like Quoted, but leaves a plain word as it is.
 func spelled(word string) string {
 	isSpecial := func(r rune) bool { return r <= ' ' || strings.ContainsRune(special, r) }
 	if word == "" || strings.ContainsFunc(word, isSpecial) {
-		return quoted(word)
+		return Quoted(word)
 	}
 	return word
 }

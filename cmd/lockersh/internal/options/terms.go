@@ -1,13 +1,11 @@
-package main
+package options
 
 import (
 	"errors"
 	"fmt"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -28,12 +26,12 @@ const (
 var thisHost = regexp.MustCompile(`^(/|localhost(:|$)|127\.|\[::1\])`)
 
 // readLocal reads --local.
-func (s *settings) readLocal(r *raw, fs *pflag.FlagSet, at site) error {
+func (s *Options) readLocal(r *raw, fs *pflag.FlagSet, at site) error {
 	hosts := at.Servers
 	if r.hosts != "" {
 		hosts = s.locker.Hosts
 	}
-	s.mayBeLocal = !r.local && !slices.ContainsFunc(hosts, func(h string) bool { return !thisHost.MatchString(h) })
+	s.MayBeLocal = !r.local && !slices.ContainsFunc(hosts, func(h string) bool { return !thisHost.MatchString(h) })
 	switch {
 	case !r.local:
 		return nil
@@ -44,7 +42,7 @@ func (s *settings) readLocal(r *raw, fs *pflag.FlagSet, at site) error {
 	case at.goos != "linux":
 		return errors.New("--local needs lockerd, which runs only on Linux: set IPCLOCKER_HOST")
 	}
-	s.local, s.locker.Dial = true, local.Dial
+	s.Local, s.locker.Dial = true, local.Dial
 	if r.connectTries == 0 {
 		s.locker.ConnectTries = localTries
 	}
@@ -54,18 +52,8 @@ func (s *settings) readLocal(r *raw, fs *pflag.FlagSet, at site) error {
 	return nil
 }
 
-// localHint returns a hint about --local, for the error message when no server answers. It returns
-// "" if the list of servers names another host. The hint would be dangerous there: if users switched
-// to --local during an outage of their cluster, each host would grant the lock separately.
-func (s *settings) localHint() string {
-	if !s.mayBeLocal {
-		return ""
-	}
-	return " (a lock for this host alone needs no server: see --local)"
-}
-
 // readNotice reads --notice, and what --for does at a loss.
-func (s *settings) readNotice(r *raw, fs *pflag.FlagSet) (err error) {
+func (s *Options) readNotice(r *raw, fs *pflag.FlagSet) (err error) {
 	forProcess, given := fs.Changed("for") && !r.release, fs.Changed("notice")
 	switch {
 	case given && !forProcess && !r.stdio:
@@ -76,7 +64,7 @@ func (s *settings) readNotice(r *raw, fs *pflag.FlagSet) (err error) {
 		s.locker.Notice = time.Duration(r.notice)
 	case forProcess && r.hold == 0 && r.ticket == "":
 		// A notice would lengthen the limit of --hold, and that of a guest would never run out.
-		s.locker.Notice = noticeDefault
+		s.locker.Notice = NoticeDefault
 	}
 	if forProcess && fs.Changed("on-lost") {
 		s.job.LostSignal, err = job.ParseSignal(r.onLost)
@@ -88,7 +76,7 @@ func (s *settings) readNotice(r *raw, fs *pflag.FlagSet) (err error) {
 }
 
 // readTerms reads the options that say when the command runs, and what happens if it cannot.
-func (s *settings) readTerms(r *raw, fs *pflag.FlagSet, at site) error {
+func (s *Options) readTerms(r *raw, fs *pflag.FlagSet, at site) error {
 	noCommand := fs.Changed("for") || r.release
 	switch {
 	case r.busyStatus < 0 || r.busyStatus > 255:
@@ -110,25 +98,9 @@ func (s *settings) readTerms(r *raw, fs *pflag.FlagSet, at site) error {
 	if err != nil {
 		return err
 	}
-	s.busyStatus, s.reentrant, s.onLostRun = r.busyStatus, r.reentrant, r.onLostRun
-	s.outer = outerHolds(enclosingHolds())
+	s.BusyStatus, s.Reentrant, s.OnLostRun = r.busyStatus, r.reentrant, r.onLostRun
 	o := &s.locker
 	o.Record, o.Priority, o.FailOnDeadlock = true, int32(r.priority), r.failOnDeadlock
 	o.Once, o.Retry = time.Duration(r.once), r.onceRetry
-	for _, h := range s.outer {
-		o.Inside = append(o.Inside, h.Outer)
-	}
 	return nil
 }
-
-// enclosingHolds is job.Getenv of holdsVariable. Each default parses the command line again, but our ancestors
-// are searched only once.
-func enclosingHolds() string {
-	value, set := os.LookupEnv(holdsVariable)
-	if set {
-		return value
-	}
-	return holdsOfAncestors()
-}
-
-var holdsOfAncestors = sync.OnceValue(func() string { return job.Getenv(holdsVariable) })

@@ -1,11 +1,10 @@
-package main
+package options
 
 import (
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
-	"syscall"
 	"unicode"
 
 	"github.com/lockerd/lockerd/getopt"
@@ -54,23 +53,23 @@ func (f lockFlag) Set(value string) error {
 }
 
 // warnOfNames warns of names that probably come from an empty variable, or may surprise the user.
-func (s *settings) warnOfNames(r *raw) {
+func (s *Options) warnOfNames(r *raw) {
 	if r.locks.dashed != "" {
 		s.warn("%s is read as the name of the lock; is a variable empty? If the name is right, use --name", getopt.Quote(r.locks.dashed))
 	}
 	if r.locks.empty && s.locker.All {
-		s.warn("one --lock is empty, so --all means only %s; is a variable not set?", s.shownNames())
+		s.warn("one --lock is empty, so --all means only %s; is a variable not set?", transport.Printable(strings.Join(s.locker.Locks, ":")))
 	}
-	s.warnOfChoice(r, isUsableTerminal(syscall.Stderr))
+	s.warnOfChoice(r, s.terminal)
 }
 
 // warnOfChoice warns of a request for any one of several locks, unless the command line shows that the
 // user means this. A repeated --lock is the documented way to ask for it, so scripts get no warning of that.
-func (s *settings) warnOfChoice(r *raw, terminal bool) {
+func (s *Options) warnOfChoice(r *raw, terminal bool) {
 	o := &s.locker
 	isExplicit := r.locks.literal || o.All || o.Take > 0 || o.Amounts != nil
 	choosesNothing := r.release || r.ticket != ""
-	if isExplicit || choosesNothing || s.quiet {
+	if isExplicit || choosesNothing || s.Quiet {
 		return
 	}
 	const effect = "takes any one of the locks %s, so another such job can run at the same time; "
@@ -86,7 +85,7 @@ func (s *settings) warnOfChoice(r *raw, terminal bool) {
 
 // blameColons adds advice to the refusal of a command line, if the line would be right without the
 // colons in a value of --lock.
-func blameColons(refusal error, args []string) error {
+func (at site) blameColons(refusal error, args []string) error {
 	var r raw
 	_, _, err := getopt.ParseCommand(flags(&r), args)
 	split := r.locks.split
@@ -97,7 +96,7 @@ func blameColons(refusal error, args []string) error {
 	for _, arg := range args {
 		without = append(without, strings.Replace(arg, split, strings.ReplaceAll(split, ":", "_"), 1))
 	}
-	_, err = parseArgs(without)
+	_, err = at.read(without)
 	if err != nil {
 		return refusal
 	}

@@ -1,4 +1,4 @@
-package main
+package options
 
 import (
 	"fmt"
@@ -40,7 +40,9 @@ var defaultRules = map[string]defaultRule{
 // site is what lockersh knows besides its command line.
 type site struct {
 	clientconfig.Config
-	goos string
+	configErr error // why client.toml cannot be read
+	goos      string
+	terminal  bool // see Parse
 }
 
 func (at site) hasDefault(name string) bool {
@@ -51,7 +53,7 @@ func (at site) hasDefault(name string) bool {
 //
 // A default acts like an option at the start of the command line, so later options win. It is left
 // out if the command line would be invalid with it. Of two defaults that conflict, the later one wins.
-func (at site) addDefaults(s *settings, args []string) (*settings, error) {
+func (at site) addDefaults(s *Options, args []string) (*Options, error) {
 	for _, d := range slices.Backward(at.Lockersh) {
 		option := "--" + d.Name + "=" + d.Value
 		if err := checkDefault(d.Name, option); err != nil {

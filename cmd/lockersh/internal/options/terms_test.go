@@ -1,10 +1,8 @@
-package main
+package options
 
 import (
 	"strings"
 	"testing"
-
-	"github.com/lockerd/lockerd/transport"
 )
 
 func TestOptionsThatCannotKeepTheirPromiseAreRefused(t *testing.T) {
@@ -33,14 +31,23 @@ func TestOptionsThatCannotKeepTheirPromiseAreRefused(t *testing.T) {
 	}
 }
 
-func FuzzOuterHolds(f *testing.F) {
-	const hold = "7:0a000000000000000000000000000000/42/slots3/h_42_domain/ann "
-	f.Add(hold)
-	f.Add(strings.Repeat(hold, transport.MaxInside+1) + "later/form")
-	f.Fuzz(func(t *testing.T, value string) {
-		list := outerHolds(value + " " + hold)
-		if n := len(list); n == 0 || n > transport.MaxInside || list[n-1].Fence != 7 || list[n-1].owner != "h_42_domain/ann" {
-			t.Errorf("%q: got %+v, want the innermost hold last", value, list)
+func TestOptionsOfStdio(t *testing.T) {
+	for line, want := range map[string]string{
+		"--stdio --lease 30 --replace --guests": "",
+		"--stdio true":                          "runs no command",
+		"--stdio --failover 1m":                 "nothing can pause",
+		"--stdio --grace 3":                     "--notice",
+		"--stdio --for 1":                       "cannot be used with",
+		"--stdio --fence-fd 1":                  "cannot be used with",
+		"--stdio --locklist":                    "cannot be used with",
+		"--stdio --notice 2h":                   "at most",
+		"--stdio --replace --notice 0":          "needs a notice",
+		"--notice 5 true":                       "--grace",
+		"--not true":                            "", // short for --no-try
+	} {
+		_, err := site{goos: "linux"}.parse(strings.Fields("--lock x " + line))
+		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got the error %v, want %q", line, err, want)
 		}
-	})
+	}
 }

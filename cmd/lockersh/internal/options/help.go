@@ -1,4 +1,4 @@
-package main
+package options
 
 import (
 	"strings"
@@ -21,7 +21,8 @@ var optionGroups = []struct{ title, names string }{
 	{"Other options", "locklist json ignore-defaults debug help version"},
 }
 
-func helpText() string {
+// HelpText returns the text of --help.
+func HelpText() string {
 	all := flags(&raw{})
 	var text strings.Builder
 	for _, g := range optionGroups {

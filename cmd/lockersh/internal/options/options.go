@@ -1,0 +1,132 @@
+// Package options turns the command line of lockersh, and the defaults of client.toml, into a value
+// that never changes.
+//
+// Parsing has no side effects: it prints nothing, creates no file, and asks no server. Hooks, channels,
+// the open log and all else that a run learns belong to that run.
+package options
+
+import (
+	"fmt"
+	"maps"
+	"runtime"
+	"slices"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/clientconfig"
+	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/job"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// Options are the checked command line with its defaults. They do not change after Parse.
+type Options struct {
+	getopt.Standard
+	List, JSON, Verbose, Quiet bool
+	Warnings                   []string // about a command line that may not do what the user means
+
+	Config     clientconfig.Config
+	Local      bool       // --local is in effect
+	MayBeLocal bool       // no --local, and all servers are on this host
+	SiteTerms  *SiteTerms // nil unless the job may take the failover time of the servers
+
+	Exec, Release, Stdio bool
+	Process              int32      // the process that gets the lock; 0 if the command gets it
+	NamesProcess         bool       // the command line has --for
+	Batch                *batch.Job // nil for a command that is not checkpointed
+
+	Docker          DockerMode
+	DockerIsDefault bool
+
+	FenceFD    int    // -1 for none
+	LogPath    string // the value of --log
+	BusyStatus int
+	OnLostRun  string
+	Reentrant  bool
+	PrintEnv   bool
+	Ticket     string // the value of --ticket
+	Guests     bool
+
+	locker         client.Options
+	job            job.Options
+	ignoreDefaults bool
+	terminal       bool // see Parse
+}
+
+// Request returns the terms of the request for the lock, as a copy that the caller may change.
+func (s *Options) Request() client.Options {
+	o := s.locker
+	o.Locks, o.Hosts, o.Amounts = slices.Clone(o.Locks), slices.Clone(o.Hosts), maps.Clone(o.Amounts)
+	return o
+}
+
+// Job returns the command and the rules for its processes, as a copy that the caller may change.
+func (s *Options) Job() job.Options {
+	o := s.job
+	o.Argv = slices.Clone(o.Argv)
+	return o
+}
+
+// Parse reads a command line and client.toml. terminal says that messages go to a terminal.
+func Parse(args []string, terminal bool) (Options, error) {
+	config, err := clientconfig.Load()
+	at := site{Config: config, configErr: err, goos: runtime.GOOS, terminal: terminal}
+	s, err := at.read(args)
+	if err != nil {
+		return Options{}, at.blameColons(err, args)
+	}
+	s.SiteTerms = at.siteTerms(s, args)
+	return *s, nil
+}
+
+// read is parse with the defaults of client.toml.
+func (at site) read(args []string) (*Options, error) {
+	switch s, err := at.parse(args); {
+	case err != nil || s.Asked():
+		return s, err
+	case at.configErr != nil:
+		return nil, at.configErr
+	case s.ignoreDefaults:
+		return s, nil
+	default:
+		explicit := s.Docker.On
+		s, err = at.addDefaults(s, args)
+		if err == nil {
+			s.DockerIsDefault = !explicit
+		}
+		return s, err
+	}
+}
+
+// SiteTerms are the settings that depend on whether a job has a failover time, but not on its length.
+type SiteTerms struct{ Lease, Notice, Grace time.Duration }
+
+// siteTerms returns nil if the command line args or client.toml decide on failover. Otherwise the time of
+// the servers acts like a default at the top of client.toml.
+func (at site) siteTerms(s *Options, args []string) *SiteTerms {
+	if s.Local || s.locker.Failover > 0 {
+		return nil
+	}
+	at.Lockersh = append([]clientconfig.Default{{Name: "failover", Value: "1h"}}, at.Lockersh...)
+	with, err := at.read(args)
+	if err != nil || with.locker.Failover == 0 {
+		return nil
+	}
+	return &SiteTerms{with.locker.Lease, with.locker.Notice, with.job.Grace}
+}
+
+// EndingTime returns how long a job with this --grace may need to end after a break, or at the limit of --hold.
+func EndingTime(grace time.Duration) time.Duration {
+	return holder.Notice(min(grace, transport.MaxNotice))
+}
+
+// Flags returns the definitions of the options, for the completion of an unfinished command line.
+func Flags() *pflag.FlagSet { return flags(&raw{}) }
+
+func (s *Options) warn(format string, args ...any) {
+	s.Warnings = append(s.Warnings, fmt.Sprintf(format, args...))
+}

@@ -1,0 +1,28 @@
+package options
+
+import (
+	"time"
+
+	"github.com/spf13/pflag"
+)
+
+// ShortOutage is long enough for the restart of a server. An unattended --try waits that long.
+const ShortOutage = 5 * time.Second
+
+// readRetries decides how long lockersh looks for a server.
+func (s *Options) readRetries(r *raw, fs *pflag.FlagSet) {
+	o := &s.locker
+	o.ConnectTries = r.connectTries
+	if fs.Changed("connect-delay") {
+		o.ConnectDelay = max(time.Duration(r.connectDelay), 1) // 0 would mean the default
+	}
+	// With --once, --try only leaves the run to another host. In an outage, no host would run it.
+	hurried := r.list || r.try && r.once == 0
+	switch {
+	case !hurried || r.connectTries != 0:
+	case r.list || o.ConnectDelay > 0 || s.terminal:
+		o.ConnectTries = 1
+	default:
+		o.ConnectPatience = ShortOutage
+	}
+}

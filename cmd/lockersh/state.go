@@ -1,0 +1,84 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
+	"github.com/lockerd/lockerd/job"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// runState is what one run of lockersh has made of its options, and has learnt since.
+type runState struct {
+	opt options.Options // never changes
+
+	// A ticket, an outer hold, the servers' failover time and the time spent change these copies.
+	locker client.Options
+	job    job.Options
+
+	siteTerms *options.SiteTerms // nil unless the job may still take the failover time of the servers
+	log       *jobLog            // nil without --log
+	batch     *batchCommand      // nil for a command that is not checkpointed
+
+	shells      lineage     // with --for: see findLineage
+	shellsHeld  bool        // one of shells had a wanted lock before the request
+	commonFence uint64      // see jobFence
+	outer       []outerHold // the holds that this lockersh runs under
+
+	// The hooks of the client send to these channels.
+	queued   chan int
+	deadlock chan string
+}
+
+func newRunState(opt options.Options) *runState {
+	s := &runState{opt: opt, locker: opt.Request(), job: opt.Job()}
+	if opt.Batch != nil {
+		s.batch = &batchCommand{Job: *opt.Batch}
+	}
+	if !opt.List {
+		s.outer = outerHolds(job.Getenv(holdsVariable))
+	}
+	for _, h := range s.outer {
+		s.locker.Inside = append(s.locker.Inside, h.Outer)
+	}
+	return s
+}
+
+// newAttempt returns an attempt with a request, hooks and channels of its own.
+func (s *runState) newAttempt() *attempt {
+	a := &attempt{runState: *s, terms: s.holderTerms()}
+	a.openChannels()
+	return a
+}
+
+// onLostRun returns the command of --on-lost-run. A part of an outer hold leaves that to the outer job.
+func (s *runState) onLostRun() string {
+	if s.locker.Divide != 0 {
+		return ""
+	}
+	return s.opt.OnLostRun
+}
+
+// shownNames returns the names of the wanted locks in a form that is safe to print.
+func (s *runState) shownNames() string { return showNames(s.locker.Locks) }
+
+func showNames(names []string) string { return transport.Printable(strings.Join(names, ":")) }
+
+// notice prints a line that --quiet turns off.
+func (s *runState) notice(format string, args ...any) {
+	if !s.opt.Quiet {
+		fmt.Fprintf(stderr, "lockersh: "+format+"\n", args...)
+	}
+}
+
+// localHint returns a hint about --local, for the error message when no server answers. It returns
+// "" if the list of servers names another host. The hint would be dangerous there: if users switched
+// to --local during an outage of their cluster, each host would grant the lock separately.
+func (s *runState) localHint() string {
+	if !s.opt.MayBeLocal {
+		return ""
+	}
+	return " (a lock for this host alone needs no server: see --local)"
+}
