@@ -111,7 +111,7 @@ func TestCapsHoldUnderRandomCommands(t *testing.T) {
 				atCap++
 			}
 		}
-		again, err := Restore(encode(t, m))
+		again, err := restoreFlawless(encode(t, m))
 		if err != nil || again.Digest() != m.Digest() {
 			t.Fatalf("seed %d: the restored table differs: %v", seed, err)
 		}

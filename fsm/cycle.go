@@ -195,8 +195,8 @@ func (r *reader) knownCycles(m *Machine) {
 	for range r.count(len(m.waits.claims), 6, "deadlocks") {
 		c := r.cycle()
 		if len(c.Links) == 0 || c.waiter() <= last {
-			r.fail("a deadlock is empty or out of order")
-			return
+			r.object("a deadlock is empty or out of order")
+			continue
 		}
 		last, m.cycles[c.waiter()] = c.waiter(), c
 	}

@@ -297,7 +297,7 @@ func (m *Machine) checkFailover() error {
 			return fmt.Errorf("I23: fence %d cannot be %v", h.Fence, h.Contact)
 		case h.PinnedBy() != "" && (!h.Pin.Pinned || m.format < FormatOutages):
 			return fmt.Errorf("I23: fence %d names the cause of a pin, but has no pin or is of format %d", h.Fence, m.format)
-		case h.Contact >= ContactLate && (!timed || h.Due() != 0) && !h.Overdue(max(m.now, h.Due())):
+		case h.failsOverEarly(m.now):
 			return fmt.Errorf("I23: fence %d could fail over too early", h.Fence)
 		case h.Contact == ContactUnwanted && m.isWanted(h):
 			return fmt.Errorf("I23: fence %d is unwanted, but has waiters", h.Fence)

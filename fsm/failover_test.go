@@ -28,7 +28,7 @@ func TestRestoreRefusesImpossibleFailovers(t *testing.T) {
 	} {
 		m := tableWithFailover(t)
 		damage(m.Hold(1))
-		if _, err := Restore(encode(t, m)); !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "I23") {
+		if _, err := restoreFlawless(encode(t, m)); !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "I23") {
 			t.Errorf("%s: got %v, want a violation of I23", name, err)
 		}
 	}

@@ -19,7 +19,7 @@ func TestTableRemembersItsFormat(t *testing.T) {
 		t.Errorf("a new table: got format %d, want 1", f)
 	}
 	b := encode(t, tableOfFormat2(t))
-	m, err := Restore(b)
+	m, err := restoreFlawless(b)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,7 +27,7 @@ func TestTableRemembersItsFormat(t *testing.T) {
 		t.Errorf("restored: got format %d, want 2", m.Format())
 	}
 	b[len(magic)+1] = LatestFormat + 1
-	if _, err := Restore(seal(b[:len(b)-4])); !errors.Is(err, ErrNewer) {
+	if _, err := restoreFlawless(seal(b[:len(b)-4])); !errors.Is(err, ErrNewer) {
 		t.Errorf("a snapshot of a later format: got %v, want %v", err, ErrNewer)
 	}
 }

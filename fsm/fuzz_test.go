@@ -70,7 +70,7 @@ func FuzzApply(f *testing.F) {
 			}
 			mustCheck(t, m)
 			before := encode(t, other)
-			restored, err := Restore(before)
+			restored, err := restoreFlawless(before)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -187,7 +187,7 @@ func FuzzRestore(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
 		b := seal(body)
-		m, err := Restore(b)
+		m, err := restoreFlawless(b)
 		if err != nil {
 			wantDecodeError(t, err)
 			return

@@ -36,7 +36,7 @@ func TestRecordsOfHostsSurviveASnapshot(t *testing.T) {
 	apply(m, UseFormat{Format: FormatHosts}, NoteHosts{Set: []Host{fullHost(), other}})
 	before := m.Snapshot()
 	apply(m, NoteHosts{Drop: []Origin{other.Origin}})
-	restored, err := Restore(encode(t, m))
+	restored, err := restoreFlawless(encode(t, m))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -141,6 +141,7 @@ var commands = [256]spec{
 type spec interface {
 	describes(Command) bool
 	format() uint64
+	listsFields() bool
 	encode(Command) []byte
 	decode(kind byte, r reader) (Command, reader)
 	validate(Command) error
@@ -186,6 +187,8 @@ func (s *specFor[T]) describes(c Command) bool {
 }
 
 func (s *specFor[T]) format() uint64 { return s.since }
+
+func (s *specFor[T]) listsFields() bool { return s.list != nil }
 
 func (s *specFor[T]) encode(c Command) []byte {
 	if s.list == nil {

@@ -139,6 +139,9 @@ type Machine struct {
 	notes  []Note
 
 	renewed *Hold // as the latest Renew has left it
+
+	applying int   // see Applying
+	flaw     error // see Flaw
 }
 
 // New returns an empty table.
@@ -185,6 +188,7 @@ func (m *Machine) ApplyInto(e Entry, spare []Result) Outcome {
 	m.displace()
 	out := Outcome{Results: slices.Grow(spare[:0], len(e.Proposals))[:len(e.Proposals)]}
 	for i, p := range e.Proposals {
+		m.applying = i + 1
 		out.Results[i] = m.propose(p)
 		if len(m.caps) > 0 { // a new waiter or a renewal may have put a user at the cap
 			m.grantWaiters()
@@ -195,10 +199,13 @@ func (m *Machine) ApplyInto(e Entry, spare []Result) Outcome {
 	if len(m.events) > 0 {
 		out.Events = m.events
 	}
-	m.events, m.renewed = nil, nil
+	m.events, m.renewed, m.applying = nil, nil, 0
 	out.Notes, m.notes = m.notes, nil
 	return out
 }
+
+// Applying returns the index of the proposal in which Apply has panicked, or -1 if it was at no proposal.
+func (m *Machine) Applying() int { return m.applying - 1 }
 
 func likelyEvents(e Entry) (n int) {
 	for _, p := range e.Proposals {
@@ -245,7 +252,7 @@ func (m *Machine) propose(p Proposal) Result {
 
 // execute validates a command and carries it out.
 func (m *Machine) execute(ask Ask, c Command) Result {
-	err := Validate(c)
+	err := validate(c)
 	if err != nil {
 		return refused(err.Error())
 	}

@@ -173,24 +173,24 @@ func TestRestoreRefusesDamagedSnapshots(t *testing.T) {
 	for i := range good {
 		b := slices.Clone(good)
 		b[i] ^= 0x40
-		if _, err := Restore(b); !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrNewer) {
+		if _, err := restoreFlawless(b); !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrNewer) {
 			t.Fatalf("byte %d changed: got %v, want an error of the decoder", i, err)
 		}
-		if m, err := Restore(seal(b[:len(b)-4])); err == nil {
+		if m, err := restoreFlawless(seal(b[:len(b)-4])); err == nil {
 			mustCheck(t, m) // the changed snapshot may be valid, too
 		}
-		if _, err := Restore(good[:i]); !errors.Is(err, ErrCorrupt) {
+		if _, err := restoreFlawless(good[:i]); !errors.Is(err, ErrCorrupt) {
 			t.Fatalf("cut to %d bytes: got %v, want corrupt", i, err)
 		}
 		if i > len(magic)+5 && i < len(good)-4 && i != first {
-			if _, err := Restore(seal(good[:i])); !errors.Is(err, ErrCorrupt) {
+			if _, err := restoreFlawless(seal(good[:i])); !errors.Is(err, ErrCorrupt) {
 				t.Fatalf("cut to %d bytes: got %v, want corrupt", i, err)
 			}
 		}
 	}
 	newer := slices.Clone(good)
 	newer[len(magic)] = versionFormat + 1
-	if _, err := Restore(newer); !errors.Is(err, ErrNewer) {
+	if _, err := restoreFlawless(newer); !errors.Is(err, ErrNewer) {
 		t.Errorf("later version: got %v, want %v", err, ErrNewer)
 	}
 	// A snapshot has versionSuspended only if some hold in it has a suspension. An old release
@@ -204,7 +204,7 @@ func TestRestoreRefusesDamagedSnapshots(t *testing.T) {
 		}
 		other := slices.Clone(v.b[:len(v.b)-4])
 		other[len(magic)] = version + versionSuspended - v.want
-		if _, err := Restore(seal(other)); !errors.Is(err, ErrCorrupt) {
+		if _, err := restoreFlawless(seal(other)); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("version changed from %d to %d: got %v, want %v", v.want, other[len(magic)], err, ErrCorrupt)
 		}
 	}
@@ -228,8 +228,8 @@ func TestRestoreRefusesDamagedSnapshots(t *testing.T) {
 		{"turn of \"ann\"", rawTable{turns: []turn{{who: claimant{owner: "ann"}, at: 1}}}},
 		{"I13: 2 servers", rawTable{removed: []RemoveServer{{ID: "a"}, {ID: "a"}}}},
 		{"I13: no server", rawTable{removed: []RemoveServer{{Name: "a"}}}},
-		{"removed servers: 1025", rawTable{removed: make([]RemoveServer, maxRemoved+1)}},
-		{"two claims of one claimant", rawTable{fence: 2, holds: []*Hold{hold(1, "o", Ask{}, "a"), hold(2, "o", Ask{}, "a")}}},
+		{"removed servers: 1025", rawTable{removed: slices.Repeat([]RemoveServer{{ID: "a"}}, maxRemoved+1)}},
+		{"I1:", rawTable{fence: 2, holds: []*Hold{hold(1, "o", Ask{}, "a"), hold(2, "o", Ask{}, "a")}}},
 		{"two claims of one claimant", rawTable{fence: 1, ticket: 1, holds: []*Hold{hold(1, "o", Ask{}, "a")}, waits: []*Wait{wait(1, "o", Ask{}, "a")}}},
 		{"two claims of one request", rawTable{incarnation: 1, sessions: one, fence: 2, holds: []*Hold{hold(1, "o", Ask{1, 1}, "a"), hold(2, "p", Ask{1, 1}, "b")}}},
 		{"a hold or a waiter without a lock", rawTable{fence: 1, holds: []*Hold{hold(1, "o", Ask{})}}},
@@ -243,7 +243,7 @@ func TestRestoreRefusesDamagedSnapshots(t *testing.T) {
 		if err := tc.s.snapshot().Encode(func(chunk []byte) error { b = append(b, chunk...); return nil }); err != nil {
 			t.Fatal(err)
 		}
-		_, err := Restore(b)
+		_, err := restoreFlawless(b)
 		if tc.want == "" && err != nil || tc.want != "" && (!errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), tc.want)) {
 			t.Errorf("got %v, want %q", err, tc.want)
 		}

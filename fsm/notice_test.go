@@ -33,7 +33,7 @@ func TestRestoreRefusesImpossibleNotices(t *testing.T) {
 	} {
 		m := tableWithNotices(t)
 		damage(m, m.Hold(1))
-		if _, err := Restore(encode(t, m)); !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "I22") {
+		if _, err := restoreFlawless(encode(t, m)); !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "I22") {
 			t.Errorf("%s: got %v, want a violation of I22", name, err)
 		}
 	}

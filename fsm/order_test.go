@@ -171,7 +171,7 @@ func TestRestoredTableContinuesOrders(t *testing.T) {
 			for _, c := range before {
 				apply(m, c)
 			}
-			restored, err := Restore(encode(t, m))
+			restored, err := restoreFlawless(encode(t, m))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -204,7 +204,7 @@ func TestOldSnapshotCanBeRead(t *testing.T) {
 	if err != nil || len(old) == 0 {
 		t.Fatal(err)
 	}
-	m, err := Restore(old)
+	m, err := restoreFlawless(old)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -228,7 +228,7 @@ func TestRestoreRefusesBadOrders(t *testing.T) {
 		"a part for orders without any order": seal(none),
 		"a count larger than the data":        seal(append(none[:len(none)-1], 9, 0xff, 0xff, 3)),
 	} {
-		if _, err := Restore(b); err == nil {
+		if _, err := restoreFlawless(b); err == nil {
 			t.Errorf("%s: restored, want an error", name)
 		} else {
 			wantDecodeError(t, err)

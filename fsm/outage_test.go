@@ -22,7 +22,7 @@ func tableAfterOutage(t testing.TB) *Machine {
 }
 
 func TestReturnsAndPinsSurviveASnapshot(t *testing.T) {
-	m, err := Restore(encode(t, tableAfterOutage(t)))
+	m, err := restoreFlawless(encode(t, tableAfterOutage(t)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +39,7 @@ func TestCheckFindsImpossibleReturnsAndPins(t *testing.T) {
 	} {
 		m := tableAfterOutage(t)
 		damage(m)
-		_, err := Restore(encode(t, m))
+		_, err := restoreFlawless(encode(t, m))
 		if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "I23") {
 			t.Errorf("%s: got %v, want a violation of I23", name, err)
 		}

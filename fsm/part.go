@@ -270,7 +270,7 @@ func (m *Machine) beginPartFailovers() {
 
 func (m *Machine) checkDivided() error {
 	for _, c := range m.holds.claims {
-		if c.hold.isPart() && !m.liesWithinParent(c.hold) {
+		if c.hold.isPart() && !c.hold.liesWithin(m.Hold(c.hold.Under())) {
 			return fmt.Errorf("I30: the part %d has slots that its parent lacks", c.hold.Fence)
 		}
 	}
@@ -294,9 +294,9 @@ func (m *Machine) checkDivided() error {
 	return m.checkDivisions()
 }
 
-func (m *Machine) liesWithinParent(h *Hold) bool {
+func (h *Hold) liesWithin(parent *Hold) bool {
 	for _, name := range h.Locks {
-		stock := m.Hold(h.Under()).slotsIn(name)
+		stock := parent.slotsIn(name)
 		foreign := func(number uint32) bool { _, found := slices.BinarySearch(stock, number); return !found }
 		if len(stock) > 0 && slices.ContainsFunc(h.slotsIn(name), foreign) {
 			return false

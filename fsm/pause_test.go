@@ -50,7 +50,7 @@ func TestTooManyPausesAreRefused(t *testing.T) {
 	if r := apply(m, Pause{Scope: ScopeHost, Name: "h"}).Results[0]; r.Code != Refused {
 		t.Errorf("one pause too many: got %+v, want a refusal", r)
 	}
-	if _, err := Restore(encode(t, m)); err != nil {
+	if _, err := restoreFlawless(encode(t, m)); err != nil {
 		t.Error(err)
 	}
 }
@@ -89,7 +89,7 @@ func TestRecoveredTableKeepsHoldsAndGrantsNothingUntilSettled(t *testing.T) {
 			mustCheck(t, m)
 		}
 		encoded := encode(t, m)
-		if back, err := Restore(encoded); err != nil || !bytes.Equal(encode(t, back), encoded) {
+		if back, err := restoreFlawless(encoded); err != nil || !bytes.Equal(encode(t, back), encoded) {
 			t.Fatalf("seed %d: the snapshot does not give the same table: %v", seed, err)
 		}
 	}

@@ -65,7 +65,7 @@ func TestPeriodCoversWeekendsUntilTheJobHasNone(t *testing.T) {
 		var snapshot []byte
 		err := m.Snapshot().Encode(func(b []byte) error { snapshot = append(snapshot, b...); return nil })
 		if err == nil {
-			m, err = Restore(snapshot)
+			m, err = restoreFlawless(snapshot)
 		}
 		if err != nil {
 			t.Fatal(err)

@@ -75,7 +75,7 @@ func TestHoldersThatFallSilentTogetherShareARollCall(t *testing.T) {
 			}
 		}
 		var err error
-		m, err = Restore(encode(t, m))
+		m, err = restoreFlawless(encode(t, m))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -155,7 +155,7 @@ func (m *Machine) processGone(c ProcessGone) Result {
 	return Result{}
 }
 
-// names collects distinct strings for a Result, up to maxResultNames and maxResultBytes. The events
+// names collects distinct strings for a Result, within the bounds of reader.texts. The events
 // still report the strings that do not fit.
 type names struct {
 	list []string
@@ -165,7 +165,7 @@ type names struct {
 
 func (n *names) add(list ...string) {
 	for _, s := range list {
-		if n.has(s) || len(n.list) >= maxResultNames || n.size+len(s) > maxResultBytes {
+		if n.has(s) || len(s) > maxResultName || len(n.list) >= maxResultNames || n.size+len(s) > maxResultBytes {
 			continue
 		}
 		n.size += len(s)

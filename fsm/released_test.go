@@ -161,7 +161,7 @@ func (old releasedTable) randomLog(t *testing.T, seed int64) (log, replayed []st
 		if len(r.table.parts) == 0 {
 			return
 		}
-		_, err := Restore(encode(t, r.table)) // few other tests reach these states
+		_, err := restoreFlawless(encode(t, r.table)) // few other tests reach these states
 		if err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}

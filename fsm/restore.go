@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
@@ -20,23 +21,46 @@ const (
 )
 
 // Restore makes a table from an encoded snapshot. It returns [ErrNewer] for a snapshot of a
-// later release. It returns [ErrCorrupt] for any other bad input, such as a table that
-// violates an invariant. The table does not keep a reference to b.
+// later release. It returns [ErrCorrupt] for bytes that it cannot decode, and for a table in which a lock could
+// get two holders. A table that breaks any other rule opens: see [Machine.Flaw]. The table does not keep a reference to b.
 func Restore(b []byte) (*Machine, error) {
-	m, err := restore(b)
+	var m *Machine
+	var err error
+	panicked := withoutPanic(func() error {
+		m, err = restore(b)
+		return nil
+	})
+	if panicked != nil {
+		err = fmt.Errorf("%w: %w", ErrCorrupt, panicked)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("reading a snapshot: %w", err)
 	}
 	return m, nil
 }
 
-func restore(b []byte) (*Machine, error) {
-	r := &reader{b: b}
+// Flaw returns the first broken rule that [Restore] or the latest [Machine.Recheck] has found, or nil. It shows
+// a bug, such as a waiter that has been overlooked. Restore repairs no claim, because the other replicas have the same ones.
+func (m *Machine) Flaw() error { return m.flaw }
+
+// Recheck updates [Machine.Flaw]. It walks the whole table.
+func (m *Machine) Recheck() {
+	m.flaw = withoutPanic(func() error { return m.check(false) }) // a check may rely on a rule that a later one verifies
+}
+
+// snapshotHead returns the version of a snapshot.
+func (r *reader) snapshotHead() byte {
 	if string(r.bytes(len(magic))) != magic {
 		r.fail("not a snapshot of a lock table")
 	}
 	v := r.versionTo(versionFormat)
 	r.suspensions = v >= versionSuspended
+	return v
+}
+
+func restore(b []byte) (*Machine, error) {
+	r := &reader{b: b, lenient: true}
+	v := r.snapshotHead()
 	if len(r.b) < 4 {
 		r.fail("the data ends too early")
 	}
@@ -49,7 +73,36 @@ func restore(b []byte) (*Machine, error) {
 		return nil, r.err
 	}
 	r.b = r.b[:len(r.b)-4]
+	m := r.table(v)
+	if err := r.end(); err != nil {
+		return nil, err
+	}
+	for _, c := range m.waits.claims {
+		if !c.aside && m.belongsAside(c.wait) {
+			c.setAside()
+		}
+		m.passOverParts(c)
+	}
+	m.dirtyParents = nil
+	m.forgetPressed()
+	m.Recheck()
+	m.flaw = cmp.Or(r.flaw, m.flaw)
+	if m.flaw == nil {
+		return m, nil
+	}
+	if m.checkCycles() != nil {
+		clear(m.cycles) // the next search finds the real ones again
+	}
+	s := m.Snapshot()
+	err := s.checkExclusion(s.holdsByFence())
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrCorrupt, err)
+	}
+	return m, nil
+}
 
+// table reads everything between the version v and the checksum.
+func (r *reader) table(v byte) *Machine {
 	m := New()
 	if v == versionFormat {
 		m.format = r.format()
@@ -85,21 +138,7 @@ func restore(b []byte) (*Machine, error) {
 	r.away(m)
 	r.removed(m)
 	r.orders(m)
-	if err := r.end(); err != nil {
-		return nil, err
-	}
-	for _, c := range m.waits.claims {
-		if !c.aside && m.belongsAside(c.wait) {
-			c.setAside()
-		}
-		m.passOverParts(c)
-	}
-	m.dirtyParents = nil
-	m.forgetPressed()
-	if err := m.check(false); err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrCorrupt, err)
-	}
-	return m, nil
+	return m
 }
 
 func (r *reader) sessions(m *Machine) {
@@ -109,7 +148,10 @@ func (r *reader) sessions(m *Machine) {
 		s := m.addSession(n)
 		s.floor = r.uvarint()
 		for range r.count(maxAnswers, leastAnswer, "answers") {
-			s.answers = append(s.answers, answer{seq: r.uvarint(), result: new(r.result())})
+			seq, result := r.uvarint(), r.result()
+			if r.keeps() {
+				s.answers = append(s.answers, answer{seq: seq, result: new(result)})
+			}
 		}
 		if r.err != nil {
 			return
@@ -119,32 +161,38 @@ func (r *reader) sessions(m *Machine) {
 
 func (r *reader) holds(m *Machine) {
 	n := r.count(math.MaxInt32, leastHold, "holds")
-	if likely := min(n, len(r.b)/64); likely > 0 {
+	if likely := min(n, len(r.b)/64); likely > 0 && r.keeps() {
 		m.holds.grow(likely)
 		m.locks.reserve(likely)
 		m.asks.reserve(likely)
 	}
 	last, found := Fence(0), false
+	h := new(Hold)
 	for range n {
-		h := r.hold()
+		r.hold(h)
 		if r.err == nil && h.Fence <= last {
 			r.fail("fence %d after %d", h.Fence, last)
 		}
-		h.Process = m.intern(h.Process)
-		r.add(m, h.Locks, h.Ask, func() { m.addHold(h) })
 		if r.err != nil {
 			return
 		}
 		last = h.Fence
 		found = found || h.hasSuspension()
+		if !r.keeps() {
+			r.compareHold(h)
+			continue
+		}
+		h.Process = m.intern(h.Process)
+		r.add(m, h.Locks, h.Ask, func() { m.addHold(h) })
+		h = new(Hold)
 	}
 	if r.suspensions && !found && m.format == 1 {
 		r.fail("its version is for suspensions, but no hold has one")
 	}
 }
 
-func (r *reader) hold() *Hold {
-	h := &Hold{Fence: Fence(r.uvarint()), Ask: r.ask(), Owner: r.text(MaxOwner, "owner"), ID: r.id()}
+func (r *reader) hold(h *Hold) {
+	*h = Hold{Fence: Fence(r.uvarint()), Ask: r.ask(), Owner: r.text(MaxOwner, "owner"), ID: r.id()}
 	h.Locks = r.names()
 	h.Mode = r.mode()
 	h.Slots = uint32(r.upTo(math.MaxUint32, "slots"))
@@ -185,7 +233,6 @@ func (r *reader) hold() *Hold {
 	default:
 		r.someTags(h.Detail.tagged)
 	}
-	return h
 }
 
 func (r *reader) waits(m *Machine) {
@@ -204,13 +251,16 @@ func (r *reader) waits(m *Machine) {
 			w.Returned, w.Called = r.millis(), r.millis()
 			r.tags(w.tagged)
 		}
-		if r.err == nil && w.Ticket <= last {
-			r.fail("ticket %d after %d", w.Ticket, last)
-		}
-		if r.err != nil {
+		switch {
+		case r.err != nil:
 			return
+		case !r.keeps():
+			r.compareWait(w)
+		case w.Ticket <= last:
+			r.object("ticket %d after %d", w.Ticket, last)
+		default:
+			last, waits = w.Ticket, append(waits, w)
 		}
-		last, waits = w.Ticket, append(waits, w)
 	}
 	slices.SortFunc(waits, waitsByRank) // each waiter is then appended to its queues, without a search
 	for _, w := range waits {
@@ -227,13 +277,16 @@ func (r *reader) turns(m *Machine) {
 			r.tags(v.tagged)
 		}
 		if _, ok := m.turns.get(v.who); r.err == nil && (ok || v.at < last || v.at > m.now || m.now-v.at >= turnSpan) {
-			r.fail("the turn of %s is repeated, or its time is wrong", brief(v.who.owner))
+			r.object("the turn of %s is repeated, or its time is wrong", brief(v.who.owner))
+			continue
 		}
 		if r.err != nil {
 			return
 		}
 		last = v.at
-		m.turns.note(v)
+		if r.keeps() {
+			m.turns.note(v)
+		}
 	}
 }
 
@@ -262,19 +315,17 @@ func (r *reader) away(m *Machine) {
 	}
 }
 
-// add puts one claim into the table, by calling its last argument. It fails if the claim names no
+// add puts one claim into the table, by calling its last argument. It objects if the claim names no
 // lock, or if another claim has the same Ask. The check at the end of restore cannot find a repeated
 // Ask, because the new claim replaces the other one in m.asks.
 func (r *reader) add(m *Machine, locks []string, ask Ask, add func()) {
-	if r.err == nil && len(locks) == 0 {
-		r.fail("a hold or a waiter without a lock")
-	}
-	if r.err != nil {
+	if len(locks) == 0 {
+		r.object("a hold or a waiter without a lock")
 		return
 	}
 	before := m.asks.n
 	add()
 	if ask.Node != 0 && m.asks.n == before {
-		r.fail("two claims of one request")
+		r.object("two claims of one request")
 	}
 }

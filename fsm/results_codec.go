@@ -86,10 +86,12 @@ func (r *reader) results(m *Machine) {
 		isOpen := j.Failure != nil
 		consistent := j.Last != nil && isOpen == (j.Failures > 0) && (isOpen || j.Digest == 0)
 		if !consistent || checkName(j.Lock) != nil || j.Compare(last) <= 0 {
-			r.fail("the result of a job of %s is invalid, or out of order", brief(j.Lock))
-			return
+			r.object("the result of a job of %s is invalid, or out of order", brief(j.Lock))
+			continue
 		}
 		last = j.JobID
-		m.results.put(j)
+		if r.keeps() {
+			m.results.put(j)
+		}
 	}
 }

@@ -128,10 +128,12 @@ func (r *reader) histories(m *Machine) {
 			h.runs = append(h.runs, r.run(m.format))
 		}
 		if h.name <= last {
-			r.fail("the history of %s is out of order", brief(h.name))
-			return
+			r.object("the history of %s is out of order", brief(h.name))
+			continue
 		}
 		last = h.name
-		m.histories.put(h)
+		if r.keeps() {
+			m.histories.put(h)
+		}
 	}
 }

@@ -108,7 +108,7 @@ func TestOtherNamesNeverPushOutAnEstablishedSchedule(t *testing.T) {
 		runOnce(m, "between-two-floods", 10)
 	}
 	pass(10)
-	m, err := Restore(encode(t, m))
+	m, err := restoreFlawless(encode(t, m))
 	if err != nil {
 		t.Fatal(err)
 	}

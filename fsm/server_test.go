@@ -22,7 +22,7 @@ func TestRemovedServersAreBounded(t *testing.T) {
 	if before.removed[0].Out {
 		t.Error("the earlier snapshot has changed")
 	}
-	back, err := Restore(encode(t, m))
+	back, err := restoreFlawless(encode(t, m))
 	if err != nil {
 		t.Fatal(err)
 	}

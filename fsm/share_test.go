@@ -61,7 +61,7 @@ func restored(t *testing.T, m *Machine) *Machine {
 	mustCheck(t, m)
 	var b []byte
 	_ = m.Snapshot().Encode(func(chunk []byte) error { b = append(b, chunk...); return nil })
-	replica, err := Restore(b)
+	replica, err := restoreFlawless(b)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,7 +17,7 @@ func TestDrainCoversTheContainersOfItsHost(t *testing.T) {
 			m := New()
 			apply(m, UseFormat{FormatOutages}, Acquire{Owner: "first", Locks: []string{"a"}}, ask("a", "pod1", "b/77"))
 			apply(m, order...)
-			m, err := Restore(encode(t, m))
+			m, err := restoreFlawless(encode(t, m))
 			if err != nil {
 				t.Fatal(err)
 			}

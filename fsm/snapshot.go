@@ -183,10 +183,15 @@ func (s *Snapshot) away() (away []Incarnation) {
 //
 // Encode stops at the first error that the function write returns, and returns this error.
 // write must not keep the slice.
-func (s *Snapshot) Encode(write func([]byte) error) error {
+func (s *Snapshot) Encode(write func([]byte) error) error { return s.encode(s.holdsByFence(), write) }
+
+func (s *Snapshot) holdsByFence() []*Hold {
 	holds := s.holds.values()
 	slices.SortFunc(holds, func(a, b *Hold) int { return cmp.Compare(a.Fence, b.Fence) })
+	return holds
+}
 
+func (s *Snapshot) encode(holds []*Hold, write func([]byte) error) error {
 	w := &chunkWriter{write: write}
 	w.b = s.appendVersion([]byte(magic), holds)
 	if s.format >= FormatTokens {

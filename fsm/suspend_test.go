@@ -87,14 +87,14 @@ func TestSnapshotWithALongRefusalCanBeRestored(t *testing.T) {
 	if r.Code != Refused || len(r.Reason) != MaxReason {
 		t.Fatalf("got %+v, want a refusal that is cut to %d bytes", r, MaxReason)
 	}
-	if _, err := Restore(encode(t, m)); err != nil {
+	if _, err := restoreFlawless(encode(t, m)); err != nil {
 		t.Error(err)
 	}
 
 	// Earlier builds did not cut the reason. Their snapshots and results must be readable too.
 	r.Reason = m.Hold(1).suspendedText() + ", and it is not known to have ended on " + brief(name)
 	m.session(1).remember(1, r)
-	if _, err := Restore(encode(t, m)); err != nil {
+	if _, err := restoreFlawless(encode(t, m)); err != nil {
 		t.Errorf("a snapshot of an earlier build: %v", err)
 	}
 	if got, _, err := DecodeResult(AppendResult(nil, r)); err != nil || got.Reason != r.Reason {

@@ -27,7 +27,7 @@ func encodeSnapshot(t testing.TB, s *Snapshot) (b []byte) {
 }
 
 func TestRestoredTableKeepsRevokedTokens(t *testing.T) {
-	m, err := Restore(encode(t, tableWithRevokedTokens(t)))
+	m, err := restoreFlawless(encode(t, tableWithRevokedTokens(t)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,7 +71,7 @@ func TestFullListRefusesNewTokensAndForgetsNone(t *testing.T) {
 		t.Errorf("an id that is in the full list: got %+v, want done", r)
 	}
 	mustCheck(t, m)
-	back, err := Restore(encode(t, m))
+	back, err := restoreFlawless(encode(t, m))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -115,13 +115,13 @@ func TestRestoreRefusesDamagedListsOfRevokedTokens(t *testing.T) {
 		{"format 2 with a list", patched(tableWithRevokedTokens(t), format, 2), ""},
 		{"format 3 without a list", patched(tableOfFormat2(t), format, FormatTokens), ""},
 	} {
-		if _, err := Restore(tc.b); !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), tc.text) {
+		if _, err := restoreFlawless(tc.b); !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), tc.text) {
 			t.Errorf("%s: got %v, want %v with %q", tc.name, err, ErrCorrupt, tc.text)
 		}
 	}
 	good := encode(t, tableWithRevokedTokens(t))
 	for i := format; i < len(good)-4; i++ {
-		if _, err := Restore(seal(good[:i])); !errors.Is(err, ErrCorrupt) {
+		if _, err := restoreFlawless(seal(good[:i])); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("cut to %d bytes: got %v, want %v", i, err, ErrCorrupt)
 		}
 	}

@@ -71,7 +71,7 @@ func TestRestoredTableRemembersTurns(t *testing.T) {
 		m.Apply(acquire(Millis(i), i%70, uint64(i)+2))
 	}
 	m.Apply(Entry{Now: 300, Proposals: []Proposal{{Command: Release{Owner: "ann", ID: turnID(99), Locks: []string{"a"}}}}})
-	restored, err := Restore(encode(t, m))
+	restored, err := restoreFlawless(encode(t, m))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/lockerd/lockerd/internal/request"
@@ -23,10 +24,11 @@ const (
 	MaxCommand   = 96 << 10            // bytes of an encoded command
 	MaxEntry     = 64<<10 + MaxCommand // bytes of an encoded entry
 
-	maxAnswers     = 65_536   // remembered answers of an incarnation
-	maxSessions    = 65_536   // open incarnations
-	maxResultNames = 1024     // entries in Result.Locks, and in Result.Broken
-	maxResultBytes = 64 << 10 // bytes of all entries in one of these two lists
+	maxAnswers     = 65_536      // remembered answers of an incarnation
+	maxSessions    = 65_536      // open incarnations
+	maxResultNames = 1024        // entries in Result.Locks, and in Result.Broken
+	maxResultBytes = 64 << 10    // bytes of all entries in one of these two lists
+	maxResultName  = MaxName + 1 // bytes of one entry: a Dismiss names a prefix with a star
 )
 
 var (
@@ -44,7 +46,22 @@ var (
 // Validate checks a command by itself, without the table, and returns an error if the command
 // is invalid. The error is one line for the user. Nodes validate commands before they propose
 // them; the table refuses invalid ones, too.
+//
+// A command is invalid if the decoder would refuse it. So a bound in a list of fields needs no second check.
 func Validate(c Command) error {
+	err := validate(c)
+	if err != nil || !specOf(c).listsFields() {
+		return err
+	}
+	_, _, err = DecodeProposal(AppendProposal(nil, Proposal{Ask: Ask{math.MaxUint64, math.MaxUint64}, Floor: math.MaxUint64, Command: c}))
+	if err != nil {
+		return fmt.Errorf("the log cannot store this request: %w", err)
+	}
+	return nil
+}
+
+// validate is Validate for a command from the log.
+func validate(c Command) error {
 	s := specOf(c)
 	if s == nil {
 		return errCommand

@@ -94,6 +94,23 @@ type reader struct {
 
 	suspensions bool // the snapshot's holds may have suspensions
 	runs        bool // the snapshot's holds may be runs, and its waits have Extras
+
+	lenient bool      // a checksum covers the data: see object
+	flaw    error     // the first objection of a lenient reader
+	back    *readback // if set, b has only a part of the data: see need
+}
+
+// leeway is how far a count or a length may exceed its bound before even a lenient reader stops.
+const leeway = 1 << 20
+
+// object reports a value that breaks a rule, but has a clear meaning. A lenient reader notes that and goes on:
+// the table has worked with this value, and a refusal would lose all holds. Any other reader fails.
+func (r *reader) object(format string, args ...any) {
+	if !r.lenient {
+		r.fail(format, args...)
+	} else if r.flaw == nil {
+		r.flaw = fmt.Errorf(format, args...)
+	}
 }
 
 // fail stops the reader with [ErrCorrupt], unless it has failed already.
@@ -113,6 +130,7 @@ func (r *reader) failNewer(format string, args ...any) {
 }
 
 func (r *reader) byte() byte {
+	r.need(1)
 	if len(r.b) == 0 {
 		r.fail("the data ends too early")
 		return 0
@@ -138,6 +156,7 @@ func (r *reader) versionTo(last byte) byte {
 }
 
 func (r *reader) uvarint() uint64 {
+	r.need(1)
 	v, n := binary.Uvarint(r.b)
 	if n <= 0 || n > 1 && r.b[n-1] == 0 {
 		r.fail("a number is not encoded correctly")
@@ -160,7 +179,16 @@ func (r *reader) upTo(bound uint64, what string) uint64 {
 // count reads a number of items. Each item takes at least size bytes, so a number too large
 // for the remaining bytes is an error.
 func (r *reader) count(bound, size int, what string) int {
-	n := int(r.upTo(uint64(bound), what))
+	v := r.uvarint()
+	if v > uint64(bound) {
+		r.object("%s: %d is more than the limit of %d", what, v, bound)
+	}
+	if v > uint64(bound)+leeway {
+		r.fail("%s: %d is far more than the limit of %d", what, v, bound)
+		return 0
+	}
+	n := int(v)
+	r.need(n * size)
 	if n > len(r.b)/size {
 		r.fail("%s: the data ends too early", what)
 		return 0
@@ -180,7 +208,9 @@ func readNumbers[T Fence | Ticket | Incarnation](r *reader) []T {
 	return list
 }
 
+// bytes returns a slice that is valid until the next read.
 func (r *reader) bytes(n int) []byte {
+	r.need(n)
 	if n > len(r.b) {
 		r.fail("the data ends too early")
 		return nil
@@ -202,7 +232,7 @@ func (r *reader) string(bound int, what string) string {
 func (r *reader) text(bound int, what string) string {
 	s := r.string(bound, what)
 	if err := checkText(what, s, bound); err != nil {
-		r.fail("%v", err)
+		r.object("%v", err)
 	}
 	return s
 }
@@ -219,7 +249,7 @@ func (r *reader) names() []string {
 	}
 	if r.err == nil {
 		if err := checkNames(names); err != nil {
-			r.fail("%v", err)
+			r.object("%v", err)
 		}
 	}
 	return names
@@ -234,11 +264,11 @@ func (r *reader) texts(what string) []string {
 	list := make([]string, n)
 	size := 0
 	for i := range list {
-		list[i] = r.text(MaxName, what)
+		list[i] = r.text(maxResultName, what)
 		size += len(list[i])
 	}
 	if size > maxResultBytes {
-		r.fail("%s: %d bytes together are too many", what, size)
+		r.object("%s: %d bytes together are too many", what, size)
 	}
 	return list
 }

@@ -111,6 +111,7 @@ func (u *unsynced) Sync() error {
 		Check: "servers tell one story",
 		Patches: []Patch{
 			{"fsm/snapshot.go", "uint64(s.now), uint64(s.fence),", "uint64(s.now), s.held(),"},
+			{"fsm/readback.go", "m.fence != s.fence || ", ""}, // or the server would refuse such a snapshot
 			{"fsm/zz_mutant.go", "", `package fsm
 
 func (s *Snapshot) held() uint64 {

@@ -1,0 +1,152 @@
+package fsm
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"iter"
+	"slices"
+)
+
+// ErrUnreadable means that [Restore] would refuse an encoding that this program has just made, or would get other
+// holds from it.
+var ErrUnreadable = errors.New("the lock table cannot be read back, because of a bug in lockerd")
+
+// EncodeChecked is like [Snapshot.Encode], but also passes each chunk through the decoder of [Restore], and compares
+// the claims, the counters and the administrators' settings with those of s. It returns [ErrUnreadable] if the
+// written bytes must not be trusted.
+//
+// It builds no second table: it drops each claim, answer, history and result as soon as it has read it.
+func (s *Snapshot) EncodeChecked(write func([]byte) error) error {
+	holds := s.holdsByFence()
+	var encodeErr error
+	chunks := func(yield func([]byte) bool) {
+		encodeErr = s.encode(holds, func(b []byte) error {
+			err := write(b)
+			if err == nil && !yield(b) {
+				return ErrUnreadable
+			}
+			return err
+		})
+	}
+	next, stop := iter.Pull(chunks)
+	defer stop()
+	err := withoutPanic(func() error { return s.readBack(holds, next) })
+	if err == nil || encodeErr != nil {
+		return encodeErr
+	}
+	return fmt.Errorf("%w: %w", ErrUnreadable, err)
+}
+
+// withoutPanic returns a panic of f as an error.
+func withoutPanic(f func() error) (err error) {
+	defer func() {
+		p := recover()
+		if p != nil {
+			err = fmt.Errorf("panic: %v", p)
+		}
+	}()
+	return f()
+}
+
+// readBack decodes the chunks that next returns, and compares them with s and its sorted holds.
+func (s *Snapshot) readBack(holds []*Hold, next func() ([]byte, bool)) error {
+	back := &readback{next: next, holds: holds, waits: s.Waits()}
+	r := &reader{back: back, lenient: true}
+	m := r.table(r.snapshotHead())
+	err := r.end()
+	switch {
+	case err != nil:
+		return err
+	case binary.LittleEndian.Uint32(back.buffer[back.given:]) != back.sum:
+		return errors.New("the checksum is wrong")
+	case len(back.holds)+len(back.waits) > 0:
+		return fmt.Errorf("%d holds and %d waiters are missing", len(back.holds), len(back.waits))
+	case m.format != s.format || m.now != s.now || m.fence != s.fence || m.ticket != s.ticket ||
+		m.incarnation != s.incarnation || m.floor != s.floor || m.settled != s.settled:
+		return errors.New("the format, the time or a counter has changed")
+	case !slices.Equal(m.pauses, s.pauses) || !slices.Equal(m.revoked, s.revoked) || !slices.Equal(m.removed, s.removed) ||
+		!slices.EqualFunc(m.pools, s.pools, func(a, b *SetSlots) bool { return a.Lock == b.Lock && a.Count == b.Count }):
+		return errors.New("a pause, a revoked token, a removed server or a stored count has changed")
+	}
+	return s.checkExclusion(holds)
+}
+
+// readback feeds a reader with a snapshot while that is being encoded.
+type readback struct {
+	next   func() ([]byte, bool)
+	buffer []byte
+	given  int    // reader.b ends here in buffer; the remaining bytes may be the checksum
+	sum    uint32 // of all bytes that the reader has been given
+
+	// The claims that the reader has yet to find.
+	holds []*Hold
+	waits []*Wait
+}
+
+// lookahead is enough bytes for a number, and for a look at the bytes after it.
+const lookahead = 2 * binary.MaxVarintLen64
+
+// need makes sure that r.b has more than n bytes, unless the data ends earlier. It may overwrite the bytes that
+// have been read.
+func (r *reader) need(n int) {
+	if r.back != nil && len(r.b) < n+lookahead && r.err == nil {
+		r.b = r.back.fill(len(r.b), n+lookahead)
+	}
+}
+
+// fill returns the last unread bytes of its previous result, and further ones until there are n.
+func (b *readback) fill(unread, n int) []byte {
+	b.buffer = append(b.buffer[:0], b.buffer[b.given-unread:]...)
+	for more := true; more && len(b.buffer) < n+crc32.Size; {
+		var chunk []byte
+		chunk, more = b.next()
+		b.buffer = append(b.buffer, chunk...)
+	}
+	b.given = max(len(b.buffer)-crc32.Size, 0)
+	b.sum = crc32.Update(b.sum, crc32.MakeTable(crc32.Castagnoli), b.buffer[unread:b.given])
+	return b.buffer[:b.given]
+}
+
+// keeps reports whether the reader builds a table. If not, it must drop the items of all long lists.
+func (r *reader) keeps() bool { return r.back == nil }
+
+func (r *reader) compareHold(h *Hold) {
+	if len(r.back.holds) == 0 || !sameHolding(h, r.back.holds[0]) {
+		r.fail("the hold with fence %d has changed, or an earlier one is missing", h.Fence)
+		return
+	}
+	r.back.holds = r.back.holds[1:]
+}
+
+func (r *reader) compareWait(w *Wait) {
+	if len(r.back.waits) == 0 || !sameWaiting(w, r.back.waits[0]) {
+		r.fail("the waiter with ticket %d has changed, or an earlier one is missing", w.Ticket)
+		return
+	}
+	r.back.waits = r.back.waits[1:]
+}
+
+// sameHolding reports whether two holds agree on who has which locks, and on what ends that.
+func sameHolding(a, b *Hold) bool {
+	var none Detail
+	x, y := cmp.Or(a.Detail, &none), cmp.Or(b.Detail, &none)
+	who := a.Fence == b.Fence && a.Ask == b.Ask && a.Owner == b.Owner && a.ID == b.ID && a.Process == b.Process && x.Pass == y.Pass
+	which := slices.Equal(a.Locks, b.Locks) && a.Mode == b.Mode && a.Slots == b.Slots && x.Part == y.Part &&
+		slices.Equal(x.Numbers, y.Numbers) && slices.Equal(x.Takes, y.Takes) && slices.Equal(x.Amounts, y.Amounts)
+	times := a.Granted == b.Granted && a.Renewed == b.Renewed && a.Limit == b.Limit && a.Lease == b.Lease &&
+		a.Notice == b.Notice && a.Failover == b.Failover && a.Due() == b.Due()
+	state := a.Autounlock == b.Autounlock && a.Contact == b.Contact && a.Pin == b.Pin && x.Outside == y.Outside &&
+		x.Reserved == y.Reserved && (a.Suspended == nil) == (b.Suspended == nil) && (a.Ending == nil) == (b.Ending == nil)
+	return who && which && times && state
+}
+
+// sameWaiting is sameHolding for waiters.
+func sameWaiting(a, b *Wait) bool {
+	x, y := &a.Request, &b.Request
+	who := a.rank() == b.rank() && a.Ask == b.Ask && x.Owner == y.Owner && x.ID == y.ID && x.Process == y.Process
+	which := slices.Equal(x.Locks, y.Locks) && x.Choice == y.Choice && x.Mode == y.Mode && x.Slots == y.Slots && slices.Equal(x.Amounts, y.Amounts)
+	return who && which && x.Limit == y.Limit && x.Lease == y.Lease && x.Failover == y.Failover && x.Autounlock == y.Autounlock
+}
