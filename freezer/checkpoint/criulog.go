@@ -16,9 +16,13 @@ const maxLog = 200
 // logLine is a line of CRIU's log: time, process, level, place and text.
 var logLine = regexp.MustCompile(`^(?:\([0-9.]+\))?\s*(?:pie: )?(?:[0-9]+: )?(Error|Warn)\s+\([^()]*:[0-9]+\): (.*)$`)
 
+// jobLine matches a line with a pid, which only the job's processes write (log_init_by_pid in CRIU's log.c).
+var jobLine = regexp.MustCompile(`^(?:\([0-9.]+\))?\s*(?:pie: )?[0-9]+: `)
+
 // criuLog contains the errors and warnings from a log of CRIU.
 type criuLog struct {
 	errors, warnings []string
+	jobFailed        bool // an error comes from a process of the job, and not from CRIU itself
 }
 
 // outputSuffix is appended to the log's name to name the file for CRIU's standard output and error.
@@ -49,6 +53,7 @@ func (l *criuLog) scan(log io.Reader) {
 		case strings.Contains(m[2], "$XDG_RUNTIME_DIR not set"): // CRIU only has no cache
 		case m[1] == "Error" && len(l.errors) < maxLog:
 			l.errors = append(l.errors, m[2])
+			l.jobFailed = l.jobFailed || jobLine.MatchString(m[0])
 		case m[1] == "Warn" && len(l.warnings) < maxLog:
 			l.warnings = append(l.warnings, m[2])
 		}

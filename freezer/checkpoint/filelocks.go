@@ -20,6 +20,7 @@ import (
 
 	"github.com/lockerd/lockerd/internal/batch"
 	"github.com/lockerd/lockerd/internal/ctxtime"
+	"github.com/lockerd/lockerd/internal/netfs"
 )
 
 // Kinds of locks in CRIU's images (include/file-lock.h of CRIU).
@@ -145,9 +146,30 @@ func (p *Plan) awaitFileLocks(ctx context.Context, images string, relocations []
 	}
 }
 
+// refreshFiles makes this host's view of the job's files current. An NFS client may remember that a name was
+// missing, or that it led to an earlier file.
+func refreshFiles(images string, relocations []Relocation) error {
+	if len(netfs.Mounted()) == 0 {
+		return nil
+	}
+	files, err := namedFiles(images)
+	paths := map[string]bool{}
+	for _, f := range files {
+		paths[relocate(f.GetName(), relocations)] = true
+	}
+	for path := range paths {
+		_ = netfs.Refresh(path) // the restore reports a file that it cannot reach
+	}
+	return err
+}
+
 // checkFiles returns an error if the job must not or cannot have its files now.
 func (p *Plan) checkFiles(ctx context.Context, images string, m *Manifest, relocations []Relocation) error {
-	err := checkFingerprints(ctx, m.Fingerprints, relocations) // first, because no wait helps against a change
+	err := refreshFiles(images, relocations)
+	if err != nil {
+		return err
+	}
+	err = checkFingerprints(ctx, m.Fingerprints, relocations) // first, because no wait helps against a change
 	if err != nil {
 		return err
 	}

@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/netfs"
 )
 
 // Plan says how a context file is restarted.
@@ -177,6 +179,7 @@ func (m *Manifest) checkSuspended(allowed bool) error {
 
 // open opens p.File, and checks it as [Trust] does unless p.Trusted is set.
 func (p *Plan) open() (f *os.File, err error) {
+	_ = netfs.Refresh(p.File) // another host may just have written it; the open reports any error
 	if p.Trusted {
 		f, err = os.Open(p.File)
 	} else {
@@ -259,8 +262,8 @@ func (p *Plan) start(ctx context.Context, private *privateDir, j *Job) (err erro
 	}
 	defer closeStreams(o.streams)
 	limit := cmp.Or(p.Timeout, restoreTime+time.Duration(m.size()/restoreRate)*time.Second)
-	ctx, cancel := context.WithTimeoutCause(ctx, limit, errHangs)
-	defer cancel()
+	ctx, stop := limitRestore(ctx, limit, o.Log)
+	defer stop()
 	if o.Namespace || len(leaders) > 0 {
 		j.stage, err = startStage(ctx, o, input)
 		j.wait = sync.OnceValues(j.stage.wait)
@@ -273,23 +276,11 @@ func (p *Plan) start(ctx context.Context, private *privateDir, j *Job) (err erro
 	if errors.Is(err, errCRIU) {
 		return log.toError()
 	}
-	if errors.Is(err, errHangs) {
-		if len(log.errors) > 0 { // after some errors, CRIU waits for a process that has ended
-			return log.toError()
-		}
-		return fail(Temp, syscall.ETIMEDOUT, "CRIU has not restored the job within %v: check that the job's file systems answer, and try again", limit)
+	if h, ok := errors.AsType[hang](err); ok {
+		return h.reason
 	}
 	return err
 }
-
-// The default of Plan.Timeout is restoreTime, and the time to read the images from a slow disk.
-const (
-	restoreTime = time.Minute
-	restoreRate = 10e6 // bytes per second
-)
-
-// errHangs says that Plan.Timeout has passed.
-var errHangs = errors.New("the restore takes too long")
 
 // openTerminal opens our controlling terminal (tty(4)), which CRIU gives to the job in place of its
 // old one. For a job without a terminal it opens /dev/null.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/netfs"
 )
 
 // check tests whether checkpoints can be saved and restored here. It runs before lockersh waits for
@@ -54,6 +55,7 @@ func preflight(b *batch.Job) (code int, err error) {
 // tryDir checks whether checkpoints can be written to the job's directory, and whether a
 // restore would trust them.
 func tryDir(b batch.Job) error {
+	_ = netfs.Refresh(b.Dir) // another host may just have made it; the next calls report any error
 	if _, err := os.Stat(b.Dir); errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("there is no directory %s: create it on a file system that all hosts share", b.Dir)
 	}

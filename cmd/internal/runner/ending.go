@@ -15,6 +15,7 @@ import (
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/internal/atomicfile"
 	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/netfs"
 	"github.com/lockerd/lockerd/job"
 )
 
@@ -40,6 +41,10 @@ const (
 // readFile returns the beginning of NAME with a suffix.
 func (s *series) readFile(suffix string, limit int64) (path string, text []byte, err error) {
 	path = filepath.Join(s.dir, s.name+suffix)
+	err = netfs.Refresh(path)
+	if err != nil {
+		return path, nil, err
+	}
 	f, err := os.Open(path)
 	if err != nil {
 		return path, nil, err

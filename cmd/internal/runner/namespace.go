@@ -100,7 +100,7 @@ var errSetuid = errors.New("--checkpoint-setuid rules out namespaces")
 // canPass reports whether a later restore in namespaces may work, so that the command need not give up its clock.
 func canPass(err error) bool {
 	e, ok := errors.AsType[*checkpoint.Error](err)
-	return ok && e.Class == checkpoint.Temp && e.Errno != syscall.ETIMEDOUT
+	return ok && e.Class == checkpoint.Temp
 }
 
 // restartHere restores the command as our child.

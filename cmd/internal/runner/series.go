@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/lockerd/lockerd/internal/atomicfile"
+	"github.com/lockerd/lockerd/internal/netfs"
 )
 
 // series is the set of a job's files in a directory that all hosts share:
@@ -51,7 +52,11 @@ func (s *series) path(id contextID, suffix string) string {
 // list returns the contexts whose file names end in suffix, newest first. suffix is contextSuffix
 // or damagedSuffix.
 func (s *series) list(suffix string) (ids []contextID, err error) {
-	entries, err := os.ReadDir(s.dir)
+	var entries []os.DirEntry
+	err = netfs.Refresh(s.dir)
+	if err == nil {
+		entries, err = os.ReadDir(s.dir)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("list the checkpoints: %w", err)
 	}
