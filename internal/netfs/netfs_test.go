@@ -1,0 +1,156 @@
+package netfs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/testfs"
+	"github.com/lockerd/lockerd/internal/testwait"
+)
+
+func check(t testing.TB, errs ...error) {
+	t.Helper()
+	err := errors.Join(errs...)
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func put(t testing.TB, path, text string) {
+	t.Helper()
+	check(t, os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(text), 0o600))
+}
+
+func size(t *testing.T, path string) int64 {
+	t.Helper()
+	info, err := os.Stat(path)
+	check(t, err)
+	return info.Size()
+}
+
+func refresh(t *testing.T, f Files) (mount string, visits int, err error) {
+	task := &Task{ctx: t.Context()}
+	mount, err = f.Refresh(task)
+	return mount, task.progress.Files, err
+}
+
+func TestTreeIsRefreshedWithOneVisitForEachFile(t *testing.T) {
+	const folders, files = 10, 100
+	export := t.TempDir()
+	host := testfs.New(t, export, t.TempDir())
+	name := func(i int) string { return fmt.Sprintf("/tree/%d/%d", i%folders, i) }
+	for i := range files {
+		put(t, export+name(i), "1")
+		size(t, host.Point+name(i))
+		put(t, export+name(i), "12")
+	}
+	if size(t, host.Point+name(0)) != 1 {
+		t.Fatal("the mount caches nothing")
+	}
+	link := t.TempDir() + "/link"
+	check(t, os.Symlink(host.Point+"/tree", link))
+	_, toRoot, _ := refresh(t, Files{Paths: []string{link + "/missing"}})
+	mount, visits, err := refresh(t, Files{Paths: []string{link}, Helpers: 3})
+	if want := toRoot - 1 + folders + files; mount != host.Point || visits != want || err != nil {
+		t.Errorf("got %q, %d visits, %v; want %q and %d visits", mount, visits, err, host.Point, want)
+	}
+	for i := range files {
+		if size(t, host.Point+name(i)) != 2 {
+			t.Fatalf("%s has its old size", name(i))
+		}
+	}
+}
+
+func TestTreeEndsAtLinksAndOtherFileSystems(t *testing.T) {
+	export := t.TempDir()
+	host := testfs.New(t, export, t.TempDir())
+	check(t, os.Mkdir(export+"/inner", 0o700), os.Symlink("inner/x", export+"/link"), syscall.Mkfifo(export+"/fifo", 0o600))
+	testfs.New(t, t.TempDir(), host.Point+"/inner").Hang()
+	done := make(chan error, 1)
+	go func() {
+		_, _, err := refresh(t, Files{Paths: []string{host.Point, host.Point + "/fifo"}})
+		done <- err
+	}()
+	testwait.Until(t, "the refresh", func() bool { return len(done) > 0 })
+	check(t, <-done)
+}
+
+func TestRunNamesTheFileThatHangs(t *testing.T) {
+	host := testfs.New(t, t.TempDir(), t.TempDir())
+	host.Hang()
+	err := Run(t.Context(), Files{Paths: []string{host.Point}}.Flush, func(p Progress) error {
+		if p.Stalled() && p.Path == host.Point {
+			return context.Canceled
+		}
+		return nil
+	})
+	if err != context.Canceled {
+		t.Errorf("got %v, want the error of slow", err)
+	}
+}
+
+// resolve must lead to the same file as the kernel.
+func FuzzResolve(f *testing.F) {
+	dir := f.TempDir()
+	put(f, dir+"/a/b/file", "")
+	check(f, os.Symlink("a/b", dir+"/near"), os.Symlink(dir+"/a", dir+"/far"), os.Symlink("loop", dir+"/loop"), os.Symlink("a/no", dir+"/dangling"))
+	for _, path := range []string{"", "a//b/", "near/../b/file", "far/b", "loop", "dangling", "a/no/no", "a/b/file/x"} {
+		f.Add(path)
+	}
+	f.Fuzz(func(t *testing.T, path string) {
+		if strings.Count(path, "..") > 1 {
+			return
+		}
+		path = dir + "/" + path
+		at, err := resolve(path, func(string) {})
+		want, wantErr := os.Stat(path)
+		got, _ := os.Lstat(at.path)
+		switch {
+		case wantErr == nil && (err != nil || at.missing || !os.SameFile(got, want)),
+			errors.Is(wantErr, syscall.ENOENT) && (err != nil || !at.missing || !got.IsDir()),
+			errors.Is(wantErr, syscall.ELOOP) && !errors.Is(err, syscall.ELOOP):
+			t.Errorf("%s: got %+v, %v; the kernel says %v", path, at, err, wantErr)
+		}
+	})
+}
+
+func TestOnlyAWriterOfItsOwnFileIsFound(t *testing.T) {
+	var w Writers
+	w.Find(os.Getpid()) // a later mount must be noticed
+	export := t.TempDir()
+	put(t, export+"/input", "")
+	host := testfs.New(t, export, t.TempDir())
+	log, err := os.Create(host.Point + "/log")
+	check(t, err)
+	defer log.Close()
+	w.Ignored = []FileID{Mounted().Streams(int(log.Fd()))[0].ID}
+	for script, want := range map[string]string{
+		`exec sleep 600 <input`:                        "",
+		`exec sleep 600 3>&1 4>>log`:                   "",
+		`exec sleep 600 3>"$0"`:                        "",
+		`exec sleep 600 >>data`:                        host.Point,
+		`exec sleep 600 7<>data`:                       host.Point,
+		`exec unshare -m sh -c 'exec sleep 600 >data'`: host.Point,
+	} {
+		cmd := exec.Command("sh", "-c", script, t.TempDir()+"/local")
+		cmd.Dir, cmd.Stdout = host.Point, log
+		check(t, cmd.Start())
+		testwait.Until(t, "the start", func() bool { return procfs.Of(cmd.Process.Pid).Name() == "sleep" })
+		host.Hang()
+		got := w.Find(os.Getpid())
+		host.Resume()
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
+		if got != want {
+			t.Errorf("%s: got %q, want %q", script, got, want)
+		}
+	}
+}
