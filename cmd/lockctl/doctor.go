@@ -128,6 +128,7 @@ func (p *program) checks() []check {
 		{Name: "pause", For: []string{forJobs}, look: hostcheck.Pause},
 		{Name: "deadline", For: []string{forJobs}, look: hostcheck.Deadline},
 		{Name: "deaths", For: []string{forJobs}, look: hostcheck.Deaths},
+		{Name: "programs", For: []string{forJobs}, look: hostcheck.Programs},
 		{Name: "root", For: []string{forProcesses, forFileSystems}, look: hostcheck.Root},
 		{Name: "proc", For: []string{forProcesses, forFileSystems, forCheckpoints}, look: hostcheck.Proc},
 		{Name: "pidfd", For: []string{forProcesses, forCheckpoints}, look: hostcheck.PIDFD},

@@ -76,6 +76,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	out := &getopt.Output{Writer: stdout}
 	p := &program{out: out, errs: stderr}
 	root := newRoot(p)
+	defer p.superviseConfig(ctx)()
 	root.SetArgs(args)
 	root.SetOut(out)
 	root.SetErr(stderr)

@@ -54,6 +54,9 @@ func Load() (Config, error) {
 	if c := pinned.Load(); c != nil {
 		return *c, nil
 	}
+	if run := supervisor.Load(); run != nil {
+		return loadUnder(*run)
+	}
 	return load(systemFile)
 }
 

@@ -33,6 +33,8 @@ func States(h api.Hold) (list []State) {
 	}
 	switch {
 	case h.Stranded:
+	case h.Pinned && strings.HasPrefix(h.PinnedBy, writesTo):
+		add("pinned", "the hold is %s: %s", Pin(h.PinnedBy), pendingWrites(h.Host))
 	case h.Pinned:
 		add("pinned", "the hold is %s: its job has a process that cannot be paused, so the lock does not fail over", Pin(h.PinnedBy))
 	case h.Vouched:
@@ -61,7 +63,10 @@ func States(h api.Hold) (list []State) {
 	if h.Checkpoint > 0 {
 		add("", "its last good checkpoint is from %s", Time(h.Checkpoint))
 	}
-	if h.Warning != "" {
+	switch {
+	case strings.HasPrefix(h.Warning, lateWrites):
+		add("", "%s", Warning(h.Warning))
+	case h.Warning != "":
 		add("warning", "%s", Warning(h.Warning))
 	}
 	switch {

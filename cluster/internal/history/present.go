@@ -167,7 +167,7 @@ func (t *presentJobs) addTrouble(d *api.Job, lock string, q *JobQuery) {
 		}
 	}
 	for _, h := range p.holds {
-		if heard(h.UserName()) && !strings.HasPrefix(h.Warning(), explain.Caveat) {
+		if heard(h.UserName()) && !explain.IsCaveat(h.Warning()) {
 			d.Warning = cmp.Or(d.Warning, transport.ToUTF8(h.Warning()))
 		}
 	}

@@ -1,0 +1,27 @@
+package explain
+
+import "strings"
+
+const (
+	writesTo   = "writes to "
+	lateWrites = "late writes to "
+)
+
+// WritesTo names the cause of a pin, for a job that writes to the network file system at this mount point.
+func WritesTo(mount string) string { return writesTo + mount }
+
+// LateWrites is the warning of such a job if its lock can move all the same. It follows all other warnings.
+func LateWrites(mount string) string {
+	return lateWrites + mount + " can damage the next holder's files, if this host is cut off and returns after the lock has moved"
+}
+
+// IsCaveat reports whether a warning only names a risk of a healthy job: see [Caveat].
+func IsCaveat(warning string) bool {
+	return strings.HasPrefix(warning, Caveat) || strings.HasPrefix(warning, lateWrites)
+}
+
+// pendingWrites explains the pin of [WritesTo], and the ways out.
+func pendingWrites(host string) string {
+	return "no pause stops pending writes, so the lock does not fail over; if the host fails, reboot it, or switch it off and have an administrator run " +
+		ForgetCommand(host) + "; a job with --failover on its command line accepts the risk instead"
+}
