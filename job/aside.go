@@ -4,11 +4,8 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"runtime"
 	"sync"
 	"syscall"
-
-	"github.com/lockerd/lockerd/internal/threads"
 )
 
 // outsiders are the children of this process that are not part of its Job. The Job neither waits
@@ -41,9 +38,6 @@ func (o *outsiderSet) reaped(pid int, status syscall.WaitStatus) {
 func (o *outsiderSet) start(path string, argv, env []string, files []uintptr) (pid int, ended <-chan syscall.WaitStatus, err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	threads.Punctual()
 	pid, err = syscall.ForkExec(path, argv, &syscall.ProcAttr{Env: env, Files: files, Sys: &syscall.SysProcAttr{Setsid: true}})
 	if err != nil {
 		return 0, nil, err

@@ -26,8 +26,6 @@ type driver struct {
 	timed  bool        // the deadline is set and watched
 	tracer *tracer     // nil outside a pause
 
-	lookout *lookout // replaces the timer while the herd only awaits orphans; nil outside a shepherd
-
 	roles map[int]podmanRole // a cache for our children, which are listed after each end of one
 
 	stoppers map[int]func() // by pid: what to do if that child fails
@@ -56,11 +54,6 @@ func (d *driver) handle(e herd.Event) {
 	if d.timer != nil {
 		d.timer.Stop()
 	}
-	if d.lookout != nil && d.AwaitsOrphans() {
-		d.lookout.lookIn(d.Next() - d.Now())
-		return
-	}
-	d.lookout.stop()
 	if next := d.Next(); next != 0 {
 		d.timer = time.AfterFunc(next-d.Now(), d.postTick)
 	}

@@ -24,12 +24,3 @@ func (*deadline) isSet() bool                { return false }
 func (*deadline) close()                     {}
 func (*deadline) passed() bool               { return false }
 func (*deadline) watch(func())               {}
-
-// takeHeadStart is never called, because no job is dormant.
-func takeHeadStart() (end func()) { return nil }
-
-// A lookout belongs to a shepherd, so these systems have none.
-type lookout struct{}
-
-func (*lookout) lookIn(time.Duration) {}
-func (*lookout) stop()                {}

@@ -59,7 +59,6 @@ func AtShepherd(heir Heir) {
 	if sockErr != nil || timerErr != nil {
 		return
 	}
-	threads.Calm()
 	unix.CloseOnExec(sock)
 	unix.CloseOnExec(timer)
 	_ = unix.SetNonblock(sock, true) // see socketPair
@@ -133,7 +132,6 @@ func (s *shepherd) start(o *opening) (r report) {
 	// goroutine ends while it is locked to one. So the reaping needs no locked thread: see threads.Reserve.
 	var err error
 	runtime.LockOSThread()
-	threads.Punctual()
 	s.job.forker.Store(int32(unix.Gettid()))
 	s.job.command, err = o.fork(s.link.received)
 	runtime.UnlockOSThread()
@@ -144,7 +142,6 @@ func (s *shepherd) start(o *opening) (r report) {
 	}
 	go s.job.reapChildren(s.children)
 	s.herd = newDriver(s.job, o.Terms)
-	s.herd.lookout = newLookout(s.job.command, int(s.job.forker.Load()), s.herd.postTick)
 	s.herd.handle(herd.Started{Command: s.job.command, Session: sessionOf(0)})
 	// A kill of the job's group must spare the shepherd. A new group in the same session would not do:
 	// the job's group could then never be orphaned, and a stopped job whose shell has died would stay

@@ -10,7 +10,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/reexec"
-	"github.com/lockerd/lockerd/internal/threads"
 )
 
 // wait forks the shepherd, or the child that will execute the command (see gate.go). Then it reaps
@@ -22,7 +21,6 @@ func (j *Job) wait(path string, sock int, started chan<- error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 
-	threads.Punctual()
 	var err error
 	if j.link != nil {
 		j.pid, j.deadline, err = forkShepherd(sock, j.opts.files(), j.dormant)

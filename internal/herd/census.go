@@ -36,14 +36,6 @@ func (e Started) apply(s *step) {
 	}
 }
 
-// AwaitsOrphans reports whether a Tick changes nothing but the time of the next one, as long as the herd has no
-// child besides the command. Its driver may then leave ticks out, if it looks for such a child every CensusInterval.
-func (h *Herd) AwaitsOrphans() bool {
-	others := *h
-	others.census.at = 0
-	return h.census.at != 0 && len(h.census.detached) == 0 && others.Next() == 0
-}
-
 func (s *step) takeCensus() {
 	c := &s.census
 	if s.Ended || s.alone || s.doomed() {

@@ -1,21 +1,15 @@
 package reexec
 
 import (
-	"runtime"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/lockerd/lockerd/internal/threads"
 )
 
 // WithoutAdopting calls f, which starts an orphan, and keeps this process from adopting orphans during the
 // call (PR_SET_CHILD_SUBREAPER in prctl(2)). Otherwise lockersh would count the orphan as a process of its
-// job. So no job may run yet. The orphan has the timer slack with which this program was started.
+// job. So no job may run yet.
 func WithoutAdopting(f func()) {
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	threads.Punctual()
 	var adopts int32
 	_, _, _ = unix.Syscall(unix.SYS_PRCTL, unix.PR_GET_CHILD_SUBREAPER, uintptr(unsafe.Pointer(&adopts)), 0)
 	if adopts != 0 {

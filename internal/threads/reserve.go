@@ -26,7 +26,6 @@ func Reserve(n int) {
 		ended.Go(func() {
 			runtime.LockOSThread()
 			defer runtime.UnlockOSThread()
-			Punctual()
 			locked.Done()
 			locked.Wait()
 		})
