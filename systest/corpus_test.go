@@ -72,7 +72,7 @@ func (f *jobFarm) observe(t *testing.T, line, mode string) string {
 
 var (
 	corpusLine   = regexp.MustCompile(`(?m)^(?:(warns|expands) )?([^#\n].*)$`)
-	splitWarning = regexp.MustCompile(`(?m)^lockersh: without --, the shell .*: (-- .*)$`)
+	splitWarning = regexp.MustCompile(`(?m)^lockersh: without --, the shell .*: (-- .*)COMMAND\.\.\.$`)
 )
 
 // compareCommands runs a sample of the lines in each mode, or all.
@@ -104,7 +104,7 @@ func (f *jobFarm) compareCommands(t *testing.T, all bool) {
 					t.Errorf("%s gets no warning with a spelling:\n%s", line, got)
 					continue
 				}
-				got = f.observe(t, "@ "+advice[0][1], mode.name)
+				got = f.observe(t, strings.Replace(line, "@ ", "@ "+advice[0][1], 1), mode.name)
 			}
 			if got != want {
 				t.Errorf("%s\n=== %s\n%s=== %s\n%s", line, mode.reference, want, mode.name, got)

@@ -15,6 +15,7 @@ import (
 type nameList struct {
 	list    []string
 	split   string // the first value of --lock that has unlike names between its colons
+	lists   int    // how many values of --lock have several names
 	literal bool   // --name was given
 	dashed  string // a value of --lock that begins with a dash
 	empty   bool   // a value of --lock was empty
@@ -44,8 +45,12 @@ func (f lockFlag) Set(value string) error {
 	case f.names.split == "" && areUnlike(names):
 		f.names.split = value
 	}
+	names = slices.DeleteFunc(names, func(name string) bool { return name == "" })
+	if len(names) > 1 {
+		f.names.lists++
+	}
 	for _, name := range names {
-		if name != "" && !slices.Contains(f.names.list, name) {
+		if !slices.Contains(f.names.list, name) {
 			f.names.list = append(f.names.list, name)
 		}
 	}
@@ -65,20 +70,23 @@ func (s *Options) warnOfNames(r *raw) {
 
 // warnOfChoice warns of a request for any one of several locks, unless the command line shows that the
 // user means this. A repeated --lock is the documented way to ask for it, so scripts get no warning of that.
+// But a list with colons looks like a choice of its own, also with a --take after it.
 func (s *Options) warnOfChoice(r *raw, terminal bool) {
 	o := &s.locker
-	isExplicit := r.locks.literal || o.All || o.Take > 0 || o.Amounts != nil
-	choosesNothing := r.release || r.ticket != ""
-	if isExplicit || choosesNothing || s.Quiet {
+	isExplicit := r.locks.literal || o.Take > 0
+	choosesNothing := o.All || o.Amounts != nil || r.release || r.ticket != ""
+	if choosesNothing || s.Quiet {
 		return
 	}
 	const effect = "takes any one of the locks %s, so another such job can run at the same time; "
 	names := transport.Excerpt(strings.Join(o.Locks, ", "))
 	switch {
-	case r.locks.split != "":
+	case r.locks.split != "" && !isExplicit:
 		s.warn("--lock %s "+effect+"use --name for one lock with this name, --all for all of them, or --take 1 if any one is right",
 			transport.Excerpt(r.locks.split), names)
-	case terminal && areUnlike(o.Locks):
+	case r.locks.lists > 1:
+		s.warn("the lists of --lock become one choice among %s; to take from each list, run one lockersh inside another; if one choice is right, write one list", names)
+	case (terminal || r.locks.lists > 0) && !isExplicit && areUnlike(o.Locks):
 		s.warn("a repeated --lock "+effect+"use --all for all of them, or --take 1 or --name if any one is right", names)
 	}
 }

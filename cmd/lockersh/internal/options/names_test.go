@@ -14,6 +14,7 @@ func TestAnyOneOfSeveralLocksGetsAWarningUnlessItIsClearlyMeant(t *testing.T) {
 		"--lock build:4.17 --lock db:1": always,
 		"--lock Foo::Bar --slots 2":     always,
 		"--lock 10.0.0.1:5432":          always,
+		"--lock b1:b2 --lock db":        always,
 		"--lock a --lock b":             onTerminal,
 		"--lock a":                      never,
 		"--lock a:":                     never,
@@ -64,6 +65,25 @@ func TestARefusalThatComesFromColonsAdvisesName(t *testing.T) {
 		}
 		if line := err.Error(); strings.Contains(line, "use --name") != advises {
 			t.Errorf("%s: got %q", args, line)
+		}
+	}
+}
+
+func TestListsThatBecomeOneChoiceGetAWarning(t *testing.T) {
+	for args, warns := range map[string]bool{
+		"--lock b1:b2 --lock s1:s2":                   true,
+		"--lock b1:b2 --lock b3:b4":                   true,
+		"--lock b1:b2 --take 1 --lock s1:s2 --take 1": true,
+		"--lock a:b --lock c:d --take 2":              true,
+		"--lock b1:b2 --lock s1:s2 --name db":         true,
+		"--lock b1:b2 --lock s1:s2 --all":             false,
+		"--lock b1:b2:s1:s2 --take 1":                 false,
+		"--lock b1: --lock :b2":                       false,
+		"--name b1:b2 --name s1:s2":                   false,
+	} {
+		s, err := parseArgs(strings.Fields(args + " true"))
+		if err != nil || warns != strings.Contains(strings.Join(s.Warnings, ""), "one choice") {
+			t.Errorf("%s: got the warnings %q, %v", args, s.Warnings, err)
 		}
 	}
 }

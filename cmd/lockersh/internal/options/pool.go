@@ -49,7 +49,11 @@ func (s *Options) warnOfStrayAmounts(command []string) {
 		s.Warnings = append(s.Warnings, transport.Excerpt(s.locker.Locks[i])+" counts as the name of a lock; for slots of a pool, use --take")
 	}
 	if len(command) > 1 && looksLikeAmount(command[0]) {
-		s.Warnings = append(s.Warnings, transport.Excerpt(command[0])+" counts as a part of the command; for slots of a further pool, repeat --take")
+		word := "NAME=N in word 1" // see nameWord
+		if s.terminal {
+			word = transport.Excerpt(command[0])
+		}
+		s.warn("%s counts as a part of the command; for slots of a further pool, repeat --take", word)
 	}
 }
 

@@ -1,6 +1,7 @@
 package options
 
 import (
+	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -34,16 +35,18 @@ func (s *Options) shellCommand(words []string) []string {
 		switch {
 		case isScript, i == last && innerNeedsQuotes:
 			joined[i] = spelled(word)
-		case i == last && isInner: // the inner lockersh joins the parts again
 		case damage != "": // one line is enough
+		case losesBackslash(joined, i):
+			damage = "removes a backslash from " + s.nameWord(words, i)
+		case i == last && isInner: // the inner lockersh joins the parts again
 		case strings.TrimSpace(word) == "":
-			damage = "drops an empty word"
+			damage = "drops the empty " + position(i)
 		case strings.HasPrefix(word, "#") && !isInQuotes():
-			damage = "drops " + getopt.Quote(word) + " and all after it as a comment"
+			damage = "drops " + s.nameWord(words, i) + " and all after it as a comment"
 		case hasApostrophe(word) && !isInQuotes():
-			damage = "takes the apostrophe in " + getopt.Quote(word) + " for a quote"
+			damage = "takes the apostrophe in " + s.nameWord(words, i) + " for a quote"
 		case fallsApart(word):
-			damage = "splits " + getopt.Quote(word)
+			damage = "splits " + s.nameWord(words, i)
 		}
 	}
 	if damage != "" {
@@ -52,13 +55,28 @@ func (s *Options) shellCommand(words []string) []string {
 	return job.Shell(joined)
 }
 
+// nameWord names a word of the command in a warning. Any word may be a secret, and without a terminal, the
+// warning probably goes into a mail or a public log.
+func (s *Options) nameWord(words []string, i int) string {
+	if s.terminal {
+		return getopt.Quote(words[i])
+	}
+	return position(i)
+}
+
+func position(i int) string { return fmt.Sprintf("word %d of the command", i+1) }
+
 func (s *Options) warnOfLostQuotes(effect string, words []string) {
 	spelling := []string{"--"}
 	if variable, _, assigns := strings.Cut(words[0], "="); assigns && !strings.Contains(variable, "/") {
 		spelling = append(spelling, "env")
 	}
-	for _, word := range words {
-		spelling = append(spelling, spelled(word))
+	if s.terminal {
+		for _, word := range words {
+			spelling = append(spelling, spelled(word))
+		}
+	} else {
+		spelling = append(spelling, "COMMAND...")
 	}
 	text := strings.Join(spelling, " ")
 	if len(text) > maxSpelling || transport.Printable(text) != text {
@@ -92,6 +110,31 @@ func fallsApart(word string) bool {
 		return size < len(core)
 	}
 	return strings.ContainsAny(unquoted(core), separators+"<>")
+}
+
+// losesBackslash reports whether the shell that reads the joined words removes a backslash from words[i].
+// It keeps those in single quotes, and most in double quotes (POSIX.1-2024, Shell Command Language, 2.2).
+func losesBackslash(words []string, i int) bool {
+	if !strings.Contains(words[i], `\`) {
+		return false
+	}
+	text := strings.Join(words[:i+1], " ") + " "
+	start := len(text) - 1 - len(words[i])
+	var quote byte
+	for at := 0; at < len(text); at++ {
+		switch c := text[at]; {
+		case c == '\\' && (quote == 0 || quote == '"' && strings.IndexByte("$`\"\\\n", text[at+1]) >= 0):
+			if at >= start {
+				return true
+			}
+			at++
+		case c == quote:
+			quote = 0
+		case quote == 0 && (c == '\'' || c == '"'):
+			quote = c
+		}
+	}
+	return false
 }
 
 // hasApostrophe reports whether a word opens a quote after a letter, and does not close it, as "it's" does.

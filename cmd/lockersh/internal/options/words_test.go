@@ -1,6 +1,7 @@
 package options
 
 import (
+	"os/exec"
 	"strings"
 	"testing"
 )
@@ -15,7 +16,7 @@ func TestInnerCommandKeepsItsQuotesOrGetsAWarning(t *testing.T) {
 		{"lockersh --lock b -c", "job arg", true, false},
 		{"lockersh --lock b", "'cd d && job'", false, false},
 		{"lockersh --lock b -c", `"job arg"`, false, false},
-		{"lockersh --lock b", `a \; b`, false, false},
+		{"lockersh --lock b", `a \; b`, false, true},
 		{"lockersh --lock b", "job >log 2>&1 &", false, false},
 		{"lockersh --lock b job &&", "other", false, false},
 		{"time", "a; b", false, true},
@@ -36,7 +37,7 @@ func TestInnerCommandKeepsItsQuotesOrGetsAWarning(t *testing.T) {
 
 // In these tables, "·" separates the words.
 func joinWords(line string) (command string, warnings []string) {
-	var s Options
+	s := Options{terminal: true}
 	return s.shellCommand(strings.Split(line, "·"))[2], s.Warnings
 }
 
@@ -66,10 +67,10 @@ func TestOtherWordsAreJoinedAndWarnIfTheyFallApart(t *testing.T) {
 		"cd·x·&&·make·>·log·2>&1·<in·>> a":     false,
 		"make;·(·ls·)·&":                       false,
 		"echo·$HOME·*.o·$(date -d 1am)":        false,
-		`echo·'a b'·"c; d"·e\ f`:               false,
+		`echo·'a b'·"c; d"`:                    false,
 		"sh·-c·'cd x && make'":                 false,
 		`sh·-c·"$SCRIPT"`:                      false,
-		`sh·-c·cd\ x\ \&\&\ make`:              false,
+		`sh·-c·cd\ x\ \&\&\ make`:              true,
 		"sh·-c·'cd·x·&&·make'":                 false,
 		"sh·-c·'cd x && make' >log":            true,
 		"ssh·h·'·sh·-c·a b·'":                  true,
@@ -101,6 +102,39 @@ func TestTheWarningSpellsTheCommand(t *testing.T) {
 	} {
 		if _, warnings := joinWords(line); len(warnings) != 1 || !strings.HasSuffix(warnings[0], want) {
 			t.Errorf("got the warnings %q, want one that ends with %s", warnings, want)
+		}
+	}
+}
+
+// The shell itself says which words lose a backslash.
+func TestEveryLostBackslashGetsAWarning(t *testing.T) {
+	for _, words := range []string{
+		`\d+`, `C:\tmp`, `a\\b`, `\;`, `a\·b`, `e\ f`, `'\d'`, `"\d"`, `"\$"`, `"a\\"`, `"'\""`, `'a·\d·b'`, `'a'·\d`,
+		`perl·-e·s/\[DRAFT\]//`, `perl·-e·s/\bx//`, `sh·-c·it's·'\d'`,
+	} {
+		command, warnings := joinWords("printf·%s·" + words)
+		out, err := exec.Command("/bin/sh", "-c", command).Output()
+		lost := strings.Count(string(out), `\`) < strings.Count(words, `\`)
+		if err != nil || lost != strings.Contains(strings.Join(warnings, ""), "backslash") {
+			t.Errorf("%s became %s (%v), with the warnings %q", words, out, err, warnings)
+		}
+	}
+}
+
+func TestWithoutATerminalAWarningRepeatsNoWord(t *testing.T) {
+	for line, place := range map[string]string{
+		"cd secret &&·job·--password=secret": "word 1",
+		"A=a secret·job":                     "word 1",
+		"job··secret":                        "word 2",
+		"job·#secret":                        "word 2",
+		"job·-p·secret's":                    "word 3",
+		`job·-p·secret\1`:                    "word 3",
+		"--take·gpu=1·secret=4711·job":       "word 1",
+	} {
+		s, err := parseArgs(strings.Split("--lock·x·"+line, "·"))
+		said := strings.Join(s.Warnings, "\n")
+		if err != nil || strings.Contains(said, "secret") || !strings.Contains(said, place) {
+			t.Errorf("%s: got %q, %v; want only the position %s", line, said, err, place)
 		}
 	}
 }
