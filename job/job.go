@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -318,6 +319,10 @@ func (j *Job) OpenOrReport(changes []string, inherited *os.File, undo func(error
 		undo(err)
 		j.Abandon()
 		return err
+	}
+	if j.link != nil && os.Getpid() == 1 {
+		// The first process of a container adopts all orphans, also the helpers that it has started since Prepare.
+		outsiders.add(slices.DeleteFunc(children(), func(pid int) bool { return pid == j.pid }))
 	}
 	select {
 	case j.opened <- struct{}{}:

@@ -73,7 +73,7 @@ func AtShepherd(heir Heir) {
 	s.link.send(report{}, nil)
 	j := s.serve()
 	if will := s.will.Load(); will != nil {
-		closeInherited()
+		reexec.Inherited().Close()
 		heir.Inherit(j, *will)
 	}
 	os.Exit(0)
@@ -334,27 +334,4 @@ func (s *shepherd) succeed() *Job {
 	next.publish()
 	go next.run()
 	return s.job
-}
-
-// closeInherited closes the descriptors that the shepherd has inherited for the command. The
-// wrapper's caller may be waiting for the end of a pipe. If standard error is a regular file, it
-// stays open for the heir's messages.
-func closeInherited() {
-	null, err := unix.Open(os.DevNull, unix.O_RDWR|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return
-	}
-	defer unix.Close(null)
-	log, err := os.Stderr.Stat()
-	keepsLog := err == nil && log.Mode().IsRegular()
-	fds, _ := procfs.Self.FDs()
-	for _, fd := range fds {
-		switch flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFD, 0); {
-		case err != nil || flags&unix.FD_CLOEXEC != 0 || fd == 2 && keepsLog:
-		case fd <= 2:
-			_ = unix.Dup3(null, fd, 0)
-		default:
-			_ = unix.Close(fd)
-		}
-	}
 }

@@ -42,6 +42,9 @@ const (
 	relayName = "job-docker"
 	// spareThreads serve system calls: the relay waits for two processes, and writes its files.
 	spareThreads = 5
+	// Descriptors from firstOfHolds on are the anchors and ties of outer holds, which must outlast the containers too.
+	// See firstInherited in package job.
+	firstOfHolds = 51
 
 	exitUsage    = 64
 	exitInternal = 70
@@ -85,6 +88,9 @@ func launch(setup docker.Setup) error {
 	orders, ordersErr := fileOf(net.ListenUnix("unix", &net.UnixAddr{Name: setup.OrderSocket()}))
 	if err := cmp.Or(jobErr, ordersErr); err != nil {
 		return err
+	}
+	for fd := syscall.Stderr + 1; fd < firstOfHolds; fd++ {
+		syscall.CloseOnExec(fd) // the relay may outlive the caller of lockersh, and must keep none of its pipes open
 	}
 	relay := exec.Cmd{
 		Path: procfs.Self.Path("exe"), Args: []string{relayName}, Env: threads.Environ(relayName), Dir: "/",

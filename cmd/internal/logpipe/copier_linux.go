@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/signal"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -18,8 +19,6 @@ import (
 
 const (
 	name = procfs.CopierName
-	// bufferSize is the capacity of a pipe (pipe(7)). So a line stays whole beside those of other jobs.
-	bufferSize = 64 << 10
 	// endTime is how long Close waits for a copier that has no writer left.
 	endTime = time.Second
 	// spareThreads serve the copier's system calls and signals.
@@ -95,15 +94,26 @@ func (c *copier) start(at Address) (life *os.File, err error) {
 		return nil, err
 	}
 	defer theirs.Close()
-	err = reexec.Detach(reexec.Helper{
-		Argv: []string{name}, Env: os.Environ(), Dir: "/",
-		Files: []uintptr{uintptr(c.pipe), uintptr(c.port), c.file.Fd(), theirs.Fd()},
-	})
+	files := []uintptr{uintptr(c.pipe), uintptr(c.port), c.file.Fd(), theirs.Fd()}
+	if c.permit == nil {
+		c.permit = enlarge(c.pipe, permitPrefix(), largePipes())
+	}
+	if c.permit != nil {
+		files = append(files, c.permit.Fd())
+	}
+	err = reexec.Detach(reexec.Helper{Argv: []string{name}, Env: environment(), Dir: "/", Files: files})
 	if err != nil {
 		_ = life.Close()
 		return nil, err
 	}
 	return life, nil
+}
+
+// environment has only settings of Go's runtime. After a build, CI runners kill the processes that have a
+// variable of that build. A service that has dropped the variable still needs its copier.
+func environment() []string {
+	env := slices.DeleteFunc(os.Environ(), func(entry string) bool { return !strings.HasPrefix(entry, "GORACE=") })
+	return append(env, "GOMAXPROCS=1")
 }
 
 // AtCopier must be called early in main. In a copier, it does the copier's work, and does not return.
@@ -124,13 +134,14 @@ func AtCopier() {
 type copier struct {
 	pipe, port int
 	file       *os.File
-	missing    int   // the bytes that the file has refused
-	cause      error // of the last refusal
+	permit     *os.File // see enlarge; nil for a pipe of the usual size
+	missing    int      // the bytes that the file has refused
+	cause      error    // of the last refusal
 }
 
 // run returns at the end of the pipe.
 func (c *copier) run() {
-	buffer := make([]byte, bufferSize)
+	buffer := make([]byte, largeSize) // one write empties the pipe, so a line stays whole beside those of other jobs
 	for {
 		state := []unix.PollFd{{Fd: int32(c.pipe), Events: unix.POLLIN}, {Fd: int32(c.port), Events: unix.POLLIN}}
 		_, _ = unix.Poll(state, -1) // after a signal, both states are empty
