@@ -518,6 +518,8 @@ class _Toml:
 
 _SYSTEM_CONFIG = "/etc/lockerd/client.toml"
 _MAX_CONFIG = 1 << 16
+_MAX_LEARNED = 64  # addresses for one cluster
+_MAX_CLUSTERS = 1024  # with learned addresses
 _TLS_KEYS = ("tls-cert", "tls-key", "tls-ca")
 _CREDENTIAL_KEYS = ("key-file", *_TLS_KEYS)
 _CONFIG_KEYS = ("servers", "http", *_CREDENTIAL_KEYS)
@@ -527,6 +529,7 @@ _EXPORT_ADVICE = (
 )
 _Address = Union[str, Tuple[str, int]]  # the path of a UNIX socket, or a host and a port
 _contexts: dict[_Tls, tuple[object, ssl.SSLContext]] = {}  # each with the version of its files
+_learned: dict[object, list[_Address]] = {}  # see _Cluster.learn; a list is replaced, never changed
 
 
 class _Tls(NamedTuple):
@@ -578,6 +581,22 @@ class _Cluster(NamedTuple):
     servers: list[_Address]
     source: str  # the option, variable or file that names the servers
     tls: _Tls | None
+
+    def learned(self) -> list[_Address]:
+        """Returns the further nodes that stopping servers have named, the latest first."""
+        return _learned.get((*self.servers, self.tls), [])
+
+    def learn(self, moved: str) -> None:
+        """Notes the addresses of a line "moved" for all requests of this process, which may outlast the listed servers."""
+        named: list[_Address] = []
+        for word in moved.split()[:_MAX_LEARNED]:
+            if re.fullmatch(r"(\[[^]/,]+\]|[^:/,]+):[0-9]+", word) and not word.startswith(("0.0.0.0:", "[::]:")):
+                with contextlib.suppress(ValueError):
+                    named += _servers([word], "", "moved")
+        further = [server for server in dict.fromkeys(named + self.learned()) if server not in self.servers]
+        if len(_learned) > _MAX_CLUSTERS:
+            _learned.clear()
+        _learned[(*self.servers, self.tls)] = further[:_MAX_LEARNED]
 
 
 def _find_cluster(option: str | Sequence[str] | None) -> _Cluster:
@@ -760,7 +779,7 @@ class _Connection:
     """
 
     def __init__(self, address: _Address, cluster: _Cluster) -> None:
-        self.address = address
+        self.address, self._cluster = address, cluster
         self.features: list[str] = []
         self.waits_for = ""  # the holder, once this server has queued our request
         self.cause = ""  # from the line "lost"
@@ -858,6 +877,7 @@ class _Connection:
     def _parse(self, word: str, text: str) -> _Reply | None:
         status = self._status
         if word == "moved":
+            self._cluster.learn(text)
             raise OSError("the server is stopping")
         if word == "proto":
             self._is_lockerd = True
@@ -1074,6 +1094,7 @@ def _word(what: str, text: object) -> str:
 # ---- _search.py: The search for a server that answers.
 
 _T = TypeVar("_T")
+_CLOSED = "connection refused: lockerd is down, or has closed its port for lack of a majority; see lockctl status"
 _failures: dict[_Address, float] = {}  # when each server last failed
 
 
@@ -1152,6 +1173,23 @@ class _Name:
             self.problem = f"{host}: {e}"
 
 
+class _Names:
+    """The servers that the user has listed, and those that the cluster has named since."""
+
+    def __init__(self, cluster: _Cluster) -> None:
+        self.listed = [_Name(server) for server in cluster.servers]
+        self._cluster = cluster
+        self._learned: dict[_Address, _Name] = {}
+
+    def all(self) -> list[_Name]:
+        self._learned = {server: self._learned.get(server) or _Name(server) for server in self._cluster.learned()}
+        return [*self.listed, *self._learned.values()]
+
+    def is_learned(self, address: _Address) -> bool:
+        is_listed = any(address in name.addresses for name in self.listed)
+        return not is_listed and any(address in name.addresses for name in self._learned.values())
+
+
 class _Home:
     """The node of this host, if the list of servers begins with localhost or a UNIX socket.
 
@@ -1211,8 +1249,8 @@ class _Servers:
 
     def __init__(self, cluster: _Cluster, lease: float = 0) -> None:
         self.cluster = cluster
-        self.names = [_Name(server) for server in cluster.servers]
-        self.home = _Home(self.names, lease)
+        self.names = _Names(cluster)
+        self.home = _Home(self.names.listed, lease)
         self.problem = "silent"  # the last failure of a server
         self.held = ""  # the granted lock, for warnings
 
@@ -1245,7 +1283,7 @@ class _Search:
     ) -> None:
         self.sent = 0
         self._servers, self._text, self._check, self._is_lock = servers, text, check, is_lock
-        self._final, self._names = final, names or servers.names
+        self._final, self._only = final, names
         self._open: dict[_Connection, float] = {}  # with the deadline of the greeting or the answer
         self._ready: list[_Connection] = []  # these have greeted, and have not been asked
         self._outdated: list[_Connection] = []  # these stay open, because they may keep our place in the queue
@@ -1253,8 +1291,12 @@ class _Search:
         self._tried: set[_Address] = set()  # in this round
         self._next_dial = self._next_send = 0.0
         self._answer_delay, self._pause = _STAGGER, 0.02
-        self._refusal = ""
+        self._refusal = self._closed = ""
         self._patient_until = 0.0  # leaves other servers half of the time
+
+    @property
+    def _names(self) -> list[_Name]:
+        return self._only or self._servers.names.all()
 
     def run(self, patience: float, deadline: float = math.inf) -> tuple[_Connection, _Reply]:
         """Returns the answer and its connection. Raises Unavailable after patience seconds, or at the deadline."""
@@ -1376,11 +1418,15 @@ class _Search:
     def _note(self, address: _Address, error: OSError) -> None:
         _note_failure(address)
         problem = f"{_show(address)}: {error}"
-        if isinstance(error, _Refusal):
+        if isinstance(error, (ConnectionRefusedError, FileNotFoundError)):
+            self._closed = f"{_show(address)}: {_CLOSED}"
+        elif error.errno is None and str(error) != "no answer":  # a server's own words say more
+            self._closed = ""
+        if isinstance(error, _Refusal) and not self._servers.names.is_learned(address):  # our set-up may fit only the listed ones
             if self._servers.held and not self._refusal:
                 _log.warning("lockerd: the holder of %s cannot use the lock server %s", self._servers.held, problem)
             self._refusal = problem
-        self._servers.problem = self._refusal or problem
+        self._servers.problem = self._refusal or self._closed or problem
 
 
 # ---- _terms.py: What a request asks for, and which requests are valid.
@@ -1748,7 +1794,7 @@ class _Family:
         self._holds: set[_Tie] = set()
         self._retired = False  # it takes no further request
 
-        self._names = [_Name(server) for server in cluster.servers]
+        self._names = _Names(cluster)
         first = cluster.servers[0]
         self._home_until = self._began + _STAGGER if isinstance(first, str) or first[0] == "localhost" else 0
         self._links: dict[_Address, _Link] = {}  # only the thread changes it
@@ -1925,20 +1971,20 @@ class _Family:
         self._drop_replaced()
         if self.watched:
             return _TICK
-        now, links = time.monotonic(), self._links.values()
+        now, links, names = time.monotonic(), self._links.values(), self._names.all()
         pause = self._pause if any(link.whole for link in links) else min(self._pause, _TIE_PAUSES[1])
         if now >= self._round + pause:
             self._round, self._pause = now, min(2 * self._pause, _TIE_PAUSES[2])
             self._tried.clear()
-            for name in self._names:
+            for name in names:
                 if not name.addresses or any(map(self._lacks, name.addresses)):
                     name.refresh()
-        if not self._dial(self._names[:1]) or now >= self._home_until:
+        if not self._dial(names[:1]) or now >= self._home_until:
             self._home_until = 0
-            if not self._dial(self._names) or now >= self._ready_at:
+            if not self._dial(names) or now >= self._ready_at:
                 self.ready.set()
         if not self.ready.is_set():
-            return 0.002 if any(name.is_pending() for name in self._names) else 0.02
+            return 0.002 if any(name.is_pending() for name in names) else 0.02
         return min(self._round + pause - now, _TICK if all(link.whole for link in links) else _CHILDREN_PAUSE)
 
     def _begin_renewal(self) -> None:
@@ -2416,15 +2462,14 @@ class _Request:
         inside = [f"{o.fence}:{o.request}" for o in self._outers] + [f"{r.fence}:{r.id}" for r in reversed(self._inside)]
         if inside:
             text += f"deadlock warn\ninside {' '.join(inside[:_MAX_INSIDE])}\n"
-        if not self._has_one_server():
-            text += "news 1\n"
+        text += "news 1\n"  # even from a single server, or a proxy would end the idle connection, and with it the wait
         text += _describe_job(call.reports and not terms.secret)
         self._turn += 1
         self._in_cluster = True
         return f"{self._settings}{self._process}{text}request {self.id} {self._turn}\nLOCK\n"
 
     def _has_one_server(self) -> bool:
-        return sum(len(name.addresses) for name in self.servers.names) < 2
+        return sum(len(name.addresses) for name in self.servers.names.all()) < 2
 
     def _await_grant(self, conn: _Connection) -> _Reply | None:
         """Returns the answer to a queued LOCK, or None if the LOCK must be repeated.
@@ -2439,7 +2484,7 @@ class _Request:
             while True:
                 self._check()
                 while reply := conn.read():
-                    if reply.kind == "alive":
+                    if reply.kind == "alive" and not self._has_one_server():
                         if probe:
                             probe.close()
                         probe, pinged, due = None, False, time.monotonic() + float(reply.text)

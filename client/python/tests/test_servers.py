@@ -181,6 +181,13 @@ class Servers(Case):
             wait_for(lambda: server.finished == server.accepted)
             self.assertEqual(self.table(), ["hold"])
 
+    def test_learned_servers_are_checked_and_bounded(self) -> None:
+        cluster = private("_find_cluster")("listed.invalid:1")
+        cluster.learn("/run/s a/b:1 :1 0.0.0.0:1 [::]:1 a a:0 a:99999 \udcff:1 listed.invalid:1 [2001:db8::1]:2 b.invalid:3")
+        self.assertEqual(cluster.learned(), [("2001:db8::1", 2), ("b.invalid", 3)])
+        cluster.learn(" ".join(f"c.invalid:{port}" for port in range(1, 1000)))
+        self.assertEqual(len(cluster.learned()), 64)
+
     def test_server_of_ipc_locker_is_refused(self):
         with socket.create_server(("127.0.0.1", 0)) as server:
             call = in_thread(Lock(self.name, servers=f"127.0.0.1:{server.getsockname()[1]}").acquire)

@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 
 _SYSTEM_CONFIG = "/etc/lockerd/client.toml"
 _MAX_CONFIG = 1 << 16
+_MAX_LEARNED = 64  # addresses for one cluster
+_MAX_CLUSTERS = 1024  # with learned addresses
 _TLS_KEYS = ("tls-cert", "tls-key", "tls-ca")
 _CREDENTIAL_KEYS = ("key-file", *_TLS_KEYS)
 _CONFIG_KEYS = ("servers", "http", *_CREDENTIAL_KEYS)
@@ -26,6 +28,7 @@ _EXPORT_ADVICE = (
 )
 _Address = Union[str, Tuple[str, int]]  # the path of a UNIX socket, or a host and a port
 _contexts: dict[_Tls, tuple[object, ssl.SSLContext]] = {}  # each with the version of its files
+_learned: dict[object, list[_Address]] = {}  # see _Cluster.learn; a list is replaced, never changed
 
 
 class _Tls(NamedTuple):
@@ -77,6 +80,22 @@ class _Cluster(NamedTuple):
     servers: list[_Address]
     source: str  # the option, variable or file that names the servers
     tls: _Tls | None
+
+    def learned(self) -> list[_Address]:
+        """Returns the further nodes that stopping servers have named, the latest first."""
+        return _learned.get((*self.servers, self.tls), [])
+
+    def learn(self, moved: str) -> None:
+        """Notes the addresses of a line "moved" for all requests of this process, which may outlast the listed servers."""
+        named: list[_Address] = []
+        for word in moved.split()[:_MAX_LEARNED]:
+            if re.fullmatch(r"(\[[^]/,]+\]|[^:/,]+):[0-9]+", word) and not word.startswith(("0.0.0.0:", "[::]:")):
+                with contextlib.suppress(ValueError):
+                    named += _servers([word], "", "moved")
+        further = [server for server in dict.fromkeys(named + self.learned()) if server not in self.servers]
+        if len(_learned) > _MAX_CLUSTERS:
+            _learned.clear()
+        _learned[(*self.servers, self.tls)] = further[:_MAX_LEARNED]
 
 
 def _find_cluster(option: str | Sequence[str] | None) -> _Cluster:

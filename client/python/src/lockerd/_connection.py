@@ -89,7 +89,7 @@ class _Connection:
     """
 
     def __init__(self, address: _Address, cluster: _Cluster) -> None:
-        self.address = address
+        self.address, self._cluster = address, cluster
         self.features: list[str] = []
         self.waits_for = ""  # the holder, once this server has queued our request
         self.cause = ""  # from the line "lost"
@@ -187,6 +187,7 @@ class _Connection:
     def _parse(self, word: str, text: str) -> _Reply | None:
         status = self._status
         if word == "moved":
+            self._cluster.learn(text)
             raise OSError("the server is stopping")
         if word == "proto":
             self._is_lockerd = True

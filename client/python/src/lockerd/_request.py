@@ -357,15 +357,14 @@ class _Request:
         inside = [f"{o.fence}:{o.request}" for o in self._outers] + [f"{r.fence}:{r.id}" for r in reversed(self._inside)]
         if inside:
             text += f"deadlock warn\ninside {' '.join(inside[:_MAX_INSIDE])}\n"
-        if not self._has_one_server():
-            text += "news 1\n"
+        text += "news 1\n"  # even from a single server, or a proxy would end the idle connection, and with it the wait
         text += _describe_job(call.reports and not terms.secret)
         self._turn += 1
         self._in_cluster = True
         return f"{self._settings}{self._process}{text}request {self.id} {self._turn}\nLOCK\n"
 
     def _has_one_server(self) -> bool:
-        return sum(len(name.addresses) for name in self.servers.names) < 2
+        return sum(len(name.addresses) for name in self.servers.names.all()) < 2
 
     def _await_grant(self, conn: _Connection) -> _Reply | None:
         """Returns the answer to a queued LOCK, or None if the LOCK must be repeated.
@@ -380,7 +379,7 @@ class _Request:
             while True:
                 self._check()
                 while reply := conn.read():
-                    if reply.kind == "alive":
+                    if reply.kind == "alive" and not self._has_one_server():
                         if probe:
                             probe.close()
                         probe, pinged, due = None, False, time.monotonic() + float(reply.text)

@@ -20,6 +20,7 @@ from ._threads import _start_thread
 from ._times import _ANSWER_TIME, _CONNECT_TIME, _HOME_PATIENCE, _HOME_PAUSE, _STAGGER, _TICK
 
 _T = TypeVar("_T")
+_CLOSED = "connection refused: lockerd is down, or has closed its port for lack of a majority; see lockctl status"
 _failures: dict[_Address, float] = {}  # when each server last failed
 
 
@@ -98,6 +99,23 @@ class _Name:
             self.problem = f"{host}: {e}"
 
 
+class _Names:
+    """The servers that the user has listed, and those that the cluster has named since."""
+
+    def __init__(self, cluster: _Cluster) -> None:
+        self.listed = [_Name(server) for server in cluster.servers]
+        self._cluster = cluster
+        self._learned: dict[_Address, _Name] = {}
+
+    def all(self) -> list[_Name]:
+        self._learned = {server: self._learned.get(server) or _Name(server) for server in self._cluster.learned()}
+        return [*self.listed, *self._learned.values()]
+
+    def is_learned(self, address: _Address) -> bool:
+        is_listed = any(address in name.addresses for name in self.listed)
+        return not is_listed and any(address in name.addresses for name in self._learned.values())
+
+
 class _Home:
     """The node of this host, if the list of servers begins with localhost or a UNIX socket.
 
@@ -157,8 +175,8 @@ class _Servers:
 
     def __init__(self, cluster: _Cluster, lease: float = 0) -> None:
         self.cluster = cluster
-        self.names = [_Name(server) for server in cluster.servers]
-        self.home = _Home(self.names, lease)
+        self.names = _Names(cluster)
+        self.home = _Home(self.names.listed, lease)
         self.problem = "silent"  # the last failure of a server
         self.held = ""  # the granted lock, for warnings
 
@@ -191,7 +209,7 @@ class _Search:
     ) -> None:
         self.sent = 0
         self._servers, self._text, self._check, self._is_lock = servers, text, check, is_lock
-        self._final, self._names = final, names or servers.names
+        self._final, self._only = final, names
         self._open: dict[_Connection, float] = {}  # with the deadline of the greeting or the answer
         self._ready: list[_Connection] = []  # these have greeted, and have not been asked
         self._outdated: list[_Connection] = []  # these stay open, because they may keep our place in the queue
@@ -199,8 +217,12 @@ class _Search:
         self._tried: set[_Address] = set()  # in this round
         self._next_dial = self._next_send = 0.0
         self._answer_delay, self._pause = _STAGGER, 0.02
-        self._refusal = ""
+        self._refusal = self._closed = ""
         self._patient_until = 0.0  # leaves other servers half of the time
+
+    @property
+    def _names(self) -> list[_Name]:
+        return self._only or self._servers.names.all()
 
     def run(self, patience: float, deadline: float = math.inf) -> tuple[_Connection, _Reply]:
         """Returns the answer and its connection. Raises Unavailable after patience seconds, or at the deadline."""
@@ -322,8 +344,12 @@ class _Search:
     def _note(self, address: _Address, error: OSError) -> None:
         _note_failure(address)
         problem = f"{_show(address)}: {error}"
-        if isinstance(error, _Refusal):
+        if isinstance(error, (ConnectionRefusedError, FileNotFoundError)):
+            self._closed = f"{_show(address)}: {_CLOSED}"
+        elif error.errno is None and str(error) != "no answer":  # a server's own words say more
+            self._closed = ""
+        if isinstance(error, _Refusal) and not self._servers.names.is_learned(address):  # our set-up may fit only the listed ones
             if self._servers.held and not self._refusal:
                 _log.warning("lockerd: the holder of %s cannot use the lock server %s", self._servers.held, problem)
             self._refusal = problem
-        self._servers.problem = self._refusal or problem
+        self._servers.problem = self._refusal or self._closed or problem

@@ -22,7 +22,7 @@ from ._config import _Address, _Cluster
 from ._connection import _Connection, _poll, _Reply, _show
 from ._errors import Error, _log
 from ._host import _is_uwsgi_master
-from ._search import _Name
+from ._search import _Name, _Names
 from ._threads import _start_thread
 from ._times import _CONNECT_TIME, _STAGGER, _TICK
 
@@ -142,7 +142,7 @@ class _Family:
         self._holds: set[_Tie] = set()
         self._retired = False  # it takes no further request
 
-        self._names = [_Name(server) for server in cluster.servers]
+        self._names = _Names(cluster)
         first = cluster.servers[0]
         self._home_until = self._began + _STAGGER if isinstance(first, str) or first[0] == "localhost" else 0
         self._links: dict[_Address, _Link] = {}  # only the thread changes it
@@ -319,20 +319,20 @@ class _Family:
         self._drop_replaced()
         if self.watched:
             return _TICK
-        now, links = time.monotonic(), self._links.values()
+        now, links, names = time.monotonic(), self._links.values(), self._names.all()
         pause = self._pause if any(link.whole for link in links) else min(self._pause, _TIE_PAUSES[1])
         if now >= self._round + pause:
             self._round, self._pause = now, min(2 * self._pause, _TIE_PAUSES[2])
             self._tried.clear()
-            for name in self._names:
+            for name in names:
                 if not name.addresses or any(map(self._lacks, name.addresses)):
                     name.refresh()
-        if not self._dial(self._names[:1]) or now >= self._home_until:
+        if not self._dial(names[:1]) or now >= self._home_until:
             self._home_until = 0
-            if not self._dial(self._names) or now >= self._ready_at:
+            if not self._dial(names) or now >= self._ready_at:
                 self.ready.set()
         if not self.ready.is_set():
-            return 0.002 if any(name.is_pending() for name in self._names) else 0.02
+            return 0.002 if any(name.is_pending() for name in names) else 0.02
         return min(self._round + pause - now, _TICK if all(link.whole for link in links) else _CHILDREN_PAUSE)
 
     def _begin_renewal(self) -> None:
