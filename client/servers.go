@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/lockerd/lockerd/internal/clientconfig"
@@ -55,6 +56,9 @@ func (l *Locker) tryServers(ctx context.Context, r *retries, open connector, f f
 				r.urgentUntil = time.Now().Add(electionTime)
 			}
 		}
+		if l.opts.Dial == nil && nobodyListens(err) {
+			err = fmt.Errorf("%w; the servers are down or out of reach, or have closed their ports for lack of a majority: see lockctl status", err)
+		}
 		pause, report, ok := r.next()
 		if !ok || !r.urgent() && keys.Refused(err) { // a refused key would be refused again
 			err = fmt.Errorf("%w at %v: %w", ErrNoServer, l.servers, err)
@@ -70,6 +74,17 @@ func (l *Locker) tryServers(ctx context.Context, r *retries, open connector, f f
 			return err
 		}
 	}
+}
+
+// nobodyListens reports whether a connection has found no open port. A client cannot tell a node that is down
+// from one that has closed its ports and removed its socket, because it has no leader.
+func nobodyListens(err error) bool {
+	op, _ := errors.AsType[*net.OpError](err)
+	_, isLookup := errors.AsType[*net.DNSError](err)
+	if op == nil || op.Op != "dial" || isLookup {
+		return false
+	}
+	return op.Timeout() || errors.Is(op, syscall.ECONNREFUSED) || errors.Is(op, syscall.EHOSTUNREACH) || errors.Is(op, syscall.ENOENT)
 }
 
 // tryEachOnce runs f with one live server after another, until f succeeds or returns an error other
@@ -158,17 +173,21 @@ func mostTelling(failures []*seek.Failure) error {
 		op, _ := errors.AsType[*net.OpError](f.Err)
 		switch {
 		case isNoLeader(f.Err):
-			return 5
+			return 7
 		case errors.Is(f.Err, ErrRefused):
-			return 4
+			return 6
 		case keys.Refused(f.Err):
 			return 1
 		case refusesKey[f.Server.Name]:
 			return 0
-		case op != nil && op.Op == "dial":
+		case errors.Is(f.Err, syscall.ENOENT):
 			return 2
+		case errors.Is(f.Err, syscall.ECONNREFUSED): // that host is up, while the name of a dead one may be gone
+			return 4
+		case op != nil && op.Op == "dial":
+			return 3
 		}
-		return 3
+		return 5
 	}
 	err := slices.MaxFunc(failures, func(a, b *seek.Failure) int { return rank(a) - rank(b) }).Err
 	if errors.Is(err, ErrRefused) {

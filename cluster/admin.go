@@ -106,20 +106,20 @@ func (srv *server) logState() logState {
 
 // survey asks each server for its logState. Servers that do not answer within surveyTime are missing
 // from the result.
-func (lead *leaderTerm) survey(ctx context.Context, servers []raft.Server) map[raft.ServerID]logState {
+func (srv *server) survey(ctx context.Context, servers []raft.Server) map[raft.ServerID]logState {
 	ctx, cancel := context.WithTimeout(ctx, surveyTime)
 	defer cancel()
 	var mu sync.Mutex
 	got := make(map[raft.ServerID]logState)
 	var asked sync.WaitGroup
 	for _, s := range servers {
-		if string(s.ID) == lead.self.id {
+		if string(s.ID) == srv.self.id {
 			mu.Lock()
-			got[s.ID] = lead.server.logState()
+			got[s.ID] = srv.logState()
 			mu.Unlock()
 			continue
 		}
-		l := lead.server.router.link(string(s.ID))
+		l := srv.router.link(string(s.ID))
 		if l == nil {
 			continue
 		}

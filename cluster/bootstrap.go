@@ -54,7 +54,7 @@ func (srv *server) tryBootstrap(servers []gossip.Member) error {
 	smallest := srv.self.id
 	for _, s := range servers {
 		if s.Cluster != "" && s.Cluster != own {
-			return fmt.Errorf("%s already belongs to a cluster: waiting until its leader adds this node (if that cluster never had a leader, start %[1]s again with an empty --data-dir)", s.Name)
+			return fmt.Errorf("%s already belongs to a cluster: waiting until its leader adds this node", s.Name)
 		}
 		if s.Expect != srv.cfg.BootstrapExpect {
 			return fmt.Errorf("%s expects %d servers, but this node expects %d: start all servers with the same --bootstrap-expect", s.Name, s.Expect, srv.cfg.BootstrapExpect)

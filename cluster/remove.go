@@ -48,7 +48,7 @@ func (lead *leaderTerm) removeServer(ctx context.Context, q removeQuery) adminRe
 		return reply
 	}
 	if target.Member {
-		states := lead.survey(ctx, lead.server.raftServers())
+		states := lead.server.survey(ctx, lead.server.raftServers())
 		if err := checkRemovable(list, target, states, q.Force); err != nil {
 			return adminReply{Refused: err.Error()}
 		}

@@ -39,8 +39,11 @@ var (
 		}
 	}}
 	raiseExpect = remedy{`raise --bootstrap-expect on all servers; restart one server at a time`, expectAll}
-	lowerExpect = remedy{`lower --bootstrap-expect on all servers; restart one server at a time`, expectAll}
-	editJoin    = remedy{`living servers \(([^)]*)\); or name those servers in join .* restart one server at a time`, func(a *autoscaled, names string) {
+	lowerExpect = remedy{`lower --bootstrap-expect to 3 on all servers; restart one server at a time`, expectAll}
+	dropExpect  = remedy{`remove --bootstrap-expect and --replace-after on all servers; restart one server at a time`, func(a *autoscaled, _ string) {
+		a.restartAll(func(c *Config) { c.BootstrapExpect, c.ReplaceAfter = 0, 0 })
+	}}
+	editJoin = remedy{`living servers \(([^)]*)\); or name those servers in join .* restart one server at a time`, func(a *autoscaled, names string) {
 		a.restartAll(func(c *Config) {
 			c.Join = nil
 			for name := range strings.SplitSeq(names, ", ") {
@@ -133,7 +136,7 @@ func TestSimulatedAdviceOnServersIsSafe(t *testing.T) {
 			time.Sleep(10 * time.Second)
 			a.killOldest()
 		}, []remedy{startIt}},
-		{"only 2 of the 3 voters", after, func(a *autoscaled) { a.remove("s1"); a.killOldest() }, []remedy{startNew}},
+		{"only 2 of the 3 voters", after, func(a *autoscaled) { a.remove("s1"); a.killOldest() }, []remedy{startNew, dropExpect}},
 		{"only 3 of the 5 voters", 0, func(a *autoscaled) {
 			a.restartAll(func(c *Config) { c.BootstrapExpect = 5 })
 		}, []remedy{lowerExpect}},

@@ -43,6 +43,13 @@ func (n *Node) Report(ctx context.Context, digest bool) (api.Status, error) {
 		n.server.describe(&s, &f)
 		n.server.addLimits(&f)
 	}
+	if f.Bootstrap != "" && f.NoLeader != nil {
+		f.Around = n.server.lookAround(ctx)
+		describeSurroundings(&s, f.Around)
+		if f.Around.Exists {
+			f.NoLeader = fmt.Errorf("%w: the cluster has not added this server", ErrNoLeader)
+		}
+	}
 	n.addHealth(&s, f)
 	if !digest || n.server == nil {
 		return s, nil

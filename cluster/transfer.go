@@ -67,7 +67,7 @@ func (lead *leaderTerm) transferTo(ctx context.Context, q transferQuery) adminRe
 			return lead.leaderReply(lead.self.id)
 		}
 	}
-	target, err = chooseLeader(list, lead.self.id, target, lead.survey(ctx, lead.server.raftServers()))
+	target, err = chooseLeader(list, lead.self.id, target, lead.server.survey(ctx, lead.server.raftServers()))
 	if err != nil {
 		return adminReply{Refused: err.Error()}
 	}

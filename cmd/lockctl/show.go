@@ -20,7 +20,7 @@ import (
 )
 
 func (p *program) statusCommand() *cobra.Command {
-	var digest bool
+	var digest, check bool
 	c := &cobra.Command{
 		Use:   "status",
 		Short: "Say whether the cluster is healthy, and what to do; exit status 1 if the node is not ready",
@@ -34,12 +34,13 @@ func (p *program) statusCommand() *cobra.Command {
 			if err == nil {
 				err = p.checkOwnServer(s)
 			}
-			if err == nil && !s.Ready {
+			if err == nil && (!s.Ready || check && !healthy(s)) {
 				err = exitStatus(exitRefused)
 			}
 			return err
 		},
 	}
+	c.Flags().BoolVar(&check, "check", false, "for monitoring: exit status 1 unless the cluster is healthy")
 	c.Flags().BoolVar(&digest, "digest", false, "also hash the whole table, to compare replicas")
 	return c
 }

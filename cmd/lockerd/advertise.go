@@ -6,9 +6,12 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/lockerd/lockerd/internal/ident"
 )
 
 // chooseAdvertised sets --advertise for a node that listens on all addresses, so that all nodes can
@@ -31,7 +34,8 @@ func (o *options) chooseAdvertised(ctx context.Context) error {
 		lookups.Go(func() { routes[i], errs[i] = routesTo(ctx, addr) })
 	}
 	lookups.Wait()
-	o.advertise = ownAddress(o.join, routes)
+	hostname, _ := os.Hostname() // without it, the address serves
+	o.advertise = ownAddress(o.join, routes, hostname, o.expect)
 	if err := cmp.Or(errs...); o.advertise == "" && err != nil { // one name that resolves is enough
 		return fmt.Errorf("cannot find this host's address, because a name of --join does not resolve: %w; check the name and the name servers, or give --advertise", err)
 	}
@@ -76,16 +80,26 @@ func routesTo(ctx context.Context, addr string) (routes []route, err error) {
 	return routes, err
 }
 
-// ownAddress returns the host in join that means only this host. That includes a name that resolves to
-// 127.0.1.1 here, as on Debian. Otherwise it returns this host's address on the way to the other nodes,
-// or "". routes[i] belongs to join[i].
-func ownAddress(join []string, routes [][]route) string {
+// ownAddress returns the host in join that means only this host. Otherwise it returns this host's address on
+// the way to the other nodes, or "". routes[i] belongs to join[i], and expect is --bootstrap-expect.
+//
+// A name for all servers also leads only here while this server is the first. So a name counts only if it is
+// the host's own, or resolves to 127.0.1.1 as on Debian, or is the one such entry in a list of all servers.
+func ownAddress(join []string, routes [][]route, hostname string, expect int) string {
+	var aliases []string
 	for i, addr := range join {
 		host, _, _ := splitAddress(addr)
 		elsewhere := slices.ContainsFunc(routes[i], func(r route) bool { return !r.local })
-		if len(routes[i]) > 0 && !elsewhere && host != "localhost" && !net.ParseIP(host).IsLoopback() {
+		switch {
+		case len(routes[i]) == 0 || elsewhere || host == "localhost" || net.ParseIP(host).IsLoopback():
+		case net.ParseIP(host) != nil || ident.MeansHost(host, hostname) || routes[i][0].from.IsLoopback():
 			return host
+		case !slices.Contains(aliases, host):
+			aliases = append(aliases, host)
 		}
+	}
+	if len(aliases) == 1 && len(join) >= max(expect, 2) {
+		return aliases[0]
 	}
 	for _, r := range slices.Concat(routes...) {
 		if r.from.IsGlobalUnicast() {

@@ -65,9 +65,13 @@ func TestNodeFindsItsOwnAddress(t *testing.T) {
 		{"its own name is 127.0.1.1", "a:1 b:1", [][]route{{there}, {lo}}, "b"},
 		{"an agent, and an unknown name", "a:1 b:1", [][]route{nil, {there}}, "192.0.2.1"},
 		{"one name for all servers", "all:1", [][]route{{here, there}}, "192.0.2.1"},
+		{"the first server of that name", "all:1", [][]route{{here}}, "192.0.2.1"},
+		{"that name before its own", "all:1 me.example.com:1", [][]route{{here}, {here}}, "me.example.com"},
+		{"that name before an alias", "all:1 b:1", [][]route{{here}, {here}}, "192.0.2.1"},
+		{"only its own name", "me:1", [][]route{{here}}, "me"},
 		{"only loopback", "localhost:1 127.0.0.1:1", [][]route{{lo}, {lo}}, ""},
 	} {
-		if got := ownAddress(strings.Fields(c.join), c.routes); got != c.want {
+		if got := ownAddress(strings.Fields(c.join), c.routes, "me", 2); got != c.want {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
 		}
 	}

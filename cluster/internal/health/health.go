@@ -69,6 +69,7 @@ type Facts struct {
 	Bootstrap string   // why this new server has no cluster yet
 	Join      []string // addresses at which the node looks for others
 	Joined    Joined
+	Around    Surroundings // with Bootstrap
 	Servers   []api.ServerStatus
 	Reports   map[string]Report // by the id of the server, for this node and for connected servers
 	Members   []api.Member
@@ -189,8 +190,7 @@ func (f *Facts) checkNode(p *findings) {
 	case f.DiskHangs:
 		p.add(api.Critical, "disk", checkStorage, "the disk of %s hangs", f.DataDir)
 	case f.NoLeader != nil && f.Bootstrap != "":
-		p.add(api.Critical, "bootstrap", "start lockerd on all servers"+f.joinText()+", with the same key and --bootstrap-expect",
-			"the cluster does not exist yet: %s; found so far: %s", f.Bootstrap, listed(f.servers(isReachable)))
+		f.checkNewcomer(p)
 	case f.NoLeader != nil && len(f.Strangers) > 0:
 		p.add(api.Critical, "majority", "if the servers were installed anew, end the jobs of this host, and restart its lockerd; otherwise start the servers of this node's cluster",
 			"%v; these servers belong to another cluster: %s", f.NoLeader, listed(f.Strangers))

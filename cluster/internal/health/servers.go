@@ -120,10 +120,10 @@ func (f *Facts) fewVotersAdvice(voters int) string {
 	switch {
 	case len(newcomers) > 0:
 		return "wait, and stop no server: a new server is there (" + listed(newcomers) + "), and votes when it has caught up"
-	case voters < replacing.MinServers: // the restart for another option would end the majority
-		return add
+	case voters < replacing.MinServers: // --replace-after needs more voters, and --bootstrap-expect 1 excludes --join
+		return add + "; if the cluster is meant to be smaller, remove --bootstrap-expect and --replace-after on all servers" + oneByOne + "; grants wait during each restart"
 	}
-	return add + "; if the cluster is meant to be smaller, lower --bootstrap-expect on all servers" + oneByOne
+	return fmt.Sprintf("%s; if the cluster is meant to be smaller, lower --bootstrap-expect to %d on all servers%s", add, voters, oneByOne)
 }
 
 // checkJoin warns before new nodes can no longer find the cluster. A short list that is correct may be
