@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
-	"net"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
@@ -121,6 +120,8 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 		peerwire.AskSpared: inJSON(srv.answerSpared),
 		peerwire.AskSigns:  inJSON(srv.answerSigns),
 
+		peerwire.AskMayBackUp: inJSON(func(context.Context, nothing) (nothing, error) { return nothing{}, nil }), // see mayAsk
+
 		peerwire.AskHistory: inJSON(srv.readHistory),
 		peerwire.AskJobs:    inJSON(srv.listJobs),
 		peerwire.AskRecords: inJSON(srv.history.Scan),
@@ -128,9 +129,13 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 }
 
 // mayAsk returns an error if the other node's role does not allow it to call this method.
-func (srv *server) mayAsk(conn net.Conn, method byte) error {
+func (srv *server) mayAsk(p *peer, method byte, payload []byte) error {
 	if method == peerwire.AskInvite {
-		return srv.access.MustBeServer(conn, "create a cluster")
+		return srv.access.MustBeServer(p.conn, "create a cluster")
+	}
+	action := forbiddenQuestion(method, payload)
+	if action != "" && srv.limits(p) {
+		return srv.access.RefuseAgent(p.conn, action)
 	}
 	return nil
 }
@@ -145,7 +150,8 @@ func (srv *server) answer(p *peer, id uint64, method byte, payload []byte) {
 	defer cancel()
 	b, err := []byte(nil), fmt.Errorf("node %s runs an older release that does not know the request %q: upgrade that node", srv.cfg.Name, method)
 	if f := srv.answers[method]; f != nil {
-		if err = srv.mayAsk(p.conn, method); err == nil {
+		err = srv.mayAsk(p, method, payload)
+		if err == nil {
 			b, err = f(ctx, payload)
 		}
 	}

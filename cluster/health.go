@@ -76,7 +76,7 @@ func (n *Node) isCrowded() bool {
 
 // ownReport returns the health report that this node sends to others.
 func (srv *server) ownReport() health.Report {
-	return health.Report{DiskLow: srv.space.IsLow(), DiskHangs: srv.diskHangs(), DiskWrite: srv.diskWrites.Value(), Memory: srv.cfg.Memory}
+	return health.Report{DiskLow: srv.space.IsLow(), DiskHangs: srv.diskHangs(), DiskWrite: srv.diskWrites.Value(), Memory: srv.cfg.Memory, LimitsAgents: srv.cfg.Access.LimitAgents}
 }
 
 // facts returns the input of the health checks that every node has. It asks no other node.
@@ -93,7 +93,7 @@ func (n *Node) facts(servers []api.ServerStatus) health.Facts {
 		f.Strangers = n.strangers()
 	}
 	for _, l := range n.router.allLinks() {
-		if l.up() {
+		if l.up() && l.reports.Any() {
 			f.Reports[l.id] = l.reports.Report()
 		}
 	}

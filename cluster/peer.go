@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/health"
 	"github.com/lockerd/lockerd/cluster/internal/outbox"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
@@ -47,6 +48,8 @@ const (
 type peerOwner interface {
 	// admit answers a node's hello. If the node is refused, the welcome has an Error.
 	admit(conn net.Conn, hello peerwire.Hello) peerwire.Welcome
+	// mayPropose returns an access.Denied for a command that p may not give. It blocks like propose.
+	mayPropose(p *peer, c fsm.Command) error
 	// propose is proposer.enqueueEncoded of the present term. Without a term, it calls done with an error.
 	// It blocks while a term begins: see opening.
 	propose(p fsm.Proposal, encoded []byte, done func(fsm.Result, error))
@@ -199,11 +202,17 @@ func (srv *server) admit(conn net.Conn, hello peerwire.Hello) peerwire.Welcome {
 	return w
 }
 
-func (srv *server) propose(p fsm.Proposal, encoded []byte, done func(fsm.Result, error)) {
+// openTerm returns the term in which this server leads, or nil. It waits for a term that is beginning.
+func (srv *server) openTerm() *leaderTerm {
 	if srv.router.leading.Load() == nil {
 		srv.opening.wait()
 	}
-	if lead := srv.router.leading.Load(); lead != nil {
+	return srv.router.leading.Load()
+}
+
+func (srv *server) propose(p fsm.Proposal, encoded []byte, done func(fsm.Result, error)) {
+	lead := srv.openTerm()
+	if lead != nil {
 		lead.enqueueEncoded(p, encoded, done)
 	} else {
 		done(fsm.Result{}, errNotLeading)
@@ -267,11 +276,20 @@ func (p *peer) handle(kind byte, b []byte) error {
 func (p *peer) submit(prop fsm.Proposal, encoded []byte) {
 	p.set.noteConnected(p, prop.Ask.Node)
 	ask := prop.Ask
-	p.owner.propose(prop, encoded, func(res fsm.Result, err error) {
+	done := func(res fsm.Result, err error) {
 		if err != nil {
 			p.out.Send(peerwire.FrameBounced, nil)
 			return
 		}
 		p.out.Send(peerwire.FrameResults, peerwire.AppendAnswer(make([]byte, 0, usualProposal), ask, res))
-	})
+	}
+	err := p.owner.mayPropose(p, prop.Command)
+	switch {
+	case err == nil:
+		p.owner.propose(prop, encoded, done)
+	case access.IsDenied(err):
+		done(fsm.Result{Code: fsm.Refused, Reason: err.Error()}, nil)
+	default:
+		done(fsm.Result{}, err)
+	}
 }

@@ -195,7 +195,8 @@ func (c *Client) fetchAt(ctx context.Context, node seek.Server, r request) ([]by
 	return text, nil
 }
 
-// send sends a request to one node, and returns the body of a successful answer.
+// send sends a request to one node, and returns the body of a successful answer. If this host's agent may not
+// pass the request on, send asks a server instead.
 func (c *Client) send(ctx context.Context, node seek.Server, r request) (io.ReadCloser, error) {
 	req, err := r.encode()
 	if err != nil {
@@ -209,6 +210,16 @@ func (c *Client) send(ctx context.Context, node seek.Server, r request) (io.Read
 		return resp.Body, nil
 	}
 	defer resp.Body.Close()
+	if node == c.local && resp.Header.Get(transport.AskServerHeader) != "" {
+		server, _, err := c.race(ctx)
+		if err != nil {
+			return nil, notSent{err}
+		}
+		if server != node {
+			c.last.Store(&server.Name)
+			return c.send(ctx, server, r)
+		}
+	}
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, maxFailure)) // a part of it fails the check below
 	var f api.Failure
 	if r.path == readyPath && resp.StatusCode == http.StatusServiceUnavailable {

@@ -35,6 +35,7 @@ of the servers that lockersh uses.
 Only administrators can change the cluster, stop grants, save a backup, freeze, checkpoint and restart.
 On a node's host, these are root and the user that lockerd runs as: lockctl uses the node's admin
 socket. On other hosts, give the server key with --key-file, or a token with --token-file.
+If the servers have limit-agents, root on an agent's host needs one of them for some commands too.
 
 Exit status: if freeze or fsfreeze ran a command, the command's exit status, or 128+n if
 signal n ended the command. Otherwise:

@@ -27,7 +27,9 @@ all hosts of that role, and a script that installs them. Name the hosts of the s
 or five. init needs no node, and never overwrites a file.
 
 In the new cluster, other hosts need a key for everything but health probes and metrics.
-With --key-file, init uses that server key instead of a new one.
+Root on an agent's host cannot change the servers, or give orders to other hosts (limit-agents).
+With --key-file, init uses that server key instead of a new one. It then sets limit-agents only if
+the lockerd.toml that belongs to the key does.
 
 With --executors, administrators can freeze and checkpoint on all servers and agents. These nodes
 then run as root. To add executors to a cluster, give its --key-file and a new --dir, and install
@@ -66,6 +68,7 @@ the new folders on the hosts that need them.`,
 					return err
 				}
 			}
+			site.LimitAgents = p.keyFile == "" || sitefiles.LimitsAgents(p.keyFile)
 			if rest, ok := strings.CutPrefix(dir, "~/"); ok && account.Home() != "" {
 				dir = filepath.Join(account.Home(), rest) // shells do not expand --dir=~/farm
 			}
@@ -77,6 +80,9 @@ the new folders on the hosts that need them.`,
 			}
 			if site.ReplaceAfter != 0 && site.DNSName == "" {
 				fmt.Fprintln(p.errs, "lockctl: warning: hosts find the cluster only by the names of these servers: if new servers get other names, give --dns-name")
+			}
+			if !site.LimitAgents {
+				fmt.Fprintln(p.errs, "lockctl: warning: no lockerd.toml beside the key sets limit-agents, so root on every agent's host can change the servers: see server/lockerd.toml")
 			}
 			if site.IPCLocker {
 				fmt.Fprintln(p.errs, "lockctl: warning: with --ipc-locker, everybody who reaches port 1751 or 1752 can free locks: use a firewall")

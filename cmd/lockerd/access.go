@@ -32,6 +32,10 @@ func (o *options) validateAccess() error {
 		return usagef("--tls-cert, --tls-key and --tls-ca work only together: give all three")
 	case own && a.KeyFile == "" && o.gossip != off && !a.Insecure:
 		return usagef("certificates cannot encrypt gossip: give --key-file too; an agent key is enough (lockctl keygen --agent)")
+	case a.LimitAgents && o.agent:
+		return usagef("--limit-agents has no effect on an agent, because the servers enforce it: set it there")
+	case a.LimitAgents && !o.secured():
+		return usagef("--limit-agents needs a key, or any agent could pose as a server: %s", makeKey)
 	case a.Plaintext == "off" && o.hasSocket():
 		return usagef("--socket would admit users without a key despite --plaintext off: remove it, and put localhost in its place in client.toml")
 	case a.Plaintext == "off" && !o.secured() && o.path == "":

@@ -89,6 +89,7 @@ func flags(o *options) *pflag.FlagSet {
 	fs.BoolVar(&o.access.Insecure, "insecure", false, "trust nodes without a key, also on other hosts. With --key-file, this lets a running cluster get its first key")
 	fs.StringVar(&o.access.Plaintext, "plaintext", "any", "`which` clients may connect over TCP without a key: any, loopback or off")
 	fs.StringVar(&o.access.Break, "break", "any", "`who` may break a lock: any client, its owner, or only an admin. Operators always may")
+	fs.BoolVar(&o.access.LimitAgents, "limit-agents", false, "on a server: agents cannot change the servers or the leader, revoke tokens, save backups, or drain and give orders to other hosts")
 	fs.StringSliceVar(&o.executors, "executors", nil, "`list` of what orders of the cluster may do on this host: procs (freeze processes), fs (freeze file systems), checkpoint (save and restart jobs). Needs root")
 	fs.StringVar(&o.hooks, "hooks", "", "`directory` of programs to run before a freeze, with the argument freeze, and after the thaw, with the argument thaw")
 	fs.DurationVar(&o.hookTimeout, "hook-timeout", freezer.DefaultHookTimeout, "how long one program of --hooks may take")

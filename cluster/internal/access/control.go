@@ -46,6 +46,10 @@ type Config struct {
 	Break string
 
 	Rules []Rule
+
+	// LimitAgents makes a server refuse these requests of agents: changes of the servers or the leader,
+	// revocations, backups, and orders and drains for other hosts. It has no effect on an agent.
+	LimitAgents bool
 }
 
 // Check returns an error if a setting has an unknown value.

@@ -113,7 +113,7 @@ func (p *webPort) revoke(w http.ResponseWriter, r *http.Request) {
 // because a retry does not help. For any other error, a retry may succeed: see failNode.
 func failAdmin(w http.ResponseWriter, err error) {
 	var no Refusal
-	if errors.As(err, &no) {
+	if errors.As(err, &no) && !access.IsAgentLimit(err) {
 		fail(w, http.StatusConflict, no)
 		return
 	}

@@ -153,6 +153,11 @@ func hostname() string {
 // failDenied answers a request that package access has refused, and reports whether err is such
 // a refusal.
 func failDenied(w http.ResponseWriter, err error) bool {
+	if access.IsAgentLimit(err) {
+		w.Header().Set(transport.AskServerHeader, "1")
+		fail(w, http.StatusForbidden, err)
+		return true
+	}
 	var denied *access.Denied
 	if !errors.As(err, &denied) {
 		return false

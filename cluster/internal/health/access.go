@@ -60,6 +60,7 @@ func (f *Facts) checkAccess(p *findings) {
 		p.add(api.Warning, "rules", "give all nodes the same, because each checks only its own clients; systemctl reload lockerd reads new rules, and --break needs a restart"+oneByOne,
 			"the lock rules or --break differ between nodes: %v", policies)
 	}
+	f.checkAgentLimits(p)
 	if len(keySets) > 1 {
 		p.add(api.Notice, "keys", "see lockctl members, and finish the rotation: a client may be refused at some nodes", "the keys differ between nodes: %v", keySets)
 	}
@@ -68,6 +69,18 @@ func (f *Facts) checkAccess(p *findings) {
 	}
 	if len(f.UnknownHosts) > 0 {
 		p.add(api.Warning, "rules", "correct the rules or the name server", "%d host names in the lock rules have no address, and match nobody; the log names them", len(f.UnknownHosts))
+	}
+}
+
+// checkAgentLimits warns if the rights of agents depend on which server leads.
+func (f *Facts) checkAgentLimits(p *findings) {
+	strict := f.servers(func(s api.ServerStatus) bool { return f.Reports[s.ID].LimitsAgents })
+	lax := f.servers(func(s api.ServerStatus) bool {
+		r, hasReported := f.Reports[s.ID]
+		return hasReported && !r.LimitsAgents
+	})
+	if len(strict) > 0 && len(lax) > 0 {
+		p.add(api.Warning, "rules", "set limit-agents on all servers"+oneByOne, "--limit-agents is set on %s, but not on %s", listed(strict), listed(lax))
 	}
 }
 

@@ -14,9 +14,11 @@ type Report struct {
 	DiskWrite time.Duration // recent average
 	Memory    int64         // how many bytes the server may use; 0 if it does not say
 	Ahead     time.Duration // how far the server's clock is ahead of the receiver's; the receiver computes it
+
+	LimitsAgents bool
 }
 
-// Append encodes a report. The first byte has DiskLow in bit 0, and DiskHangs in bit 1. Two
+// Append encodes a report. The first byte has DiskLow in bit 0, DiskHangs in bit 1, and LimitsAgents in bit 2. Two
 // varints follow: DiskWrite and the Unix time, both in milliseconds. A third has Memory, unless that is 0.
 func (r Report) Append(b []byte, now time.Time) []byte {
 	if b = append(b, 0); r.DiskLow {
@@ -24,6 +26,9 @@ func (r Report) Append(b []byte, now time.Time) []byte {
 	}
 	if r.DiskHangs {
 		b[len(b)-1] |= 2
+	}
+	if r.LimitsAgents {
+		b[len(b)-1] |= 4
 	}
 	b = binary.AppendVarint(binary.AppendVarint(b, r.DiskWrite.Milliseconds()), now.UnixMilli())
 	if r.Memory != 0 {
@@ -60,8 +65,16 @@ func (h *Heard) Note(b []byte, now time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.latest = Report{DiskLow: b[0]&1 != 0, DiskHangs: b[0]&2 != 0, DiskWrite: time.Duration(write) * time.Millisecond}
+	h.latest.LimitsAgents = b[0]&4 != 0
 	h.latest.Memory, _ = binary.Varint(b[1+n+k:])
 	h.ahead = append(h.ahead[max(len(h.ahead)-clockSamples+1, 0):], time.UnixMilli(clock).Sub(now))
+}
+
+// Any reports whether a report has arrived.
+func (h *Heard) Any() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return len(h.ahead) > 0
 }
 
 // Report returns the latest report. Its Ahead is the maximum over the last clockSamples reports, or

@@ -138,6 +138,8 @@ const (
 	AskMembers  = 'm' // -> []Member
 	AskGoodbye  = 'B' // id of the asking agent, which stops now
 
+	AskMayBackUp = 'K' // -> nothing, or an error if the asking node may not save a backup
+
 	AskHistory = 'Y' // history.Query -> history.Page
 	AskRecords = 'R' // the same, with only that server's own records
 	AskJobs    = 'J' // history.JobQuery -> api.Jobs

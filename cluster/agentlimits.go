@@ -1,0 +1,119 @@
+package cluster
+
+import (
+	"context"
+	"slices"
+
+	"github.com/lockerd/lockerd/cluster/internal/access"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ident"
+)
+
+// This file has what Access.LimitAgents keeps from agents. The server checks each question and each
+// command at its peer port, because root on an agent's host can change the agent.
+
+// limits reports whether the limits apply to p. A node that does not call itself an agent has had to prove
+// that it is a server: see admit.
+func (srv *server) limits(p *peer) bool { return srv.cfg.Access.LimitAgents && p.hello.Agent }
+
+// forbiddenQuestion names the action of a question that a limited agent may not ask, or returns "".
+func forbiddenQuestion(method byte, payload []byte) string {
+	switch method {
+	case peerwire.AskRemove:
+		return "remove a server"
+	case peerwire.AskTransfer:
+		return "change the leader"
+	case peerwire.AskMayBackUp:
+		return "save a backup"
+	case peerwire.AskToken:
+		q, _ := decoded[access.TokenQuery](payload, nil) // the answerer reports an error
+		if q.Revoke {
+			return "revoke a token"
+		}
+	}
+	return ""
+}
+
+// mayPropose returns an access.Denied if p may not propose c. Only the leader knows enough to judge, so
+// any other server returns errNotLeading to a limited agent.
+func (srv *server) mayPropose(p *peer, c fsm.Command) error {
+	if !srv.limits(p) {
+		return nil
+	}
+	if srv.openTerm() == nil {
+		return errNotLeading
+	}
+	action := srv.forbiddenCommand(p, c)
+	if action == "" {
+		return nil
+	}
+	return srv.access.RefuseAgent(p.conn, action)
+}
+
+// forbiddenCommand is forbiddenQuestion for a command of the table.
+func (srv *server) forbiddenCommand(p *peer, command fsm.Command) string {
+	switch c := command.(type) {
+	case fsm.RemoveServer, fsm.RevokeToken, fsm.UseFormat, fsm.SetMemory, fsm.NodeGone, fsm.NodesAway, fsm.NodesBack,
+		fsm.Vouch, fsm.Reprieve, fsm.NoteHosts, fsm.Forget:
+		return "act for the leader"
+	case fsm.OrderOpen:
+		if c.AllNodes || !slices.Equal(c.Nodes, []string{p.hello.Name}) {
+			return "give orders to other nodes"
+		}
+		if srv.hasNamesake(p) {
+			return "give orders under the name of another node"
+		}
+	case fsm.OrderEnd:
+		if !srv.hasPart(p, c.Order) {
+			return "end the orders of other nodes"
+		}
+	case fsm.Pause:
+		return forbiddenDrain(p, c.Scope, c.Name)
+	case fsm.Unpause:
+		return forbiddenDrain(p, c.Scope, c.Name)
+	case fsm.Reclaim:
+		return forbiddenDrain(p, c.Scope, c.Name)
+	case fsm.Vacate:
+		return forbiddenDrain(p, fsm.ScopeHost, c.Host)
+	}
+	return ""
+}
+
+func forbiddenDrain(p *peer, scope fsm.Scope, name string) string {
+	isMeant := func(host string) bool { return ident.SameHost(name, host) }
+	if scope != fsm.ScopeHost || isMeant(p.hello.Host) || slices.ContainsFunc(p.hello.Place.Hosts, isMeant) {
+		return ""
+	}
+	return "drain or resume another host"
+}
+
+// hasNamesake reports whether an order for the name of p could reach another node. All agents share one key,
+// so an agent can state any name.
+func (srv *server) hasNamesake(p *peer) bool {
+	name := p.hello.Name
+	isNamed := func(l *link) bool { return l.serverName() == name }
+	if name == srv.cfg.Name || slices.ContainsFunc(srv.router.allLinks(), isNamed) {
+		return true
+	}
+	return srv.peers.find(func(h *peerwire.Hello) bool { return h != &p.hello && h.Name == name }) != nil
+}
+
+// hasPart reports whether p takes part in an order. Such a node can end the order anyway, by thawing itself.
+func (srv *server) hasPart(p *peer, id fsm.OrderID) bool {
+	var o *fsm.Order
+	srv.replica.View(func(m *fsm.Machine) { o = m.Order(id) })
+	return o != nil && slices.ContainsFunc(o.Parts, func(part *fsm.OrderPart) bool { return part.Name == p.hello.Name })
+}
+
+// mayBackUp returns the servers' refusal if this node is a limited agent.
+func (n *Node) mayBackUp(ctx context.Context) error {
+	if n.server != nil {
+		return nil
+	}
+	_, err := n.router.askServer(ctx, peerwire.AskMayBackUp, nil)
+	if isUnknownQuestion(err) { // that release limits no agent
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,66 @@
+package cluster
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/internal/nodetest"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/testenv"
+)
+
+// The commands pass no check of the agent, so only the servers can refuse them.
+func TestSimulatedServersLimitAgents(t *testing.T) {
+	testenv.Slow(t)
+	inAutoscaledLAN(t, 0, func(t *testing.T, a *autoscaled) {
+		join := []string{"192.0.2.1:1754", "192.0.2.2:1754", "192.0.2.3:1754"}
+		agent := func(name, ip string) *lanHost {
+			h := a.start(Config{Name: name, Agent: true, Advertise: ip, Join: join}, ip)
+			a.awaitLinks(h)
+			return h
+		}
+		w1, w2 := agent("w1", "198.18.0.1"), agent("w2", "198.18.0.2")
+		want := func(refused bool, from *lanHost, c fsm.Command) fsm.Result {
+			t.Helper()
+			res, err := from.Submit(t.Context(), c)
+			nodetest.Must(t, err)
+			if (res.Code == fsm.Refused) != refused || strings.Contains(res.Reason, "--limit-agents") != refused {
+				t.Errorf("%T%+[1]v from %s: got %v %q, want refused: %v", c, from.Name(), res.Code, res.Reason, refused)
+			}
+			return res
+		}
+		var nonce byte
+		order := func(nodes ...string) fsm.Command {
+			nonce++
+			return fsm.OrderOpen{Nonce: [16]byte{nonce}, By: "root", Action: "freeze", Nodes: nodes, AllNodes: nodes == nil}
+		}
+		want(false, w1, order("s1"))
+
+		a.restartAll(func(c *Config) { c.Access.LimitAgents = c.Name != "s3" })
+		a.within(time.Minute, "a warning of the difference", func() bool { return finding(t, w1.Node, "but not on s3").Text != "" })
+		a.restartAll(func(c *Config) { c.Access.LimitAgents = true })
+		a.awaitLinks(w1, w2)
+		a.within(time.Minute, "the warning goes", func() bool { return finding(t, w1.Node, "--limit-agents").Text == "" })
+		time.Sleep(5 * time.Second)
+
+		end := fsm.OrderEnd{Order: want(false, w2, order("w2")).Order, By: "root", Reason: fsm.OrderThawed}
+		for _, c := range []fsm.Command{
+			order(), order("w2"), order("w1", "w2"), end,
+			fsm.RemoveServer{ID: a.up[0].self.id, Name: "s1", Addr: a.up[0].self.addr},
+			fsm.RevokeToken{ID: 1},
+			fsm.NodeGone{Node: w2.pending.Incarnation()},
+			fsm.Pause{Scope: fsm.ScopeHost, Name: "elsewhere"},
+			fsm.Vacate{Host: "elsewhere", By: "root"},
+		} {
+			want(true, w1, c)
+		}
+		want(false, w2, end)
+		want(false, w1, fsm.Pause{Scope: fsm.ScopeHost, Name: fsm.LowerHost(w1.self.host)})
+		for _, server := range a.up {
+			want(false, server, order("w1"))
+		}
+		want(true, agent("w2", "198.18.0.3"), order("w2"))
+		want(true, agent("s1", "198.18.0.4"), order("s1"))
+	})
+}
