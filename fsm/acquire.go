@@ -325,7 +325,11 @@ func (m *Machine) blocker(names []string) string {
 // none of its locks is held, it returns a placeholder such as [OwnerPaused].
 func (m *Machine) obstacle(a Acquire) string {
 	held := func(name string) bool { l := m.locks.get(name); return l != nil && l.holders.head != nil }
-	if owner := m.pauseOwner(a.Locks, a.Process); owner != "" && !slices.ContainsFunc(a.Locks, held) {
+	owner := m.pauseOwner(a.Locks, a.Process)
+	if owner == "" && len(m.OpenLocks(&a)) < len(a.Locks) {
+		owner = OwnerPaused
+	}
+	if owner != "" && !slices.ContainsFunc(a.Locks, held) {
 		return owner
 	}
 	return m.blocker(a.Locks)

@@ -65,7 +65,7 @@ func (m *Machine) passOver(claims ...*claim) {
 func (c *claim) setAside() {
 	for i := range c.seats() {
 		s := &c.seats()[i]
-		s.lock.queue.leave(s)
+		s.lock.line(c).leave(s)
 		s.lock.aside.join(s)
 	}
 	c.aside = true
@@ -87,12 +87,12 @@ func (m *Machine) requeue(claims ...*claim) {
 // putBack is the reverse of setAside.
 func (m *Machine) putBack(c *claim) {
 	m.want(&c.wait.Request)
+	c.aside = false
 	for i := range c.seats() {
 		s := &c.seats()[i]
 		s.lock.aside.leave(s)
-		s.lock.queue.join(s)
+		s.lock.line(c).join(s)
 	}
-	c.aside = false
 }
 
 func (m *Machine) markAllDirty(c *claim) {

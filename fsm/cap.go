@@ -65,13 +65,14 @@ func (m *Machine) atCap(a *Acquire) bool {
 	if len(m.caps) == 0 {
 		return false
 	}
-	left := len(a.Locks)
-	for _, name := range a.Locks {
+	open := m.OpenLocks(a)
+	left := len(open)
+	for _, name := range open {
 		if m.exceedsCap(a, name) {
 			left--
 		}
 	}
-	return left < len(a.Locks) && left < a.names()
+	return left < len(open) && left < a.names()
 }
 
 // beyondCap says why a cap would never allow a request, or returns "".
@@ -119,13 +120,18 @@ func (m *Machine) applyCap(l *lock) {
 			c.setAside()
 		}
 	}
+	m.markMoved(moved)
+	m.markDirty(l) // a waiter with a choice of pools stays in the queue
+}
+
+// markMoved marks the locks of waiters that have left their queues, or have returned to them.
+func (m *Machine) markMoved(moved []*claim) {
 	for _, c := range moved {
 		for _, s := range c.seats() {
 			s.lock.dirty = false // its candidate may have the rank of a later waiter
 			m.markDirty(s.lock)
 		}
 	}
-	m.markDirty(l) // a waiter with a choice of pools stays in the queue
 }
 
 func appendCaps(w *chunkWriter, caps Pools) {

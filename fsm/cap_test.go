@@ -72,7 +72,7 @@ func TestCapsHoldUnderRandomCommands(t *testing.T) {
 		rand.New(rand.NewSource(seed)).Read(b)
 		m := New()
 		m.format = LatestFormat
-		s := &script{b: b, table: m, extras: true, pools: true, amounts: seed%3 == 0, failover: seed%2 == 0, outages: seed%4 == 0, guests: seed%5 == 0, yields: seed%7 < 2}
+		s := &script{b: b, table: m, extras: true, pools: true, amounts: seed%3 == 0, failover: seed%2 == 0, outages: seed%4 == 0, guests: seed%5 == 0, yields: seed%7 < 2, stops: seed%11 < 4}
 		simple := newTwin()
 		simple.format = m.format
 		apply := func(e Entry) {
@@ -162,8 +162,8 @@ func (t *twin) cappers(a Acquire, name string, ends map[twinClaim]bool) (list []
 }
 
 func (t *twin) atCap(a Acquire) bool {
-	left := slices.DeleteFunc(slices.Clone(a.Locks), func(name string) bool { return t.exceedsCap(a, name) })
-	return len(left) < min(len(a.Locks), wantedNames(a))
+	left := slices.DeleteFunc(slices.Clone(t.openLocks(a)), func(name string) bool { return t.exceedsCap(a, name) })
+	return len(left) < min(len(t.openLocks(a)), wantedNames(a))
 }
 
 func (t *twin) beyondCap(a Acquire) bool {

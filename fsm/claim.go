@@ -125,6 +125,9 @@ func (m *Machine) addWait(w *Wait) *claim {
 	m.countShare(c, 1)
 	m.index(c)
 	m.addSeats(c, w.Request.Locks)
+	if len(m.stops) > 0 {
+		m.reseat(c)
+	}
 	m.pressAll(c)
 	m.countGuest(c, 1)
 	m.countNesting(m.nesting, c, 1)

@@ -212,7 +212,7 @@ func (m *Machine) dependencies(s stepKey, add func(stepKey) bool) (need int) {
 		} else {
 			add(stepKey{claim: c})
 		}
-		if !c.aside && s.seat.prev != nil {
+		if !s.seat.isAside() && s.seat.prev != nil {
 			add(stepKey{kind: stepQueue, seat: s.seat.prev})
 		}
 	}
@@ -246,7 +246,7 @@ func (m *Machine) addCapStep(s *seat, add func(stepKey) bool) {
 	a, name := &s.claim.wait.Request, s.lock.name
 	limit, take := m.caps.PerUser(name), a.ShareOf(name).Take
 	if limit != 0 && take != 0 && take <= limit {
-		add(stepKey{kind: stepHolders, lock: s.lock, capped: true, user: a.UserName(), demand: demand{Slots, true, take, limit}})
+		add(stepKey{kind: stepHolders, lock: s.lock, capped: true, user: a.UserName(), demand: demand{mode: Slots, stored: true, take: take, count: limit}})
 	}
 }
 

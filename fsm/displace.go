@@ -86,13 +86,13 @@ func (m *Machine) promote(c *claim) {
 	w.Displaces = true
 	for i := range c.seats() {
 		s := &c.seats()[i]
-		s.lock.queue.leave(s)
+		s.lock.line(c).leave(s)
 		s.lock.countTerms(s, -1)
 	}
 	m.replaceWait(c, &w)
 	for i := range c.seats() {
 		s := &c.seats()[i]
-		s.lock.queue.join(s)
+		s.lock.line(c).join(s)
 		s.lock.countTerms(s, 1)
 	}
 	m.markAllDirty(c)
@@ -102,6 +102,14 @@ func (m *Machine) promote(c *claim) {
 type forecast struct {
 	modes [Slots + 1]int
 	load
+	held *slotSet // the numbers of the holders; nil unless the lock has stopped slots
+}
+
+func (f *forecast) countHold(h *Hold, lock string, n int) {
+	f.count(h.ShareOf(lock), n)
+	if f.held != nil {
+		f.held.putAll(h.slotsIn(lock), n > 0)
+	}
 }
 
 func (f *forecast) count(s Share, n int) {
@@ -112,16 +120,19 @@ func (f *forecast) count(s Share, n int) {
 
 func (f *forecast) admits(d demand) bool {
 	all := f.modes[Exclusive] + f.modes[Shared] + f.modes[Slots]
-	return all == 0 || all == f.modes[d.mode] && (d.mode == Shared || d.mode == Slots && d.fits(f.used, f.counts.smallest()))
+	return all == 0 || all == f.modes[d.mode] && (d.mode == Shared || d.mode == Slots && d.fitsBeside(f.used, f.counts.smallest(), f.held))
 }
 
 // foresee adds up the holders of l that stay, and then the waiters with Displaces, by urgency, as long as
 // they fit. It stops at the waiter until, or at the first waiter that has no room secured, and returns that one.
 func (m *Machine) foresee(l *lock, until *claim) (*forecast, *claim) {
 	f := new(forecast)
+	if m.stopsOf(l.name) != nil {
+		f.held = new(slotSet)
+	}
 	for s := l.holders.head; s != nil; s = s.next {
 		if h := s.claim.hold; h.Under() == 0 && !h.leaving() {
-			f.count(s.share(), 1)
+			f.countHold(h, l.name, 1)
 		}
 	}
 	index := l.queue.byUrgency()
@@ -214,7 +225,7 @@ func (m *Machine) openingFor(c *claim, l *lock) *opening {
 		// A request that runs inside the hold would end itself.
 		if h := s.claim.hold; h.preemptible() && !h.leaving() && h.Detail.Priority < a.Priority && !slices.Contains(a.Inside, Outer{h.Fence, h.ID}) {
 			o.victims = append(o.victims, s.claim)
-			stayers.count(s.share(), -1)
+			stayers.countHold(h, l.name, -1)
 		}
 	}
 	if !stayers.admits(o.demand) {
@@ -239,7 +250,7 @@ func spare(openings []*opening, victims []*claim) (needed []*claim) {
 		count := func(n int) {
 			for _, o := range openings {
 				if _, found := slices.BinarySearchFunc(o.victims, v, byDispensability); found {
-					o.stayers.count(v.shareOf(o.lock), n)
+					o.stayers.countHold(v.hold, o.lock, n)
 				}
 			}
 		}

@@ -85,6 +85,13 @@ func position(stock []uint32, number uint32) uint32 {
 	return uint32(i)
 }
 
+func positions(stock []uint32, numbers slotList) (list slotList) {
+	for _, number := range numbers {
+		list = append(list, position(stock, number))
+	}
+	return list
+}
+
 // countPart adds a part to its divisions if n is 1, and removes it if n is -1.
 func (m *Machine) countPart(c *claim, n int) {
 	h := c.hold
@@ -127,8 +134,8 @@ func (m *Machine) countPartContact(c *claim, n int) {
 }
 
 // fits reports whether a request can have take slots of a stock of this size, or all of it if take is 0.
-// Parts whose Contact is from or higher count as ended.
-func (d *division) fits(take, size int, stock []uint32, from Contact) bool {
+// Parts whose Contact is from or higher count as ended. The stock must have take slots beside the avoided ones.
+func (d *division) fits(take, size int, stock []uint32, avoided slotList, from Contact) bool {
 	others := d.parts
 	for i := from; i < contacts; i++ {
 		others -= d.silent[i].n
@@ -136,11 +143,11 @@ func (d *division) fits(take, size int, stock []uint32, from Contact) bool {
 	if others == 0 || take == 0 || d.whole > 0 {
 		return others == 0 && take <= size
 	}
-	free, _ := slices.BinarySearch(d.taken.appendFree(nil, take), uint32(size))
+	free, _ := slices.BinarySearch(d.taken.appendFree(nil, take, positions(stock, avoided)), uint32(size))
 	for i := from; i < contacts; i++ {
 		for s := d.silent[i].first(); s != nil && free < take; s = d.silent[i].after(s.claim.hold.rank()) {
 			for _, number := range s.claim.hold.slotsIn(d.key.lock) {
-				if int(position(stock, number)) < size { // the count may have fallen
+				if int(position(stock, number)) < size && !avoided.has(number) { // the count may have fallen
 					free++
 				}
 			}

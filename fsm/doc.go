@@ -364,6 +364,13 @@
 // for paused locks and on drained hosts. After [Machine.Recover], all locks are paused for a fixed
 // time, which is called settling. So they are in a new table after a [Settle]. A pause itself has no event.
 //
+// [PauseSlots] stops single slots, from format 10 on. A stopped slot counts as used, and no new job gets it.
+// A waiter that needs more than the other slots, or the whole pool, is barred from that pool's queue. If too
+// few of its locks remain, it is barred from all. No hold fails over or gives way for a stopped slot.
+// The parts of a reservation follow the same rules, and a guest for all its slots is refused. A running job
+// keeps its slots: its parts get stopped ones only if the job has too few others. The search for
+// deadlocks ignores stopped slots, as it ignores all pauses.
+//
 // # Hosts
 //
 // The table indexes claims by their [Origin], and [Forget] ends all claims of some origins in one

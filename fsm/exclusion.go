@@ -101,7 +101,7 @@ func (x *exclusion) slots(key divisionKey) *slotSet {
 // takeShare is take for a holder of a pool. Below FormatPools, slots have no numbers, and only their count matters.
 func (x *exclusion) takeShare(key divisionKey, share Share, numbers []uint32) bool {
 	if x.format < FormatPools {
-		numbers = x.slots(key).appendFree(nil, 1)
+		numbers = x.slots(key).appendFree(nil, 1, nil)
 		return numbers[0] < share.Count && x.take(key, numbers, nil)
 	}
 	return len(numbers) == int(share.Take) && x.take(key, numbers, nil)

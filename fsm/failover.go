@@ -176,7 +176,7 @@ func (m *Machine) want(a *Acquire) {
 	if len(m.unrenewed) == 0 || m.heldBackByDrain(a) {
 		return
 	}
-	for _, contest := range m.contests(a.parent(), a.Locks) {
+	for _, contest := range m.contests(a.parent(), m.OpenLocks(a)) {
 		if contest.hasQueue() {
 			continue
 		}
@@ -197,7 +197,7 @@ func (m *Machine) chooseLocks(a *Acquire, from Contact, turn func(i int) (*lock,
 	without := func(from Contact) []string {
 		return a.choose(func(i int) bool {
 			l, next := turn(i)
-			return next && (l == nil || l.admitsWithout(from, m.demand(a, l.name))) && !m.paused(a.Locks[i]) && !m.exceedsCap(a, a.Locks[i])
+			return next && (l == nil || l.admitsWithout(from, m.demand(a, l.name))) && !m.paused(a.Locks[i]) && !m.exceedsCap(a, a.Locks[i]) && !m.LacksSlots(a, a.Locks[i])
 		})
 	}
 	if locks := without(contacts); locks != nil || len(m.unrenewed) == 0 {
@@ -217,10 +217,20 @@ func (m *Machine) makeRoom(a *Acquire, locks []string) {
 		if l == nil {
 			continue
 		}
-		for !l.admits(m.demand(a, name)) {
-			m.endHold(l.forfeit.holders.first().claim, CauseFailover, "")
+		for d := m.demand(a, name); !l.admits(d); {
+			m.endHold(firstHold(&l.forfeit.holders, l.obstructs(d)), CauseFailover, "")
 		}
 	}
+}
+
+// firstHold returns the oldest of some holds that matches, or nil.
+func firstHold(holds *rankTree, match func(*Hold) bool) *claim {
+	for s := holds.first(); s != nil; s = holds.after(s.claim.hold.rank()) {
+		if match(s.claim.hold) {
+			return s.claim
+		}
+	}
+	return nil
 }
 
 func (m *Machine) vouch(c Vouch) Result {
@@ -243,9 +253,13 @@ func (m *Machine) reclaim(c Reclaim) Result {
 	if !found {
 		return Result{Code: NotHeld}
 	}
+	return m.reclaimHolds(func(h *Hold) bool { return m.sites.Covering(m.pauses[i:i+1], h.Locks, h.Process.Origin()) != nil })
+}
+
+func (m *Machine) reclaimHolds(covered func(*Hold) bool) Result {
 	for _, h := range m.unrenewedByFence() {
 		switch cl := m.unrenewed[h.Fence]; {
-		case cl == nil, m.sites.Covering(m.pauses[i:i+1], h.Locks, h.Process.Origin()) == nil: // it may have ended with an earlier hold
+		case cl == nil, !covered(h): // it may have ended with an earlier hold
 		case h.Contact == ContactUnwanted:
 			m.setContact(cl, ContactWanted, h.headStart())
 		case h.Contact == ContactForfeit:

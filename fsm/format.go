@@ -41,6 +41,7 @@ import (
 // And it adds [NoteCheckpoint] and [NoteHadTies].
 // And it refuses the numbered repeat of another process's request.
 // Format 10 adds the tagged fields from tag 160 to tag 254.
+// And it adds [PauseSlots], [UnpauseSlots] and [ReclaimSlots]. Its snapshots include pauses of [ScopeSlot].
 const LatestFormat = 10
 
 // formatTopTags is the first format with the tags from firstTopTag to lastTopTag.

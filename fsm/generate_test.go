@@ -17,6 +17,7 @@ type script struct {
 	parts    bool     // with guests: parts fall silent, and have guests of their own
 	outages  bool     // with failover: many commands use FormatOutages
 	amounts  bool     // with pools: many commands use formatAmounts
+	stops    bool     // slots are stopped and resumed; table must be set
 	yields   bool     // many holds give way; table must be set
 	pools    bool     // like extras, for Terms; the table soon moves to FormatPools
 	resumed  bool     // the last command was a Resume, and the next one is to follow it up
@@ -51,6 +52,7 @@ func (s *script) entry() Entry {
 
 func (s *script) proposal() Proposal {
 	p := Proposal{Command: s.addYield(s.addParts(s.addGuests(s.addAmounts(s.addTerms(s.addOutages(s.addFailover(s.command())))))))}
+	p.Command = s.addStops(p.Command)
 	if s.next(3) == 0 {
 		return p
 	}

@@ -89,7 +89,7 @@ func (m *Machine) ready(c *claim) []string {
 func (m *Machine) readyIf(c *claim, passes func(*seat) bool) []string {
 	return m.chooseLocks(&c.wait.Request, ContactForfeit, func(i int) (*lock, bool) {
 		s := &c.seats()[i]
-		return s.lock, s.lock.queue.head == s || passes(s)
+		return s.lock, s.lock.queue.head == s || !s.lock.bars(c) && passes(s)
 	})
 }
 

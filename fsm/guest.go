@@ -76,6 +76,9 @@ func (m *Machine) admitGuest(ask Ask, a Acquire, returned bool) Result {
 	if a.divides() {
 		return m.acquirePart(ask, a, returned)
 	}
+	if text := m.stoppedText(parent); text != "" && m.startsJob(&a) {
+		return refused(text + ", and belongs to this reservation: use its other slots with --take, or reserve again; see lockctl pauses")
+	}
 	return m.grant(ask, a.inModeOf(parent), a.Locks, nil, parent).granted(m.blocker(a.Locks), nil)
 }
 
@@ -238,17 +241,17 @@ func (m *Machine) forfeitParent(a *Acquire, locks []string) *claim {
 		if l == nil || l.admits(m.demand(a, name)) {
 			continue
 		}
-		if c := m.firstWithGuests(&l.forfeit.parents); c != nil {
+		if c := m.firstWithGuests(&l.forfeit.parents, l.obstructs(m.demand(a, name))); c != nil {
 			return c
 		}
 	}
 	return nil
 }
 
-// firstWithGuests returns the first of some holds whose ticket a guest has shown, or nil.
-func (m *Machine) firstWithGuests(holds *rankTree) *claim {
+// firstWithGuests returns the first of some holds that obstructs, and whose ticket a guest has shown, or nil.
+func (m *Machine) firstWithGuests(holds *rankTree, obstructs func(*Hold) bool) *claim {
 	for s := holds.first(); s != nil; s = holds.after(s.claim.hold.rank()) {
-		if len(m.ticketGuests(s.claim)) > 0 {
+		if len(m.ticketGuests(s.claim)) > 0 && obstructs(s.claim.hold) {
 			return s.claim
 		}
 	}

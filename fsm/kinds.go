@@ -65,6 +65,9 @@ const (
 	kindReopen               byte = 179
 	kindNoteCheckpoint       byte = 192
 	kindNoteHadTies          byte = 193
+	kindPauseSlots           byte = 216
+	kindUnpauseSlots         byte = 217
+	kindReclaimSlots         byte = 218
 )
 
 // commands is the table of commands. It never changes. A row has these columns:
@@ -91,6 +94,9 @@ var commands = [256]spec{
 	kindRevokeToken:          describe(1, (*RevokeToken).fields, nil, anyAsk((*Machine).revokeToken)),
 	kindPause:                describe(1, (*Pause).fields, Pause.validate, anyAsk((*Machine).pause)),
 	kindUnpause:              describe(1, (*Unpause).fields, Unpause.validate, anyAsk((*Machine).unpause)),
+	kindPauseSlots:           describe(FormatSlotPauses, (*PauseSlots).fields, PauseSlots.validate, anyAsk((*Machine).pauseSlots)),
+	kindUnpauseSlots:         describe(FormatSlotPauses, (*UnpauseSlots).fields, UnpauseSlots.validate, anyAsk((*Machine).unpauseSlots)),
+	kindReclaimSlots:         describe(FormatSlotPauses, (*ReclaimSlots).fields, ReclaimSlots.validate, anyAsk((*Machine).reclaimSlots)),
 	kindAcquireExtras:        describe(FormatRuns, nil, Acquire.Validate, (*Machine).acquire),
 	kindReleaseExit:          describe(FormatRuns, nil, Release.validate, anyAsk((*Machine).release)),
 	kindAcquireNotice:        describe(FormatNotice, nil, Acquire.Validate, (*Machine).acquire),

@@ -12,9 +12,11 @@ type lock struct {
 // like that, and share Machine.noCrowd. A lock with a waiter has a crowd of its own.
 type crowd struct {
 	queue line       // waiters that are not set aside
-	aside line       // waiters that are set aside: see Machine.belongsAside
+	aside line       // waiters that are set aside: see Machine.belongsAside; also the barred ones
 	index *seatIndex // nil until the lock has more than fewSeats seats
 	pool  *pool      // nil unless a seat is in slots mode
+
+	barred map[*claim]bool // the waiters whose Machine.OpenLocks lack this lock
 
 	contacts [contacts]int32 // the number of holders with each Contact, except ContactFresh
 	guests   [contacts]int32 // the number of guests with each Contact
@@ -33,7 +35,7 @@ type crowd struct {
 func (c *crowd) unused() bool {
 	return c.queue.row == row{} && c.aside.row == row{} && c.index == nil && c.pool == nil && c.contacts == [contacts]int32{} &&
 		c.guests == [contacts]int32{} && c.parts == [contacts]int32{} && c.forfeit == nil && c.newest == nil && c.once == nil && !c.dirty && !c.own &&
-		c.ripe.n == 0 && !c.pressed
+		c.ripe.n == 0 && c.barred == nil && !c.pressed
 }
 
 func (l *lock) ownCrowd() *crowd {
@@ -154,7 +156,7 @@ func (l *lock) row(c *claim) *row {
 }
 
 func (l *lock) line(waiter *claim) *line {
-	if waiter.aside {
+	if waiter.aside || l.bars(waiter) {
 		return &l.aside
 	}
 	return &l.queue
@@ -191,6 +193,9 @@ func (l *lock) removeSeat(s *seat) {
 	} else {
 		l.line(s.claim).leave(s)
 		l.countTerms(s, -1)
+		if l.barred != nil {
+			delete(l.barred, s.claim)
+		}
 	}
 	l.countSlots(s, -1)
 	if l.index != nil {
@@ -219,6 +224,9 @@ func (l *lock) admitsWithout(from Contact, d demand) bool {
 	switch mode := d.mode; {
 	case held != mode || mode == Exclusive:
 		return false
+	case d.stops != nil:
+		used, smallest := l.pool.without(from)
+		return d.fitsBeside(used, smallest, l.takenWithout(from))
 	case mode == Slots:
 		return d.fits(l.pool.without(from))
 	}

@@ -100,6 +100,7 @@ type Machine struct {
 	revoked   []uint64       // ids of revoked tokens, sorted; snapshots share the list
 	orders    orders
 	pauses    Pauses
+	stops     map[string]*slotList // the stopped slots by lock; follows from pauses
 	histories histories
 	results   results
 	records   Hosts

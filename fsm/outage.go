@@ -47,7 +47,7 @@ func (m *Machine) noteMissedFailovers(claims ...*claim) {
 		m.unforfeit(c)
 	}
 	for _, c := range claims {
-		if slices.ContainsFunc(m.contests(c.wait.Request.parent(), c.locks()), func(v contest) bool { return v.has(ContactUnwanted) }) {
+		if slices.ContainsFunc(m.contests(c.wait.Request.parent(), m.OpenLocks(&c.wait.Request)), func(v contest) bool { return v.has(ContactUnwanted) }) {
 			m.markReturned(c)
 		}
 	}
@@ -65,7 +65,7 @@ func (m *Machine) unforfeit(waiter *claim) {
 	if m.format < formatFlapping || len(m.unrenewed) == 0 {
 		return
 	}
-	for _, contest := range m.contests(waiter.wait.Request.parent(), waiter.locks()) {
+	for _, contest := range m.contests(waiter.wait.Request.parent(), m.OpenLocks(&waiter.wait.Request)) {
 		if contest.hasQueue() {
 			continue
 		}
@@ -115,7 +115,7 @@ func (m *Machine) respiteUnwanted(w *Wait) {
 	if w.Returned == 0 || len(m.unrenewed) == 0 || m.heldBackByDrain(&w.Request) {
 		return
 	}
-	for _, contest := range m.contests(w.Request.parent(), w.Request.Locks) {
+	for _, contest := range m.contests(w.Request.parent(), m.OpenLocks(&w.Request)) {
 		for _, c := range contest.holdersWith(ContactUnwanted) {
 			if m.deservesRespite(c.hold, w.Returned) {
 				m.respite(c, w.Returned)

@@ -74,7 +74,8 @@ func (m *Machine) partFits(a *Acquire, name string, from Contact) bool {
 		return false
 	}
 	stock, size := m.stock(a, name)
-	return m.division(a.parent(), name).fits(take, size, stock, from)
+	avoided, _ := m.stoppedStock(a, name)
+	return !m.LacksSlots(a, name) && m.division(a.parent(), name).fits(take, size, stock, avoided, from)
 }
 
 // hasDistantRival reports whether a part above the request shares its lock with other parts. Below
@@ -86,7 +87,8 @@ func (m *Machine) hasDistantRival(parent Fence, name string) bool {
 // freePart returns the slots of one lock for a request that fits.
 func (m *Machine) freePart(a *Acquire, name string) []uint32 {
 	stock, size := m.stock(a, name)
-	numbers := m.division(a.parent(), name).taken.appendFree(nil, cmp.Or(int(a.ShareOf(name).Take), size))
+	avoided, _ := m.stoppedStock(a, name)
+	numbers := m.division(a.parent(), name).taken.appendFree(nil, cmp.Or(int(a.ShareOf(name).Take), size), positions(stock, avoided))
 	for i := 0; i < len(numbers) && len(stock) > 0; i++ {
 		numbers[i] = stock[numbers[i]]
 	}
@@ -107,8 +109,8 @@ func (m *Machine) choosePart(a *Acquire, blocked map[partQueue]bool, from Contac
 }
 
 // block notes that a request stays in its queues, so that the waiters behind it must wait too.
-func (a *Acquire) block(blocked map[partQueue]bool) {
-	for _, name := range a.Locks {
+func (m *Machine) block(a *Acquire, blocked map[partQueue]bool) {
+	for _, name := range m.OpenLocks(a) {
 		blocked[partQueue{a.parent(), name}] = true
 	}
 }
@@ -127,7 +129,7 @@ func (m *Machine) clearPart(a *Acquire, blocked map[partQueue]bool) (locks []str
 	}
 	for _, name := range locks {
 		for !m.partFits(a, name, contacts) {
-			m.endHold(m.division(a.parent(), name).silent[ContactForfeit].first().claim, CauseFailover, "")
+			m.endHold(firstHold(&m.division(a.parent(), name).silent[ContactForfeit], m.obstructsPart(a, name)), CauseFailover, "")
 			ended = true
 		}
 	}
@@ -136,7 +138,7 @@ func (m *Machine) clearPart(a *Acquire, blocked map[partQueue]bool) (locks []str
 
 func (m *Machine) forfeitPartWithGuests(a *Acquire, locks []string) *claim {
 	for _, name := range locks {
-		if c := m.firstWithGuests(&m.division(a.parent(), name).parents); c != nil && !m.partFits(a, name, contacts) {
+		if c := m.firstWithGuests(&m.division(a.parent(), name).parents, m.obstructsPart(a, name)); c != nil && !m.partFits(a, name, contacts) {
 			return c
 		}
 	}
@@ -179,7 +181,7 @@ func (m *Machine) acquirePart(ask Ask, a Acquire, returned bool) Result {
 		}
 		// A waiter can be ready here if its node has returned with this request.
 		if earlier := &c.wait.Request; m.format >= formatParts || m.choosePart(earlier, blocked, contacts) == nil {
-			earlier.block(blocked)
+			m.block(earlier, blocked)
 		}
 	}
 	owner := m.Hold(a.parent()).Owner
@@ -242,7 +244,7 @@ func (m *Machine) servePartWaiters(parents []Fence) (done bool) {
 		}
 		locks, failover := m.clearPart(&w.Request, blocked)
 		if locks == nil {
-			w.Request.block(blocked)
+			m.block(&w.Request, blocked)
 		} else {
 			m.remove(c)
 			h := m.grantPart(w.Ask, w.Request, locks, w)
@@ -289,7 +291,7 @@ func (m *Machine) checkDivided() error {
 		if m.choosePart(&c.wait.Request, blocked, ContactForfeit) != nil {
 			return fmt.Errorf("I4: ticket %d could be granted its part", c.wait.Ticket)
 		}
-		c.wait.Request.block(blocked)
+		m.block(&c.wait.Request, blocked)
 	}
 	return m.checkDivisions()
 }

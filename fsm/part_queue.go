@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// partQueue names the waiters for parts of one lock of one parent, except those that are passed over.
+// partQueue names the waiters for parts of one lock of one parent, except those that are passed over or barred.
 // Without a lock, it names all waiters for parts of the parent.
 type partQueue struct {
 	parent Fence
@@ -25,7 +25,9 @@ func (m *Machine) countPartWaiter(c *claim, n int) {
 	parent := c.wait.Request.parent()
 	m.countInLine(partQueue{parent: parent}, c, n)
 	for i := 0; i < len(c.locks()) && !c.absent; i++ {
-		m.countInLine(partQueue{parent, c.locks()[i]}, c, n)
+		if !c.seats()[i].lock.bars(c) {
+			m.countInLine(partQueue{parent, c.locks()[i]}, c, n)
+		}
 	}
 	m.markPartsDirty(parent)
 }

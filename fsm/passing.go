@@ -23,7 +23,7 @@ func (m *Machine) mayPass(l *lock, a *Acquire, place rank) bool {
 			ahead.Take = 0
 		}
 		used, smallest, passed = used+ahead.Take, smaller(smallest, ahead.Count), passed+1
-		if ahead.Mode != Slots || !d.fits(used, smallest) || passed > maxPassed {
+		if ahead.Mode != Slots || !d.fitsBeside(used, smallest, &l.pool.taken) || passed > maxPassed {
 			return false
 		}
 	}
@@ -62,7 +62,7 @@ func (m *Machine) firstWithoutRoom(l *lock) *seat {
 	used, smallest := l.pool.used, l.pool.smallest()
 	for passed := 0; s != nil && passed <= maxPassed; s, passed = s.next, passed+1 {
 		d := m.idleDemand(s)
-		if d.mode != Slots || !d.fits(used, smallest) {
+		if d.mode != Slots || !d.fitsBeside(used, smallest, &l.pool.taken) {
 			break
 		}
 		used, smallest = used+d.take, smaller(smallest, d.count)
@@ -73,7 +73,7 @@ func (m *Machine) firstWithoutRoom(l *lock) *seat {
 // mayBePassing reports whether a waiter's seat could be granted while an earlier waiter stays in the queue.
 // That takes a waiter for several locks: any other one is granted as soon as it has room.
 func (m *Machine) mayBePassing(s *seat) bool {
-	return m.format >= formatAmounts && !s.claim.aside && s.share().Mode == Slots && s.lock.pool.joint > 0
+	return m.format >= formatAmounts && !s.isAside() && s.share().Mode == Slots && s.lock.pool.joint > 0
 }
 
 // onlyQueued reports whether the result of blocker is a waiter.

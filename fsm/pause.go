@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"cmp"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -31,9 +30,10 @@ const (
 	ScopePrefix Scope = iota // all locks whose names begin with this name; "" means all locks
 	ScopeLock                // one lock
 	ScopeHost                // all requests of processes on this host and in its containers; the name has no upper-case ASCII letters
+	ScopeSlot                // one slot of a lock; only in [Paused], where [PauseSlots] puts it
 )
 
-func (s Scope) String() string { return word(int(s), "prefix", "lock", "host") }
+func (s Scope) String() string { return word(int(s), "prefix", "lock", "host", "slot") }
 
 // Placeholders for Result.Owner. The result of an Acquire has one if nobody holds the requested
 // locks, but a pause prevents the grant. Settling is the pause after [Machine.Recover].
@@ -69,6 +69,29 @@ func (Unpause) kind() byte { return kindUnpause }
 type Paused struct {
 	Pause
 	Since Millis
+	Slot  uint32 `json:",omitempty"` // only with ScopeSlot
+}
+
+func (p Paused) compare(q Paused) int {
+	return cmp.Or(cmp.Compare(p.Scope, q.Scope), cmp.Compare(p.Name, q.Name), cmp.Compare(p.Slot, q.Slot))
+}
+
+func (p *Paused) fields(f *fields) {
+	boundedField(f, &p.Scope, ScopeSlot, "scope")
+	f.text(&p.Name, max(MaxName, MaxHost), "name of a pause")
+	f.text(&p.By, MaxOwner, "user name")
+	f.text(&p.Reason, MaxPauseReason, "reason")
+	numberField(f, &p.Since)
+	if p.Scope == ScopeSlot {
+		boundedField(f, &p.Slot, MaxSlots-1, "slot number")
+	}
+}
+
+func (p Paused) validate() error {
+	if p.Scope == ScopeSlot {
+		return PauseSlots{PoolSlots{p.Name, []uint32{p.Slot}}, p.By, p.Reason}.validate()
+	}
+	return p.Pause.validate()
 }
 
 func (c Pause) validate() error {
@@ -95,7 +118,7 @@ func (c Unpause) validate() error {
 // LowerHost returns a host's name in lower case. It changes only ASCII letters, as DNS does (RFC 4343).
 func LowerHost(host string) string { return ident.LowerHost(host) }
 
-// Pauses is a list of pauses, sorted by scope and then by name. A list is never changed, so
+// Pauses is a list of pauses, sorted by scope, name and slot. A list is never changed, so
 // snapshots share it with the table.
 type Pauses []Paused
 
@@ -107,7 +130,7 @@ func (p Pauses) find(scope Scope, name string) (int, bool) {
 
 // Covering returns the indexes of all pauses that cover one of the locks, or the host. Clients
 // name their host with or without its domain, so "n1" and "n1.example.com" count as the same
-// host. But "n1.a.example" and "n1.b.example" are different hosts.
+// host. But "n1.a.example" and "n1.b.example" are different hosts. The pause of a slot covers no lock.
 func (p Pauses) Covering(locks []string, host string) (found []int) {
 	if len(p) == 0 {
 		return nil
@@ -134,7 +157,7 @@ func (p Pauses) Covering(locks []string, host string) (found []int) {
 		exact(ScopeHost, short)
 		return found
 	}
-	for i, _ := p.find(ScopeHost, host+"."); i < len(p) && strings.HasPrefix(p[i].Name, host+"."); i++ {
+	for i, _ := p.find(ScopeHost, host+"."); i < len(p) && p[i].Scope == ScopeHost && strings.HasPrefix(p[i].Name, host+"."); i++ {
 		found = append(found, i)
 	}
 	return found
@@ -274,7 +297,7 @@ func (s *Snapshot) appendPauses(b []byte) []byte {
 	}
 	b = appendUvarints(b, s.floor, uint64(s.settled), uint64(len(s.pauses)))
 	for _, p := range s.pauses {
-		b = binary.AppendUvarint(appendFields(b, p.Pause, (*Pause).fields), uint64(p.Since))
+		b = appendFields(b, p, (*Paused).fields)
 	}
 	return b
 }
@@ -285,8 +308,9 @@ func (r *reader) pauses(m *Machine) {
 	}
 	m.floor, m.settled = r.uvarint(), r.millis()
 	for range r.count(maxPauses, leastPause, "pauses") {
-		m.pauses = append(m.pauses, Paused{Pause: readFields(r, (*Pause).fields), Since: r.millis()})
+		m.pauses = append(m.pauses, readFields(r, (*Paused).fields))
 	}
+	m.stops = m.pauses.stops()
 }
 
 func (m *Machine) checkPauses() error {
@@ -296,6 +320,8 @@ func (m *Machine) checkPauses() error {
 		return fmt.Errorf("I20: there are too many pauses: %d, with %d prefixes", len(m.pauses), prefixes)
 	case m.format < FormatPauses && (len(m.pauses) > 0 || m.settled != 0 || m.floor != 0):
 		return fmt.Errorf("I20: a table of format %d has pauses, or was recovered", m.format)
+	case m.format < FormatSlotPauses && len(m.stops) > 0:
+		return fmt.Errorf("I20: a table of format %d has stopped slots", m.format)
 	case m.settled != 0 && m.settled <= m.now:
 		return fmt.Errorf("I20: the table should have settled at %d", m.settled)
 	case m.floor > min(uint64(m.fence), uint64(m.ticket), uint64(m.incarnation)):
@@ -305,9 +331,9 @@ func (m *Machine) checkPauses() error {
 		if err := p.validate(); err != nil {
 			return fmt.Errorf("I20: %w", err)
 		}
-		if at, _ := m.pauses.find(p.Scope, p.Name); at != i || p.Since > m.now {
+		if i > 0 && m.pauses[i-1].compare(p) >= 0 || p.Since > m.now {
 			return fmt.Errorf("I20: the pause of %s is repeated, out of order or in the future", brief(p.Name))
 		}
 	}
-	return nil
+	return m.checkBarred()
 }

@@ -106,6 +106,7 @@ type demand struct {
 	mode        Mode
 	stored      bool // count is the stored one, so the holders' counts do not matter
 	take, count uint32
+	stops       *slotList // nil unless the pool has stopped slots
 }
 
 func (m *Machine) demand(a *Acquire, lock string) demand {
@@ -114,15 +115,27 @@ func (m *Machine) demand(a *Acquire, lock string) demand {
 		return demand{mode: share.Mode}
 	}
 	stored := m.pools.Count(lock)
-	return demand{Slots, stored != 0, share.Take, min(cmp.Or(stored, share.Count), MaxSlots)}
+	return demand{Slots, stored != 0, share.Take, min(cmp.Or(stored, share.Count), MaxSlots), m.stopsOf(lock)}
 }
 
-// fits reports whether there is room beside holders with these slots, and with this smallest count.
-func (d demand) fits(used, smallest uint32) bool {
-	if d.stored {
-		smallest = 0
+// fits reports whether there is room beside holders with these slots, and with this smallest count. It
+// ignores stopped slots.
+func (d demand) fits(used, smallest uint32) bool { return used+d.take <= d.limit(smallest) }
+
+// fitsBeside is like fits, but stopped slots count as used. held has the numbers of the holders.
+func (d demand) fitsBeside(used, smallest uint32, held *slotSet) bool {
+	if d.stops != nil {
+		used += d.idleStops(smallest, held)
 	}
-	return used+d.take <= smaller(d.count, smallest)
+	return d.fits(used, smallest)
+}
+
+// limit returns the count that applies beside holders with this smallest count.
+func (d demand) limit(smallest uint32) uint32 {
+	if d.stored {
+		return d.count
+	}
+	return smaller(d.count, smallest)
 }
 
 // smaller returns the smaller of two counts. A count of 0 stands for none.
@@ -204,6 +217,9 @@ func (m *Machine) setSlots(c SetSlots) Result {
 			owners.add(w.Request.Owner)
 		}
 	}
+	if m.stopsOf(c.Lock) != nil {
+		m.applyStops(c.Lock)
+	}
 	if l := m.locks.get(c.Lock); l != nil {
 		if hadCap || c.PerUser != 0 {
 			m.applyCap(l)
@@ -227,7 +243,7 @@ func (m *Machine) endangered(c SetSlots) []*Wait {
 	return slices.Collect(m.Queue(c.Lock))
 }
 
-// freeNumbers returns the lowest n free slot numbers of each lock.
+// freeNumbers returns the lowest n slot numbers of each lock that are neither held nor stopped.
 func (m *Machine) freeNumbers(locks []string, n int) []uint32 {
 	numbers := make([]uint32, 0, n*len(locks))
 	for _, name := range locks {
@@ -235,7 +251,7 @@ func (m *Machine) freeNumbers(locks []string, n int) []uint32 {
 		if l := m.locks.get(name); l != nil && l.pool != nil {
 			set = &l.pool.taken
 		}
-		numbers = set.appendFree(numbers, n)
+		numbers = set.appendFree(numbers, n, m.stopped(name))
 	}
 	return numbers
 }

@@ -112,8 +112,18 @@ func (s *slotSet) put(number uint32, taken bool) {
 	}
 }
 
-// appendFree appends the lowest n numbers that are not in the set.
-func (s *slotSet) appendFree(dst []uint32, n int) []uint32 {
+func (s *slotSet) putAll(numbers []uint32, taken bool) {
+	for _, number := range numbers {
+		s.put(number, taken)
+	}
+}
+
+func (s *slotSet) has(number uint32) bool {
+	return int(number/64) < len(s.words) && s.words[number/64]&(1<<(number%64)) != 0
+}
+
+// appendFree appends the lowest n numbers that are neither in the set nor avoided.
+func (s *slotSet) appendFree(dst []uint32, n int, avoided slotList) []uint32 {
 	for s.full < len(s.words) && s.words[s.full] == math.MaxUint64 {
 		s.full++
 	}
@@ -121,6 +131,11 @@ func (s *slotSet) appendFree(dst []uint32, n int) []uint32 {
 		free := uint64(math.MaxUint64)
 		if i < len(s.words) {
 			free = ^s.words[i]
+		}
+		for ; len(avoided) > 0 && int(avoided[0]/64) <= i; avoided = avoided[1:] {
+			if int(avoided[0]/64) == i {
+				free &^= 1 << (avoided[0] % 64)
+			}
 		}
 		for ; free != 0 && n > 0; free, n = free&(free-1), n-1 {
 			dst = append(dst, uint32(i*64+bits.TrailingZeros64(free)))

@@ -42,7 +42,7 @@ func waitsByRank(a, b *Wait) int { return a.rank().compare(b.rank()) }
 // place returns the position of a waiter's seat among the waiters of its lock, counted from 1. Waiters
 // that are set aside (see claim.aside) all count as being ahead of s.
 func (s *seat) place() int {
-	if s.claim.aside || s.next == nil {
+	if s.isAside() || s.next == nil {
 		return s.lock.waiting()
 	}
 	return s.lock.aside.n + s.lock.queue.tree.ahead(s.claim.wait.rank()) + 1

@@ -19,6 +19,7 @@ import (
 //	        [take=N] [newest] [replace] [reason=R] [seal=N] [fence=N] [guests] [own=N] [outer=ID] [amounts=TAKE[/COUNT],...]
 //	        [preempt=MS] [movable] [seniority=MS]
 //	vacate HOST
+//	stop LOCK slots=N,..., unstop LOCK slots=N,...
 //	cancel tickets=N,... by=B, extend fence=N seal=N for=MS
 //	slots LOCK COUNT
 //	reserve fence=N seal=N, unreserve [LOCK,...] fence=N seal=N [by=B]
@@ -198,7 +199,7 @@ func (a scriptArgs) process() Process {
 	}
 }
 
-func numbers[T Fence | Ticket](a scriptArgs, key string) (list []T) {
+func numbers[T Fence | Ticket | uint32](a scriptArgs, key string) (list []T) {
 	if a.values[key] == "" {
 		return nil
 	}
@@ -285,6 +286,10 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 		p.Command = NoteWarning{Owner: owner, Fence: fence, Turn: a.number("turn"), Text: a.word(0)}
 	case "checkpoint":
 		p.Command = NoteCheckpoint{Owner: owner, Fence: fence, Turn: a.number("turn"), Saved: a.number("saved"), Continues: a.word(0) == "continues"}
+	case "stop":
+		p.Command = PauseSlots{PoolSlots: PoolSlots{a.word(0), numbers[uint32](a, "slots")}, By: "root"}
+	case "unstop":
+		p.Command = UnpauseSlots{a.word(0), numbers[uint32](a, "slots")}
 	case "vacate":
 		p.Command = Vacate{Host: a.word(0), By: "root"}
 	case "unsure":

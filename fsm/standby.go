@@ -8,13 +8,13 @@ const formatStandbys = 9
 // StandsBy reports whether the request is a standby in the pool: it needs a whole lock whose holder has at least as many
 // slots of the pool as it takes. No idle slots are kept for a standby. There are none below format 9.
 func (m *Machine) StandsBy(a *Acquire, pool string) bool {
-	return m.mayStandBy(a) && slices.ContainsFunc(a.Locks, func(name string) bool { return m.locks.get(name).handsOver(a, pool) })
+	return m.mayStandBy(a) && slices.ContainsFunc(a.Locks, func(name string) bool { return m.handsOver(m.locks.get(name), a, pool) })
 }
 
 // isStandby is StandsBy for a waiter's seat. It looks up no name, because it runs for each waiter that is passed.
 func (m *Machine) isStandby(s *seat) bool {
 	a := &s.claim.wait.Request
-	return m.mayStandBy(a) && slices.ContainsFunc(s.claim.seats(), func(other seat) bool { return other.lock.handsOver(a, s.lock.name) })
+	return m.mayStandBy(a) && slices.ContainsFunc(s.claim.seats(), func(other seat) bool { return m.handsOver(other.lock, a, s.lock.name) })
 }
 
 func (m *Machine) mayStandBy(a *Acquire) bool {
@@ -22,14 +22,17 @@ func (m *Machine) mayStandBy(a *Acquire) bool {
 }
 
 // handsOver reports whether the request needs l whole, and the end of its holder frees both l and as many slots of the
-// pool as the request takes. l may be nil.
-func (l *lock) handsOver(a *Acquire, pool string) bool {
+// pool as the request takes. Stopped slots do not count. l may be nil.
+func (m *Machine) handsOver(l *lock, a *Acquire, pool string) bool {
 	if l == nil || l.holders.head == nil {
 		return false
 	}
 	holder, take := l.holders.head, a.ShareOf(pool).Take
 	whole := holder.share().Mode == Exclusive && a.ShareOf(l.name).Mode == Exclusive
 	enough := take > 0 && holder.claim.shareOf(pool).Take >= take
+	if whole && enough && len(m.stops) > 0 {
+		enough = holder.claim.shareOf(pool).Take >= take+uint32(len(m.stoppedIn(holder.claim.hold, pool)))
+	}
 	return whole && enough && holder.claim.hold.Under() == 0
 }
 

@@ -168,6 +168,9 @@ func (m *Machine) resume(ask Ask, c Resume) Result {
 	if owner := m.pauseOwner(h.Locks, c.Process); owner != "" {
 		return refused(fmt.Sprintf("%s is not granted now %s: see lockctl status", brief(h.Locks[0]), owner))
 	}
+	if text := m.stoppedText(h); text != "" {
+		return refused(text + ", and the saved job needs it: see lockctl pauses")
+	}
 	me := claimant{c.Owner, c.ID}
 	for i := range cl.seats() {
 		if s := cl.seats()[i].lock.find(me); s != nil && s.claim != cl {

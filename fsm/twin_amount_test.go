@@ -58,7 +58,7 @@ func (t *twin) passes(w Wait, name string) bool {
 	others := slices.DeleteFunc(slices.Clone(t.holds), func(h Hold) bool { return !slices.Contains(h.Locks, name) || h.Under() != 0 })
 	count := uint32(0) // the smallest among the standbys
 	for _, o := range t.waits {
-		if queueOrder(o, w) < 0 && !t.away(o) && slices.Contains(o.Request.Locks, name) {
+		if queueOrder(o, w) < 0 && !t.away(o) && t.competes(o, name) {
 			h := asHold(o, name)
 			if t.standsBy(o.Request, name) {
 				count = smaller(count, h.Slots)
@@ -81,7 +81,8 @@ func (t *twin) passes(w Wait, name string) bool {
 			}
 			used, a.Slots = used+share.Take, smaller(a.Slots, share.Count)
 		}
-		return !t.paused(name) && used <= cmp.Or(t.stored(name), a.Slots)
+		limit := cmp.Or(t.stored(name), a.Slots)
+		return !t.paused(name) && used+t.idleStops(name, limit, others) <= limit
 	}
 	return t.format >= 7 && !t.paused(name) && a.Mode == Slots && t.fits(a, name, others...)
 }
@@ -94,7 +95,7 @@ func (t *twin) standsBy(a Acquire, pool string) bool {
 	for _, h := range t.holds {
 		for _, name := range h.Locks {
 			whole := slices.Contains(a.Locks, name) && narrowed(a, name).Mode == Exclusive && h.ShareOf(name).Mode == Exclusive
-			if whole && h.Under() == 0 && h.ShareOf(pool).Take >= narrowed(a, pool).Terms.Take {
+			if whole && h.Under() == 0 && h.ShareOf(pool).Mode == Slots && len(t.running(pool, h.slotsIn(pool))) >= int(narrowed(a, pool).Terms.Take) {
 				return true
 			}
 		}

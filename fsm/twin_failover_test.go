@@ -64,7 +64,7 @@ func (t *twin) waitsIn(w Wait) []string {
 	if t.absent(w) || t.format < 8 && w.Request.parent() != 0 {
 		return nil
 	}
-	return t.contestNames(w.Request.parent(), w.Request.Locks)
+	return t.contestNames(w.Request.parent(), t.openLocks(w.Request))
 }
 
 func (t *twin) loseContact(h *Hold) {
@@ -121,7 +121,7 @@ func (t *twin) makeRoom(a Acquire, locks []string) {
 	for _, name := range locks {
 		holders := slices.DeleteFunc(slices.Clone(t.holds), func(h Hold) bool { return !slices.Contains(h.Locks, name) })
 		for _, h := range holders {
-			if h.Contact == ContactForfeit && h.Under() == 0 && !t.room(a, name) {
+			if h.Contact == ContactForfeit && h.Under() == 0 && !t.room(a, name) && !t.freesNothing(h, a, name) {
 				t.drop(h, CauseFailover, "")
 			}
 		}

@@ -129,6 +129,9 @@ func (t *twin) admitGuest(ask Ask, a Acquire, returned bool) Result {
 		return r
 	}
 	w := Wait{Ticket: t.ticket + 1, Ask: ask, Since: t.now, Missed: t.missed, Request: a, Asked: Moment{t.now, t.unix}}
+	if !a.divides() && t.openLocks(a) == nil {
+		return Result{Code: Refused}
+	}
 	locks, d := a.Locks, parent.Details()
 	if a.divides() {
 		if t.unfit(a) {
@@ -203,7 +206,7 @@ func (t *twin) rivals(a Acquire, name string, ignored ...Contact) []Hold {
 
 // freeSlots returns the slots of a lock that the rivals leave, and whether these suffice.
 func (t *twin) freeSlots(a Acquire, name string, ignored ...Contact) (free []uint32, ok bool) {
-	free, ok = t.stock(a, name), true
+	free, ok = t.usableStock(a, name), !t.lacks(a, name)
 	for _, h := range t.rivals(a, name, ignored...) {
 		ok = ok && a.ShareOf(name).Take > 0 && len(h.slotsIn(name)) > 0
 		free = slices.DeleteFunc(free, func(n uint32) bool { return slices.Contains(h.slotsIn(name), n) })
@@ -220,7 +223,7 @@ func (t *twin) takePart(w Wait) ([]string, Detail) {
 	for _, withGuests := range []bool{true, false} {
 		for _, name := range locks {
 			for _, h := range t.rivals(w.Request, name) {
-				if _, ok := t.freeSlots(w.Request, name); ok || h.Contact != ContactForfeit || withGuests && len(t.guests(h.Fence, false)) == 0 {
+				if _, ok := t.freeSlots(w.Request, name); ok || h.Contact != ContactForfeit || t.freesNothing(h, w.Request, name) || withGuests && len(t.guests(h.Fence, false)) == 0 {
 					continue
 				}
 				t.partsLost++
@@ -243,7 +246,7 @@ func (t *twin) readyPart(w Wait, ignored ...Contact) (locks []string, d Detail) 
 	for _, name := range a.Locks {
 		_, ok := t.freeSlots(a, name, ignored...)
 		for _, o := range t.waits {
-			ok = ok && (o.Request.parent() != a.parent() || queueOrder(o, w) >= 0 || t.absent(o) || !slices.Contains(o.Request.Locks, name))
+			ok = ok && (o.Request.parent() != a.parent() || queueOrder(o, w) >= 0 || t.absent(o) || !t.competes(o, name))
 		}
 		if ok && !t.absent(w) && len(locks) < wantedNames(a) {
 			locks = append(locks, name)
@@ -362,7 +365,7 @@ func (t *twin) take(w Wait) []string {
 	locks := t.ready(w)
 	for _, name := range locks {
 		for _, h := range t.holds {
-			if h.Contact == ContactForfeit && h.Under() == 0 && slices.Contains(h.Locks, name) && len(t.guests(h.Fence, false)) > 0 && !t.room(w.Request, name) {
+			if h.Contact == ContactForfeit && h.Under() == 0 && slices.Contains(h.Locks, name) && len(t.guests(h.Fence, false)) > 0 && !t.room(w.Request, name) && !t.freesNothing(h, w.Request, name) {
 				t.drop(h, CauseFailover, "")
 				return t.take(w)
 			}

@@ -60,9 +60,13 @@ func (t *twin) outageCommand(ask Ask, c Command) Result {
 
 func (t *twin) reclaim(c Reclaim) {
 	only := twin{pauses: []Unpause{Unpause(c)}}
+	t.reclaimIf(func(h *Hold) bool { return only.drained(h.Process) || slices.ContainsFunc(h.Locks, only.paused) })
+}
+
+func (t *twin) reclaimIf(covered func(*Hold) bool) {
 	for _, old := range slices.Clone(t.holds) {
 		switch h := t.hold(old.Fence); {
-		case h == nil || !only.drained(h.Process) && !slices.ContainsFunc(h.Locks, only.paused):
+		case h == nil || !covered(h):
 		case h.Contact == ContactForfeit:
 			t.drop(*h, CauseFailover, "")
 		case h.Contact == ContactUnwanted:

@@ -127,7 +127,7 @@ func (t *twin) unfit(a Acquire) bool {
 	if take := int(a.Wants().Take); a.Mode != Slots && a.Amounts == nil {
 		return take > len(a.Locks) || take > 0 && a.Choice == All && take < len(a.Locks)
 	}
-	return slices.ContainsFunc(a.Locks, func(name string) bool { return !t.fits(a, name) })
+	return slices.ContainsFunc(a.Locks, func(name string) bool { return !t.withoutStops().fits(a, name) })
 }
 
 // fits reports whether a request can have a lock beside these holders.
@@ -141,7 +141,8 @@ func (t *twin) fits(a Acquire, name string, holders ...Hold) bool {
 		}
 		used, count = used+h.Take, min(count, cmp.Or(h.Count, count))
 	}
-	return a.Mode != Slots || used <= cmp.Or(t.stored(name), count)
+	count = cmp.Or(t.stored(name), count)
+	return a.Mode != Slots || used+t.idleStops(name, count, holders) <= count
 }
 
 func (t *twin) room(a Acquire, name string, ignored ...Contact) bool {
@@ -160,13 +161,13 @@ func (t *twin) mayFit(a Acquire, name string, holders []twinClaim) bool {
 			all = append(all, *t.hold(c.fence))
 		}
 	}
-	return t.fits(a, name, all...)
+	return t.withoutStops().fits(a, name, all...)
 }
 
 func (t *twin) freeNumbers(locks []string, take uint32) (numbers []uint32) {
 	for _, name := range locks {
 		for n, left := uint32(0), take; left > 0; n++ {
-			if !slices.ContainsFunc(t.holds, func(h Hold) bool {
+			if !t.isStopped(name, n) && !slices.ContainsFunc(t.holds, func(h Hold) bool {
 				i := slices.Index(h.Locks, name)
 				return i >= 0 && slices.Contains(h.SlotsOf(i), n)
 			}) {
@@ -280,6 +281,9 @@ func (t *twin) poolCommand(c Command) (r Result) {
 				r.Broken = union(r.Broken, []string{w.Request.Owner})
 			}
 		}
+		before := *t
+		before.counts = t.counts[:len(t.counts)-1]
+		t.wantAll(before.queuedLocks())
 	case Reserve:
 		return t.reserve(c.Pass, nil)
 	case Unreserve:

@@ -149,7 +149,7 @@ func (t *twin) stuckBehind(ticket Ticket, isNew bool) []twinClaim {
 			open := 0
 			for _, name := range w.Request.Locks {
 				var found []twinClaim
-				passing := !away(w) && t.mayPass(w, name)
+				passing := !away(w) && t.competes(w, name) && t.mayPass(w, name)
 				for _, h := range t.holds {
 					if slices.Contains(h.Locks, name) && h.Under() == 0 && !ends[twinClaim{fence: h.Fence}] {
 						found = append(found, twinClaim{fence: h.Fence})
@@ -162,7 +162,7 @@ func (t *twin) stuckBehind(ticket Ticket, isNew bool) []twinClaim {
 					if passing && t.standsBy(o.Request, name) {
 						continue
 					}
-					if queueOrder(o, w) < 0 && !away(o) && !away(w) && slices.Contains(o.Request.Locks, name) && !ends[twinClaim{ticket: o.Ticket}] {
+					if queueOrder(o, w) < 0 && !away(o) && !away(w) && t.competes(o, name) && t.competes(w, name) && !ends[twinClaim{ticket: o.Ticket}] {
 						found = append(found, twinClaim{ticket: o.Ticket})
 					}
 				}

@@ -35,6 +35,7 @@ type twin struct {
 	format      uint64    // 0 until the first UseFormat
 	revoked     []uint64  // in the order of the commands
 	pauses      []Unpause // likewise
+	stops       []twinSlot
 	unix        Millis
 	ahead       *int // of the Unix time over now, when the clocks were last compared
 	missed      Millis
@@ -105,6 +106,8 @@ func (t *twin) run(ask Ask, c Command) Result {
 		return t.outageCommand(ask, c)
 	case Settle:
 		return t.holdBack(c)
+	case PauseSlots, UnpauseSlots, ReclaimSlots:
+		return t.stopCommand(c)
 	case Vacate:
 		return t.vacate(c)
 	case Unsure:
@@ -429,7 +432,7 @@ func (t *twin) resume(ask Ask, c Resume) Result {
 	}
 	h := t.holds[i]
 	if h.Suspended == nil || !h.Suspended.Ended || h.Suspended.ContextID != c.ContextID ||
-		t.drained(c.Process) || slices.ContainsFunc(h.Locks, t.paused) {
+		t.drained(c.Process) || slices.ContainsFunc(h.Locks, t.paused) || t.hasStopped(h, h.Locks...) {
 		return Result{Code: Refused}
 	}
 	if c.Limit == 0 && h.Limit != 0 {
@@ -557,7 +560,7 @@ func (t *twin) obstacle(a Acquire) string {
 		return "(settling)"
 	case t.drained(a.Process):
 		return "(drained)"
-	case slices.ContainsFunc(a.Locks, t.paused):
+	case slices.ContainsFunc(a.Locks, t.paused), len(t.openLocks(a)) < len(a.Locks):
 		return "(paused)"
 	}
 	return t.busy(a.Locks)
@@ -740,7 +743,7 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 		for i, name := range a.Locks {
 			place := 0
 			for _, o := range t.waits {
-				if slices.Contains(o.Request.Locks, name) && (queueOrder(o, w) <= 0 || t.away(o) || t.setAside(w)) {
+				if slices.Contains(o.Request.Locks, name) && (queueOrder(o, w) <= 0 || t.away(o) || t.setAside(w) || !t.competes(o, name) || !t.competes(w, name)) {
 					place++
 				}
 			}
@@ -771,10 +774,10 @@ func (t *twin) readyWithout(w Wait, ignored ...Contact) []string {
 	if t.away(w) {
 		return nil
 	}
-	for _, name := range w.Request.Locks {
+	for _, name := range t.openLocks(w.Request) {
 		free := !t.paused(name)
 		for _, o := range t.waits {
-			free = free && (queueOrder(o, w) >= 0 || t.away(o) || !slices.Contains(o.Request.Locks, name))
+			free = free && (queueOrder(o, w) >= 0 || t.away(o) || !t.competes(o, name))
 		}
 		if !t.exceedsCap(w.Request, name) && (free && t.room(w.Request, name, ignored...) || !free && t.passes(w, name)) {
 			locks = append(locks, name)
@@ -901,7 +904,7 @@ func (t *twin) busy(names []string) string {
 			}
 		}
 		for _, w := range t.queue() {
-			if !t.away(w) && slices.Contains(w.Request.Locks, name) {
+			if !t.away(w) && t.competes(w, name) {
 				return w.Request.Owner
 			}
 		}
@@ -964,7 +967,7 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 	revoked, paused := 0, map[string]int{}
 	orders := map[OrderReason]int{} // ended orders, by reason; the zero reason counts orders that froze
 	extras := map[string]int{}
-	for seed := range randomSeeds(770) {
+	for seed := range randomSeeds(850) {
 		b := make([]byte, 6000)
 		rand.New(rand.NewSource(seed)).Read(b)
 		s, m, simple := &script{b: b}, New(), newTwin()
@@ -998,10 +1001,17 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 			s.yields, s.pools, s.amounts, s.failover, s.outages = true, seed%4 != 0, seed%4 == 1, seed%3 == 0, seed%6 == 0
 			s.guests, s.parts, m.format, simple.format = seed%5 == 0, false, formatYield, formatYield
 		}
+		if seed >= 770 {
+			s.stops, s.pools, s.yields, s.guests, s.parts = true, true, seed%5 < 2, seed%5 > 2, seed%5 == 4
+			s.failover = s.failover || s.parts
+			m.format, simple.format = FormatSlotPauses, FormatSlotPauses
+		}
+		watch := newStopWatch()
 		for i := 0; !s.done(); i++ {
 			e := s.entry()
 			got, want := m.Apply(e), simple.apply(e)
 			mustCheck(t, m)
+			watch.check(t, m, e, got.Events, extras)
 			for j := range got.Results {
 				if a, ok := e.Proposals[j].Command.(Acquire); ok {
 					paused[m.pauseOwner(a.Locks, a.Process)]++
@@ -1092,7 +1102,7 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 	if suspended < 200 || resumed < 50 || resuspended < 3 {
 		t.Errorf("got %d suspended holds, %d of them for the second time, and %d resumed: too few for a useful test", suspended, resuspended, resumed)
 	}
-	for _, what := range []string{"cycle, queued", "cycle, deadlocked", "skipped at once", "skipped after a wait", "ending, broken", "ending, limit", "move, done", "orphaned", "roll call", "released, failover", "respite", "failover of a part", "guest of a part", "ending, preempted"} {
+	for _, what := range []string{"cycle, queued", "cycle, deadlocked", "skipped at once", "skipped after a wait", "ending, broken", "ending, limit", "move, done", "orphaned", "roll call", "released, failover", "respite", "failover of a part", "guest of a part", "ending, preempted", "grant above a stopped slot", "barred waiter"} {
 		if extras[what] < 20 {
 			t.Errorf("got %v: %q is too rare for a useful test", extras, what)
 		}

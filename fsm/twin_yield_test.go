@@ -92,7 +92,7 @@ func (t *twin) futureHolders(w Wait, name string) (list []Hold, ok bool) {
 		}
 	}
 	for _, o := range slices.SortedFunc(slices.Values(t.waits), byUrgency) {
-		if byUrgency(o, w) >= 0 || t.away(o) || !slices.Contains(o.Request.Locks, name) {
+		if byUrgency(o, w) >= 0 || t.away(o) || !t.competes(o, name) {
 			continue
 		}
 		if !o.Displaces || !t.fits(o.Request, name, list...) {
@@ -100,7 +100,7 @@ func (t *twin) futureHolders(w Wait, name string) (list []Hold, ok bool) {
 		}
 		list = append(list, asHold(o, name))
 	}
-	return list, !t.paused(name)
+	return list, !t.paused(name) && t.competes(w, name)
 }
 
 // fewestVictims returns the holders that must give way for w to have these locks.
