@@ -419,7 +419,7 @@ ld_next() {
 	elif [ "$ld_verb" = RENEW ] || [ $((ld_now - ld_since)) -lt "$ld_patience" ]; then
 		ld_untried=$ld_servers ld_due=$ld_now
 	else
-		ld_give_up "69 no lock server is available; check $ld_source. The last was $ld_why"
+		ld_give_up "69 no lock server is available, or none has a majority (see lockctl status); check $ld_source. The last was $ld_why"
 	fi
 }
 
