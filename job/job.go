@@ -40,7 +40,8 @@ type Options struct {
 	Shepherd bool
 	// Dormant suits a job with a shepherd that may wait long for its start. Until [Job.Wake], the shepherd
 	// is a process with one thread, and this process has only a small reserve of threads. Prepare then puts
-	// our limit on open files back to its value at the start of the program, before Go raised it.
+	// our limit on open files back to its value at the start of the program, before Go raised it. Far from
+	// the limit of tasks, one job of each user is awake from the start.
 	Dormant bool
 	// If Pause is not nil, the job is paused at its deadline instead of being killed: see [Job.Extend].
 	// It goes on when the deadline is extended. The Job calls Pause after each change. A job that is
@@ -144,6 +145,7 @@ type Job struct {
 	exit    Exit
 
 	dormant        bool          // Wake has yet to succeed; only the goroutine that follows the job changes it
+	endHeadStart   func()        // see takeHeadStart; nil unless the job has it
 	ready          bool          // the shepherd has said that it has its threads, so it may have started the command
 	link           *link         // nil without a shepherd
 	deadline       *deadline     // nil without a shepherd
@@ -195,6 +197,8 @@ const (
 	// wakeTasks is how many tasks a dormant job needs in order to run: the rest of the wrapper's reserve, the
 	// shepherd's further threads, the sentinel and the command.
 	wakeTasks = (spareThreads - dormantThreads) + (runtimeThreads + spareThreads - 1) + 2
+	// ampleTasks is the room that a job needs for a head start: see takeHeadStart.
+	ampleTasks = 8 * wakeTasks
 )
 
 // change is one result of wait4(2).
@@ -244,6 +248,10 @@ func Prepare(o Options) (*Job, error) {
 	o.Shepherd = o.Shepherd && runtime.GOOS == "linux"
 	j := newJob(o)
 	j.path, j.gate, j.tty, j.dormant = path, gate, HasTerminal(), o.Shepherd && o.Dormant
+	if j.dormant {
+		j.endHeadStart = takeHeadStart()
+		j.dormant = j.endHeadStart == nil
+	}
 	if o.Shepherd {
 		j.link = newLink(gate)
 		// A shell that executes us in its own process leaves us its children, such as the tee of
@@ -254,6 +262,7 @@ func Prepare(o Options) (*Job, error) {
 	go j.wait(path, sock, started)
 	if err := <-started; err != nil {
 		_ = gate.Close()
+		j.stopWaiting()
 		return nil, &StartError{Name: o.Argv[0], Err: err}
 	}
 	if !o.Shepherd {
@@ -278,6 +287,7 @@ func Prepare(o Options) (*Job, error) {
 // tasks leaves no room for the job, the error is a [StartError] with EAGAIN, and the job stays dormant.
 // Wake may be repeated.
 func (j *Job) Wake() (err error) {
+	j.stopWaiting()
 	j.post(func() {
 		switch {
 		case !j.dormant:
@@ -291,6 +301,13 @@ func (j *Job) Wake() (err error) {
 		}
 	})
 	return err
+}
+
+// stopWaiting leaves the head start to another job.
+func (j *Job) stopWaiting() {
+	if j.endHeadStart != nil {
+		j.endHeadStart()
+	}
 }
 
 func (j *Job) shortOfTasks() error { return &StartError{Name: j.opts.Argv[0], Err: syscall.EAGAIN} }
@@ -388,6 +405,7 @@ func (j *Job) takeOver() *sentinel {
 // Abandon ends a job that has not been opened.
 func (j *Job) Abandon() {
 	defer j.gate.Close()
+	j.stopWaiting()
 	select {
 	case <-j.done:
 	default:

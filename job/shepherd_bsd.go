@@ -24,3 +24,6 @@ func (*deadline) isSet() bool                { return false }
 func (*deadline) close()                     {}
 func (*deadline) passed() bool               { return false }
 func (*deadline) watch(func())               {}
+
+// takeHeadStart is never called, because no job is dormant.
+func takeHeadStart() (end func()) { return nil }
