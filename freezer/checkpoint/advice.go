@@ -54,20 +54,39 @@ func (m *Manifest) Advice() string {
 	}
 	var parts []string
 	add := func(format string, names []string) {
-		if len(names) == 0 {
-			return
+		if len(names) > 0 {
+			parts = append(parts, fmt.Sprintf(format, shortList(names)))
 		}
-		list := strings.Join(names[:min(len(names), maxAdviceNames)], ", ")
-		if more := len(names) - maxAdviceNames; more > 0 {
-			list += fmt.Sprintf(" and %d more", more)
-		}
-		parts = append(parts, fmt.Sprintf(format, list))
 	}
 	add("a restart needs %s: keep them from being cleaned up, or have the job use another directory, for example by setting TMPDIR", cleaned)
 	add("a restart needs %s: keep the job's TMPDIR, which a batch system may remove when the job ends", own)
 	add("a restart needs %s, which only this host has: for a restart on another host, use a shared file system", local)
 	add("a restart breaks the pipes to outside processes (descriptors: %s): if the job needs them, use files instead", pipes)
 	return strings.Join(parts, "; ")
+}
+
+func shortList(names []string) string {
+	list := strings.Join(names[:min(len(names), maxAdviceNames)], ", ")
+	if more := len(names) - maxAdviceNames; more > 0 {
+		list += fmt.Sprintf(" and %d more", more)
+	}
+	return list
+}
+
+// hasSharedTemp reports whether the hosts that reach dir, the checkpoint's directory, may also reach a TMPDIR of the job.
+func hasSharedTemp(tmpdirs []string, dir string) bool {
+	return slices.ContainsFunc(tmpdirs, func(tmpdir string) bool {
+		return !slices.Contains(tempDirs, tmpdir) && (isLocal(dir) || !isLocal(tmpdir))
+	})
+}
+
+// hasAffinity reports whether a process may run on other processors than we may.
+func hasAffinity(members []process) bool {
+	ours, _ := procfs.Self.Status("Cpus_allowed")
+	return slices.ContainsFunc(members, func(p process) bool {
+		theirs, _ := procfs.Of(p.pid).Status("Cpus_allowed") // empty if the process has ended
+		return theirs != "" && theirs != ours
+	})
 }
 
 // tmpdirs returns the values of TMPDIR that the processes were started with. The returned paths

@@ -41,7 +41,7 @@ type Order struct {
 	Signal   syscall.Signal
 	TCP      TCP
 	Compress bool // with zstd
-	NoSync   bool // do not wait until the file is on the disk
+	NoSync   bool // do not wait until the file, and what the job has written, are on the disk
 	// Incremental asks for images of changed memory only. It is not implemented, and always
 	// returns an error.
 	Incremental bool
@@ -58,7 +58,11 @@ type Order struct {
 	FirstFence uint64 // the fence that the job has in its environment
 	// Fingerprint records the state of the files that the job has locked, or has mapped for writing.
 	// [Restart] then refuses the checkpoint if such a file has changed. The job stays frozen while they are read.
+	// It also records the job's [Position] in its other open files.
 	Fingerprint bool
+	// Whole says that the caller is the job's subreaper (prctl(2)), and has no other children. The checkpoint then
+	// fails if the job has a process outside of Target, which must be a [Tree].
+	Whole bool
 	// Reconnect allows the checkpoint even if a standard stream of the job is a pipe whose other end
 	// is outside the job. The restart then has to give the job new streams (Plan.Streams).
 	Reconnect bool
@@ -214,6 +218,10 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 			private.remove()
 		}
 	}()
+	err = o.awaitOrphans(ctx)
+	if err != nil {
+		return nil, err
+	}
 	all, err := readTable()
 	if err != nil {
 		return nil, err
@@ -253,7 +261,7 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 	if err != nil {
 		return nil, err
 	}
-	err = checkMemfds(root)
+	err = cmp.Or(checkMemfds(root), o.checkOrphans(dump), checkGhosts(private.images()))
 	if err != nil {
 		return nil, err
 	}
@@ -261,7 +269,7 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 	if err != nil {
 		return nil, err
 	}
-	runtimeFiles, fingerprints, err := o.readFrozen(ctx, dump, mapped, seen.tmpdirs)
+	files, err := o.readFrozen(ctx, dump, mapped, seen.tmpdirs)
 	if err != nil {
 		return nil, err
 	}
@@ -281,12 +289,19 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 	if err != nil {
 		return nil, err
 	}
-	r.Manifest.Runtime, r.Manifest.Fingerprints = runtimeFiles, fingerprints
+	r.Manifest.Runtime, r.Manifest.Fingerprints, r.Manifest.Positions = files.runtime, files.fingerprints, files.positions
+	r.Manifest.Affinity = hasAffinity(members)
 	o.completeManifest(r.Manifest, pipes, seen)
 	if o.User != nil {
 		if err := o.User.checkMayRead(private.images(), r.Manifest); err != nil {
 			return nil, err
 		}
+	}
+	if o.File != "" && !o.NoSync {
+		err = flushWrites(ctx, r.Manifest, pipes)
+	}
+	if err != nil {
+		return nil, err
 	}
 	if r.Size, err = o.save(ctx, r.Manifest, private); err != nil {
 		return nil, err
@@ -323,32 +338,44 @@ func (o *Order) awaitImages(ctx context.Context, dump *criuProcess) (warnings []
 	return nil, log.toError().prefix(fmt.Sprintf("checkpoint %v", o.Target))
 }
 
-// readFrozen adds the runtime files to the images, and takes the fingerprints. A job that was kept frozen
-// only for this then runs on.
-func (o *Order) readFrozen(ctx context.Context, dump *criuProcess, mapped mappedFiles, tmpdirs []string) (files []RuntimeFile, fingerprints []Fingerprint, err error) {
+// frozenFiles is the state of the job's files at the moment of its images.
+type frozenFiles struct {
+	runtime      []RuntimeFile
+	fingerprints []Fingerprint
+	positions    []Position
+}
+
+// readFrozen adds the runtime files to the images, and takes the fingerprints and positions. A job that was kept
+// frozen only for this then runs on.
+func (o *Order) readFrozen(ctx context.Context, dump *criuProcess, mapped mappedFiles, tmpdirs []string) (files frozenFiles, err error) {
 	images := dump.private.images()
-	files, err = mapped.save(images)
+	files.runtime, err = mapped.save(images)
 	if err == nil && o.Fingerprint {
-		fingerprints, err = takeFingerprints(ctx, images, files)
+		files.fingerprints, err = takeFingerprints(ctx, images, files.runtime)
+	}
+	if err == nil && o.Fingerprint {
+		files.positions, err = takePositions(images, files.runtime)
 	}
 	if err == nil && dump.frozen != nil && !o.keepsFrozen() {
 		err = dump.finish(ctx)
 	}
 	if err != nil {
-		return nil, nil, err
+		return frozenFiles{}, err
 	}
 	dirs, err := socketDirs(images, tmpdirs)
-	return append(files, dirs...), fingerprints, err
+	files.runtime = append(files.runtime, dirs...)
+	return files, err
 }
 
 // completeManifest adds the facts that are not in CRIU's images.
 func (o *Order) completeManifest(m *Manifest, pipes []*outerPipe, seen risks) {
 	m.Target, m.TCP, m.Locks, m.CRIU = o.Target.String(), string(o.TCP), o.Locks, o.CRIU.Version
-	m.Asker, m.Suspended = o.Asker, o.Suspended
+	m.Asker, m.Suspended, m.RanOn = o.Asker, o.Suspended, !o.keepsFrozen()
 	m.Command, m.Directory, m.FirstFence = o.Command, o.Directory, o.FirstFence
 	m.Streams, seen.pipes = splitPipes(pipes)
 	if o.File != "" {
 		seen.local = localFiles(m.Files, filepath.Dir(o.File), isLocal)
+		m.LocalTemp = !hasSharedTemp(seen.tmpdirs, filepath.Dir(o.File))
 	}
 	m.risks = seen
 }
@@ -378,6 +405,7 @@ func (o *Order) arguments(private *privateDir, root int) ([]string, error) {
 		"--shell-job",  // the session leader may be outside the tree
 		"--file-locks", // a process may have inherited a file lock from flock(1)
 		"--ghost-limit", ghostLimit,
+		checkProcessor,
 	}
 	args = append(args, privilegeArguments()...)
 	switch o.TCP {

@@ -71,6 +71,8 @@ type logRule struct {
 // idInUse matches CRIU's errors for a pid or thread id that was taken after our own check.
 var idInUse = regexp.MustCompile(`Can't fork for.*File exists|Pid.*already exist|Unable to create a thread: -17`)
 
+const lesserProcessor = "this host's processor lacks features that the job may use: use a host with the same kind of processor as before"
+
 // logRules classify a failure of CRIU. Each error line of the log is compared with the rules in
 // this order. The first line that matches a rule decides, because later lines are mostly
 // consequences. CRIU's exit status does not help: it is 1 for every error.
@@ -89,6 +91,10 @@ var logRules = []logRule{
 	{[]string{"has bad size"}, Env, syscall.ESTALE, ""},
 	{[]string{"has bad mode"}, Env, syscall.ESTALE, ""},
 	{[]string{"has bad build-ID"}, Env, syscall.ESTALE, ""},
+	{[]string{"CPU xsave", "size mismatch"}, Perm, syscall.EINVAL, "this host's processor has other registers than the one on which the job has started: use a host with the same kind of processor"},
+	{[]string{"CPU xfeatures has unsupported bits"}, Perm, syscall.EINVAL, lesserProcessor},
+	{[]string{"CPU instruction capabilities do not match"}, Perm, syscall.EINVAL, lesserProcessor},
+	{[]string{"FPU feature required by image"}, Perm, syscall.EINVAL, lesserProcessor},
 	{[]string{"Can't dump nested", "namespace"}, Env, syscall.EOPNOTSUPP, "one of its processes is in another namespace than the eldest process, and cannot be checkpointed (namespaces(7))"},
 	{[]string{"Connected TCP socket"}, Env, syscall.ENOTCONN, "it has an open TCP connection: close it first, or use cr_checkpoint with --tcp=restore or --tcp=close"},
 	{[]string{"inet: Unsupported proto 262"}, Env, syscall.EOPNOTSUPP, "it has a socket of Multipath TCP, which cannot be checkpointed: start a Go program with GODEBUG=multipathtcp=0"},
@@ -118,7 +124,7 @@ var fileMessages = []struct {
 	{regexp.MustCompile(`^File /?(.*) has bad build-ID.*$`), "/$1 is another version of the program or library than at the time of the checkpoint (its build-ID differs)"},
 	{regexp.MustCompile(`^Can't open file /?(.*?)(?: on restore)?: (.*)$`), "open /$1: $2"},
 	{regexp.MustCompile(`^Can't create link remap for (.*)\. Use .*$`), "it uses the deleted file $1, which has another hard link or is on NFS: checkpoint when the job has closed the file, or give the job a local TMPDIR"},
-	{regexp.MustCompile(`^Can't open mapped \[(.*) \(deleted\)\].*$`), "it has mapped the deleted file $1, such as a semaphore of Python's multiprocessing or a replaced library, and CRIU cannot save that in the user namespace of a continued job: checkpoints work again when the job has closed the file"},
+	{regexp.MustCompile(`^Can't open mapped \[(.*) \(deleted\)\].*$`), "it has mapped the deleted file $1, such as a semaphore of Python's multiprocessing or a replaced library, and CRIU cannot save that in the user namespace of a continued job: checkpoints work again when the job has closed the file; the earlier ones need the old version of a library"},
 	{regexp.MustCompile(`^Can't lookup mount=-?\d+ for fd=([012]) path=(.*)$`), "its descriptor $1 is $2 of another mount namespace, and no path leads to that file here: redirect this stream inside the job's container or service"},
 	{regexp.MustCompile(`^Can't lookup mount=-?\d+ for fd=(\d+) path=(.*)$`), "it has $2 open as descriptor $1, on a mount that is not visible here, such as that of another container or service: close this descriptor when you start the job: in the shell, add $1>&- to its command"},
 	{regexp.MustCompile(`^Can't lookup mount=-?\d+ for fd=-\d+ path=(.*)$`), "it uses $1 on a mount that is not visible here, such as that of another container or service: start the job and the checkpoint where both see the same mounts"},

@@ -169,23 +169,27 @@ func (p *Plan) checkFiles(ctx context.Context, images string, m *Manifest, reloc
 	if err != nil {
 		return err
 	}
-	err = checkFingerprints(ctx, m.Fingerprints, relocations) // first, because no wait helps against a change
+	checkContents := func() error {
+		return cmp.Or(checkFingerprints(ctx, m.Fingerprints, relocations), p.checkPositions(m.Positions, relocations))
+	}
+	err = checkContents() // first, because no wait helps against a change
 	if err != nil {
 		return err
 	}
 	waited, err := p.awaitFileLocks(ctx, images, relocations)
 	if err == nil && waited {
-		err = checkFingerprints(ctx, m.Fingerprints, relocations)
+		err = checkContents()
 	}
 	if err != nil {
 		return err
 	}
 	// The slots of the new hold may have more digits, and CRIU refuses a file whose size differs.
 	return editImage(filepath.Join(images, "files.img"), func(e *fdinfo.FileEntry) bool {
-		ofHold := batch.IsHoldFile(e.GetReg().GetName())
-		if ofHold {
+		path := e.GetReg().GetName()
+		anySize := batch.IsHoldFile(path) || p.accepts(relocate(path, relocations))
+		if anySize {
 			e.Reg.Size = nil
 		}
-		return ofHold
+		return anySize
 	})
 }

@@ -19,8 +19,6 @@ import (
 	"github.com/checkpoint-restore/go-criu/v8/crit/images/pstree"
 	"github.com/checkpoint-restore/go-criu/v8/crit/images/regfile"
 	"golang.org/x/sys/unix"
-
-	"github.com/lockerd/lockerd/internal/batch"
 )
 
 // Fingerprint is the state of a file at a checkpoint. A job that has locked a file, or has mapped it for
@@ -114,8 +112,7 @@ func takeFingerprints(ctx context.Context, images string, saved []RuntimeFile) (
 	}
 	for _, path := range slices.Sorted(maps.Keys(uses)) {
 		use := uses[path]
-		recreated := hasRuntimeFile(saved, path) || batch.IsHoldFile(path)
-		if recreated || !use.guarded() && !isJournal(path, uses) {
+		if isRecreated(path, saved) || !use.guarded() && !isJournal(path, uses) {
 			continue
 		}
 		info, err := os.Stat(path)

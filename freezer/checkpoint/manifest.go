@@ -7,7 +7,6 @@ import (
 	"hash/crc32"
 	"math"
 	"os"
-	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -28,8 +27,8 @@ type Manifest struct {
 	Host      string     `json:"host"`
 	Boot      string     `json:"boot"` // the kernel's boot id (random(4))
 	Kernel    string     `json:"kernel"`
-	Machine   string     `json:"machine"` // the hardware type, from uname(2)
-	Features  []string   `json:"cpu_features"`
+	Machine   string     `json:"machine"`      // the hardware type, from uname(2)
+	Features  []string   `json:"cpu_features"` // those that CRIU does not compare itself
 	CRIU      string     `json:"criu"`
 	Target    string     `json:"target"`
 	Root      int        `json:"root"` // the pid of the eldest process, the root of the saved tree
@@ -49,10 +48,17 @@ type Manifest struct {
 	Directory    Path          `json:"directory,omitempty"`   // Order.Directory
 	FirstFence   uint64        `json:"first_fence,omitempty"` // Order.FirstFence
 	Fingerprints []Fingerprint `json:"fingerprints,omitempty"`
+	Positions    []Position    `json:"positions,omitempty"`
 
 	Clocks *Clocks `json:"clocks,omitempty"` // nil if unknown, as in older files
 	// Nameless says that the job has mapped memory that no path leads to, such as shared memory or a deleted file.
 	Nameless bool `json:"nameless_memory,omitempty"`
+	// RanOn says that the job has gone on after this checkpoint, so its files may be ahead of it.
+	RanOn bool `json:"ran_on,omitempty"`
+	// LocalTemp says that the job has no TMPDIR, or one that other hosts do not seem to share.
+	LocalTemp bool `json:"local_temp,omitempty"`
+	// Affinity says that a process had other processors than the program that saved it. A restart does not keep them.
+	Affinity bool `json:"affinity,omitempty"`
 
 	risks risks // not stored in the file
 }
@@ -195,8 +201,9 @@ func (m *Manifest) checkHost() error {
 	if m.Machine != here.Machine {
 		return fail(Perm, syscall.EINVAL, "it was checkpointed on a machine of type %s, but this one is %s", m.Machine, here.Machine)
 	}
+	features := cpuFeatures()
 	for _, f := range m.Features {
-		if !slices.Contains(here.Features, f) {
+		if !slices.Contains(features, f) {
 			return fail(Perm, syscall.EINVAL, "this host's processor lacks %s, which the processor of %s had", f, m.Host)
 		}
 	}
@@ -215,36 +222,5 @@ func (m *Manifest) describeHost() {
 		m.Kernel = unix.ByteSliceToString(name.Release[:])
 		m.Machine = unix.ByteSliceToString(name.Machine[:])
 	}
-	m.Features = cpuFeatures()
-}
-
-// On amd64, a restart compares only the flags in /proc/cpuinfo that begin with one of these
-// prefixes. These flags stand for processor instructions. A program may have detected them when it
-// started, and would go on using them after a restart. The other flags are ignored, because they
-// depend on the version of the kernel.
-var instructionFlags = []string{
-	"sse", "ssse", "avx", "amx", "aes", "vaes", "pclmulqdq", "vpclmulqdq", "fma", "f16c", "bmi", "abm", "adx", "sha", "gfni",
-	"movbe", "popcnt", "xsave", "rdrand", "rdseed", "erms", "fsrm", "cx16", "rtm", "clflushopt", "clwb", "movdir", "lahf_lm",
-}
-
-func cpuFeatures() (features []string) {
-	text, err := os.ReadFile("/proc/cpuinfo")
-	if err != nil {
-		return nil
-	}
-	for line := range strings.Lines(string(text)) {
-		key, value, _ := strings.Cut(line, ":")
-		key = strings.TrimSpace(key)
-		if key != "flags" && key != "Features" {
-			continue
-		}
-		for word := range strings.FieldsSeq(value) {
-			if runtime.GOARCH != "amd64" || slices.ContainsFunc(instructionFlags, func(i string) bool { return strings.HasPrefix(word, i) }) {
-				features = append(features, word)
-			}
-		}
-		break
-	}
-	slices.Sort(features)
-	return features
+	m.Features = uncheckedFeatures()
 }

@@ -32,6 +32,9 @@ type Plan struct {
 	// false, Restart refuses such a file with [ErrSuspended].
 	Suspended   bool
 	Relocations []Relocation
+	// Accept names open files in which the job goes on even if they have changed: see [ChangedError].
+	// It does not apply to a [Fingerprint].
+	Accept []string
 	// NewPIDs restarts the processes in a new pid namespace. They have their old pids inside,
 	// and new pids outside. It needs root.
 	NewPIDs bool
@@ -238,6 +241,11 @@ func (p *Plan) start(ctx context.Context, private *privateDir, j *Job) (err erro
 	if err := editFiles(private.images(), relocations); err != nil {
 		return err
 	}
+	ghostDir, err := editGhosts(private.images())
+	defer os.RemoveAll(ghostDir)
+	if err != nil {
+		return err
+	}
 	err = editHostFiles(private.images(), m)
 	if err != nil {
 		return err
@@ -321,6 +329,9 @@ func (p *Plan) order(private *privateDir, m *Manifest, leaders []missingLeader) 
 		},
 	}
 	o.Args = append(o.Args, privilegeArguments()...)
+	if m.describesProcessor() {
+		o.Args = append(o.Args, checkProcessor)
+	}
 	switch TCP(m.TCP) {
 	case TCPRestore:
 		o.Args = append(o.Args, "--tcp-established")

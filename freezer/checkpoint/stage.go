@@ -13,6 +13,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/continued"
 )
 
 // StageName is argv[0] of a stage: a helper process between the caller of [Restart] and the job.
@@ -286,7 +288,7 @@ func EnterNamespace() error {
 	if err != nil {
 		return fmt.Errorf("set the next process number: %w", err)
 	}
-	return nil
+	return continued.Announce()
 }
 
 // pidsForCRIU is how many pids CRIU may need for its own processes.

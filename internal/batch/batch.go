@@ -58,6 +58,7 @@ type Job struct {
 	Wait     time.Duration `json:"wait"`             // the value of --checkpoint-wait, in ns
 	Trust    bool          `json:"trust,omitempty"`  // restore checkpoints that other users could have written
 	Setuid   bool          `json:"setuid,omitempty"` // an ordinary user's job gets no namespaces, in which sudo would fail
+	Accept   []string      `json:"accept,omitempty"` // the files of --checkpoint-accept, in the form of package jsonname
 	Ended    uint64        `json:"ended,omitempty"`  // fence of the job's last run that ended by itself
 	Facts    bool          `json:"facts,omitempty"`  // lockersh reads the Facts of a Report
 	Verbose  bool          `json:"verbose,omitempty"`

@@ -134,6 +134,9 @@ func (r *runner) restore(contexts []contextID) (code int, err error) {
 			first = cmp.Or(first, err)
 		}
 	}
+	if changed, ok := errors.AsType[*checkpoint.ChangedError](first); ok {
+		first = fmt.Errorf("%w; to continue anyway, as for a file that only shows progress, add --checkpoint-accept %s", first, quote(changed.Path))
+	}
 	switch {
 	case first == nil:
 		return 0, nil
@@ -192,6 +195,7 @@ func (r *runner) continueWith(m *checkpoint.Manifest) {
 	_, warning := r.databases.update(m.Fingerprints)
 	r.warnings.set(topicDatabases, warning)
 	r.say("the command continues from its checkpoint of %s, which was made on %s", m.Created.Format(time.RFC3339), m.Host)
+	r.tellDifferences(m)
 	old, _ := procfs.Of(r.root).Getenv(slotsVariable) // empty if the command has ended already
 	if now := os.Getenv(slotsVariable); old != "" && old != now {
 		r.say("the command now has the slots %q, and finds them in $%s; its %s is still %q", now, batch.SlotsVariable, slotsVariable, old)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/continued"
 	"github.com/lockerd/lockerd/internal/procfs"
 )
 
@@ -55,6 +56,10 @@ func (r *runner) beginInner(outer *os.File) error {
 	err := unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(unix.SIGKILL), 0, 0, 0)
 	if err != nil {
 		return os.NewSyscallError("prctl", err)
+	}
+	err = continued.Announce()
+	if err != nil {
+		return err
 	}
 	var order innerOrder
 	err = json.NewDecoder(outer).Decode(&order)

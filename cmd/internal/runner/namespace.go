@@ -17,6 +17,7 @@ import (
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/internal/apart"
 	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/jsonname"
 	"github.com/lockerd/lockerd/internal/threads"
 	"github.com/lockerd/lockerd/job"
 )
@@ -75,7 +76,7 @@ func (r *runner) restart(path string) error {
 		obstacle = r.restartApart(path)
 	}
 	if obstacle == nil {
-		r.say("from now on, sudo and other set-user-id programs gain no rights in the job; if it uses them, check its result, and add --checkpoint-setuid")
+		r.say("from now on, %s; if that matters, check its result, and add --checkpoint-setuid", inNamespaces)
 	}
 	if obstacle == nil || canPass(obstacle) {
 		return obstacle
@@ -105,8 +106,12 @@ func canPass(err error) bool {
 
 // restartHere restores the command as our child.
 func (r *runner) restartHere(path string) (*checkpoint.Job, error) {
+	var accept []string
+	for _, path := range r.Accept {
+		accept = append(accept, jsonname.Decode(path))
+	}
 	restored, err := checkpoint.Restart(context.Background(), checkpoint.Plan{
-		File: path, Trusted: r.Trust, KeepGroups: true, KeepSessions: true, LockTimeout: fileLockTimeout, CRIU: r.criu,
+		File: path, Trusted: r.Trust, KeepGroups: true, KeepSessions: true, LockTimeout: fileLockTimeout, CRIU: r.criu, Accept: accept,
 	})
 	if err == nil {
 		r.continueWith(restored.Manifest)

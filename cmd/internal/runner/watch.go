@@ -238,7 +238,7 @@ type attempt struct {
 // looks only in the series.
 func (r *runner) save(why syscall.Signal, from *commandRequest) {
 	o := checkpoint.Order{
-		Target: checkpoint.Tree(r.root), CRIU: r.criu, Compress: r.Compress,
+		Target: checkpoint.Tree(r.root), CRIU: r.criu, Compress: r.Compress, Whole: true,
 		Locks: []checkpoint.Lock{{Name: r.Lock}}, File: fmt.Sprintf("context.%d", r.root),
 	}
 	ctx := context.Background()
@@ -302,6 +302,9 @@ func (r *runner) finished(a attempt) {
 	default:
 	}
 	if a.err == nil {
+		if r.series != nil && r.lastSaved.IsZero() {
+			r.foretell(a.report.Manifest)
+		}
 		r.lastSaved, r.overdue = a.report.Manifest.Created, false
 		r.hint.saves++
 		r.noteSaved(a.report.Manifest)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/jsonname"
 )
 
 const (
@@ -25,6 +26,10 @@ const (
 // s.Batch nil.
 func (s *Options) readBatch(r *raw) error {
 	switch {
+	case r.checkpoint == "" && len(r.accept) > 0:
+		return errors.New("--checkpoint-accept needs --checkpoint")
+	case slices.Contains(r.accept, ""):
+		return errors.New("--checkpoint-accept needs the name of a file")
 	case r.checkpoint == "" && r.setuid:
 		return errors.New("--checkpoint-setuid needs --checkpoint")
 	case r.checkpoint == "" && (r.zstd && !r.checkpointable || r.trust || time.Duration(r.every) != everyDefault):
@@ -57,6 +62,9 @@ func (s *Options) readBatch(r *raw) error {
 		return fmt.Errorf("--checkpoint %s: %w", r.checkpoint, err)
 	}
 	s.Batch.Every, s.Batch.Facts = time.Duration(r.every), true
+	for _, path := range r.accept {
+		s.Batch.Accept = append(s.Batch.Accept, jsonname.Encode(path))
+	}
 	s.locker.NeedFence = true
 	if r.lease == 0 && s.locker.Failover == 0 {
 		r.lease = getopt.Seconds(batchLeaseDefault)

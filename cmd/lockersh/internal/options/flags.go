@@ -61,6 +61,7 @@ type raw struct {
 	verbose, debug         bool
 	list, json             bool
 	checkpointable, zstd   bool
+	accept                 []string
 	trust, setuid          bool
 	checkpoint             string
 	every, wait, once      getopt.Seconds
@@ -114,7 +115,8 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.Var(&r.every, "checkpoint-every", "time between two checkpoints")
 	fs.BoolVar(&r.zstd, "checkpoint-zstd", false, "compress the checkpoints")
 	fs.BoolVar(&r.trust, "checkpoint-trust", false, "use DIR even if other users can write there. They can then run any code with your rights")
-	fs.BoolVar(&r.setuid, "checkpoint-setuid", false, "keep sudo and other set-user-id programs working after the command has continued. It then needs its old pids, and gets the new host's clock")
+	fs.StringArrayVar(&r.accept, "checkpoint-accept", nil, "continue the command even if this open `FILE` has changed since the checkpoint, such as one that only shows progress. It can be repeated")
+	fs.BoolVar(&r.setuid, "checkpoint-setuid", false, "keep sudo and other set-user-id programs working, and the owners of files visible, after the command has continued. It then needs its old pids, and gets the new host's clock")
 	fs.BoolVar(&r.checkpointable, "checkpointable", false, "make a checkpoint when the command requests one, or on signal 40 (RTMIN+6). Signal 41 (RTMIN+7) makes a checkpoint too, and then ends the command. Without --checkpoint, the file is context.PID, unless the command names another one")
 	r.wait = getopt.Seconds(waitDefault)
 	fs.Var(&r.wait, "checkpoint-wait", "if the command catches signal 40 or 41, how long to wait until it requests its checkpoint")

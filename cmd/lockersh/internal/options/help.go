@@ -15,7 +15,7 @@ var optionGroups = []struct{ title, names string }{
 	{"Options for dead hosts and lost locks", "failover lease hold on-lost on-lost-run grace"},
 	{"Options for the processes of the job", "docker wait-all kill-rest exec fence-fd"},
 	{"Options for a running script or program", "for release print-env stdio notice"},
-	{"Options for checkpoints", "checkpoint checkpoint-every checkpoint-zstd checkpoint-trust checkpoint-setuid checkpointable checkpoint-wait"},
+	{"Options for checkpoints", "checkpoint checkpoint-every checkpoint-zstd checkpoint-trust checkpoint-setuid checkpoint-accept checkpointable checkpoint-wait"},
 	{"Options for reaching the servers", "dhost port path connect-tries connect-delay"},
 	{"Options of flock", "nonblock wait conflict-exit-code exclusive command"},
 	{"Other options", "locklist json ignore-defaults debug help version"},
