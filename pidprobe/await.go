@@ -21,11 +21,12 @@ func (c *Client) AwaitDeath(ctx context.Context, host string, pid int32) error {
 	if c.Local(host) {
 		p, err := Lookup(pid)
 		switch {
-		case errors.Is(err, ErrDead):
+		case errors.Is(err, ErrDead) && inContinuedJobs(pid) == Dead:
 			return nil
 		case err != nil:
 			p = Process{PID: pid}
 		}
+		p.Bare = true
 		return Await(ctx, p)
 	}
 	addrs, err := c.resolve(ctx, host)

@@ -79,7 +79,7 @@ func (c *Client) Exists(ctx context.Context, host string, pid int32) (Verdict, e
 		return Unknown, ErrPID
 	}
 	if c.Local(host) {
-		return Check(Process{PID: pid}), nil
+		return Check(Process{PID: pid, Bare: true}), nil
 	}
 	addrs, err := c.resolve(ctx, host)
 	if err != nil {

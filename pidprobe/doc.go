@@ -8,7 +8,7 @@
 // holds nothing and never runs again. If only the first thread has ended, and other threads
 // still run, the process is alive, although ps shows it as defunct.
 //
-// Except in [Locate], all pids are those of our own pid namespace. A node that checks the
+// Except in [Locate] and with Process.Bare, all pids are those of our own pid namespace. A node that checks the
 // processes of a host must run in the host's pid namespace.
 //
 // # Only a certain death counts

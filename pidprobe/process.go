@@ -23,6 +23,9 @@ type Process struct {
 	PID   int32
 	Start uint64 // start time; on Linux in clock ticks since boot, as process 1 would read it (proc_pid_stat(5), field 22)
 	Boot  string // the kernel's boot id (random(4))
+	// Bare says that the pid has come with only a host name. It may then mean a process of a continued job, which
+	// has its own pids. So it is not dead while such a process has that number.
+	Bare bool
 }
 
 // Verdict says what is known about a process.

@@ -17,6 +17,15 @@ func Check(p Process) Verdict {
 	if p.ofAnotherBoot() {
 		return Dead
 	}
+	v := checkOurs(p)
+	if v == Dead && p.Bare {
+		return inContinuedJobs(p.PID)
+	}
+	return v
+}
+
+// checkOurs is Check for our own pid namespace.
+func checkOurs(p Process) Verdict {
 	fd, err := unix.PidfdOpen(int(p.PID), 0)
 	if err == nil {
 		defer unix.Close(fd)

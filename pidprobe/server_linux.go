@@ -185,6 +185,9 @@ func (w *worker) answer(datagram []byte, from netip.AddrPort, control []byte) []
 	if q.want&wantNotice != 0 && verdict == Alive {
 		verdict, birth = w.s.subs.ask(now, &q, host, from, control)
 	}
+	if verdict == Dead {
+		verdict = inContinuedJobs(q.pid)
+	}
 	if birth == "" && !q.want.wants(verdict) {
 		return nil
 	}

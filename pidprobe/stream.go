@@ -71,7 +71,7 @@ func (s *Stream) Request(ctx context.Context, host string, pid int32, want Flags
 		return ErrPID
 	}
 	if s.c.Local(host) {
-		if v := Check(Process{PID: pid}); want.wants(v) {
+		if v := Check(Process{PID: pid, Bare: true}); want.wants(v) {
 			if len(s.local) >= maxPending {
 				return ErrPending
 			}

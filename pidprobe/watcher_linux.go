@@ -3,12 +3,16 @@ package pidprobe
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"os"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/continued"
 )
 
 // pollEvery is the time between two checks of the processes without a pidfd.
@@ -51,6 +55,7 @@ type Watcher struct {
 type watch struct {
 	process    Process // as the caller gave it to Watch
 	identified Process // a copy of process; if Start was 0 and Watch got no pidfd, Watch has filled in Start
+	seeking    bool    // a continued job may have the bare pid, but its process is not found; see Watcher.follow
 	doubt      error   // see Watcher.Doubt
 	fd         int32   // the pidfd, or -1
 	seq        int32   // distinguishes epoll events of this watch from those of an earlier one with the same fd
@@ -69,6 +74,7 @@ func NewWatcher(dead func(Process), warn func(error)) (*Watcher, error) {
 		unix.Close(fd)
 		return nil, fmt.Errorf("cannot set up the epoll set for processes: %w", err)
 	}
+	continued.Prepare()
 	if warn == nil {
 		warn = func(error) {}
 	}
@@ -119,7 +125,8 @@ func (w *Watcher) Watch(p Process) error {
 	switch err := w.open(e); err {
 	case nil:
 	case ErrDead:
-		w.report(e)
+		w.ended(e)
+		w.wake(time.Now())
 	default:
 		if len(w.polled) == 0 {
 			w.pollAt = time.Now().Add(pollEvery)
@@ -220,11 +227,42 @@ func (w *Watcher) open(e *watch) error {
 	return nil
 }
 
-// drop forgets a watch. It removes the pidfd from the epoll set explicitly, because closing it
-// may not be enough: a child between fork and exec has a copy of the descriptor, which would
-// keep the pidfd in the set.
+// follow is called when e.identified has ended. It reports whether the watch goes on, because its pid is bare, and
+// a process of a continued job has that pid too. If it cannot wait for that process, the watch is polled.
+func (w *Watcher) follow(e *watch) bool {
+	for e.process.Bare {
+		w.detach(e)
+		ours, doubt := continued.Find(e.process.PID)
+		if ours == 0 && doubt == nil {
+			break
+		}
+		if doubt == nil {
+			e.identified = Process{PID: ours}
+			doubt = w.open(e)
+		}
+		if doubt == ErrDead {
+			continue
+		}
+		e.seeking = doubt != nil
+		if e.seeking {
+			w.polled[e], e.doubt = struct{}{}, unsuref("%v", doubt)
+			w.wake(time.Now().Add(pollEvery))
+		}
+		return true
+	}
+	return false
+}
+
+// drop forgets a watch.
 func (w *Watcher) drop(e *watch) {
 	delete(w.watches, e.process)
+	w.detach(e)
+}
+
+// detach ends the wait for e.identified. It removes the pidfd from the epoll set explicitly, because closing it
+// may not be enough: a child between fork and exec has a copy of the descriptor, which would
+// keep the pidfd in the set.
+func (w *Watcher) detach(e *watch) {
 	delete(w.polled, e)
 	if e.fd >= 0 {
 		_ = unix.EpollCtl(w.setFD, unix.EPOLL_CTL_DEL, int(e.fd), nil)
@@ -295,8 +333,7 @@ func (w *Watcher) take(events []unix.EpollEvent, timedOut bool) (gone []Process,
 	}
 	for _, ev := range events {
 		if e := w.byFD[ev.Fd]; e != nil && e.seq == ev.Pad {
-			w.drop(e)
-			w.gone = append(w.gone, e.process)
+			w.ended(e)
 		}
 	}
 	if timedOut {
@@ -317,14 +354,24 @@ func (w *Watcher) take(events []unix.EpollEvent, timedOut bool) (gone []Process,
 
 // poll checks the processes without a pidfd, and opens a pidfd for them if it now can.
 func (w *Watcher) poll() {
-	for e := range w.polled {
+	for _, e := range slices.Collect(maps.Keys(w.polled)) {
 		switch {
+		case e.seeking:
+			w.ended(e)
 		case w.open(e) == nil:
 			delete(w.polled, e)
-		case Check(e.identified) == Dead:
-			w.drop(e)
-			w.gone = append(w.gone, e.process)
+		case checkOurs(e.identified) == Dead:
+			w.ended(e)
 		}
+	}
+}
+
+// ended handles the end of e.identified. The caller must be the loop, or wake it.
+func (w *Watcher) ended(e *watch) {
+	goesOn := w.follow(e)
+	if !goesOn {
+		w.drop(e)
+		w.gone = append(w.gone, e.process)
 	}
 }
 

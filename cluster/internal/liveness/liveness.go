@@ -357,7 +357,10 @@ type locator interface {
 // pid namespace, inner is p.
 func (l *Watch) identify(p fsm.Process) (key pidprobe.Process, inner fsm.Process, err error) {
 	if l.place.Counts(p) || l.place.Outlived(p) { // only a leader of an earlier release sends processes of past boots
-		key, err = l.procs.Identify(Probed(p))
+		key = Probed(p)
+		_, knowsNamespaces := l.procs.(locator)
+		key.Bare = key.Bare && knowsNamespaces
+		key, err = l.procs.Identify(key)
 		return key, fsm.Process{}, err
 	}
 	namespace := ident.ParseBoot(p.Boot).Namespace()

@@ -89,7 +89,8 @@ func KeyOf(p fsm.Process) string {
 
 // Probed converts a process to the type of package pidprobe.
 func Probed(p fsm.Process) pidprobe.Process {
-	return pidprobe.Process{Host: p.Host, PID: p.PID, Start: p.Start, Boot: p.Origin().BootID()}
+	bare := p.Start == 0 && ident.ParseBoot(p.Boot).Namespace() == ""
+	return pidprobe.Process{Host: p.Host, PID: p.PID, Start: p.Start, Boot: p.Origin().BootID(), Bare: bare}
 }
 
 // Lost reports whether q is dead. The caller must know that q ran on this host. If q is in

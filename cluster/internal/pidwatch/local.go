@@ -11,6 +11,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/internal/birth"
+	"github.com/lockerd/lockerd/internal/continued"
 	"github.com/lockerd/lockerd/internal/ident"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
@@ -132,11 +133,16 @@ func (l *Local) find(p transport.Watched, born birth.Birth) (pidprobe.Process, e
 		}
 		return procs.Locate(pidprobe.Process{PID: p.PID, Start: born.Start}, born.Container)
 	}
-	key, err := l.procs.Identify(pidprobe.Process{PID: p.PID})
+	_, knowsNamespaces := l.procs.(locator)
+	key, err := l.procs.Identify(pidprobe.Process{PID: p.PID, Bare: knowsNamespaces})
 	clock, timed := l.procs.(timekeeper)
 	youngerThanWatch := born.Start == 0 && timed && clock.YoungerThan(key, p.Age)
 	if youngerThanWatch || ident.StartsDiffer(born.Start, key.Start) {
-		return key, errReused
+		inJob, doubt := continued.Find(p.PID)
+		if inJob == 0 && doubt == nil {
+			return key, errReused
+		}
+		key.Start = cmp.Or(born.Start, 1) // the host's later process must not prolong the watch
 	}
 	return key, err
 }
