@@ -26,6 +26,8 @@ type driver struct {
 	timed  bool        // the deadline is set and watched
 	tracer *tracer     // nil outside a pause
 
+	backstop *backstop // nil unless timed
+
 	roles map[int]podmanRole // a cache for our children, which are listed after each end of one
 
 	stoppers map[int]func() // by pid: what to do if that child fails
@@ -51,11 +53,26 @@ func (d *driver) handle(e herd.Event) {
 	for i := 0; i < maxTicks && d.Held && d.Next() != 0 && d.Next() <= d.Now(); i++ {
 		d.step(herd.Tick{})
 	}
+	d.relieveBackstop()
 	if d.timer != nil {
 		d.timer.Stop()
 	}
 	if next := d.Next(); next != 0 {
 		d.timer = time.AfterFunc(next-d.Now(), d.postTick)
+	}
+}
+
+// relieveBackstop takes the job back from the backstop. The processes that it has stopped go on at the end
+// of the herd's own pause, or now if the herd wants none.
+func (d *driver) relieveBackstop() {
+	hasStopped := d.backstop.rest()
+	if !hasStopped || d.Held {
+		return
+	}
+	d.step(herd.Tick{}) // the deadline may have passed during the last step
+	d.backstop.rest()
+	if !d.Held {
+		d.backstop.resume()
 	}
 }
 
@@ -74,15 +91,18 @@ func (d *driver) reaped(c change) {
 // watchDeadline makes this driver the one that keeps the job's deadline.
 func (d *driver) watchDeadline() {
 	d.timed = true
+	d.backstop = &backstop{deadline: d.job.deadline, pauses: d.Pause, stopped: make(map[int]bool)}
 	d.job.deadline.watch(d.postTick)
 }
 
 // step changes to the tracer's thread once for all actions, because each change can cost a spare thread:
 // see threads.Reserve.
 func (d *driver) step(e herd.Event) {
+	d.backstop.expect()
 	actions := d.Step(e, d)
 	performAll := func() {
 		for _, a := range actions {
+			d.backstop.expect()
 			answer := d.perform(a)
 			if answer != nil {
 				d.step(answer)
@@ -121,6 +141,7 @@ func (d *driver) perform(a herd.Action) (answer herd.Event) {
 	case herd.Await:
 		awaitStop(a.Process)
 	case herd.Release:
+		d.backstop.resume()
 		released := d.tracer.release()
 		if released {
 			d.tracer = nil

@@ -39,8 +39,13 @@ func (j *Job) openShepherd(changes []string, inherited *os.File) (w *sentinel, e
 	j.link.send(request{Open: o}, inherited)
 	var r report
 	j.ready = j.link.next(&r)
+	endCover := j.coverStart()
+	answered := j.link.next(&r)
+	err = endCover()
 	switch {
-	case !j.link.next(&r):
+	case err != nil:
+		return w, err
+	case !answered:
 		return w, gateEnded(io.EOF)
 	case r.Expired:
 		return w, ErrExpired

@@ -165,6 +165,7 @@ func (s *supervisor) tell(o herd.Order) {
 	s.herd.Cancelled, s.herd.Lost = s.herd.Cancelled || o.Cancel != 0, s.herd.Lost || o.Lose
 	if o.Lose {
 		_ = syscall.Kill(s.pid, syscall.SIGCONT) // a stopped shepherd would not end the job
+		s.after(s.opts.Grace+killPatience+blockedTime, s.coverLoss)
 	}
 	s.link.send(request{Order: &o}, nil)
 }

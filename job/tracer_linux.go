@@ -5,8 +5,10 @@ import (
 	"os"
 	"path"
 	"runtime"
+	"slices"
 	"strconv"
 	"syscall"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -29,13 +31,15 @@ type tracer struct {
 	nudges    map[int]int           // by thread id: see nudge
 	inner     map[int]*net.UnixConn // by pid: the shepherds of inner jobs, which pause their own trees
 	delegated map[int]bool          // by pid, for each process of the pause: whether such a shepherd covers it
+	waited    time.Duration         // see hangsInExec
+	hung      map[int]bool          // by pid; likewise
 }
 
 func newTracer() *tracer {
 	p := &tracer{
 		calls: make(chan func()), allowed: kernel.CheckTrace() == nil,
 		seized: make(map[int]bool), nudges: make(map[int]int),
-		inner: make(map[int]*net.UnixConn), delegated: make(map[int]bool),
+		inner: make(map[int]*net.UnixConn), delegated: make(map[int]bool), hung: make(map[int]bool),
 	}
 	go func() {
 		runtime.LockOSThread()
@@ -65,6 +69,10 @@ func (p *tracer) seize(process herd.Process) (seized bool) {
 	case process.Start == 0: // /proc does not show its threads
 		return false
 	}
+	hangs := !p.seized[pid] && p.hangsInExec(pid)
+	if hangs {
+		return false
+	}
 	for before := -1; before != len(p.seized); { // a thread may start another one meanwhile
 		threads, err := procfs.Of(pid).Threads()
 		before, seized = len(p.seized), err == nil
@@ -73,6 +81,38 @@ func (p *tracer) seize(process herd.Process) (seized bool) {
 		}
 	}
 	return seized
+}
+
+// execTime is how long one pause waits for processes that are in execve(2), all together.
+const execTime = 200 * time.Millisecond
+
+// hangsInExec waits briefly for the end of an execve(2). PTRACE_SEIZE would wait without a limit, whereas
+// SIGSTOP takes effect before the new program's first instruction. The answer lasts for the pause, because
+// a signal or a retry wakes such a process for a moment.
+func (p *tracer) hangsInExec(pid int) bool {
+	for !p.hung[pid] && isExecuting(pid) {
+		if p.waited >= execTime {
+			p.hung[pid] = true
+			break
+		}
+		began := time.Now()
+		time.Sleep(time.Millisecond)
+		p.waited += time.Since(began)
+	}
+	return p.hung[pid]
+}
+
+// isExecuting reports whether a thread of the process sleeps in execve(2).
+func isExecuting(pid int) bool {
+	threads, _ := procfs.Of(pid).Threads()
+	return slices.ContainsFunc(threads, func(thread procfs.Dir) bool {
+		call, known := thread.SystemCall()
+		if !known || call != unix.SYS_EXECVE && call != unix.SYS_EXECVEAT {
+			return false
+		}
+		state, _ := thread.Status("State") // a thread that is stopped at the end of the call has no lock
+		return state != "" && (state[0] == 'D' || state[0] == 'S')
+	})
 }
 
 // delegate reports whether pid is a shepherd that has paused its tree for us. A thread can have only
@@ -136,6 +176,7 @@ func (p *tracer) nudge(pid int, thread procfs.Dir, s procfs.Stat) bool {
 func (p *tracer) release() (done bool) {
 	clear(p.delegated)
 	clear(p.nudges)
+	clear(p.hung)
 	for pid, c := range p.inner {
 		endPause(c)
 		delete(p.inner, pid)

@@ -111,6 +111,13 @@ func (d Dir) Signals(name string) (mask uint64, err error) {
 	return strconv.ParseUint(text, 16, 64)
 }
 
+// SystemCall returns the number of the call in which a thread is blocked (proc_pid_syscall(5)). The caller
+// needs the right to trace the thread.
+func (d Dir) SystemCall() (number uint64, known bool) {
+	text, _ := d.read("syscall", maxFile)
+	return Number([]byte(text), 31)
+}
+
 // Cgroup returns the path of the process's cgroup of version 2, or "" if the host has no such cgroups.
 func (d Dir) Cgroup() (string, error) {
 	text, err := d.read("cgroup", maxFile)

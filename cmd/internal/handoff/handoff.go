@@ -56,17 +56,10 @@ func kindOf(name string) Kind {
 // Find lists the clients below the process root. It leaves out Docker clients that use the
 // DOCKER_HOST relay, unless that is empty.
 func Find(root int, relay string) (clients []Client) {
-	childrenOf, seen := procfs.ChildLister(), make(map[int]bool)
-	for next := []int{root}; len(next) > 0; next = next[1:] {
-		pid, dir := next[0], procfs.Of(next[0])
-		stat, err := dir.Stat()
-		if err != nil || seen[pid] {
-			continue
-		}
-		seen[pid] = true
-		children, _ := childrenOf(dir)
-		next = append(next, children...)
-		kind := kindOf(stat.Name())
+	for pid := range procfs.Below(root) {
+		dir := procfs.Of(pid)
+		name := dir.Name()
+		kind := kindOf(name)
 		if kind == none {
 			continue
 		}
@@ -80,7 +73,6 @@ func Find(root int, relay string) (clients []Client) {
 		if !handsOff(kind, dir.Args(), hasRelay, env["CONTAINER_HOST"]+env["CONTAINER_CONNECTION"] != "") {
 			continue
 		}
-		name := stat.Name()
 		if kind == Gradle {
 			name = "gradle"
 		}
