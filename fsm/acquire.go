@@ -18,6 +18,7 @@ func (m *Machine) acquire(ask Ask, a Acquire) Result {
 	if reason := m.foreignRepeat(&a); reason != "" {
 		return refused(reason)
 	}
+	m.results.takeBackLost(a.Owner, a.ID)
 	if a.Turn > 1 { // turn 1 needs no record: there is no earlier request that could arrive late
 		m.turns.note(turn{who: me, last: a.Turn, at: m.now})
 	}
@@ -213,6 +214,7 @@ func (m *Machine) renewWait(ask Ask, a Acquire, c *claim) {
 	updated := *c.wait
 	updated.Ask, updated.Request = ask, a
 	updated.Request.User = c.wait.Request.User // a repeat may come through a node that cannot tell
+	updated.Request.Call = c.wait.Request.Call // its Age belongs to Wait.Asked
 	updated.Request.HadTies = a.HadTies || c.wait.Request.HadTies
 	m.replaceWait(c, &updated)
 	m.events = append(m.events, m.waitEvent(EventRenewed, &updated))

@@ -102,7 +102,7 @@ func (h *Hold) hasAmountsOf(a *Acquire) bool {
 // checkNumbers verifies that a hold has as many numbers in each lock as it has slots there.
 func (m *Machine) checkNumbers(h *Hold) error {
 	d, total := h.Details(), 0
-	ok := (!h.needsPools() || m.format >= FormatPools) && m.format >= formatOfTags(&d) &&
+	ok := (!h.needsPools() || m.format >= FormatPools) && m.format >= formatOfTags(h) &&
 		(d.Amounts == nil || len(d.Amounts) == len(h.Locks) && h.Mode != Slots)
 	for i, name := range h.Locks {
 		share, n := h.ShareOf(name), len(h.SlotsOf(i))

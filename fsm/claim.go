@@ -255,6 +255,9 @@ func (m *Machine) index(c *claim) {
 	if c.hold != nil && c.hold.Contact != ContactFresh {
 		m.unrenewed[c.hold.Fence] = c
 	}
+	if c.hold != nil && c.hold.doubted() {
+		m.doubted[c.hold.Fence] = c
+	}
 	if c.hold == nil {
 		m.addInner(c)
 	} else if at, ok := c.hold.Deadline(); ok {
@@ -276,6 +279,9 @@ func (m *Machine) unindex(c *claim) {
 		m.removeInner(c)
 	} else if c.hold.Contact != ContactFresh {
 		delete(m.unrenewed, c.hold.Fence)
+	}
+	if c.hold != nil && c.hold.doubted() {
+		delete(m.doubted, c.hold.Fence)
 	}
 	if c.timer != noTimer {
 		m.deadlines.remove(int(c.timer))

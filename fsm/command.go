@@ -98,6 +98,7 @@ type Acquire struct {
 	// It is dropped below format 8. See [Acquire.UserName].
 	User string `json:",omitempty"`
 	Job  Job    `json:",omitzero"`
+	Call Call   `json:",omitzero"`
 	Yield
 	Extras
 }

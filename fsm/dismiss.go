@@ -21,11 +21,12 @@ const (
 	untilNextRun = Millis(math.MaxInt64)
 )
 
-// Selection chooses jobs by their locks and their user.
+// Selection chooses jobs by their locks, their user and their name.
 type Selection struct {
 	Lock   string
 	Prefix bool   // Lock is the beginning of the names, and may be empty
 	User   string // empty for all users
+	Job    string `json:",omitempty"` // only the job with this name; needs [FormatCalls]
 }
 
 func (s *Selection) fields(f *fields) {
@@ -38,10 +39,13 @@ func (s Selection) hasLock(name string) bool {
 	return name == s.Lock || s.Prefix && strings.HasPrefix(name, s.Lock)
 }
 
-// Has reports whether the selection includes the jobs of a user under a lock.
+// Has reports whether the selection includes jobs of a user under a lock.
 func (s Selection) Has(lock, user string) bool {
 	return s.hasLock(lock) && (s.User == "" || s.User == user)
 }
+
+// HasName reports whether Job admits a job with this name, which may be empty.
+func (s Selection) HasName(name string) bool { return s.Job == "" || s.Job == name }
 
 // Mute says that nobody wants to be told of the trouble of some jobs until a Unix time. The table still
 // remembers their failures.
@@ -65,7 +69,20 @@ type Dismiss struct {
 	Retired bool // the jobs will not run again, so nobody expects their successes
 }
 
-func (Dismiss) kind() byte { return kindDismiss }
+func (c Dismiss) kind() byte {
+	if c.Job != "" {
+		return kindDismissJob
+	}
+	return kindDismiss
+}
+
+func (c *Dismiss) jobFields(f *fields) {
+	c.fields(f)
+	f.text(&c.Job, MaxName, "job name")
+	if f.reads && c.Job == "" {
+		f.r.fail("an empty job name")
+	}
+}
 
 func (c *Dismiss) fields(f *fields) {
 	c.Selection.fields(f)
@@ -81,7 +98,8 @@ func (c Dismiss) validate() error {
 	case c.For > MaxMute:
 		return errors.New("jobs can be silenced for at most 366 days")
 	}
-	return cmp.Or(checkText("lock name", c.Lock, MaxName), checkText("user name", c.User, MaxOwner), checkText("user name", c.By, MaxOwner))
+	return cmp.Or(checkText("lock name", c.Lock, MaxName), checkText("user name", c.User, MaxOwner), checkText("user name", c.By, MaxOwner),
+		checkText("job name", c.Job, MaxName))
 }
 
 // dismissal collects the outcome of a Dismiss.
@@ -128,6 +146,9 @@ func (d *dismissal) describe() string {
 	if d.User != "" {
 		text += ", user " + d.User
 	}
+	if d.Job != "" {
+		text += ", job " + d.Job
+	}
 	if d.For != 0 {
 		text += fmt.Sprintf(", for %dh%02dm%02ds", d.For/3_600_000, d.For/60_000%60, d.For/1000%60)
 	}
@@ -141,7 +162,7 @@ func (m *Machine) replaceMutes(d *dismissal) (refusal string) {
 	var kept []Mute
 	var users share.Counts
 	for _, v := range m.results.mutes {
-		within := d.Has(v.Lock, v.User) && (d.Prefix || !v.Prefix)
+		within := d.Has(v.Lock, v.User) && d.HasName(v.Job) && (d.Prefix || !v.Prefix)
 		switch {
 		case v.Until <= m.unix:
 		case !within:
@@ -168,6 +189,9 @@ func (m *Machine) replaceMutes(d *dismissal) (refusal string) {
 func (m *Machine) excuseSchedules(d *dismissal) {
 	for _, old := range m.histories.unsorted() {
 		if old.last == nil || !d.hasLock(old.name) {
+			continue
+		}
+		if d.Job != "" && !slices.ContainsFunc(m.Results(old.name), func(j *JobResult) bool { return j.once && j.Name == d.Job }) {
 			continue
 		}
 		h, s := *old, m.scheduleOf(old)
@@ -205,7 +229,7 @@ func (m *Machine) closeFailures(d *dismissal) {
 	rs := &m.results
 	for _, old := range m.AllResults() {
 		changes := old.Failure != nil || d.Retired && !old.Retired || old.Expected && old.isMistyped()
-		if !d.selects(old.Lock, old.User, old.Failure != nil) || !changes {
+		if !d.HasName(old.Name) || !d.selects(old.Lock, old.User, old.Failure != nil) || !changes {
 			continue
 		}
 		j := *old
@@ -217,7 +241,7 @@ func (m *Machine) closeFailures(d *dismissal) {
 	}
 	var kept []Forgotten
 	for _, f := range rs.forgotten {
-		if d.Prefix && d.selects(f.Prefix, f.User, true) {
+		if d.Prefix && d.Job == "" && d.selects(f.Prefix, f.User, true) {
 			d.failures, d.changed = d.failures+f.Failures, append(d.changed, f.Prefix+"*")
 		} else {
 			kept = append(kept, f)

@@ -173,6 +173,16 @@
 // of the users who have the most, and counts the open failures among them: see [Forgotten].
 // [Reopen] brings it the failures that were open before format 9.
 //
+// From format 10 on, a request's [Call] says what the same job is. A success closes these failures of its user, under
+// every lock that it has asked for:
+//
+//  1. those with its name;
+//  2. those without a name that have its digest, if its call began after the last of them.
+//
+// A success without a name counts for the one named job whose last failure it repeats in this way. It also closes
+// the failures without a Call that it would have closed without its own. A waiter that is lost has failed, until its
+// client is heard again: see [FailedCall].
+//
 // # Shares
 //
 // After a [SetMemory], the holds, the waiters and the schedules each have a bound, and each user has a share of it:

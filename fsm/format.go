@@ -42,6 +42,7 @@ import (
 // And it refuses the numbered repeat of another process's request.
 // Format 10 adds the tagged fields from tag 160 to tag 254.
 // And it adds [PauseSlots], [UnpauseSlots] and [ReclaimSlots]. Its snapshots include pauses of [ScopeSlot].
+// It also adds [Call], [FailedCall], [Accepted] and Selection.Job, and has more room for results.
 const LatestFormat = 10
 
 // formatTopTags is the first format with the tags from firstTopTag to lastTopTag.
@@ -104,6 +105,9 @@ func FormatOf(c Command) uint64 {
 	if r, ok := c.(Release); ok && r.Exit.unstarted() {
 		return formatUnstarted
 	}
+	if r, ok := c.(Release); ok && r.Exit.accepted() {
+		return FormatCalls
+	}
 	if r, ok := c.(Release); ok && r.Exit == ExitSaved {
 		return FormatResults
 	}
@@ -132,6 +136,9 @@ func formatOfAcquire(a Acquire) uint64 {
 // ForFormat converts c for a cluster that uses the given format. It drops the fields that such a
 // cluster can do without, and returns an error if c needs more than that.
 func ForFormat(c Command, format uint64) (Command, error) {
+	if format < FormatCalls {
+		c = withoutCalls(c)
+	}
 	if format < FormatResults {
 		c = withoutResults(c)
 	}

@@ -152,6 +152,7 @@ func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, from *Hold)
 		Notice:     a.Notice,
 		Failover:   a.Failover,
 		Command:    a.Command,
+		Call:       a.Call.atGrant(w, m.unix),
 	}
 	if a.Record || a.Once != 0 {
 		h.Run = m.start(&a, w)
@@ -160,7 +161,7 @@ func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, from *Hold)
 	d := Detail{Reason: t.Reason, Pass: t.Pass, OwnSeal: t.OwnSeal, Replace: t.Replace, Amounts: a.Amounts, Guests: a.Guests, Part: a.divides(), User: a.User}
 	d.setYield(&a)
 	d.Job, d.HadTies = a.Job, a.HadTies
-	if a.Job.Reports && len(locks) < len(a.Locks) {
+	if (a.Job.Reports || a.Call.stated()) && len(locks) < len(a.Locks) {
 		d.Alternatives = slices.DeleteFunc(slices.Clone(a.Locks), func(name string) bool { return slices.Contains(locks, name) })
 	}
 	d.Awaited = a.parent() != 0 && !t.Pass.inner() && m.format >= formatGuests

@@ -143,7 +143,7 @@ func (m *Machine) forget(c Forget) Result {
 	for _, cl := range m.claimsFrom(c.Origins) {
 		switch h := cl.hold; {
 		case h == nil:
-			m.endWait(cl, EventWithdrawn, CauseBroken)
+			m.loseWaiter(cl, CauseBroken)
 		case h.Fence > c.Fence, m.Hold(h.Fence) == nil: // an order may have ended it with an earlier hold
 		case h.Resumed != nil && h.Ending == nil:
 			m.suspendHold(cl, h.Resumed, CauseProcessGone)

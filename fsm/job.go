@@ -50,6 +50,8 @@ func (j Job) Judge(cause Cause, exit Exit) Verdict {
 		return VerdictFailed
 	case exit == ExitNotRun, exit == ExitSaved, cause == CauseResumed:
 		return VerdictUnknown
+	case exit.accepted():
+		return VerdictSucceeded
 	case cause.GivesWay() && (j.Resumes || !j.Reports):
 		return VerdictUnknown
 	case cause.GivesWay(), status != 0, !known && j.Reports:
@@ -63,11 +65,19 @@ func (j Job) Judge(cause Cause, exit Exit) Verdict {
 // Interrupts reports whether a hold with this cause has ended before its work did, so that a later run may continue it.
 func (c Cause) Interrupts() bool { return c == CauseFailover || c == CauseLease || c.GivesWay() }
 
-// JobID names a job: a user, a lock and a program. Digest is 0 unless the job has only slots or shared locks.
+// JobID names a result. A named job has a Name. Other runs are summed up by their Program, and one further field
+// tells their open failures apart.
 type JobID struct {
 	Lock, User, Program string
-	Digest              uint64
+	Digest              uint64 // Job.Digest, for the failures of a run without a [Call] that had only slots or shared locks
+
+	Name    string // Call.Name; Program is then empty
+	Call    uint64 // Call.Digest, for the failures of a job without a name
+	Request uint64 // beside Name or Call, for the failure of one lost waiter: see FailedCall.Lost
 }
+
+// isSummary reports whether the result outlasts its open failures.
+func (a JobID) isSummary() bool { return a.Digest == 0 && a.Call == 0 && a.Request == 0 }
 
 // IsRun reports whether a command runs under the hold. A reservation is no run.
 func (h *Hold) IsRun() bool {
@@ -75,7 +85,7 @@ func (h *Hold) IsRun() bool {
 	return (h.Run != nil || h.Command != "" || d.Job.Reports) && (!d.Reserved || h.Lingers())
 }
 
-// Jobs returns the jobs for which the hold's run counts.
+// Jobs returns the jobs for which the hold's run counts, without regard to its [Call].
 func (h *Hold) Jobs() []JobID {
 	ids, _ := jobsOf(h.Locks, h.ShareOf, JobID{User: h.UserName(), Program: h.Command, Digest: h.Details().Job.Digest})
 	return ids
@@ -119,18 +129,27 @@ type GiveUp struct {
 	Job                        Job      // its Digest is that of these jobs
 	Waited                     Millis
 	Once                       bool
+	FailedCall                 `json:",omitzero"`
 }
 
 // GiveUp returns the command for a request that has reached its time limit.
 func (a *Acquire) GiveUp(ask Ask, waited Millis) GiveUp {
 	c := GiveUp{Ask: ask, Owner: a.Owner, User: a.UserName(), Host: a.Process.Host, Program: a.Command, Job: a.Job, Waited: waited, Once: a.Once != 0}
+	if a.Call.stated() {
+		c.FailedCall = FailedCall{Call: a.Call, ID: a.ID, Turn: a.Turn, Window: a.Once, Retry: a.Retry}
+	}
 	for _, id := range a.Jobs() {
 		c.Locks, c.Job.Digest = append(c.Locks, id.Lock), id.Digest
 	}
 	return c
 }
 
-func (GiveUp) kind() byte { return kindGiveUp }
+func (c GiveUp) kind() byte {
+	if c.FailedCall != (FailedCall{}) {
+		return kindGiveUpCall
+	}
+	return kindGiveUp
+}
 
 func (c *GiveUp) fields(f *fields) {
 	numberField(f, &c.Ask.Node)
@@ -163,7 +182,7 @@ func (m *Machine) giveUp(c GiveUp) Result {
 	}
 	run := &JobRun{Owner: c.Owner, Host: c.Host, Ended: m.unix, Waited: c.Waited, Cause: CauseUndelivered, Job: c.Job}
 	for _, lock := range c.Locks {
-		m.noteResult(JobID{lock, c.User, c.Program, c.Job.Digest}, run, c.Once)
+		m.noteResult(JobID{Lock: lock, User: c.User, Program: c.Program, Digest: c.Job.Digest}, run, c.Once)
 	}
 	m.trimResults()
 	m.grantWaiters()

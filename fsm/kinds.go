@@ -63,6 +63,8 @@ const (
 	kindDismiss              byte = 177
 	kindOutputUser           byte = 178
 	kindReopen               byte = 179
+	kindGiveUpCall           byte = 180
+	kindDismissJob           byte = 181
 	kindNoteCheckpoint       byte = 192
 	kindNoteHadTies          byte = 193
 	kindPauseSlots           byte = 216
@@ -140,6 +142,8 @@ var commands = [256]spec{
 	kindGiveUp:               describe(FormatResults, (*GiveUp).fields, GiveUp.validate, anyAsk((*Machine).giveUp)),
 	kindDismiss:              describe(FormatResults, (*Dismiss).fields, Dismiss.validate, anyAsk((*Machine).dismissJobs)),
 	kindReopen:               describe(FormatResults, (*Reopen).fields, Reopen.validate, anyAsk((*Machine).reopen)),
+	kindGiveUpCall:           describe(FormatCalls, (*GiveUp).callFields, GiveUp.validateCall, anyAsk((*Machine).failCall)),
+	kindDismissJob:           describe(FormatCalls, (*Dismiss).jobFields, Dismiss.validate, anyAsk((*Machine).dismissJobs)),
 	kindOutputUser:           describe(FormatResults, (*Output).userFields, Output.validate, anyAsk((*Machine).output)),
 }
 

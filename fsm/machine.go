@@ -40,6 +40,8 @@ type Hold struct {
 	Waited  Millis  // see [Wait.Waited]
 	Command string  // see Extras
 	Detail  *Detail // see [Hold.Details]
+
+	Call Call `json:",omitzero"` // as in the first request; it is outside the Detail, which most jobs share
 }
 
 // Wait is a queued request. Like a Hold, it is never changed once it is in the table. Its place in
@@ -111,6 +113,7 @@ type Machine struct {
 	origins   map[Origin]originClaims
 	inner     map[Outer][]*claim // for each hold: the waiters that name it in Extras.Inside, sorted by ticket
 	unrenewed map[Fence]*claim   // the holds whose Contact is not ContactFresh
+	doubted   map[Fence]*claim   // see Doubted
 	cycles    map[Ticket]*Cycle  // known deadlocks, by the waiter that has been told
 	nesting   nesting
 	byTicket  rankTree // a seat of each waiter
@@ -167,6 +170,7 @@ func New() *Machine {
 		noCrowd:   new(crowd),
 		noAnnex:   new(annex),
 		unrenewed: make(map[Fence]*claim),
+		doubted:   make(map[Fence]*claim),
 		histories: histories{byName: make(map[string]*history)},
 		origins:   make(map[Origin]originClaims),
 	}

@@ -185,7 +185,7 @@ type Event struct {
 	// These fields are not encoded, so only the replica that has made the event has them.
 	Hold  *Hold  `json:"-"` // for an event of a hold
 	Wait  *Wait  `json:"-"` // for an event of a waiter, and with Waited
-	Exit  Exit   `json:"-"` // EventReleased
+	Exit  Exit   `json:"-"` // EventReleased, and with GaveUp
 	Unix  Millis `json:"-"` // Entry.Unix; the table leaves it to its caller to set this
 	Count uint32 `json:"-"` // for a hold: the count of its first lock; see [Machine.Slots]
 

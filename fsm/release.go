@@ -8,6 +8,7 @@ func (m *Machine) release(c Release) Result {
 	}
 	if c.ID != (RequestID{}) {
 		m.turns.note(turn{who: claimant{c.Owner, c.ID}, released: true, at: m.now})
+		m.results.takeBackLost(c.Owner, c.ID)
 	}
 	var few [8]*claim
 	mine := few[:0]
@@ -137,7 +138,7 @@ func (m *Machine) processGone(c ProcessGone) Result {
 	// dead process could get a lock that the process has just lost.
 	for _, t := range c.Tickets {
 		if cl := m.waits.byKey.get(uint64(t)); cl != nil && cl.endsWith(c.Process) {
-			m.endWait(cl, EventWithdrawn, CauseProcessGone)
+			m.loseWaiter(cl, CauseProcessGone)
 		}
 	}
 	for _, f := range c.Fences {

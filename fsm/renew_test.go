@@ -68,6 +68,11 @@ func TestReadersKeepTheirHolds(t *testing.T) {
 			return m.Blocking(func(*Hold) bool { return true })[0]
 		},
 		"Unrenewed": func(m *Machine) *Hold { m.Apply(Entry{Now: 9000}); return m.Unrenewed()[0] },
+		"Doubted": func(m *Machine) *Hold {
+			apply(m, Unsure{Fence: 1, Process: p, Text: "cannot tell"})
+			apply(m, Renew{Owner: "ann", Fence: 1})
+			return m.Doubted()[0]
+		},
 		"HoldsWithWarnings": func(m *Machine) *Hold {
 			apply(m, NoteWarning{Owner: "ann", Fence: 1, Turn: 1, Text: "no checkpoint"})
 			apply(m, Renew{Owner: "ann", Fence: 1}) // the hold is private again

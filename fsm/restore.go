@@ -228,10 +228,10 @@ func (r *reader) hold(h *Hold) {
 	}
 	switch {
 	case flags&flagTags == 0:
-	case h.Detail == nil:
+	case flags&flagDetail == 0:
 		r.fail("a hold with tagged fields, but without details")
 	default:
-		r.someTags(h.Detail.tagged)
+		r.someTags(h.tagged)
 	}
 }
 

@@ -14,6 +14,7 @@ const (
 
 	// resultSize estimates the memory of a result beside its texts, in bytes. A change needs a new format.
 	resultSize = 700
+	callSize   = 300 // in addition, if its last run has stated a Call
 
 	// maxForgotten limits the users whose forgotten failures are counted one by one.
 	maxForgotten = 256
@@ -29,6 +30,13 @@ type JobRun struct {
 	Exit            Exit
 	Job             Job
 	Pooled          bool // it had only slots or shared locks
+
+	// These fields are zero without a Call.
+	Call    Call   `json:",omitzero"`
+	Program string `json:",omitempty"`
+	Reason  string `json:",omitempty"` // why the call has ended without a run
+	called  Millis // the Unix time at which the call of a run began
+	request uint64 // see RequestID.number
 }
 
 // Verdict is [Job.Judge] for the run. A wait that has given up has failed.
@@ -40,7 +48,9 @@ func (r *JobRun) Verdict() Verdict {
 }
 
 // Saved reports whether the run has given way with a checkpoint. Its job is unfinished until a later run ends it.
-func (r *JobRun) Saved() bool { return r.Cause.GivesWay() && r.Job.Resumes && r.Exit != ExitNotRun }
+func (r *JobRun) Saved() bool {
+	return r.Cause.GivesWay() && r.Job.Resumes && r.Exit != ExitNotRun && !r.Exit.accepted()
+}
 
 // opens reports whether somebody has to be told of the run. A run that a newer request has replaced was not wanted any more.
 func (r *JobRun) opens() bool {
@@ -55,7 +65,7 @@ func (r *JobRun) takesOver(earlier *JobRun, restored bool) bool {
 }
 
 // JobResult is what the table remembers of a job. It is never changed, so snapshots share it. A result with a
-// Digest exists only for its open failure: all else about the runs of a pool is in the result with the Digest 0.
+// Digest, a Call or a Request exists only for its open failure: all else is in the result without these.
 type JobResult struct {
 	JobID
 	Last     *JobRun
@@ -70,19 +80,38 @@ type JobResult struct {
 
 	once   bool   // it has run with Once
 	served Millis // the Unix time of its last run that has not failed
+
+	previous *JobRun // the open failure before Failure, if that has a Call; may be nil
+}
+
+// Scheduled reports whether the job has run with Once.
+func (j *JobResult) Scheduled() bool { return j.once }
+
+// note sets the fields that every run changes.
+func (j *JobResult) note(run *JobRun, once bool) {
+	verdict := run.Verdict()
+	j.Repeated = j.Repeated || j.Last != nil && j.Last.Fence != run.Fence
+	j.Expected = j.Expected || !run.Job.Attended && verdict != VerdictUnknown
+	j.Last, j.Retired, j.once = run, false, j.once || once
+	if verdict != VerdictFailed {
+		j.served = run.Ended
+	}
 }
 
 func (j *JobResult) size() int64 {
-	n := resultSize + len(j.Lock) + len(j.User) + len(j.Program)
-	for _, r := range [...]*JobRun{j.Last, j.Success, j.Failure} {
+	n := resultSize + len(j.Lock) + len(j.User) + len(j.Program) + len(j.Name)
+	if j.Last.Call.stated() {
+		n += callSize
+	}
+	for _, r := range [...]*JobRun{j.Last, j.Success, j.Failure, j.previous} {
 		if r != nil {
-			n += len(r.Owner) + len(r.Host) + len(r.By)
+			n += len(r.Owner) + len(r.Host) + len(r.By) + len(r.Call.Name) + len(r.Program) + len(r.Reason)
 		}
 	}
 	return int64(n)
 }
 
-func (j *JobResult) close() { j.Failure, j.Failures, j.Since = nil, 0, 0 }
+func (j *JobResult) close() { j.Failure, j.previous, j.Failures, j.Since = nil, nil, 0, 0 }
 
 // Forgotten counts the open failures of a user for which the table had no room. Their locks begin with Prefix.
 // An empty User stands for any.
@@ -94,6 +123,7 @@ type Forgotten struct {
 // results are the results of all jobs.
 type results struct {
 	byLock    map[string]map[JobID]*JobResult
+	linked    map[link]map[*JobResult]bool
 	size      int64
 	forgotten []Forgotten // never changed, like mutes
 	mutes     []Mute
@@ -111,7 +141,7 @@ func (rs *results) get(id JobID) JobResult {
 
 func (rs *results) put(j JobResult) {
 	rs.remove(j.JobID)
-	if j.Digest != 0 && j.Failure == nil {
+	if !j.isSummary() && j.Failure == nil {
 		return
 	}
 	if rs.byLock == nil {
@@ -122,6 +152,7 @@ func (rs *results) put(j JobResult) {
 	}
 	rs.byLock[j.Lock][j.JobID] = &j
 	rs.size += j.size()
+	rs.link(&j)
 }
 
 func (rs *results) remove(id JobID) {
@@ -131,6 +162,7 @@ func (rs *results) remove(id JobID) {
 		return
 	}
 	rs.size -= j.size()
+	rs.unlink(j)
 	delete(ofLock, id)
 	if len(ofLock) == 0 {
 		delete(rs.byLock, id.Lock)
@@ -141,6 +173,7 @@ func (rs *results) remove(id JobID) {
 func (rs *results) takeBack(id JobID) {
 	j := rs.get(id)
 	j.Failures--
+	j.Failure, j.previous = cmp.Or(j.previous, j.Failure), nil
 	if j.Failures == 0 {
 		j.close()
 	}
@@ -153,6 +186,15 @@ func (m *Machine) Results(lock string) (list []*JobResult) {
 		list = append(list, j)
 	}
 	return list
+}
+
+// LocksWithResults returns the names of the locks that have results, in no order.
+func (m *Machine) LocksWithResults() []string {
+	names := make([]string, 0, len(m.results.byLock))
+	for name := range m.results.byLock {
+		names = append(names, name)
+	}
+	return names
 }
 
 // AllResults returns the results of all jobs, in no order.
@@ -169,9 +211,10 @@ func (m *Machine) AllResults() []*JobResult {
 // Forgotten lists the open failures for which there was no room. The caller must not change the list.
 func (m *Machine) Forgotten() []Forgotten { return m.results.forgotten }
 
-// Compare orders jobs by lock, user, program and digest.
+// Compare orders jobs by lock, user, program and their other fields.
 func (a JobID) Compare(b JobID) int {
-	return cmp.Or(cmp.Compare(a.Lock, b.Lock), cmp.Compare(a.User, b.User), cmp.Compare(a.Program, b.Program), cmp.Compare(a.Digest, b.Digest))
+	return cmp.Or(cmp.Compare(a.Lock, b.Lock), cmp.Compare(a.User, b.User), cmp.Compare(a.Program, b.Program), cmp.Compare(a.Digest, b.Digest),
+		cmp.Compare(a.Name, b.Name), cmp.Compare(a.Call, b.Call), cmp.Compare(a.Request, b.Request))
 }
 
 // judge remembers the result of a hold that has ended.
@@ -185,6 +228,11 @@ func (m *Machine) judge(h *Hold, cause Cause, by string, exit Exit) {
 	run := &JobRun{
 		Fence: h.Fence, Owner: h.Owner, Host: h.Process.Host, By: by, Ended: m.unix, Waited: h.Waited, Took: h.Began.Until(m.ago(0)),
 		Cause: cause, Exit: exit, Job: d.Job, Pooled: pooled,
+	}
+	if h.Call.stated() {
+		m.judgeCall(h, ids, run)
+		m.trimResults()
+		return
 	}
 	for _, id := range ids {
 		earlier := m.results.get(id).Failure
@@ -215,7 +263,10 @@ func (m *Machine) judgeLate(c Release) {
 				continue
 			}
 			run, id := *j.Last, j.JobID
-			if run.Pooled { // both of its results lead to the same one
+			switch { // both of its results lead to the same one
+			case run.Call.stated():
+				id = run.jobOf(name, j.User)
+			case run.Pooled:
 				id.Digest = run.Job.Digest
 			}
 			counted := m.results.get(id).Failure
@@ -223,7 +274,11 @@ func (m *Machine) judgeLate(c Release) {
 				m.results.takeBack(id)
 			}
 			run.Exit = c.Exit
-			m.noteResult(id, &run, false)
+			if run.Call.stated() {
+				m.results.noteCall(name, j.User, &run, false)
+			} else {
+				m.noteResult(id, &run, false)
+			}
 			break // a run has one job for each lock
 		}
 	}
@@ -236,12 +291,7 @@ func (m *Machine) noteResult(id JobID, run *JobRun, once bool) {
 	program := id
 	program.Digest = 0
 	j := rs.get(program)
-	j.Repeated = j.Repeated || j.Last != nil && j.Last.Fence != run.Fence
-	j.Expected = j.Expected || !run.Job.Attended && verdict != VerdictUnknown
-	j.Last, j.Retired, j.once = run, false, j.once || once
-	if verdict != VerdictFailed {
-		j.served = run.Ended
-	}
+	j.note(run, once)
 	switch {
 	case id.Digest == 0:
 	case run.opens():
@@ -260,6 +310,9 @@ func (m *Machine) noteResult(id JobID, run *JobRun, once bool) {
 		j.Success = run
 		j.close()
 		rs.remove(JobID{Lock: id.Lock, User: id.User, Digest: anyProgram})
+		if once {
+			rs.shareSchedule(id.Lock, id.User, run)
+		}
 	}
 	rs.put(j)
 }
@@ -269,6 +322,9 @@ func (m *Machine) noteResult(id JobID, run *JobRun, once bool) {
 // failures longest, and then the jobs that have run more than once.
 func (m *Machine) trimResults() {
 	rs, bound := &m.results, share.ResultBytes(m.memory)
+	if m.format >= FormatCalls {
+		bound = share.CallResultBytes(m.memory)
+	}
 	if rs.size <= bound {
 		return
 	}

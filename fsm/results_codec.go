@@ -22,7 +22,7 @@ func (r *JobRun) fields(f *fields) {
 	numberField(f, &r.Waited)
 	numberField(f, &r.Took)
 	boundedField(f, &r.Cause, lastCause, "cause")
-	field(f, &r.Exit, func(b []byte, e Exit) []byte { return appendUvarints(b, uint64(e)) }, (*reader).exit)
+	f.exit(&r.Exit)
 	r.Job.fields(f)
 	f.flag(&r.Pooled)
 }
@@ -33,14 +33,7 @@ func (j *JobResult) fields(f *fields) {
 	f.text(&j.Program, MaxProgram, "command")
 	numberField(f, &j.Digest)
 	for _, run := range [...]**JobRun{&j.Last, &j.Success, &j.Failure} {
-		present := *run != nil
-		f.flag(&present)
-		if present && f.reads {
-			*run = new(JobRun)
-		}
-		if present {
-			(*run).fields(f)
-		}
+		f.optionalRun(run)
 	}
 	numberField(f, &j.Failures)
 	numberField(f, &j.Since)
@@ -49,6 +42,55 @@ func (j *JobResult) fields(f *fields) {
 	f.flag(&j.Expected)
 	f.flag(&j.Retired)
 	f.flag(&j.once)
+}
+
+func (f *fields) exit(v *Exit) {
+	field(f, v, func(b []byte, e Exit) []byte { return appendUvarints(b, uint64(e)) }, (*reader).exit)
+}
+
+func (f *fields) optionalRun(run **JobRun) {
+	present := *run != nil
+	f.flag(&present)
+	if present && f.reads {
+		*run = new(JobRun)
+	}
+	if present {
+		(*run).fields(f)
+	}
+}
+
+// callFields is fields from FormatCalls on.
+func (j *JobResult) callFields(f *fields) {
+	j.fields(f)
+	f.text(&j.Name, MaxName, "job name")
+	numberField(f, &j.Call)
+	numberField(f, &j.Request)
+	f.optionalRun(&j.previous)
+	for _, r := range [...]*JobRun{j.Last, j.Success, j.Failure, j.previous} {
+		if r != nil {
+			r.Call.fields(f)
+			f.text(&r.Program, MaxProgram, "command")
+			f.text(&r.Reason, MaxHoldReason, "reason")
+			numberField(f, &r.called)
+			numberField(f, &r.request)
+		}
+	}
+}
+
+// callListFields is listFields from FormatCalls on.
+func (rs *results) callListFields(f *fields) {
+	rs.listFields(f)
+	for i := range rs.mutes {
+		f.text(&rs.mutes[i].Job, MaxName, "job name")
+	}
+}
+
+// resultFields returns the two lists of fields that a format has.
+func resultFields(format uint64) (lists func(*results, *fields), result func(*JobResult, *fields)) {
+	if format < FormatCalls {
+		return (*results).listFields, (*JobResult).fields
+	}
+	return (*results).callListFields, (*JobResult).callFields
 }
 
 // listFields has the time of the handover, and the two short lists. The results of the jobs follow them.
@@ -70,21 +112,23 @@ func (s *Snapshot) writeResults(w *chunkWriter) {
 	if s.format < FormatResults {
 		return
 	}
-	w.b = appendFields(w.b, results{handover: s.handover, forgotten: s.forgotten, mutes: s.mutes}, (*results).listFields)
+	lists, result := resultFields(s.format)
+	w.b = appendFields(w.b, results{handover: s.handover, forgotten: s.forgotten, mutes: s.mutes}, lists)
 	sorted := slices.SortedFunc(slices.Values(s.results), func(a, b *JobResult) int { return a.Compare(b.JobID) })
-	writeList(w, sorted, func(b []byte, j *JobResult) []byte { return appendFields(b, *j, (*JobResult).fields) })
+	writeList(w, sorted, func(b []byte, j *JobResult) []byte { return appendFields(b, *j, result) })
 }
 
 func (r *reader) results(m *Machine) {
 	if m.format < FormatResults {
 		return
 	}
-	m.results = readFields(r, (*results).listFields)
+	lists, result := resultFields(m.format)
+	m.results = readFields(r, lists)
 	var last JobID
 	for range r.count(math.MaxInt32, leastResult, "results of jobs") {
-		j := readFields(r, (*JobResult).fields)
+		j := readFields(r, result)
 		isOpen := j.Failure != nil
-		consistent := j.Last != nil && isOpen == (j.Failures > 0) && (isOpen || j.Digest == 0)
+		consistent := j.Last != nil && isOpen == (j.Failures > 0) && (isOpen || j.isSummary())
 		if !consistent || checkName(j.Lock) != nil || j.Compare(last) <= 0 {
 			r.object("the result of a job of %s is invalid, or out of order", brief(j.Lock))
 			continue

@@ -48,7 +48,7 @@ func (m *Machine) ago(span Millis) Moment {
 	return Moment{Table: m.now - min(m.now, span), Unix: m.unix - min(m.unix, span)}
 }
 
-// Exit says how the command of a run has ended. It is one of the constants, or made by [Exited] or [Unstarted].
+// Exit says how the command of a run has ended. It is one of the constants, or made by [Exited], [Unstarted] or [Accepted].
 type Exit uint16
 
 const (
@@ -61,7 +61,9 @@ const (
 	// ExitSaved says that the work was saved and ended on request, so it has no status yet. Below
 	// [FormatResults], it becomes ExitUnknown.
 	ExitSaved = exitUnstarted + 256
-	maxExit   = ExitSaved
+
+	exitAccepted = ExitSaved + 1
+	maxExit      = exitAccepted + 255
 )
 
 // formatUnstarted is the first format with [Unstarted].
@@ -74,6 +76,14 @@ func Exited(status uint8) Exit { return exitSuccess + Exit(status) }
 // table remembers a run without Once, so the failure shows, and no request is skipped because of it.
 func Unstarted(status uint8) Exit { return exitUnstarted + Exit(status) }
 
+// Accepted returns the Exit for a run whose client says that the work is done, whatever the status, and even if
+// the hold was giving way. Below [FormatCalls], it becomes [Exited].
+func Accepted(status uint8) Exit { return exitAccepted + Exit(status) }
+
+func (e Exit) accepted() bool { return e >= exitAccepted }
+
+func (e Exit) succeeded() bool { return e == exitSuccess || e.accepted() }
+
 func (e Exit) unstarted() bool { return e >= exitUnstarted && e < ExitSaved }
 
 // Status returns the exit status, if it is known.
@@ -81,6 +91,8 @@ func (e Exit) Status() (status uint8, known bool) {
 	switch {
 	case e == ExitSaved:
 		return 0, false
+	case e.accepted():
+		return uint8(e - exitAccepted), true
 	case e.unstarted():
 		return uint8(e - exitUnstarted), true
 	}
@@ -368,7 +380,7 @@ func (m *Machine) noteRun(hist history, run *Run) {
 	if run.Once && (hist.last == nil || hist.last.Fence <= run.Fence) {
 		hist.last = run
 	}
-	if run.Once && run.Exit == exitSuccess && (hist.good == nil || hist.good.Fence < run.Fence) {
+	if run.Once && run.Exit.succeeded() && (hist.good == nil || hist.good.Fence < run.Fence) {
 		hist.good = run
 	}
 	m.histories.put(hist)

@@ -45,7 +45,7 @@ func (m *Machine) scheduleOf(h *history) Schedule {
 		if !r.Once {
 			continue
 		}
-		if previous == nil || previous.Exit == exitSuccess || !m.covers(&first.Start, r.asked(), h.window) {
+		if previous == nil || previous.Exit.succeeded() || !m.covers(&first.Start, r.asked(), h.window) {
 			s.Runs, first = s.Runs+1, r
 		}
 		if previous != nil {

@@ -150,7 +150,7 @@ func (m *Machine) nodeGone(c NodeGone) Result {
 	}
 	s := m.sessions[i]
 	for _, cl := range s.claims() {
-		m.endWait(cl, EventWithdrawn, CauseNodeGone)
+		m.loseWaiter(cl, CauseNodeGone)
 	}
 	m.sessions = slices.Delete(m.sessions, i, i+1)
 	m.nodeLost(s.node, OrderNodeGone)

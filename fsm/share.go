@@ -60,7 +60,7 @@ func namesSize(names []string, each int) (n int) {
 }
 
 func (h *Hold) size() int64 {
-	n := holdSize + len(h.Owner) + len(h.Command) + namesSize(h.Locks, heldNameSize)
+	n := holdSize + len(h.Owner) + len(h.Call.Name) + len(h.Command) + namesSize(h.Locks, heldNameSize)
 	if h.Detail != nil {
 		n += len(h.Detail.Reason) + 4*len(h.Detail.Numbers) + namesSize(h.Detail.Alternatives, 16)
 	}
@@ -69,7 +69,7 @@ func (h *Hold) size() int64 {
 
 // size is the size of the request's waiter. It includes the slots, so the hold that follows is no larger.
 func (a *Acquire) size() int64 {
-	n := int64(waitSize + len(a.Owner) + len(a.Command) + namesSize(a.Locks, waitNameSize) + outerSize*len(a.Inside))
+	n := int64(waitSize + len(a.Owner) + len(a.Call.Name) + len(a.Command) + namesSize(a.Locks, waitNameSize) + outerSize*len(a.Inside))
 	if a.Terms != nil {
 		n += int64(len(a.Terms.Reason)) + 4*int64(min(a.Terms.Take, MaxTake))
 	}

@@ -329,10 +329,7 @@ func (s *Snapshot) appendTurn(b []byte, v turn) []byte {
 func (h *Hold) hasSuspension() bool { return h.Suspended != nil || h.Resumed != nil }
 
 func appendHold(b []byte, h *Hold) []byte {
-	var fields []byte
-	if h.Detail != nil {
-		fields = tagsOf(h.Detail)
-	}
+	fields := tagsOf(h)
 	b = binary.AppendUvarint(b, uint64(h.Fence))
 	b = appendAsk(b, h.Ask)
 	b = appendString(b, h.Owner)

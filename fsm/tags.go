@@ -40,12 +40,21 @@ func (a *Acquire) tagged(t *tags) {
 	t.text(60, &a.User, MaxOwner)
 	a.Job.tagged(t)
 	t.flag(102, &a.HadTies)
+	a.Call.tagged(t)
 }
 
 // A waiter continues the list of its request, so no field of Acquire can have a higher tag than these.
 func (w *Wait) tagged(t *tags) {
 	w.Request.tagged(t)
 	t.flag(255, &w.Displaces)
+}
+
+// A hold continues the list of its Detail.
+func (h *Hold) tagged(t *tags) {
+	if h.Detail != nil {
+		h.Detail.tagged(t)
+	}
+	h.Call.tagged(t)
 }
 
 func (d *Detail) tagged(t *tags) {
@@ -106,7 +115,7 @@ type tags struct {
 }
 
 type hasTags interface {
-	Acquire | Wait | Detail | Result | Event | turn
+	Acquire | Wait | Hold | Detail | Result | Event | turn
 }
 
 // tagsOf encodes the optional fields of v, without the end of the list.
@@ -121,6 +130,8 @@ func writeTags[T hasTags](v *T, t tags) tags {
 	case *Acquire:
 		v.tagged(&t)
 	case *Wait:
+		v.tagged(&t)
+	case *Hold:
 		v.tagged(&t)
 	case *Detail:
 		v.tagged(&t)
@@ -190,6 +201,15 @@ func (t *tags) number(tag byte, v *uint64) {
 		t.written = appendUvarints(t.written, *v)
 	} else if read {
 		*v = t.r.uvarint()
+	}
+}
+
+func (t *tags) smallNumber(tag byte, v *uint32) {
+	write, read := t.begin(tag, *v != 0)
+	if write {
+		t.written = appendUvarints(t.written, uint64(*v))
+	} else if read {
+		*v = uint32(t.r.upTo(math.MaxUint32, "optional number"))
 	}
 }
 

@@ -77,7 +77,7 @@ type Detail struct {
 
 	// These fields need [FormatResults].
 	Job          Job      `json:",omitzero"`  // as in the request
-	Alternatives []string `json:",omitempty"` // with Job.Reports: the locks that the request would have taken instead
+	Alternatives []string `json:",omitempty"` // with Job.Reports or a Call: the locks that the request would have taken instead
 	Continues    bool     `json:",omitempty"` // the holder has said that its work goes on from a checkpoint
 
 	// These fields need format 9: see [NoteCheckpoint].
@@ -165,7 +165,7 @@ func (r *reader) terms() *Terms {
 
 // needsPools reports whether the hold has fields of [FormatPools].
 func (h *Hold) needsPools() bool {
-	return h.Detail != nil || h.Began != Moment{} || h.Waited != 0 || h.Command != ""
+	return h.Detail != nil || h.Began != Moment{} || h.Waited != 0 || h.Command != "" || h.Call.stated()
 }
 
 func appendDetail(b []byte, h *Hold) []byte {

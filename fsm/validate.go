@@ -147,7 +147,7 @@ func (a Acquire) Validate() error {
 		return errors.New("a part that admits guests needs a ticket and a new secret, and no other request can have both")
 	}
 	return cmp.Or(checkNames(a.Locks), checkText("owner", a.Owner, MaxOwner), checkText("user name", a.User, MaxOwner), checkProcess(a.Process), a.rules().Check(),
-		checkText("command", a.Command, MaxProgram), checkText("reason", a.Wants().Reason, MaxHoldReason))
+		checkText("command", a.Command, MaxProgram), a.Call.validate(), checkText("reason", a.Wants().Reason, MaxHoldReason))
 }
 
 func checkNames(names []string) error {

@@ -42,8 +42,13 @@ func Bound(table string, memory int64) int64 {
 
 // ResultBytes returns the room for the results of jobs, like Bound. The memory is 0 if it is not known. A change
 // needs a new format. Every snapshot visits all results, so the room stays small.
-func ResultBytes(memory int64) int64 {
-	const least, most = 256 << 10, 16 << 20
+func ResultBytes(memory int64) int64 { return resultBytes(memory, 16<<20) }
+
+// CallResultBytes is ResultBytes from format 10 on, where a failure has a result beside that of its program.
+func CallResultBytes(memory int64) int64 { return resultBytes(memory, 48<<20) }
+
+func resultBytes(memory, most int64) int64 {
+	const least = 256 << 10
 	if memory == 0 {
 		return most
 	}

@@ -1,0 +1,85 @@
+package fsm
+
+import (
+	"errors"
+	"math"
+)
+
+// FormatCalls is the first format with [Call], [Accepted] and Selection.Job.
+const FormatCalls = 10
+
+// Call says which work a request is for. It is dropped below [FormatCalls]. A client that states no Call gets the
+// rules of [FormatResults]. Every running job has its own Call, so the size of this type counts.
+type Call struct {
+	Name   string `json:",omitempty"` // of the job, at most MaxName bytes; may be empty
+	Digest uint64 `json:",omitempty"` // of the locks, the host, the directory and the words; 0 only in the zero value
+
+	// Former is the CRC-32 of another Command that a client without a Call may have stated for the same words.
+	Former uint32 `json:",omitempty"`
+
+	// Age is the time in milliseconds from the beginning of the call to its request. In a hold, it reaches to the
+	// grant. The largest value stands for all longer times.
+	Age uint32 `json:",omitempty"`
+}
+
+func (c *Call) stated() bool { return c.Digest != 0 }
+
+func (c *Call) tagged(t *tags) {
+	t.text(160, &c.Name, MaxName)
+	t.number(161, &c.Digest)
+	t.smallNumber(162, &c.Former)
+	t.smallNumber(163, &c.Age)
+}
+
+func (c *Call) fields(f *fields) {
+	f.text(&c.Name, MaxName, "job name")
+	numberField(f, &c.Digest)
+	boundedField(f, &c.Former, math.MaxUint32, "former command")
+	boundedField(f, &c.Age, math.MaxUint32, "age of a call")
+}
+
+func (c *Call) validate() error {
+	if !c.stated() && *c != (Call{}) {
+		return errors.New("a job needs the digest of its call")
+	}
+	return checkText("job name", c.Name, MaxName)
+}
+
+// atGrant returns the Call for a hold that begins at a Unix time. w is its waiter, or nil.
+func (c Call) atGrant(w *Wait, now Millis) Call {
+	if c.stated() && w != nil {
+		c.Age = uint32(min(Millis(c.Age)+now-min(now, w.Asked.Unix), math.MaxUint32))
+	}
+	return c
+}
+
+// calledAt returns the Unix time at which the call of a hold began, or 0 if that is too long ago.
+func (h *Hold) calledAt() Millis {
+	if h.Call.Age == math.MaxUint32 {
+		return 0
+	}
+	return h.Began.Unix - min(h.Began.Unix, Millis(h.Call.Age))
+}
+
+// withoutCalls drops the fields that need FormatCalls, if the command can do without them.
+func withoutCalls(c Command) Command {
+	switch v := c.(type) {
+	case Acquire:
+		if v.Call.stated() {
+			v.Call = Call{}
+			return v
+		}
+	case Release:
+		if v.Exit.accepted() {
+			status, _ := v.Exit.Status()
+			v.Exit = Exited(status)
+			return v
+		}
+	case GiveUp:
+		if !v.Lost && v.Exit != ExitNotRun {
+			v.FailedCall = FailedCall{}
+			return v
+		}
+	}
+	return c
+}

@@ -1,0 +1,15 @@
+package fsm
+
+// Claims has the holds and the waiters of a table at one moment. Like a [Snapshot], it is immutable.
+type Claims struct{ part Snapshot }
+
+// SnapshotOfClaims is like [Machine.Snapshot], but its cost does not grow with the results and the histories.
+func (m *Machine) SnapshotOfClaims() *Claims {
+	return &Claims{Snapshot{holds: m.holds.share(), waits: m.waits.share()}}
+}
+
+// Holds is like [Snapshot.Holds].
+func (c *Claims) Holds() []*Hold { return c.part.Holds() }
+
+// Waits is like [Snapshot.Waits].
+func (c *Claims) Waits() []*Wait { return c.part.Waits() }

@@ -1,0 +1,171 @@
+package fsm
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+)
+
+// FailedCall is the part of a [GiveUp] that needs [FormatCalls]. With it, a GiveUp can report any call that ends without
+// a run. Without a Call, it must be zero.
+type FailedCall struct {
+	Call Call
+	ID   RequestID // a second report for the same request adds no failure
+	Turn uint64
+
+	// Exit is ExitUnknown for a wait at its time limit, and [Unstarted] for a call that its client reports.
+	// ExitNotRun says that the call was ended on purpose, and only takes back Lost.
+	Exit   Exit
+	Reason string // at most MaxHoldReason bytes
+
+	// Lost says that the waiter's connection has ended. The failure is taken back if the client repeats, releases or
+	// reports its request.
+	Lost bool
+
+	// A reported call has not failed if these values of Acquire.Once and Acquire.Retry would have skipped it.
+	Window Millis
+	Retry  bool
+}
+
+func (c *GiveUp) callFields(f *fields) {
+	c.fields(f)
+	c.Call.fields(f)
+	f.id((*[16]byte)(&c.ID))
+	numberField(f, &c.Turn)
+	f.exit(&c.Exit)
+	f.text(&c.Reason, MaxHoldReason, "reason")
+	f.flag(&c.Lost)
+	numberField(f, &c.Window)
+	f.flag(&c.Retry)
+	if f.reads && !c.Call.stated() {
+		f.r.fail("a failed call without its digest")
+	}
+}
+
+func (c GiveUp) validateCall() error {
+	switch {
+	case !c.Call.stated():
+		return errors.New("a failed call needs its digest")
+	case len(c.Locks) == 0:
+		return errNoLock
+	case c.Exit > ExitNotRun && !c.Exit.unstarted():
+		return errors.New("a call without a run cannot have the status of one")
+	}
+	return cmp.Or(c.validate(), c.Call.validate(), checkText("reason", c.Reason, MaxHoldReason))
+}
+
+// number is a short form of the id, which is 0 only for the zero id.
+func (id RequestID) number() uint64 {
+	if id == (RequestID{}) {
+		return 0
+	}
+	return max(binary.BigEndian.Uint64(id[:])*31+binary.BigEndian.Uint64(id[8:]), 1)
+}
+
+func (c *GiveUp) run(now Millis, cause Cause) *JobRun {
+	return &JobRun{
+		Owner: c.Owner, Host: c.Host, Ended: now, Waited: c.Waited, Cause: cause, Exit: c.Exit, Job: c.Job,
+		Call: c.Call, Program: c.Program, Reason: c.Reason, request: c.ID.number(),
+	}
+}
+
+// request returns what the command knows of its Acquire.
+func (c *GiveUp) request() Acquire {
+	return Acquire{
+		Owner: c.Owner, User: c.User, ID: c.ID, Locks: c.Locks, Process: Process{Host: c.Host}, Job: c.Job, Call: c.Call,
+		Extras: Extras{Command: c.Program, Once: c.Window, Retry: c.Retry, Terms: &Terms{Reason: c.Reason}},
+	}
+}
+
+// failCall is giveUp for a request with a Call. Unless the waiter is lost, each failure has an EventWithdrawn.
+func (m *Machine) failCall(c GiveUp) Result {
+	if c.Lost {
+		if !m.hasReturned(&c) {
+			m.noteLost(&c, CauseUndelivered)
+		}
+		return Result{}
+	}
+	m.results.takeBackLost(c.Owner, c.ID)
+	cl := m.asks.get(c.Ask)
+	switch {
+	case c.Exit == ExitNotRun:
+		return Result{}
+	case cl != nil && cl.wait != nil:
+		c.Waited = cl.wait.Waited(m.ago(0))
+		m.endWait(cl, EventWithdrawn, CauseUndelivered)
+	case m.needsNoReport(&c):
+		return Result{}
+	default:
+		asked := m.ago(c.Waited)
+		m.events = append(m.events, m.waitEvent(EventWithdrawn, &Wait{Request: c.request(), Since: asked.Table, Asked: asked}))
+	}
+	e := &m.events[len(m.events)-1]
+	e.Cause, e.Exit, e.GaveUp = CauseUndelivered, c.Exit, true
+	run := c.run(m.unix, CauseUndelivered)
+	for _, lock := range c.Locks {
+		m.results.noteCall(lock, c.User, run, c.Once)
+	}
+	m.trimResults()
+	m.grantWaiters()
+	return Result{}
+}
+
+// needsNoReport reports whether the table has the failure already, or would have skipped the call.
+func (m *Machine) needsNoReport(c *GiveUp) bool {
+	run := c.run(m.unix, CauseUndelivered)
+	job := run.jobOf(c.Locks[0], c.User)
+	failure := m.results.get(job).Failure
+	job.Call = 0
+	for _, known := range [...]*JobRun{failure, m.results.get(job).Last} {
+		if known != nil && known.request == run.request && run.request != 0 && known.Verdict() == VerdictFailed {
+			return true
+		}
+	}
+	_, skipped := m.ranFor(new(c.request()), m.ago(c.Waited))
+	return skipped && c.Exit != ExitUnknown
+}
+
+// hasReturned reports whether the client of a lost waiter has been heard over another connection.
+func (m *Machine) hasReturned(c *GiveUp) bool {
+	who := claimant{c.Owner, c.ID}
+	held, claims := m.claimsOf(who, c.Locks)
+	for _, cl := range append(claims, held) {
+		if cl != nil && cl.ask() != c.Ask {
+			return true
+		}
+	}
+	return m.turns.late(who, c.Turn) || m.needsNoReport(c)
+}
+
+// loseWaiter ends a waiter whose process, node or host is gone. Its client may never be able to report that.
+func (m *Machine) loseWaiter(cl *claim, cause Cause) {
+	w := cl.wait
+	m.endWait(cl, EventWithdrawn, cause)
+	if w.Request.Call.stated() {
+		m.noteLost(new(w.Request.GiveUp(w.Ask, w.Waited(m.ago(0)))), cause)
+	}
+}
+
+func (m *Machine) noteLost(c *GiveUp, cause Cause) {
+	run := c.run(m.unix, cause)
+	run.Reason = "the waiting call was killed or cut off"
+	if run.request == 0 || !run.opens() {
+		return
+	}
+	for _, lock := range c.Locks {
+		id := run.jobOf(lock, c.User)
+		id.Request = run.request
+		m.results.remove(id)
+		m.results.open(id, run)
+	}
+	m.trimResults()
+}
+
+// takeBackLost forgets that the waiter of a request was lost.
+func (rs *results) takeBackLost(owner string, id RequestID) {
+	for j := range rs.linked[link{kind: lostByRequest, number: id.number()}] {
+		if j.Failure.Owner == owner {
+			rs.remove(j.JobID)
+		}
+	}
+}

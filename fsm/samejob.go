@@ -1,0 +1,237 @@
+package fsm
+
+import (
+	"hash/crc32"
+	"slices"
+	"strings"
+)
+
+// This file has the results of the runs that state a Call. The package comment has the rules.
+
+// A link finds results by something else than their JobID.
+type link struct {
+	kind             linkKind
+	lock, user, name string
+	number           uint64
+}
+
+type linkKind uint8
+
+const (
+	lostByRequest linkKind = iota // lost waiters
+	lostByJob                     // lost waiters, by the name of their job, or else by their call
+	failedByCall                  // named jobs, by the call of their open failure
+	soundByCall                   // other named jobs, by the call of their last run
+	byFormer                      // results without a Call, by Call.Former
+)
+
+func lostOf(job JobID) link { return link{lostByJob, job.Lock, job.User, job.Name, job.Call} }
+
+func (j *JobResult) links() (list []link) {
+	if j.Request != 0 {
+		list = append(list, link{kind: lostByRequest, number: j.Request}, lostOf(j.JobID))
+	}
+	l := link{lock: j.Lock, user: j.User}
+	switch {
+	case j.Name != "" && j.Failure != nil:
+		l.kind, l.number = failedByCall, j.Failure.Call.Digest
+	case j.Name != "":
+		l.kind, l.number = soundByCall, j.Last.Call.Digest
+	case j.Digest == 0 && !j.Last.Call.stated() && strings.Contains(j.Program, " "):
+		l.kind, l.number = byFormer, uint64(crc32.ChecksumIEEE([]byte(j.Program)))
+	default:
+		return list
+	}
+	return append(list, l)
+}
+
+func (rs *results) link(j *JobResult) {
+	for _, l := range j.links() {
+		if rs.linked == nil {
+			rs.linked = make(map[link]map[*JobResult]bool)
+		}
+		if rs.linked[l] == nil {
+			rs.linked[l] = make(map[*JobResult]bool)
+		}
+		rs.linked[l][j] = true
+	}
+}
+
+func (rs *results) unlink(j *JobResult) {
+	for _, l := range j.links() {
+		delete(rs.linked[l], j)
+		if len(rs.linked[l]) == 0 {
+			delete(rs.linked, l)
+		}
+	}
+}
+
+// jobOf returns the id of the result that has the open failures of a run's job.
+func (r *JobRun) jobOf(lock, user string) JobID {
+	if r.Call.Name != "" {
+		return JobID{Lock: lock, User: user, Name: r.Call.Name}
+	}
+	return JobID{Lock: lock, User: user, Program: r.Program, Call: r.Call.Digest}
+}
+
+// repeats reports whether the run is the same call as an earlier one, and began after it.
+func (r *JobRun) repeats(earlier *JobRun) bool {
+	return r.Call.Digest == earlier.Call.Digest && r.called >= earlier.Ended
+}
+
+// judgeCall is judge for a hold with a Call. The run counts for the locks of ids.
+func (m *Machine) judgeCall(h *Hold, ids []JobID, run *JobRun) {
+	rs, d, user := &m.results, h.Details(), h.UserName()
+	run.Call, run.Program, run.called, run.request = h.Call, h.Command, h.calledAt(), h.ID.number()
+	for _, id := range ids {
+		for _, job := range append(rs.formerJobs(id.Lock, user, run), run.jobOf(id.Lock, user)) {
+			earlier := rs.get(job).Failure
+			if earlier != nil && run.takesOver(earlier, d.Continues) {
+				rs.takeBack(job)
+			}
+		}
+		rs.noteCall(id.Lock, user, run, h.Run != nil && h.Run.Once)
+	}
+	if run.Verdict() != VerdictSucceeded {
+		return
+	}
+	// The same request may have failed under any lock that it asks for.
+	for _, lock := range slices.Concat(h.Locks, d.Alternatives) {
+		if !slices.ContainsFunc(ids, func(id JobID) bool { return id.Lock == lock }) {
+			rs.closeBy(lock, user, run)
+		}
+	}
+}
+
+// noteCall adds a run to the results of a lock. The caller must call trimResults.
+func (rs *results) noteCall(lock, user string, run *JobRun, once bool) {
+	job, succeeded := run.jobOf(lock, user), run.Verdict() == VerdictSucceeded
+	summary := job
+	summary.Call = 0
+	expected := false
+	if succeeded {
+		name := rs.closeBy(lock, user, run)
+		if name != "" {
+			summary = JobID{Lock: lock, User: user, Name: name}
+		}
+		expected = rs.dropPredecessors(summary, run)
+	}
+	j := rs.get(summary)
+	j.note(run, once)
+	if succeeded {
+		j.Success, j.Expected = run, j.Expected || expected
+	}
+	rs.put(j)
+	if run.opens() {
+		rs.open(job, run)
+	}
+}
+
+func (rs *results) open(id JobID, run *JobRun) {
+	j := rs.get(id)
+	if j.Failure == nil {
+		j.Since = run.Ended
+	}
+	j.Last, j.Failure, j.previous, j.Failures = run, run, j.Failure, j.Failures+1
+	rs.put(j)
+}
+
+// closeBy closes the failures under a lock that a success mends. It returns the name of the success's job, or "".
+func (rs *results) closeBy(lock, user string, success *JobRun) (name string) {
+	name = success.Call.Name
+	if name == "" {
+		name = rs.repeatedJob(lock, user, success)
+	}
+	if name != "" {
+		rs.closeIf(JobID{Lock: lock, User: user, Name: name}, anyFailure)
+	}
+	rs.closeIf(JobID{Lock: lock, User: user, Program: success.Program, Call: success.Call.Digest}, success.repeats)
+	for _, job := range rs.formerJobs(lock, user, success) {
+		rs.closeIf(job, anyFailure)
+	}
+	if !success.Pooled {
+		rs.remove(JobID{Lock: lock, User: user, Digest: anyProgram})
+	}
+	return name
+}
+
+func anyFailure(*JobRun) bool { return true }
+
+// closeIf closes a job's failures if their last one is mended. Each of its lost waiters counts by itself.
+func (rs *results) closeIf(job JobID, mended func(failure *JobRun) bool) {
+	for lost := range rs.linked[lostOf(job)] {
+		if mended(lost.Failure) {
+			rs.remove(lost.JobID)
+		}
+	}
+	j := rs.get(job)
+	if j.Failure != nil && mended(j.Failure) {
+		j.close()
+		rs.put(j)
+	}
+}
+
+// repeatedJob returns the named job that a run without a name repeats, or "". Jobs that have failed come first.
+// If several names have the same call, as in a sweep, the run stands for none of them.
+func (rs *results) repeatedJob(lock, user string, run *JobRun) (name string) {
+	for _, kind := range [...]linkKind{failedByCall, soundByCall} {
+		for j := range rs.linked[link{kind: kind, lock: lock, user: user, number: run.Call.Digest}] {
+			if name != "" && name != j.Name || j.Failure != nil && !run.repeats(j.Failure) {
+				return ""
+			}
+			name = j.Name
+		}
+		if name != "" {
+			break
+		}
+	}
+	return name
+}
+
+// formerPrograms returns the programs under which the results may know the work of a run, in no order.
+func (rs *results) formerPrograms(lock, user string, run *JobRun) []JobID {
+	ids := []JobID{{Lock: lock, User: user, Program: run.Program}}
+	for j := range rs.linked[link{kind: byFormer, lock: lock, user: user, number: uint64(run.Call.Former)}] {
+		if j.Program != run.Program {
+			ids = append(ids, j.JobID)
+		}
+	}
+	return ids
+}
+
+// formerJobs returns the jobs for which a run would count if it stated no Call.
+func (rs *results) formerJobs(lock, user string, run *JobRun) []JobID {
+	if run.Pooled && run.Job.Digest == 0 {
+		return nil
+	}
+	ids := rs.formerPrograms(lock, user, run)
+	for i := 0; i < len(ids) && run.Pooled; i++ {
+		ids[i].Digest = run.Job.Digest
+	}
+	return ids
+}
+
+// dropPredecessors ends the expectation of successes under the program that a job had before it got its name, or
+// before its client stated a Call. It reports whether there was such an expectation.
+func (rs *results) dropPredecessors(job JobID, success *JobRun) (expected bool) {
+	for _, id := range rs.formerPrograms(job.Lock, job.User, success) {
+		j := rs.get(id)
+		if id != job && j.Expected && (!j.Last.Call.stated() || j.Last.Call.Digest == success.Call.Digest) {
+			expected, j.Expected = true, false
+			rs.put(j)
+		}
+	}
+	return expected
+}
+
+// shareSchedule lets a success with Once and without a Call count for the job that has the name of its lock. So hosts
+// with both kinds of clients can take turns.
+func (rs *results) shareSchedule(lock, user string, success *JobRun) {
+	job := JobID{Lock: lock, User: user, Name: lock}
+	rs.closeIf(job, anyFailure)
+	j := rs.get(job)
+	if j.Last != nil {
+		j.Success = success
+		rs.put(j)
+	}
+}
