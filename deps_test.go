@@ -66,8 +66,12 @@ var bans = []ban{
 		"an order does not depend on the port at which it arrived",
 	},
 	{
-		"./internal/...", server + " ./client/... ./freezer ./freezer/checkpoint ./job",
+		"./internal/... -./internal/keep", server + " ./client/... ./freezer ./freezer/checkpoint ./job",
 		"every package may use these leaves; code that joins the main packages belongs in cmd/internal",
+	},
+	{
+		"./internal/keep", server + " ./cmd/... ./freezer/... ./job/...",
+		"the simulation runs this driver, so it reaches its host only through interfaces",
 	},
 	{
 		"./jepsen/check ./jepsen/history ./jepsen/model", "./... -./jepsen/...",

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/clienthost"
 	"github.com/lockerd/lockerd/internal/outer"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -29,6 +30,8 @@ type Config struct {
 	KeyFile string
 	TLS     *tls.Config
 	Dial    func(context.Context) (net.Conn, error)
+
+	Simulated *clienthost.Process
 }
 
 // A Client takes locks of one cluster. Goroutines may share it. They exclude each other, as
@@ -154,11 +157,7 @@ func positive[T uint32 | time.Duration](option string, v T) error {
 
 // NewClient reads the configuration. It does not contact a server.
 func NewClient(config Config) (*Client, error) {
-	return newClient(Options{Hosts: config.Hosts, KeyFile: config.KeyFile, TLS: config.TLS, Dial: config.Dial})
-}
-
-// newClient takes only the servers and the process from o.
-func newClient(o Options) (*Client, error) {
+	o := Options{Hosts: config.Hosts, KeyFile: config.KeyFile, TLS: config.TLS, Dial: config.Dial, Simulated: config.Simulated}
 	o.Autounlock, o.HoldLimit, o.tied = true, NoLimit, true
 	o.NeedFence = true // a server of IPC::Locker would grant a lock to all goroutines of a process
 	base, err := New(o)

@@ -74,10 +74,10 @@ func dialNet(ctx context.Context, at endpoint, o *Options) (net.Conn, error) {
 	if o.Failover > 0 && o.TLS == nil {
 		d.Timeout = min(d.Timeout, failoverConnect)
 	}
-	if o.simulated != nil {
+	if o.Simulated != nil {
 		ctx, cancel := context.WithTimeout(ctx, d.Timeout)
 		defer cancel()
-		return o.simulated.Dial(ctx, at.Name)
+		return o.Simulated.Dial(ctx, at.Name)
 	}
 	if at.Network() == "unix" {
 		d := net.Dialer{Timeout: o.ConnectTimeout}

@@ -48,7 +48,7 @@ func (o *Options) describeJob(q *transport.Request) {
 
 // login returns the name that this process states as its user. Unlike the name in the owner, it does not depend on $USER.
 func (o *Options) login() string {
-	if o.simulated != nil {
+	if o.Simulated != nil {
 		return ""
 	}
 	return account.AsWord(account.Login())

@@ -47,8 +47,12 @@ func (l *Locker) Lock(ctx context.Context) error {
 	a := &attempt{Locker: l, retries: l.retries()}
 	if l.opts.ages() {
 		a.began = a.opts.now()
+		defer a.noteRequest()
 	}
 	a.continuePrelude()
+	if l.opts.former != nil {
+		a.began = l.opts.former.began
+	}
 	if a.id = l.opts.Request; a.id == [16]byte{} {
 		rand.Read(a.id[:])
 		a.ownID = true
@@ -83,6 +87,9 @@ func (l *Locker) Lock(ctx context.Context) error {
 		}
 	}
 	if errors.Is(err, errAgain) {
+		err = l.tryServers(ctx, a.retries, connect, ask)
+	}
+	for errors.Is(err, errOwnRequest) {
 		err = l.tryServers(ctx, a.retries, connect, ask)
 	}
 	if err != nil {
@@ -343,6 +350,11 @@ func (a *attempt) finish(ctx context.Context, c *conn, st transport.Status, aske
 			// We did not cancel the request. The server withdrew it, or the hold ended before
 			// the grant reached us. So ask again.
 			err = again("lock server %v answered %w", c.at, st.Fault)
+		case transport.WordReplaced:
+			corrected := a.correctAge(st.Fault)
+			if corrected {
+				err = errOwnRequest
+			}
 		case transport.WordNoLeader, transport.WordStopping, transport.WordTimeout:
 			a.noteUnanswered(c) // the request may be in the log, and the server may fail to undo it
 		}

@@ -39,6 +39,8 @@ type Locker struct {
 	waitedFor atomic.Pointer[string] // see WaitedFor
 	inQueue   atomic.Bool            // see InQueue
 	news      atomic.Pointer[news]   // see Obstacles
+
+	asked atomic.Pointer[formerRequests] // see Options.Continue; nil unless the options have an age
 }
 
 // commons is the part of a Locker that all Lockers of a Client share.
@@ -83,7 +85,7 @@ func New(o Options) (*Locker, error) {
 	if p, err := pidprobe.Lookup(int32(o.PID)); err == nil {
 		c.start = p.Start
 	}
-	if p := o.simulated; p != nil {
+	if p := o.Simulated; p != nil {
 		c.host, c.boot, c.start = p.Host, p.Boot, p.Start
 	}
 	c.ties = c.newKeeper(&o)

@@ -194,6 +194,9 @@ type Options struct {
 	// Broke and Retry of Hooks: a hook that is set replaces its line.
 	Verbose io.Writer
 
+	// Simulated replaces the host in the simulation of this module. Other programs leave it nil.
+	Simulated *clienthost.Process
+
 	creds  *keys.Credentials // nil without a key or a certificate
 	ticket transport.Ticket  // Ticket, or the secret of a new reservation
 	tied   bool              // the hold never leaves this process: see package tie
@@ -201,8 +204,8 @@ type Options struct {
 	alternatives, reentrant bool // see Or and Reentrant
 	unprobed                bool // Notice does not imply Probe, which would slow down each hand-over of a Client
 
-	prelude   *prelude            // nil unless sitefailover.Ask has used these options
-	simulated *clienthost.Process // nil on a real host
+	prelude *prelude        // nil unless AskSiteFailover has used these options
+	former  *formerRequests // see Continue
 }
 
 // Hooks are functions that the client calls to report events, for example during Lock and
@@ -248,6 +251,9 @@ func (o *Options) setDefaults() error {
 	o.addPools()
 	if len(o.Locks) == 0 {
 		o.Locks = []string{DefaultLock}
+	}
+	if o.Simulated != nil {
+		o.PID = cmp.Or(o.PID, o.Simulated.PID)
 	}
 	o.PID = cmp.Or(o.PID, os.Getpid())
 	if o.User == "" {

@@ -122,7 +122,7 @@ type clusterKey struct {
 func (l *Locker) cluster() clusterKey {
 	names := l.servers.Names()
 	slices.Sort(names)
-	return clusterKey{strings.Join(names, "\n"), l.opts.TLS, l.opts.creds, l.opts.simulated}
+	return clusterKey{strings.Join(names, "\n"), l.opts.TLS, l.opts.creds, l.opts.Simulated}
 }
 
 type checkKey struct {

@@ -68,7 +68,7 @@ func connect(ctx context.Context, at endpoint, o *Options) (*conn, error) {
 	if o.Dial != nil {
 		return dial(ctx, at, o)
 	}
-	t := target{at, o.TLS, o.creds, o.simulated}
+	t := target{at, o.TLS, o.creds, o.Simulated}
 	for range 2 { // the second pass uses the shared connection that the first pass has opened
 		sharings.Lock()
 		s := sharings.at[t]

@@ -9,8 +9,6 @@ import (
 	"github.com/lockerd/lockerd/internal/sitefailover"
 )
 
-func init() { sitefailover.Ask = askSiteFailover }
-
 // A prelude is the question for the site's failover time, which comes before a request. It can last for a
 // whole outage, which matters for Options.Once and for the failover of a silent holder.
 type prelude struct {
@@ -42,9 +40,9 @@ func (a *attempt) continuePrelude() {
 	a.keepIdle(c)
 }
 
-// askSiteFailover implements sitefailover.Ask.
-func askSiteFailover(ctx context.Context, options any) (d time.Duration, err error) {
-	o := options.(*Options)
+// AskSiteFailover gets the servers' default for Failover, with the retries of a Lock. The result is 0 if the
+// site has none, or if [New] refuses the options. The next Lock with these options counts the wait as its own.
+func (o *Options) AskSiteFailover(ctx context.Context) (d time.Duration, err error) {
 	l, err := New(*o)
 	if err != nil {
 		return 0, nil // the caller's own New reports that

@@ -23,7 +23,7 @@ func (c *commons) newKeeper(o *Options) *tie.Keeper {
 	if !sole {
 		k.NewEstate = func() tie.Estate { return new(tie.Descriptors) }
 	}
-	if p := o.simulated; p != nil {
+	if p := o.Simulated; p != nil {
 		if p.DialTie == nil {
 			return nil
 		}
@@ -42,9 +42,11 @@ func (c *commons) tieConfig(o *Options) tie.Config {
 	}
 }
 
-// deputize implements clienthost.Deputize.
-func deputize(ctx context.Context, options any, secret tie.Secret) *tie.Keeper {
-	l, err := New(options.(Options))
+// Deputize is for the helpers of lockersh. It opens the ties of a deputy to the servers of o: see tie.Delegate.
+// It waits briefly for the first ones. They are kept until this process ends, unless a node watches it. The
+// result may be nil.
+func Deputize(ctx context.Context, o Options, secret tie.Secret) *tie.Keeper {
+	l, err := New(o)
 	if err != nil || l.opts.Dial != nil {
 		return nil
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/internal/keep"
 )
 
 // With --exec and --stdio, the hold names the process that works, and the holder runs beside it. To the judge,
@@ -16,61 +17,74 @@ var (
 	stdioJob = &holderKind{name: "stdio", library: true, beside: true}
 )
 
+// fateCommand is the process that works. It implements keep.Command.
+type fateCommand struct {
+	*fateHandle // of the holder
+	told        latch
+}
+
 // runBeside is the main function of the holder's process.
-func (j *fateJob) runBeside() (err error) {
-	f, k := j.host.fates, j.newKeeper(j.shepherd)
-	k.lock, err = client.Acquire(f.ctx, j.holdOptions(j.shepherd))
+func (j *fateJob) runBeside() error {
+	f, p := j.host.fates, j.shepherd
+	l, err := client.Acquire(f.ctx, j.holdOptions(p))
 	if err != nil {
-		k.do(func() { j.exit(j.wrapper) })
+		p.do(func() { j.exit(j.wrapper) })
 		return err
 	}
-	defer k.close()
-	anchored := k.takeAnchor(f.ctx)
-	k.told = make(chan struct{}, 1)
-	k.do(func() {
-		j.grant = k.lock.Grant()
+	c := fateCommand{j.newHandle(p), make(latch)}
+	front, hold := c.frontend(l), keep.NewHold(f.ctx, l, &c.anchor)
+	p.do(func() {
+		j.grant = l.Grant()
 		j.begin()
-		j.runIn(j.wrapper, func() error { j.workBeside(k); return nil })
+		j.runIn(j.wrapper, func() error { c.work(); return nil })
 	})
-	rules := holder.ForCaller(anchored)
 	if j.holderKind == execJob {
-		rules = holder.ForExec(j.holderTerms())
+		keep.RunKeeper(f.ctx, j.holderTerms(), l, c, front)
+		return nil
 	}
-	k.keep(rules)
-	k.do(func() { j.exit(j.shepherd) })
+	tell := front.Tell
+	front.Tell = func(t holder.Tell) {
+		tell(t)
+		if t.News == holder.LockLost || t.News == holder.LockEnding {
+			c.tellToStop()
+		}
+	}
+	keep.RunForCaller(f.ctx, hold, c.ended, func() holder.InputEnded { return holder.InputEnded{HasStatus: true, Status: c.result.Status} }, front)
 	return nil
 }
 
-// workBeside is the process that works. The caller of --stdio lives until its lock is released.
-func (j *fateJob) workBeside(k *fateKeeper) {
-	f := j.host.fates
-	told := false
+// work is the main function of the process. The caller of --stdio lives until its lock is released.
+func (c fateCommand) work() {
+	j := c.job
 	select {
-	case <-k.told:
-		told = true
+	case <-c.told:
+		c.result.Status = 128 + int(syscall.SIGTERM)
 		time.Sleep(between(j.rng, 0, j.grace()))
 	case <-time.After(j.length()):
-	case <-f.ctx.Done():
+	case <-j.host.ctx.Done():
 	}
-	j.wrapper.do(func() { j.ended, j.finished = true, !told })
-	if j.holderKind == execJob {
-		k.post(holder.CommandEnded{})
-		k.post(holder.JobEnded{Result: holder.Result{Lost: told}})
-		return
+	j.wrapper.do(func() {
+		j.ended, j.finished = true, c.result.Status == 0
+		c.ended.set()
+	})
+	if j.holderKind == stdioJob {
+		time.Sleep(holder.ReleaseTime)
 	}
-	end := holder.InputEnded{HasStatus: true}
-	if told {
-		end.Status = 128 + int(syscall.SIGTERM)
-	}
-	k.post(end)
-	time.Sleep(holder.ReleaseTime)
 }
 
-// tellToStop passes a loss on to the process that works. It needs f.mu.
-func (k *fateKeeper) tellToStop() {
-	k.job.host.judgeEnding(k.job, "is told to stop")
-	select {
-	case k.told <- struct{}{}:
-	default:
-	}
+// tellToStop passes a loss on to the process that works.
+func (c fateCommand) tellToStop() {
+	c.process.do(func() {
+		c.job.host.judgeEnding(c.job, "is told to stop")
+		c.told.set()
+	})
+}
+
+func (c fateCommand) Over() <-chan struct{}     { return c.ended }
+func (c fateCommand) AllEnded() <-chan struct{} { return c.ended }
+
+func (c fateCommand) End(syscall.Signal, time.Duration) (survivors int) {
+	c.tellToStop()
+	<-c.ended
+	return 0
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/internal/herd/herdtest"
 	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/internal/keep"
 )
 
 // fateContainer is the one container of a job with --docker, with a model of the relay that follows it.
@@ -64,6 +65,9 @@ func (j *fateJob) runRelay(c *fateContainer) {
 // exists accepts a nil container.
 func (c *fateContainer) exists() bool { return c != nil && c.running }
 
+// isSilent reports whether the relay is stopped. It accepts a nil container.
+func (c *fateContainer) isSilent() bool { return c != nil && c.relay.lives() && !c.relay.runs() }
+
 func (c *fateContainer) discard() {
 	c.running = false
 	if !c.seenEnded {
@@ -75,7 +79,7 @@ func (c *fateContainer) discard() {
 // engineTrouble reports whether the relay can neither pause the container nor see its end.
 func (j *fateJob) engineTrouble() bool {
 	c := j.work.container
-	return c != nil && !c.seenEnded && j.host.engineHangs
+	return c != nil && !c.seenEnded && (j.host.engineHangs || c.isSilent())
 }
 
 // settleContainer does what is due in the container, and in its relay.
@@ -84,9 +88,9 @@ func (j *fateJob) settleContainer() {
 	if c == nil {
 		return
 	}
-	inControl := c.relay.lives() && !j.host.engineHangs
+	inControl := c.relay.runs() && !j.host.engineHangs
 	if inControl {
-		c.paused = j.late()
+		c.paused = j.work.relayUntil != 0 && c.relay.kernel.uptime() >= j.work.relayUntil
 		told := !c.killAt.IsZero()
 		noGrace := c.paused || !now.Before(c.killAt)
 		if told && noGrace || j.reaper() == nil {
@@ -123,19 +127,20 @@ func (j *fateJob) endContainer(final bool) {
 	j.update()
 }
 
-func (j *fateJob) pollContainer(end bool) (report holder.Containers) {
+// answerOrder is the work of a relay that runs.
+func (j *fateJob) answerOrder(o keep.Order) (report holder.RelayReport) {
 	c := j.work.container
 	if c == nil {
 		return report
 	}
-	if end || !c.started {
-		j.endContainer(true)
+	if o.End != 0 || o.Close && !c.started {
+		j.endContainer(o.Ending || o.Close)
 	}
 	if !c.seenEnded {
 		report.Running = []string{"a container"}
 	}
 	if j.engineTrouble() {
-		report.Trouble = "the engine does not answer"
+		report.Trouble, report.Pin = "the engine does not answer", "a container"
 	}
 	return report
 }

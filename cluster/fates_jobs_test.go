@@ -9,7 +9,6 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/clienthost"
 	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
@@ -180,11 +179,10 @@ func (j *fateJob) await() {
 // runProgram is a program with a library. After a loss, it stops within its notice, or within the grace of its lease.
 func (j *fateJob) runProgram() error {
 	f := j.host.fates
-	made, err := clienthost.NewClient(j.wrapper.client(j.wrapper), j.host.servers())
+	c, err := client.NewClient(client.Config{Hosts: j.host.servers(), Simulated: j.wrapper.client(j.wrapper)})
 	if err != nil {
 		return err
 	}
-	c := made.(*client.Client)
 	defer c.Close()
 	var options []client.Option
 	stopping := between(j.rng, 0, 15*time.Second)
@@ -267,7 +265,7 @@ func (j *fateJob) runIn(p *fateProcess, main func() error) {
 			if err != nil {
 				f.noteLocked(j.lock, "%s fails: %v", j, err)
 			}
-			j.exit(p)
+			p.job.exit(p)
 		})
 	})
 }

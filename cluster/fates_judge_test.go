@@ -151,14 +151,14 @@ func (f *fates) judgeNews(j *fateJob, t holder.Tell) {
 }
 
 // judgeExit checks the end of a lockersh with a command.
-func (f *fates) judgeExit(j *fateJob, e holder.Exit) {
-	f.noteLocked(j.lock, "%s exits with %d", j, e.Status)
-	f.judgeStatus(j, e.Status)
-	saysLost := e.Status == holder.StatusLost || e.Status == holder.StatusGaveWay
+func (f *fates) judgeExit(j *fateJob, status int) {
+	f.noteLocked(j.lock, "%s exits with %d", j, status)
+	f.judgeStatus(j, status)
+	saysLost := status == holder.StatusLost || status == holder.StatusGaveWay
 	switch {
 	case saysLost && !j.toldOfLoss && !j.began.IsZero():
 		f.failLocked(j.lock, "WRONG NEWS: %s has not told its user of the loss", j)
-	case e.Status == savedStatus && !e.GaveWay && !j.toldOfLoss:
+	case status == savedStatus && !j.toldOfLoss:
 		f.failLocked(j.lock, "KILLED: %s was saved to give way, and does not wait again", j)
 	}
 }

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"os"
 	"slices"
 	"syscall"
 	"time"
@@ -30,9 +31,9 @@ var (
 	killShepherd = blow{"the shepherd is killed", func(j *fateJob) { j.exit(j.shepherd) }}
 	killCommand  = blow{"the command is killed", func(j *fateJob) { j.order(herd.Order{Signal: syscall.SIGKILL}) }}
 	terminate    = blow{"lockersh gets SIGTERM", func(j *fateJob) {
-		if k := j.work.keeper; j.wrapper.runs() {
-			k.post(holder.Signalled{Signal: syscall.SIGTERM})
-			k.heard.lingers = false
+		if k := j.work.handle; j.wrapper.runs() {
+			offer[os.Signal](k.signals, syscall.SIGTERM)
+			k.hasLingered = false
 			j.order(herd.Order{Cancel: syscall.SIGTERM, Signal: syscall.SIGTERM})
 		}
 	}}

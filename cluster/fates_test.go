@@ -22,13 +22,15 @@ import (
 )
 
 // The simulation of fates tries the rule that a lock moves only on evidence. Real servers, agents and clients
-// run in virtual time, and so do the rules of lockersh, packages holder and herd. The kernels, the network, the
-// container engines, and the drivers of those two packages are models.
+// run in virtual time, and so do the rules and the driver of lockersh: packages holder, herd and keep. The kernels,
+// the network, the container engines, the relay, the runner and package job are models.
 //
 //	fates_hosts_test.go       hosts with their clocks, nodes and pidstatds
 //	fates_kernel_test.go      the processes that run a client, and their connections
 //	fates_jobs_test.go        the kinds of holders, and the programs with a library
-//	fates_lockersh_test.go    lockersh and its shepherd, as drivers of package holder
+//	fates_lockersh_test.go    lockersh and its shepherd
+//	fates_attempts_test.go    the attempts of a lockersh, for package keep
+//	fates_driver_test.go      processes, containers and anchors, for package keep
 //	fates_beside_test.go      the holders of --exec and --stdio
 //	fates_work_test.go        the processes of a command, below package herd
 //	fates_containers_test.go  containers and their relay, and the faults of both

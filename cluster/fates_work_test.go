@@ -31,24 +31,24 @@ var commonShapes = []shape{singleShape, makeShape, trapShape, daemonShape}
 
 // fateWork is the command of a lockersh, with all that it starts.
 type fateWork struct {
-	shape     shape
-	tree      *herdtest.Host // nil before the start
-	habits    map[int]*habit // by pid
-	container *fateContainer // nil without a relay
-	deadline  holder.Extension
-	extended  time.Time // when the deadline last moved
-	pinAsked  bool      // a renewal has asked for a pin
-	atUnpin   func()    // if not nil, it runs once, before a renewal without a pin is sent
+	shape      shape
+	tree       *herdtest.Host // nil before the start
+	habits     map[int]*habit // by pid
+	container  *fateContainer // nil without a relay
+	deadline   holder.Extension
+	relayUntil time.Duration // the deadline of the container
+	extended   time.Time     // when the deadline last moved
+	pinAsked   bool          // a renewal has asked for a pin
+	atUnpin    func()        // if not nil, it runs once, before a renewal without a pin is sent
 
 	events    []herd.Event // for a reaper that is stopped
 	timer     *time.Timer
 	lingersAt time.Time // when the holder hears that the job lingers; zero before the command is cut short
 
-	keeper      *fateKeeper // the process that gets the news of the job
-	bequeathed  bool        // the shepherd knows the hold
-	mustRelease bool        // see holder.Terms
-	left        bool        // lockersh has left the job to the shepherd
-	stopStandIn func()      // nil unless the shepherd stands in
+	handle      *fateHandle   // of the process that gets the news of the job
+	will        *holder.Terms // nil until the shepherd knows the hold
+	left        bool          // lockersh has left the job to the shepherd
+	stopStandIn func()        // nil unless the shepherd stands in
 }
 
 // habit is what a process does by itself.
@@ -177,9 +177,11 @@ func (j *fateJob) late() bool {
 }
 
 // pins reports whether lockersh would find work that it cannot pause.
-func (j *fateJob) pins() bool {
-	w := &j.work
-	return w.tree != nil && slices.ContainsFunc(w.tree.Tree(), herd.Process.Pins) || j.engineTrouble()
+func (j *fateJob) pins() bool { return j.work.pins() || j.engineTrouble() }
+
+// pins leaves the containers out.
+func (w *fateWork) pins() bool {
+	return w.tree != nil && slices.ContainsFunc(w.tree.Tree(), herd.Process.Pins)
 }
 
 // settle does all that is due in the job, and sets the timer for the next step.
@@ -270,26 +272,26 @@ func (w *fateWork) result() holder.Result {
 // reportProgress gives the holder the events that it has not had yet.
 func (j *fateJob) reportProgress() {
 	w := &j.work
-	h, k := &w.tree.Herd, w.keeper
+	h, k := &w.tree.Herd, w.handle
 	awaitsRest := h.Rest == herd.AwaitRest && !h.Aborted || h.Stuck
 	if w.lingersAt.IsZero() && h.CutShort() && awaitsRest {
 		w.lingersAt = time.Now().Add(100 * time.Millisecond)
 	}
-	if k == nil || k.heard.jobEnded {
+	if k == nil || k.done.isSet() {
 		return
 	}
-	if h.Ended && !k.heard.commandEnded {
-		k.heard.commandEnded = true
-		k.post(holder.CommandEnded{})
+	if h.Ended {
+		k.ended.set()
 	}
 	lingers := !w.lingersAt.IsZero() && !time.Now().Before(w.lingersAt) && !h.Lost
 	switch {
 	case w.done():
-		k.heard.jobEnded = true
-		k.post(holder.JobEnded{Result: w.result(), Paused: h.Paused})
-	case lingers && !k.heard.lingers:
-		k.heard.lingers = true
-		k.post(holder.Lingers{Result: w.result(), Used: between(j.rng, 0, time.Second)})
+		k.result, k.endedPaused = w.result(), h.Paused
+		k.ended.set()
+		k.done.set()
+	case lingers && !k.hasLingered:
+		k.hasLingered = true
+		offer(k.lingers, holder.Lingers{Result: w.result(), Used: between(j.rng, 0, time.Second)})
 	}
 }
 
@@ -310,6 +312,7 @@ func (j *fateJob) setTimer() {
 	if c := w.container; c != nil {
 		consider(c.endAt)
 		consider(c.killAt)
+		consider(j.wrapper.kernel.timeOf(w.relayUntil))
 	}
 	consider(w.lingersAt)
 	consider(j.wrapper.kernel.timeOf(w.deadline.Until))

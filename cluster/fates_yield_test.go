@@ -10,6 +10,7 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/herd/herdtest"
 	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/internal/keep"
 )
 
 const (
@@ -182,19 +183,17 @@ func (f *fates) restart(suspended fsm.Fence) (j *fateJob) {
 }
 
 // runMoved is the main function of lockersh for a job of lockctl restart.
-func (j *fateJob) runMoved() (err error) {
-	k, o := j.newKeeper(j.wrapper), j.holdOptions(j.wrapper)
-	deadline := j.setDeadlineHooks(&o, j.wrapper)
-	k.lock, err = client.Adopt(o, j.grant)
-	if err != nil {
-		return err
-	}
-	defer k.close()
-	anchored := k.prepare(deadline)
-	k.do(func() {
-		j.work.keeper = k
+func (j *fateJob) runMoved() error {
+	h, o := j.newHandle(j.wrapper), j.holdOptions(j.wrapper)
+	adoption := keep.Adoption{Terms: holder.MovedTerms(o.Failover, o.Notice), Options: o, Grant: j.grant}
+	h.process.do(func() {
+		j.work.handle = h
 		j.startCommand()
 	})
-	j.endLockersh(k.keep(holder.ForMovedJob(holder.MovedTerms(o.Failover, o.Notice), anchored)))
-	return nil
+	bequeath := func() { h.process.do(func() { j.work.will = &adoption.Terms }) }
+	exit, err := adoption.RunMoved(j.host.ctx, h.Job(), bequeath, h.frontend)
+	if err == nil {
+		h.process.do(func() { j.host.judgeExit(j, exit.Status) })
+	}
+	return err
 }

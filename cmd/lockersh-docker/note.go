@@ -10,7 +10,6 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/holdref"
-	"github.com/lockerd/lockerd/internal/clienthost"
 	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/internal/tie"
 )
@@ -94,7 +93,7 @@ func (r *relay) keepNote(hold *holdref.Ref) {
 func (r *relay) openTies(o client.Options) {
 	var ties *tie.Keeper
 	_ = r.ask(func(ctx context.Context) error { // it cannot fail
-		ties = clienthost.Deputize(ctx, o, r.setup.Ties)
+		ties = client.Deputize(ctx, o, r.setup.Ties)
 		return nil
 	})
 	r.ties = ties

@@ -12,7 +12,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -28,7 +27,6 @@ type batchCommand struct {
 	passSignals func(context.Context)
 	giveWay     chan struct{} // asks passSignals to have the command saved and ended
 	terminated  atomic.Bool
-	aside       time.Duration // the last pause of standAside
 }
 
 // prepareBatch checks that the command can be checkpointed, before lockersh waits for the
@@ -161,15 +159,6 @@ func (b *batchCommand) startSignals() (stop func()) {
 		cancel()
 		passing.Wait()
 	}
-}
-
-// status turns the runner's exit status into the exit status of lockersh. If lockersh got
-// SIGTERM, and the runner then saved and ended the command, the result is 128+SIGTERM.
-func (b *batchCommand) status(code int) int {
-	if b != nil && b.terminated.Load() && code == 128+int(batch.SaveAndEnd) {
-		return 128 + int(syscall.SIGTERM)
-	}
-	return code
 }
 
 // restores reports whether lockersh restores the command from its checkpoints (--checkpoint).

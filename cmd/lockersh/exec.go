@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -13,8 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/cmd/internal/keep"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
 	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/internal/keep"
 	"github.com/lockerd/lockerd/internal/threads"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
@@ -76,10 +78,11 @@ func executeUnder(l *client.Locker, s *runState, signals chan os.Signal, keeper 
 	if err := writeFence(s.opt.FenceFD, s.jobFence(l.Fence())); err != nil {
 		return exitInternal, err
 	}
-	anchor := keep.NewHold(l).Anchor
+	var anchor work.Anchor
+	keep.NewHold(context.Background(), l, &anchor)
 	keeperPID, err := readKeeperPID(keeper)
 	if err == nil {
-		err = handOver(keeper, s, l, id, anchor)
+		err = handOver(keeper, s, l, id, anchor.File)
 	}
 	if err != nil && !threads.Room(keeperTasks) {
 		return exitNoTasks, errNoTasks
@@ -94,7 +97,7 @@ func executeUnder(l *client.Locker, s *runState, signals chan os.Signal, keeper 
 		return 0, signalled(sig.(syscall.Signal))
 	default:
 	}
-	err = job.Replace(s.job.Argv, s.environment(l, id, os.Getpid()), anchor)
+	err = job.Replace(s.job.Argv, s.environment(l, id, os.Getpid()), anchor.File)
 	return job.StartCode(err), err
 }
 
@@ -130,7 +133,7 @@ func readKeeperPID(keeper *os.File) (int, error) {
 	}
 }
 
-// handOver gives the keeper the lock and its anchor (see keep.Hold). From then on the lock ends
+// handOver gives the keeper the lock and its anchor (see keep.Anchor). From then on the lock ends
 // when the keeper releases it, or when the keeper and the command have both ended. handOver returns
 // only after the keeper has begun to watch this process, so the keeper cannot miss the command's
 // end.
@@ -171,7 +174,7 @@ func keeperMain(socket string) int {
 		return exitInternal // the process has ended, and the lock with it
 	}
 	job.Acknowledge(fd)
-	l, err := w.Adopt()
+	l, err := w.Open().Adopt(context.Background())
 	if err != nil {
 		return exitInternal
 	}
@@ -185,5 +188,5 @@ func keeperMain(socket string) int {
 			})
 		}
 	}
-	return keep.RunKeeper(w.Terms, &keep.Hold{Lock: l}, command, keep.Frontend{Tell: func(holder.Tell) {}, RunHook: runHook}).Status
+	return keep.RunKeeper(context.Background(), w.Terms, l, command, keep.Frontend{Tell: func(holder.Tell) {}, RunHook: runHook}).Status
 }

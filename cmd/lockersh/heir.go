@@ -6,15 +6,15 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/holdref"
-	"github.com/lockerd/lockerd/cmd/internal/keep"
-	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
+	"github.com/lockerd/lockerd/internal/keep"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
 )
 
-// will adds the options for hooks and logs to a keep.Will.
+// will adds the options for hooks and logs to a work.Will.
 type will struct {
-	keep.Will
+	work.Will
 	Common    uint64  // see runState.jobFence
 	OnLostRun string  // in the form of transport.ToUTF8
 	Log       *jobLog // nil without --log
@@ -25,7 +25,7 @@ type will struct {
 func (s *runState) describe(l *client.Locker, pid int) *will {
 	g, o := l.Grant(), &s.locker
 	return &will{
-		Will: keep.Will{
+		Will: work.Will{
 			Ref: holdref.Of(l, o, s.opt.Config, s.opt.Local), Terms: s.holderTerms(),
 			PID: pid, Request: g.ID, Slots: g.Slots, Takes: g.Takes,
 			Since: g.Since, Limit: o.HoldLimit, Once: o.Once, Notice: o.Notice,
@@ -47,31 +47,24 @@ func inherit(processes *job.Job, text []byte) {
 	hasJob.Store(true)
 	defer flushMessages()
 	var w will
-	var j *keep.Job
-	var l *client.Locker
 	err := w.decode(text)
-	log := w.Log.inherited()
 	if err == nil {
-		j, l, err = w.Inherit(processes)
-	}
-	switch {
-	case err != nil && processes != nil:
-		processes.Wait() // the hold is still tied to this process
-	case err != nil:
-	case processes == nil:
-		release(l)
-	default:
+		j, log := w.Job(processes), w.Log.inherited()
 		hook := &lostHook{command: transport.FromUTF8(w.OnLostRun), commonFence: w.Common}
-		keep.Run(holder.ForShepherd(w.Terms, processes.Losing()), &keep.Hold{Lock: l}, j, jobFrontend(l, j, hook, log))
+		frontend := func(l *client.Locker) keep.Frontend { return jobFrontend(l, j, hook, log) }
+		err = w.Open().RunShepherd(context.Background(), j.ForDriver(), frontend)
 		hook.wait(nil)
+	}
+	if err != nil && processes != nil {
+		processes.Wait() // the hold is still tied to this process
 	}
 }
 
-// standIn runs in the shepherd while lockersh is stopped: see keep.Will.StandIn.
+// standIn runs in the shepherd while lockersh is stopped: see keep.Adoption.StandIn.
 func standIn(ctx context.Context, processes *job.Job, text []byte) {
 	var w will
 	err := w.decode(text)
 	if err == nil {
-		w.StandIn(ctx, processes)
+		w.Open().StandIn(ctx, w.Job(processes).ForDriver())
 	}
 }

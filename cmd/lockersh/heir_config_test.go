@@ -33,7 +33,7 @@ func TestHeirKeepsItsClusterWhenTheConfigurationChanges(t *testing.T) {
 	var k will
 	defer clientconfig.Pin(clientconfig.Config{})()
 	check(k.decode(s.describe(l, os.Getpid()).encode()))
-	heir, err := k.Adopt()
+	heir, err := k.Open().Adopt(t.Context())
 	check(err)
 	defer heir.Close()
 	if got := heir.PingStatus(t.Context()).Status; !strings.HasSuffix(got, socket) {

@@ -1,12 +1,12 @@
 // Lockersh runs a command while holding a lock of the cluster.
 //
-// It has four modes. By default, the command runs below a shepherd (hold.go), which keeps the lock if
+// It has four modes. By default, the command runs below a shepherd (attempt.go), which keeps the lock if
 // lockersh ends first (heir.go). With --exec, the command replaces lockersh (exec.go). With --for, there is
 // no command, and an existing process gets the lock (process.go). With --stdio, lockersh holds the lock for
 // the program that has started it (stdio.go).
 //
-// This package has the messages and the exit statuses, and takes the lock. From the start
-// of the work to the release, the rules are in internal/holder, and cmd/internal/keep carries them out.
+// This package has the messages and the exit statuses, and waits for the lock. From the first
+// request to the exit, the rules are in internal/holder, and internal/keep carries them out.
 package main
 
 import (

@@ -9,9 +9,11 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/handoff"
-	"github.com/lockerd/lockerd/cmd/internal/keep"
+	"github.com/lockerd/lockerd/cmd/internal/nothread"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
 	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/internal/keep"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -25,7 +27,7 @@ var remedies = map[handoff.Kind]string{
 }
 
 // tellOfJob prints the holder's news of a job that runs below a shepherd. names is from heldNames.
-func tellOfJob(t holder.Tell, names string, l *client.Locker, j *keep.Job) {
+func tellOfJob(t holder.Tell, names string, l *client.Locker, j *work.Job) {
 	say := func(format string, args ...any) { fmt.Fprintf(stderr, "lockersh: "+format+"\n", args...) }
 	const unrenewed = "because the lease of %s was almost over; no server had renewed it in time, or lockersh had been stopped"
 	switch t.News {
@@ -38,11 +40,11 @@ func tellOfJob(t holder.Tell, names string, l *client.Locker, j *keep.Job) {
 	case holder.NotSavedInTime:
 		say("the command was not saved in time to give way on the lock %s; ending it", names)
 	case holder.RestKeepsLock:
-		if rest := j.Running(); rest != "" {
+		if rest := j.ForDriver().Running(); rest != "" {
 			say("the command was killed or cancelled; the lock %s lasts until the end of %s; --kill-rest would end such processes, and so does %s", names, rest, breakCommand(l))
 		}
 	case holder.RestSurvives:
-		if rest := j.Running(); rest != "" {
+		if rest := j.ForDriver().Running(); rest != "" {
 			say("cannot end %s, even with SIGKILL; the lock %s stays held meanwhile", rest, names)
 		}
 	case holder.ContainersKeepLock:
@@ -55,13 +57,25 @@ func tellOfJob(t holder.Tell, names string, l *client.Locker, j *keep.Job) {
 		c := j.Abandoned()
 		say("the job was cut short while %s ran, whose work may go on without the lock %s; %s", c.Name, names, remedies[c.Kind])
 	case holder.WorkSurvives:
-		say("cannot end %s, even with SIGKILL; the next holder of %s may run beside it", j.Running(), names)
+		say("cannot end %s, even with SIGKILL; the next holder of %s may run beside it", j.ForDriver().Running(), names)
 	case holder.EndedInPause:
 		say("the job has ended during its pause")
 	case holder.SavedToDisk:
 		say("the command was saved to disk, and the lock %s is kept for it: see lockctl locks", names)
 	case holder.ReleaseFailed:
 		reportUnreleased(names, t.Patience, t.Err)
+	}
+}
+
+// announceAttempt says why lockersh asks for the lock again.
+func (s *runState) announceAttempt(v holder.Verdict) {
+	switch v.Reason {
+	case holder.ShortOfTasks:
+		s.notice("giving the lock %s back, and asking again until the job can start: %s", s.shownNames(), nothread.Advice)
+	case holder.CannotRestore:
+		s.notice("leaving the lock %s to other hosts for %v", s.shownNames(), v.Pause)
+	case holder.GaveWay:
+		s.notice("the command has given way, and waits for the lock %s again", s.shownNames())
 	}
 }
 
@@ -75,7 +89,7 @@ func reportUnreleased(names string, patience time.Duration, err error) {
 }
 
 // reportPause says that the job has paused at its deadline, or goes on.
-func (s *runState) reportPause(j *keep.Job, paused bool) {
+func (s *runState) reportPause(j *work.Job, paused bool) {
 	if !paused {
 		s.notice("the job still has the lock %s, and goes on", s.shownNames())
 		return

@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -13,12 +14,13 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/holdref"
-	"github.com/lockerd/lockerd/cmd/internal/keep"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
 	"github.com/lockerd/lockerd/internal/atomicfile"
 	"github.com/lockerd/lockerd/internal/batch"
 	"github.com/lockerd/lockerd/internal/holder"
 	"github.com/lockerd/lockerd/internal/jsonname"
+	"github.com/lockerd/lockerd/internal/keep"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -31,7 +33,7 @@ func keepMoved(text string) int {
 		return failed(exitUsage, fmt.Errorf("%s is only for a lockerd of the same release: %w", batch.MovedOption, err))
 	}
 	unix.CloseOnExec(batch.MovedLockershFD)
-	j, notice := new(keep.Job), cmp.Or(m.Notice, options.NoticeDefault)
+	j, notice := new(work.Job), cmp.Or(m.Notice, options.NoticeDefault)
 	signals := make(chan os.Signal)
 	go func(all <-chan os.Signal) { // as long as this process lives
 		for sig := range all {
@@ -43,23 +45,20 @@ func keepMoved(text string) int {
 	}(job.Notify())
 	// The rest of a job that is cut short is killed, as with --checkpointable. That also covers a job
 	// that is restored, but does not run yet.
-	j.Processes, err = job.Start(job.Options{
+	j.Job, err = job.Start(job.Options{
 		Path: m.Path, Argv: m.Argv, Signals: signals, Shepherd: true, Grace: holder.GraceWithin(notice), Rest: job.KillRest, Pause: j.Paused.Store,
 	})
 	if err != nil {
 		return failed(job.StartCode(err), err)
 	}
 	hasJob.Store(true)
-	terms, hold, err := adoptMoved(j, jsonname.Decode(m.Socket), notice)
+	exit, err := adoptMoved(j, jsonname.Decode(m.Socket), notice)
 	if err != nil {
 		// The hold stays as it is. If the job has not run, the end of the shepherd suspends it again.
-		defer j.Processes.Close()
-		return j.Processes.Wait().Code
+		defer j.Close()
+		return j.Wait().Code
 	}
-	defer hold.CloseAnchor()
-	front := jobFrontend(hold.Lock, j, &lostHook{}, nil)
-	front.Signals = notifyCancels()
-	code := keep.Run(holder.ForMovedJob(terms, hold.Anchored()), hold, j, front).Status
+	code := exit.Status
 	// The command writes the status, unless it was killed with the job.
 	status := jsonname.Decode(m.Status)
 	_, err = os.Lstat(status)
@@ -69,35 +68,32 @@ func keepMoved(text string) int {
 	return code
 }
 
-// adoptMoved waits until the job runs, and takes its hold over.
-func adoptMoved(j *keep.Job, socket string, notice time.Duration) (holder.Terms, *keep.Hold, error) {
+// adoptMoved waits until the job runs, takes its hold over, and keeps it to the end.
+func adoptMoved(j *work.Job, socket string, notice time.Duration) (holder.Exit, error) {
 	command := os.NewFile(batch.MovedLockershFD, "command")
 	go func() { // the shepherd has a copy of the command's end, so no end of file comes by itself
-		<-j.Processes.Ended()
+		<-j.Ended()
 		_ = unix.Shutdown(batch.MovedLockershFD, unix.SHUT_RD)
 		runtime.KeepAlive(command)
 	}()
 	var h batch.MovedHold
 	err := json.NewDecoder(command).Decode(&h)
 	if err != nil {
-		return holder.Terms{}, nil, err
+		return holder.Exit{}, err
 	}
 	terms := holder.MovedTerms(h.Failover, notice)
-	w := &will{Will: keep.Will{
+	w := &will{Will: work.Will{
 		Ref:   holdref.Ref{User: transport.ToUTF8(jsonname.Decode(h.Owner)), Hosts: []string{transport.ToUTF8(socket)}, Fence: h.Fence},
-		Terms: terms, PID: j.Processes.PID(), Since: client.Clock(), Limit: client.NoLimit, Notice: holder.Notice(terms.Grace),
+		Terms: terms, PID: j.PID(), Since: client.Clock(), Limit: client.NoLimit, Notice: holder.Notice(terms.Grace),
 	}}
 	for _, name := range h.Locks {
 		w.Locks = append(w.Locks, transport.ToUTF8(jsonname.Decode(name)))
 	}
-	o, grant := w.ForClient() // this ignores the files of this host, which may name another cluster
-	// The hold is pinned until our first renewal. The answer to that may be lost, so the deadline comes first.
-	granted := j.FollowRenewals(terms, &o.Hooks)
-	granted(w.Since)
-	j.Processes.Bequeath(w.encode())
-	l, err := client.Adopt(o, grant)
-	if err != nil {
-		return terms, nil, err
-	}
-	return terms, keep.NewHold(l), nil
+	adoption := w.Open() // this ignores the files of this host, which may name another cluster
+	bequeath := func() { j.Bequeath(w.encode()) }
+	return adoption.RunMoved(context.Background(), j.ForDriver(), bequeath, func(l *client.Locker) keep.Frontend {
+		front := jobFrontend(l, j, &lostHook{}, nil)
+		front.Signals = notifyCancels()
+		return front
+	})
 }

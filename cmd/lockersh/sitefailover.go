@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/internal/sitefailover"
 	"github.com/lockerd/lockerd/job"
 )
 
@@ -51,7 +50,7 @@ func (s *runState) askSiteFailover(signals <-chan os.Signal) (d time.Duration, e
 	answered := make(chan struct{})
 	go func() {
 		defer close(answered)
-		d, err = sitefailover.Ask(ctx, &s.locker)
+		d, err = s.locker.AskSiteFailover(ctx)
 	}()
 	select {
 	case sig := <-signals:

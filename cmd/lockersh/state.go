@@ -14,7 +14,7 @@ import (
 type runState struct {
 	opt options.Options // never changes
 
-	// A ticket, an outer hold, the servers' failover time and the time spent change these copies.
+	// A ticket, an outer hold and the servers' failover time change these copies.
 	locker client.Options
 	job    job.Options
 
@@ -44,13 +44,6 @@ func newRunState(opt options.Options) *runState {
 		s.locker.Inside = append(s.locker.Inside, h.Outer)
 	}
 	return s
-}
-
-// newAttempt returns an attempt with a request, hooks and channels of its own.
-func (s *runState) newAttempt() *attempt {
-	a := &attempt{runState: *s, terms: s.holderTerms()}
-	a.openChannels()
-	return a
 }
 
 // onLostRun returns the command of --on-lost-run. A part of an outer hold leaves that to the outer job.

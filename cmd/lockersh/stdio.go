@@ -12,9 +12,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/cmd/internal/keep"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
 	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/internal/keep"
 	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/internal/tie"
 	"github.com/lockerd/lockerd/job"
@@ -54,13 +55,13 @@ func holdForCaller(s *runState) (code int, err error) {
 	if err != nil {
 		return code, err
 	}
-	hold := keep.NewHold(l)
+	hold := keep.NewHold(context.Background(), l, new(work.Anchor))
 	if pidprobe.Check(caller) == pidprobe.Dead {
 		release(l)
 		return exitLost, fmt.Errorf("process %d, which has started lockersh, has ended", caller.PID)
 	}
 	emit(s.granted(l.Grant(), l.Ticket()))
-	return keep.RunForCaller(hold, in.ended, in.result, keep.Frontend{Tell: s.tellCaller, Signals: signals}).Status, nil
+	return keep.RunForCaller(context.Background(), hold, in.ended, in.result, keep.Frontend{Tell: s.tellCaller, Signals: signals}).Status, nil
 }
 
 // lendToCaller is holdForCaller for --reentrant, if an outer lockersh has the hold g.

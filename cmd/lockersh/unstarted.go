@@ -17,17 +17,21 @@ const unstartedTime = 5 * time.Second
 // releaseUnstarted releases a lock whose command has not started. If the command itself is the cause, the
 // cluster lists a failure. In no case does the hold count for --once.
 func (s *runState) releaseUnstarted(l *client.Locker, cause error) {
+	giveBack(l, s.noteUnstarted(l, cause))
+}
+
+// noteUnstarted returns the status for keep.GiveBack. If the command itself is the cause, the log gets the error.
+func (s *runState) noteUnstarted(l *client.Locker, cause error) (status int) {
 	notTheCommand := errors.Is(cause, job.ErrGateEnded) || errors.Is(cause, job.ErrExpired) || errors.Is(cause, syscall.EAGAIN)
 	if !errors.As(cause, new(*job.StartError)) || notTheCommand {
-		release(l)
-		return
+		return 0
 	}
 	if s.log != nil {
 		s.log.begin(false)
 		fmt.Fprintln(s.job.Output, "lockersh:", cause)
 		s.log.report(l, releaseTime)
 	}
-	releaseBy(l, func(ctx context.Context) error { return l.FailToStart(ctx, uint8(job.StartCode(cause))) })
+	return job.StartCode(cause)
 }
 
 // reportUnstarted tells the cluster of a command that has failed before lockersh asked for its lock.
@@ -42,7 +46,7 @@ func (s *runState) reportUnstarted(cause error) {
 func (s *runState) reportUnopenedLog() {
 	l := s.lockForReport()
 	if l != nil {
-		releaseBy(l, func(ctx context.Context) error { return l.FailToStart(ctx, exitCannotCreate) })
+		giveBack(l, exitCannotCreate)
 	}
 }
 

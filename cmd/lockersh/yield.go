@@ -1,13 +1,14 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/cmd/internal/keep"
 	"github.com/lockerd/lockerd/internal/batch"
 	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/internal/keep"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -31,9 +32,9 @@ func (a *attempt) saveToGiveWay() {
 func (a *attempt) connectRunner(front *keep.Frontend) {
 	front.GiveWay = a.giveWay
 	front.SaveJob = func() { offer(a.batch.giveWay, struct{}{}) }
-	front.WarnRunner = func() { a.batch.warnOfLoss(a.work.Processes, a.job.LostSignal) }
-	front.Errands = append(front.Errands, a.passReports)
-	front.NoRun = func(status int) bool { return a.reports.latest().NoRun || a.mustWait(status) }
+	front.WarnRunner = func() { a.batch.warnOfLoss(a.work.Job, a.job.LostSignal) }
+	front.Errands = append(front.Errands, func(ctx context.Context) { a.reports.Pass(ctx, a.lock) })
+	front.NoRun = func(status int) bool { return a.reports.NoRun(status) }
 	tell := front.Tell
 	front.Tell = func(t holder.Tell) {
 		if t.News == holder.GivingWay {
@@ -44,21 +45,8 @@ func (a *attempt) connectRunner(front *keep.Frontend) {
 	}
 }
 
-// waitsAgain reports whether a job that has ended with this status goes on from its checkpoint.
-func (a *attempt) waitsAgain(code int) bool {
-	if !a.exit.GaveWay {
-		return false
-	}
-	facts := a.reports.latest().Facts
-	signalled := a.exit.Cancelled && !facts.Survived
-	cancelled := signalled || len(a.cancels) > 0 || a.batch.terminated.Load()
-	switch {
-	case cancelled, facts.Finished, facts.NoRun:
-		return false
-	case code == 128+int(batch.SaveAndEnd), code == exitLost:
-		return true
-	}
-	// Probably the command could not be saved, and has got SIGTERM. But an older runner reports no end of the work.
+// HasFinished asks a new runner whether the work has ended under this hold.
+func (a *attempt) HasFinished() bool {
 	var now batch.Job
 	text, _, err := a.batch.check(a.job.Path)
 	if err == nil {
@@ -67,5 +55,5 @@ func (a *attempt) waitsAgain(code int) bool {
 	if err != nil {
 		fmt.Fprintln(stderr, "lockersh: cannot tell whether the command has finished:", err)
 	}
-	return now.Ended < a.fence
+	return now.Ended >= a.will.Fence
 }

@@ -130,7 +130,9 @@ const (
 // These are the exit statuses that the rules choose. Any other status is the job's own.
 const (
 	StatusUnavailable = 69
+	StatusNoTasks     = 71
 	StatusOutputLost  = 74
+	StatusTempFail    = 75
 	StatusLost        = 76
 	StatusSuspended   = 79
 	StatusGaveWay     = 82

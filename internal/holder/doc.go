@@ -2,7 +2,7 @@
 // the lock is released and with which result, and who keeps the lock if this process leaves first.
 //
 // [Holder.Step] is a pure function from the time and an [Event] to a list of actions. It reads no clock
-// and makes no system call. Package cmd/internal/keep reports the events, and carries the actions out.
+// and makes no system call. Package keep reports the events, and carries the actions out.
 // So the scripts in testdata can show every rule, and the simulation of the cluster runs the real rules.
 //
 // Two other pure packages complete the holder's side. Package holdtime says when a hold is renewed, and
@@ -20,6 +20,8 @@
 //
 // A shepherd that stands in for a stopped lockersh only renews the hold, so it needs only a [Deadline].
 // With --for, lockersh exits after the grant, and no process keeps the hold.
+//
+// [Attempts] has the rule above these: after each attempt, lockersh either exits or asks for the lock again.
 //
 // # Phases
 //
@@ -55,4 +57,5 @@
 //   - The user hears of a loss at most once, and the hook of --on-lost-run runs at most once.
 //   - A job that is saved to disk has not lost its lock, so nothing reports a loss.
 //   - lockersh exits before its job only if the shepherd has accepted the job.
+//   - A job that has finished, or was cancelled, does not ask for its lock again.
 package holder

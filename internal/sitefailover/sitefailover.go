@@ -4,7 +4,6 @@ package sitefailover
 
 import (
 	"bytes"
-	"context"
 	"fmt"
 	"strconv"
 	"strings"
@@ -21,11 +20,6 @@ const (
 	// prefix begins the feature word, which ends with the time in milliseconds.
 	prefix = "default_failover_ms="
 )
-
-// Ask gets the time from a server of a *client.Options, with the retries of a Lock. The result is 0 if the
-// site has none. The next Lock with these options counts the wait as its own. Package client sets this
-// function, so that its users get no such method.
-var Ask func(ctx context.Context, options any) (time.Duration, error)
 
 // Time is a failover time, or 0 for off. It implements pflag.Value.
 type Time time.Duration

@@ -1,4 +1,4 @@
-package keep
+package work
 
 import (
 	"cmp"
@@ -28,15 +28,15 @@ type clients struct {
 
 func (j *Job) findClients() []handoff.Client {
 	select {
-	case <-j.Processes.Alone():
+	case <-j.Alone():
 		return handoff.Find(os.Getpid(), j.Containers.host())
 	default:
-		return handoff.Find(j.Processes.PID(), j.Containers.host())
+		return handoff.Find(j.PID(), j.Containers.host())
 	}
 }
 
-// watchClients keeps clients.latest up to date.
-func (j *Job) watchClients(ctx context.Context) {
+// WatchClients is the errand that keeps clients.latest up to date.
+func (j *Job) WatchClients(ctx context.Context) {
 	for pause := firstLook; ctxtime.Sleep(ctx, pause) == nil; {
 		begun := time.Now()
 		found := j.findClients()
@@ -51,8 +51,8 @@ func (j *Job) watchClients(ctx context.Context) {
 	}
 }
 
-// noteAbandoned is called when the job is cut short. It reports whether the job has or just had a client.
-func (j *Job) noteAbandoned() bool {
+// NoteAbandoned is called when the job is cut short. It reports whether the job has or just had a client.
+func (j *Job) NoteAbandoned() bool {
 	c := &j.clients
 	c.abandoned = cmp.Or(c.abandoned, c.latest.Load())
 	found := j.findClients()

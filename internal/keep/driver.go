@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/cmd/internal/docker"
 	"github.com/lockerd/lockerd/internal/holder"
 )
 
@@ -24,7 +23,7 @@ type Frontend struct {
 
 	// NoRun, if not nil, gives holder.JobEnded.NoRun for the status of the runner.
 	NoRun func(status int) bool
-	// OutputLost, if not nil, gives holder.Result.OutputLost. It may wait for a disk, so Run asks only after a success.
+	// OutputLost, if not nil, gives holder.Result.OutputLost. It may wait for a disk, so the driver asks only after a success.
 	OutputLost func() bool
 
 	Signals <-chan os.Signal   // see holder.Signalled
@@ -34,11 +33,15 @@ type Frontend struct {
 	Errands []func(context.Context)
 }
 
+// signalWaits reports whether a signal has come that the holder has not seen.
+func (f Frontend) signalWaits() bool { return len(f.Signals) > 0 }
+
 // A driver runs one holder. Only the goroutine of run uses its fields, apart from those of the errands.
 type driver struct {
+	ctx    context.Context
 	holder *holder.Holder
 	hold   *Hold
-	job    *Job // nil if the work does not run below a shepherd
+	job    Job // the zero value if the work does not run below a shepherd
 	front  Frontend
 	work   work
 
@@ -46,6 +49,7 @@ type driver struct {
 	noticeOver <-chan struct{}
 	epoch      time.Time
 	errands    errands
+	decoy      int          // the process that holder.MoveHold ties the hold to
 	exit       *holder.Exit // nil until the holder is done
 }
 
@@ -72,14 +76,17 @@ type errands struct {
 // start starts an errand. Its result, unless nil, becomes an event.
 func (d *errands) start(errand func(context.Context) holder.Event) {
 	d.running.Go(func() {
-		result := errand(d.ctx)
-		if result != nil && d.ctx.Err() == nil {
-			select {
-			case d.results <- result:
-			case <-d.ctx.Done():
-			}
-		}
+		d.report(errand(d.ctx))
 	})
+}
+
+func (d *errands) report(result holder.Event) {
+	if result != nil && d.ctx.Err() == nil {
+		select {
+		case d.results <- result:
+		case <-d.ctx.Done():
+		}
+	}
 }
 
 func (d *errands) end() {
@@ -89,8 +96,8 @@ func (d *errands) end() {
 
 // run drives the holder until it is done.
 func (d *driver) run() holder.Exit {
-	d.epoch, d.lost = time.Now(), d.hold.Lock.Lost()
-	d.errands.ctx, d.errands.cancel = context.WithCancel(context.Background())
+	d.epoch, d.lost = time.Now(), d.hold.lock.Lost()
+	d.errands.ctx, d.errands.cancel = context.WithCancel(d.ctx)
 	d.errands.results = make(chan holder.Event)
 	defer d.errands.end()
 	d.step(holder.Started{})
@@ -98,7 +105,11 @@ func (d *driver) run() holder.Exit {
 		d.errands.running.Go(func() { errand(d.errands.ctx) })
 	}
 	for d.exit == nil {
-		d.step(d.next())
+		e := d.next()
+		if e == nil {
+			return holder.Exit{Status: holder.StatusUnavailable}
+		}
+		d.step(e)
 	}
 	return *d.exit
 }
@@ -114,7 +125,7 @@ func (d *driver) step(e holder.Event) {
 	}
 }
 
-// next waits for the next event.
+// next waits for the next event. It returns nil when the context has ended.
 func (d *driver) next() holder.Event {
 	var tick <-chan time.Time
 	if at := d.holder.Next(); at != 0 {
@@ -128,7 +139,7 @@ func (d *driver) next() holder.Event {
 	case <-tick:
 		return holder.Tick{}
 	case loss := <-d.lost:
-		d.lost, d.noticeOver = nil, d.hold.Lock.Ending()
+		d.lost, d.noticeOver = nil, d.hold.lock.Ending()
 		return holder.Lost{Loss: holder.Loss(loss), Ending: d.noticeOver != nil}
 	case <-d.noticeOver:
 		d.noticeOver = nil
@@ -143,13 +154,13 @@ func (d *driver) next() holder.Event {
 	case <-d.work.holderKilled:
 		d.work.holderKilled = nil
 		return holder.HolderKilled{}
-	case exit := <-d.job.lingers():
-		return holder.Lingers{Result: resultOf(exit), Used: d.job.usedTime()}
 	case <-ended:
 		d.work.ended = nil
 		return d.work.endEvent()
 	case result := <-d.errands.results:
 		return result
+	case <-d.ctx.Done():
+		return nil
 	}
 }
 
@@ -159,13 +170,13 @@ func (d *driver) perform(action holder.Action) (answer holder.Event) {
 	case holder.EndJob:
 		return d.work.endJob()
 	case holder.CutShort:
-		seen := d.job.noteAbandoned()
-		d.job.Containers.Order(docker.Order{End: a.Signal, Ending: a.Final})
+		seen := d.job.Processes.NoteAbandoned()
+		d.job.order(Order{End: a.Signal, Ending: a.Final})
 		if seen {
 			return holder.ClientSeen{}
 		}
 	case holder.PollContainers:
-		return containersOf(d.job.Containers.Order(docker.Order{End: a.Signal, Close: true}))
+		return d.job.order(Order{End: a.Signal, Close: true}).Containers
 	case holder.SaveJob:
 		d.front.SaveJob()
 	case holder.WarnRunner:
@@ -183,7 +194,7 @@ func (d *driver) perform(action holder.Action) (answer holder.Event) {
 			if a.NewDecoy {
 				d.startDecoy()
 			}
-			return d.hold.move(ctx, d.job.decoy)
+			return d.hold.move(ctx, d.decoy)
 		})
 	case holder.NameRest:
 		d.errands.start(func(ctx context.Context) holder.Event { return d.hold.nameRest(ctx, d.job.Running()) })
@@ -196,7 +207,7 @@ func (d *driver) perform(action holder.Action) (answer holder.Event) {
 	case holder.ReportOutput:
 		d.front.ReportOutput(a.Patience)
 	case holder.Release:
-		return d.hold.release(a)
+		return d.hold.release(d.ctx, a)
 	case holder.Exit:
 		d.exit = &a
 	default:
@@ -205,14 +216,10 @@ func (d *driver) perform(action holder.Action) (answer holder.Event) {
 	return nil
 }
 
-// startDecoy sets Job.decoy, and starts the errand that reports the decoy's death.
+// startDecoy sets the field decoy, and starts the errand that reports the decoy's death.
 func (d *driver) startDecoy() {
-	pid, killed, err := d.job.Processes.Decoy()
-	if err != nil {
-		d.job.decoy = os.Getpid()
-		return
-	}
-	d.job.decoy = pid
+	pid, killed := d.job.Processes.StartDecoy()
+	d.decoy = pid
 	d.errands.start(func(ctx context.Context) holder.Event {
 		select {
 		case <-killed:
@@ -220,4 +227,15 @@ func (d *driver) startDecoy() {
 		}
 		return holder.HolderKilled{}
 	})
+}
+
+// watchLingering is the errand that reports each holder.Lingers.
+func (d *driver) watchLingering(ctx context.Context) {
+	for {
+		e, lingers := d.job.Processes.AwaitLingering(ctx)
+		if !lingers {
+			return
+		}
+		d.errands.report(e)
+	}
 }

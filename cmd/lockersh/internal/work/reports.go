@@ -1,4 +1,4 @@
-package main
+package work
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/batch"
 	"github.com/lockerd/lockerd/internal/ctxtime"
+	"github.com/lockerd/lockerd/internal/holder"
 )
 
 const (
@@ -21,16 +22,16 @@ const (
 	lastNoteTime = 3 * time.Second
 )
 
-// runnerReports is our end of the socket of batch.WarningsVariable. It is safe for concurrent use.
-type runnerReports struct {
+// Reports is our end of the socket of batch.WarningsVariable. It is safe for concurrent use.
+type Reports struct {
 	socket *os.File
 	mu     sync.Mutex
 	last   batch.Report
 }
 
-// openReports makes the socket. It also returns the runner's end, and the change to the runner's
+// OpenReports makes the socket. It also returns the runner's end, and the change to the runner's
 // environment. The caller closes both ends.
-func openReports() (ours *runnerReports, theirs *os.File, change string, err error) {
+func OpenReports() (ours *Reports, theirs *os.File, change string, err error) {
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
 	pair, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_DGRAM, 0)
@@ -44,12 +45,12 @@ func openReports() (ours *runnerReports, theirs *os.File, change string, err err
 	if err != nil {
 		return nil, nil, "", errors.Join(err, syscall.Close(pair[0]), syscall.Close(pair[1]))
 	}
-	ours, theirs = &runnerReports{socket: os.NewFile(uintptr(pair[0]), "reports")}, os.NewFile(uintptr(pair[1]), "reports")
+	ours, theirs = &Reports{socket: os.NewFile(uintptr(pair[0]), "reports")}, os.NewFile(uintptr(pair[1]), "reports")
 	return ours, theirs, fmt.Sprintf("%s=socket:[%d]", batch.WarningsVariable, st.Ino), nil
 }
 
 // drain reads the reports that have arrived, and returns the last one.
-func (r *runnerReports) drain(fd uintptr) batch.Report {
+func (r *Reports) drain(fd uintptr) batch.Report {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	buf := make([]byte, batch.MaxReport)
@@ -62,11 +63,8 @@ func (r *runnerReports) drain(fd uintptr) batch.Report {
 	}
 }
 
-// latest returns the runner's last report, without waiting. A job without a runner has an empty one.
-func (r *runnerReports) latest() batch.Report {
-	if r == nil {
-		return batch.Report{}
-	}
+// latest returns the runner's last report, without waiting.
+func (r *Reports) latest() batch.Report {
 	raw, err := r.socket.SyscallConn()
 	if err == nil {
 		_ = raw.Control(func(fd uintptr) { r.drain(fd) }) // it fails after close
@@ -76,8 +74,24 @@ func (r *runnerReports) latest() batch.Report {
 	return r.last
 }
 
+// cannotRestore reports whether the runner has ended with this status because it cannot restore the job now. A job
+// of root can have that status too, so the report decides. An older runner sends no facts.
+func (r *Reports) cannotRestore(status int) bool {
+	return status == batch.ExitNotHere && (r.latest().NoRun || os.Geteuid() != 0)
+}
+
+// NoRun gives holder.JobEnded.NoRun for a runner that has ended with this status.
+func (r *Reports) NoRun(status int) bool { return r.latest().NoRun || r.cannotRestore(status) }
+
+// Facts returns what the runner has reported before it ended with this status.
+func (r *Reports) Facts(status int) holder.Runner {
+	last, cannotRestore := r.latest(), r.cannotRestore(status)
+	endedElsewhere := last.NoRun && !cannotRestore
+	return holder.Runner{CannotRestore: cannotRestore, Finished: last.Finished || endedElsewhere, Survived: last.Survived}
+}
+
 // awaitChange waits until the last report differs from old, or ctx has ended.
-func (r *runnerReports) awaitChange(ctx context.Context, old batch.Report) {
+func (r *Reports) awaitChange(ctx context.Context, old batch.Report) {
 	raw, err := r.socket.SyscallConn()
 	if err != nil {
 		return
@@ -87,32 +101,33 @@ func (r *runnerReports) awaitChange(ctx context.Context, old batch.Report) {
 	_ = raw.Read(func(fd uintptr) bool { return r.drain(fd) != old })
 }
 
-func (r *runnerReports) close() {
+// Close accepts nil.
+func (r *Reports) Close() {
 	if r != nil {
 		_ = r.socket.Close()
 	}
 }
 
-// passReports puts the runner's reports on the hold, until ctx ends. The release waits for its return, so
+// Pass puts the runner's reports on the hold, until ctx ends. The release waits for its return, so
 // the cluster also learns of a restore if the job ends at once.
-func (a *attempt) passReports(ctx context.Context) {
+func (r *Reports) Pass(ctx context.Context, l *client.Locker) {
 	var passed batch.Report
 	for ctx.Err() == nil {
-		a.reports.awaitChange(ctx, passed)
-		passed = a.passReport(ctx, passed)
+		r.awaitChange(ctx, passed)
+		passed = r.passReport(ctx, l, passed)
 		_ = ctxtime.Sleep(ctx, reportInterval) // the loop's condition looks at ctx
 	}
-	now := a.reports.latest()
+	now := r.latest()
 	if now.Continues && !passed.Continues {
 		ctx, cancel := context.WithTimeout(context.Background(), lastNoteTime)
 		defer cancel()
-		_ = a.hold.Lock.NoteCheckpoint(ctx, time.UnixMilli(now.Saved), true) // the release reports an outage
+		_ = l.NoteCheckpoint(ctx, time.UnixMilli(now.Saved), true) // the release reports an outage
 	}
 }
 
 // passReport sends what has changed since the report passed. It returns the report that needs no further try.
-func (a *attempt) passReport(ctx context.Context, passed batch.Report) batch.Report {
-	now, l := a.reports.latest(), a.hold.Lock
+func (r *Reports) passReport(ctx context.Context, l *client.Locker, passed batch.Report) batch.Report {
+	now := r.latest()
 	if now.Saved != passed.Saved || now.Continues != passed.Continues {
 		err := l.NoteCheckpoint(ctx, time.UnixMilli(now.Saved), now.Continues)
 		if worthRetrying(err) {

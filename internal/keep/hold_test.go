@@ -33,7 +33,7 @@ func TestOnlyAnEndedHoldCountsAsReleased(t *testing.T) {
 		client.ErrNoServer:       holder.Unconfirmed,
 		context.DeadlineExceeded: holder.Unconfirmed,
 	} {
-		if got := OutcomeOf(fmt.Errorf("release: %w", err)); got != want {
+		if got := outcomeOf(fmt.Errorf("release: %w", err)); got != want {
 			t.Errorf("%v: got the outcome %d, want %d", err, got, want)
 		}
 	}

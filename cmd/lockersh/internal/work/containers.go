@@ -1,7 +1,6 @@
-package keep
+package work
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -15,18 +14,10 @@ import (
 	"github.com/lockerd/lockerd/cmd/internal/handoff"
 	"github.com/lockerd/lockerd/cmd/internal/holdref"
 	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/internal/keep"
 	"github.com/lockerd/lockerd/internal/product"
 	"github.com/lockerd/lockerd/internal/tie"
 	"github.com/lockerd/lockerd/job"
-)
-
-const (
-	// relayInterval is the time between two questions to the relay while the command runs.
-	relayInterval = time.Second
-	// pauseCheck is the time between two questions while the engine pauses the containers.
-	pauseCheck = 50 * time.Millisecond
-	// lastingTrouble is how many reports in a row must name trouble. One may be a race with a container's end.
-	lastingTrouble = 2
 )
 
 // Containers is the holder's side of the relay of --docker: see the program lockersh-docker. Without
@@ -51,8 +42,8 @@ func PlanRelay(setup docker.Setup) (c *Containers, err error) {
 	if err != nil {
 		return nil, err
 	}
-	_ = os.Remove(dir)                                                      // only a relay could remove it after a kill
-	c.Ties = tie.Delegate(func() { go c.Order(docker.Order{Retie: true}) }) // ends within docker.OrderTime of its turn
+	_ = os.Remove(dir)                                                     // only a relay could remove it after a kill
+	c.Ties = tie.Delegate(func() { go c.post(docker.Order{Retie: true}) }) // ends within docker.OrderTime of its turn
 	return c, nil
 }
 
@@ -100,7 +91,7 @@ func (c *Containers) Follow(hold holdref.Ref) {
 	c.restarting.Lock()
 	c.Hold = &hold
 	c.restarting.Unlock()
-	c.report()
+	c.post(docker.Order{})
 }
 
 // Environment returns the changes that send the job's Docker clients to the relay.
@@ -117,11 +108,16 @@ func (c *Containers) Environment() []string {
 	return changes
 }
 
-// Order gives the relay an order, and replaces a relay that was killed. Without an answer, containers
-// count as running.
-func (c *Containers) Order(o docker.Order) docker.Report {
+// Order implements keep.Containers.
+func (c *Containers) Order(o keep.Order) (holder.RelayReport, error) {
+	report, err := c.send(docker.Order{End: o.End, Ending: o.Ending, Close: o.Close})
+	return reportOf(report), err
+}
+
+// send gives the relay an order, and replaces a relay that was killed.
+func (c *Containers) send(o docker.Order) (docker.Report, error) {
 	if c == nil || c.Planned() {
-		return docker.Report{}
+		return docker.Report{}, nil
 	}
 	c.restarting.Lock()
 	defer c.restarting.Unlock()
@@ -131,55 +127,20 @@ func (c *Containers) Order(o docker.Order) docker.Report {
 		_ = c.launch() // the next line tells
 		report, err = c.Send(o)
 	}
-	if err != nil {
-		const all = "the job's containers"
-		return docker.Report{Work: []string{all}, Pin: all, Unpaused: all, Trouble: fmt.Sprint("the relay job-docker does not answer: ", err)}
-	}
-	return report
+	return report, err
 }
 
-func (c *Containers) report() docker.Report { return c.Order(docker.Order{}) }
+// post gives an order whose answer does not matter.
+func (c *Containers) post(o docker.Order) { _, _ = c.send(o) }
 
-// extend moves the deadline of the containers, and does not block.
-func (c *Containers) extend(until time.Duration) {
+// Extend moves the deadline of the containers, and does not block.
+func (c *Containers) Extend(until time.Duration) {
 	if c != nil {
 		c.until.Store(int64(until))
-		go c.report() // ends within docker.OrderTime of its turn
+		go c.post(docker.Order{}) // ends within docker.OrderTime of its turn
 	}
 }
 
-// unpaused gives the engine a moment to pause the containers, and names one that it has not paused.
-func (c *Containers) unpaused() string {
-	for until := time.Now().Add(docker.OrderTime); ; time.Sleep(pauseCheck) {
-		report := c.report()
-		if report.Unpaused == "" || report.Pin != "" || time.Now().After(until) {
-			return report.Unpaused
-		}
-	}
-}
-
-func containersOf(r docker.Report) holder.Containers {
-	return holder.Containers{Running: r.Work, Trouble: r.Trouble, Stay: r.Stays}
-}
-
-// watchEngine tells the user of lasting trouble with the engine while the command runs, because a
-// client of a hanging engine waits in silence. Its questions also replace a relay that was killed.
-func (j *Job) watchEngine(ctx context.Context, tell func(holder.Tell)) {
-	for troubled := 0; ; { // reports in a row
-		select {
-		case <-time.After(relayInterval):
-		case <-j.Processes.Ended():
-			return
-		case <-ctx.Done():
-			return
-		}
-		report := j.Containers.report()
-		troubled++
-		if report.Trouble == "" {
-			troubled = 0
-		}
-		if troubled == lastingTrouble {
-			tell(holder.Tell{News: holder.ContainersKeepLock, Containers: containersOf(report)})
-		}
-	}
+func reportOf(r docker.Report) holder.RelayReport {
+	return holder.RelayReport{Containers: holder.Containers{Running: r.Work, Trouble: r.Trouble, Stay: r.Stays}, Pin: r.Pin, Unpaused: r.Unpaused}
 }

@@ -1,0 +1,140 @@
+package cluster
+
+import (
+	"errors"
+	"time"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/ctxtime"
+	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/internal/keep"
+)
+
+// runLockersh is the main function of lockersh with a command.
+func (j *fateJob) runLockersh() error {
+	f, p := j.host.fates, j.wrapper
+	o := j.holdOptions(p)
+	o.Record, o.Guests, o.Slots, o.Take, o.Priority = j.parent == nil, j.guest != nil, j.slots, j.take, j.priority
+	if j.parent != nil {
+		o.Ticket = j.parent.ticket
+	}
+	if j.preemptible {
+		o.PreemptAfter = fateMinRun
+	}
+	call := keep.Call{
+		Terms: j.holderTerms(), Request: o, Clock: o.Simulated.Clock, Prepare: p.prepareAttempt,
+		Announce: func(v holder.Verdict) { f.note(j.lock, "%s asks again after %v", j, v.Pause) },
+		Sleep:    func(d time.Duration) *keep.Failure { return failureOf(ctxtime.Sleep(f.ctx, d)) },
+	}
+	status, err := call.Run(f.ctx)
+	if err == nil {
+		p.do(func() { f.judgeExit(p.job, status) })
+	}
+	return err
+}
+
+func failureOf(err error) *keep.Failure {
+	if err == nil {
+		return nil
+	}
+	return &keep.Failure{Status: holder.StatusUnavailable, Err: err}
+}
+
+// fateAttempt implements keep.Attempt.
+type fateAttempt struct {
+	*fateHandle
+	lock    *client.Locker
+	giveWay chan client.Loss
+}
+
+// prepareAttempt implements keep.Call.Prepare for a lockersh.
+func (p *fateProcess) prepareAttempt(o *client.Options) (_ keep.Attempt, failure *keep.Failure) {
+	a := &fateAttempt{giveWay: make(chan client.Loss, 1)}
+	p.do(func() {
+		if !p.job.began.IsZero() {
+			p.job.passOn()
+		}
+		j := p.job
+		if !j.shepherd.lives() {
+			j.shepherd, j.work, j.grant = p.kernel.spawn(j), fateWork{}, client.Grant{}
+		}
+		a.fateHandle, o.User, o.Simulated = j.newHandle(p), j.id, p.client(j.shepherd)
+		if j.saves {
+			o.Hooks.GiveWay = func(why client.Loss) { offer(a.giveWay, why) }
+		}
+	})
+	return a, failure
+}
+
+// passOn gives the lockersh of a job that has run to a new job, because the judge knows one run for each. It needs f.mu.
+func (j *fateJob) passOn() {
+	next := j.host.newJob(j.holderKind, j.lock, j.host, j.parent, j.rng)
+	j.wrapper, next.wrapper = next.wrapper, j.wrapper
+	j.wrapper.job, next.wrapper.job = j, next
+	j.exit(j.wrapper)
+}
+
+func (a *fateAttempt) Abandon() { a.Close() }
+
+func (a *fateAttempt) Await(o client.Options) (*client.Locker, *keep.Failure) {
+	f, w, pinned := a.job.host, &a.job.work, o.Hooks.Pinned
+	o.Hooks.Pinned = func() bool {
+		pins := pinned()
+		a.process.do(func() {
+			if atUnpin := w.atUnpin; atUnpin != nil && !pins {
+				w.atUnpin = nil
+				atUnpin()
+			}
+		})
+		return pins
+	}
+	var err error
+	a.lock, err = client.Acquire(f.ctx, o)
+	return a.lock, failureOf(err)
+}
+
+func (a *fateAttempt) Frontend(l *client.Locker) keep.Frontend {
+	front := a.frontend(l)
+	front.GiveWay = a.giveWay
+	front.SaveJob = func() { a.process.do(a.job.save) }
+	front.WarnRunner = func() {}
+	return front
+}
+
+func (a *fateAttempt) Wake() *keep.Failure { return nil }
+
+func (a *fateAttempt) Bequeath(terms holder.Terms) {
+	a.process.do(func() { a.job.grant, a.job.work.will = a.lock.Grant(), &terms })
+}
+
+func (a *fateAttempt) Ready() *keep.Failure { return nil }
+
+var errExpired = errors.New("the deadline has passed before the start")
+
+func (a *fateAttempt) Start(giveBack func(status int)) (failure *keep.Failure) {
+	j := a.job
+	a.process.do(func() {
+		if j.late() {
+			failure = failureOf(errExpired)
+			return
+		}
+		if a.anchor.open != nil {
+			a.anchor.open.inherited = !j.saves
+		}
+		j.work.handle, j.ticket = a.fateHandle, a.lock.Ticket()
+		j.startCommand()
+		j.startGuests()
+	})
+	if failure != nil {
+		giveBack(0)
+		a.Abandon()
+	}
+	return failure
+}
+
+func (a *fateAttempt) End(holder.Exit) holder.Runner { return holder.Runner{} }
+
+func (a *fateAttempt) HasFinished() (finished bool) {
+	a.process.do(func() { finished = a.job.finished })
+	return finished
+}

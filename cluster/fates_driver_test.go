@@ -1,0 +1,251 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/herd"
+	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/internal/keep"
+)
+
+// This file gives the real driver, package keep, the model of a host.
+
+// fateHandle is what one process sees of its job. It implements keep.Processes.
+type fateHandle struct {
+	process *fateProcess
+	job     *fateJob
+	anchor  fateAnchorCopy
+
+	ended, alone, done latch
+	lingers            chan holder.Lingers
+	signals            chan os.Signal
+
+	// These fields need f.mu.
+	decoyKilled latch
+	hasLingered bool // since the last signal
+	result      holder.Result
+	endedPaused bool
+}
+
+// A latch is a channel that may be closed repeatedly, with f.mu.
+type latch chan struct{}
+
+func (l latch) isSet() bool {
+	select {
+	case <-l:
+		return true
+	default:
+		return false
+	}
+}
+
+func (l latch) set() {
+	if !l.isSet() {
+		close(l)
+	}
+}
+
+// offer sends a value if the channel has room.
+func offer[T any](c chan<- T, v T) {
+	select {
+	case c <- v:
+	default:
+	}
+}
+
+func (j *fateJob) newHandle(p *fateProcess) *fateHandle {
+	return &fateHandle{
+		process: p, job: j, anchor: fateAnchorCopy{process: p}, ended: make(latch), alone: make(latch), done: make(latch),
+		decoyKilled: make(latch), lingers: make(chan holder.Lingers, 1), signals: make(chan os.Signal, 1),
+	}
+}
+
+func (h *fateHandle) Job() keep.Job {
+	parts := keep.Job{Processes: h, Anchor: &h.anchor}
+	if h.job.shape == dockerShape {
+		parts.Containers = fateRelay{h.process, h.job}
+	}
+	return parts
+}
+
+// frontend also sees to it that the Locker is closed.
+func (h *fateHandle) frontend(l *client.Locker) keep.Frontend {
+	j, do := h.job, h.process.do
+	j.host.closeAtEnd(l)
+	return keep.Frontend{
+		Signals:      h.signals,
+		Tell:         func(t holder.Tell) { do(func() { j.host.judgeNews(j, t) }) },
+		RunHook:      func(string) {},
+		ReportOutput: func(time.Duration) {},
+	}
+}
+
+// closeAtEnd closes a Locker when the simulation is over. A real process leaves that to its kernel.
+func (f *fates) closeAtEnd(l *client.Locker) {
+	f.tasks.Go(func() {
+		<-f.ctx.Done()
+		_ = l.Close()
+	})
+}
+
+func (h *fateHandle) Ended() <-chan struct{} { return h.ended }
+func (h *fateHandle) Alone() <-chan struct{} { return h.alone }
+func (h *fateHandle) Done() <-chan struct{}  { return h.done }
+func (h *fateHandle) NoteAbandoned() bool    { return false }
+
+func (h *fateHandle) Running() (names []string) {
+	h.process.do(func() {
+		for _, p := range h.job.work.processes() {
+			names = append(names, fmt.Sprint("process ", p.PID))
+		}
+	})
+	return names
+}
+
+func (h *fateHandle) Lost() { h.process.do(func() { h.job.order(herd.Order{Lose: true}) }) }
+
+func (h *fateHandle) Losing() (losing bool) {
+	h.process.do(func() {
+		state := &h.job.work.tree.Herd
+		losing = state.Lost && !state.Expired
+	})
+	return losing
+}
+
+func (h *fateHandle) Leave() (accepted bool) {
+	j := h.job
+	h.process.do(func() {
+		accepted = h.process == j.wrapper && j.shepherd.lives()
+		j.work.left = accepted
+	})
+	return accepted
+}
+
+func (h *fateHandle) Close() {
+	j := h.job
+	h.process.do(func() {
+		if h.process == j.wrapper && !j.work.left {
+			j.shepherd.exit()
+		}
+	})
+}
+
+func (h *fateHandle) Extend(until time.Duration) {
+	h.process.do(func() { h.job.extend(holder.Extension{Until: until}) })
+}
+
+func (h *fateHandle) ExtendPinned(until time.Duration) {
+	h.process.do(func() { h.job.extend(holder.Extension{Until: until, Pinned: true}) })
+}
+
+func (h *fateHandle) Unpin() {
+	w := &h.job.work
+	h.process.do(func() {
+		if w.deadline.Pinned {
+			w.deadline.Pinned = false
+			h.job.update()
+		}
+	})
+}
+
+func (h *fateHandle) PinnedBy() (name string) {
+	w := &h.job.work
+	h.process.do(func() {
+		if w.pins() {
+			name, w.pinAsked = "a process", true
+		}
+	})
+	return name
+}
+
+func (h *fateHandle) Result() (r holder.Result, paused bool) {
+	h.process.do(func() { r, paused = h.result, h.endedPaused })
+	return r, paused
+}
+
+func (h *fateHandle) AwaitLingering(ctx context.Context) (holder.Lingers, bool) {
+	select {
+	case e := <-h.lingers:
+		return e, true
+	case <-ctx.Done():
+		return holder.Lingers{}, false
+	}
+}
+
+func (h *fateHandle) StartDecoy() (pid int, killed <-chan struct{}) {
+	h.process.do(func() {
+		h.job.decoy, h.decoyKilled = h.process.kernel.spawn(h.job), make(latch)
+		pid, killed = int(h.job.decoy.pid), h.decoyKilled
+	})
+	return pid, killed
+}
+
+// fateRelay is one process's way to the relay of its job. It implements keep.Containers.
+type fateRelay struct {
+	process *fateProcess
+	job     *fateJob
+}
+
+// orderTime is how long an order waits for a silent relay.
+const orderTime = 2 * time.Second
+
+func (r fateRelay) Order(o keep.Order) (report holder.RelayReport, err error) {
+	w := &r.job.work
+	r.process.do(func() {
+		if w.container.isSilent() {
+			err = os.ErrDeadlineExceeded
+		} else {
+			report = r.job.answerOrder(o)
+		}
+		w.pinAsked = w.pinAsked || r.job.engineTrouble()
+	})
+	if err != nil {
+		time.Sleep(orderTime)
+	}
+	return report, err
+}
+
+func (r fateRelay) Extend(until time.Duration) {
+	w := &r.job.work
+	r.process.do(func() {
+		w.relayUntil = max(w.relayUntil, until)
+		r.job.update()
+	})
+}
+
+// fateAnchorCopy implements keep.Anchor.
+type fateAnchorCopy struct {
+	process *fateProcess
+	open    *fateAnchor // nil if the process has none
+}
+
+func (c *fateAnchorCopy) Take(ctx context.Context, l *client.Locker) error {
+	fresh := new(fateAnchor)
+	_, err := l.Anchor(context.WithValue(ctx, anchorKey{}, fresh))
+	if err == nil {
+		c.Close()
+		c.open = fresh
+	}
+	return err
+}
+
+func (c *fateAnchorCopy) AwaitClose(ctx context.Context) {
+	a := c.open
+	_ = a.SetReadDeadline(time.Time{})
+	stop := context.AfterFunc(ctx, func() { _ = a.SetReadDeadline(time.Now()) })
+	defer stop()
+	_, _ = a.Read(make([]byte, 1)) // the node never writes
+}
+
+func (c *fateAnchorCopy) Close() {
+	c.process.do(func() {
+		if c.open != nil {
+			c.open.owner = nil
+			c.process.job.closeAnchors()
+		}
+	})
+}

@@ -1,0 +1,97 @@
+package work
+
+import (
+	"cmp"
+	"context"
+	"os"
+	"sync/atomic"
+	"time"
+
+	"github.com/lockerd/lockerd/cmd/internal/docker"
+	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/internal/keep"
+	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/job"
+)
+
+// pauseCheck is the time between two questions while the engine pauses the containers.
+const pauseCheck = 50 * time.Millisecond
+
+// A Job is the real work under one hold. It implements keep.Processes.
+type Job struct {
+	*job.Job               // nil in a shepherd whose command was never started
+	Containers *Containers // nil without --docker
+	Anchor     Anchor
+	// Paused is for job.Options.Pause to set.
+	Paused atomic.Bool
+
+	clients clients
+}
+
+// ForDriver returns the parts that the job has.
+func (j *Job) ForDriver() keep.Job {
+	parts := keep.Job{Anchor: &j.Anchor}
+	if j.Job != nil {
+		parts.Processes = j
+	}
+	if j.Containers != nil {
+		parts.Containers = j.Containers
+	}
+	return parts
+}
+
+// PinnedBy adds the clients whose work goes on elsewhere to job.Job.PinnedBy.
+func (j *Job) PinnedBy() string {
+	for _, c := range j.findClients() {
+		if c.Kind.Pins() {
+			return c.Name
+		}
+	}
+	return j.Job.PinnedBy()
+}
+
+// Unpaused names a part of a paused job that may work on, or returns "".
+func (j *Job) Unpaused() string {
+	name := cmp.Or(j.Job.PinnedBy(), j.unpausedContainer())
+	clients := j.findClients()
+	if len(clients) > 0 {
+		return "the work of " + clients[0].Name
+	}
+	return name
+}
+
+// unpausedContainer gives the engine a moment to pause the containers, and names one that it has not paused.
+func (j *Job) unpausedContainer() string {
+	for until := time.Now().Add(docker.OrderTime); ; time.Sleep(pauseCheck) {
+		report := j.ForDriver().AskRelay()
+		if report.Unpaused == "" || report.Pin != "" || time.Now().After(until) {
+			return report.Unpaused
+		}
+	}
+}
+
+// Result implements keep.Processes.
+func (j *Job) Result() (r holder.Result, paused bool) { return resultOf(j.Wait()), j.Paused.Load() }
+
+// AwaitLingering implements keep.Processes.
+func (j *Job) AwaitLingering(ctx context.Context) (holder.Lingers, bool) {
+	select {
+	case exit := <-j.Lingers():
+		return holder.Lingers{Result: resultOf(exit), Used: procfs.Of(j.PID()).ChildrenTime()}, true
+	case <-ctx.Done():
+		return holder.Lingers{}, false
+	}
+}
+
+// StartDecoy implements keep.Processes.
+func (j *Job) StartDecoy() (pid int, killed <-chan struct{}) {
+	pid, killed, err := j.Decoy()
+	if err != nil {
+		return os.Getpid(), nil
+	}
+	return pid, killed
+}
+
+func resultOf(e job.Exit) holder.Result {
+	return holder.Result{Status: e.Code, Interrupted: e.Interrupted, Lost: e.Lost, Expired: e.Expired, Survivors: e.Left}
+}
