@@ -50,6 +50,7 @@ const (
 	ScopeLock   = "lock"   // one lock
 	ScopePrefix = "prefix" // all locks whose names begin with Name; "" means all locks
 	ScopeHost   = "host"   // all requests from the host Name; in a PauseRequest, Name may also be a node on that host
+	ScopeSlot   = "slot"   // some slots of the lock Name; earlier releases refuse it
 )
 
 // PauseRequest is the body of POST /v1/pause and of POST /v1/resume.
@@ -57,6 +58,7 @@ type PauseRequest struct {
 	Scope  string `json:"scope"`
 	Name   string `json:"name"`
 	Reason string `json:"reason,omitempty"` // free text for people to read; not used by a resume
+	Slots  string `json:"slots,omitempty"`  // for the scope "slot", and only for it: numbers and ranges, as in "1,4-7"
 }
 
 // Pause is a grant stop or a drain: it keeps locks from being granted. It is the answer to POST /v1/pause.
@@ -69,6 +71,7 @@ type Pause struct {
 	Holds   int    `json:"holds"`             // number of holds of these locks, or on the drained host; suspended holds do not count
 	Overdue int    `json:"overdue,omitempty"` // how many of Holds POST /v1/reclaim can end
 	Waiters int    `json:"waiters"`           // number of waiters for these locks, or on the drained host
+	Slots   string `json:"slots,omitempty"`   // as in PauseRequest; a list has an entry for each slot, and Holds counts only its holds
 }
 
 // Pauses is the answer to GET /v1/pauses.

@@ -86,6 +86,19 @@ type Usage struct {
 	LongestWait int64 `json:"longest_wait_ms"` // of all three kinds
 
 	Users []UserUsage `json:"users"` // the 10 largest
+
+	// BySlot has the slots that had runs or are stopped, by number. Of more than 256, it has those with the most
+	// failures. GET /v1/usages leaves it out.
+	BySlot    []SlotUsage `json:"by_slot,omitempty"`
+	MoreSlots int         `json:"more_slots,omitempty"` // how many slots BySlot has no room for
+}
+
+// SlotUsage is one slot's part of a Usage. A run with several slots counts for each.
+type SlotUsage struct {
+	Slot    uint32 `json:"slot"`
+	Runs    int    `json:"runs"` // the holds that have ended, with guests and without reservations
+	Failed  int    `json:"failed"`
+	Stopped bool   `json:"stopped,omitempty"` // it has a grant stop now
 }
 
 // UserUsage is one user's part of a Usage.

@@ -8,6 +8,7 @@ type Pool struct {
 	Stored  bool   `json:"stored"` // Count is stored in the cluster
 	Waiters int    `json:"waiters"`
 	PerUser uint32 `json:"per_user,omitempty"` // the slots that one user may have; absent if any number
+	Stopped string `json:"stopped,omitempty"`  // the slots that have a grant stop, as in "1,4-7"
 }
 
 // SlotsRequest is the body of POST /v1/slots. It has either Count or Clear.

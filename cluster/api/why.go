@@ -18,6 +18,10 @@ type Why struct {
 	AtCap   []string `json:"at_cap,omitempty"`   // the users of those Waiters that the cap holds back
 	Kept    []Kept   `json:"kept,omitempty"`     // why the lock is free, or has idle slots, although requests wait
 
+	Stopped   int      `json:"stopped,omitempty"`    // how many slots are stopped
+	SlotStops []Pause  `json:"slot_stops,omitempty"` // the grant stops of the first 8 of them; Paused leaves them out
+	Barred    []Barred `json:"barred,omitempty"`     // those Waiters that need stopped slots
+
 	// Usual is the median duration of Runs. If any of the runs succeeded, only the successful ones
 	// count. If a job that continues from checkpoints was interrupted in one of the runs, all runs of
 	// such jobs are left out, because they may be only parts of a job.
@@ -72,4 +76,12 @@ type Kept struct {
 	Needs uint32   `json:"needs,omitempty"` // it waits until so many slots are free
 	Count uint32   `json:"count,omitempty"` // its own count leaves no room beside the holders
 	Also  []string `json:"also,omitempty"`  // its other locks; absent if lock rules hide one
+}
+
+// Barred names a waiter that cannot get a lock until stopped slots are resumed. Other waiters pass it.
+type Barred struct {
+	Owner     string `json:"owner"`
+	Place     int    `json:"place"`
+	Needs     uint32 `json:"needs,omitempty"`     // the slots that it takes of this lock; absent for the whole lock
+	Elsewhere bool   `json:"elsewhere,omitempty"` // the stopped slots are those of another of its locks
 }

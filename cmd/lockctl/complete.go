@@ -137,7 +137,7 @@ func pausedNames(scope string) nameSource {
 	return func(ctx context.Context, c *admin.Client, _ string) (names []string) {
 		all, _ := c.Pauses(ctx)
 		for _, pause := range all.Pauses {
-			if pause.Scope == scope {
+			if pause.Scope == scope || pause.Scope == api.ScopeSlot && scope == api.ScopeLock && !slices.Contains(names, pause.Name) {
 				names = append(names, pause.Name)
 			}
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -26,8 +27,12 @@ func (p *program) pauseCommand() *cobra.Command {
 		Short: "Stop new grants of locks, while running jobs finish",
 		Long: `pause stops new grants of one lock. 'PREFIX*' means all locks whose names begin with PREFIX, and
 '*' means all locks. Running jobs go on. Requests wait as for a busy lock, and keep their
-places. This grant stop survives restarts, and lasts until lockctl resume.`,
+places. This grant stop survives restarts, and lasts until lockctl resume.
+
+With --slot, only these slots of a pool are stopped, and the others work on. lockctl usage shows
+on which slots jobs fail.`,
 		Example: `  lockctl pause deploy --reason "release freeze"
+  lockctl pause gpu --slot 1 --reason "memory errors"
   lockctl pause 'db/*' --wait && ./maintain-database
   lockctl resume 'db/*'`,
 	})
@@ -53,10 +58,15 @@ with --preemptible are ended. All other jobs stay; --wait lists them, and waits 
 // Otherwise c is the command "pause".
 func (p *program) addPauseAction(host bool, c *cobra.Command) *cobra.Command {
 	var reason string
+	var slots []string
 	var wait, anyHost, move bool
 	c.Args = cobra.ExactArgs(1)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		req, err := pauseRequest(args[0], host)
+		if err != nil {
+			return err
+		}
+		req, err = withSlots(req, slots)
 		if err != nil {
 			return err
 		}
@@ -67,6 +77,10 @@ func (p *program) addPauseAction(host bool, c *cobra.Command) *cobra.Command {
 				return err
 			}
 		}
+		note, err := p.checkPoolName(cmd.Context(), req)
+		if err != nil {
+			return err
+		}
 		got, err := show(cmd, p, with((*admin.Client).Pause, req), func(v api.Pause) {
 			fmt.Fprintf(p.out, "Paused: %s. Still held: %d. Waiting: %d.\n", pauseText(v), v.Holds, v.Waiters)
 			if v.Ago > 0 {
@@ -75,6 +89,9 @@ func (p *program) addPauseAction(host bool, c *cobra.Command) *cobra.Command {
 		})
 		if err != nil {
 			return err
+		}
+		if note != "" {
+			fmt.Fprintln(p.errs, "lockctl:", note)
 		}
 		if move {
 			err = p.moveJobs(cmd.Context(), p.errs, got, wait)
@@ -91,6 +108,8 @@ func (p *program) addPauseAction(host bool, c *cobra.Command) *cobra.Command {
 	if host {
 		c.Flags().BoolVar(&anyHost, "host", false, "NODE is the name of a host on which no node runs now")
 		c.Flags().BoolVar(&move, "move", false, "ask the jobs with --checkpoint or --preemptible to give way")
+	} else {
+		c.Flags().StringArrayVar(&slots, "slot", nil, "stop only the slots with these `numbers`, such as 1 or 0,4-7")
 	}
 	c.Flags().BoolVar(&wait, "wait", false, "return only when the current holds have ended; end those whose failover time has passed")
 	return c
@@ -155,22 +174,22 @@ func (p *program) awaitHolds(ctx context.Context, pause api.Pause) error {
 		if err != nil {
 			return err
 		}
-		i := slices.IndexFunc(all.Pauses, func(v api.Pause) bool { return v.Scope == pause.Scope && v.Name == pause.Name })
+		state, lasts := presentState(all.Pauses, pause)
 		switch {
-		case i < 0:
+		case !lasts:
 			return fmt.Errorf("%w: somebody has resumed the grants for %s", errRefused, pauseText(pause))
-		case all.Pauses[i].Holds == 0 && all.SettleMS == 0:
+		case state.Holds == 0 && all.SettleMS == 0:
 			// Holds == 0 alone is not enough. A restored or recovered cluster may have lost some holds, and
 			// their jobs may still run while the cluster settles (SettleMS > 0).
 			return nil
-		case all.Pauses[i].Overdue > 0:
+		case state.Overdue > 0:
 			// Such a hold must end. Otherwise its job would go on when its host returns.
 			sayOverdue()
-			_, err := ask(ctx, p, with((*admin.Client).Reclaim, api.PauseRequest{Scope: pause.Scope, Name: pause.Name}))
+			_, err := ask(ctx, p, with((*admin.Client).Reclaim, api.PauseRequest{Scope: pause.Scope, Name: pause.Name, Slots: pause.Slots}))
 			if err != nil {
 				return err
 			}
-		case all.Pauses[i].Holds > 0 && time.Since(since) > longWait:
+		case state.Holds > 0 && time.Since(since) > longWait:
 			sayLong()
 		}
 		select {
@@ -183,6 +202,7 @@ func (p *program) awaitHolds(ctx context.Context, pause api.Pause) error {
 
 func (p *program) resumeCommand() *cobra.Command {
 	var node string
+	var slots []string
 	c := &cobra.Command{
 		Use:   "resume NAME|'PREFIX*'|--node NODE",
 		Short: "End a grant stop, or the drain of a host",
@@ -200,12 +220,20 @@ func (p *program) resumeCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			req, err = withSlots(req, slots)
+			if err != nil {
+				return err
+			}
 			p.findAdminSocket(cmd, sameCluster)
 			_, err = show(cmd, p, with((*admin.Client).Resume, req), func(v api.Pause) { fmt.Fprintf(p.out, "Resumed: %s.\n", pauseText(v)) })
+			if _, advice := slotAdvice("resume", req); advice != "" && errors.Is(err, admin.ErrRefused) {
+				return fmt.Errorf("%w; %s", err, advice)
+			}
 			return err
 		},
 	}
 	c.Flags().StringVar(&node, "node", "", "`name` of the drained node or host")
+	c.Flags().StringArrayVar(&slots, "slot", nil, "end the stops of the slots with these `numbers`, such as 1 or 0,4-7")
 	return c
 }
 
@@ -243,6 +271,9 @@ func (p *program) printPauses(all api.Pauses) {
 func pauseText(v api.Pause) string {
 	if v.Scope == api.ScopePrefix {
 		return "locks " + plain(v.Name+"*")
+	}
+	if v.Scope == api.ScopeSlot {
+		return explain.NamedSlots(v.Slots) + " of " + plain(v.Name)
 	}
 	return plain(v.Scope) + " " + plain(v.Name)
 }

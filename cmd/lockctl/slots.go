@@ -12,6 +12,7 @@ import (
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -74,6 +75,9 @@ func (p *program) printCount(a api.SlotsAnswer) {
 	} else {
 		fmt.Fprintf(p.out, "%s has no stored count.\n", plain(a.Lock))
 	}
+	if a.Stopped != "" {
+		fmt.Fprintf(p.out, "Stopped: %s.\n", explain.NamedSlots(a.Stopped))
+	}
 	if len(a.Refused) > 0 {
 		fmt.Fprintf(p.out, "These waiters can no longer fit, and were refused: %s\n", names(a.Refused))
 	}
@@ -99,8 +103,13 @@ func (p *program) listPools(cmd *cobra.Command, name pattern) error {
 		use, source := fmt.Sprintf("%d of %d", v.Used, v.Count), "from jobs"
 		if v.Stored {
 			source = "stored"
+		} else if v.Count == 0 && v.Used == 0 { // only its stopped slots are known
+			use = "0"
 		} else if v.Count == 0 {
 			use, source = fmt.Sprint(v.Used), "cleared"
+		}
+		if v.Stopped != "" {
+			use += ", " + explain.NamedSlots(v.Stopped) + " stopped"
 		}
 		if v.PerUser != 0 {
 			source += fmt.Sprintf(", %d per user", v.PerUser)

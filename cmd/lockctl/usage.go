@@ -24,8 +24,8 @@ func (p *program) usageCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "usage LOCK|'PREFIX*'",
 		Short: "Sum up the use of locks or pools, their users, and their waits",
-		Long: `usage sums up the history of a lock, to show whether a pool needs more slots. With a prefix, it prints
-a line for each used lock and each pool.
+		Long: `usage sums up the history of a lock, to show whether a pool needs more slots, and on which slots
+jobs fail. With a prefix, it prints a line for each used lock and each pool.
 
 ` + timesHelp,
 		Example: `  lockctl usage matlab --since monday
@@ -56,6 +56,7 @@ a line for each used lock and each pool.
 					p.usageTable(list)
 				default:
 					p.printUsage(list[0])
+					p.printSlotUsage(list[0])
 				}
 			})
 			if len(list) > 0 && list[0].Stale {
@@ -170,4 +171,24 @@ func (p *program) printUsage(u api.Usage) {
 		fmt.Fprintf(w, "%s\t%d\t%s\t%.1f %%\n", plain(v.User), v.Holds, duration(v.Held), 100*explain.UserShare(u, v))
 	}
 	w.Flush()
+}
+
+func (p *program) printSlotUsage(u api.Usage) {
+	if len(u.BySlot) == 0 {
+		return
+	}
+	w := p.columns()
+	fmt.Fprintln(p.out)
+	fmt.Fprintln(w, "SLOT\tRUNS\tFAILED\tSTOPPED")
+	for _, v := range u.BySlot {
+		stopped := "-"
+		if v.Stopped {
+			stopped = "yes"
+		}
+		fmt.Fprintf(w, "%d\t%d\t%d\t%s\n", v.Slot, v.Runs, v.Failed, stopped)
+	}
+	w.Flush()
+	if u.MoreSlots > 0 {
+		fmt.Fprintf(p.out, "The slots with the fewest failures are left out: %d.\n", u.MoreSlots)
+	}
 }

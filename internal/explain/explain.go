@@ -54,6 +54,7 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 	} else if why.Holds > len(why.Holders) {
 		say("%s has %d holders in all", lock, why.Holds)
 	}
+	lines = append(lines, stoppedLines(why, yours)...)
 	for _, user := range why.AtCap {
 		say("%s waits at the cap of %d slots per user, and other users pass", Name(user), why.PerUser)
 	}

@@ -112,6 +112,11 @@ func Obstacle(why api.Why) (text string) {
 			text += fmt.Sprintf(", and each user may have %d", why.PerUser)
 		}
 	}
+	if why.Stopped == 1 {
+		text += "; 1 slot is stopped (see lockctl pauses)"
+	} else if why.Stopped > 1 {
+		text += fmt.Sprintf("; %d slots are stopped (see lockctl pauses)", why.Stopped)
+	}
 	for _, h := range why.Holders {
 		if h.Reason != "" {
 			return fmt.Sprintf("%s; %s for %q", text, Held(h.Hold), transport.FromUTF8(h.Reason))

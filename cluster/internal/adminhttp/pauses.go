@@ -37,13 +37,17 @@ func (p *webPort) pause(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithTimeoutCause(r.Context(), httpWait, fmt.Errorf("no answer within %v", httpWait))
 	defer cancel()
+	verb := strings.TrimPrefix(r.URL.Path, "/v1/")
+	if req.Scope == api.ScopeSlot {
+		p.pauseSlots(ctx, w, verb, who, req)
+		return
+	}
 	c, err := p.readPause(ctx, req)
 	if err != nil {
 		fail(w, http.StatusBadRequest, err)
 		return
 	}
 	c.By = orderedBy(who)
-	verb := strings.TrimPrefix(r.URL.Path, "/v1/")
 	got, err := p.changePause(ctx, c, verb == "resume")
 	p.log.Info(verb, "scope", c.Scope.String(), "name", transport.Excerpt(c.Name), "reason", transport.Excerpt(c.Reason), "who", who.String(), "from", who.From, "error", err)
 	if err != nil {
@@ -69,22 +73,32 @@ func (p *webPort) reclaim(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithTimeoutCause(r.Context(), httpWait, fmt.Errorf("no answer within %v", httpWait))
 	defer cancel()
-	c, err := p.readPause(ctx, req)
+	c, missing, err := p.readReclaim(ctx, req)
 	if err != nil {
 		fail(w, http.StatusBadRequest, err)
 		return
 	}
-	res, err := p.node.Submit(ctx, fsm.Reclaim{Scope: c.Scope, Name: c.Name})
+	res, err := p.node.Submit(ctx, c)
 	switch {
 	case err != nil:
 		failAdmin(w, err)
 	case res.Code == fsm.Refused:
 		failAdmin(w, Refusal(res.Reason))
 	case res.Code == fsm.NotHeld:
-		failAdmin(w, noSuchPause(c))
+		failAdmin(w, missing)
 	default:
 		p.pauses(w, r)
 	}
+}
+
+// readReclaim converts a request to a command. missing is the refusal for the case that there is no such pause.
+func (p *webPort) readReclaim(ctx context.Context, req api.PauseRequest) (command fsm.Command, missing, err error) {
+	if req.Scope == api.ScopeSlot {
+		c, err := readSlotPause(req)
+		return fsm.ReclaimSlots(c.PoolSlots), noSuchSlotPause(c.PoolSlots), err
+	}
+	c, err := p.readPause(ctx, req)
+	return fsm.Reclaim{Scope: c.Scope, Name: c.Name}, noSuchPause(c), err
 }
 
 // vacate answers POST /v1/vacate.
@@ -97,7 +111,7 @@ func (p *webPort) vacate(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeoutCause(r.Context(), httpWait, fmt.Errorf("no answer within %v", httpWait))
 	defer cancel()
 	c, err := p.readPause(ctx, req)
-	if err == nil && c.Scope != fsm.ScopeHost {
+	if req.Scope != api.ScopeHost {
 		err = errors.New(`"scope" must be "host"`)
 	}
 	if err != nil {
@@ -143,8 +157,11 @@ func noSuchPause(c fsm.Pause) error {
 	return Refusal(fmt.Sprintf("no grants are held back for the %v %q: see lockctl pauses", c.Scope, transport.Excerpt(c.Name)))
 }
 
-// noPauseOfLock is noSuchPause, unless the name is that of a drained host or node.
+// noPauseOfLock is noSuchPause, unless the name is that of a drained host or node, or of a pool with stopped slots.
 func (p *webPort) noPauseOfLock(ctx context.Context, pauses fsm.Pauses, c fsm.Pause) error {
+	if stopped := view.Stopped(pauses, c.Name); stopped != nil {
+		return onlySlotsStopped(c.Name, stopped)
+	}
 	drain, err := p.readPause(ctx, api.PauseRequest{Scope: api.ScopeHost, Name: transport.ToUTF8(c.Name)})
 	isDrained := slices.ContainsFunc(pauses, func(v fsm.Paused) bool { return v.Scope == drain.Scope && v.Name == drain.Name })
 	if err != nil || !isDrained {
@@ -159,7 +176,10 @@ func (p *webPort) noPauseOfLock(ctx context.Context, pauses fsm.Pauses, c fsm.Pa
 func (p *webPort) readPause(ctx context.Context, req api.PauseRequest) (fsm.Pause, error) {
 	scope := slices.Index([]string{fsm.ScopePrefix: api.ScopePrefix, fsm.ScopeLock: api.ScopeLock, fsm.ScopeHost: api.ScopeHost}, req.Scope)
 	if scope < 0 {
-		return fsm.Pause{}, errors.New(`"scope" must be "lock", "prefix" or "host"`)
+		return fsm.Pause{}, errors.New(`"scope" must be "lock", "prefix", "host" or "slot"`)
+	}
+	if req.Slots != "" {
+		return fsm.Pause{}, errors.New(`"slots" needs the scope "slot"`)
 	}
 	c := fsm.Pause{Scope: fsm.Scope(scope), Name: transport.FromUTF8(req.Name), Reason: transport.FromUTF8(req.Reason)}
 	if c.Scope == fsm.ScopeHost {
@@ -174,11 +194,7 @@ func (p *webPort) readPause(ctx context.Context, req api.PauseRequest) (fsm.Paus
 
 // changePause begins the pause c, or ends it if end is true. It returns a description of the pause.
 func (p *webPort) changePause(ctx context.Context, c fsm.Pause, end bool) (api.Pause, error) {
-	t, err := p.node.Table(ctx, false)
-	for until := time.Now().Add(formatWait); err == nil && t.Format < fsm.FormatPauses && time.Now().Before(until); {
-		time.Sleep(formatWait / 10)
-		t, err = p.node.Table(ctx, false)
-	}
+	t, err := p.tableOfFormat(ctx, fsm.FormatPauses)
 	if err != nil {
 		return api.Pause{}, err
 	}
@@ -194,16 +210,36 @@ func (p *webPort) changePause(ctx context.Context, c fsm.Pause, end bool) (api.P
 	case end:
 		command = fsm.Unpause{Scope: c.Scope, Name: c.Name}
 	}
-	res, err := p.node.Submit(ctx, command)
+	err = p.submitPause(ctx, command)
 	switch {
 	case err != nil:
-		return api.Pause{}, fmt.Errorf("the command may or may not have taken effect: %w", err)
-	case res.Code == fsm.Refused:
-		return api.Pause{}, Refusal(res.Reason)
+		return api.Pause{}, err
 	case i >= 0:
 		t.Pauses = t.Pauses[i : i+1]
 	default:
 		t.Pauses = fsm.Pauses{{Pause: c, Since: t.Now}}
 	}
 	return view.Pauses(t).Pauses[0], nil
+}
+
+// tableOfFormat returns the table as soon as it has the format, or else after formatWait.
+func (p *webPort) tableOfFormat(ctx context.Context, format uint64) (fsm.Table, error) {
+	t, err := p.node.Table(ctx, false)
+	for until := time.Now().Add(formatWait); err == nil && t.Format < format && time.Now().Before(until); {
+		time.Sleep(formatWait / 10)
+		t, err = p.node.Table(ctx, false)
+	}
+	return t, err
+}
+
+// submitPause submits a command that begins or ends a pause.
+func (p *webPort) submitPause(ctx context.Context, command fsm.Command) error {
+	res, err := p.node.Submit(ctx, command)
+	switch {
+	case err != nil:
+		return fmt.Errorf("the command may or may not have taken effect: %w", err)
+	case res.Code == fsm.Refused:
+		return Refusal(res.Reason)
+	}
+	return nil
 }

@@ -133,12 +133,14 @@ func (p *page) pause(v api.Pause) pauseRow {
 		r.What = "host " + name
 	case v.Scope == api.ScopeLock:
 		r.What = "lock " + name
+	case v.Scope == api.ScopeSlot:
+		r.What = "slot " + v.Slots + " of " + name
 	case name == "":
 		r.What = "all locks"
 	default:
 		r.What = "locks that begin with " + name
 	}
-	r.Resume = p.action("Resume", "Resume grants for "+r.What+"?", "/v1/resume", api.PauseRequest{Scope: v.Scope, Name: v.Name})
+	r.Resume = p.action("Resume", "Resume grants for "+r.What+"?", "/v1/resume", api.PauseRequest{Scope: v.Scope, Name: v.Name, Slots: v.Slots})
 	return r
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/history"
+	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -18,6 +19,7 @@ const (
 	maxPools           = 20
 	topTiles, maxTiles = 32, 1024
 	topWaiters         = 5
+	topFailing         = 5
 )
 
 // poolsPage is the body of the page of pools.
@@ -35,13 +37,16 @@ type poolCard struct {
 	Tiles         some[tile]
 	Queue         some[*party]
 	Usage         sum
+	stops         fsm.Pauses
 }
 
 // A tile shows one slot, or several slots in the same state.
 type tile struct {
 	Label  string
-	State  string // free, held, reserved, hidden, or closed after the count was lowered
+	State  string // free, held, reserved, hidden, stopped, or closed after the count was lowered
 	Holder *party
+	Stop   *pauseRow
+	Usage  api.SlotUsage
 }
 
 func (c *Console) poolList(ctx context.Context, p *page) any {
@@ -49,6 +54,7 @@ func (c *Console) poolList(ctx context.Context, p *page) any {
 	only, prefix := p.params.Get("pool"), p.params.Get("prefix")
 	chosen := func(name string) bool { return strings.HasPrefix(name, prefix) && (only == "" || only == name) }
 	names := keep(slices.Sorted(maps.Keys(pools)), func(name string) bool { return chosen(name) && c.access.Sees(p.Who, []string{name}) })
+	slices.SortStableFunc(names, func(a, b string) int { return busierFirst(pools[a], pools[b]) })
 	shown := first(names, maxPools).Rows
 	tiles, waiters := topTiles, topWaiters
 	if len(shown) == 1 {
@@ -58,11 +64,13 @@ func (c *Console) poolList(ctx context.Context, p *page) any {
 	b := poolsPage{Others: first(names[len(shown):], maxGroups)}
 	var window string
 	window, b.Windows = p.choose("last", "7d", windowNames...)
-	usage := c.usage(ctx, p, shown, windows[window])
+	usage := c.usage(ctx, p, slices.Sorted(slices.Values(shown)), windows[window]) // a new order needs no new sums
 	for _, name := range shown {
 		pool := pools[name]
-		card := &poolCard{Pool: pool, Name: name, Blocked: p.blocked(name), Free: pool.Count - min(pool.Used, pool.Count), Usage: usage[name]}
-		card.Tiles = describe(card.divide(p.state.table.Holds, tiles), tiles, func(s slotRun) tile { return c.tile(p, s) })
+		unusable := pool.Used + view.IdleStopped(p.table.Pauses, name, pool.Count, p.state.table.Holds)
+		card := &poolCard{Pool: pool, Name: name, Blocked: p.blocked(name), Free: pool.Count - min(unusable, pool.Count), Usage: usage[name]}
+		card.stops = p.table.Pauses.OfSlots(name)
+		card.Tiles = describe(card.divide(p.state.table.Holds, tiles), tiles, func(s slotRun) tile { return c.tile(p, card, s) })
 		card.Queue = describe(keep(p.table.Waits, func(w *fsm.Wait) bool { return slices.Contains(w.Request.Locks, name) }), waiters, p.waiter)
 		b.Pools = append(b.Pools, card)
 	}
@@ -70,6 +78,15 @@ func (c *Console) poolList(ctx context.Context, p *page) any {
 		return h.IsReservation() && slices.ContainsFunc(h.Locks, func(name string) bool { return chosen(name) && pools[name] == api.Pool{} })
 	}), maxRows, p.holder)
 	return b
+}
+
+// busierFirst orders pools by four classes: with waiters, in use, with stopped slots, and idle. A finer order would
+// make them change places at every update of the page.
+func busierFirst(a, b api.Pool) int {
+	class := func(p api.Pool) int {
+		return slices.Index([]bool{p.Waiters > 0, p.Used > 0, p.Stopped != "", true}, true)
+	}
+	return cmp.Compare(class(a), class(b))
 }
 
 // knownPools returns the pools of the table, and the idle ones whose count only last week's jobs have given.
@@ -93,7 +110,9 @@ func (c *Console) knownPools(ctx context.Context, p *page) map[string]api.Pool {
 	for _, r := range records {
 		for _, name := range r.Locks {
 			if !decided[name] && !pools[name].Stored && r.ShowsPool() {
-				pools[name] = api.Pool{Count: r.Count}
+				pool := pools[name]
+				pool.Count = r.Count
+				pools[name] = pool
 			}
 			decided[name] = true
 		}
@@ -107,6 +126,7 @@ type slotRun struct {
 	unnumbered bool
 	hold       *fsm.Hold
 	closed     bool
+	stop       *fsm.Paused // a stopped slot has a run of its own
 }
 
 // divide returns a run for each slot of the pool. If that would give more than most runs, it joins
@@ -128,16 +148,18 @@ func (card *poolCard) divide(holds []*fsm.Hold, most int) (runs []slotRun) {
 	if len(unnumbered) > 0 {
 		return append(unnumbered, held...)
 	}
-	slices.SortStableFunc(held, func(a, b slotRun) int { return cmp.Compare(a.from, b.from) })
+	held = withStops(held, card.stops)
 	add := func(s slotRun) {
 		last := len(runs) - 1
 		switch {
 		case s.size == 0:
+		case s.stop != nil:
+			runs = append(runs, s)
 		case int(card.Count) <= most:
 			for i := range s.size {
 				runs = append(runs, slotRun{from: s.from + i, size: 1, hold: s.hold, closed: s.closed})
 			}
-		case last >= 0 && s.hold != nil && runs[last].hold == s.hold && runs[last].from+runs[last].size == s.from:
+		case last >= 0 && s.hold != nil && runs[last].hold == s.hold && runs[last].stop == nil && runs[last].from+runs[last].size == s.from:
 			runs[last].size++
 		default:
 			runs = append(runs, s)
@@ -156,15 +178,38 @@ func (card *poolCard) divide(holds []*fsm.Hold, most int) (runs []slotRun) {
 	return runs
 }
 
-func (c *Console) tile(p *page, s slotRun) tile {
+// withStops marks the held slots that are stopped, adds the other stopped ones, and sorts them all.
+func withStops(held []slotRun, stops fsm.Pauses) []slotRun {
+	byNumber := func(a, b slotRun) int { return cmp.Compare(a.from, b.from) }
+	slices.SortStableFunc(held, byNumber)
+	var idle []slotRun
+	for i := range stops {
+		s := slotRun{from: stops[i].Slot, size: 1, stop: &stops[i]}
+		if at, found := slices.BinarySearchFunc(held, s, byNumber); found {
+			held[at].stop = s.stop
+		} else {
+			idle = append(idle, s)
+		}
+	}
+	return slices.SortedStableFunc(slices.Values(append(held, idle...)), byNumber)
+}
+
+func (c *Console) tile(p *page, card *poolCard, s slotRun) tile {
 	t := tile{Label: fmt.Sprint("slot ", s.from)}
 	switch {
 	case s.unnumbered:
 		t.Label = slotAmount(s.size)
 	case s.size > 1:
 		t.Label = fmt.Sprintf("slots %d-%d", s.from, s.from+s.size-1)
+	default:
+		t.Usage = card.Usage.ofSlot(s.from)
+	}
+	if s.stop != nil {
+		t.Stop = new(p.pause(view.SlotStop(fsm.Table{Now: p.table.Now, Clock: p.table.Clock}, *s.stop, []uint32{s.from})))
 	}
 	switch {
+	case s.stop != nil && s.hold == nil:
+		t.State = "stopped"
 	case s.closed:
 		t.State = "closed"
 	case s.hold == nil:

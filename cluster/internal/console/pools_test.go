@@ -86,6 +86,7 @@ func TestUsageByPrefixAgreesWithUsageOfEachLock(t *testing.T) {
 	for _, got := range list {
 		var want api.Usage
 		get("/v1/usage?lock="+got.Lock, &want)
+		want.BySlot = nil // only the sum of one lock has it
 		if !reflect.DeepEqual(got, want) {
 			t.Errorf("got  %+v\nwant %+v", got, want)
 		}
@@ -115,4 +116,22 @@ func TestTimeBeforeTheHistoryIsNoGap(t *testing.T) {
 	s.run(fsm.Acquire{Owner: "ci", Locks: []string{"a"}, Mode: fsm.Slots, Slots: 2}, 0, 0)
 	s.await(pools, "", "Usage in the last")
 	s.check(pools, "", "!gaps")
+}
+
+func TestPoolShowsItsFailingAndStoppedSlots(t *testing.T) {
+	s := serve(t)
+	for i := range 25 {
+		s.Apply(fsm.SetSlots{Lock: fmt.Sprint("a", i), Count: 1})
+	}
+	s.Apply(fsm.SetSlots{Lock: "gpu", Count: 4})
+	s.run(take("ci", 1, "gpu"), 0, 0)
+	s.Apply(take("alice", 1, "gpu"))
+	for range 3 {
+		s.run(take("ci", 1, "gpu"), 0, 1)
+	}
+	s.Apply(fsm.PauseSlots{PoolSlots: fsm.PoolSlots{Lock: "gpu", Slots: []uint32{0, 1}}, By: "root", Reason: "<fan>"})
+	s.await(pools, "", "3 runs, 3 failed")
+	s.check(pools, "", "gpu", "2 of 4 free", "stopped: 0-1", "slot 0", "alice", "stopped by root", "1 run, 0 failed",
+		"slot 1", ">stopped<", "&lt;fan&gt;", "3 runs, 3 failed", "slot 2", ">free<", "Most failures", "3 of 3", "a0", "!grants held back", "!no room")
+	s.check("/", "", "slot 0 of gpu", "slot 1 of gpu")
 }

@@ -1,8 +1,10 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -30,6 +32,25 @@ func (s sum) Period() span                 { return span(s.Until - s.Since) }
 func (s sum) Average() string              { return fmt.Sprintf("%.1f", explain.PerPeriod(*s.Usage, s.Held)) }
 func (s sum) OfTime(ms int64) string       { return percent(explain.PerPeriod(*s.Usage, ms)) }
 func (s sum) Share(u api.UserUsage) string { return percent(explain.UserShare(*s.Usage, u)) }
+
+// Failing returns the slots with the most failures.
+func (s sum) Failing() []api.SlotUsage {
+	list := keep(s.BySlot, func(u api.SlotUsage) bool { return u.Failed > 0 })
+	slices.SortStableFunc(list, func(a, b api.SlotUsage) int { return cmp.Compare(b.Failed, a.Failed) })
+	return first(list, topFailing).Rows
+}
+
+// ofSlot returns the zero value if no runs of the slot are known.
+func (s sum) ofSlot(n uint32) api.SlotUsage {
+	if s.Usage == nil || s.Err != nil {
+		return api.SlotUsage{}
+	}
+	i, found := slices.BinarySearchFunc(s.BySlot, n, func(u api.SlotUsage, n uint32) int { return cmp.Compare(u.Slot, n) })
+	if !found {
+		return api.SlotUsage{}
+	}
+	return s.BySlot[i]
+}
 
 func percent(share float64) string { return fmt.Sprintf("%.1f\u00a0%%", 100*share) }
 

@@ -431,6 +431,7 @@ func TestUsageCountsSlotsWithinThePeriod(t *testing.T) {
 			},
 		} {
 			want.Lock, want.Slots, want.Peak, want.Waits, want.GaveUp, want.MedianWait, want.LongestWait = "gpu", 4, 4, 1, 1, 2000, 2000
+			want.BySlot = []api.SlotUsage{{Slot: 0, Runs: 2}, {Slot: 1, Runs: 2}, {Slot: 2, Runs: 1}, {Slot: 3, Runs: 1}}
 			got, err := s.source().Usage(t.Context(), Query{Lock: []byte("gpu"), Since: period.From, Until: period.To}, all)
 			if err != nil || !reflect.DeepEqual(got, want) {
 				t.Errorf("got  %+v, %v\nwant %+v", got, err, want)

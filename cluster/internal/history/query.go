@@ -80,6 +80,7 @@ type Page struct {
 // Present is the state of a lock now.
 type Present struct {
 	Slots       uint32 // its count, if it has one
+	Stopped     string `json:",omitempty"` // its stopped slots, as explain.SlotRanges lists them
 	Waiting     int
 	LongestWait int64
 }

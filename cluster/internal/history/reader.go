@@ -7,7 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/explain"
 )
 
 // sourceWait is how long a query waits for a page from one server's disk. Then it asks the next server.
@@ -129,6 +131,7 @@ func (r Reader) running(ctx context.Context, q Query) (p Page, err error) {
 
 func presentOf(m *fsm.Machine, lock string) (p Present) {
 	_, p.Slots = m.Slots(lock)
+	p.Stopped = explain.SlotRanges(view.Stopped(m.Pauses(), lock))
 	now := fsm.Moment{Table: m.Now(), Unix: fsm.Millis(time.Now().UnixMilli())}
 	for w := range m.Queue(lock) {
 		p.Waiting, p.LongestWait = p.Waiting+1, max(p.LongestWait, int64(w.Waited(now)))

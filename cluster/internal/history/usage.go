@@ -24,13 +24,16 @@ const (
 
 // Usage sums up the records of the lock in q, as far as sees accepts their locks.
 func (src Source) Usage(ctx context.Context, q Query, sees func(locks []string) bool) (api.Usage, error) {
-	t := tally{}.forLock(string(q.Lock))
+	lock := string(q.Lock)
+	t, slots := tally{}.forLock(lock), slotTally{}
 	all, err := t.clip(src).Walk(ctx, q, func(r *Record) bool {
 		if sees(r.Locks) {
 			t.add(r)
+			slots.add(r, lock)
 		}
 		return true
 	}, nil)
+	t.BySlot, t.MoreSlots = slots.finish(all.Stopped)
 	return t.finish(q, all), err
 }
 

@@ -143,6 +143,12 @@ var works = []work{
 	// These change or show whole queues, or search all names.
 	{"Unreserve", "crowd", linear, func(c *crowd) { c.do(fsm.Unreserve{Pass: c.pass}) }},
 	{"UseFormat", "crowd", linear, func(c *crowd) { c.do(fsm.UseFormat{Format: fsm.LatestFormat}) }},
+	{"PauseSlots ReclaimSlots UnpauseSlots", "crowd", linear, func(c *crowd) {
+		slots := fsm.PoolSlots{Lock: "licence", Slots: []uint32{0}}
+		c.do(fsm.PauseSlots{PoolSlots: slots})
+		c.do(fsm.ReclaimSlots(slots))
+		c.do(fsm.UnpauseSlots(slots))
+	}},
 	{"Pause a prefix", "crowd", linear, pauseOf(fsm.ScopePrefix, "board")},
 	{"why for a user", "crowd", linear, func(c *crowd) { LockOf(c.Machine, 0, "licence", "_ann") }},
 	{"a roll call", "crowd", linear, func(c *crowd) { c.runUntil(failover, fsm.EventRollCall) }},

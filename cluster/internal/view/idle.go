@@ -11,7 +11,7 @@ import (
 // kept returns the listed waiters for which the lock's idle slots are kept. A free lock without a count is
 // like one idle slot. It leaves out paused locks, which are kept for nobody.
 func (l *Lock) kept() (list []api.Kept) {
-	idle := l.slots - min(l.used, l.slots)
+	idle := l.slots - min(l.used+l.idleStopped, l.slots)
 	if l.slots == 0 && l.holds == 0 {
 		idle = 1
 	}
@@ -26,7 +26,7 @@ func (l *Lock) kept() (list []api.Kept) {
 		if l.table.Away[w.Ticket] || a.Wants().Pass.Fence != 0 || l.atCap(a) { // a part waits for slots that its parent has
 			continue
 		}
-		if l.standbys[i] {
+		if l.standbys[i] || l.isBarred(l.places[i]) {
 			continue
 		}
 		k := api.Kept{Owner: transport.ToUTF8(a.Owner), Place: l.places[i], Slots: idle}

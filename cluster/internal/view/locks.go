@@ -55,7 +55,7 @@ func Select(t fsm.Table, lock, prefix string) api.Locks {
 		switch {
 		case lock == "" || p.Scope == api.ScopeHost:
 			return false
-		case p.Scope == api.ScopeLock:
+		case p.Scope == api.ScopeLock || p.Scope == api.ScopeSlot:
 			return !HasLock([]string{name}, lock)
 		}
 		return !strings.HasPrefix(lock, name) && !strings.HasPrefix(transport.FromUTF8(lock), name)
@@ -188,12 +188,7 @@ func Pauses(t fsm.Table) api.Pauses {
 	}
 	for _, h := range t.Holds {
 		for _, i := range t.Sites.Covering(t.Pauses, h.Locks, h.Process.Origin()) {
-			if h.Suspended == nil {
-				all.Pauses[i].Holds++
-			}
-			if h.Contact >= fsm.ContactUnwanted && t.Format >= fsm.FormatOutages {
-				all.Pauses[i].Overdue++
-			}
+			countHold(&all.Pauses[i], h, t.Format)
 		}
 	}
 	for _, w := range t.Waits {
@@ -201,5 +196,15 @@ func Pauses(t fsm.Table) api.Pauses {
 			all.Pauses[i].Waiters++
 		}
 	}
+	describeSlotStops(t, all.Pauses)
 	return all
+}
+
+func countHold(p *api.Pause, h *fsm.Hold, format uint64) {
+	if h.Suspended == nil {
+		p.Holds++
+	}
+	if h.Contact >= fsm.ContactUnwanted && format >= fsm.FormatOutages {
+		p.Overdue++
+	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -15,6 +16,12 @@ func Pools(t fsm.Table) []api.Pool {
 	pools := heldPools(t)
 	for _, stored := range t.Pools {
 		pools[stored.Lock] = api.Pool{Used: pools[stored.Lock].Used, Count: stored.Count, Stored: true, PerUser: stored.PerUser}
+	}
+	for _, p := range t.Pauses {
+		if pool := pools[p.Name]; p.Scope == fsm.ScopeSlot && pool.Stopped == "" {
+			pool.Stopped = explain.SlotRanges(Stopped(t.Pauses, p.Name))
+			pools[p.Name] = pool
+		}
 	}
 	waiters := make(map[string]int)
 	for _, w := range t.Waits {

@@ -27,6 +27,8 @@ type Lock struct {
 	standbys     []bool // for each listed waiter
 	holds, queue int
 	used, slots  uint32
+	idleStopped  uint32
+	barred       []api.Barred
 	perUser      uint32
 	byUser       map[string]uint32 // nil without perUser
 	runs         []*fsm.Run
@@ -38,6 +40,8 @@ type Lock struct {
 // queue, it also contains up to maxListed later waiters whose owner ends with the string asker.
 func LockOf(m *fsm.Machine, now fsm.Millis, name, asker string) *Lock {
 	holds := m.Holders(name)
+	used, count := m.Slots(name)
+	idleStopped := IdleStopped(m.Pauses(), name, count, holds)
 	doubted := func(h *fsm.Hold) bool { return m.Hosts().Doubt(h) != nil || h.Unsure() != "" }
 	if i := slices.IndexFunc(holds, doubted); i >= maxListed {
 		holds[maxListed-1] = holds[i]
@@ -47,7 +51,7 @@ func LockOf(m *fsm.Machine, now fsm.Millis, name, asker string) *Lock {
 	}}
 	l.table.Clock, l.table.Deadlocks = m.Clock(), m.Deadlocks()
 	cycles := cyclesOf(l.table)
-	l.used, l.slots = m.Slots(name)
+	l.used, l.slots, l.idleStopped = used, count, idleStopped
 	l.perUser = m.Pools().PerUser(name)
 	if l.perUser != 0 {
 		l.byUser = m.SlotsByUser(name)
@@ -58,6 +62,7 @@ func LockOf(m *fsm.Machine, now fsm.Millis, name, asker string) *Lock {
 			l.table.Waits, l.places = append(l.table.Waits, w), append(l.places, l.queue)
 			l.table.Away[w.Ticket] = m.PassedOver(w)
 			l.standbys = append(l.standbys, m.StandsBy(&w.Request, name))
+			l.noteBarred(m, &w.Request)
 		}
 		listed := len(l.places) == 2*maxListed || asker == "" && len(l.places) == maxListed
 		if listed && (l.cycle != nil || len(cycles) == 0) {
@@ -73,7 +78,7 @@ func (l *Lock) Why(now time.Time, commands func([]fsm.Process) []string) api.Why
 	name, list := transport.ToUTF8(l.name), Select(l.table, l.name, "")
 	why := api.Why{Lock: name, Holds: l.holds, Queue: l.queue, Holders: []api.Holder{}, Waiters: []api.Waiter{}, Runs: []api.Run{}, Usual: usual(l.runs)}
 	why.Used, why.Slots, why.Kept = l.used, l.slots, l.kept()
-	why.PerUser, why.AtCap = l.perUser, l.usersAtCap()
+	why.PerUser, why.AtCap, why.Barred = l.perUser, l.usersAtCap(), l.barred
 	var processes []fsm.Process
 	for _, h := range l.table.Holds {
 		processes = append(processes, h.Process)
@@ -104,6 +109,7 @@ func (l *Lock) Why(now time.Time, commands func([]fsm.Process) []string) api.Why
 		why.Deadlock = &api.Deadlock{Text: c.Text, Locks: transport.ListToUTF8(c.Locks)}
 	}
 	if p := list.Paused; p != nil {
+		moveSlotStops(p, &why)
 		p.Pauses = slices.DeleteFunc(p.Pauses, func(p api.Pause) bool { return p.Scope == api.ScopeHost && p.Waiters == 0 })
 		if len(p.Pauses) > 0 || p.SettleMS > 0 {
 			why.Paused = p

@@ -1,0 +1,111 @@
+package adminhttp
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/access"
+	"github.com/lockerd/lockerd/cluster/internal/view"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// maxSlotList is the greatest length of a list of slots, in bytes. With the reason, it fits into a note.
+const maxSlotList = 512
+
+// readSlotPause is readPause for the scope "slot".
+func readSlotPause(req api.PauseRequest) (fsm.PauseSlots, error) {
+	numbers, err := explain.ParseSlotRanges(req.Slots)
+	c := fsm.PauseSlots{PoolSlots: fsm.PoolSlots{Lock: transport.FromUTF8(req.Name), Slots: numbers}, Reason: transport.FromUTF8(req.Reason)}
+	switch {
+	case err != nil:
+		return c, fmt.Errorf("slots: %w", err)
+	case len(explain.SlotRanges(numbers)) > maxSlotList:
+		return c, fmt.Errorf("the list of slots is longer than %d bytes: split it into several commands", maxSlotList)
+	}
+	return c, fsm.Validate(c)
+}
+
+// pauseSlots answers a request to pause or resume in the scope "slot".
+func (p *webPort) pauseSlots(ctx context.Context, w http.ResponseWriter, verb string, who access.Caller, req api.PauseRequest) {
+	c, err := readSlotPause(req)
+	if err != nil {
+		fail(w, http.StatusBadRequest, err)
+		return
+	}
+	c.By = orderedBy(who)
+	change, list := p.stopSlots, explain.SlotRanges(c.Slots)
+	if verb == "resume" {
+		change = p.resumeSlots
+	}
+	got, err := change(ctx, c)
+	p.log.Info(verb, "scope", req.Scope, "name", transport.Excerpt(c.Lock), "slots", list, "reason", transport.Excerpt(c.Reason), "who", who.String(), "from", who.From, "error", err)
+	if err != nil {
+		failAdmin(w, err)
+		return
+	}
+	note := fsm.Note{Action: verb, Lock: c.Lock, Text: explain.NamedSlots(list)}
+	if c.Reason != "" {
+		note.Text += ": " + c.Reason
+	}
+	p.note(who, note)
+	answer(w, http.StatusOK, got)
+}
+
+func (p *webPort) stopSlots(ctx context.Context, c fsm.PauseSlots) (api.Pause, error) {
+	before, err := p.tableOfFormat(ctx, fsm.FormatSlotPauses)
+	if err != nil {
+		return api.Pause{}, err
+	}
+	if before.Format < fsm.FormatSlotPauses {
+		return api.Pause{}, Refusal("single slots can be stopped once all nodes are upgraded and connected: lockctl status shows which nodes are not")
+	}
+	err = p.submitPause(ctx, c)
+	if err != nil {
+		return api.Pause{}, err
+	}
+	t, err := p.node.Table(ctx, false) // a job may have got one of the slots in between
+	if err != nil {
+		return api.Pause{}, fmt.Errorf("the slots are stopped, but their holders are unknown: %w", err)
+	}
+	stop := fsm.Paused{Pause: fsm.Pause{Scope: fsm.ScopeSlot, Name: c.Lock, By: c.By, Reason: c.Reason}, Since: t.Now}
+	if old := stopsAmong(before.Pauses, c.PoolSlots); len(old) == len(c.Slots) {
+		stop = old[0]
+	}
+	return view.SlotStop(t, stop, c.Slots), nil
+}
+
+func (p *webPort) resumeSlots(ctx context.Context, c fsm.PauseSlots) (api.Pause, error) {
+	t, err := p.node.Table(ctx, false)
+	if err != nil {
+		return api.Pause{}, err
+	}
+	stops := stopsAmong(t.Pauses, c.PoolSlots)
+	if len(stops) == 0 {
+		return api.Pause{}, noSuchSlotPause(c.PoolSlots)
+	}
+	err = p.submitPause(ctx, fsm.UnpauseSlots(c.PoolSlots))
+	return view.SlotStop(t, stops[0], view.Stopped(stops, c.Lock)), err
+}
+
+func stopsAmong(pauses fsm.Pauses, slots fsm.PoolSlots) fsm.Pauses {
+	return slices.DeleteFunc(slices.Clone(pauses.OfSlots(slots.Lock)), func(p fsm.Paused) bool { return !slots.Includes(p) })
+}
+
+func noSuchSlotPause(c fsm.PoolSlots) error {
+	return Refusal(fmt.Sprintf("there is no grant stop for %s of %q: see lockctl pauses", explain.NamedSlots(explain.SlotRanges(c.Slots)), transport.Excerpt(c.Lock)))
+}
+
+// onlySlotsStopped refuses to resume a whole pool that has no stop of its own.
+func onlySlotsStopped(lock string, stopped []uint32) error {
+	list := explain.SlotRanges(stopped)
+	if len(list) > maxSlotList {
+		list = list[:strings.LastIndex(list[:maxSlotList], ",")]
+	}
+	return Refusal(fmt.Sprintf("only single slots of %q are stopped: add --slot %s", transport.Excerpt(lock), list))
+}

@@ -1,0 +1,27 @@
+package history
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/fsm"
+)
+
+func TestUsageOfALargePoolKeepsItsFailingAndStoppedSlots(t *testing.T) {
+	slots := slotTally{}
+	add := func(r Record, n uint32) {
+		r.Kind, r.Cause, r.Locks, r.Slots, r.Takes = Hold, fsm.CauseOwner, []string{"seat", "gpu"}, []uint32{7, n}, []uint32{1, 1}
+		slots.add(&r, "gpu")
+	}
+	for n := range uint32(1000) {
+		add(Record{Exit: fsm.Exited(0)}, n)
+	}
+	add(Record{Reserved: true}, 900)
+	add(Record{Exit: fsm.Exited(1), Under: 1}, 900)
+	list, more := slots.finish("950")
+	want := []api.SlotUsage{{Slot: 900, Runs: 2, Failed: 1}, {Slot: 950, Runs: 1, Stopped: true}}
+	if more != 1000-maxSlotUsages || !slices.Equal(list[maxSlotUsages-2:], want) {
+		t.Errorf("got %v and %d more, want %v at the end", list, more, want)
+	}
+}
