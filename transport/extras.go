@@ -57,6 +57,7 @@ type Extras struct {
 
 	Login string // the login name of the client's user; it counts unless the server can prove the user
 	Job   Job    // for a LOCK
+	Call  Call   // for a LOCK or a FAIL
 
 	Exit   Exit   // for an UNLOCK
 	Output Output // for an OUTPUT
@@ -135,6 +136,8 @@ type Exit struct {
 	Status uint8
 	NotRun bool // the command never started; a Status other than 0 says that it could not be started
 	Saved  bool // the work was saved, and has no status yet
+
+	Success bool // with Known: the work is done, whatever the Status
 }
 
 // appendTo writes the settings that are not zero.
@@ -349,7 +352,7 @@ func (x *Extras) take(key string, rest []byte) (fault *Fault) {
 		if err != nil && v != "none" {
 			return Faultf(WordBadRequest, "exit must be a status from 0 to 255, or none, not %s", quote(v))
 		}
-		x.Exit = Exit{Known: err == nil, Status: uint8(n), NotRun: err != nil}
+		x.Exit = Exit{Known: err == nil, Status: uint8(n), NotRun: err != nil, Success: x.Exit.Success}
 		if _, more := word(rest); x.Exit.NotRun {
 			n, err = strconv.ParseUint(firstWord(more), 10, 8)
 			if err == nil { // any other word is ignored, as after every setting

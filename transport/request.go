@@ -38,6 +38,7 @@ const (
 	VerbWatch
 	VerbExtend
 	VerbOutput
+	VerbFail
 )
 
 var verbNames = [...]string{
@@ -67,6 +68,7 @@ var verbNames = [...]string{
 	VerbWatch:     "WATCH",
 	VerbExtend:    "EXTEND",
 	VerbOutput:    "OUTPUT",
+	VerbFail:      "FAIL",
 }
 
 // String returns the verb as clients send it.
@@ -205,7 +207,7 @@ func (q *Request) appendProto2(dst []byte) []byte {
 	}
 	dst = appendLine(dst, "fence", strconv.FormatUint(q.Fence, 10))
 	switch q.Verb {
-	case VerbLock:
+	case VerbLock, VerbFail:
 		dst = q.appendLockTerms(dst)
 	case VerbAnchor, VerbMove:
 	default:

@@ -178,7 +178,7 @@ func (r *Reader) take(line []byte) Verb {
 				return VerbNone
 			}
 			r.set.Rest = parseRest(rest)
-		case VerbRenew, VerbCancel, VerbHolds, VerbAnchor, VerbFeatures, VerbWhy, VerbMove, VerbKeptBy, VerbHere, VerbReserve, VerbUnreserve, VerbExtend, VerbOutput:
+		case VerbRenew, VerbCancel, VerbHolds, VerbAnchor, VerbFeatures, VerbWhy, VerbMove, VerbKeptBy, VerbHere, VerbReserve, VerbUnreserve, VerbExtend, VerbOutput, VerbFail:
 			if r.set.Proto < 2 {
 				return VerbNone
 			}
@@ -288,6 +288,7 @@ var settingsOf = [...][]int{
 	VerbMove:    {setUser, setFence, setHost, setPID, setStart, setBoot},
 	VerbKeptBy:  {setUser, setFence, setExtras},
 	VerbOutput:  {setUser, setLocks, setFence, setExtras},
+	VerbFail:    {setUser, setLocks, setID, setChoice, setMode, setHost, setExtras},
 	VerbWatch:   {setWatched},
 	VerbWhy:     {setUser, setLocks},
 
@@ -312,7 +313,9 @@ func (r *Reader) request(verb Verb) Request {
 	case q.Fault != nil:
 	case verb == VerbLock && q.User == "":
 		q.Fault = errNoUser
-	case verb == VerbLock && q.hasStrayAmount():
+	case verb == VerbFail && (q.User == "" || len(q.Locks) == 0 || !q.Exit.NotRun || q.Call == Call{}):
+		q.Fault = Faultf(WordBadRequest, "FAIL needs a user, locks, a job or a call, and \"exit none STATUS\"")
+	case (verb == VerbLock || verb == VerbFail) && q.hasStrayAmount():
 		q.Fault = Faultf(WordBadRequest, "an amount is for a lock that the line \"locks\" does not name")
 	case verb == VerbLock && q.Autounlock:
 		q.Fault = r.fault(processSettings)

@@ -34,7 +34,7 @@ func (s *session) checkRules(q *transport.Request) *transport.Fault {
 		}
 	case transport.VerbReserve, transport.VerbUnreserve, transport.VerbExtend:
 		err = s.checkTicket(q)
-	case transport.VerbOutput:
+	case transport.VerbOutput, transport.VerbFail:
 		err = s.cfg.Access.MayTake(s.caller(q), q.Locks)
 	case transport.VerbStatus, transport.VerbWhy:
 		err = s.cfg.Access.MayAsk(s.caller(q), q.Locks)

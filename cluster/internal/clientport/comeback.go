@@ -32,6 +32,7 @@ func (s *session) dropGrant(h *sessionHold, err error) {
 		return
 	}
 	h.claim.Cancel()
+	s.noteLost(h)
 }
 
 // streamError returns why a stream has ended. It is nil for any other connection.
@@ -71,4 +72,5 @@ func (s *session) awaitComeback(h *sessionHold, granted bool) {
 		<-t.C
 	}
 	h.claim.Cancel()
+	s.noteLost(h)
 }

@@ -3,6 +3,8 @@ package clientport
 import (
 	"context"
 	"errors"
+	"hash/crc32"
+	"slices"
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
@@ -60,4 +62,52 @@ func (s *session) endWait(h *sessionHold, answer error) {
 		_, _ = s.node.Submit(ctx, a.GiveUp(h.claim.Ask(), millis(time.Since(h.arrived)))) // the withdrawal matters more, and follows anyway
 	}
 	h.claim.Withdraw(ctx)
+}
+
+// callOf returns the Call of a request whose other terms are in a. Some terms already say that one run stands for
+// another, so the lock names such a job.
+func callOf(q *transport.Request, a *fsm.Acquire) fsm.Call {
+	c := fsm.Call(q.Call)
+	standsForOthers := q.Once != 0 || q.Newest || q.Replace || q.Movable || q.Job.Resumes
+	switch {
+	case c.Digest == 0 && c.Name == "":
+		return fsm.Call{}
+	case c.Digest == 0: // the client only names its job
+		c.Digest = 1<<32 | uint64(crc32.ChecksumIEEE([]byte(c.Name)))
+	case c.Name == "" && standsForOthers && len(a.Locks) > 0:
+		c.Name = slices.MinFunc(a.Jobs(), fsm.JobID.Compare).Lock
+	}
+	return c
+}
+
+// noteLost tells the cluster that the connection of a waiting job has ended without a word.
+func (s *session) noteLost(h *sessionHold) {
+	q := &h.request
+	a := s.withUser(acquireCommand(q), q)
+	if a.Call == (fsm.Call{}) || s.ctx.Err() != nil {
+		return
+	}
+	c := a.GiveUp(h.claim.Ask(), millis(time.Since(h.arrived)))
+	c.Lost = true
+	ctx, cancel := context.WithTimeout(s.ctx, comebackTime)
+	defer cancel()
+	_, _ = s.node.Submit(ctx, c) // no client is left to hear of an error
+}
+
+// noteFailure answers FAIL.
+func (s *session) noteFailure(q *transport.Request) bool {
+	if s.flush() != nil {
+		return false
+	}
+	a := s.withUser(acquireCommand(q), q)
+	c := a.GiveUp(fsm.Ask{}, fsm.Millis(q.Call.Age))
+	c.Exit, c.Reason = exitOf(q.Exit), q.Reason
+	res, err := s.node.Submit(s.ctx, c)
+	switch {
+	case err != nil:
+		return s.refuse(fault(err))
+	case res.Code == fsm.Refused:
+		return s.refuse(refusedFault(res))
+	}
+	return s.answer(transport.Status{})
 }

@@ -325,6 +325,7 @@ func (s *session) await(h *sessionHold, place int, ticket fsm.Ticket) bool {
 		if f := (*transport.Fault)(nil); errors.As(err, &f) {
 			s.sendFinalError(f)
 		}
+		s.noteLost(h)
 		return false
 	}
 }
@@ -530,6 +531,7 @@ func acquireCommand(q *transport.Request) fsm.Acquire {
 	case transport.ModeSlots:
 		a.Mode = fsm.Slots
 	}
+	a.Call = callOf(q, &a)
 	return a
 }
 

@@ -2,6 +2,7 @@ package clientport
 
 import (
 	"errors"
+	"math"
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
@@ -107,10 +108,12 @@ func (s *session) waitWhileStopped(h *sessionHold, stopped func() bool) bool {
 		case s.proto >= 2 && s.in.TakeCancel():
 			return s.refuse(errCancelled)
 		case err != nil && !errors.Is(err, errWoken):
+			s.noteLost(h)
 			return false
 		}
 	}
 	q.Age += time.Since(h.arrived)
+	q.Call.Age = uint32(min(int64(q.Call.Age)+time.Since(h.arrived).Milliseconds(), math.MaxUint32))
 	q.Returned = true // it has lost its place, so a full share must not refuse it
 	return s.lockUntil(&q, end)
 }

@@ -101,6 +101,8 @@ func (s *session) execute(q *transport.Request) bool {
 			return s.amend(q, fsm.NoteCheckpoint{Owner: q.User, Fence: fsm.Fence(q.Fence), Turn: c.Turn, Saved: c.Saved, Continues: c.Continues})
 		}
 		return s.amend(q, fsm.KeptBy{Owner: q.User, Fence: fsm.Fence(q.Fence), Text: q.Processes})
+	case transport.VerbFail:
+		return s.noteFailure(q)
 	case transport.VerbOutput:
 		return s.storeOutput(q)
 	case transport.VerbReserve:
@@ -159,6 +161,8 @@ func (s *session) unlock(q *transport.Request) bool {
 
 func exitOf(e transport.Exit) fsm.Exit {
 	switch {
+	case e.Known && e.Success:
+		return fsm.Accepted(e.Status)
 	case e.Known:
 		return fsm.Exited(e.Status)
 	case e.Saved:
