@@ -16,6 +16,9 @@ const (
 
 	// compactPause follows a snapshot that has failed, or that would not have been worth its space.
 	compactPause = 10 * time.Second
+
+	// unreadablePause follows a snapshot that could not be read back. Its cause seldom passes soon.
+	unreadablePause = time.Minute
 )
 
 // compaction is the state of the snapshots that shorten a server's log.
@@ -71,6 +74,7 @@ func (srv *server) compactEarly(free int64) bool {
 // snapshotSize returns how many bytes a snapshot of the table would have.
 func (srv *server) snapshotSize() (size int64) {
 	_, table := srv.replica.Capture()
+	defer func() { _ = recover() }()        // the snapshot itself reports a panic of the encoder
 	_ = table.Encode(func(b []byte) error { // it fails only if this function does
 		size += int64(len(b))
 		return nil
@@ -94,6 +98,9 @@ func (srv *server) compact(trailing uint64) {
 		return
 	}
 	c.notBefore = time.Now().Add(compactPause)
+	if unreadable := srv.replica.Unreadable(); unreadable != nil {
+		err, c.notBefore = unreadable, time.Now().Add(unreadablePause)
+	}
 	// Raft has no value for its error after a change of the servers: see takeSnapshot in its snapshot.go.
 	tooEarly := errors.Is(err, raft.ErrNothingNewToSnapshot) || strings.HasPrefix(err.Error(), "cannot take snapshot now")
 	if !tooEarly && srv.life.ctx.Err() == nil {

@@ -138,6 +138,10 @@ type Config struct {
 	// larger value makes the start slower. A smaller value causes more writing.
 	SnapshotBytes int
 
+	// Crash is called after a panic in the lock table, and must end the process. The error names the log entry and
+	// its sender. If Crash is nil, the node panics with that error.
+	Crash func(err error, stack []byte)
+
 	// MinFreeBytes is the free space required on the data directory's file system. With less, a leader
 	// refuses new holds, and hands over to a server that has enough space. Default 64 MiB. With less than
 	// twice as much, a server keeps its log short.

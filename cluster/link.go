@@ -461,6 +461,10 @@ func (l *link) Send(p fsm.Proposal) {
 
 // ask sends a question to the server and waits for the answer.
 func (l *link) ask(ctx context.Context, method byte, payload []byte) ([]byte, error) {
+	err := peerwire.CheckSize(payload, maxPeerRequest)
+	if err != nil {
+		return nil, err
+	}
 	ch := make(chan peerReply, 1)
 	l.mu.Lock()
 	out := l.out

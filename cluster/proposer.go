@@ -19,7 +19,7 @@ const (
 	// maxEntry is the largest size of a log entry in bytes, unless a single command is larger. Without
 	// this limit, one entry could keep a follower busy for a whole heartbeat interval, and the log could
 	// grow far beyond Config.SnapshotBytes before a snapshot is taken.
-	maxEntry = 64 << 10
+	maxEntry = fsm.MaxEntry - fsm.MaxCommand
 
 	// entryHead is the largest size of an entry without its commands: a version and three numbers.
 	entryHead = 1 + 3*binary.MaxVarintLen64
@@ -56,7 +56,8 @@ type proposer struct {
 	writeUnixTime atomic.Bool // all servers can read entries with a Unix time
 
 	refuse   veto
-	answered func([]fsm.Result) // gets the results of an entry after their last use
+	prepare  func(entry []byte) error // see replica.Replica.Prepare
+	answered func([]fsm.Result)       // gets the results of an entry after their last use
 	commits  health.Mean
 
 	routine func(fsm.Command) bool // see renewals.go; may be nil
@@ -77,6 +78,7 @@ func newProposer(r *raft.Raft, term uint64, base fsm.Millis) *proposer {
 		base:     base,
 		from:     time.Now(),
 		refuse:   func(fsm.Command) (string, bool) { return "", false },
+		prepare:  func([]byte) error { return nil },
 		answered: func([]fsm.Result) {},
 		wake:     make(chan struct{}, 1),
 	}
@@ -228,9 +230,15 @@ func (pr *proposer) entry(batch []proposal) []byte {
 
 // commit writes a batch to the log, waits until it is applied, and answers its commands.
 func (pr *proposer) commit(batch []proposal) {
+	entry := pr.entry(batch)
+	err := pr.prepare(entry)
+	if err != nil {
+		pr.commitReadable(batch, err)
+		return
+	}
 	defer pr.commits.Since(time.Now())
-	future := pr.raft.Apply(pr.entry(batch), 0)
-	err := future.Error()
+	future := pr.raft.Apply(entry, 0)
+	err = future.Error()
 	var outcome fsm.Outcome
 	if err == nil {
 		switch r := future.Response().(type) {
@@ -251,6 +259,16 @@ func (pr *proposer) commit(batch []proposal) {
 		}
 	}
 	pr.answered(outcome.Results)
+}
+
+// commitReadable is commit for a batch whose entry cannot be decoded. It refuses only the commands that are to blame.
+func (pr *proposer) commitReadable(batch []proposal, err error) {
+	if len(batch) == 1 {
+		batch[0].done(fsm.Result{Code: fsm.Refused, Reason: "the log cannot store this request, because of a bug in lockerd: " + err.Error()}, nil)
+		return
+	}
+	pr.commit(batch[:len(batch)/2])
+	pr.commit(batch[len(batch)/2:])
 }
 
 // close answers all queued commands, and all later ones, with errNotLeading.

@@ -60,8 +60,12 @@ func answerQuery[Q, A any](l *link, b []byte, f func(Q) A) (send func(), err err
 		l.mu.Lock()
 		out := l.out
 		l.mu.Unlock()
-		if err == nil && out != nil {
-			out.Send(peerwire.FrameQueryReply, append(binary.AppendUvarint(nil, id), mustJSON(f(question))...))
+		if err != nil || out == nil {
+			return
+		}
+		answer := mustJSON(f(question))
+		if peerwire.CheckSize(answer, maxPeerRequest) == nil { // without an answer, the server stays in doubt
+			out.Send(peerwire.FrameQueryReply, append(binary.AppendUvarint(nil, id), answer...))
 		}
 	}, err
 }

@@ -194,6 +194,9 @@ func (srv *server) entryApplied(o fsm.Outcome) {
 
 // tableRestored is called when a snapshot has replaced the table, so that events were skipped.
 func (srv *server) tableRestored() {
+	if flaw := srv.replica.Flaw(); flaw != nil {
+		srv.log.Warn("the snapshot breaks a rule of the lock table, but no lock has two holders: please report this bug", "rule", flaw)
+	}
 	srv.peers.skipTo(srv.replica.AppliedIndex())
 	srv.events.Skip()
 	srv.orders.Tell()

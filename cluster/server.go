@@ -72,6 +72,8 @@ type server struct {
 	verifying sync.WaitGroup // counts the calls that ask Raft whether this node leads
 	opening   opening
 	termsOver chan struct{} // closed when this node will not lead again
+
+	backupsFail func() bool
 }
 
 func newServer(n *Node) *server {
@@ -90,7 +92,9 @@ func newServer(n *Node) *server {
 		Applied:  func(o fsm.Outcome, size int) { srv.entryApplied(o); srv.logWritten(size) },
 		Restored: func() { srv.tableRestored(); n.resync.reload() },
 		Halt:     srv.life.fail,
+		Crash:    srv.crash,
 	})
+	srv.backupsFail = func() bool { return n.backups.CannotSave() }
 	srv.history = newHistory(srv.cfg)
 	srv.replica.History = srv.history
 	srv.answers = answerers(n, srv)

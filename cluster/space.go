@@ -11,7 +11,7 @@ import (
 )
 
 // watchDisk measures the free space. While the disk is nearly full, a leader
-// refuses new holds and tries to hand leadership to another server.
+// refuses new holds and tries to hand leadership to another server. It also ends the warning of a flaw that has passed.
 func (srv *server) watchDisk() {
 	t := time.NewTicker(raftstore.CheckEvery)
 	defer t.Stop()
@@ -24,6 +24,7 @@ func (srv *server) watchDisk() {
 		if srv.cfg.DataDir != "" {
 			srv.measureSpace()
 		}
+		srv.replica.Recheck()
 		if srv.space.IsLow() {
 			srv.tryHandOver()
 		}

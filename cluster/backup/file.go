@@ -14,6 +14,7 @@ package backup
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -24,6 +25,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
+	"github.com/lockerd/lockerd/cluster/internal/replica"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/atomicfile"
@@ -40,7 +42,8 @@ const (
 	version = "1"
 
 	maxHeader = 4 << 10
-	maxFile   = 4 << 30 // bytes; the same limit as for a Raft snapshot, enough for about 20 million locks
+	maxFile   = 4 << 30               // bytes; the same limit as for a Raft snapshot, enough for about 20 million locks
+	maxTable  = maxFile - 2*maxHeader // leaves room for the other parts
 )
 
 // ErrDamaged is the error for a file that has changed since it was written.
@@ -57,6 +60,12 @@ type Header struct {
 
 // Write writes a backup.
 func Write(w io.Writer, h Header, table *fsm.Snapshot) error {
+	return write(w, h, func(w io.Writer) error {
+		return table.Encode(func(b []byte) error { _, err := w.Write(b); return err })
+	})
+}
+
+func write(w io.Writer, h Header, writeTable func(io.Writer) error) error {
 	head, err := json.Marshal(h)
 	if err != nil {
 		return err
@@ -66,7 +75,8 @@ func Write(w io.Writer, h Header, table *fsm.Snapshot) error {
 	if _, err := fmt.Fprintf(both, "%s%s\n%s\n", magic, version, head); err != nil {
 		return err
 	}
-	if err := table.Encode(func(b []byte) error { _, err := both.Write(b); return err }); err != nil {
+	err = writeTable(both)
+	if err != nil {
 		return err
 	}
 	_, err = w.Write(sum.Sum(nil))
@@ -74,12 +84,41 @@ func Write(w io.Writer, h Header, table *fsm.Snapshot) error {
 }
 
 // Save writes a backup to a file that only its owner can read. At any moment, the path has
-// either its whole old content or the whole backup.
+// either its whole old content or the whole backup, which has been read back. For a table that could not
+// be restored, the error is [fsm.ErrUnreadable].
 func Save(path string, h Header, table *fsm.Snapshot) error {
-	return atomicfile.WriteFunc(path, 0o600, func(w io.Writer) error { return Write(w, h, table) })
+	writeTable := func(w io.Writer) error { return replica.WriteChecked(w, table, maxTable) }
+	return atomicfile.WriteChecked(path, 0o600, func(w io.Writer) error { return write(w, h, writeTable) }, checkFile)
 }
 
-// Read reads a backup, and checks its checksum and the invariants of its table.
+// checkFile verifies the header and the checksum of a new file. Unlike Read, it needs little memory.
+func checkFile(f *io.SectionReader) error {
+	sum := sha256.New()
+	in := bufio.NewReader(io.TeeReader(io.LimitReader(f, f.Size()-sha256.Size), sum))
+	first, firstErr := in.ReadString('\n')
+	head, headErr := in.ReadBytes('\n')
+	_, tableErr := in.WriteTo(io.Discard)
+	stored, sumErr := io.ReadAll(f)
+	err := cmp.Or(firstErr, headErr, tableErr, sumErr)
+	if err != nil {
+		return fmt.Errorf("read the backup back: %w", err)
+	}
+	if first != magic+version+"\n" || !bytes.Equal(stored, sum.Sum(nil)) {
+		return fmt.Errorf("%w: the new file differs from what was written", ErrDamaged)
+	}
+	_, err = parseHeader(head[:len(head)-1])
+	return err
+}
+
+func parseHeader(line []byte) (h Header, err error) {
+	err = json.Unmarshal(line[:min(len(line), maxHeader)], &h)
+	if err != nil || len(line) > maxHeader || !datadir.IsID(h.Cluster) {
+		return h, fmt.Errorf("%w: its header cannot be read", ErrDamaged)
+	}
+	return h, nil
+}
+
+// Read reads a backup, and checks its checksum and its table, as [fsm.Restore] does.
 func Read(r io.Reader) (Header, *fsm.Machine, error) {
 	in := bufio.NewReader(io.LimitReader(r, maxFile+1))
 	start, err := in.Peek(len(magic))
@@ -115,8 +154,9 @@ func parse(b []byte) (h Header, m *fsm.Machine, err error) {
 		return h, nil, errors.New("a later release has written this backup: use that release")
 	}
 	head, table, _ := bytes.Cut(rest[:len(rest)-sha256.Size], []byte("\n"))
-	if len(head) > maxHeader || json.Unmarshal(head, &h) != nil || !datadir.IsID(h.Cluster) {
-		return h, nil, fmt.Errorf("%w: its header cannot be read", ErrDamaged)
+	h, err = parseHeader(head)
+	if err != nil {
+		return h, nil, err
 	}
 	m, err = fsm.Restore(table)
 	return h, m, err

@@ -30,12 +30,20 @@ type Survivor struct {
 	// these snapshots contain are lost.
 	Skipped []string
 
+	// Omitted is the number of entries at the end of the log that Table lacks: see [OpenSurvivorBefore].
+	Omitted uint64
+
 	id    *datadir.Identity
 	close func() error
 }
 
 // OpenSurvivor reads the data directory of a stopped server.
-func OpenSurvivor(dir string) (_ *Survivor, err error) {
+func OpenSurvivor(dir string) (*Survivor, error) { return OpenSurvivorBefore(dir, 0) }
+
+// OpenSurvivorBefore is like [OpenSurvivor], but leaves out the log entry with the index before, and all later ones.
+// With 0, it leaves out nothing. Only Table is affected: the other fields describe the whole log. So the new cluster's
+// fences, which follow from the time, are also above those of the omitted entries.
+func OpenSurvivorBefore(dir string, before uint64) (_ *Survivor, err error) {
 	if _, err := os.Stat(filepath.Join(dir, datadir.IdentityFile)); err != nil {
 		return nil, fmt.Errorf("cannot find the data of a server: %w (give the --data-dir of its lockerd)", err)
 	}
@@ -70,7 +78,7 @@ func OpenSurvivor(dir string) (_ *Survivor, err error) {
 	}
 	s.close = func() error { defer unlock(); return closeStores() }
 	s.Skipped = stores.Skipped
-	servers, err := s.replay(stores)
+	servers, err := s.replay(stores, before)
 	if err != nil {
 		return nil, fmt.Errorf("read the data in %s: %w", dir, err)
 	}
@@ -87,7 +95,7 @@ func OpenSurvivor(dir string) (_ *Survivor, err error) {
 // replay makes the table from the newest snapshot and the log, and returns the latest list of servers.
 // It applies every entry, even if this server never learned that the entry was committed: the lost
 // servers may have committed it. raft.RecoverCluster does the same.
-func (s *Survivor) replay(stores *raftstore.Stores) (servers raft.Configuration, err error) {
+func (s *Survivor) replay(stores *raftstore.Stores, before uint64) (servers raft.Configuration, err error) {
 	r := replica.New(replica.Hooks{})
 	snapshots, err := stores.Snapshot.List()
 	if err != nil {
@@ -97,6 +105,10 @@ func (s *Survivor) replay(stores *raftstore.Stores) (servers raft.Configuration,
 		meta, content, err := stores.Snapshot.Open(listed.ID)
 		if err != nil {
 			continue // raftstore.Open has checked that the log follows the newest undamaged snapshot
+		}
+		if before != 0 && before <= meta.Index {
+			_ = content.Close()
+			return servers, fmt.Errorf("entry %d is part of a snapshot, so it cannot be left out: give a number above %d, or use another server or a backup", before, meta.Index)
 		}
 		if err := r.Restore(content); err != nil {
 			return servers, err
@@ -108,6 +120,12 @@ func (s *Survivor) replay(stores *raftstore.Stores) (servers raft.Configuration,
 	if err != nil {
 		return servers, err
 	}
+	if before > last {
+		return servers, fmt.Errorf("the log ends before entry %d: use a server that has crashed at that entry", before)
+	}
+	if before != 0 {
+		s.Omitted = last - before + 1
+	}
 	for i := s.Index + 1; i <= last; i++ {
 		var l raft.Log
 		if err := stores.Log.GetLog(i, &l); err != nil {
@@ -118,8 +136,15 @@ func (s *Survivor) replay(stores *raftstore.Stores) (servers raft.Configuration,
 		case raft.LogConfiguration:
 			servers = raft.DecodeConfiguration(l.Data)
 		case raft.LogCommand:
-			if err, failed := r.Apply(&l).(error); failed {
+			if i > last-s.Omitted {
+				continue
+			}
+			err, failed := r.Apply(&l).(error)
+			if errors.Is(err, fsm.ErrNewer) {
 				return servers, err
+			}
+			if failed {
+				return servers, fmt.Errorf("%w; to go on without this entry and all later ones, add --before %d", err, i)
 			}
 		}
 	}

@@ -86,6 +86,7 @@ If a server still has its data, prefer lockctl recover: that data is usually new
 			if err != nil {
 				return err
 			}
+			p.warnOfFlaw(table)
 			if err = n.becomeOwner(); err == nil {
 				err = backup.Restore(n.dir, h, table.Snapshot(), time.Duration(n.settle))
 			}
@@ -104,6 +105,7 @@ If a server still has its data, prefer lockctl recover: that data is usually new
 func (p *program) recoverCommand() *cobra.Command {
 	var n newCluster
 	var yes bool
+	var before uint64
 	c := &cobra.Command{
 		Use:   "recover --data-dir DIRECTORY",
 		Short: "Continue with one server after the majority is lost for good",
@@ -115,19 +117,30 @@ its last log entry. Choose the server with the highest term; if terms are equal,
 The new cluster may lack the last grants before the loss, so it grants nothing at first
 (--settle). In that time, the jobs that have lost their holds learn of the loss, and end. The new
 cluster's fences are higher than all fences of the old cluster. Agents join the new cluster by
-themselves.`,
+themselves.
+
+If all servers crash at one log entry, the last line of their log names it. With --before, the new
+cluster lacks that entry and all later ones. First end the client that has sent it, and stop the
+node through which it came: both would send it again.`,
 		Example: `  lockctl recover --data-dir /var/lib/lockerd`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if before == 0 && cmd.Flags().Changed("before") {
+				return errors.New("--before needs the number of a log entry, from 1 on")
+			}
 			if err := n.becomeOwner(); err != nil {
 				return refusal(err)
 			}
-			s, err := backup.OpenSurvivor(n.dir)
+			s, err := backup.OpenSurvivorBefore(n.dir, before)
 			if err != nil {
 				return refusal(err)
 			}
 			defer s.Close()
 			p.say(recoverWarning, orDash(s.Header.Node), s.Term, s.Index, timeAndAge(s.Header.Time), s.Table.Counts().Holds, orDash(strings.Join(s.Others, ", ")))
+			if s.Omitted > 0 {
+				p.say("The entries %d to %d are left out.\n\n", before, s.Index)
+			}
+			p.warnOfFlaw(s.Table)
 			for _, dir := range s.Skipped {
 				fmt.Fprintf(p.errs, "lockctl: warning: the newer snapshot %s is damaged, so the table lacks its last changes; prefer another server or a recent backup\n", plain(dir))
 			}
@@ -147,6 +160,7 @@ themselves.`,
 		},
 	}
 	n.addFlags(c, "data `directory` of the stopped server")
+	c.Flags().Uint64Var(&before, "before", 0, "leave out this log `entry` and all later ones")
 	c.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return c
 }

@@ -56,6 +56,7 @@ output. The cluster keeps serving meanwhile. Only administrators can save.`,
 			if err != nil {
 				return err
 			}
+			p.warnOfFlaw(table)
 			if args[0] == "-" {
 				return backup.Write(p.out, h, table.Snapshot())
 			}
@@ -110,9 +111,11 @@ no node. The exit status is 1 if the backup cannot be restored.`,
 		Args: oneFile,
 		RunE: func(_ *cobra.Command, args []string) error {
 			h, table, err := load(args[0])
-			switch {
-			case err != nil:
+			if err != nil {
 				return err
+			}
+			p.warnOfFlaw(table)
+			switch {
 			case !holds:
 				return p.printBackup(h, table)
 			case p.json:
@@ -124,6 +127,12 @@ no node. The exit status is 1 if the backup cannot be restored.`,
 	}
 	c.Flags().BoolVar(&holds, "locks", false, "list the holds and waiters, like lockctl locks")
 	return c
+}
+
+func (p *program) warnOfFlaw(table *fsm.Machine) {
+	if flaw := table.Flaw(); flaw != nil {
+		fmt.Fprintf(p.errs, "lockctl: warning: the table can be used, but breaks one of its rules; please report this bug: %s\n", plain(flaw.Error()))
+	}
 }
 
 // printBackup prints a summary of a backup.

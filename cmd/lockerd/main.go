@@ -92,7 +92,8 @@ func run(args []string, getenv func(string) string, signals <-chan os.Signal, st
 	if o.debug {
 		level = hclog.Debug
 	}
-	log := hclog.New(&hclog.LoggerOptions{Name: "lockerd", Level: level, Output: stderr})
+	output := &logOutput{to: stderr}
+	log := hclog.New(&hclog.LoggerOptions{Name: "lockerd", Level: level, Output: stderr, Mutex: output})
 	if names := unknownVariables(fs, os.Environ()); len(names) > 0 {
 		log.Warn("unknown LOCKERD_ variables in the environment: are they misspelled?", "names", names)
 	}
@@ -123,6 +124,7 @@ func run(args []string, getenv func(string) string, signals <-chan os.Signal, st
 	}
 	defer ports.close()
 	cfg := o.cluster(ports, log)
+	cfg.Crash = output.crash
 	cfg.Memory = usableMemory(memlimit.FromSystem)
 	if cfg.Executor, err = o.openExecutor(ports, log); err != nil {
 		return printError(stderr, err)

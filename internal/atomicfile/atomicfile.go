@@ -25,6 +25,22 @@ func WriteFunc(path string, mode os.FileMode, write func(io.Writer) error) error
 	return replace(path, TempPrefix+filepath.Base(path)+"-", mode, write)
 }
 
+// WriteChecked is like [WriteFunc], but path keeps its old content unless check accepts the new one.
+func WriteChecked(path string, mode os.FileMode, write func(io.Writer) error, check func(*io.SectionReader) error) error {
+	return WriteFunc(path, mode, func(w io.Writer) error {
+		tmp := w.(*os.File) // see replace
+		err := write(tmp)
+		if err != nil {
+			return err
+		}
+		info, err := tmp.Stat()
+		if err != nil {
+			return err
+		}
+		return check(io.NewSectionReader(tmp, 0, info.Size()))
+	})
+}
+
 func replace(path, prefix string, mode os.FileMode, write func(io.Writer) error) error {
 	tmp, err := os.CreateTemp(filepath.Dir(path), prefix+"*")
 	if err != nil {

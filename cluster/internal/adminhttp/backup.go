@@ -38,6 +38,12 @@ func (p *webPort) snapshot(w http.ResponseWriter, r *http.Request) {
 		failNode(w, err)
 		return
 	}
+	// After the first byte, the client could not be told why the backup fails.
+	err = table.EncodeChecked(func([]byte) error { return r.Context().Err() })
+	if err != nil {
+		fail(w, http.StatusInternalServerError, err)
+		return
+	}
 	w.Header().Set("Content-Type", "application/octet-stream")
 	err = backup.Write(steadyWriter{w}, h, table) // after an error, the client notices the missing checksum
 	p.log.Info("backup", "stale", stale, "who", who.String(), "from", who.From, "error", err)

@@ -32,7 +32,10 @@ const (
 	retryEvery = 30 * time.Second
 )
 
-var errCannotRemove = errors.New("cannot remove old backups")
+var (
+	errCannotRemove = errors.New("cannot remove old backups")
+	errNoTable      = errors.New("read the table")
+)
 
 // Config says where backups go, and how often.
 type Config struct {
@@ -58,6 +61,12 @@ func (s *Schedule) State() (last time.Time, failed error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.last, s.failed
+}
+
+// CannotSave reports whether the latest attempt has got a table, and has failed to save it.
+func (s *Schedule) CannotSave() bool {
+	_, err := s.State()
+	return err != nil && !errors.Is(err, errCannotRemove) && !errors.Is(err, errNoTable)
 }
 
 // Run makes backups until ctx ends.
@@ -113,7 +122,7 @@ func (s *Schedule) record(last time.Time, err error) {
 func (s *Schedule) saveIfDue(ctx context.Context) (time.Time, error) {
 	h, table, err := s.Capture(ctx)
 	if err != nil {
-		return time.Time{}, fmt.Errorf("read the table: %w", err)
+		return time.Time{}, fmt.Errorf("%w: %w", errNoTable, err)
 	}
 	if err := os.MkdirAll(s.Dir, 0o700); err != nil {
 		return time.Time{}, err

@@ -78,6 +78,7 @@ type syncingSink struct {
 	store    *checkedSnapshots
 	file     *os.File // the file that the snapshot is written to
 	unsynced int      // bytes written since the last step
+	closed   bool     // Raft closes a sink a second time
 }
 
 // snapshotStep is the size of one step, in bytes.
@@ -93,14 +94,24 @@ func (s *syncingSink) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// Close implements raft.SnapshotSink.
+// Close implements raft.SnapshotSink. It opens the finished files as a start would, which verifies their checksums.
+// After an error, the snapshot is gone, and Raft keeps the log.
 func (s *syncingSink) Close() error {
+	if s.closed {
+		return nil
+	}
+	s.closed = true
 	_ = s.file.Close()
 	err := s.SnapshotSink.Close()
 	if err != nil {
 		s.store.discard(s.ID())
+		return err
 	}
-	return err
+	_, content, err := s.store.Open(s.ID())
+	if err != nil {
+		return errors.Join(fmt.Errorf("read the snapshot back: %w", err), os.RemoveAll(filepath.Join(s.store.dir, s.ID())))
+	}
+	return content.Close()
 }
 
 // Cancel implements raft.SnapshotSink.

@@ -2,6 +2,7 @@
 package replica
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"hash/fnv"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -29,6 +31,10 @@ type Hooks struct {
 	Applied  func(o fsm.Outcome, entryBytes int) // after every entry, before its commands are answered
 	Restored func()                              // a snapshot has replaced the table, so events were skipped
 	Halt     func(error)                         // an entry cannot be applied, or a snapshot is from a newer release
+
+	// Crash is called after a panic in the table, while the table is still locked. If it returns, the replica
+	// halts, and nobody may read the table any more.
+	Crash func(*Panic)
 }
 
 // History is a history.Store. Apply and Skip run while the table is locked, and must not block.
@@ -55,6 +61,11 @@ type Replica struct {
 	waiting int
 	halted  bool
 	spare   []fsm.Result // see Recycle
+
+	unreadable error     // see Unreadable
+	checked    time.Time // when the table was last searched for flaws
+
+	proposed atomic.Pointer[decodedEntry] // see Prepare
 }
 
 // New returns a replica with an empty table.
@@ -68,14 +79,40 @@ func New(h Hooks) *Replica {
 	if h.Halt == nil {
 		h.Halt = func(error) {}
 	}
+	if h.Crash == nil {
+		h.Crash = func(*Panic) {}
+	}
 	return &Replica{Hooks: h, machine: fsm.New(), ended: feed.NewEndings(), changed: time.Now(), moved: make(chan struct{})}
+}
+
+type decodedEntry struct {
+	data  []byte
+	entry fsm.Entry
+}
+
+// Prepare decodes an entry that the leader is about to propose. After an error, the entry must stay out of the log,
+// because every server would stop at it. Apply uses the result, so the check costs no second decoding.
+func (r *Replica) Prepare(data []byte) error {
+	e, err := fsm.DecodeEntry(data)
+	if err == nil {
+		r.proposed.Store(&decodedEntry{data, e})
+	}
+	return err
+}
+
+func (r *Replica) decode(data []byte) (fsm.Entry, error) {
+	p := r.proposed.Swap(nil)
+	if p != nil && bytes.Equal(p.data, data) {
+		return p.entry, nil
+	}
+	return fsm.DecodeEntry(data)
 }
 
 // Apply implements raft.FSM. Its answer is an fsm.Outcome, or an error if the entry could not
 // be read. A node that cannot read an entry stops, because its table would then differ from
 // those of the other servers.
 func (r *Replica) Apply(l *raft.Log) any {
-	e, err := fsm.DecodeEntry(l.Data)
+	e, err := r.decode(l.Data)
 	if err == nil && r.isHalted() {
 		err = errHalted
 	}
@@ -87,7 +124,25 @@ func (r *Replica) Apply(l *raft.Log) any {
 		r.Hooks.Halt(err)
 		return err
 	}
+	o, crashed := r.change(l, e)
+	if crashed != nil {
+		return crashed
+	}
+	r.Hooks.Applied(o, len(l.Data))
+	return o
+}
+
+// change applies a decoded entry.
+func (r *Replica) change(l *raft.Log, e fsm.Entry) (_ fsm.Outcome, crashed *Panic) {
 	r.mu.Lock()
+	defer func() {
+		value := recover()
+		if value != nil {
+			r.halted, crashed = true, newPanic(r.machine, l.Index, e, value)
+			r.Hooks.Crash(crashed)
+		}
+		r.mu.Unlock()
+	}()
 	o := r.machine.ApplyInto(e, r.spare)
 	r.spare = nil
 	for i := range o.Events {
@@ -98,9 +153,7 @@ func (r *Replica) Apply(l *raft.Log) any {
 		r.History.Apply(r.machine, l.Index, l.AppendedAt, e, o)
 	}
 	r.advance(l.Index)
-	r.mu.Unlock()
-	r.Hooks.Applied(o, len(l.Data))
-	return o
+	return o, nil
 }
 
 // Recycle lets the next entry use the memory of an outcome's results, which nobody may read any more.
@@ -138,7 +191,7 @@ func (r *Replica) Snapshot() (raft.FSMSnapshot, error) {
 	if r.halted {
 		return nil, errHalted
 	}
-	return &tableSnapshot{index: r.index, table: r.machine.Snapshot(), history: r.History}, nil
+	return &tableSnapshot{index: r.index, table: r.machine.Snapshot(), of: r}, nil
 }
 
 // Restore implements raft.FSM.
@@ -160,7 +213,7 @@ func (r *Replica) Restore(rc io.ReadCloser) error {
 		return err
 	}
 	r.mu.Lock()
-	r.machine = m
+	r.machine, r.checked = m, time.Now()
 	r.advance(binary.BigEndian.Uint64(b))
 	if r.History != nil {
 		r.History.Skip(m, r.index)
@@ -261,36 +314,42 @@ func (r *Replica) WaitFor(ctx context.Context, index uint64) error {
 	}
 }
 
-// Persist writes a table as the snapshot for a log index, and closes the sink.
+// Persist writes a table as the snapshot for a log index, and closes the sink. It cancels a snapshot that
+// cannot be read back, so Raft keeps the log and the earlier snapshots.
 func Persist(sink raft.SnapshotSink, index uint64, table *fsm.Snapshot) error {
-	return (&tableSnapshot{index: index, table: table}).Persist(sink)
+	n, err := sink.Write(binary.BigEndian.AppendUint64(nil, index))
+	if err == nil {
+		err = WriteChecked(sink, table, maxSnapshot-int64(n))
+	}
+	if err != nil {
+		return errors.Join(fmt.Errorf("write snapshot: %w", err), sink.Cancel())
+	}
+	return sink.Close()
 }
 
 // tableSnapshot is the table at one index, on its way to disk. The index is stored before the
 // table, because Raft does not tell Restore the index. Without the index, WaitFor would wait for
 // entries that the snapshot already contains.
 type tableSnapshot struct {
-	index   uint64
-	table   *fsm.Snapshot
-	history History
+	index uint64
+	table *fsm.Snapshot
+	of    *Replica
 }
 
 // Persist implements raft.FSMSnapshot.
 func (s *tableSnapshot) Persist(sink raft.SnapshotSink) error {
-	if s.history != nil {
-		s.history.Flush()
+	r := s.of
+	if r.History != nil {
+		r.History.Flush()
 	}
-	_, err := sink.Write(binary.BigEndian.AppendUint64(nil, s.index))
-	if err == nil {
-		err = s.table.Encode(func(b []byte) error {
-			_, err := sink.Write(b)
-			return err
-		})
+	err := Persist(sink, s.index, s.table)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.unreadable = nil
+	if errors.Is(err, fsm.ErrUnreadable) {
+		r.unreadable = err
 	}
-	if err != nil {
-		return errors.Join(fmt.Errorf("write snapshot: %w", err), sink.Cancel())
-	}
-	return sink.Close()
+	return err
 }
 
 // Release implements raft.FSMSnapshot.
