@@ -107,7 +107,10 @@ func (a *fateAttempt) Bequeath(terms holder.Terms) {
 	a.process.do(func() { a.job.grant, a.job.work.will = a.lock.Grant(), &terms })
 }
 
-func (a *fateAttempt) Ready() *keep.Failure { return nil }
+func (a *fateAttempt) Ready() *keep.Failure {
+	a.refresh()
+	return nil
+}
 
 var errExpired = errors.New("the deadline has passed before the start")
 

@@ -79,6 +79,7 @@ func (h *fateHandle) frontend(l *client.Locker) keep.Frontend {
 	return keep.Frontend{
 		Signals:      h.signals,
 		Tell:         func(t holder.Tell) { do(func() { j.host.judgeNews(j, t) }) },
+		Flush:        h.job.filer.flusher(),
 		RunHook:      func(string) {},
 		ReportOutput: func(time.Duration) {},
 	}

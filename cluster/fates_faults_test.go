@@ -46,6 +46,7 @@ var fateFaults = []fateFault{
 	{"lasting-container", (*fates).outlastCommand},
 	{"tied-child", (*fates).outliveProgram},
 	{"closed-ties", (*fates).closeTiesByMistake},
+	{"late-write", (*fates).delayWrite},
 	{"reboot", (*fates).reboot},
 	{"clone", (*fates).clone},
 	{"power-switch", (*fates).powerSwitch},

@@ -23,6 +23,7 @@ type holderKind struct {
 	shape           shape       // of its command; by default, each job draws one of commonShapes
 	slots, take     uint32      // of a pool
 	guest           *holderKind // of the jobs that it starts with its ticket
+	filer           *fateFiler  // nil without --files
 
 	priority    int32
 	preemptible bool

@@ -17,6 +17,7 @@ import (
 
 func (j *fateJob) holderTerms() holder.Terms {
 	t := holder.Terms{Grace: j.grace(), LostSignal: syscall.SIGTERM}
+	t.Flushes = j.filer != nil
 	if j.lease {
 		t.Lease = j.host.term
 	}

@@ -38,6 +38,7 @@ import (
 //	fates_kills_test.go       the faults that hit one process of a job
 //	fates_ties_test.go        the ties and children of programs, and their faults
 //	fates_yield_test.go       jobs that give way or move, and the faults that ask them to
+//	fates_writes_test.go      a job whose write arrives late at its file server
 //	fates_judge_test.go       the checks: no two jobs, no job killed without an excuse, no stuck lock
 
 const faultsPerSeed = 4

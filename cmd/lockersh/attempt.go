@@ -86,7 +86,7 @@ func sleep(d time.Duration, signals <-chan os.Signal) *keep.Failure {
 
 // prepare implements keep.Call.Prepare.
 func (a *attempt) prepare(request *client.Options) *keep.Failure {
-	a.locker = *request
+	a.locker, a.waitBegan = *request, time.Now()
 	a.openChannels()
 	a.saveToGiveWay()
 	f := a.startShepherd()
@@ -154,7 +154,8 @@ func (a *attempt) Await(request client.Options) (*client.Locker, *keep.Failure) 
 // Frontend adds what only lockersh does: it gets the user's signals, announces the log, and talks to the runner.
 func (a *attempt) Frontend(l *client.Locker) keep.Frontend {
 	a.hook = &lostHook{command: a.onLostRun(), commonFence: a.commonFence}
-	front := jobFrontend(l, &a.work, a.hook, a.log)
+	front := jobFrontend(l, &a.work, a.hook, a.files)
+	front.Errands = append(front.Errands, a.reportWrites)
 	front.Signals = notifyCancels()
 	if a.log != nil {
 		front.Errands = append(front.Errands, func(ctx context.Context) { a.log.announce(ctx, l) })
@@ -168,6 +169,7 @@ func (a *attempt) Frontend(l *client.Locker) keep.Frontend {
 func (a *attempt) Bequeath(terms holder.Terms) {
 	if a.will == nil {
 		a.will = a.describe(a.lock, a.locker.PID)
+		a.will.Writes = a.writesToWatch()
 		if c := a.work.Containers; c != nil {
 			c.Follow(a.will.Ref)
 			a.will.Docker = &c.Setup
@@ -178,9 +180,15 @@ func (a *attempt) Bequeath(terms holder.Terms) {
 }
 
 func (a *attempt) Ready() *keep.Failure {
-	if a.log != nil {
-		a.log.begin(a.batch != nil)
-		a.work.Bequeath(a.will.encode()) // the will has the log's new offset
+	mount, f := a.refreshFiles(context.Background(), a.lock, a.signals)
+	if f != nil {
+		return f
+	}
+	a.log.begin(a.batch != nil)
+	a.will.Writes.Mount = mount
+	a.work.SetWrites(a.will.Writes)
+	if a.log != nil || mount != "" {
+		a.work.Bequeath(a.will.encode()) // the will has the log's new offset, and the mount
 	}
 	return failure(exitInternal, writeFence(a.opt.FenceFD, a.jobFence(a.lock.Fence())))
 }
@@ -204,7 +212,9 @@ func (a *attempt) Start(giveBack func(status int)) *keep.Failure {
 	}
 	var once sync.Once
 	undo := func(cause error) { once.Do(func() { giveBack(a.noteUnstarted(a.lock, cause)) }) }
+	stop := a.endStartAtLoss()
 	err := a.work.OpenOrReport(changes, inherited, undo)
+	stop()
 	if err != nil {
 		undo(err)
 		a.reports.Close()
@@ -226,7 +236,7 @@ func (a *attempt) startFailure(err error) *keep.Failure {
 	case errors.Is(err, syscall.EAGAIN):
 		return shortOfTasks(a.shepherdLackedThread())
 	case errors.Is(err, job.ErrExpired):
-		return failure(exitLost, fmt.Errorf("the command was not started, because no server had renewed the hold of %s in time", a.shownNames()))
+		return failure(exitLost, fmt.Errorf("the command was not started, because no server had renewed the hold of %s in time, or the hold had ended", a.shownNames()))
 	}
 	return failure(job.StartCode(err), err)
 }

@@ -56,6 +56,10 @@ func (s *runState) runInside(ctx context.Context, h outerHold, g *client.Grant) 
 		}
 		s.notice(undivided + "not all nodes of the cluster are upgraded")
 	}
+	_, f := s.refreshFiles(context.Background(), nil, nil)
+	if f != nil {
+		return f.Status, f.Err
+	}
 	if s.opt.Stdio {
 		return s.lendToCaller(*g), nil
 	}

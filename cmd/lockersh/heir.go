@@ -15,10 +15,11 @@ import (
 // will adds the options for hooks and logs to a work.Will.
 type will struct {
 	work.Will
-	Common    uint64  // see runState.jobFence
-	OnLostRun string  // in the form of transport.ToUTF8
-	Log       *jobLog // nil without --log
-	ID        string  // for the keeper, the mark of the command's processes: see newID
+	Common    uint64   // see runState.jobFence
+	OnLostRun string   // in the form of transport.ToUTF8
+	Log       *jobLog  // nil without --log
+	Files     []string // see jobFiles.pathsForWill
+	ID        string   // for the keeper, the mark of the command's processes: see newID
 }
 
 // describe describes the hold l, which is tied to the process pid.
@@ -30,7 +31,7 @@ func (s *runState) describe(l *client.Locker, pid int) *will {
 			PID: pid, Request: g.ID, Slots: g.Slots, Takes: g.Takes,
 			Since: g.Since, Limit: o.HoldLimit, Once: o.Once, Notice: o.Notice,
 		},
-		Common: s.commonFence, OnLostRun: transport.ToUTF8(s.onLostRun()), Log: s.log,
+		Common: s.commonFence, OnLostRun: transport.ToUTF8(s.onLostRun()), Log: s.log, Files: s.files.pathsForWill(),
 	}
 }
 
@@ -51,7 +52,7 @@ func inherit(processes *job.Job, text []byte) {
 	if err == nil {
 		j, log := w.Job(processes), w.Log.inherited()
 		hook := &lostHook{command: transport.FromUTF8(w.OnLostRun), commonFence: w.Common}
-		frontend := func(l *client.Locker) keep.Frontend { return jobFrontend(l, j, hook, log) }
+		frontend := func(l *client.Locker) keep.Frontend { return jobFrontend(l, j, hook, w.files(log)) }
 		err = w.Open().RunShepherd(context.Background(), j.ForDriver(), frontend)
 		hook.wait(nil)
 	}
@@ -65,6 +66,8 @@ func standIn(ctx context.Context, processes *job.Job, text []byte) {
 	var w will
 	err := w.decode(text)
 	if err == nil {
-		w.Open().StandIn(ctx, w.Job(processes).ForDriver())
+		j := w.Job(processes)
+		go j.Watch(ctx)
+		w.Open().StandIn(ctx, j.ForDriver())
 	}
 }

@@ -36,6 +36,7 @@ func (s *runState) holderTerms() holder.Terms {
 	t := holder.Terms{
 		Lease: s.locker.Lease, Failover: s.locker.Failover,
 		Grace: s.job.Grace, LostSignal: s.job.LostSignal, WaitAll: s.job.WaitAll, AnyEnd: s.job.AnyEnd,
+		Flushes: s.files.needFlush(), AcceptsLateWrites: s.opt.AcceptLateWrites,
 	}
 	if s.batch != nil {
 		t.Checkpoints = holder.Checkpoints{Restores: s.batch.restores(), Wait: s.batch.Wait, SavedStatus: 128 + int(batch.SaveAndEnd)}
@@ -48,16 +49,20 @@ func (s *runState) endingTime() time.Duration {
 	return options.EndingTime(s.job.Grace)
 }
 
-// jobFrontend returns what lockersh and the shepherd both do for the holder of a job. log may be nil.
-func jobFrontend(l *client.Locker, j *work.Job, hook *lostHook, log *jobLog) keep.Frontend {
-	names := heldNames(l)
-	return keep.Frontend{
+// jobFrontend returns what lockersh and the shepherd both do for the holder of a job.
+func jobFrontend(l *client.Locker, j *work.Job, hook *lostHook, files jobFiles) keep.Frontend {
+	names, log := heldNames(l), files.log
+	front := keep.Frontend{
 		Tell:         func(t holder.Tell) { tellOfJob(t, names, l, j) },
 		RunHook:      func(cause string) { hook.start(l, cause, j.CommandPID()) },
 		ReportOutput: func(patience time.Duration) { log.report(l, patience) },
-		OutputLost:   log.lacksOutput,
-		Errands:      []func(context.Context){j.WatchClients},
+		Flush:        files.flush,
+		Errands:      []func(context.Context){j.Watch},
 	}
+	if !files.needFlush() { // otherwise the flush finds that out, and may take any time
+		front.OutputLost = log.lacksOutput
+	}
+	return front
 }
 
 // notifyCancels returns a channel with copies of the signals that end a job's containers.

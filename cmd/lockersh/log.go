@@ -17,6 +17,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/logpipe"
 	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/internal/netfs"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -38,6 +39,9 @@ type jobLog struct {
 	file *os.File      // shares its offset with the copier, or with the job
 	pipe *logpipe.Pipe // nil without a copier, and in the shepherd
 	gaps string        // the last words about missing output
+
+	flushing bool              // a flush has not returned, so the file server may hang
+	end      *transport.Output // the result of tail, if a flush has read it
 }
 
 // openLog opens the file of --log, if there is one.
@@ -158,9 +162,36 @@ func (g *jobLog) flush() {
 	}
 }
 
+// beginFlush, settle and endFlush are the log's part in jobFiles.flush.
+func (g *jobLog) beginFlush() {
+	if g != nil {
+		g.flushing = true
+	}
+}
+
+// settle makes all calls that the file server could block, so that report needs none.
+func (g *jobLog) settle(t *netfs.Task) {
+	if g == nil {
+		return
+	}
+	t.Visit(transport.FromUTF8(g.Path))
+	g.Copier.Await()
+	end, err := g.tail()
+	if err == nil {
+		g.end = &end
+	}
+}
+
+func (g *jobLog) endFlush() (outputLost bool) {
+	if g != nil {
+		g.flushing = false
+	}
+	return g.lacksOutput()
+}
+
 // close is for the end of lockersh. The copier stays as long as another process can write to the log.
 func (g *jobLog) close() {
-	if g != nil && g.pipe != nil {
+	if g != nil && g.pipe != nil && !g.flushing {
 		g.flush()
 		g.pipe.Close()
 	}
@@ -170,7 +201,7 @@ func (g *jobLog) close() {
 func (g *jobLog) begin(reopened bool) {
 	if g != nil {
 		_ = g.startCopier() // only a job that has failed before its request still lacks it, and says why elsewhere too
-		g.Reopened = reopened
+		g.Reopened, g.end = reopened, nil
 		g.Start, _ = g.file.Seek(0, io.SeekEnd) // it cannot fail for a regular file
 	}
 }
@@ -203,6 +234,9 @@ func (g *jobLog) report(l *client.Locker, patience time.Duration) {
 // tail reads the end of the run's output. The offset of the open file is just behind the job's last
 // write, even if others have appended more since then. A reopened log has only its size to go by.
 func (g *jobLog) tail() (transport.Output, error) {
+	if g.end != nil {
+		return *g.end, nil
+	}
 	o := transport.Output{Path: transport.FromUTF8(g.Path), Ended: true}
 	end, err := g.file.Seek(0, io.SeekCurrent)
 	if err != nil {

@@ -19,6 +19,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/columns"
@@ -81,7 +82,11 @@ func run(args []string) int {
 	if len(args) == 2 && args[0] == batch.MovedOption {
 		return keepMoved(args[1])
 	}
-	opt, err := options.Parse(args, isUsableTerminal(syscall.Stderr))
+	began := time.Now()
+	opt, err := parseOptions(args, began)
+	if errors.As(err, new(serverHangs)) {
+		return newRunState(opt).ended(exitTempFail, err)
+	}
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "%%Error: %v\n", err)
 		return exitUsage
@@ -93,6 +98,7 @@ func run(args []string) int {
 		return program.Answer(opt.Standard, nil)
 	}
 	s := newRunState(opt)
+	s.waitBegan = began
 	s.setHooks()
 	if s.opt.List {
 		l, err := client.New(s.locker)
@@ -102,9 +108,12 @@ func run(args []string) int {
 		return list(l, s)
 	}
 	for _, line := range s.opt.Warnings {
-		fmt.Fprintln(os.Stderr, "lockersh:", line)
+		fmt.Fprintln(stderr, "lockersh:", line)
 	}
-	err = s.openLog()
+	err = s.openFiles()
+	if errors.As(err, new(serverHangs)) {
+		return failed(exitTempFail, err)
+	}
 	if err != nil {
 		s.reportUnopenedLog()
 		return failed(exitCannotCreate, err)
@@ -146,7 +155,7 @@ func (s *runState) ended(code int, err error) int {
 	switch {
 	case errors.Is(err, client.ErrSkipped):
 		if s.opt.Verbose {
-			fmt.Fprintln(os.Stderr, "lockersh:", err)
+			fmt.Fprintln(stderr, "lockersh:", err)
 		}
 		return 0
 	case err == nil, s.opt.Quiet && (errors.As(err, new(busy)) || errors.Is(err, errInputEnded)):
@@ -181,7 +190,7 @@ func failed(code int, err error) int {
 		fmt.Fprintf(os.Stderr, "%%Error: %v; see --help\n", err)
 		return exitUsage
 	}
-	fmt.Fprintln(os.Stderr, "lockersh:", err)
+	fmt.Fprintln(stderr, "lockersh:", err)
 	return code
 }
 

@@ -62,6 +62,10 @@ func tellOfJob(t holder.Tell, names string, l *client.Locker, j *work.Job) {
 		say("the job has ended during its pause")
 	case holder.SavedToDisk:
 		say("the command was saved to disk, and the lock %s is kept for it: see lockctl locks", names)
+	case holder.FlushFailed:
+		say("%s", flushFailure(t.Err))
+	case holder.WritesPending:
+		say("%s", writesPending)
 	case holder.ReleaseFailed:
 		reportUnreleased(names, t.Patience, t.Err)
 	}

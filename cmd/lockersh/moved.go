@@ -92,7 +92,7 @@ func adoptMoved(j *work.Job, socket string, notice time.Duration) (holder.Exit, 
 	adoption := w.Open() // this ignores the files of this host, which may name another cluster
 	bequeath := func() { j.Bequeath(w.encode()) }
 	return adoption.RunMoved(context.Background(), j.ForDriver(), bequeath, func(l *client.Locker) keep.Frontend {
-		front := jobFrontend(l, j, &lostHook{}, nil)
+		front := jobFrontend(l, j, &lostHook{}, jobFiles{})
 		front.Signals = notifyCancels()
 		return front
 	})

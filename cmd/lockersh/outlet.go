@@ -33,7 +33,7 @@ type message struct {
 }
 
 var (
-	// hasJob is set before the job starts. Until then, outlets behave like plain files.
+	// hasJob is set before the job starts. Until then, outlets behave like plain files, unless a file server could block them.
 	hasJob atomic.Bool
 	// unwritten counts the messages that are queued, or being written.
 	unwritten atomic.Int32
@@ -46,7 +46,7 @@ var messageQueue = sync.OnceValue(func() chan<- message {
 		runtime.LockOSThread()
 		blockWriteSignals()
 		for m := range queue {
-			_ = writeAll(m.fd, m.text) // there is no other place to report it
+			m.write()
 			unwritten.Add(-1)
 			close(m.written)
 		}
@@ -54,9 +54,19 @@ var messageQueue = sync.OnceValue(func() chan<- message {
 	return queue
 })
 
+// write ignores errors, because there is no other place to report them. Jobs of other hosts may append to the
+// same file, so the message must go to its true end, and at once.
+func (m message) write() {
+	for _, s := range networkMounts().Streams(m.fd) {
+		s.Refresh()
+		defer s.Flush()
+	}
+	_ = writeAll(m.fd, m.text)
+}
+
 func (o outlet) Write(text []byte) (int, error) {
 	switch {
-	case hasJob.Load():
+	case hasJob.Load(), len(networkMounts().Streams(o.fd)) > 0:
 	case o == stdout:
 		return os.Stdout.Write(text)
 	default:

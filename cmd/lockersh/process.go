@@ -39,7 +39,12 @@ func lockForProcess(s *runState) (code int, err error) {
 	}
 	s.locker.PID = int(s.opt.Process)
 	if s.opt.Release {
-		return releaseForProcess(s, p)
+		flushErr := s.flushForProcess()
+		code, err = releaseForProcess(s, p)
+		if err == nil && flushErr != nil {
+			return exitFiles, flushErr
+		}
+		return code, err
 	}
 	signals := job.Notify()
 	s.locker.Request = requestID(p, s.locker.Locks)
@@ -106,6 +111,10 @@ func lockForProcess(s *runState) (code int, err error) {
 		// The lock then ends when the time of --hold has passed.
 	default:
 		return exitUnavailable, unwatched(s.opt.Process, anchorErr)
+	}
+	_, f := s.refreshFiles(context.Background(), l, signals)
+	if f != nil {
+		return f.Status, f.Err
 	}
 	if pidprobe.Check(p) == pidprobe.Dead {
 		return exitLost, fmt.Errorf("process %d has ended", s.opt.Process)

@@ -29,11 +29,12 @@ await() { until "$@"; do sleep 0.05; done; }
 `
 
 // startNode starts a lockerd. It returns a function that prepares a script to run against that node.
-func startNode(t *testing.T) func(t *testing.T, shell, script string) *exec.Cmd {
+func startNode(t *testing.T, options ...string) func(t *testing.T, shell, script string) *exec.Cmd {
 	dir := t.TempDir()
 	socket := filepath.Join(dir, "s")
 	server := exec.Command(filepath.Join(testenv.Programs(t, "lockerd"), "lockerd"), "--path", socket, "--data-dir", filepath.Join(dir, "data"),
 		"--peer", "127.0.0.1:0", "--gossip", "off", "--http", "off", "--admin", "off", "--pidstat-port", "0")
+	server.Args = append(server.Args, options...)
 	server.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := server.Start(); err != nil {
 		t.Fatal(err)

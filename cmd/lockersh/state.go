@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
@@ -20,7 +21,9 @@ type runState struct {
 
 	siteTerms *options.SiteTerms // nil unless the job may still take the failover time of the servers
 	log       *jobLog            // nil without --log
-	batch     *batchCommand      // nil for a command that is not checkpointed
+	files     jobFiles
+	waitBegan time.Time     // locker.WaitLimit counts from here
+	batch     *batchCommand // nil for a command that is not checkpointed
 
 	shells      lineage     // with --for: see findLineage
 	shellsHeld  bool        // one of shells had a wanted lock before the request

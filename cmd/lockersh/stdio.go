@@ -55,13 +55,18 @@ func holdForCaller(s *runState) (code int, err error) {
 	if err != nil {
 		return code, err
 	}
+	mount, f := s.refreshForCaller(l, signals, in)
+	if f != nil {
+		giveBack(l, f.RunStatus())
+		return f.Status, f.Err
+	}
 	hold := keep.NewHold(context.Background(), l, new(work.Anchor))
 	if pidprobe.Check(caller) == pidprobe.Dead {
 		release(l)
 		return exitLost, fmt.Errorf("process %d, which has started lockersh, has ended", caller.PID)
 	}
 	emit(s.granted(l.Grant(), l.Ticket()))
-	return keep.RunForCaller(context.Background(), hold, in.ended, in.result, keep.Frontend{Tell: s.tellCaller, Signals: signals}).Status, nil
+	return keep.RunForCaller(context.Background(), hold, in.ended, in.result, s.callerFrontend(l, signals, mount)).Status, nil
 }
 
 // lendToCaller is holdForCaller for --reentrant, if an outer lockersh has the hold g.
@@ -117,6 +122,10 @@ func (s *runState) tellCaller(t holder.Tell) {
 			message = fmt.Sprintf("no server has confirmed the release within %v; lockersh keeps trying", t.Patience)
 		}
 		emit(event{Event: "unconfirmed", Message: message})
+	case holder.FlushFailed:
+		emit(event{Event: "error", Message: flushFailure(t.Err)})
+	case holder.WritesPending:
+		emit(event{Event: "error", Message: writesPending})
 	case holder.SignalIgnored:
 		if isUsableTerminal(syscall.Stdin) {
 			s.notice("--stdio keeps the lock until its input ends: press Ctrl-D")

@@ -159,7 +159,7 @@ func awaitWithdrawal(err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), settleTime)
 	defer cancel()
 	if client.Settle(ctx) != nil && !errors.Is(err, client.ErrNoServer) && !errors.Is(err, client.ErrTimeout) {
-		fmt.Fprintln(os.Stderr, "lockersh: no server has confirmed that the request is withdrawn; if the lock stays busy, see lockctl why")
+		fmt.Fprintln(stderr, "lockersh: no server has confirmed that the request is withdrawn; if the lock stays busy, see lockctl why")
 	}
 }
 
@@ -232,7 +232,7 @@ func (s *runState) explainWait(ctx context.Context, l *client.Locker) {
 			return
 		}
 		for _, line := range explain.Lines(why, func(owner string) bool { return owner == l.User() }) {
-			fmt.Fprintln(os.Stderr, "lockersh:", line)
+			fmt.Fprintln(stderr, "lockersh:", line)
 		}
 	}
 }

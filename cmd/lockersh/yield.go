@@ -33,7 +33,7 @@ func (a *attempt) connectRunner(front *keep.Frontend) {
 	front.GiveWay = a.giveWay
 	front.SaveJob = func() { offer(a.batch.giveWay, struct{}{}) }
 	front.WarnRunner = func() { a.batch.warnOfLoss(a.work.Job, a.job.LostSignal) }
-	front.Errands = append(front.Errands, func(ctx context.Context) { a.reports.Pass(ctx, a.lock) })
+	front.Errands = append(front.Errands, func(ctx context.Context) { a.reports.Pass(ctx, a.lock, &a.work.Warnings) })
 	front.NoRun = func(status int) bool { return a.reports.NoRun(status) }
 	tell := front.Tell
 	front.Tell = func(t holder.Tell) {

@@ -124,6 +124,8 @@ const (
 	SavedToDisk                    // the cluster keeps the lock for the saved job
 	SignalIgnored                  // only the end of the input releases the lock
 	LockReleased                   // the hold has ended; if it was lost before, Loss says why
+	FlushFailed                    // a file may lack some of the writes, because of Err
+	WritesPending                  // the lock is lost, and writes may arrive under the next holder
 	ReleaseFailed                  // no server has confirmed the release within Patience, because of Err
 )
 

@@ -20,9 +20,17 @@ func (NoticeOver) apply(s *step) {
 }
 
 func (e InputEnded) apply(s *step) {
+	s.flush.input = e
+	s.endWork()
+}
+
+func (s *step) releaseForCaller(e InputEnded) {
 	r := Release{As: NoResult, Patience: ReleaseTime}
 	if e.HasStatus {
 		r.As, r.Status = Finished, e.Status
+	}
+	if s.flush.failed && r.Status == 0 {
+		r.As, r.Status = Finished, StatusOutputLost
 	}
 	s.beginRelease()
 	s.release(r)
@@ -32,7 +40,11 @@ func (s *step) releasedForCaller(outcome Outcome) {
 	switch outcome {
 	case Confirmed:
 		s.tell(LockReleased)
-		s.exit(0)
+		if s.flush.failed {
+			s.exit(StatusOutputLost)
+		} else {
+			s.exit(0)
+		}
 	case AlreadyLost, Suspended:
 		s.do(Tell{News: LockReleased, Loss: Loss{Cause: cmp.Or(s.loss.Cause, CauseUnknown), By: s.loss.By}})
 		s.exit(StatusLost)

@@ -25,12 +25,12 @@
 //
 // # Phases
 //
-//	working ──► draining ──► releasing ──► done
-//	   │            │                       ▲
-//	   └────────────┴─── Leave ─────────────┘
+//	working ──► draining ──► flushing ──► releasing ──► done
+//	   │            │            │                       ▲
+//	   └────────────┴────────────┴─── Leave ─────────────┘
 //
 // A job is draining when its processes have ended, and its containers may still run. The start states
-// ForExec and ForCaller have no containers, and skip that phase.
+// ForExec and ForCaller have no containers, and skip that phase. Only work with Terms.Flushes has the next one.
 //
 // # Driving a Holder
 //
@@ -53,6 +53,7 @@
 //
 //   - The lock is released only after the job's processes and containers have ended. The one exception is
 //     work that survives SIGKILL after a loss.
+//   - The lock is released only after the flush, unless it is lost.
 //   - A job is ended only if its lock is lost, or if it has not been saved in time to give way.
 //   - The user hears of a loss at most once, and the hook of --on-lost-run runs at most once.
 //   - A job that is saved to disk has not lost its lock, so nothing reports a loss.

@@ -55,7 +55,7 @@ func (s *step) pollWhenDue() {
 
 func (e Containers) apply(s *step) {
 	if len(e.Running) == 0 {
-		s.releaseJob()
+		s.endWork()
 		return
 	}
 	// docker exec exits with 0 at a signal, although its work is not done.
@@ -67,7 +67,7 @@ func (e Containers) apply(s *step) {
 	switch {
 	case s.result.Lost && waited > s.terms.Grace+KillTime/2: // the cluster is about to end the hold anyway
 		s.result.Survivors += len(e.Running)
-		s.releaseJob()
+		s.endWork()
 		return
 	case s.result.Lost: // the user has heard of the loss, and the wait is short
 	case (e.Stay || waited > quietTime) && !e.equal(c.told):

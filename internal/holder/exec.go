@@ -43,8 +43,7 @@ func (s *step) endExec(survivors int) {
 	case survivors > 0: // they have the anchor, and keep the lock as long as the cluster allows
 		s.exit(StatusLost)
 	default:
-		s.beginRelease()
-		s.release(Release{As: NoResult, Patience: ReleaseTime})
+		s.endWork()
 	}
 }
 

@@ -21,6 +21,7 @@ type Holder struct {
 	givingWay  givingWay
 	leaving    leaving
 	containers containers
+	flush      flush
 	rest       rest
 	anchor     anchor
 	doubtUntil time.Duration // see lostForExec
@@ -43,6 +44,7 @@ type phase int
 const (
 	working phase = iota
 	draining
+	flushing
 	releasing
 	done
 )
@@ -75,7 +77,10 @@ func ForShepherd(t Terms, lossKnown bool) *Holder {
 func ForExec(t Terms) *Holder { return &Holder{terms: t, role: keeper} }
 
 // ForCaller is the start state of lockersh --stdio when it has told its caller of the grant.
-func ForCaller(anchored bool) *Holder { return &Holder{role: stdio, anchored: anchored} }
+// For flushes, see Terms.
+func ForCaller(anchored, flushes bool) *Holder {
+	return &Holder{terms: Terms{Flushes: flushes}, role: stdio, anchored: anchored}
+}
 
 // Step applies an event at the time now, which is a positive reading of a monotonic clock.
 func (h *Holder) Step(now time.Duration, e Event) []Action {
@@ -92,7 +97,7 @@ func (h *Holder) Next() (next time.Duration) {
 	if h.phase >= releasing {
 		return 0
 	}
-	for _, at := range []time.Duration{h.anchor.takeAt, h.rest.at, h.givingWay.savedBy, h.leaving.at, h.containers.pollAt, h.doubtUntil} {
+	for _, at := range []time.Duration{h.anchor.takeAt, h.rest.at, h.givingWay.savedBy, h.leaving.at, h.containers.pollAt, h.doubtUntil, h.flush.giveUpAt} {
 		if at != 0 && (next == 0 || at < next) {
 			next = at
 		}
@@ -138,6 +143,7 @@ func (Tick) apply(s *step) {
 	s.endDoubtWhenDue()
 	s.leaveWhenDue()
 	s.pollWhenDue()
+	s.abandonFlushWhenDue()
 }
 
 func (e Lost) apply(s *step) {
@@ -146,6 +152,8 @@ func (e Lost) apply(s *step) {
 	}
 	s.loss = e.Loss
 	switch {
+	case s.phase == flushing:
+		s.lostWhileFlushing(e.Ending)
 	case s.role == stdio:
 		s.lostForCaller(e.Ending)
 	case s.role == keeper:
@@ -164,6 +172,8 @@ func (e Signalled) apply(s *step) {
 		s.tell(SignalIgnored)
 	case s.phase == draining:
 		s.cancelWhileDraining()
+	case s.phase == flushing:
+		s.cancelWhileFlushing(e)
 	default:
 		s.cancelWhileWorking(e.Signal)
 	}

@@ -18,6 +18,7 @@ type randomJob struct {
 	lost, askedToGiveWay bool
 	told, ended          bool // the job has got EndJob, or has ended
 	expired, suspended   bool
+	flushing, flushed    bool
 	released, exited     bool
 	losses, hooks        int
 }
@@ -26,7 +27,7 @@ type randomJob struct {
 func TestRandomJobsKeepTheInvariants(t *testing.T) {
 	for seed := range uint64(5000) {
 		j := &randomJob{random: rand.New(rand.NewPCG(seed, 0))}
-		first := []string{j.oneOf("command", "command", "moved", "shepherd"), j.oneOf("", "failover", "lease"), j.oneOf("", "nonode", "retry"), j.oneOf("", "anyend", "checkpoint")}
+		first := []string{j.oneOf("command", "command", "moved", "shepherd"), j.oneOf("", "failover", "lease"), j.oneOf("", "nonode", "retry"), j.oneOf("", "anyend", "checkpoint"), j.oneOf("", "flushes")}
 		j.player = newPlayer(t, first[0], func(word string) bool { return slices.Contains(first, word) })
 		j.acted, j.script = j.check, []string{strings.Join(first, " ")}
 		j.run("started")
@@ -39,6 +40,7 @@ func TestRandomJobsKeepTheInvariants(t *testing.T) {
 			j.run("ended 0")
 		}
 		j.run("wait 2s")
+		j.run("flushed")
 		j.require(j.exited, "the work has ended, and the holder goes on")
 	}
 }
@@ -46,7 +48,11 @@ func TestRandomJobsKeepTheInvariants(t *testing.T) {
 func (j *randomJob) oneOf(words ...string) string { return words[j.random.IntN(len(words))] }
 
 func (j *randomJob) run(line string) {
+	if j.flushing && line == "containers db" { // the relay is closed
+		return
+	}
 	j.script = append(j.script, line)
+	j.flushed = j.flushed || j.flushing && line == "flushed"
 	j.play(strings.Fields(line))
 }
 
@@ -69,7 +75,7 @@ func (j *randomJob) choose(canBeSaved bool) string {
 		j.ended, j.expired = true, !j.told && j.random.IntN(5) == 0
 		return fmt.Sprint("ended ", j.oneOf("0", "1", "143"), flags(j.told, "lost"), flags(j.expired, "expired"), j.oneOf("", " paused"))
 	}
-	return j.oneOf("containers db", "containers", "signal TERM", "signal INT", "command-ended", "lingers 143", "lingers 137 busy",
+	return j.oneOf("containers db", "containers", "flushed", "signal TERM", "signal INT", "command-ended", "lingers 143", "lingers 137 busy",
 		"holder-killed", "anchor-closed", "cluster down", "cluster up", "client", "wait 100ms", "wait 10s", "wait 10s", j.oneOf("wait 1s", "wait 12m"))
 }
 
@@ -79,9 +85,13 @@ func (j *randomJob) check(action Action) {
 	case EndJob:
 		j.told = true
 		j.require(j.lost || j.askedToGiveWay, "nobody has asked for the end of the job")
+	case Flush:
+		j.require(j.ended && !j.flushing, "the flush comes early, or twice")
+		j.flushing = true
 	case Release:
 		mustGiveUp := j.lost || j.told || j.expired
 		j.require(j.ended && (len(j.containers.Running) == 0 || mustGiveUp), "the lock is released while its work runs")
+		j.require(j.flushed || !j.holder.terms.Flushes || mustGiveUp, "the lock is released while writes are pending")
 		j.require(!j.released, "the lock is released twice")
 		j.released = true
 	case Tell:

@@ -43,7 +43,9 @@ func (s *step) releaseJob() {
 		patience = cutOffReleaseTime
 	}
 	// The output goes first, because the next holder may write to the same file.
-	s.do(ReportOutput{Patience: patience})
+	if !s.flush.pending { // otherwise the read would hang too
+		s.do(ReportOutput{Patience: patience})
+	}
 	s.release(Release{As: s.run(), Status: r.Status, Patience: patience})
 }
 

@@ -17,7 +17,7 @@ import (
 // TestScripts runs testdata/*.txt. The files in testdata/what-happens are the columns of the page "What
 // happens to my job". Each case names a start state. The grace is 2 s, and the signal for a loss is HUP.
 //
-//	command|moved|shepherd|exec|stdio [nonode] [failover] [lease] [retry] [waitall] [anyend] [checkpoint] [lossknown]
+//	command|moved|shepherd|exec|stdio [nonode] [failover] [lease] [retry] [waitall] [anyend] [checkpoint] [lossknown] [flushes]
 //
 // The failover time and the lease are 100 s. The input has one event on each line.
 //
@@ -27,6 +27,7 @@ import (
 //	lingers STATUS [busy] [survivors]              a busy job has used much processor time
 //	ended STATUS [lost] [expired] [paused] [interrupted] [signalled] [norun] [survivors] [diskfull]
 //	input-ended [STATUS]
+//	flushed [failed]
 //	wait TIME
 //	granted TIME, renewed TIME, report pinned|unpinned   calls of the Deadline; TIME is the start of a term
 //
@@ -78,6 +79,7 @@ const savedStatus = 128 + 63
 func newPlayer(t *testing.T, start string, has func(string) bool) *player {
 	p := &player{t: t, now: time.Hour, node: !has("nonode"), shepherd: true, acted: func(Action) {}}
 	terms := Terms{Grace: 2 * time.Second, LostSignal: syscall.SIGHUP, WaitAll: has("waitall"), AnyEnd: has("anyend")}
+	terms.Flushes = has("flushes")
 	if has("failover") {
 		terms.Failover = 100 * time.Second
 	}
@@ -102,7 +104,7 @@ func newPlayer(t *testing.T, start string, has func(string) bool) *player {
 	case "exec":
 		p.holder = ForExec(terms)
 	case "stdio":
-		p.holder = ForCaller(p.node)
+		p.holder = ForCaller(p.node, terms.Flushes)
 	default:
 		t.Fatalf("unknown start state %q", start)
 	}
@@ -144,6 +146,8 @@ func (p *player) play(words []string) {
 		p.step(JobEnded{Result: result, Paused: has("paused"), Signalled: has("signalled"), NoRun: has("norun")})
 	case "input-ended":
 		p.step(InputEnded{Status: status, HasStatus: arg != ""})
+	case "flushed":
+		p.step(Flushed{Err: map[bool]error{true: syscall.EDQUOT}[has("failed")]})
 	case "wait":
 	case "granted", "renewed", "report":
 		p.callDeadline(words[0], span, has("pinned"))
@@ -239,7 +243,7 @@ var newsNames = map[News]string{
 	NotSavedInTime: "NotSavedInTime", RestKeepsLock: "RestKeepsLock", RestSurvives: "RestSurvives",
 	ContainersKeepLock: "ContainersKeepLock", WorkAbandoned: "WorkAbandoned", WorkSurvives: "WorkSurvives",
 	EndedInPause: "EndedInPause", SavedToDisk: "SavedToDisk", SignalIgnored: "SignalIgnored", LockReleased: "LockReleased",
-	ReleaseFailed: "ReleaseFailed",
+	ReleaseFailed: "ReleaseFailed", FlushFailed: "FlushFailed", WritesPending: "WritesPending",
 }
 
 func describe(action Action) string {

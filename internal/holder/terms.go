@@ -22,6 +22,10 @@ type Terms struct {
 	AnyEnd          bool           // any end of the command ends the rest of the job
 	// MustRelease says that the end of the holding process cannot replace a release: see [Terms.NeedRelease].
 	MustRelease bool
+	// Flushes says that writes may be pending when the work has ended: see [Flush].
+	Flushes bool
+	// AcceptsLateWrites lets the lock fail over although the job writes to a network file system.
+	AcceptsLateWrites bool
 	// Checkpoints concern only lockersh, which alone talks to the runner.
 	Checkpoints Checkpoints `json:"-"`
 }
@@ -48,6 +52,10 @@ func (t Terms) NeedRelease(anchored, retries bool) bool {
 	}
 	return !anchored || retries
 }
+
+// WritesPin reports whether writes to a network file system pin the hold. A pause stops processes, but the
+// kernel sends their pending writes whenever it can.
+func (t Terms) WritesPin() bool { return t.Failover > 0 && !t.AcceptsLateWrites }
 
 // Notice returns how long the cluster must keep a hold after a break, or at its time limit, so that a
 // job with this grace can end.

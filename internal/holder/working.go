@@ -145,7 +145,7 @@ func (e Left) apply(s *step) {
 	case e.Accepted:
 		s.do(EndErrands{})
 		s.reportAbandoned()
-		s.exit(s.result.Status)
+		s.exit(s.statusAtLeave())
 	case s.phase == draining:
 		s.endContainers(syscall.SIGTERM)
 	}

@@ -56,8 +56,17 @@ type Attempt interface {
 type Failure struct {
 	Status int // of lockersh
 	Err    error
+	Listed bool // after Ready: the cluster lists a failed run with this status
 
 	ShortOfTasks, ShepherdDied bool // see holder.Facts
+}
+
+// RunStatus returns the status for [GiveBack].
+func (f *Failure) RunStatus() int {
+	if f.Listed {
+		return f.Status
+	}
+	return 0
 }
 
 // attempts is the state of [Call.Run].
@@ -157,8 +166,11 @@ func (s *attempts) useGrant(ctx context.Context, a Attempt, l *client.Locker, gr
 		a.Bequeath(terms)
 		failure = a.Ready()
 	}
+	if failure == nil {
+		failure = s.awaitPin(ctx, j, l)
+	}
 	if failure != nil {
-		giveBack(0)
+		giveBack(failure.RunStatus())
 		a.Abandon()
 		return facts, failure
 	}

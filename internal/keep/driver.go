@@ -18,6 +18,7 @@ type Frontend struct {
 	Tell         func(holder.Tell) // an errand may call it too, so it must be safe for concurrent use
 	RunHook      func(cause string)
 	ReportOutput func(patience time.Duration)
+	Flush        func(context.Context) holder.Flushed // must return as soon as its context ends
 	SaveJob      func()
 	WarnRunner   func()
 
@@ -198,6 +199,8 @@ func (d *driver) perform(action holder.Action) (answer holder.Event) {
 		})
 	case holder.NameRest:
 		d.errands.start(func(ctx context.Context) holder.Event { return d.hold.nameRest(ctx, d.job.Running()) })
+	case holder.Flush:
+		d.errands.start(func(ctx context.Context) holder.Event { return d.front.Flush(ctx) })
 	case holder.Tell:
 		d.front.Tell(a)
 	case holder.RunHook:

@@ -25,6 +25,8 @@ type Processes interface {
 	Unpin()
 	// PinnedBy names a process that would work on after the deadline, or whose work would. It may return "".
 	PinnedBy() string
+	// WritesTo returns the mount point of a network file system that the job is known to write to, or "".
+	WritesTo() string
 
 	// Result describes the end of the processes, after Done is closed. See holder.JobEnded.
 	Result() (r holder.Result, paused bool)

@@ -39,9 +39,9 @@ func (j Job) followRenewals(terms holder.Terms, hooks *client.Hooks) (granted fu
 		j.extend(deadline.Renewed(termEnd))
 		shared <- deadline
 	}
-	hooks.PinnedBy = j.pinnedBy
+	hooks.PinnedBy = func() string { return j.pinnedBy(terms) }
 	hooks.Pinned = func() bool {
-		pinned := j.pinnedBy() != ""
+		pinned := j.pinnedBy(terms) != ""
 		deadline := <-shared
 		unpin := deadline.Reporting(pinned)
 		if unpin {
@@ -88,7 +88,11 @@ func (j Job) order(o Order) holder.RelayReport {
 func (j Job) AskRelay() holder.RelayReport { return j.order(Order{}) }
 
 // pinnedBy names a part of the job that would work on after its deadline, or returns "".
-func (j Job) pinnedBy() string {
+func (j Job) pinnedBy(terms holder.Terms) string {
+	writes := j.pinByWrites(terms)
+	if writes != "" {
+		return writes
+	}
 	process := j.Processes.PinnedBy()
 	if process != "" {
 		return process

@@ -55,7 +55,7 @@ func RunKeeper(ctx context.Context, terms holder.Terms, l *client.Locker, comman
 // RunForCaller keeps a hold until inputEnded is closed: see holder.ForCaller. It then gets the caller's
 // exit status from result.
 func RunForCaller(ctx context.Context, hold *Hold, inputEnded <-chan struct{}, result func() holder.InputEnded, front Frontend) holder.Exit {
-	d := &driver{ctx: ctx, holder: holder.ForCaller(hold.anchored), hold: hold, front: front, work: work{
+	d := &driver{ctx: ctx, holder: holder.ForCaller(hold.anchored, front.Flush != nil), hold: hold, front: front, work: work{
 		ended: inputEnded, endEvent: func() holder.Event { return result() }, lossFirst: true,
 	}}
 	return d.run()

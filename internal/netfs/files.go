@@ -56,6 +56,9 @@ func (f Files) Flush(t *Task) error {
 func (f Files) visitPaths(t *Task, e effort, treat func(fd int) error) (mount string, first error) {
 	for _, path := range f.Paths {
 		point, err := f.visitPath(t, path, e, treat)
+		if e == written && point == "" && (isOutOfReach(err) || errors.Is(err, unix.ENOTDIR)) {
+			continue // the job has removed the path, or its own working directory
+		}
 		mount, first = cmp.Or(mount, point), cmp.Or(first, err)
 	}
 	return mount, first

@@ -48,6 +48,9 @@ func New(t testing.TB, export, point string) *Mount {
 	return m
 }
 
+// PID returns the server's process, for a script that stops it.
+func (m *Mount) PID() int { return m.server.Process.Pid }
+
 // Hang stops the server.
 func (m *Mount) Hang() {
 	m.t.Helper()

@@ -73,6 +73,11 @@ var mistakes = []mistake{
 		simulation("early-cut", 1, "UNPROTECTED"),
 	},
 	{
+		"start-before-pin", "a job writes to its files before the cluster knows of the pin",
+		"internal/keep/writes.go", "err := l.ConfirmPin(asking)", "err := asking.Err()",
+		simulation("late-write", 1, "LATE WRITE"),
+	},
+	{
 		"pin-stays", "a job relies on a pin that it has taken back",
 		"internal/holder/deadline.go", "return !pinned", "return false",
 		simulation("debugger", 1, "UNPROTECTED"),

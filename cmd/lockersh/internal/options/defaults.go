@@ -25,6 +25,7 @@ var defaultRules = map[string]defaultRule{
 	"local": {}, "connect-tries": {}, "connect-delay": {},
 	"timeout": {}, "busy-status": {}, "priority": {}, "fail-on-deadlock": {}, "quiet": {},
 	"lease": {}, "failover": {}, "on-lost-run": {}, "grace": {}, "wait-all": {}, "kill-rest": {}, "docker": {},
+	"accept-late-writes": {},
 
 	"hold":              {commandOnly: true}, // the process would lose its lock without notice
 	"on-lost":           {commandOnly: true}, // the signal could end a script that does not expect it

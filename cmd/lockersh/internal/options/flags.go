@@ -71,6 +71,8 @@ type raw struct {
 	docker                 DockerMode
 	failOnDeadlock         bool
 	priority, busyStatus   int
+	files                  pathList
+	acceptLateWrites       bool
 	onLostRun, command     string
 }
 
@@ -88,6 +90,8 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.BoolVar(&r.guests, "guests", false, "let the job run commands on other hosts under its lock, with the ticket in LOCKER_TICKET. They are ended with the job, and the lock is free after the last one")
 	fs.StringVar(&r.reason, "reason", "", "`TEXT` that tells waiters why you need the lock")
 	fs.StringVar(&r.log, "log", "", "append the command's output and errors to `FILE`. lockctl logs shows the last 4 KiB of each run, on any host")
+	fs.Var(&r.files, "files", "the lock protects the file or tree `PATH`; can be repeated. On a network file system, the job sees what the last holder has written, and the lock does not fail over")
+	fs.BoolVar(&r.acceptLateWrites, "accept-late-writes", false, "let the lock fail over although the job writes to a network file system. A host that returns may then overwrite the next holder's data. --failover on the command line, --lease and --checkpoint imply it")
 	fs.BoolVar(&r.newest, "newest", false, "drop the older waiters that gave --newest or --replace; they end with status 80")
 	fs.BoolVar(&r.replace, "replace", false, "like --newest, and also end a running job that gave --replace")
 	fs.BoolVar(&r.try, "try", false, "do not wait: if the lock is busy, end with status 75")
@@ -146,6 +150,7 @@ func flags(r *raw) *pflag.FlagSet {
 	r.Add(fs)
 	getopt.Later(fs, "guests", "failover", "take", "ticket", "reason", "newest", "replace", "print-env", "stdio", "notice", "docker")
 	getopt.Later(fs, "preemptible", "min-run", "log")
+	getopt.Later(fs, "files", "accept-late-writes")
 	getopt.Original(fs, "dhost", "port", "lock", "locklist", "timeout", "verbose", "debug", "help", "version")
 	return fs
 }
@@ -234,6 +239,7 @@ func (at site) parse(args []string) (*Options, error) {
 	if err := s.readTerms(&r, fs, at); err != nil {
 		return nil, err
 	}
+	s.readFiles(&r, fs)
 	err = s.readYield(&r, fs)
 	if err != nil {
 		return nil, err

@@ -9,10 +9,10 @@ import (
 // optionGroups has the options in the order of the help. docs/reference/lockersh.md has the same groups, and
 // scripts/manpages knows the form of the titles.
 var optionGroups = []struct{ title, names string }{
-	{"Common options", "lock try timeout once log shared reason local verbose quiet"},
+	{"Common options", "lock try timeout once log files shared reason local verbose quiet"},
 	{"Options for several locks and pools", "all name slots take ticket guests"},
 	{"Options for waiting", "busy-status priority preemptible min-run newest replace once-retry reentrant fail-on-deadlock"},
-	{"Options for dead hosts and lost locks", "failover lease hold on-lost on-lost-run grace"},
+	{"Options for dead hosts and lost locks", "failover accept-late-writes lease hold on-lost on-lost-run grace"},
 	{"Options for the processes of the job", "docker wait-all kill-rest exec fence-fd"},
 	{"Options for a running script or program", "for release print-env stdio notice"},
 	{"Options for checkpoints", "checkpoint checkpoint-every checkpoint-zstd checkpoint-trust checkpoint-setuid checkpoint-accept checkpointable checkpoint-wait"},

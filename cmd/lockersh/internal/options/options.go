@@ -42,6 +42,10 @@ type Options struct {
 	Docker          DockerMode
 	DockerIsDefault bool
 
+	Files []string // the values of --files
+	// AcceptLateWrites says that writes to a network file system do not pin the hold.
+	AcceptLateWrites bool
+
 	FenceFD    int    // -1 for none
 	LogPath    string // the value of --log
 	BusyStatus int
@@ -51,10 +55,11 @@ type Options struct {
 	Ticket     string // the value of --ticket
 	Guests     bool
 
-	locker         client.Options
-	job            job.Options
-	ignoreDefaults bool
-	terminal       bool // see Parse
+	locker          client.Options
+	job             job.Options
+	ignoreDefaults  bool
+	decidesOnWrites bool // an option has set AcceptLateWrites
+	terminal        bool // see Parse
 }
 
 // Request returns the terms of the request for the lock, as a copy that the caller may change.
@@ -91,12 +96,14 @@ func (at site) read(args []string) (*Options, error) {
 	case at.configErr != nil:
 		return nil, at.configErr
 	case s.ignoreDefaults:
+		s.weighFailover(s)
 		return s, nil
 	default:
-		explicit := s.Docker.On
+		explicit, typed := s.Docker.On, s
 		s, err = at.addDefaults(s, args)
 		if err == nil {
 			s.DockerIsDefault = !explicit
+			s.weighFailover(typed)
 		}
 		return s, err
 	}

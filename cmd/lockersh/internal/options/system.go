@@ -5,7 +5,7 @@ import "fmt"
 // checkSystem returns an error if an option cannot work correctly on an operating system. goos is a
 // value of runtime.GOOS. hasPID means that the command line has --for.
 func checkSystem(goos string, r *raw, hasPID bool) error {
-	if goos == "linux" || r.stdio { // --stdio has no command to control
+	if goos == "linux" || r.stdio && len(r.files) == 0 { // --stdio has no command to control
 		return nil
 	}
 	system, mac := "FreeBSD", goos == "darwin"
@@ -15,6 +15,8 @@ func checkSystem(goos string, r *raw, hasPID bool) error {
 	const orphans = "lockersh cannot find all processes that the command has started"
 	var option, reason string
 	switch {
+	case len(r.files) > 0:
+		option, reason = "--files", "lockersh knows only the caches of Linux"
 	case r.checkpoint != "":
 		option, reason = "--checkpoint", "it needs CRIU, which runs only on Linux"
 	case r.checkpointable:

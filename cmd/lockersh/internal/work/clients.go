@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockerd/lockerd/cmd/internal/handoff"
 	"github.com/lockerd/lockerd/internal/ctxtime"
+	"github.com/lockerd/lockerd/internal/netfs"
 )
 
 // A signal that cuts a job short may kill its ssh before the driver can look. So an errand looks from time
@@ -26,19 +27,24 @@ type clients struct {
 	abandoned *handoff.Client                // one that ran when the job was cut short
 }
 
-func (j *Job) findClients() []handoff.Client {
+func (j *Job) findClients() []handoff.Client { return handoff.Find(j.root(), j.Containers.host()) }
+
+// root returns the process above the job.
+func (j *Job) root() int {
 	select {
 	case <-j.Alone():
-		return handoff.Find(os.Getpid(), j.Containers.host())
+		return os.Getpid()
 	default:
-		return handoff.Find(j.PID(), j.Containers.host())
+		return j.PID()
 	}
 }
 
-// WatchClients is the errand that keeps clients.latest up to date.
-func (j *Job) WatchClients(ctx context.Context) {
+// Watch is the errand that keeps clients.latest and the [Writes] up to date.
+func (j *Job) Watch(ctx context.Context) {
+	var writers netfs.Writers
 	for pause := firstLook; ctxtime.Sleep(ctx, pause) == nil; {
 		begun := time.Now()
+		j.lookForWriters(&writers)
 		found := j.findClients()
 		pause = max(min(2*pause, lookInterval), min(restPerLook*time.Since(begun), maxLookInterval))
 		switch {

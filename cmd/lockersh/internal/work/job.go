@@ -25,6 +25,10 @@ type Job struct {
 	// Paused is for job.Options.Pause to set.
 	Paused atomic.Bool
 
+	Warnings Warnings
+
+	writes  writeWatch
+	pin     pinLook
 	clients clients
 }
 
@@ -41,7 +45,9 @@ func (j *Job) ForDriver() keep.Job {
 }
 
 // PinnedBy adds the clients whose work goes on elsewhere to job.Job.PinnedBy.
-func (j *Job) PinnedBy() string {
+func (j *Job) PinnedBy() string { return j.pin.ask(j.findPin) }
+
+func (j *Job) findPin() string {
 	for _, c := range j.findClients() {
 		if c.Kind.Pins() {
 			return c.Name

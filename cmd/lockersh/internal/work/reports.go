@@ -110,11 +110,11 @@ func (r *Reports) Close() {
 
 // Pass puts the runner's reports on the hold, until ctx ends. The release waits for its return, so
 // the cluster also learns of a restore if the job ends at once.
-func (r *Reports) Pass(ctx context.Context, l *client.Locker) {
+func (r *Reports) Pass(ctx context.Context, l *client.Locker, w *Warnings) {
 	var passed batch.Report
 	for ctx.Err() == nil {
 		r.awaitChange(ctx, passed)
-		passed = r.passReport(ctx, l, passed)
+		passed = r.passReport(ctx, l, w, passed)
 		_ = ctxtime.Sleep(ctx, reportInterval) // the loop's condition looks at ctx
 	}
 	now := r.latest()
@@ -126,7 +126,7 @@ func (r *Reports) Pass(ctx context.Context, l *client.Locker) {
 }
 
 // passReport sends what has changed since the report passed. It returns the report that needs no further try.
-func (r *Reports) passReport(ctx context.Context, l *client.Locker, passed batch.Report) batch.Report {
+func (r *Reports) passReport(ctx context.Context, l *client.Locker, w *Warnings, passed batch.Report) batch.Report {
 	now := r.latest()
 	if now.Saved != passed.Saved || now.Continues != passed.Continues {
 		err := l.NoteCheckpoint(ctx, time.UnixMilli(now.Saved), now.Continues)
@@ -135,7 +135,7 @@ func (r *Reports) passReport(ctx context.Context, l *client.Locker, passed batch
 		}
 	}
 	if now.Warning != passed.Warning {
-		err := l.Warn(ctx, now.Warning)
+		err := w.set(ctx, l, &w.runner, now.Warning)
 		if worthRetrying(err) {
 			now.Warning = passed.Warning
 		}

@@ -21,6 +21,7 @@ type Will struct {
 	Slots   []uint32
 	Takes   []uint32
 	Request [16]byte
+	Writes  Writes
 
 	Since, Limit, Once, Notice time.Duration
 	Docker                     *docker.Setup // nil without a relay
@@ -39,6 +40,7 @@ func (w *Will) Open() keep.Adoption {
 // Job returns the work of the shepherd. processes is nil if the command was never started.
 func (w *Will) Job(processes *job.Job) *Job {
 	j := &Job{Job: processes}
+	j.SetWrites(w.Writes)
 	if w.Docker != nil {
 		j.Containers = &Containers{Setup: *w.Docker}
 	}

@@ -1,0 +1,259 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
+	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/internal/keep"
+	"github.com/lockerd/lockerd/internal/netfs"
+	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/threads"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// This file refreshes the files of a job at its grant, and flushes them before its release: see package netfs.
+
+const (
+	// exitFiles is the status if the files cannot be refreshed or flushed.
+	exitFiles = holder.StatusOutputLost
+	// fileHelpers is netfs.Files.Helpers, if the limit of tasks leaves twice as much room.
+	fileHelpers = 7
+)
+
+// jobFiles are the files that a lock protects, as one process of lockersh knows them.
+type jobFiles struct {
+	netfs.Files
+	log   *jobLog // nil without --log
+	quiet bool
+}
+
+// newJobFiles adds the log and the standard streams to the paths of --files.
+func newJobFiles(paths []string, log *jobLog, quiet bool) jobFiles {
+	f := jobFiles{netfs.Files{Paths: paths, Streams: slices.Clone(standardStreams()), Holder: os.Getpid()}, log, quiet}
+	if log != nil {
+		f.Streams = append(f.Streams, netfs.Mounted().Streams(int(log.file.Fd()))...) // an automounter may just have mounted it
+	}
+	return f
+}
+
+// needFlush reports whether writes may be pending when the work has ended.
+func (f jobFiles) needFlush() bool {
+	return len(f.Paths) > 0 || slices.ContainsFunc(f.Streams, func(s netfs.Stream) bool { return s.Writes })
+}
+
+func (f jobFiles) withHelpers() netfs.Files {
+	if len(f.Paths) > 0 && threads.Room(2*fileHelpers) {
+		f.Helpers = fileHelpers
+	}
+	return f.Files
+}
+
+// pathsForWill returns the paths in the form of transport.ToUTF8, for a process in any directory.
+func (f jobFiles) pathsForWill() (paths []string) {
+	for _, path := range f.Paths {
+		if !filepath.IsAbs(path) {
+			dir, _ := syscall.Getwd() // a deleted directory has no files
+			path = dir + "/" + path
+		}
+		paths = append(paths, transport.ToUTF8(path))
+	}
+	return paths
+}
+
+// files returns the files in the shepherd or the keeper.
+func (w *will) files(log *jobLog) jobFiles {
+	var paths []string
+	for _, path := range w.Files {
+		paths = append(paths, transport.FromUTF8(path))
+	}
+	return newJobFiles(paths, log, true)
+}
+
+// refreshFiles makes this host's view current for the new hold l, which is nil under the hold of an outer job. It
+// returns the mount point of a path of --files that is on a network file system, or "". After a failure, the work must not begin.
+func (s *runState) refreshFiles(ctx context.Context, l *client.Locker, signals <-chan os.Signal) (mount string, f *keep.Failure) {
+	if len(networkMounts()) == 0 && !s.files.needFlush() {
+		return "", nil
+	}
+	checkHold := func() error {
+		if l != nil && !l.Locked() {
+			return fmt.Errorf("%w while lockersh waited for a file server", client.ErrLost)
+		}
+		return nil
+	}
+	ctx, stop := untilSignal(ctx, signals)
+	files, slow := s.files.withHelpers(), s.fileWait().slow()
+	var found string
+	err := netfs.Run(ctx, func(t *netfs.Task) (err error) {
+		found, err = files.Refresh(t)
+		return err
+	}, func(p netfs.Progress) error {
+		err := checkHold()
+		if err != nil {
+			return err
+		}
+		return slow(p)
+	})
+	interruption := stop()
+	if err == nil {
+		err = checkHold()
+	}
+	switch {
+	case interruption != nil:
+		return "", failure(exitCancelled, interruption)
+	case err == nil:
+		return found, nil
+	case errors.Is(err, client.ErrLost):
+		return "", failure(exitLost, err)
+	case errors.As(err, new(serverHangs)):
+		return "", &keep.Failure{Status: exitTempFail, Err: err, Listed: true}
+	}
+	err = fmt.Errorf("--files: cannot refresh %s; the work has not begun", transport.Printable(err.Error()))
+	return "", &keep.Failure{Status: exitFiles, Err: err, Listed: true}
+}
+
+// untilSignal returns a context that a signal ends. The function stop returns why it has ended, or nil.
+func untilSignal(parent context.Context, signals <-chan os.Signal) (ctx context.Context, stop func() error) {
+	ctx, cancel := context.WithCancel(parent)
+	cause := make(chan error, 1)
+	go func() {
+		defer cancel()
+		select {
+		case sig := <-signals:
+			cause <- signalled(sig.(syscall.Signal))
+		case <-ctx.Done():
+			cause <- context.Cause(parent)
+		}
+	}()
+	return ctx, func() error {
+		cancel()
+		return <-cause
+	}
+}
+
+// flush implements keep.Frontend.Flush.
+func (f jobFiles) flush(ctx context.Context) holder.Flushed {
+	var tell sync.Once
+	files := f.withHelpers()
+	f.log.beginFlush()
+	err := netfs.Run(ctx, func(t *netfs.Task) error {
+		f.log.settle(t)
+		return files.Flush(t)
+	}, func(p netfs.Progress) error {
+		if !f.quiet {
+			tell.Do(func() {
+				fmt.Fprintf(stderr, "lockersh: the lock lasts until the file server has all writes; now at %s\n", transport.Printable(p.Path))
+			})
+		}
+		return nil
+	})
+	if ctx.Err() != nil {
+		return holder.Flushed{Err: err}
+	}
+	return holder.Flushed{Err: err, OutputLost: f.log.endFlush()}
+}
+
+// flushForProcess is the flush of --release. That lockersh does not know the --files of --for, but it has
+// inherited the descriptors that the script keeps open.
+func (s *runState) flushForProcess() error {
+	files := s.files
+	if len(networkMounts()) > 0 {
+		fds, _ := procfs.Self.FDs()
+		files.Streams = networkMounts().Streams(fds...)
+	}
+	if !files.needFlush() {
+		return nil
+	}
+	err := files.flush(context.Background()).Err
+	if err != nil {
+		return errors.New(flushFailure(err))
+	}
+	return nil
+}
+
+func flushFailure(cause error) string {
+	return "the file server may lack some writes: " + transport.Printable(cause.Error())
+}
+
+const writesPending = "the file server has not confirmed all writes; they may still arrive, and damage the next holder's files"
+
+// writesToWatch says which open files of the job count. Slots and shared locks guard no file,
+// so only --files counts for them.
+func (a *attempt) writesToWatch() work.Writes {
+	g := a.lock.Grant()
+	whole := !a.locker.Shared && a.locker.Slots == 0 && slices.ContainsFunc(g.Locks, func(name string) bool { return len(g.SlotsOf(name)) == 0 })
+	w := work.Writes{Watched: whole && (a.locker.Failover > 0 || a.locker.Lease > 0)}
+	for _, s := range a.files.Streams {
+		if s.Writes {
+			w.Ignored = append(w.Ignored, s.ID)
+		}
+	}
+	return w
+}
+
+// reportWrites is the errand that tells the shepherd and the cluster of the job's writes. Otherwise a renewal
+// by the shepherd would remove the pin.
+func (a *attempt) reportWrites(ctx context.Context) {
+	seen := a.work.AwaitWrites(ctx)
+	if !seen || a.will.Writes.Mount != "" && a.will.WritesPin() { // the driver has pinned the hold before the start
+		return
+	}
+	a.will.Writes = a.work.Writes()
+	a.work.Bequeath(a.will.encode())
+	a.work.ReportWrites(ctx, a.lock, a.will.Terms)
+}
+
+// endStartAtLoss lets a loss end a command that hangs in its own start, when the driver does not run yet.
+func (a *attempt) endStartAtLoss() (stop func()) {
+	started := make(chan struct{})
+	timer := time.AfterFunc(netfs.SlowTime, func() {
+		for a.lock.Locked() {
+			select {
+			case <-started:
+				return
+			case <-time.After(netfs.SlowTime):
+			}
+		}
+		a.work.Lost()
+	})
+	return func() {
+		timer.Stop()
+		close(started)
+	}
+}
+
+// refreshForCaller is refreshFiles for --stdio. The end of the input ends it too.
+func (s *runState) refreshForCaller(l *client.Locker, signals <-chan os.Signal, in *input) (mount string, f *keep.Failure) {
+	ctx, cancel := context.WithCancelCause(context.Background())
+	defer cancel(nil)
+	go func() {
+		select {
+		case <-in.ended:
+			cancel(errInputEnded)
+		case <-ctx.Done():
+		}
+	}()
+	return s.refreshFiles(ctx, l, signals)
+}
+
+// callerFrontend returns what --stdio does for its holder. mount is from refreshFiles.
+func (s *runState) callerFrontend(l *client.Locker, signals <-chan os.Signal, mount string) keep.Frontend {
+	front := keep.Frontend{Tell: s.tellCaller, Signals: signals}
+	if s.files.needFlush() {
+		front.Flush = s.files.flush
+	}
+	if mount != "" && s.locker.Lease > 0 {
+		front.Errands = append(front.Errands, func(ctx context.Context) { new(work.Warnings).NoteRisk(ctx, l, mount) })
+	}
+	return front
+}

@@ -1,0 +1,101 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/testfs"
+)
+
+// fileTools add to scriptTools. The directory nfs is this host's view of the directory export, so a write
+// to export stands for another host.
+const fileTools = `
+export LOCKERD_CLIENT_CONFIG=$PWD/client.toml
+printf '[lockersh]\nfailover = "1h"\n' >client.toml
+hang() { kill -STOP $SERVER; await grep -q stopped /proc/$SERVER/status; }
+resume() { kill -CONT $SERVER; }
+why() { lockctl why $A; }
+says() { why | grep -q "$1"; }
+stale() { mkdir export/d; echo 1 >export/d/f; test -s nfs/d/f; echo 2 >>export/d/f; }
+SIZE='stat -c %s nfs/d/f'
+WORK='>in; until test -e end; do sleep 0.05; done'
+`
+
+func TestLockProtectsSharedFiles(t *testing.T) {
+	testenv.Slow(t)
+	const (
+		begun   = ` & job=$!; await test -e in; `
+		pins    = `why | grep -c "pinned by writes to $PWD/nfs"; `
+		risks   = `await says "late writes to $PWD/nfs"; ` + pins
+		finish  = `>end; wait $job; echo $?; `
+		writer  = `"exec 3>nfs/data; $WORK"`
+		waiting = `2>said & job=$!; await grep -qs 'waiting for the file server' said; `
+		flushes = `lockersh --lock $A --files nfs "$WORK" 2>said` + begun + `hang; >end; await grep -q 'lasts until the file server' said; `
+		// A later job of the same kind has been seen, so this one has had its looks too.
+		looked = `(A=$B; lockersh --lock $A "sleep 1; exec 3>nfs/other; $WORK" & await says pinned); `
+	)
+	admin := t.TempDir() + "/a"
+	script, lockctl := startNode(t, "--admin", admin), testenv.Program(t, "lockctl")
+	for _, c := range []struct{ name, script, out string }{
+		{"the mount caches", `stale; lockersh --lock $A $SIZE`, "2"},
+		{"tree", `stale; lockersh --lock $A --files /etc --files nfs/ $SIZE`, "4"},
+		{"exec", `stale; lockersh --lock $A --exec --files nfs/d/f $SIZE; lockersh --lock $A echo free`, "4 free"},
+		{"for", `stale; take --files nfs; $SIZE; drop --files nfs; echo $?; holds`, "4 0 0"},
+		{"stdio", `stale; (await grep -qs granted events; $SIZE >size) | lockersh --lock $A --stdio --files nfs >events; echo $?; cat size`, "0 4"},
+		{"reentrant", `stale; lockersh --lock $A -- lockersh --lock $A --reentrant --files nfs $SIZE`, "4"},
+		{"input", `stale; lockersh --lock $A $SIZE <nfs/d/f`, "4"},
+		{"output", `stale; lockersh --lock $A "$SIZE >size" >>nfs/d/f; cat size`, "4"},
+		{"log", `echo 1 >nfs/log; take; lockersh --lock $A --log nfs/log echo 3 & await queued; echo 2 >>export/log; drop; wait
+			cat export/log; lockctl logs $A | grep -x '[0-9]'`, "1 2 3 3"},
+		{"failed refresh", `ln -s loop nfs/loop; lockersh --lock $A --files nfs/loop echo ran 2>said; echo $?; grep -c nfs/loop said; holds`, "74 1 0"},
+		{"removed by the job", `mkdir nfs/d; cd nfs/d; lockersh --lock $A --files . rmdir ../d; echo $?`, "0"},
+
+		{"pin from the start", `lockersh --lock $A --slots 2 --files nfs/new/file "$WORK"` + begun + pins + finish, "1 0"},
+		{"local files", `lockersh --lock $A --files export "$WORK"` + begun + pins + finish, "0 0"},
+		{"writer", `lockersh --lock $A ` + writer + begun + `await says pinned; ` + pins + finish, "1 0"},
+		{"pin outlasts the file and lockersh", `lockersh --lock $A "(until test -e close; do sleep 0.05; done 3>nfs/data; $WORK); :" &
+			await says pinned; >close; await test -e in; kill -9 $!; await says 'kept by'; ` + pins + `>end`, "1"},
+		{"streams", `lockersh --lock $A "$WORK" >nfs/out 2>nfs/err` + begun + looked + pins + finish, "0 0"},
+		{"slots", `lockersh --lock $A --slots 2 ` + writer + begun + looked + pins + finish, "0 0"},
+		{"shared", `lockersh --lock $A --shared ` + writer + begun + looked + pins + finish, "0 0"},
+		{"failover", `lockersh --lock $A --failover 1h ` + writer + begun + risks + `lockctl jobs $A | grep -ci warn; ` + finish, "0 0 0"},
+		{"lease", `lockersh --lock $A --lease 1h --files nfs "$WORK"` + begun + risks + finish, "0 0"},
+		{"site", `echo 'accept-late-writes = true' >>client.toml; lockersh --lock $A ` + writer + begun + risks + finish, "0 0"},
+		{"risk refused", `lockersh --lock $A --failover 1h --no-accept-late-writes --files nfs "$WORK"` + begun + pins + finish, "1 0"},
+
+		{"refresh waits", `hang; lockersh --lock $A --files nfs echo ran ` + waiting + `resume; wait`, "ran"},
+		{"refresh and timeout", `hang; lockersh --lock $A --files nfs --timeout 3 echo ran; echo $?; holds`, "75 0"},
+		{"refresh and signal", `hang; lockersh --lock $A --files nfs echo ran ` + waiting + `kill $job; wait $job; echo $?; holds`, "143 0"},
+		{"refresh and break", `hang; lockersh --lock $A --files nfs echo ran ` + waiting + `lockctl break $A >&2; wait $job; echo $?; holds`, "76 0"},
+		{"flush waits", flushes + `holds; resume; wait $job; echo $?; holds`, "1 0 0"},
+		{"flush and signal", flushes + `kill $job; wait $job; echo $?; lockersh --lock $A --timeout 1 true; echo $?; resume; lockersh --lock $A echo free`, "143 75 free"},
+		{"flush and break", flushes + `lockctl break $A >&2; wait $job; echo $?; grep -c 'may still arrive' said; holds`, "76 1 0"},
+		{"log and break", `lockersh --lock $A --grace 1h --log nfs/log "$WORK; echo last"` + begun +
+			`hang; >end; lockctl break $A >&2; lockersh --lock $A echo free; resume; wait $job; echo $?`, "free 76"},
+		{"start and break", `echo "#!$PWD/nfs/sh" >tool; chmod +x tool; hang; lockersh --lock $A --grace 1h -- ./tool & job=$!
+			await says 'held by'; lockctl break $A >&2; wait $job; echo $?; holds`, "76 0"},
+		{"home", `unset LOCKERD_CLIENT_CONFIG; export HOME=$PWD/nfs/ann; hang; lockersh --lock $A --timeout 1 echo ran 2>said; echo $?
+			$LOCKCTL --timeout 1s why $A 2>>said; echo $?; grep -c $HOME/.config/lockerd/client.toml said`, "75 69 2"},
+		{"programs", `cp /bin/true nfs/lockersh; PATH=$PWD/nfs $LOCKCTL doctor jobs | grep -c 'limited.*new folder'`, "1"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			cmd := script(t, "sh", `lockctl() { $LOCKCTL --admin `+admin+` "$@"; }`+fileTools+c.script)
+			for _, dir := range []string{"/export", "/nfs"} {
+				err := os.Mkdir(cmd.Dir+dir, 0o700)
+				if err != nil {
+					t.Fatal(err)
+				}
+			}
+			server, said := testfs.New(t, cmd.Dir+"/export", cmd.Dir+"/nfs"), new(strings.Builder)
+			cmd.Env, cmd.Stderr = append(cmd.Env, fmt.Sprint("SERVER=", server.PID()), "LOCKCTL="+lockctl), said
+			out, err := cmd.Output()
+			if got := strings.Join(strings.Fields(string(out)), " "); err != nil || got != c.out {
+				t.Errorf("got the output %q, %v; want %q\n%s", got, err, c.out, said)
+			}
+		})
+	}
+}

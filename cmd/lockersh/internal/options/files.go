@@ -1,0 +1,75 @@
+package options
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"runtime"
+	"strings"
+
+	"github.com/spf13/pflag"
+)
+
+const (
+	// maxFiles is how often --files may be given.
+	maxFiles = 256
+	// maxPath is PATH_MAX of Linux, in bytes.
+	maxPath = 4096
+)
+
+// pathList is the value of --files.
+type pathList []string
+
+// Set implements pflag.Value. A path need not exist, so a mistyped one would protect nothing, in silence.
+func (l *pathList) Set(path string) error {
+	if home := os.Getenv("HOME"); home != "" && (path == "~" || strings.HasPrefix(path, "~/")) {
+		path = home + path[1:] // shells do not expand --files=~/data
+	}
+	switch {
+	case strings.TrimSpace(path) == "":
+		return errors.New("the path is empty")
+	case len(path) >= maxPath:
+		return fmt.Errorf("a path must be shorter than %d bytes", maxPath)
+	case strings.ContainsAny(path, "\r\n"):
+		return errors.New("the path contains the end of a line; give --files once for each path")
+	case len(*l) == maxFiles:
+		return fmt.Errorf("at most %d paths are possible; name their directory instead", maxFiles)
+	}
+	*l = append(*l, path)
+	return nil
+}
+
+func (l *pathList) String() string { return strings.Join(*l, " ") }
+
+// Type implements pflag.Value.
+func (*pathList) Type() string { return "path" }
+
+// readFiles reads --files and --accept-late-writes.
+func (s *Options) readFiles(r *raw, fs *pflag.FlagSet) {
+	s.Files, s.decidesOnWrites = r.files, fs.Changed("accept-late-writes")
+	s.AcceptLateWrites = r.acceptLateWrites
+	for _, path := range s.Files {
+		if strings.ContainsAny(path, "*?") || strings.Contains(path, ",/") || strings.Contains(path, ":/") {
+			s.warn("--files takes one path, and no pattern or list; name the directory, or repeat the option")
+		}
+	}
+}
+
+// weighFailover accepts late writes for a command line that asks for a move to another host. A default
+// failover time does not: its author cannot know the job. typed are the options without the defaults.
+func (s *Options) weighFailover(typed *Options) {
+	moves := typed.locker.Failover > 0 || typed.Batch != nil && typed.Batch.Dir != ""
+	if moves && !typed.decidesOnWrites {
+		s.AcceptLateWrites = true
+	}
+}
+
+// Typed reads the command line alone, for the time in which client.toml cannot be read. A wrong command line
+// gives the zero value.
+func Typed(args []string) Options {
+	s, err := site{goos: runtime.GOOS}.parse(args)
+	if err != nil {
+		return Options{}
+	}
+	return *s
+}

@@ -1,0 +1,105 @@
+package holder
+
+import (
+	"cmp"
+	"time"
+)
+
+// This file has the rules for work that has ended, and whose writes may not have reached their file
+// server yet. Such writes are the last part of the work, so they keep the lock.
+
+const (
+	// lostFlushTime is how long a flush may go on after a loss. The cluster is about to end the hold anyway.
+	lostFlushTime = KillTime / 2
+	// cancelledFlushTime is how long lockersh stays after a signal, before it leaves the flush to the shepherd.
+	cancelledFlushTime = 2 * time.Second
+)
+
+// Flush starts the errand that writes the job's files out. Its result is [Flushed].
+type Flush struct{}
+
+func (Flush) action() {}
+
+// Flushed reports that no write is pending any more.
+type Flushed struct {
+	Err        error // a file lacks some of the writes
+	OutputLost bool  // see Result
+}
+
+// flush is the state of the phase flushing.
+type flush struct {
+	pending  bool // the errand has not answered
+	failed   bool
+	giveUpAt time.Duration
+	signal   int        // the first signal during the phase
+	input    InputEnded // of the caller of --stdio
+}
+
+// endWork is called when no process of the work is left to wait for.
+func (s *step) endWork() {
+	if !s.terms.Flushes {
+		s.releaseWork()
+		return
+	}
+	s.phase, s.flush.pending = flushing, true
+	if s.result.Lost || s.loss.Cause != "" {
+		s.flush.giveUpAt = s.now + lostFlushTime
+	}
+	s.do(Flush{})
+}
+
+func (s *step) releaseWork() {
+	switch s.role {
+	case stdio:
+		s.releaseForCaller(s.flush.input)
+	case keeper:
+		s.beginRelease()
+		s.release(Release{As: NoResult, Patience: ReleaseTime})
+	default:
+		s.releaseJob()
+	}
+}
+
+func (e Flushed) apply(s *step) {
+	if s.phase != flushing {
+		return
+	}
+	s.flush.pending, s.flush.failed = false, e.Err != nil
+	s.result.OutputLost = e.OutputLost || s.flush.failed
+	if s.flush.failed {
+		s.do(Tell{News: FlushFailed, Err: e.Err})
+	}
+	s.releaseWork()
+}
+
+func (s *step) lostWhileFlushing(ending bool) {
+	s.flush.giveUpAt = cmp.Or(s.flush.giveUpAt, s.now+lostFlushTime)
+	switch s.role {
+	case stdio:
+		s.lostForCaller(ending)
+	case wrapper, shepherd:
+		s.result.Lost = true
+		s.reportLoss()
+	}
+}
+
+func (s *step) cancelWhileFlushing(e Signalled) {
+	s.ending.cancelled, s.flush.signal = true, cmp.Or(s.flush.signal, int(e.Signal))
+	s.leaving.at = cmp.Or(s.leaving.at, s.now+cancelledFlushTime)
+}
+
+// statusAtLeave never says 0 while writes are pending.
+func (s *step) statusAtLeave() int {
+	if s.flush.pending && s.result.Status == 0 {
+		return 128 + s.flush.signal
+	}
+	return s.result.Status
+}
+
+func (s *step) abandonFlushWhenDue() {
+	if s.phase == flushing && s.due(s.flush.giveUpAt) {
+		s.flush.failed = true
+		s.tell(WritesPending)
+		s.releaseWork()
+	}
+}
