@@ -391,7 +391,7 @@
 // # Events
 //
 // Every change to a hold or a waiter has an event, in the order of the changes. There are a few
-// exceptions. A [KeptBy], an [Unsure], a [NoteWarning], a [NoteCheckpoint] or a [NoteOutside] that ends no hold has none, and
+// exceptions. A [KeptBy], an [Unsure], a [NoteWarning], a [NoteCheckpoint], a [Stay] or a [NoteOutside] that ends no hold has none, and
 // neither has a [ProcessGone] that only orphans a hold. A hold gets ripe, and a waiter gets Displaces, without one.
 // A change of Contact has one only if the hold becomes late.
 // A [Renew] without Attach has none, since it only says that the holder is alive. The

@@ -43,6 +43,7 @@ import (
 // Format 10 adds the tagged fields from tag 160 to tag 254.
 // And it adds [PauseSlots], [UnpauseSlots] and [ReclaimSlots]. Its snapshots include pauses of [ScopeSlot].
 // It also adds [Call], [FailedCall], [Accepted] and Selection.Job, and has more room for results.
+// And it adds [Stay], Vacate.KeepUnsaved and NoteWarning.Kind.
 const LatestFormat = 10
 
 // formatTopTags is the first format with the tags from firstTopTag to lastTopTag.
@@ -141,6 +142,10 @@ func ForFormat(c Command, format uint64) (Command, error) {
 	}
 	if format < FormatResults {
 		c = withoutResults(c)
+	}
+	if note, ok := c.(NoteWarning); ok && format < formatStay {
+		note.Kind = ""
+		c = note
 	}
 	if note, ok := c.(NoteOutside); ok && format < formatOutside {
 		c = note.keptBy()

@@ -70,6 +70,9 @@ const (
 	kindPauseSlots           byte = 216
 	kindUnpauseSlots         byte = 217
 	kindReclaimSlots         byte = 218
+	kindVacateKeeping        byte = 230
+	kindStay                 byte = 231
+	kindNoteWarningKind      byte = 232
 )
 
 // commands is the table of commands. It never changes. A row has these columns:
@@ -136,6 +139,9 @@ var commands = [256]spec{
 	kindNoteWarning:          describe(formatWarning, (*NoteWarning).fields, NoteWarning.validate, anyAsk((*Machine).noteWarning)),
 	kindNoteCheckpoint:       describe(formatCheckpoints, (*NoteCheckpoint).fields, NoteCheckpoint.validate, anyAsk((*Machine).noteCheckpoint)),
 	kindVacate:               describe(formatYield, (*Vacate).fields, Vacate.validate, anyAsk((*Machine).vacate)),
+	kindVacateKeeping:        describe(formatStay, (*Vacate).keepingFields, Vacate.validate, anyAsk((*Machine).vacate)),
+	kindStay:                 describe(formatStay, (*Stay).fields, Stay.validate, anyAsk((*Machine).stay)),
+	kindNoteWarningKind:      describe(formatStay, (*NoteWarning).kindFields, NoteWarning.validate, anyAsk((*Machine).noteWarning)),
 	kindOutput:               describe(formatOutput, (*Output).fields, Output.validate, nothing[Output]),
 	kindSetMemory:            describe(FormatShares, (*SetMemory).fields, SetMemory.validate, anyAsk((*Machine).setMemory)),
 	kindDropSchedules:        describe(FormatShares, (*DropSchedules).fields, DropSchedules.validate, anyAsk((*Machine).dropSchedules)),

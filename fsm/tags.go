@@ -86,6 +86,8 @@ func (d *Detail) tagged(t *tags) {
 	t.flag(102, &d.HadTies)
 	t.number(128, &d.Checkpoint)
 	t.number(129, &d.CheckpointTurn)
+	t.flag(210, &d.MayStay)
+	t.text(211, &d.WarningKind, maxWarningKind)
 }
 
 func (r *Result) tagged(t *tags) {

@@ -83,6 +83,10 @@ type Detail struct {
 	// These fields need format 9: see [NoteCheckpoint].
 	Checkpoint     uint64 `json:",omitempty"`
 	CheckpointTurn uint64 `json:",omitempty"`
+
+	// These fields need format 10.
+	MayStay     bool   `json:",omitempty"` // see [Stay]
+	WarningKind string `json:",omitempty"` // see [NoteWarning]
 }
 
 // Details returns the hold's Detail, or the zero value.

@@ -17,3 +17,24 @@ func (t *twin) noteCheckpoint(c NoteCheckpoint) Result {
 	}
 	return Result{Fence: h.Fence, Locks: h.Locks}
 }
+
+func (t *twin) stay(c Stay) Result {
+	h := t.hold(c.Fence)
+	switch {
+	case t.format < 10:
+		return Result{Code: Refused}
+	case h == nil || h.Suspended != nil || h.reserved() || h.Owner != c.Owner:
+		return Result{Code: NotHeld, Fence: c.Fence}
+	case h.Ending == nil:
+	case h.Ending.Cause != CauseDrained || !h.Details().MayStay:
+		return Result{Code: Refused}
+	default:
+		d := h.Details()
+		d.MayStay, h.Detail, h.Ending = false, &d, nil
+		if r, ok := t.answers[h.Ask]; ok {
+			r.Ending = nil
+			t.answers[h.Ask] = r
+		}
+	}
+	return Result{Fence: h.Fence, Locks: h.Locks}
+}

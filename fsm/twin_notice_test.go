@@ -138,7 +138,7 @@ func (t *twin) noteWarning(c NoteWarning) Result {
 		return Result{Code: NotHeld, Fence: c.Fence}
 	}
 	if d := h.Details(); c.Turn > d.WarningTurn {
-		d.Warning, d.WarningTurn = c.Text, c.Turn
+		d.Warning, d.WarningTurn, d.WarningKind = c.Text, c.Turn, c.Kind
 		h.Detail = &d
 	}
 	return Result{Fence: h.Fence, Locks: h.Locks}

@@ -108,6 +108,8 @@ func (t *twin) run(ask Ask, c Command) Result {
 		return t.holdBack(c)
 	case PauseSlots, UnpauseSlots, ReclaimSlots:
 		return t.stopCommand(c)
+	case Stay:
+		return t.stay(c)
 	case Vacate:
 		return t.vacate(c)
 	case Unsure:

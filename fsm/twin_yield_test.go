@@ -17,13 +17,16 @@ func (s *script) addYield(c Command) Command {
 		return s.yieldRequest()
 	case s.next(3) == 0:
 		if h := s.hold(); h != nil && (h.GivingWay() || !h.preemptible()) {
+			if s.table.format >= formatStay && h.GivingWay() && (h.Details().MayStay || s.next(8) == 0) {
+				return Stay{Owner: h.Owner, Fence: h.Fence}
+			}
 			return Release{Fence: h.Fence}
 		}
 	case s.next(60) == 0:
 		return Pause{Scope: ScopeHost, Name: s.process().Host, By: "root"}
 	case len(s.table.pauses) > 0 && s.next(2) == 0:
 		p := s.table.pauses[0]
-		return []Command{Vacate{Host: p.Name, By: "root"}, Unpause{p.Scope, p.Name}}[s.next(2)]
+		return []Command{Vacate{Host: p.Name, By: "root", KeepUnsaved: s.table.format >= formatStay && s.next(3) != 0}, Unpause{p.Scope, p.Name}}[s.next(2)]
 	}
 	return c
 }
@@ -42,7 +45,7 @@ func (s *script) yieldRequest() Acquire {
 func (t *twin) vacate(c Vacate) Result {
 	pause := Unpause{ScopeHost, c.Host}
 	switch {
-	case t.format < 8:
+	case t.format < 8, c.KeepUnsaved && t.format < 10:
 		return Result{Code: Refused}
 	case !slices.Contains(t.pauses, pause):
 		return Result{Code: NotHeld}
@@ -50,6 +53,8 @@ func (t *twin) vacate(c Vacate) Result {
 	one := twin{pauses: []Unpause{pause}}
 	for _, h := range slices.Clone(t.holds) {
 		if d := h.Details(); one.drained(h.Process) && h.Notice != 0 && !d.Reserved && !d.Stranded && (d.Movable || d.PreemptAfter != 0) {
+			d.MayStay = c.KeepUnsaved && d.Movable && !d.Guests && (d.MayStay || t.hold(h.Fence).Ending == nil)
+			t.hold(h.Fence).Detail = &d
 			t.giveNotice(h, CauseDrained, c.By)
 		}
 	}

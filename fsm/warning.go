@@ -4,10 +4,14 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+
+	"github.com/lockerd/lockerd/internal/warning"
 )
 
 // formatWarning is the first format with [NoteWarning].
 const formatWarning = 8
+
+const maxWarningKind = warning.MaxKind
 
 // NoteWarning sets the warning of a hold: its holder tells people what is wrong with a job that runs on.
 // An empty Text removes the warning. It affects no grant. As with [NoteOutside], only the note with the
@@ -17,9 +21,24 @@ type NoteWarning struct {
 	Fence Fence
 	Turn  uint64
 	Text  string
+	Kind  string `json:",omitempty"` // a word for programs, such as "unsaved"; it is dropped below format 10
 }
 
-func (NoteWarning) kind() byte { return kindNoteWarning }
+func (c NoteWarning) kind() byte {
+	if c.Kind != "" {
+		return kindNoteWarningKind
+	}
+	return kindNoteWarning
+}
+
+// kindFields are the fields of kindNoteWarningKind.
+func (c *NoteWarning) kindFields(f *fields) {
+	c.fields(f)
+	f.text(&c.Kind, maxWarningKind, "kind of warning")
+	if f.reads && c.Kind == "" {
+		f.r.fail("a warning without its kind")
+	}
+}
 
 func (c NoteWarning) validate() error {
 	switch {
@@ -28,7 +47,7 @@ func (c NoteWarning) validate() error {
 	case c.Turn == 0:
 		return errors.New("a warning needs a turn")
 	}
-	return cmp.Or(checkText("owner", c.Owner, MaxOwner), checkText("warning", c.Text, MaxKeptBy))
+	return cmp.Or(checkText("owner", c.Owner, MaxOwner), checkText("warning", c.Text, MaxKeptBy), checkText("kind of warning", c.Kind, maxWarningKind))
 }
 
 func (m *Machine) noteWarning(c NoteWarning) Result {
@@ -38,7 +57,7 @@ func (m *Machine) noteWarning(c NoteWarning) Result {
 	}
 	h, d := *cl.hold, cl.hold.Details()
 	if c.Turn > d.WarningTurn {
-		d.Warning, d.WarningTurn = c.Text, c.Turn
+		d.Warning, d.WarningTurn, d.WarningKind = c.Text, c.Turn, c.Kind
 		h.Detail = &d
 		m.replaceHold(cl, &h)
 	}
@@ -52,6 +71,14 @@ func (h *Hold) Warning() string {
 		return ""
 	}
 	return h.Detail.Warning
+}
+
+// WarningKind returns the Kind of [Hold.Warning], also if an older holder has stated none. It is empty without a warning.
+func (h *Hold) WarningKind() string {
+	if h.Detail == nil {
+		return ""
+	}
+	return warning.KindOf(h.Detail.WarningKind, h.Warning())
 }
 
 func (m *Machine) checkWarning(h *Hold) error {

@@ -28,9 +28,16 @@ type Yield struct {
 type Vacate struct {
 	Host string
 	By   string
+	// KeepUnsaved lets a Movable hold go on if its job cannot be saved: see [Stay]. It needs format 10.
+	KeepUnsaved bool `json:",omitempty"`
 }
 
-func (Vacate) kind() byte { return kindVacate }
+func (c Vacate) kind() byte {
+	if c.KeepUnsaved {
+		return kindVacateKeeping
+	}
+	return kindVacate
+}
 
 func (c Vacate) validate() error {
 	return cmp.Or(Unpause{ScopeHost, c.Host}.validate(), checkText("user name", c.By, MaxOwner))
@@ -72,7 +79,7 @@ func (m *Machine) vacate(c Vacate) Result {
 	}
 	for _, cl := range m.claimsFrom(m.originsUnder(m.pauses[i : i+1])) {
 		if h := cl.hold; h != nil && h.hearsNotice() && (h.Details().Movable || h.Details().PreemptAfter != 0) {
-			m.giveNotice(cl, CauseDrained, c.By)
+			m.vacateHold(cl, c)
 		}
 	}
 	return Result{}
@@ -103,6 +110,8 @@ func (m *Machine) checkYield() error {
 			return fmt.Errorf("I31: fence %d is ripe before its time", h.Fence)
 		case h.GivingWay() && !d.Ripe && (h.Ending.Cause == CausePreempted || !d.Movable && d.PreemptAfter == 0):
 			return fmt.Errorf("I31: fence %d gives way against its terms", h.Fence)
+		case (d.MayStay || d.WarningKind != "") && m.format < formatStay:
+			return fmt.Errorf("I31: fence %d may stay, or has a kind of warning, in format %d", h.Fence, m.format)
 		case !h.preemptible():
 			continue
 		}
