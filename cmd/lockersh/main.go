@@ -29,6 +29,7 @@ import (
 	"github.com/lockerd/lockerd/internal/batch"
 	"github.com/lockerd/lockerd/internal/holder"
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/reexec"
 	"github.com/lockerd/lockerd/internal/threads"
 	"github.com/lockerd/lockerd/internal/timespan"
 	"github.com/lockerd/lockerd/job"
@@ -97,6 +98,9 @@ func run(args []string) int {
 	if opt.Version {
 		return program.Answer(opt.Standard, nil)
 	}
+	if opt.Stdio {
+		defer awaitSettlement(os.Getppid(), reexec.Inherited())
+	}
 	s := newRunState(opt)
 	s.waitBegan = began
 	s.setHooks()
@@ -150,7 +154,6 @@ func (s *runState) runLocked() (code int, err error) {
 func (s *runState) ended(code int, err error) int {
 	if s.opt.Stdio {
 		reportDenial(err)
-		defer awaitSettlement()
 	}
 	switch {
 	case errors.Is(err, client.ErrSkipped):

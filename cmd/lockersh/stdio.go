@@ -140,11 +140,6 @@ func reportDenial(err error) {
 	}
 }
 
-// awaitSettlement waits until the cluster has confirmed the end of the request, or a signal ends lockersh.
-func awaitSettlement() {
-	_ = client.Settle(context.Background()) // it fails only when its context ends
-}
-
 // input is the standard input of --stdio. Its other fields may be read after ended is closed.
 type input struct {
 	ended     chan struct{}
