@@ -64,7 +64,7 @@ func (s *runState) openLog() error {
 		return fmt.Errorf("--log: cannot open %s: %w", transport.Printable(s.opt.LogPath), err)
 	}
 	s.log = &jobLog{Path: transport.ToUTF8(path), file: s.job.Output}
-	if s.mayBeSaved() { // a checkpoint cannot contain the copier
+	if s.opt.LogDirect || s.mayBeSaved() { // a checkpoint cannot contain the copier
 		return nil
 	}
 	s.log.pipe, err = logpipe.New(s.log.file)

@@ -49,6 +49,7 @@ type raw struct {
 	minRun                 getopt.Seconds
 	guests                 bool
 	reason, ticket, log    string
+	logDirect              bool
 	printEnv               bool
 	fenceFD, connectTries  int
 	onLost                 string
@@ -92,6 +93,7 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.StringVar(&r.log, "log", "", "append the command's output and errors to `FILE`. lockctl logs shows the last 4 KiB of each run, on any host")
 	fs.Var(&r.files, "files", "the lock protects the file or tree `PATH`; can be repeated. On a network file system, the job sees what the last holder has written, and the lock does not fail over")
 	fs.BoolVar(&r.acceptLateWrites, "accept-late-writes", false, "let the lock fail over although the job writes to a network file system. A host that returns may then overwrite the next holder's data. --failover on the command line, --lease and --checkpoint imply it")
+	fs.BoolVar(&r.logDirect, "log-direct", false, "with --log: give the command the file itself, and not a pipe. Node.js then loses no output at its exit, but >/dev/stderr empties the file")
 	fs.BoolVar(&r.newest, "newest", false, "drop the older waiters that gave --newest or --replace; they end with status 80")
 	fs.BoolVar(&r.replace, "replace", false, "like --newest, and also end a running job that gave --replace")
 	fs.BoolVar(&r.try, "try", false, "do not wait: if the lock is busy, end with status 75")
@@ -150,7 +152,7 @@ func flags(r *raw) *pflag.FlagSet {
 	r.Add(fs)
 	getopt.Later(fs, "guests", "failover", "take", "ticket", "reason", "newest", "replace", "print-env", "stdio", "notice", "docker")
 	getopt.Later(fs, "preemptible", "min-run", "log")
-	getopt.Later(fs, "files", "accept-late-writes")
+	getopt.Later(fs, "log-direct", "files", "accept-late-writes")
 	getopt.Original(fs, "dhost", "port", "lock", "locklist", "timeout", "verbose", "debug", "help", "version")
 	return fs
 }
@@ -167,7 +169,7 @@ func (at site) parse(args []string) (*Options, error) {
 		return nil, suggest.Or(err, ", see lockersh --help")
 	}
 	s := &Options{Standard: r.Standard, List: r.list, JSON: r.json, Verbose: r.verbose, Quiet: r.quiet, FenceFD: -1, ignoreDefaults: r.ignoreDefaults, terminal: at.terminal}
-	s.Docker, s.Stdio, s.LogPath = r.docker, r.stdio, r.log
+	s.Docker, s.Stdio, s.LogPath, s.LogDirect = r.docker, r.stdio, r.log, r.logDirect
 	s.Config = clientconfig.Config{Servers: at.Servers, Keys: at.Keys}
 	if s.Asked() {
 		return s, nil

@@ -13,7 +13,7 @@ var optionGroups = []struct{ title, names string }{
 	{"Options for several locks and pools", "all name slots take ticket guests"},
 	{"Options for waiting", "busy-status priority preemptible min-run newest replace once-retry reentrant fail-on-deadlock"},
 	{"Options for dead hosts and lost locks", "failover accept-late-writes lease hold on-lost on-lost-run grace"},
-	{"Options for the processes of the job", "docker wait-all kill-rest exec fence-fd"},
+	{"Options for the processes of the job", "docker wait-all kill-rest exec log-direct fence-fd"},
 	{"Options for a running script or program", "for release print-env stdio notice"},
 	{"Options for checkpoints", "checkpoint checkpoint-every checkpoint-zstd checkpoint-trust checkpoint-setuid checkpoint-accept checkpointable checkpoint-wait"},
 	{"Options for reaching the servers", "dhost port path connect-tries connect-delay"},

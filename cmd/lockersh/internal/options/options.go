@@ -48,6 +48,7 @@ type Options struct {
 
 	FenceFD    int    // -1 for none
 	LogPath    string // the value of --log
+	LogDirect  bool
 	BusyStatus int
 	OnLostRun  string
 	Reentrant  bool

@@ -89,6 +89,8 @@ func (s *Options) readTerms(r *raw, fs *pflag.FlagSet, at site) error {
 		return errors.New("--quiet and --verbose exclude each other")
 	case fs.Changed("once") && r.once == 0:
 		return errors.New("--once: the time must be more than 0")
+	case r.logDirect && r.log == "":
+		return errors.New("--log-direct needs --log FILE")
 	case r.onceRetry && r.once == 0:
 		return errors.New("--once-retry needs --once")
 	case fs.Changed("on-lost-run") && strings.TrimSpace(r.onLostRun) == "" && !at.hasDefault("on-lost-run"):

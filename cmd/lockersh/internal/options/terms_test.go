@@ -14,6 +14,7 @@ func TestOptionsThatCannotKeepTheirPromiseAreRefused(t *testing.T) {
 		"--once 1m --checkpoint d c":        "--checkpoint",
 		"--once 1m --once-retry --exec c":   "--exec",
 		"--once 1m --reentrant c":           "a hold of their own",
+		"--log-direct file c":               "needs --log",
 		"--once-retry c":                    "needs --once",
 		"--busy-status 256 c":               "0 to 255",
 		"--try --busy-status 0 --for 1":     "--busy-status 0",
