@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
 	"syscall"
 	"time"
 
@@ -50,7 +51,7 @@ func (s *runState) waitReason(ctx context.Context, l *client.Locker) string {
 		if err != nil {
 			break // older servers do not support Why
 		}
-		if why.Holds > 0 || why.Paused != nil || i == len(s.locker.Locks)-1 {
+		if why.Holds > 0 || why.Paused != nil || why.Stopped > 0 || i == len(s.locker.Locks)-1 {
 			return summary(why, l.User())
 		}
 	}
@@ -60,7 +61,10 @@ func (s *runState) waitReason(ctx context.Context, l *client.Locker) string {
 // summary gives the holder of a lock, the owner's place in the queue and the usual duration of a run.
 func summary(why api.Why, owner string) string {
 	line := explain.Name(why.Lock)
+	barred := slices.IndexFunc(why.Barred, func(b api.Barred) bool { return transport.FromUTF8(b.Owner) == owner })
 	switch {
+	case barred >= 0:
+		line += " is held back: your request " + explain.Lack(why.Barred[barred])
 	case len(why.Holders) > 0:
 		h := why.Holders[0]
 		line += fmt.Sprintf(" is %s by %s (for %s)", explain.Held(h.Hold), explain.Name(h.Owner), explain.Duration(h.GrantedAgo))
@@ -76,11 +80,8 @@ func summary(why api.Why, owner string) string {
 		line += " is kept for an earlier request"
 	}
 	line += explain.Obstacle(why)
-	for _, w := range why.Waiters {
-		if transport.FromUTF8(w.Owner) == owner {
-			line += fmt.Sprintf("; your place is %d of %d", w.Place, why.Queue)
-			break
-		}
+	if place := placeOf(why, owner); place > 0 {
+		line += fmt.Sprintf("; your place is %d of %d", place, why.Queue)
 	}
 	if why.Usual != nil {
 		line += "; a run usually takes " + explain.Duration(*why.Usual)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -79,7 +80,9 @@ func (s *runState) awaitLock(l *client.Locker, signals <-chan os.Signal, killed 
 		observers.Go(func() {
 			select {
 			case <-s.queued:
-				s.explainWait(ctx, l)
+				told := s.explainWait(ctx, l)
+				look := func() []api.Why { return s.describeLocks(ctx, l) }
+				followWait(ctx, l.User(), told, look, func(line string) { fmt.Fprintln(stderr, "lockersh: waiting:", line) })
 			case <-ctx.Done():
 			}
 		})
@@ -177,7 +180,7 @@ func (s *runState) gaveUp(l *client.Locker, err error) busy {
 		if errors.Is(err, client.ErrTimeout) {
 			cause = client.ErrTimeout
 		}
-		return busy{fmt.Errorf("%w: other parts of the same hold are in the way; see lockctl why %s", cause, explain.Argument(l.LockName()))}
+		return busy{fmt.Errorf("%w: other parts of the same hold are in the way, or its slots are stopped; see lockctl why %s", cause, explain.Argument(l.LockName()))}
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), explainTime)
 	defer cancel()
@@ -221,7 +224,18 @@ const explainTime = 2 * time.Second
 
 // explainWait prints why the lock is not granted. It uses standard error, because on standard
 // output --verbose prints only the lines that IPC::Locker prints, and scripts may parse them.
-func (s *runState) explainWait(ctx context.Context, l *client.Locker) {
+func (s *runState) explainWait(ctx context.Context, l *client.Locker) (told []api.Why) {
+	told = s.describeLocks(ctx, l)
+	for _, why := range told {
+		for _, line := range explain.Lines(why, func(owner string) bool { return owner == l.User() }) {
+			fmt.Fprintln(stderr, "lockersh:", line)
+		}
+	}
+	return told
+}
+
+// describeLocks asks about the wanted locks in their order, up to the first error.
+func (s *runState) describeLocks(ctx context.Context, l *client.Locker) (list []api.Why) {
 	ctx, cancel := context.WithTimeout(ctx, explainTime)
 	defer cancel()
 	for _, name := range s.locker.Locks {
@@ -229,10 +243,9 @@ func (s *runState) explainWait(ctx context.Context, l *client.Locker) {
 		if err != nil {
 			// An older server does not support Why. Any other error is reported by the wait for
 			// the lock.
-			return
+			break
 		}
-		for _, line := range explain.Lines(why, func(owner string) bool { return owner == l.User() }) {
-			fmt.Fprintln(stderr, "lockersh:", line)
-		}
+		list = append(list, why)
 	}
+	return list
 }

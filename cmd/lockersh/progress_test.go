@@ -1,0 +1,41 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/api"
+)
+
+func TestLongWaitReportsOnlyNewsAndAtMostOnceAMinute(t *testing.T) {
+	state := func(place int, fences ...uint64) []api.Why {
+		why := api.Why{Lock: "gpu", Holds: len(fences), Queue: 5, Waiters: []api.Waiter{{Owner: "me", Place: place}}}
+		for _, f := range fences {
+			why.Holders = append(why.Holders, api.Holder{Hold: api.Hold{Owner: fmt.Sprint("job", f), Fence: f}})
+		}
+		return []api.Why{why}
+	}
+	barred := state(2)
+	barred[0].Stopped, barred[0].Barred = 1, []api.Barred{{Owner: "me", Needs: 4}}
+	synctest.Test(t, func(t *testing.T) {
+		byMinute := [][]api.Why{state(3, 1, 2), state(3, 1, 2), state(3, 1, 3), nil, state(3, 1, 3), state(2, 1, 3), barred, state(0, 9)}
+		ctx, cancel := context.WithTimeout(t.Context(), 7*time.Minute+time.Second)
+		defer cancel()
+		began := time.Now()
+		var got []string
+		followWait(ctx, "me", byMinute[0], func() []api.Why { return byMinute[time.Since(began)/time.Minute] },
+			func(line string) { got = append(got, fmt.Sprint(time.Since(began), " ", line)) })
+		want := []string{
+			"2m0s gpu is held by job3 (for 0s) and 1 more; your place is 3 of 5",
+			"5m0s gpu is held by job1 (for 0s) and 1 more; your place is 2 of 5",
+			"6m0s gpu is held back: your request needs 4 slots, which is more than are left; 1 slot is stopped (see lockctl pauses); your place is 2 of 5",
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("got  %q\nwant %q", got, want)
+		}
+	})
+}
