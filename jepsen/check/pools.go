@@ -2,6 +2,8 @@ package check
 
 import (
 	"cmp"
+	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -99,4 +101,47 @@ func possibleCounts(changes []history.Pair, at interval) (counts []int) {
 		}
 	}
 	return counts
+}
+
+// stopsRespected checks that no grant has a slot that was certainly stopped. It counts the grants beside such a slot.
+func stopsRespected(s *runData) Result {
+	r := Result{Verdict: Pass}
+	stops, resumes := map[string][]history.Pair{}, map[string][]history.Pair{} // by lock
+	for _, p := range s.pairs {
+		switch {
+		case len(p.Call.Locks) != 1 || len(p.Call.Numbers) != 1:
+		case p.Call.F == history.StopSlot && p.Type() == history.OK:
+			stops[p.Call.Locks[0]] = append(stops[p.Call.Locks[0]], p)
+		case p.Call.F == history.ResumeSlot && p.Type() != history.Fail:
+			resumes[p.Call.Locks[0]] = append(resumes[p.Call.Locks[0]], p)
+		}
+	}
+	grants := slotGrants(s)
+	for _, lock := range slices.Sorted(maps.Keys(stops)) {
+		for _, stop := range stops[lock] {
+			slot, certain := stop.Call.Numbers[0], certainStop(stop, resumes[lock])
+			for i := range grants {
+				g := &grants[i]
+				if g.at.from <= certain.from || g.at.to >= certain.to || g.lock != lock {
+					continue
+				}
+				r.Looked++
+				if slices.Contains(g.pair.Return.Part(lock).Numbers, slot) {
+					r.problem(g.pair.Return.Index, "%v got the stopped slot %d of %s", g.certainHold, slot, lock)
+				}
+			}
+		}
+	}
+	return r
+}
+
+// certainStop returns the time from the answer to a stop until the first resume that may have followed it.
+func certainStop(stop history.Pair, resumes []history.Pair) interval {
+	certain := interval{stop.End(), math.MaxInt64}
+	for _, p := range resumes {
+		if p.Call.Numbers[0] == stop.Call.Numbers[0] && p.End() >= stop.Call.Time {
+			certain.to = min(certain.to, p.Call.Time)
+		}
+	}
+	return certain
 }

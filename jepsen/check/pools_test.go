@@ -11,7 +11,7 @@ import (
 // addPoolSteps adds the steps of a history, which semicolons separate. Each step names its process,
 // whose number is also the fence of its hold:
 //
-//	ask P COUNT TAKE; got P NUMBER...; put P; set P COUNT; ok P; info P; fail P
+//	ask P COUNT TAKE; got P NUMBER...; put P; set P COUNT; stop P NUMBER; resume P NUMBER; ok P; info P; fail P
 func addPoolSteps(s *script, steps string) {
 	s.end.Workload = "pools"
 	calls := map[int]history.Op{}
@@ -28,6 +28,10 @@ func addPoolSteps(s *script, steps string) {
 			op.F, op.Mode, op.Slots, op.Take = history.Acquire, "slots", n[1], n[2]
 		case "set":
 			op.F, op.Slots = history.Count, n[1]
+		case "stop":
+			op.F, op.Numbers = history.StopSlot, n[1:]
+		case "resume":
+			op.F, op.Numbers = history.ResumeSlot, n[1:]
 		case "put":
 			op.F, op.Fence = history.Release, uint64(n[0])
 		case "got":
@@ -44,6 +48,7 @@ func addPoolSteps(s *script, steps string) {
 
 func TestChecksOfPools(t *testing.T) {
 	const twice, exceeds = "no slot is given twice", "no grant exceeds the count"
+	const stopped = "no stopped slot is granted"
 	for _, c := range []struct{ name, steps, fails string }{
 		{"a full pool", "ask 1 3 2; got 1 0 1; ask 2 3 1; got 2 2", ""},
 		{"a shared number", "ask 1 4 2; got 1 0 1; ask 2 4 2; got 2 1 2", twice},
@@ -62,11 +67,17 @@ func TestChecksOfPools(t *testing.T) {
 		{"the count rises after the answer", "set 9 1; ok 9; ask 1 4 2; got 1 0 1; set 9 4; ok 9", exceeds},
 		{"an unknown change may come late", "set 8 4; info 8; set 9 1; ok 9; ask 1 4 2; got 1 0 1", ""},
 		{"a failed change never comes", "set 9 1; ok 9; set 8 4; fail 8; ask 1 4 2; got 1 0 1", exceeds},
+		{"a grant beside a stopped slot", "stop 9 0; ok 9; ask 1 4 1; got 1 1", ""},
+		{"a stop during the request", "ask 1 4 1; stop 9 0; ok 9; got 1 0", ""},
+		{"a resume during the request", "stop 9 0; ok 9; ask 1 4 1; resume 9 0; got 1 0; ok 9", ""},
+		{"an unknown resume may come late", "resume 8 0; info 8; stop 9 0; ok 9; ask 1 4 1; got 1 0", ""},
+		{"another slot is resumed", "stop 9 0; ok 9; resume 9 1; ok 9; ask 1 4 1; got 1 0", stopped},
+		{"a slot is stopped again", "resume 9 0; ok 9; stop 9 0; ok 9; ask 1 4 1; got 1 0", stopped},
 		{"parallel changes", "set 8 4; set 9 1; ok 8; ok 9; ask 1 4 2; got 1 0 1", ""},
 	} {
 		s := newScript()
 		addPoolSteps(s, c.steps)
-		for _, check := range []string{twice, exceeds} {
+		for _, check := range []string{twice, exceeds, stopped} {
 			want := Pass
 			if check == c.fails {
 				want = Fail

@@ -59,6 +59,7 @@ var Checks = []Check{
 	{Name: "each firing has one run", needsData: true, applies: func(s *runData) bool { return isOnceRun(s) && !s.End.Nemesis }, judge: func(s *runData) Result { return firings(readSchedules(s)) }},
 	{Name: "no slot is given twice", needsData: true, applies: isPoolsRun, judge: distinctSlots},
 	{Name: "no grant exceeds the count", needsData: true, applies: isPoolsRun, judge: countsRespected},
+	{Name: "no stopped slot is granted", applies: isPoolsRun, judge: stopsRespected},
 	{Name: "one job at a time", needsData: true, applies: isJobsRun, judge: oneJobAtATime},
 	{Name: "live hosts stay on", applies: isPowerOffRun, judge: sparedHosts},
 	{Name: Linearizable, applies: hasFixedRoom, judge: func(s *runData) Result { return linearizable(s.Input, s.pairs, s.audit) }},

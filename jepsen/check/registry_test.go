@@ -15,6 +15,7 @@ import (
 var badHistories = map[string]func(s *script){
 	"no slot is given twice":     func(s *script) { addPoolSteps(s, "ask 1 2 1; got 1 0; ask 2 2 1; got 2 0") },
 	"no grant exceeds the count": func(s *script) { addPoolSteps(s, "ask 1 1 1; got 1 0; ask 2 1 1; got 2 1") },
+	"no stopped slot is granted": func(s *script) { addPoolSteps(s, "stop 9 0; ok 9; ask 1 2 1; got 1 0") },
 	"fences are unique": func(s *script) {
 		s.get(0, "a", 1)
 		s.put(0, "a", 1)

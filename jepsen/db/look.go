@@ -171,6 +171,15 @@ func (n *Node) SetSlots(ctx context.Context, lock string, count int) error {
 	return n.requestAt(ctx, n.socket, adminTime, "POST", "/v1/slots", map[string]any{"lock": lock, "count": count, "clear": count == 0}, nil)
 }
 
+// StopSlot stops the grants of one slot, or resumes them.
+func (n *Node) StopSlot(ctx context.Context, lock string, slot int, stop bool) error {
+	path := "/v1/resume"
+	if stop {
+		path = "/v1/pause"
+	}
+	return n.requestAt(ctx, n.socket, adminTime, "POST", path, map[string]any{"scope": "slot", "name": lock, "slots": fmt.Sprint(slot)}, nil)
+}
+
 // Tail collects the events of all nodes until it is stopped.
 type Tail struct {
 	stop context.CancelFunc

@@ -14,15 +14,17 @@ const (
 
 // Values of Op.F for clients. A note is a single line of type Info, neither a call nor a return.
 const (
-	Acquire = "acquire"
-	Release = "release"
-	Break   = "break"
-	Count   = "count"  // stores Slots as the count of Locks[0]; 0 clears it
-	Read    = "read"   // asks for the owner of Locks[0]
-	Lost    = "lost"   // note: the client was told that its hold is lost; Value is the cause
-	Write   = "write"  // adds Value to the set that the lock protects, outside the cluster
-	Queued  = "queued" // note: the request waits
-	Death   = "death"  // note: the process that owned a hold was killed
+	Acquire    = "acquire"
+	Release    = "release"
+	Break      = "break"
+	Count      = "count"       // stores Slots as the count of Locks[0]; 0 clears it
+	StopSlot   = "stop-slot"   // stops the slot Numbers[0] of Locks[0]
+	ResumeSlot = "resume-slot" // ends that stop
+	Read       = "read"        // asks for the owner of Locks[0]
+	Lost       = "lost"        // note: the client was told that its hold is lost; Value is the cause
+	Write      = "write"       // adds Value to the set that the lock protects, outside the cluster
+	Queued     = "queued"      // note: the request waits
+	Death      = "death"       // note: the process that owned a hold was killed
 
 	Stopped   = "stopped"   // note: the process that owns a hold was stopped
 	Continued = "continued" // note: the stopped process runs again

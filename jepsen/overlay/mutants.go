@@ -401,6 +401,12 @@ func drift() Ticket {
 		Workload: "pools", Nodes: 3,
 	},
 	{
+		Name: "stopped-slots", About: "a stopped slot takes room, but its number is still given out",
+		Check:    "no stopped slot is granted",
+		Patches:  []Patch{{"fsm/pool.go", "numbers, n, m.stopped(name))", "numbers, n, nil)"}},
+		Workload: "pools", Nodes: 3,
+	},
+	{
 		Name: "own-count", About: "a request's larger count overrides the stored one",
 		Check:    "no grant exceeds the count",
 		Patches:  []Patch{{"fsm/pool.go", "cmp.Or(stored, share.Count)", "max(stored, share.Count)"}},

@@ -101,6 +101,11 @@ func (s *session) setSlots(ctx context.Context, node int, lock string, count int
 	return s.cluster.Nodes[node].SetSlots(ctx, lock, count)
 }
 
+func (s *session) stopSlot(ctx context.Context, node int, lock string, slot int, stop bool) (refused bool, err error) {
+	err = s.cluster.Nodes[node].StopSlot(ctx, lock, slot, stop)
+	return errors.Is(err, db.ErrRefused), err
+}
+
 // Summary has the figures of one or more runs.
 type Summary struct {
 	Runs     int            `json:"runs"`

@@ -32,6 +32,8 @@ type Env struct {
 
 	// SetSlots asks the node with the given index to store the count of a lock, or to clear it with 0.
 	SetSlots func(ctx context.Context, node int, lock string, count int) error
+	// StopSlot asks it to stop a slot, or to resume it. If refused is true, the request has had no effect.
+	StopSlot func(ctx context.Context, node int, lock string, slot int, stop bool) (refused bool, err error)
 
 	// Far calls a function in the network namespace of the clients' host, which has no node. It is
 	// nil unless Workload.Far is set. HostName is the name that clients give for their own host.
@@ -50,7 +52,7 @@ type Env struct {
 
 	uses map[int]int // number of uses of each lock, if Raw
 
-	poolRound atomic.Int64 // part of the names of pools; grows when the outcome of a SetSlots is unknown
+	poolRound atomic.Int64 // part of the names of pools; grows when the outcome of a change is unknown, or a slot stays stopped
 
 	pidMu sync.Mutex // held while a process with a chosen pid is started
 }

@@ -49,7 +49,7 @@ var All = []Workload{
 		},
 	},
 	{
-		Name: "pools", About: "clients take several slots, with different counts and priorities, while the stored counts change",
+		Name: "pools", About: "clients take several slots, with different counts and priorities, while the stored counts change and slots are stopped",
 		Mix: func(m *gen.Mix) { m.Locks, m.Read, m.Hold = poolLocks, 0, 60*time.Millisecond },
 		Act: usePool,
 	},

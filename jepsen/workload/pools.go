@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/jepsen/gen"
 	"github.com/lockerd/lockerd/jepsen/history"
 )
@@ -19,10 +20,13 @@ const poolLocks = 3
 
 var poolCounts = []int{maxTake, 4, 6, 8}
 
-// countTime limits a change of a count, so that the clients go on taking slots while a node hangs.
+// countTime limits a change of a pool, so that the clients go on taking slots while a node hangs.
 const countTime = time.Second
 
-// usePool changes the count of a pool, or holds slots of one or several pools.
+// stoppedFor is how long a slot stays stopped, unless a fault delays its resume.
+const stoppedFor = 400 * time.Millisecond
+
+// usePool changes the count of a pool, stops one of its slots, or holds slots of one or several pools.
 func usePool(ctx context.Context, c *Client, a gen.Action) error {
 	round := c.env.poolRound.Load()
 	pool := func(i int) string { return fmt.Sprintf("%s.%d", Lock(i%poolLocks), round) }
@@ -32,6 +36,8 @@ func usePool(ctx context.Context, c *Client, a gen.Action) error {
 		c.setCount(lock, 0)
 	case a.Roll < 0.08:
 		c.setCount(lock, pick(c, poolCounts))
+	case a.Roll < 0.11:
+		c.stopSlot(ctx, lock, c.rng.IntN(maxTake))
 	case a.Roll < 0.4:
 		return c.hold(ctx, a, func(o *client.Options) {
 			o.Locks, o.All, o.Amounts = nil, true, map[string]client.Amount{}
@@ -51,23 +57,51 @@ func usePool(ctx context.Context, c *Client, a gen.Action) error {
 
 // setCount stores the count of a pool, or clears it with 0.
 func (c *Client) setCount(lock string, count int) {
-	op := history.Op{Process: c.process, Type: history.Invoke, F: history.Count, Locks: []string{lock}, Slots: count}
+	c.changePool(history.Op{F: history.Count, Locks: []string{lock}, Slots: count}, func(ctx context.Context, node int) (bool, error) {
+		return false, c.env.SetSlots(ctx, node, lock, count)
+	})
+}
+
+// stopSlot stops a slot for a while. It repeats the resume until it has an answer, because large requests wait for it.
+func (c *Client) stopSlot(ctx context.Context, lock string, slot int) {
+	send := func(f string) (answered bool) {
+		return c.changePool(history.Op{F: f, Locks: []string{lock}, Numbers: []int{slot}}, func(ctx context.Context, node int) (bool, error) {
+			return c.env.StopSlot(ctx, node, lock, slot, f == history.StopSlot)
+		})
+	}
+	send(history.StopSlot)
+	for {
+		ended := ctxtime.Sleep(ctx, stoppedFor)
+		answered := send(history.ResumeSlot)
+		if answered || ended != nil {
+			return
+		}
+		c.env.poolRound.Add(1) // otherwise small requests could pass a large one for so long that it seems to starve
+	}
+}
+
+// changePool sends an administrator's request to some node, and records it.
+func (c *Client) changePool(op history.Op, send func(ctx context.Context, node int) (refused bool, err error)) (answered bool) {
+	op.Process, op.Type = c.process, history.Invoke
 	ctx, cancel := context.WithTimeout(context.Background(), countTime)
 	defer cancel()
 	c.env.Rec.Add(op)
-	err := c.env.SetSlots(ctx, c.rng.IntN(len(c.env.Hosts)), lock, count)
+	refused, err := send(ctx, c.rng.IntN(len(c.env.Hosts)))
 	switch failure, ok := errors.AsType[*net.OpError](err); {
 	case err == nil:
 		op.Type = history.OK
+	case refused:
+		op.Type, op.Error = history.Fail, err.Error()
 	case ok && failure.Op == "dial":
 		op.Type, op.Error = history.Fail, history.Unsent
 	default:
-		// The count may take effect at any later time, and would excuse too many grants.
+		// The change may take effect at any later time, and would excuse too many grants.
 		op.Type, op.Error = history.Info, err.Error()
 		c.env.poolRound.Add(1)
 		c.newIdentity()
 	}
 	c.env.Rec.Add(op)
+	return err == nil || refused
 }
 
 // parts returns Op.Parts for a request and its grant, which may be empty.
