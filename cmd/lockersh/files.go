@@ -35,11 +35,12 @@ type jobFiles struct {
 	netfs.Files
 	log   *jobLog // nil without --log
 	quiet bool
+	owed  bool // lockersh needed a flush, and this process has taken its place
 }
 
 // newJobFiles adds the log and the standard streams to the paths of --files.
 func newJobFiles(paths []string, log *jobLog, quiet bool) jobFiles {
-	f := jobFiles{netfs.Files{Paths: paths, Streams: slices.Clone(standardStreams()), Holder: os.Getpid()}, log, quiet}
+	f := jobFiles{netfs.Files{Paths: paths, Streams: slices.Clone(standardStreams()), Holder: os.Getpid()}, log, quiet, false}
 	if log != nil {
 		f.Streams = append(f.Streams, netfs.Mounted().Streams(int(log.file.Fd()))...) // an automounter may just have mounted it
 	}
@@ -48,7 +49,7 @@ func newJobFiles(paths []string, log *jobLog, quiet bool) jobFiles {
 
 // needFlush reports whether writes may be pending when the work has ended.
 func (f jobFiles) needFlush() bool {
-	return len(f.Paths) > 0 || slices.ContainsFunc(f.Streams, func(s netfs.Stream) bool { return s.Writes })
+	return f.owed || len(f.Paths) > 0 || slices.ContainsFunc(f.Streams, func(s netfs.Stream) bool { return s.Writes })
 }
 
 func (f jobFiles) withHelpers() netfs.Files {
@@ -76,7 +77,9 @@ func (w *will) files(log *jobLog) jobFiles {
 	for _, path := range w.Files {
 		paths = append(paths, transport.FromUTF8(path))
 	}
-	return newJobFiles(paths, log, true)
+	f := newJobFiles(paths, log, true)
+	f.owed = w.Flushes
+	return f
 }
 
 // refreshFiles makes this host's view current for the new hold l, which is nil under the hold of an outer job. It
@@ -161,6 +164,17 @@ func (f jobFiles) flush(ctx context.Context) holder.Flushed {
 		return holder.Flushed{Err: err}
 	}
 	return holder.Flushed{Err: err, OutputLost: f.log.endFlush()}
+}
+
+// flushUnder is flush for a job whose command has ended. If it takes long, lockctl why says so.
+func (f jobFiles) flushUnder(l *client.Locker) func(context.Context) holder.Flushed {
+	return func(ctx context.Context) holder.Flushed {
+		note := time.AfterFunc(netfs.SlowTime, func() {
+			_ = l.KeptBy(ctx, "writes that a file server has not confirmed") // it is only for people
+		})
+		defer note.Stop()
+		return f.flush(ctx)
+	}
 }
 
 // flushForProcess is the flush of --release. That lockersh does not know the --files of --for, but it has

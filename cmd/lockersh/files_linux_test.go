@@ -70,11 +70,13 @@ func TestLockProtectsSharedFiles(t *testing.T) {
 		{"refresh and timeout", `hang; lockersh --lock $A --files nfs --timeout 3 echo ran; echo $?; holds`, "75 0"},
 		{"refresh and signal", `hang; lockersh --lock $A --files nfs echo ran ` + waiting + `kill $job; wait $job; echo $?; holds`, "143 0"},
 		{"refresh and break", `hang; lockersh --lock $A --files nfs echo ran ` + waiting + `lockctl break $A >&2; wait $job; echo $?; holds`, "76 0"},
-		{"flush waits", flushes + `holds; resume; wait $job; echo $?; holds`, "1 0 0"},
+		{"flush waits", flushes + `await says 'kept by writes'; holds; resume; wait $job; echo $?; holds`, "1 0 0"},
 		{"flush and signal", flushes + `kill $job; wait $job; echo $?; lockersh --lock $A --timeout 1 true; echo $?; resume; lockersh --lock $A echo free`, "143 75 free"},
 		{"flush and break", flushes + `lockctl break $A >&2; wait $job; echo $?; grep -c 'may still arrive' said; holds`, "76 1 0"},
 		{"log and break", `lockersh --lock $A --grace 1h --log nfs/log "$WORK; echo last"` + begun +
 			`hang; >end; lockctl break $A >&2; lockersh --lock $A echo free; resume; wait $job; echo $?`, "free 76"},
+		{"log and shepherd", `lockersh --lock $A --grace 1h --log nfs/log "($WORK); :"` + begun +
+			`hang; kill -9 $job; await says 'kept by'; lockctl break $A >&2; lockersh --lock $A echo free; resume`, "free"},
 		{"start and break", `echo "#!$PWD/nfs/sh" >tool; chmod +x tool; hang; lockersh --lock $A --grace 1h -- ./tool & job=$!
 			await says 'held by'; lockctl break $A >&2; wait $job; echo $?; holds`, "76 0"},
 		{"home", `unset LOCKERD_CLIENT_CONFIG; export HOME=$PWD/nfs/ann; hang; lockersh --lock $A --timeout 1 echo ran 2>said; echo $?

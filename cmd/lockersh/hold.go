@@ -56,7 +56,7 @@ func jobFrontend(l *client.Locker, j *work.Job, hook *lostHook, files jobFiles) 
 		Tell:         func(t holder.Tell) { tellOfJob(t, names, l, j) },
 		RunHook:      func(cause string) { hook.start(l, cause, j.CommandPID()) },
 		ReportOutput: func(patience time.Duration) { log.report(l, patience) },
-		Flush:        files.flush,
+		Flush:        files.flushUnder(l),
 		Errands:      []func(context.Context){j.Watch},
 	}
 	if !files.needFlush() { // otherwise the flush finds that out, and may take any time

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"syscall"
 	"time"
 
@@ -42,6 +43,7 @@ type jobLog struct {
 
 	flushing bool              // a flush has not returned, so the file server may hang
 	end      *transport.Output // the result of tail, if a flush has read it
+	reopen   func() error      // in the shepherd, returns when file is the log; otherwise nil
 }
 
 // openLog opens the file of --log, if there is one.
@@ -237,6 +239,12 @@ func (g *jobLog) tail() (transport.Output, error) {
 	if g.end != nil {
 		return *g.end, nil
 	}
+	if g.reopen != nil {
+		err := g.reopen()
+		if err != nil {
+			return transport.Output{Path: transport.FromUTF8(g.Path)}, err
+		}
+	}
 	o := transport.Output{Path: transport.FromUTF8(g.Path), Ended: true}
 	end, err := g.file.Seek(0, io.SeekCurrent)
 	if err != nil {
@@ -272,11 +280,19 @@ func (g *jobLog) inherited() *jobLog {
 		return g
 	}
 	g.Reopened = true
-	file, err := openRegular(transport.FromUTF8(g.Path))
-	if err != nil {
+	g.reopen = sync.OnceValue(func() error {
+		file, err := openRegular(transport.FromUTF8(g.Path))
+		if err != nil {
+			return err
+		}
+		defer file.Close()
+		return unix.Dup2(int(file.Fd()), syscall.Stderr)
+	})
+	// The renewals must begin even if the file server hangs. The flush then waits for the file.
+	hangs := serverHangs(g.Path)
+	err := netfs.Run(context.Background(), func(*netfs.Task) error { return g.reopen() }, func(netfs.Progress) error { return hangs })
+	if err != nil && err != hangs {
 		return nil // lockctl logs can only name the file
 	}
-	defer file.Close()
-	_ = unix.Dup2(int(file.Fd()), syscall.Stderr) // it cannot fail for two open descriptors
 	return g
 }

@@ -1,0 +1,58 @@
+package options
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/lockerd/lockerd/internal/clientconfig"
+)
+
+func TestOnlyAChoiceAcceptsLateWrites(t *testing.T) {
+	for _, c := range []struct {
+		site, args string
+		want       bool
+	}{
+		{"failover=5m", "", false},
+		{"failover=5m", "--checkpointable", false},
+		{"failover=5m", "--failover 5m", true},
+		{"failover=5m", "--checkpoint /ckpt", true},
+		{"failover=5m", "--ignore-defaults --failover 5m", true},
+		{"failover=5m", "--checkpoint /ckpt --no-accept-late-writes", false},
+		{"accept-late-writes=true", "--files data", true},
+		{"accept-late-writes=true", "--no-accept-late-writes", false},
+		{"accept-late-writes=false", "--failover 5m", true},
+	} {
+		at := site{goos: "linux"}
+		name, value, _ := strings.Cut(c.site, "=")
+		at.Lockersh = []clientconfig.Default{{Name: name, Value: value}}
+		s, err := at.read(strings.Fields(c.args + " --lock a true"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if s.AcceptLateWrites != c.want {
+			t.Errorf("%s, %q: got %v", c.site, c.args, s.AcceptLateWrites)
+		}
+	}
+}
+
+func TestFilesAsPeopleTypeThem(t *testing.T) {
+	t.Setenv("HOME", "/home/ann")
+	parse := func(paths ...string) (*Options, error) {
+		var args []string
+		for _, path := range paths {
+			args = append(args, "--files="+path)
+		}
+		return site{goos: "linux"}.parse(append(args, "--lock=a", "true"))
+	}
+	s, err := parse("~/data", "a, b", "*.db")
+	if err != nil || !slices.Equal(s.Files, []string{"/home/ann/data", "a, b", "*.db"}) || len(s.Warnings) != 1 {
+		t.Errorf("got %+v, %v; want three paths, and a warning of the pattern", s, err)
+	}
+	for _, paths := range [][]string{{"a", ""}, {"data\r"}, {strings.Repeat("a", maxPath)}, slices.Repeat([]string{"a"}, maxFiles+1)} {
+		_, err := parse(paths...)
+		if err == nil || !strings.Contains(err.Error(), "--files") {
+			t.Errorf("%.20q: got %v, want an error that names the option", paths[0], err)
+		}
+	}
+}
