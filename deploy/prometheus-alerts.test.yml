@@ -108,6 +108,7 @@ tests:
       - {series: 'lockerd_job_overdue{job="lockerd",instance="a",lock="missed"}', values: '1x30 stale'}
       - {series: 'lockerd_job_overdue{job="lockerd",instance="b",lock="fine"}', values: '1x60'}
       - {series: 'lockerd_job_host_overdue{job="lockerd",instance="a",lock="lost"}', values: '1x30 stale'}
+      - {series: 'lockerd_job_stuck{job="lockerd",instance="a",lock="stuck"}', values: '1x30 stale'}
       - {series: 'lockerd_jobs_omitted{job="lockerd",instance="a"}', values: '3x30 0x30'}
     promql_expr_test:
       - expr: group by (alertname, lock) (ALERTS{alertname=~"LockerdJob.*",alertstate="firing"})
@@ -116,6 +117,7 @@ tests:
           - {labels: '{alertname="LockerdJobFailed",lock="failing"}', value: 1}
           - {labels: '{alertname="LockerdJobMissed",lock="missed"}', value: 1}
           - {labels: '{alertname="LockerdJobInDoubt",lock="lost"}', value: 1}
+          - {labels: '{alertname="LockerdJobInDoubt",lock="stuck"}', value: 1}
           - {labels: '{alertname="LockerdJobsOmitted"}', value: 1}
       - expr: ALERTS{alertname=~"LockerdJob.*"}
         eval_time: 40m

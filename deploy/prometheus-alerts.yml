@@ -147,12 +147,12 @@ groups:
           description: "Run lockctl history with that name, and check cron on the job's hosts. For a retired job, use lockctl dismiss."
       - alert: LockerdJobInDoubt
         expr: |
-          max by (job, lock) (lockerd_job_host_overdue and on (job, instance) lockerd_is_leader == 1) > 0
+          max by (job, lock) ((lockerd_job_host_overdue or lockerd_job_stuck) and on (job, instance) lockerd_is_leader == 1) > 0
         for: 2m
         labels:
           severity: warning
         annotations:
-          summary: "The host of the running job {{ $labels.lock }} does not answer"
+          summary: "The job that holds {{ $labels.lock }} may have ended, or its host does not answer"
           description: "Run lockctl why with that name."
       - alert: LockerdJobsOmitted
         expr: |

@@ -33,6 +33,7 @@ type Record struct {
 	Host    string   `json:"host,omitempty"`
 	PID     int32    `json:"pid,omitempty"`
 	Command string   `json:"command,omitempty"` // the name of the program; administrators also get the name of its script
+	Job     string   `json:"job,omitempty"`     // the name of the job: see lockersh --job
 	Reason  string   `json:"reason,omitempty"`  // the reason of a hold or a wait, or the details of an action
 	Fence   uint64   `json:"fence,omitempty"`
 	Mode    string   `json:"mode,omitempty"`
@@ -48,8 +49,8 @@ type Record struct {
 	Cause  string `json:"cause,omitempty"`   // why it has ended, or is ending, as in Event
 	By     string `json:"by,omitempty"`      // the user who has ended it, or has acted
 
-	// Verdict is succeeded, failed or unknown for a hold that has ended. A wait has one only if it has failed, because
-	// its time limit has passed.
+	// Verdict is succeeded, failed or unknown for a hold that has ended. A wait has one only if it has failed: its
+	// time limit has passed, or its call has ended with Status for Reason.
 	Verdict string `json:"verdict,omitempty"`
 
 	// Moved is set if the run has failed over, lost its lease or given way, and its job goes on from a checkpoint. MovedTo is the

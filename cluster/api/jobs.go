@@ -7,6 +7,7 @@ type Jobs struct {
 	Since int64  `json:"since_unix_ms"`   // the list may lack the runs that ended before this time
 	Gaps  bool   `json:"gaps,omitempty"`  // no reachable server has some later runs
 	Stale bool   `json:"stale,omitempty"` // as in History
+	Job   string `json:"job,omitempty"`   // the parameter job; a node that is too old for it lists all jobs, and leaves this out
 
 	Forgotten []Forgotten `json:"forgotten,omitempty"` // open failures that may belong to the query, and that no job shows
 
@@ -34,8 +35,8 @@ type Job struct {
 	// EarlierFailures counts up to 50 open failures that came before these runs. LastFailure and Recent include them.
 	EarlierFailures int `json:"earlier_failures,omitempty"`
 
-	// OpenFailures counts the users' programs that have failed, and have neither succeeded nor been dismissed since.
-	// In a pool or a shared lock, each command line counts by itself.
+	// OpenFailures counts the jobs that have failed, and have neither succeeded nor been dismissed since. Without
+	// a name, each command line counts by itself, for each host and directory.
 	OpenFailures int           `json:"open_failures,omitempty"`
 	Open         []OpenFailure `json:"open,omitempty"` // the latest 50 of them
 
@@ -49,28 +50,32 @@ type Job struct {
 
 	Warning     string `json:"warning,omitempty"`      // of one of its running holds: see Hold
 	OverdueHost string `json:"overdue_host,omitempty"` // a running hold's host, which has been silent for too long
+	Stuck       string `json:"stuck,omitempty"`        // why only a person can end a hold whose job may be over, and how
 
 	Laggard       *Laggard `json:"laggard,omitempty"`                // absent if no run has had a verdict, except on a terminal
 	Retired       bool     `json:"retired,omitempty"`                // lockctl dismiss --retired has said that it will not run again
 	SilencedUntil int64    `json:"silenced_until_unix_ms,omitempty"` // until then, lockctl dismiss --for hides the trouble of one or all users
 }
 
-// NeedsAttention reports whether the job has an open failure or a warning, or its schedule or a run's host is overdue.
+// NeedsAttention reports whether the job has an open failure, a warning or a stuck hold, or its schedule or a run's host is overdue.
 func (j Job) NeedsAttention() bool {
-	return j.Overdue || j.OverdueHost != "" || j.Warning != "" || j.OpenFailures > 0
+	return j.Overdue || j.OverdueHost != "" || j.Stuck != "" || j.Warning != "" || j.OpenFailures > 0
 }
 
-// OpenFailure describes a program of one user that has failed, and has not succeeded since.
+// OpenFailure describes a job of one user that has failed, and has not succeeded since.
 type OpenFailure struct {
 	Runs  int    `json:"runs"`          // how often it has failed
 	Since int64  `json:"since_unix_ms"` // the first of these times
 	Last  Record `json:"last"`          // the last of them, with the user and the program
+
+	OtherSuccess bool `json:"other_success,omitempty"` // a later run under the lock has succeeded, but was not the same job
 }
 
-// Laggard names the user's program under a lock whose last success is the oldest.
+// Laggard names the user's job or program under a lock whose last success is the oldest.
 type Laggard struct {
 	User      string `json:"user"`
 	Command   string `json:"command,omitempty"`
+	Job       string `json:"job,omitempty"`
 	Succeeded int64  `json:"succeeded_unix_ms,omitempty"` // absent if no success is known
 }
 
@@ -79,6 +84,7 @@ type DismissRequest struct {
 	Lock    string `json:"lock"`
 	Prefix  bool   `json:"prefix,omitempty"`  // Lock is the beginning of the names, and may be empty
 	User    string `json:"user,omitempty"`    // only the jobs of this user; only an administrator can name another one
+	Job     string `json:"job,omitempty"`     // only the job with this name
 	For     int64  `json:"for_ms,omitempty"`  // also silence the jobs for this time, at most 366 days
 	Retired bool   `json:"retired,omitempty"` // the jobs will not run again
 	By      string `json:"by,omitempty"`      // the caller's login name; it counts only if the node cannot tell who the caller is

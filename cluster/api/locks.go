@@ -38,6 +38,7 @@ type Hold struct {
 	Movable     bool  `json:"movable,omitempty"`       // it gives way to POST /v1/vacate
 
 	Program string `json:"program,omitempty"` // the name of the program, as its client has given it
+	Job     string `json:"job,omitempty"`     // the name of the job: see lockersh --job
 	Warning string `json:"warning,omitempty"` // from its holder: what is wrong with the job, such as failing checkpoints
 
 	Checkpoint int64 `json:"checkpoint_unix_ms,omitempty"` // the time of its job's last good checkpoint, by the job's clock
@@ -105,6 +106,7 @@ type Waiter struct {
 	On     string   `json:"on,omitempty"` // as in Hold
 
 	Program    string   `json:"program,omitempty"` // as in Hold
+	Job        string   `json:"job,omitempty"`     // as in Hold
 	Priority   int32    `json:"priority,omitempty"`
 	Displaces  bool     `json:"displaces,omitempty"`  // holders give way to it, so it goes first
 	Deadlocked bool     `json:"deadlocked,omitempty"` // part of a known deadlock, which GET /v1/why describes

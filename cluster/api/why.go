@@ -50,6 +50,8 @@ type Holder struct {
 
 // Run is a command that has held a lock.
 type Run struct {
+	Job string `json:"job,omitempty"` // as in Record; only while the history has the run
+
 	Fence   uint64 `json:"fence"`
 	Owner   string `json:"owner"`
 	Host    string `json:"host,omitempty"`

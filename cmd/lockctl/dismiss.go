@@ -31,6 +31,7 @@ administrator those of all users. The history records who has done it.
 With --for, the job is not reported for that time. A failure that is still open afterwards shows then. Another
 dismiss ends the silence early.`,
 		Example: `  lockctl dismiss night/report
+  lockctl dismiss db --job backup
   lockctl dismiss 'night/*' --for 2d
   lockctl dismiss night/old-export --retired`,
 		Args: oneLock,
@@ -46,16 +47,17 @@ dismiss ends the silence early.`,
 			req.Lock, req.Prefix, req.For = name.text, name.isPrefix, span.Milliseconds()
 			req.User, req.By = transport.ToUTF8(req.User), transport.ToUTF8(userName())
 			p.findAdminSocket(cmd, sameCluster)
-			a, err := show(cmd, p, with((*admin.Client).Dismiss, req), func(a api.DismissAnswer) { p.printDismissed(a, args[0], span) })
+			a, err := show(cmd, p, with((*admin.Client).Dismiss, req), func(a api.DismissAnswer) { p.printDismissed(a, args[0], req.Job, span) })
 			if err != nil {
 				return err
 			}
-			return p.explainDismissal(cmd, name, a, span)
+			return p.explainDismissal(cmd, name, req.Job, a, span)
 		},
 	}
 	f := c.Flags()
 	f.StringVar(&silence, "for", "", "also silence new failures and overdue runs for this `time`, such as 2h or 7d")
 	f.BoolVar(&req.Retired, "retired", false, "the job will not run again, so jobs --check --within expects no more successes")
+	f.Var((*jobName)(&req.Job), "job", "choose only the job with this `name` of lockersh --job")
 	f.StringVar(&req.User, "user", "", "choose only the jobs of the user with this `name`")
 	return c
 }
@@ -75,7 +77,7 @@ func spanFlag(cmd *cobra.Command, name, text string) (time.Duration, error) {
 	return span, nil
 }
 
-func (p *program) printDismissed(a api.DismissAnswer, arg string, silence time.Duration) {
+func (p *program) printDismissed(a api.DismissAnswer, arg, job string, silence time.Duration) {
 	listed := a.Locks[:min(len(a.Locks), maxDismissed)]
 	for _, lock := range listed {
 		fmt.Fprintf(p.out, "Dismissed: %s\n", plain(lock))
@@ -90,18 +92,21 @@ func (p *program) printDismissed(a api.DismissAnswer, arg string, silence time.D
 	if a.User != "" {
 		whose = plain(a.User)
 	}
+	if job != "" {
+		whose += " with the name " + plain(job)
+	}
 	fmt.Fprintf(p.out, "Silenced until %s: the jobs of %s under %s\n", explain.Time(time.Now().Add(silence).UnixMilli()), whose, plain(transport.ToUTF8(arg)))
 }
 
 // explainDismissal says what has stayed open, and why nothing has changed.
-func (p *program) explainDismissal(cmd *cobra.Command, name pattern, a api.DismissAnswer, silence time.Duration) error {
+func (p *program) explainDismissal(cmd *cobra.Command, name pattern, job string, a api.DismissAnswer, silence time.Duration) error {
 	if a.OtherUser != "" && !cmd.Flags().Changed("user") {
 		return fmt.Errorf("%w: a job of %s stays in trouble, because only that user and administrators may dismiss it", errRefused, plain(a.OtherUser))
 	}
 	if a.Count > 0 {
 		return nil
 	}
-	var q admin.JobQuery
+	q := admin.JobQuery{Job: job}
 	q.Lock, q.Prefix = name.query()
 	known, err := ask(cmd.Context(), p, with((*admin.Client).Jobs, q))
 	switch {
@@ -114,7 +119,7 @@ func (p *program) explainDismissal(cmd *cobra.Command, name pattern, a api.Dismi
 		return fmt.Errorf("%w: no such job has run: lockctl jobs lists the names, and a prefix needs a * at its end", errRefused)
 	case silence == 0 && slices.ContainsFunc(known.Jobs, func(j api.Job) bool { return j.Warning != "" }):
 		fmt.Fprintln(p.errs, "lockctl: a warning lasts until its cause or its run has ended; to silence it for a time, add --for")
-	case silence == 0 && slices.ContainsFunc(known.Jobs, func(j api.Job) bool { return j.OverdueHost != "" || j.Warning != "" }):
+	case silence == 0 && slices.ContainsFunc(known.Jobs, func(j api.Job) bool { return j.OverdueHost != "" || j.Stuck != "" }):
 		return fmt.Errorf("%w: a running job stays in trouble: see lockctl jobs --check, or add --for TIME to silence it", errRefused)
 	case silence == 0:
 		fmt.Fprintln(p.errs, "lockctl: there was no open failure and no overdue run to dismiss; if a job will not run again, add --retired")

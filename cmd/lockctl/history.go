@@ -200,7 +200,7 @@ func (p *program) historyTable(list []api.Record, first, withFences bool) {
 			fmt.Fprintf(w, "%-*s\tLOCK\tUSER\tHOST\tWAIT\tHELD\tRESULT\t%sCOMMAND\n", len(time.DateTime), "START", fence("FENCE"))
 			headed = true
 		}
-		lock, waited, held, what := lockNames(r), "-", "-", plain(r.Command)
+		lock, waited, held, what := lockNames(r), "-", "-", plain(explain.WithJob(r.Command, r.Job, r.Locks...))
 		if len(r.Slots) > 0 && len(r.Locks) == 1 {
 			lock += "[" + explain.SlotRanges(r.Slots) + "]"
 		}

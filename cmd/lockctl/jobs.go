@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -17,6 +18,23 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
+// maxFailureLines is the number of open failures that jobs prints for one lock.
+const maxFailureLines = 3
+
+// jobName is the value of --job, as the HTTP API has it.
+type jobName string
+
+func (n *jobName) String() string { return string(*n) }
+func (n *jobName) Type() string   { return "string" }
+
+func (n *jobName) Set(text string) error {
+	*n = jobName(transport.ToUTF8(strings.TrimSpace(text)))
+	if *n == "" {
+		return errors.New("the name is empty; is a variable not set?")
+	}
+	return nil
+}
+
 func (p *program) jobsCommand() *cobra.Command {
 	var q admin.JobQuery
 	var check, quiet bool
@@ -25,9 +43,10 @@ func (p *program) jobsCommand() *cobra.Command {
 		Use:   "jobs [PREFIX]",
 		Short: "List the jobs with their last results, failures first",
 		Long: `jobs has a line for each lock under which commands have run. RECENT counts its last 50 runs. A lock is
-FAILED while a user's program has failed under it, and has neither succeeded nor been dismissed since: see
-lockctl dismiss. A job with lockersh --once is OVERDUE if it has not run in its usual time. A running job
-is IN DOUBT if its host has been silent for too long, and has a WARNING if its checkpoints fail.
+FAILED while a job has failed under it, and has neither succeeded nor been dismissed since. The same job is
+a run with the same name of lockersh --job, or else a repetition: the same user, locks, host, directory and
+words. A job with lockersh --once is OVERDUE if it has not run in its usual time. A running job is IN DOUBT
+if its host has been silent for too long or its hold is stuck, and has a WARNING if its checkpoints fail.
 
 With --check, jobs lists only the jobs in these states. With --within, it also lists as LATE those that have
 not succeeded in that time. The exit status is 0 if there are none, 1 if there are some or no job matches,
@@ -35,7 +54,7 @@ and 69 if the cluster cannot tell.`,
 		Example: `  lockctl jobs
   lockctl jobs ci/ --user alice --failed
   lockctl jobs nightly/ --check --quiet
-  lockctl jobs --lock nightly/export --check --within 24h`,
+  lockctl jobs --lock db --job backup --check --within 24h`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			span, err := spanFlag(cmd, "within", within)
@@ -75,6 +94,7 @@ and 69 if the cluster cannot tell.`,
 	f := c.Flags()
 	f.StringVar(&q.Lock, "lock", "", "list only the lock with exactly this `name`")
 	f.StringVar(&q.User, "user", "", "count only the runs and waiters of the user with this `name`")
+	f.Var((*jobName)(&q.Job), "job", "count only the runs and waiters with this `name` of lockersh --job")
 	f.BoolVar(&q.Failed, "failed", false, "list only the jobs that are overdue, or have a warning or a failure among their recent runs")
 	f.BoolVar(&check, "check", false, "for monitors: end with status 1 if a job is FAILED, OVERDUE or IN DOUBT, or has a WARNING")
 	f.StringVar(&within, "within", "", "with --check: each job must also have succeeded in this `time`, such as 26h or 7d")
@@ -184,7 +204,7 @@ func laggardOf(j api.Job) api.Laggard {
 	case j.Laggard != nil:
 		return *j.Laggard
 	case j.LastSuccess != nil:
-		return api.Laggard{User: j.LastSuccess.User, Command: j.LastSuccess.Command, Succeeded: j.LastSuccess.Ended}
+		return api.Laggard{User: j.LastSuccess.User, Command: j.LastSuccess.Command, Job: j.LastSuccess.Job, Succeeded: j.LastSuccess.Ended}
 	}
 	return api.Laggard{}
 }
@@ -205,6 +225,9 @@ func (p *program) printJobs(list []api.Job, within time.Duration, none string) e
 		result, host, ended, success, recent := "-", "-", "-", "-", "-"
 		if j.Last != nil {
 			result, host, ended = explain.Outcome(*j.Last), orDash(j.Last.Host), explain.Time(j.Last.Ended)
+		}
+		if j.Last != nil {
+			result = explain.WithJob(result, plain(j.Last.Job), plain(j.Lock))
 		}
 		if j.Runs > 0 {
 			recent = fmt.Sprintf("%d of %d failed", j.Failures, j.Runs)
@@ -232,12 +255,24 @@ func (p *program) adviseOnJob(j api.Job, within time.Duration) {
 	if historyHasFailure && !otherTrouble {
 		fmt.Fprintf(p.errs, "lockctl: to read the last lines of failed runs, use lockctl logs --failed %s\n", explain.Argument(j.Lock))
 	}
+	var failed string
+	if len(j.Open) > 0 {
+		failed = j.Open[0].Last.Job
+	}
 	switch {
 	case j.OpenFailures > 0 || j.Overdue:
-		fmt.Fprintf(p.errs, "lockctl: if the job need not run again, use lockctl dismiss %s\n", explain.Argument(j.Lock))
+		fmt.Fprintf(p.errs, "lockctl: if the job need not run again, use lockctl dismiss %s%s\n", jobOption(failed, j.Lock), explain.Argument(j.Lock))
 	case jobState(j, within) == "LATE" && j.Running == 0:
-		fmt.Fprintf(p.errs, "lockctl: if the job will not run again, use lockctl dismiss %s --retired\n", explain.Argument(j.Lock))
+		fmt.Fprintf(p.errs, "lockctl: if the job will not run again, use lockctl dismiss %s%s --retired\n", jobOption(laggardOf(j).Job, j.Lock), explain.Argument(j.Lock))
 	}
+}
+
+// jobOption returns the words that select a job with a name of its own, and a blank.
+func jobOption(job, lock string) string {
+	if job == "" || job == lock {
+		return ""
+	}
+	return "--job " + strings.TrimPrefix(explain.Argument(job), "-- ") + " "
 }
 
 func ago(unixMS int64) string {
@@ -249,7 +284,8 @@ func (p *program) printTrouble(j api.Job, within time.Duration) {
 	say := func(format string, args ...any) {
 		fmt.Fprintf(p.out, "%s: %s\n", plain(j.Lock), fmt.Sprintf(format, args...))
 	}
-	for _, f := range j.Open {
+	shown := j.Open[:min(len(j.Open), maxFailureLines)]
+	for _, f := range shown {
 		r := f.Last
 		what := "has failed"
 		switch {
@@ -258,10 +294,13 @@ func (p *program) printTrouble(j api.Job, within time.Duration) {
 		case !r.Failed:
 			what = "was left unfinished"
 		}
-		say("%s %s at %s on %s: %s", programOf(r.User, r.Command), what, explain.Time(r.Ended), orDash(r.Host), explain.Outcome(r))
+		say("%s %s at %s on %s: %s%s", programOf(r.User, explain.WithJob(r.Command, r.Job, j.Lock)), what, explain.Time(r.Ended), orDash(r.Host), explain.Failure(r), whyStillOpen(f))
 	}
-	if len(j.Open) > 0 && j.OpenFailures > len(j.Open) {
-		say("%d more failures are open", j.OpenFailures-len(j.Open))
+	if len(shown) > 0 && j.OpenFailures > len(shown) {
+		say("%d more failures are open: see lockctl history --failed %s", j.OpenFailures-len(shown), explain.Argument(j.Lock))
+	}
+	if j.Stuck != "" {
+		say("a hold is stuck: %s", transport.Printable(j.Stuck))
 	}
 	if j.OverdueHost != "" {
 		say("a run may be lost, because %s does not answer: see lockctl why %s", plain(j.OverdueHost), explain.Argument(j.Lock))
@@ -272,13 +311,24 @@ func (p *program) printTrouble(j api.Job, within time.Duration) {
 	switch l := laggardOf(j); {
 	case !isLate(j, within):
 	case l.Succeeded == 0:
-		say("no success of %s is known", programOf(l.User, l.Command))
+		say("no success of %s is known", programOf(l.User, explain.WithJob(l.Command, l.Job)))
 	default:
-		say("%s has last succeeded %s", programOf(l.User, l.Command), ago(l.Succeeded))
+		say("%s has last succeeded %s", programOf(l.User, explain.WithJob(l.Command, l.Job)), ago(l.Succeeded))
 	}
 	if j.SilencedUntil != 0 {
 		say("silenced until %s", explain.Time(j.SilencedUntil))
 	}
+}
+
+// whyStillOpen ends the line of a failure that has outlasted a success.
+func whyStillOpen(f api.OpenFailure) string {
+	switch {
+	case !f.OtherSuccess:
+		return ""
+	case f.Last.Job != "":
+		return "; a later run has succeeded, but not with this user and --job: run this job again, or use lockctl dismiss"
+	}
+	return "; a later run has succeeded, but was no repetition: name such runs with lockersh --job, or use lockctl dismiss"
 }
 
 // programOf names a user's program. Both may be unknown.
@@ -298,7 +348,7 @@ func jobState(j api.Job, within time.Duration) string {
 		return "FAILED"
 	case j.Overdue:
 		return "OVERDUE"
-	case j.OverdueHost != "":
+	case j.OverdueHost != "" || j.Stuck != "":
 		return "IN DOUBT"
 	case j.Warning != "":
 		return "WARNING"

@@ -155,9 +155,9 @@ func (p *program) printTable(t api.Locks, vacant string) {
 	fmt.Fprintln(w, head)
 	for i, h := range t.Holds {
 		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s\t%s\t%d%s\n",
-			names(h.Locks), plain(h.Owner), h.Fence, holdMode(h), process(h.Host, h.PID), duration(h.GrantedAgo), timeLeft(h.Left), h.Waiters, programCell(h.Program)+reasonCell(h.Reason))
+			names(h.Locks), plain(h.Owner), h.Fence, holdMode(h), process(h.Host, h.PID), duration(h.GrantedAgo), timeLeft(h.Left), h.Waiters, programCell(explain.WithJob(h.Program, h.Job, h.Locks...))+reasonCell(h.Reason))
 		for _, v := range after[i] {
-			printWaiter(w, v, programCell(v.Program))
+			printWaiter(w, v, programCell(explain.WithJob(v.Program, v.Job, v.Locks...)))
 		}
 	}
 	slices.SortStableFunc(unheld, func(a, b api.Waiter) int { return cmp.Compare(names(a.Locks), names(b.Locks)) })
@@ -165,7 +165,7 @@ func (p *program) printTable(t api.Locks, vacant string) {
 		if i == 0 || !slices.Equal(v.Locks, unheld[i-1].Locks) {
 			fmt.Fprintf(w, "%s\t%s\n", names(v.Locks), vacant)
 		}
-		printWaiter(w, v, programCell(v.Program))
+		printWaiter(w, v, programCell(explain.WithJob(v.Program, v.Job, v.Locks...)))
 	}
 	w.Flush()
 	p.printSuspended(t.Holds)

@@ -18,6 +18,7 @@ import (
 func (p *program) logsCommand() *cobra.Command {
 	var fence uint64
 	var failed bool
+	var job string
 	c := &cobra.Command{
 		Use:   "logs NAME",
 		Short: "Print the last lines of a job's output, and say where the rest is",
@@ -25,6 +26,7 @@ func (p *program) logsCommand() *cobra.Command {
 A line on standard error names the run, its host and its file. Only the job's user and administrators may
 read the output. Control characters are escaped; --json has the exact bytes.`,
 		Example: `  lockctl logs nightly
+  lockctl logs db --job backup
   lockctl logs build --fence 4711
   lockctl logs --failed 'ci/*'`,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -37,17 +39,17 @@ read the output. Control characters are escaped; --json has the exact bytes.`,
 			return oneLock(cmd, args)
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if cmd.Flags().Changed("fence") && (fence == 0 || failed) {
-				return errors.New("--fence wants the fence of a run, and cannot be used with --failed")
+			if cmd.Flags().Changed("fence") && (fence == 0 || failed || job != "") {
+				return errors.New("--fence wants the fence of a run, and cannot be used with --failed or --job")
 			}
 			p.findAdminSocket(cmd, sameNode)
 			if len(args) == 0 {
 				args = []string{"*"}
 			}
 			if failed {
-				return p.printFailedOutputs(cmd.Context(), parsePattern(args[0]))
+				return p.printFailedOutputs(cmd.Context(), parsePattern(args[0]), job)
 			}
-			err := p.printOutput(cmd.Context(), transport.ToUTF8(args[0]), fence)
+			err := p.printOutput(cmd.Context(), transport.ToUTF8(args[0]), job, fence)
 			if err != nil && parsePattern(args[0]).isPrefix {
 				fmt.Fprintln(p.errs, "lockctl: logs takes a prefix only with --failed")
 			}
@@ -55,13 +57,14 @@ read the output. Control characters are escaped; --json has the exact bytes.`,
 		},
 	}
 	c.Flags().Uint64Var(&fence, "fence", 0, "take the run with this `fence`; lockctl runs and history --failed list fences")
+	c.Flags().Var((*jobName)(&job), "job", "take only the runs with this `name` of lockersh --job")
 	c.Flags().BoolVar(&failed, "failed", false, "take all recent runs that have failed; NAME can then be 'PREFIX*', or be left out")
 	return c
 }
 
 // printFailedOutputs goes on after a run whose output is missing, or belongs to another user.
-func (p *program) printFailedOutputs(ctx context.Context, name pattern) (status error) {
-	q := admin.JobQuery{Failed: true, Recent: true}
+func (p *program) printFailedOutputs(ctx context.Context, name pattern, job string) (status error) {
+	q := admin.JobQuery{Failed: true, Recent: true, Job: job}
 	q.Lock, q.Prefix = name.query()
 	all, err := p.allJobs(ctx, q)
 	if err != nil {
@@ -78,10 +81,10 @@ func (p *program) printFailedOutputs(ctx context.Context, name pattern) (status 
 				continue
 			}
 			if r.Kind == api.RecordWait {
-				fmt.Fprintf(p.errs, "lockctl: %s, asked %s on %s: gave up after %s, so it has no output\n", plain(j.Lock), explain.Time(r.Began), orDash(r.Host), duration(r.Waited))
+				p.noteNoRun(j.Lock, r)
 				continue
 			}
-			switch err := p.printOutput(ctx, j.Lock, r.Fence); {
+			switch err := p.printOutput(ctx, j.Lock, "", r.Fence); {
 			case errors.Is(err, errRefused):
 				fmt.Fprintf(p.errs, "lockctl: %s, fence %d: %s\n", plain(j.Lock), r.Fence, transport.Printable(err.Error()))
 				status = exitStatus(exitRefused)
@@ -96,8 +99,13 @@ func (p *program) printFailedOutputs(ctx context.Context, name pattern) (status 
 }
 
 // printOutput prints the output of one run. It takes the name as the HTTP API has it.
-func (p *program) printOutput(ctx context.Context, lock string, fence uint64) error {
-	o, err := ask(ctx, p, func(c *admin.Client, ctx context.Context) (api.Output, error) { return c.Output(ctx, lock, fence) })
+func (p *program) printOutput(ctx context.Context, lock, job string, fence uint64) error {
+	o, err := ask(ctx, p, func(c *admin.Client, ctx context.Context) (api.Output, error) {
+		if job != "" {
+			return c.JobOutput(ctx, lock, job)
+		}
+		return c.Output(ctx, lock, fence)
+	})
 	if e, ok := errors.AsType[*admin.StatusError](err); ok && e.Code == http.StatusNotFound {
 		fmt.Fprintf(p.errs, "lockctl: %s\n", transport.Printable(e.Message))
 		return exitStatus(exitRefused)
@@ -109,8 +117,11 @@ func (p *program) printOutput(ctx context.Context, lock string, fence uint64) er
 		return p.printJSON(o)
 	}
 	r, host := o.Run, orDash(o.Run.Host)
-	run := fmt.Sprintf("lockctl: %s, fence %d, started %s on %s: %s", plain(lock), r.Fence, explain.Time(r.Began), host, explain.Outcome(r))
+	run := fmt.Sprintf("lockctl: %s, fence %d, started %s on %s: %s", plain(explain.WithJob(lock, r.Job, lock)), r.Fence, explain.Time(r.Began), host, explain.Outcome(r))
 	switch {
+	case r.Kind == api.RecordWait:
+		p.noteNoRun(lock, r)
+		return exitStatus(exitRefused)
 	case o.Path == "":
 		fmt.Fprintf(p.errs, "%s; %s\n", run, whyNoOutput(r))
 		return exitStatus(exitRefused)
@@ -124,6 +135,12 @@ func (p *program) printOutput(ctx context.Context, lock string, fence uint64) er
 	}
 	fmt.Fprint(p.out, explain.OutputText(o))
 	return nil
+}
+
+// noteNoRun describes a call that has failed without a run.
+func (p *program) noteNoRun(lock string, r api.Record) {
+	fmt.Fprintf(p.errs, "lockctl: %s, asked %s on %s: %s after %s, so it has no output\n",
+		plain(explain.WithJob(lock, r.Job, lock)), explain.Time(r.Began), orDash(r.Host), explain.Failure(r), duration(r.Waited))
 }
 
 // exitNoLog is the status of a lockersh that cannot open the file of --log. A job may end with it too.

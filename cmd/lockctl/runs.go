@@ -68,7 +68,7 @@ func (p *program) printRecentRuns(ctx context.Context, lock string, onlyFailed b
 	// A table never shortens a heading, so the blanks keep the times whole.
 	fmt.Fprintf(w, "HOST\t%-*s\tDURATION\tRESULT\tFENCE\tUSER\tCOMMAND\n", len(time.DateTime), "START")
 	for _, r := range list {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%s\t%s\n", orDash(r.Host), explain.Time(r.Began), duration(r.Took), explain.Outcome(r), r.Fence, orDash(r.User), orDash(r.Command))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%s\t%s\n", orDash(r.Host), explain.Time(r.Began), duration(r.Took), explain.Outcome(r), r.Fence, orDash(r.User), orDash(explain.WithJob(r.Command, r.Job)))
 	}
 	w.Flush()
 	return nil
@@ -86,7 +86,7 @@ func (p *program) printRuns(why api.Why) bool {
 		if r.Once {
 			once = "yes"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%d\t%s\t%s\n", orDash(r.Host), explain.Time(r.Began), duration(r.Took), status, once, r.Fence, plain(r.Owner), orDash(r.By))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%d\t%s\t%s\n", orDash(r.Host), explain.Time(r.Began), duration(r.Took), status, once, r.Fence, plain(explain.WithJob(r.Owner, r.Job, why.Lock)), orDash(r.By))
 	}
 	var holds []api.Hold
 	for _, h := range why.Holders {
@@ -97,7 +97,7 @@ func (p *program) printRuns(why api.Why) bool {
 		if h.Suspended != nil {
 			status = "suspended"
 		}
-		row(api.Run{Owner: h.Owner, Host: h.Host, Began: h.Began, Took: h.GrantedAgo, Once: h.Once, Fence: h.Fence}, status)
+		row(api.Run{Owner: h.Owner, Host: h.Host, Began: h.Began, Took: h.GrantedAgo, Once: h.Once, Fence: h.Fence, Job: h.Job}, status)
 	}
 	for _, r := range why.Runs {
 		switch {

@@ -33,6 +33,28 @@ func SortJobs(list []api.Job) {
 	})
 }
 
+// WithJob adds the name of a job to the name of its program, unless one of the job's locks has that name.
+func WithJob(program, job string, locks ...string) string {
+	switch {
+	case job == "" || slices.Contains(locks, job):
+		return program
+	case program == "":
+		return "job " + job
+	}
+	return program + " (job " + job + ")"
+}
+
+// Failure is [Outcome] with the reason why a call has ended without a run. It is for the records of an api.Job.
+func Failure(r api.Record) string {
+	switch {
+	case r.Kind != api.RecordWait || r.Reason == "":
+		return Outcome(r)
+	case r.Status == nil:
+		return Name(r.Reason)
+	}
+	return fmt.Sprint(Name(r.Reason), ": exit ", *r.Status)
+}
+
 // lastRun describes the result of the latest of these runs.
 func lastRun(r api.Run) string {
 	ended := r.Began + r.Took

@@ -49,6 +49,8 @@ func howEnded(r api.Record) string {
 	switch {
 	case r.Kind == api.RecordAction:
 		return Name(r.Action)
+	case r.Kind == api.RecordWait && r.Status != nil:
+		return fmt.Sprint("not started, exit ", *r.Status)
 	case r.Kind == api.RecordWait && voluntary:
 		return "gave up"
 	case r.Kind == api.RecordWait:
@@ -65,6 +67,8 @@ func howEnded(r api.Record) string {
 		return cause
 	case Saved(r.Cause, r.Status):
 		return cause + ", saved"
+	case voluntary && *r.Status != 0 && Succeeded(r):
+		return fmt.Sprint("exit ", *r.Status, ", a success")
 	case voluntary:
 		return fmt.Sprint("exit ", *r.Status)
 	}

@@ -57,6 +57,6 @@ func TestAlertsAndDashboardUseMetricsThatExist(t *testing.T) {
 }
 
 func (*adminFake) Runs() *history.Runs {
-	trouble := api.Job{Lock: "nightly", Open: []api.OpenFailure{{Last: api.Record{User: "ann"}}}, Overdue: true, OverdueHost: "h"}
+	trouble := api.Job{Lock: "nightly", Open: []api.OpenFailure{{Last: api.Record{User: "ann"}}}, Overdue: true, OverdueHost: "h", Stuck: "unsure"}
 	return &history.Runs{Schedules: []fsm.Schedule{{Lock: "nightly", Runs: 2}}, Pools: []history.Pool{{Lock: "gpu"}}, Trouble: api.Jobs{Jobs: []api.Job{trouble}}}
 }

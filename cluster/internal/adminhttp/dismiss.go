@@ -29,7 +29,7 @@ func (p *webPort) dismiss(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	c := fsm.Dismiss{
-		Selection: fsm.Selection{Lock: transport.FromUTF8(req.Lock), Prefix: req.Prefix, User: user},
+		Selection: fsm.Selection{Lock: transport.FromUTF8(req.Lock), Prefix: req.Prefix, User: user, Job: transport.FromUTF8(req.Job)},
 		By:        orderedBy(who), For: fsm.Millis(max(req.For, 0)), Retired: req.Retired,
 	}
 	if req.For < 0 {

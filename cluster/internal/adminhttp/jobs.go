@@ -18,9 +18,14 @@ func (p *webPort) jobs(ctx context.Context, h historyRead) (any, error) {
 	}
 	q := history.JobQuery{
 		Lock: h.query.Lock, Prefix: h.query.Prefix, User: h.query.User, Failed: h.query.Failed,
-		After: []byte(transport.FromUTF8(h.request.URL.Query().Get("after"))), Recent: h.recent,
+		After: []byte(transport.FromUTF8(h.request.URL.Query().Get("after"))), Recent: h.recent, Job: h.job(),
 	}
 	return history.JobSource(node.Jobs).Visible(ctx, q, h.sees, h.admin)
+}
+
+// job returns the parameter with the name of a job.
+func (h historyRead) job() []byte {
+	return []byte(transport.FromUTF8(h.request.URL.Query().Get("job")))
 }
 
 // sequels returns the sequels for one answer.
@@ -35,6 +40,7 @@ func (p *webPort) sequels() *history.Sequels {
 // output answers GET /v1/output.
 func (p *webPort) output(ctx context.Context, h historyRead) (any, error) {
 	var mayMove bool
+	h.query.Job = h.job()
 	o, err := h.source.Output(ctx, h.query, h.sees, func(r *history.Record) error {
 		mayMove = r.MayMove()
 		return p.access.MayReadOutput(h.who, r.UserName())

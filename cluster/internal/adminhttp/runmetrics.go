@@ -29,9 +29,10 @@ var (
 	onceRecent  = runSeries("once_recent_period_seconds", "The longest time between the starts of two of the last runs of lockersh --once; absent until the second run.", "lock")
 	onceOmitted = runSeries("once_omitted", "Locks of lockersh --once that have no series, because there are too many or this scraper may not list them.")
 
-	jobFailures    = runSeries("job_open_failures", "A user's programs under a lock that have failed, and have neither succeeded nor been dismissed since; absent if there are none.", "lock", "user")
+	jobFailures    = runSeries("job_open_failures", "A user's jobs under a lock that have failed, and have neither succeeded nor been dismissed since; absent if there are none.", "lock", "user")
 	jobOverdue     = runSeries("job_overdue", "1 if a job of lockersh --once has not run in its usual time; absent otherwise.", "lock")
 	jobHostOverdue = runSeries("job_host_overdue", "1 if the host of a running job has been silent for too long; absent otherwise.", "lock")
+	jobStuck       = runSeries("job_stuck", "1 if only a person can end a hold whose job may be over; absent otherwise.", "lock")
 	jobsOmitted    = runSeries("jobs_omitted", "Jobs in trouble that have no series, because there are too many or this scraper may not list them.")
 
 	poolSlots    = runSeries("pool_slots", "The stored count of a pool's slots.", "lock")
@@ -136,6 +137,9 @@ func (c runCollector) collectJobs(ch chan<- prometheus.Metric) {
 		}
 		if j.Overdue {
 			gauge(jobOverdue, 1, j.Lock)
+		}
+		if j.Stuck != "" {
+			gauge(jobStuck, 1, j.Lock)
 		}
 		if j.OverdueHost != "" {
 			gauge(jobHostOverdue, 1, j.Lock)

@@ -29,10 +29,15 @@ func (s *session) withUser(a fsm.Acquire, q *transport.Request) fsm.Acquire {
 
 // takeCancel returns the answer to a CANCEL that has come for a waiting LOCK, or else nil.
 func (s *session) takeCancel() *transport.Fault {
-	switch {
-	case s.proto < 2 || !s.in.TakeCancel():
+	if s.proto < 2 || !s.in.TakeCancel() {
 		return nil
-	case s.in.TimedOut():
+	}
+	return s.cancelAnswer()
+}
+
+// cancelAnswer returns the answer to the CANCEL that the session has just taken.
+func (s *session) cancelAnswer() *transport.Fault {
+	if s.in.TimedOut() {
 		return errGaveUp
 	}
 	return errCancelled
@@ -55,13 +60,25 @@ func (s *session) hasGivenUp(q *transport.Request, answer error) bool {
 func (s *session) endWait(h *sessionHold, answer error) {
 	ctx, cancel := context.WithTimeout(s.ctx, cancelWait)
 	defer cancel()
+	s.noteGiveUp(ctx, h, answer)
+	h.claim.Withdraw(ctx)
+}
+
+// refuseWithdrawn answers a LOCK whose request has left the queue for a time. It may have given up too.
+func (s *session) refuseWithdrawn(h *sessionHold, answer *transport.Fault) bool {
+	ctx, cancel := context.WithTimeout(s.ctx, cancelWait)
+	defer cancel()
+	s.noteGiveUp(ctx, h, answer)
+	return s.refuse(answer)
+}
+
+func (s *session) noteGiveUp(ctx context.Context, h *sessionHold, answer error) {
 	q := &h.request
 	isRun := q.Job.Reports || q.Record || q.Once != 0
 	if isRun && s.hasGivenUp(q, answer) {
 		a := s.withUser(acquireCommand(q), q)
 		_, _ = s.node.Submit(ctx, a.GiveUp(h.claim.Ask(), millis(time.Since(h.arrived)))) // the withdrawal matters more, and follows anyway
 	}
-	h.claim.Withdraw(ctx)
 }
 
 // callOf returns the Call of a request whose other terms are in a. Some terms already say that one run stands for

@@ -42,7 +42,7 @@ func (s *session) probe(h *sessionHold, grant fsm.Event) bool {
 		s.withdraw(h.claim)
 		return s.waitWhileStopped(h, func() bool { return !s.in.TakeHere() })
 	case errors.As(err, &f):
-		s.withdraw(h.claim)
+		s.endWait(h, f)
 		return s.refuse(f)
 	}
 	s.dropGrant(h, err)
@@ -73,7 +73,7 @@ func (s *session) awaitHere(h *sessionHold) error {
 		case s.in.TakeHere():
 			return nil
 		case s.in.TakeCancel():
-			return errCancelled
+			return s.cancelAnswer()
 		case !time.Now().Before(s.waitEnd):
 			return errNoSign
 		}
@@ -93,7 +93,7 @@ func (s *session) waitWhileStopped(h *sessionHold, stopped func() bool) bool {
 	q, end := h.request, s.waitEnd
 	for stopped() {
 		if !end.IsZero() && time.Now().After(end) {
-			return s.refuse(waitTimeout(h))
+			return s.refuseWithdrawn(h, waitTimeout(h))
 		}
 		s.waitEnd = time.Now().Add(stoppedEvery)
 		err := s.in.Fill()
@@ -106,7 +106,7 @@ func (s *session) waitWhileStopped(h *sessionHold, stopped func() bool) bool {
 			s.closeGracefully()
 			return false
 		case s.proto >= 2 && s.in.TakeCancel():
-			return s.refuse(errCancelled)
+			return s.refuseWithdrawn(h, s.cancelAnswer())
 		case err != nil && !errors.Is(err, errWoken):
 			s.noteLost(h)
 			return false

@@ -52,6 +52,7 @@ type runRow struct {
 	api.Record
 	Outcome, Class, Time, URL string
 	Ago, Held                 span
+	OtherSuccess              bool // see api.OpenFailure
 }
 
 // jobPage is the body of the page of one job, with the output of one run.
@@ -128,7 +129,7 @@ func (s *states) readTrouble(ctx context.Context, st *state) {
 	}, false)
 }
 
-// withJobs keeps the banner from being green above jobs that need attention.
+// withJobs keeps the banner from being green above jobs that need attention. Red is for the cluster itself.
 func (c *Console) withJobs(v verdict, p *page) verdict {
 	if v.Red {
 		return v
@@ -150,7 +151,7 @@ func (c *Console) withJobs(v verdict, p *page) verdict {
 	default:
 		return v
 	}
-	v.Red, v.Line = true, api.Problem{Text: "The cluster works, but " + text + ".", Do: "See lockctl jobs --check."}
+	v.Amber, v.Line = true, api.Problem{Text: "The cluster works, but " + text + ".", Do: "See lockctl jobs --check."}
 	return v
 }
 
@@ -190,6 +191,9 @@ func (c *Console) job(ctx context.Context, p *page) any {
 	case err != nil:
 		b.Refusal = "Cannot read the output: " + err.Error() + "."
 	}
+	if err == nil && b.Output.Run.Kind == api.RecordWait {
+		b.Run, b.Refusal = nil, "The last call has ended without a run: "+explain.Failure(b.Output.Run)+"."
+	}
 	b.Text = explain.OutputText(b.Output)
 	return b
 }
@@ -197,7 +201,11 @@ func (c *Console) job(ctx context.Context, p *page) any {
 func (p *page) job(j api.Job) jobRow {
 	name := transport.FromUTF8(j.Lock)
 	r := jobRow{Job: j, Name: name, Result: p.run(name, j.Last), Success: p.run(name, j.LastSuccess), Fault: p.run(name, j.LastFailure)}
-	r.Faults = describe(j.Open, topHolders, func(f api.OpenFailure) *runRow { return p.run(name, &f.Last) })
+	r.Faults = describe(j.Open, topHolders, func(f api.OpenFailure) *runRow {
+		row := p.run(name, &f.Last)
+		row.Outcome, row.OtherSuccess = explain.Failure(f.Last), f.OtherSuccess
+		return row
+	})
 	r.Faults.More = max(j.OpenFailures-len(r.Faults.Rows), 0)
 	for _, v := range slices.Backward(j.Recent) {
 		r.Strip = append(r.Strip, *p.run(name, &v))

@@ -35,7 +35,7 @@ func TestPagesShowFailedJobsAndTheirOutputAsText(t *testing.T) {
 	first := s.logged("ann", "nightly", "<script>\x1b]0;title\a\xff", 3)
 	s.logged("ann", "nightly", "second", 4)
 	s.logged("ann", "hr/pay", "hidden", 1)
-	s.check("/console/hosts", "", "the job nightly needs attention", "!verdict green")
+	s.check("/console/hosts", "", "verdict amber", "the job nightly needs attention")
 	s.check("/", "", "Jobs that need attention", ">nightly<", "exit 4", "!backup", "!hr/pay")
 	s.check("/console/jobs", "", ">nightly<", `class="failed"`, `class="failed"`, "2 of 2 failed", ">backup<", `class="succeeded"`, "!hr/pay")
 	s.check("/console/jobs?show=failed", "", ">nightly<", "!backup")

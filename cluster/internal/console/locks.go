@@ -42,7 +42,7 @@ func (p *page) holder(h *fsm.Hold) *party {
 	t := p.table
 	alone := fsm.Table{Now: t.Now, Clock: t.Clock, Hosts: t.Hosts, Sites: t.Sites, Holds: []*fsm.Hold{h}}
 	r.States = keep(explain.States(view.Of(alone).Hold(0)), func(s explain.State) bool { return s.Word != "" })
-	r.Reason, r.Labels, r.Program, r.End = h.Details().Reason, p.holdLabels(h), view.Program(h.Command), p.endOf(h)
+	r.Reason, r.Labels, r.Program, r.End = h.Details().Reason, p.holdLabels(h), explain.WithJob(view.Program(h.Command), h.Call.Name, h.Locks...), p.endOf(h)
 	r.Doubt = p.table.Hosts.Doubt(h)
 	label, path, effect := "Break", "/v1/break", "Its process may go on running."
 	switch {
@@ -68,7 +68,7 @@ func (p *page) waiter(w *fsm.Wait) *party {
 	case len(q.Locks) > 1 && q.Wants().Take < 2:
 		r.Note = "needs one of its locks"
 	}
-	r.Reason, r.Labels, r.Program = q.Wants().Reason, p.waitLabels(&q), view.Program(q.Command)
+	r.Reason, r.Labels, r.Program = q.Wants().Reason, p.waitLabels(&q), explain.WithJob(view.Program(q.Command), q.Call.Name, q.Locks...)
 	return r
 }
 

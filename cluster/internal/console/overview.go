@@ -25,6 +25,7 @@ const (
 // verdict is the line at the top of every page.
 type verdict struct {
 	Red    bool
+	Amber  bool        // only jobs are in trouble
 	Line   api.Problem // the worst problem, or the good news
 	Others some[api.Problem]
 }

@@ -95,7 +95,8 @@ func TestEachTroubleIsFoundAndExplained(t *testing.T) {
 		{"upgrade", api.Notice, "1.0.0 on n1; 1.0.0+0123456789ab on n2", func(f *Facts) { f.Members[1].Version = "1.0.0+0123456789ab" }},
 		{"refused", api.Warning, "too old: a, b / upgrade", func(f *Facts) { f.Refused = map[string]string{"b": TooOld, "a": TooOld} }},
 		{"refused", api.Notice, "comes from 192.0.2.7", func(f *Facts) { f.WrongKey = []string{"192.0.2.7"} }},
-		{"stuck", api.Warning, "run lockctl break --fence 7 LOCK", func(f *Facts) { f.Table.Stuck = []api.Hold{{Lock: "db", Fence: 7, Stranded: true}} }},
+		{"stuck", api.Warning, "run lockctl break --fence 7 LOCK", func(f *Facts) { f.Table.Stuck = []api.Hold{{Lock: "db", Fence: 7, Stranded: true, Waiters: 1}} }},
+		{"stuck", api.Notice, "the next request would wait", func(f *Facts) { f.Table.Stuck = []api.Hold{{Lock: "db", Fence: 7, Stranded: true}} }},
 		{"server", api.Warning, "replaces it when it has been silent for 1m0s", func(f *Facts) { f.ReplaceAfter, f.Servers[1].Reachable = time.Minute, false }},
 		{"server", api.Warning, "enough servers are there", func(f *Facts) {
 			f.ReplaceAfter, f.Expect, f.Servers[0].Voter, f.Servers[1].Reachable = time.Minute, 1, true, false

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/lockerd/lockerd/cluster/api"
@@ -9,15 +10,19 @@ import (
 	"github.com/lockerd/lockerd/internal/explain"
 )
 
-// stuckOf returns the unsure and stranded holds that block a waiter, and that only a person can end.
-func stuckOf(m *fsm.Machine, now fsm.Millis) (stuck []api.Hold) {
-	holds := m.Blocking(func(h *fsm.Hold) bool { return h.Stranded() || h.Unsure() != "" })
-	for _, h := range view.Locks(fsm.Table{Now: now, Holds: holds, Clock: m.Clock()}, "").Holds {
-		if explain.Stuck(h) {
-			stuck = append(stuck, h)
-		}
-	}
+// stuckOf returns the stuck holds, first those that block a waiter.
+func stuckOf(m *fsm.Machine, now fsm.Millis) []api.Hold {
+	stuck := view.Stuck(m, now)
+	slices.SortStableFunc(stuck, func(a, b api.Hold) int { return min(b.Waiters, 1) - min(a.Waiters, 1) })
 	return stuck
+}
+
+// urgency says how much a stuck hold matters to the cluster.
+func urgency(h api.Hold) (severity, effect string) {
+	if h.Waiters == 0 {
+		return api.Notice, "the next request would wait"
+	}
+	return api.Warning, "requests wait"
 }
 
 func (f *Facts) checkStuck(p *findings) {
@@ -29,9 +34,11 @@ func (f *Facts) checkStuck(p *findings) {
 			work = "a container"
 		}
 		h.Lock, h.KeptBy = "LOCK", work
-		p.add(api.Warning, "stuck", "lockctl locks shows the name of the lock", "requests wait for the hold with fence %d: %s", h.Fence, explain.Doubt(h))
+		severity, effect := urgency(h)
+		p.add(severity, "stuck", "lockctl locks shows the name of the lock", "%s for the hold with fence %d: %s", effect, h.Fence, explain.Doubt(h))
 	}
 	if more := len(stuck) - maxListed; more > 0 {
-		p.add(api.Warning, "stuck", "lockctl locks marks them", "requests wait for %d more unsure or stranded holds", more)
+		severity, effect := urgency(stuck[maxListed])
+		p.add(severity, "stuck", "lockctl locks marks them", "%s for %d more unsure or stranded holds", effect, more)
 	}
 }

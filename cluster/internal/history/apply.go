@@ -79,7 +79,7 @@ func (s *Store) addEvent(e *fsm.Event, sites fsm.Sites, now int64) {
 		r := Record{
 			Kind: Wait, Locks: e.Locks, Began: now - int64(e.Wait.Waited(s.now)), Ended: now, Mode: e.Mode, Cause: e.Cause, By: e.By,
 			Owner: e.Owner, Host: e.Process.Host, PID: e.Process.PID, Command: e.Wait.Request.Command, Reason: e.Wait.Request.Wants().Reason,
-			On: sites.HostOf(e.Process.Origin()), User: e.Wait.Request.User, GaveUp: e.GaveUp,
+			On: sites.HostOf(e.Process.Origin()), User: e.Wait.Request.User, GaveUp: e.GaveUp, Exit: e.Exit, JobName: e.Wait.Request.Call.Name,
 		}
 		if e.Cause == fsm.CauseUnfit {
 			r.Reason, r.By = e.By, ""
@@ -102,7 +102,7 @@ func holdRecord(h *fsm.Hold, sites fsm.Sites, now fsm.Moment) Record {
 	return Record{
 		Locks: h.Locks, Began: min(began, int64(now.Unix)), Ended: int64(now.Unix), Waited: int64(h.Waited),
 		Fence: h.Fence, Mode: h.ShownMode(), Slots: d.Numbers, Takes: d.Takes, Reserved: d.Reserved && !h.Lingers(), Under: h.Under(), Run: h.IsRun(),
-		User: d.User, Job: d.Job, Continues: d.Continues,
+		User: d.User, Job: d.Job, JobName: h.Call.Name, Continues: d.Continues,
 		Owner: h.Owner, Host: h.Process.Host, PID: h.Process.PID, Command: h.Command, Reason: d.Reason, On: sites.HostOf(h.Process.Origin()),
 	}
 }

@@ -12,7 +12,7 @@ func (r *Record) Describe(admin bool) api.Record {
 	text := transport.ToUTF8
 	d := api.Record{
 		Kind: api.RecordHold, Locks: transport.ListToUTF8(r.Locks), Began: r.Began, Ended: r.Ended,
-		Host: text(r.Host), Reason: text(r.Reason), By: text(r.By),
+		Host: text(r.Host), Reason: text(r.Reason), By: text(r.By), Job: text(r.JobName),
 	}
 	switch r.Kind {
 	case Gap:

@@ -75,7 +75,7 @@ func (r result) leavesWork(later []result, p *present) bool {
 func (t *presentJobs) addEarlierFailures(d *api.Job, lock string, j *job, q *JobQuery, until int64) {
 	for _, r := range j.earlierFailures(t.of(lock), until) {
 		user := r.actors.Value().user
-		if !q.wantsUser(user) || t.mutedUntil(lock, user) != 0 {
+		if !q.wantsJob(user, "") || t.mutedUntil(lock, user, "") != 0 {
 			continue
 		}
 		d.OpenFailures++
@@ -93,7 +93,7 @@ func (r Reader) Handover(ctx context.Context) (commands []fsm.Reopen, err error)
 	if until == 0 {
 		return nil, nil
 	}
-	table := r.readTable(&JobQuery{Prefix: true}, false)
+	table := r.readTable(&JobQuery{Prefix: true, Failed: true}, false)
 	err = r.catchUp(ctx, false)
 	if err != nil {
 		return nil, err

@@ -78,6 +78,7 @@ type result struct {
 // actors are the texts that most runs of a job share.
 type actors struct {
 	user, host, command, by string
+	name, reason            string // of the job, and of a failed call
 	jobLock                 string // only for a run with slots and a whole lock: that lock, which tells it from the pool's other jobs
 }
 
@@ -87,7 +88,10 @@ func newIndex() *index {
 }
 
 func resultOf(r *Record) result {
-	who := actors{user: r.UserName(), host: r.Host, command: r.Command, by: r.By}
+	who := actors{user: r.UserName(), host: r.Host, command: r.Command, by: r.By, name: r.JobName}
+	if r.isFailedCall() {
+		who.reason = r.Reason
+	}
 	if len(r.Takes) > 0 && !r.isPooled() {
 		who.jobLock = r.jobLock()
 	}
@@ -101,6 +105,7 @@ func resultOf(r *Record) result {
 func (r result) record() *Record {
 	a := r.actors.Value()
 	v := &Record{Fence: r.fence, Began: r.began, Ended: r.ended, Exit: r.exit, Cause: r.cause, Job: r.job, User: a.user, Host: a.host, Command: a.command, By: a.by}
+	v.JobName, v.Reason = a.name, a.reason
 	if r.gaveUp {
 		v.Kind, v.GaveUp = Wait, true
 	}

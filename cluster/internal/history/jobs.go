@@ -24,19 +24,57 @@ type JobQuery struct {
 	Prefix bool   // Lock is the beginning of a name
 	After  []byte // only later names
 	User   []byte // only this user's runs and waiters count
+	Job    []byte // only those with this name
 	Failed bool   // only the jobs that are overdue, or have a warning or a recent failure
 	Recent bool   // set Job.Recent
 	Stale  bool   // as in Query
 
 	// Trouble is for a summary. With Failed, it selects only the jobs that need attention, and does not wait for the index.
 	Trouble bool
+
+	last string // if not empty, the page ends at this name or before it: see endPage
 }
 
 func (q *JobQuery) wantsName(name string) bool {
-	return name > string(q.After) && strings.HasPrefix(name, string(q.Lock)) && (q.Prefix || len(name) == len(q.Lock))
+	return name > string(q.After) && (q.last == "" || name <= q.last) &&
+		strings.HasPrefix(name, string(q.Lock)) && (q.Prefix || len(name) == len(q.Lock))
 }
 
 func (q *JobQuery) wantsUser(user string) bool { return len(q.User) == 0 || user == string(q.User) }
+
+func (q *JobQuery) wantsJob(user, name string) bool {
+	return q.wantsUser(user) && (len(q.Job) == 0 || name == string(q.Job))
+}
+
+func (q *JobQuery) pageSize() int {
+	if q.Recent {
+		return pageJobs / 10
+	}
+	return pageJobs
+}
+
+// endPage returns the first locks with results that fill a page, and ends the query at the last of them.
+// So a page does not pay for the results of the later pages. It is for a query that lists every lock with a result.
+func (q *JobQuery) endPage(m *fsm.Machine) (locks []string) {
+	size := q.pageSize()
+	cut := func() {
+		slices.Sort(locks)
+		locks, q.last = locks[:size], locks[size-1]
+	}
+	wanted := func(j *fsm.JobResult) bool { return q.wantsJob(j.User, j.Name) }
+	for _, lock := range m.LocksWithResults() {
+		if q.wantsName(lock) && (len(q.User)+len(q.Job) == 0 || slices.ContainsFunc(m.Results(lock), wanted)) {
+			locks = append(locks, lock)
+		}
+		if len(locks) == 2*size {
+			cut()
+		}
+	}
+	if len(locks) > size {
+		cut()
+	}
+	return locks
+}
 
 // JobSource returns one page of jobs. It applies no lock rules, and hides no part of a command.
 type JobSource func(context.Context, JobQuery) (api.Jobs, error)
@@ -98,27 +136,24 @@ func (r Reader) Jobs(ctx context.Context, q JobQuery) (api.Jobs, error) {
 			return api.Jobs{}, fmt.Errorf("the server is still reading its history: %w", err)
 		}
 	}
-	limit := pageJobs
-	if q.Recent {
-		limit /= 10
-	}
 	x := r.Store.jobs
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	since := r.indexSince()
 	p := api.Jobs{Jobs: []api.Job{}, Since: max(since, x.born), Stale: q.Stale, Forgotten: table.forgotten, Recorded: table.judges && unjudged == 0}
+	p.Job = transport.ToUTF8(string(q.Job))
 	p.Gaps = slices.ContainsFunc(x.gaps, func(g stretch) bool { return g.ended >= since })
 	add := func(name string) bool {
 		j, _ := x.all.Get(&job{name: name})
 		d := table.describe(name, j, &q, since, unjudged)
-		wanted := d.Last != nil || table.of(name).hasCommand
+		wanted := d.Last != nil || table.of(name).hasCommand || d.Stuck != ""
 		if q.Failed {
 			wanted = d.LastFailure != nil && !q.Trouble || d.NeedsAttention()
 		}
 		if wanted {
 			p.Jobs = append(p.Jobs, d)
 		}
-		if len(p.Jobs) == limit {
+		if len(p.Jobs) == q.pageSize() {
 			p.Next = d.Lock
 		}
 		return p.Next == ""
@@ -158,13 +193,14 @@ func (t *presentJobs) describe(name string, j *job, q *JobQuery, since, unjudged
 	j.addRuns(&d, name, p, q, since)
 	t.addTrouble(&d, name, q)
 	p.addSuccesses(&d, name)
-	if d.Last == nil && len(p.results) > 0 {
+	if len(p.results) > 0 && (d.Last == nil || p.results[0].Request != 0 && int64(p.results[0].Last.Ended) > d.Last.Ended) { // the index has no lost waiters
 		d.Last = new(describeRun(p.results[0], p.results[0].Last))
 	}
 	if unjudged != 0 {
 		t.addEarlierFailures(&d, name, j, q, unjudged)
 	}
-	for _, open := range d.Open {
+	for i, open := range d.Open {
+		d.Open[i].OtherSuccess = d.LastSuccess != nil && d.LastSuccess.Ended > open.Last.Ended
 		isRecent := func(r result) bool {
 			return r.ended >= since && uint64(r.fence) == open.Last.Fence && (!r.gaveUp || r.ended == open.Last.Ended)
 		}
@@ -182,7 +218,7 @@ func (t *presentJobs) describe(name string, j *job, q *JobQuery, since, unjudged
 
 // addRuns sets the fields of a job that follow from its recent runs.
 func (j *job) addRuns(d *api.Job, lock string, p *present, q *JobQuery, since int64) {
-	wanted := func(r result) bool { return r != result{} && q.wantsUser(r.actors.Value().user) }
+	wanted := func(r result) bool { return r != result{} && q.wantsJob(r.actors.Value().user, r.actors.Value().name) }
 	for i, r := range j.recent {
 		if !wanted(r) || r.ended < since {
 			continue
@@ -218,13 +254,16 @@ func (j *job) addRuns(d *api.Job, lock string, p *present, q *JobQuery, since in
 var ErrNoRun = errors.New("the history has no such run")
 
 // Output returns the output of the run of a lock with this fence. Fence 0 means the run that ended
-// last, or else a running one. Output reads the text only after may has accepted the run.
+// last, or else a running one; a call that has failed without a run counts too. Output
+// reads the text only after may has accepted the run.
 func (src Source) Output(ctx context.Context, q Query, sees func(locks []string) bool, may func(*Record) error, admin bool) (o api.Output, err error) {
 	var run *Record
+	job := string(q.Job)
 	q = Query{Lock: q.Lock, Fence: q.Fence, Stale: q.Stale, Runs: true, Limit: 100}
-	isFound := func() bool { return run != nil && (run.Kind == Hold || q.Fence != 0) }
+	isFound := func() bool { return run != nil && (run.Kind != Running || q.Fence != 0) }
 	_, err = src.Walk(ctx, q, func(r *Record) bool {
-		if r.IsRun() && r.Fence == cmp.Or(q.Fence, r.Fence) && sees(r.Locks) && !isFound() && (run == nil || r.Kind == Hold) {
+		matches := (r.IsRun() || r.isFailedCall()) && r.Fence == cmp.Or(q.Fence, r.Fence) && r.JobName == cmp.Or(job, r.JobName)
+		if matches && sees(r.Locks) && !isFound() && (run == nil || r.Kind != Running) {
 			run = new(*r)
 		}
 		return false
@@ -240,6 +279,9 @@ func (src Source) Output(ctx context.Context, q Query, sees func(locks []string)
 		return o, err
 	}
 	o.Run = run.Describe(admin)
+	if run.Kind == Wait {
+		return o, nil
+	}
 	q.Runs, q.Outputs, q.Fence, q.Since = false, true, run.Fence, run.Began
 	_, err = src.Walk(ctx, q, func(r *Record) bool {
 		if r.Kind == Output && r.Fence == run.Fence && r.Owner == run.Owner && cmp.Or(r.User, run.UserName()) == run.UserName() && !o.Ended {

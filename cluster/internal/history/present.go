@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/transport"
@@ -16,12 +17,19 @@ import (
 type present struct {
 	holds      []*fsm.Hold // only runs
 	inDoubt    []*fsm.Hold // those of holds whose hosts are overdue
+	stuck      []stuckHold
 	waiters    int
 	hasCommand bool
 	sequels    map[fsm.JobID]sequel
 	results    []*fsm.JobResult
 	schedule   fsm.Schedule
 	runs       []*fsm.Run // of a schedule, whose period may be longer than the history
+}
+
+// stuckHold is a hold of view.Stuck.
+type stuckHold struct {
+	*fsm.Hold
+	why string
 }
 
 // presentJobs is the table's part of the answer to a query.
@@ -48,22 +56,31 @@ func (t *presentJobs) of(lock string) *present {
 // A query for one lock reads only that lock. For onlySuspects, see findSuspects.
 func (r Reader) readTable(q *JobQuery, onlySuspects bool) *presentJobs {
 	t := &presentJobs{byLock: make(map[string]*present), now: time.Now().UnixMilli()}
-	var table *fsm.Snapshot
+	var table *fsm.Claims
 	var holds []*fsm.Hold
 	var waits []*fsm.Wait
 	var results []*fsm.JobResult
 	var forgotten []fsm.Forgotten
 	var hosts fsm.Hosts
+	var stuck []stuckHold
 	var tableTime fsm.Millis
 	r.Table(func(m *fsm.Machine) {
 		forgotten, hosts, tableTime = m.Forgotten(), m.Hosts(), m.NowAt(fsm.Millis(t.now))
 		schedules := m.Schedules()
+		for _, h := range view.Stuck(m, tableTime) {
+			stuck = append(stuck, stuckHold{m.Hold(fsm.Fence(h.Fence)), explain.Doubt(h)})
+		}
 		switch {
 		case q.Prefix && onlySuspects:
 			t.suspects = findSuspects(m, schedules, tableTime)
 			holds, waits, results = readLocks(m, t.suspects)
+		case q.Prefix && !q.Failed:
+			table = m.SnapshotOfClaims()
+			for _, lock := range q.endPage(m) {
+				results = append(results, m.Results(lock)...)
+			}
 		case q.Prefix:
-			table, results = m.Snapshot(), m.AllResults()
+			table, results = m.SnapshotOfClaims(), m.AllResults()
 		default:
 			holds, waits, results = m.Holders(string(q.Lock)), slices.Collect(m.Queue(string(q.Lock))), m.Results(string(q.Lock))
 		}
@@ -79,20 +96,23 @@ func (r Reader) readTable(q *JobQuery, onlySuspects bool) *presentJobs {
 	}
 	t.mutes = slices.DeleteFunc(t.mutes, func(v fsm.Mute) bool { return int64(v.Until) <= t.now })
 	for _, j := range results {
-		if q.wantsName(j.Lock) && q.wantsUser(j.User) {
+		if q.wantsName(j.Lock) && q.wantsJob(j.User, j.Name) {
 			p := t.of(j.Lock)
 			p.results = append(p.results, j)
 		}
 	}
 	for _, h := range holds {
-		if h.IsRun() && q.wantsUser(h.UserName()) {
+		if h.IsRun() && q.wantsJob(h.UserName(), h.Call.Name) {
 			t.addHold(q, h, isOverdue(h, hosts, tableTime))
 		}
 	}
 	for _, w := range waits {
-		if q.wantsUser(w.Request.UserName()) {
+		if q.wantsJob(w.Request.UserName(), w.Request.Call.Name) {
 			t.addWaiter(q, &w.Request)
 		}
+	}
+	for _, h := range stuck {
+		t.addStuck(q, h)
 	}
 	for _, f := range forgotten {
 		overlaps := strings.HasPrefix(string(q.Lock), f.Prefix) || q.Prefix && strings.HasPrefix(f.Prefix, string(q.Lock))
@@ -101,6 +121,16 @@ func (r Reader) readTable(q *JobQuery, onlySuspects bool) *presentJobs {
 		}
 	}
 	return t
+}
+
+// addStuck notes a stuck hold for its own job, and for the jobs that wait behind it.
+func (t *presentJobs) addStuck(q *JobQuery, h stuckHold) {
+	for _, name := range h.Locks {
+		if q.wantsName(name) && (q.wantsJob(h.UserName(), h.Call.Name) || t.of(name).waiters > 0) {
+			p := t.of(name)
+			p.stuck = append(p.stuck, h)
+		}
+	}
 }
 
 func (t *presentJobs) wants(q *JobQuery, lock string) bool {
@@ -125,9 +155,9 @@ func (t *presentJobs) addHold(q *JobQuery, h *fsm.Hold, overdue bool) {
 		}
 		switch {
 		case d.Continues:
-			p.noteSequel(h.Jobs(), h.Process.Host)
+			p.noteSequel(h.Jobs(), h.Call.Name, h.Process.Host)
 		case d.Job.Resumes && !overdue:
-			p.noteSequel(h.Jobs(), "")
+			p.noteSequel(h.Jobs(), h.Call.Name, "")
 		}
 	}
 }
@@ -140,7 +170,7 @@ func (t *presentJobs) addWaiter(q *JobQuery, a *fsm.Acquire) {
 		p := t.of(name)
 		p.waiters, p.hasCommand = p.waiters+1, p.hasCommand || a.Command != ""
 		if a.Job.Resumes {
-			p.noteSequel(a.Jobs(), "")
+			p.noteSequel(a.Jobs(), a.Call.Name, "")
 		}
 	}
 }
@@ -148,17 +178,19 @@ func (t *presentJobs) addWaiter(q *JobQuery, a *fsm.Acquire) {
 // addTrouble sets the fields of a job that call for a person.
 func (t *presentJobs) addTrouble(d *api.Job, lock string, q *JobQuery) {
 	p := t.of(lock)
-	heard := func(user string) bool {
-		until := t.mutedUntil(lock, user)
+	heard := func(user, job string) bool {
+		until := t.mutedUntil(lock, user, job)
 		d.SilencedUntil = max(d.SilencedUntil, until)
 		return until == 0
 	}
 	slices.SortFunc(p.results, func(a, b *fsm.JobResult) int {
-		return cmp.Or(cmp.Compare(b.Last.Ended, a.Last.Ended), a.Compare(b.JobID))
+		if a.Last.Ended != b.Last.Ended {
+			return cmp.Compare(b.Last.Ended, a.Last.Ended)
+		}
+		return a.Compare(b.JobID)
 	})
 	for _, j := range p.results {
-		goesOn := j.Failures == 1 && j.Failure.Cause.Interrupts() && p.sequel(j.JobID, j.Failure.Saved()).moved
-		if !heard(j.User) || j.Failure == nil || goesOn {
+		if !heard(j.User, j.Name) || j.Failure == nil || p.goesOn(j) {
 			continue
 		}
 		d.OpenFailures++
@@ -167,25 +199,33 @@ func (t *presentJobs) addTrouble(d *api.Job, lock string, q *JobQuery) {
 		}
 	}
 	for _, h := range p.holds {
-		if heard(h.UserName()) && !explain.IsCaveat(h.Warning()) {
+		if heard(h.UserName(), h.Call.Name) && !explain.IsCaveat(h.Warning()) {
 			d.Warning = cmp.Or(d.Warning, transport.ToUTF8(h.Warning()))
 		}
 	}
 	for _, h := range p.inDoubt {
-		if heard(h.UserName()) {
+		if heard(h.UserName(), h.Call.Name) {
 			d.OverdueHost = transport.ToUTF8(cmp.Or(h.Process.Host, "its host"))
 		}
 	}
-	s := p.schedule
-	if s.Runs > 1 && q.wantsUser(s.User) {
-		d.Period, d.Overdue = int64(s.Period), heard(s.User) && s.IsOverdue(fsm.Millis(t.now))
+	for _, h := range p.stuck {
+		if heard(h.UserName(), h.Call.Name) {
+			d.Stuck = cmp.Or(d.Stuck, h.why)
+		}
+	}
+	s, scheduled := p.schedule, ""
+	if i := slices.IndexFunc(p.results, (*fsm.JobResult).Scheduled); i >= 0 {
+		scheduled = p.results[i].Name
+	}
+	if s.Runs > 1 && q.wantsJob(s.User, scheduled) {
+		d.Period, d.Overdue = int64(s.Period), heard(s.User, scheduled) && s.IsOverdue(fsm.Millis(t.now))
 	}
 }
 
-// mutedUntil returns 0 unless the jobs of a user under a lock are silenced.
-func (t *presentJobs) mutedUntil(lock, user string) (until int64) {
+// mutedUntil returns 0 unless a job is silenced. Its name may be empty.
+func (t *presentJobs) mutedUntil(lock, user, job string) (until int64) {
 	for _, v := range t.mutes {
-		if v.Has(lock, user) {
+		if v.Has(lock, user) && v.HasName(job) {
 			until = max(until, int64(v.Until))
 		}
 	}
@@ -198,7 +238,7 @@ func (p *present) addSuccesses(d *api.Job, lock string) {
 	expected := make(map[fsm.JobID]bool)
 	d.Retired = len(p.results) > 0 && len(p.holds)+p.waiters == 0
 	for _, j := range p.results {
-		id := fsm.JobID{User: j.User, Program: j.Program}
+		id := fsm.JobID{User: j.User, Program: j.Program, Name: j.Name}
 		d.Retired = d.Retired && j.Retired
 		expected[id] = expected[id] || j.Expected && !j.Retired
 		if j.Success == nil {
@@ -212,7 +252,11 @@ func (p *present) addSuccesses(d *api.Job, lock string) {
 	for _, h := range p.holds {
 		job := h.Details().Job
 		if job.Reports && !job.Attended && slices.ContainsFunc(h.Jobs(), func(id fsm.JobID) bool { return id.Lock == lock }) {
-			expected[fsm.JobID{User: h.UserName(), Program: h.Command}] = true
+			id := fsm.JobID{User: h.UserName(), Program: h.Command}
+			if h.Call.Name != "" {
+				id.Program, id.Name = "", h.Call.Name
+			}
+			expected[id] = true
 		}
 	}
 	var laggard *fsm.JobID
@@ -223,6 +267,7 @@ func (p *present) addSuccesses(d *api.Job, lock string) {
 	}
 	if laggard != nil {
 		d.Laggard = &api.Laggard{User: transport.ToUTF8(laggard.User), Command: transport.ToUTF8(laggard.Program), Succeeded: succeeded[*laggard]}
+		d.Laggard.Job = transport.ToUTF8(laggard.Name)
 	}
 }
 
@@ -231,7 +276,7 @@ func describeRun(j *fsm.JobResult, run *fsm.JobRun) api.Record {
 	ended := int64(run.Ended)
 	r := Record{
 		Fence: run.Fence, Began: ended - int64(run.Took), Ended: ended, Exit: run.Exit, Cause: run.Cause, Job: run.Job,
-		User: j.User, Host: run.Host, Command: j.Program, By: run.By,
+		User: j.User, Host: run.Host, Command: cmp.Or(j.Program, run.Program), By: run.By, JobName: j.Name, Reason: run.Reason,
 	}
 	if run.Fence == 0 {
 		r.Kind, r.GaveUp, r.Began = Wait, true, ended-int64(run.Waited)

@@ -25,6 +25,7 @@ type Query struct {
 	Lock         []byte // empty for all records
 	Prefix       bool   // Lock is the beginning of a name
 	Host, User   []byte
+	Job          []byte    // only for Source.Output: the name of the job
 	Since, Until int64     // a record must overlap this time; 0 is no limit
 	Distinct     bool      // a page needs only the latest ended hold for each list of locks
 	Pools        bool      // with Distinct: and only if that hold had slots of a single pool

@@ -75,8 +75,9 @@ type Record struct {
 
 	User      string // may be empty: see UserName
 	Job       fsm.Job
-	Continues bool // see fsm.Detail
-	GaveUp    bool // of a Wait: see fsm.GiveUp
+	JobName   string // see fsm.Call
+	Continues bool   // see fsm.Detail
+	GaveUp    bool   // of a Wait: see fsm.GiveUp
 }
 
 // UserName is like [fsm.Hold.UserName]. If the owner names an empty user, it returns the whole owner.
@@ -106,6 +107,9 @@ func (r *Record) Failed() bool { return r.Verdict() == fsm.VerdictFailed }
 
 // hasResult reports whether the record counts among the runs of a job.
 func (r *Record) hasResult() bool { return r.IsRun() || r.GaveUp }
+
+// isFailedCall reports whether a client has said that its call has failed without a run.
+func (r *Record) isFailedCall() bool { return r.GaveUp && r.Exit != fsm.ExitUnknown }
 
 // isPooled reports whether a hold had only slots or shared locks.
 func (r *Record) isPooled() bool {
@@ -164,7 +168,7 @@ func appendRecord(b []byte, at Position, r *Record) []byte {
 			bits |= 1 << i
 		}
 	}
-	hasJob := bits != 0 || r.User != "" || r.Job.Digest != 0
+	hasJob := bits != 0 || r.User != "" || r.Job.Digest != 0 || r.JobName != ""
 	if len(r.Takes) > 0 || r.On != "" || hasJob {
 		b = binary.AppendUvarint(b, uint64(len(r.Takes)))
 		for _, n := range r.Takes {
@@ -176,6 +180,9 @@ func appendRecord(b []byte, at Position, r *Record) []byte {
 	}
 	if hasJob {
 		b = binary.AppendUvarint(binary.AppendUvarint(appendTexts(b, r.User), bits), r.Job.Digest)
+	}
+	if r.JobName != "" {
+		b = appendTexts(b, r.JobName)
 	}
 	binary.LittleEndian.PutUint32(b[start:], uint32(len(b)-start))
 	return b
@@ -254,6 +261,9 @@ func (e encoded) decode() (r Record, at Position, err error) {
 			*set = bits>>i&1 == 1
 		}
 		r.Job.Digest = d.number()
+	}
+	if len(d.rest) > 0 {
+		r.JobName = text()
 	}
 	return r, at, d.err
 }

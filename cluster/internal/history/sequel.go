@@ -35,7 +35,7 @@ type sequel struct {
 // sequelOf returns the sequel of a run. The list later has the runs that ended after it, the latest first.
 // Only the job's next run can continue it, and must say so.
 func sequelOf(r result, later []result, lock string, p *present) sequel {
-	if !r.cause.Interrupts() {
+	if !r.cause.Interrupts() || r.verdict() == fsm.VerdictSucceeded {
 		return sequel{}
 	}
 	id := r.jobID(lock)
@@ -60,13 +60,29 @@ func (p *present) sequel(id fsm.JobID, saved bool) sequel {
 	return s
 }
 
+// goesOn reports whether the only open failure of a job is a run that a holder or a waiter continues.
+func (p *present) goesOn(j *fsm.JobResult) bool {
+	if j.Failures != 1 || !j.Failure.Cause.Interrupts() {
+		return false
+	}
+	id := j.JobID
+	if j.Failure.Call.Digest != 0 {
+		id = fsm.JobID{Lock: j.Lock, User: j.User, Name: j.Name}
+	}
+	return p.sequel(id, j.Failure.Saved()).moved
+}
+
 // noteSequel notes a holder or waiter that resumes its jobs. host is empty unless it has been restored.
-func (p *present) noteSequel(ids []fsm.JobID, host string) {
+func (p *present) noteSequel(ids []fsm.JobID, name, host string) {
 	if p.sequels == nil {
 		p.sequels = make(map[fsm.JobID]sequel)
 	}
 	for _, id := range ids {
 		p.sequels[id] = sequel{true, max(host, p.sequels[id].to)}
+		if name != "" {
+			id = fsm.JobID{Lock: id.Lock, User: id.User, Name: name}
+			p.sequels[id] = sequel{true, max(host, p.sequels[id].to)}
+		}
 	}
 }
 
@@ -108,11 +124,11 @@ func (v *Sequels) Describe(ctx context.Context, r *Record, admin bool) api.Recor
 	return d
 }
 
-// CopySequel adds its sequel to a record that is among the job's recent runs.
+// CopySequel adds its sequel and its name to a record that is among the job's recent runs.
 func CopySequel(d *api.Record, j api.Job) {
 	for _, r := range j.Recent {
 		if r.Fence == d.Fence {
-			d.Moved, d.MovedTo = r.Moved, r.MovedTo
+			d.Moved, d.MovedTo, d.Job = r.Moved, r.MovedTo, r.Job
 		}
 	}
 }
@@ -128,6 +144,6 @@ func (v *Sequels) Correct(ctx context.Context, why *api.Why) {
 		r := &why.Runs[i]
 		d := api.Record{Fence: r.Fence}
 		CopySequel(&d, j)
-		r.Moved, r.MovedTo = d.Moved, d.MovedTo
+		r.Moved, r.MovedTo, r.Job = d.Moved, d.MovedTo, d.Job
 	}
 }

@@ -26,7 +26,7 @@ func findSuspects(m *fsm.Machine, schedules []fsm.Schedule, now fsm.Millis) map[
 		}
 	}
 	overdue := slices.DeleteFunc(doubted, func(h *fsm.Hold) bool { return !isOverdue(h, hosts, now) })
-	for _, h := range append(overdue, m.HoldsWithWarnings()...) {
+	for _, h := range slices.Concat(overdue, m.HoldsWithWarnings(), m.Doubted()) {
 		for _, lock := range h.Locks {
 			suspects[lock] = true
 		}

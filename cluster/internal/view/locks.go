@@ -86,7 +86,7 @@ func (v *View) Hold(i int) api.Hold {
 	d.On, d.Birth, d.Unsure = v.hostAround(h.Process), birth.Of(ident.Parse(h.Process)).String(), transport.ToUTF8(h.Unsure())
 	detail, pool := h.Details(), v.pools[h.Locks[0]]
 	d.Slots, d.Used, d.Numbers = pool.Count, pool.Used, detail.Numbers
-	d.Takes = detail.Takes
+	d.Takes, d.Job = detail.Takes, transport.ToUTF8(h.Call.Name)
 	d.Stranded, d.Warning = h.Stranded(), transport.ToUTF8(h.Warning())
 	d.Checkpoint, d.Continues = int64(detail.Checkpoint), detail.Continues
 	d.Preemptible, d.Priority, d.Movable = detail.PreemptAfter != 0, detail.Priority, detail.Movable
@@ -137,7 +137,7 @@ func (v *View) Waiter(i int) api.Waiter {
 		Displaces: w.Displaces, Take: terms.Take, Takes: Takes(w.Request.Amounts), Newest: terms.Newest, Reason: transport.ToUTF8(terms.Reason),
 		Locks: transport.ListToUTF8(w.Request.Locks), Owner: transport.ToUTF8(w.Request.Owner), Ticket: uint64(w.Ticket),
 		User: transport.ToUTF8(w.Request.User), Place: v.places[i], Away: v.table.Away[w.Ticket], Priority: w.Request.Priority, Deadlocked: v.cycles[w.Ticket] != nil,
-		Mode: w.Request.ShownMode().String(), Choice: choice, Program: transport.ToUTF8(Program(w.Request.Command)),
+		Mode: w.Request.ShownMode().String(), Choice: choice, Program: transport.ToUTF8(Program(w.Request.Command)), Job: transport.ToUTF8(w.Request.Call.Name),
 		Host: w.Request.Process.Host, PID: w.Request.Process.PID, Waited: int64(v.table.Age(w.Since)), On: v.hostAround(w.Request.Process),
 	}
 }

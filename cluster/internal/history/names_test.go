@@ -1,0 +1,79 @@
+package history
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/lockerd/lockerd/fsm"
+)
+
+func namedJob(lock, name string, digest uint64) fsm.Acquire {
+	a := command("ann", lock)
+	a.Job.Reports, a.Call = true, fsm.Call{Name: name, Digest: digest}
+	return a
+}
+
+func TestNameSelectsAJobAlsoAfterARestart(t *testing.T) {
+	simulate(t, func(t *testing.T, s *server) {
+		long := strings.Repeat("x", fsm.MaxName)
+		s.finish(namedJob("db", long, 1), 3)
+		s.do(fsm.Release{Fence: s.do(namedJob("db", "report", 2)).Fence, Exit: fsm.Accepted(255)})
+		c := new(namedJob("db", "load", 3)).GiveUp(fsm.Ask{}, 0)
+		c.Exit, c.Reason = fsm.Unstarted(255), long[:fsm.MaxHoldReason]
+		s.do(fsm.Dismiss{Selection: fsm.Selection{Lock: "db", Job: "load"}, For: fsm.MaxMute}, c)
+		for range 2 {
+			s.wantJobs(JobQuery{}, "db 2/3!")
+			s.wantJobs(JobQuery{Job: []byte(long)}, "db 1/1!")
+			s.wantJobs(JobQuery{Job: []byte("report")}, "db 0/1")
+			s.wantJobs(JobQuery{Job: []byte("typo")}, "")
+			last := s.wantJobs(JobQuery{Job: []byte("load")}, "db 1/1").Jobs[0].Last
+			if last.Reason != c.Reason || *last.Status != 255 {
+				t.Errorf("the failed call is %+v", last)
+			}
+			s.restart(len(s.log))
+		}
+	})
+}
+
+func TestStuckHoldNeedsAttention(t *testing.T) {
+	simulate(t, func(_ *testing.T, s *server) {
+		for lock, failover := range map[string]fsm.Millis{"stays": 0, "moves": 60_000} {
+			a := command("ann", lock)
+			a.Autounlock, a.Failover, a.Notice = true, failover, 1000
+			s.do(fsm.Unsure{Fence: s.do(a).Fence, Process: a.Process, Text: "a child may still work"})
+		}
+		s.wantJobs(JobQuery{}, "moves 0/0 running, stays 0/0 running!")
+		s.do(fsm.Release{Fence: s.m.Holders("stays")[0].Fence, Exit: fsm.Exited(0)})
+		s.wantJobs(JobQuery{}, "moves 0/0 running, stays 0/1")
+	})
+}
+
+// failMany opens failures under so many locks. It returns a function that reads all pages, as lockctl jobs --check does.
+func (s *server) failMany(failures, locks int) func() {
+	for i := range failures {
+		s.finish(namedJob(fmt.Sprint("import/", i%locks), "", uint64(i+1)), 1)
+	}
+	return func() {
+		q, open := JobQuery{Prefix: true}, 0
+		for more := true; more; more = len(q.After) > 0 {
+			p, err := s.indexReader().Jobs(s.t.Context(), q)
+			s.must(err)
+			for _, j := range p.Jobs {
+				open += j.OpenFailures
+			}
+			q.After = []byte(p.Next)
+		}
+		if open != failures {
+			s.t.Fatalf("the pages have %d of %d failures", open, failures)
+		}
+	}
+}
+
+func TestPageDoesNotPayForLaterPages(t *testing.T) {
+	cost := func(n int) float64 { return testing.AllocsPerRun(1, newServer(t).failMany(n, n)) / float64(n) }
+	few, many := cost(pageJobs), cost(6*pageJobs)
+	if many > 1.1*few {
+		t.Errorf("a failure takes %.1f allocations in one page, and %.1f in six", few, many)
+	}
+}
