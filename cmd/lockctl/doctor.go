@@ -164,7 +164,7 @@ func (p *program) checkAdmin(ctx context.Context) hostcheck.Result {
 	case err != nil:
 		return hostcheck.Missing(adminAdvice(err, os.Geteuid()), "%v", err)
 	case !s.Executors:
-		return hostcheck.Limited("start it with --executors procs,fs", "%s accepts orders for other hosts, but cannot carry out any itself", s.Name)
+		return hostcheck.Limited("start it with --executors procs,fs", "%s accepts orders, but cannot carry out any itself", s.Name)
 	default:
 		return hostcheck.Fine("%s can carry out orders", s.Name)
 	}
