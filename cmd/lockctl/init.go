@@ -81,9 +81,6 @@ the new folders on the hosts that need them.`,
 			if site.ReplaceAfter != 0 && site.DNSName == "" {
 				fmt.Fprintln(p.errs, "lockctl: warning: hosts find the cluster only by the names of these servers: if new servers get other names, give --dns-name")
 			}
-			if !site.LimitAgents {
-				fmt.Fprintln(p.errs, "lockctl: warning: no lockerd.toml beside the key sets limit-agents, so root on every agent's host can change the servers: see server/lockerd.toml")
-			}
 			if site.IPCLocker {
 				fmt.Fprintln(p.errs, "lockctl: warning: with --ipc-locker, everybody who reaches port 1751 or 1752 can free locks: use a firewall")
 			}
@@ -94,6 +91,9 @@ the new folders on the hosts that need them.`,
 				return json.NewEncoder(p.out).Encode(map[string]any{"dir": dir, "servers": site.Servers, "key": site.Keys[0].ID()})
 			}
 			fmt.Fprintf(p.out, nextSteps, plain(dir), strings.Join(site.Servers, ", "))
+			if !site.LimitAgents {
+				fmt.Fprintln(p.out, "No lockerd.toml beside the key sets limit-agents, so root on every agent's host can change the servers.\nTo prevent that, enable the line in server/lockerd.toml.")
+			}
 			if site.DNSName != "" {
 				fmt.Fprintf(p.out, "In DNS, %s must have the address of each server, from the first start on.\n", site.DNSName)
 			}

@@ -35,7 +35,7 @@ func (p *program) saveCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "save FILE",
 		Short: "Write a backup of the lock table to a file",
-		Long: `save asks any node for a consistent copy of the lock table, checks it, and writes it to FILE.
+		Long: `save asks a node for a consistent copy of the lock table, checks it, and writes it to FILE.
 FILE is replaced only by a complete backup. With - for FILE, the backup goes to the standard
 output. The cluster keeps serving meanwhile. Only administrators can save.`,
 		Example: `  lockctl snapshot save /backup/locks.backup`,
