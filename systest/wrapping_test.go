@@ -111,6 +111,11 @@ func TestWhatAJobWithDockerSurvives(t *testing.T) {
 lockersh --docker --lock $1 -- runuser -u nobody -- $run --rm job true 2>log || fail 'a user of the engine reaches the relay'
 if lockersh --docker --lock $1 -- runuser -u daemon -- docker ps 2>log; then fail 'other users do not'; fi`},
 
+		{"streams", `
+lockersh --docker --lock $1 'for p in $(pgrep -x job-docker); do ls -l /proc/$p/fd || true; done' >open 9>stream
+grep -q socket: open || fail 'the job has a relay'
+if grep -q "$PWD/stream" open; then fail 'the relay has no descriptor of the caller'; fi`},
+
 		// logind removes a user's files in /dev/shm at the last logout.
 		{"logout", `
 mount -n -t tmpfs none /dev/shm
