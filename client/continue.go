@@ -50,7 +50,7 @@ func (a *attempt) correctAge(replaced *transport.Fault) bool {
 	// The protocol promises only that the text names the owner.
 	own := slices.ContainsFunc(strings.Fields(replaced.Text), func(word string) bool { return slices.Contains(f.owners, word) })
 	now := a.opts.now()
-	drift := (now - f.began) / 1000
+	drift := (now - f.began) / 10 // as much as the margin of a lease allows
 	latest := min(f.ended+drift+firstSkew, now) // a later request is that of another job with the same owner
 	if !own || a.began >= latest {
 		return false

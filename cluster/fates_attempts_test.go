@@ -15,6 +15,7 @@ func (j *fateJob) runLockersh() error {
 	f, p := j.host.fates, j.wrapper
 	o := j.holdOptions(p)
 	o.Record, o.Guests, o.Slots, o.Take, o.Priority = j.parent == nil, j.guest != nil, j.slots, j.take, j.priority
+	o.Newest, o.Retry, o.WaitLimit, o.ConnectTries = j.newest, j.retries, j.timeout, j.connectTries
 	if j.parent != nil {
 		o.Ticket = j.parent.ticket
 	}
@@ -27,7 +28,7 @@ func (j *fateJob) runLockersh() error {
 		Sleep:    func(d time.Duration) *keep.Failure { return failureOf(ctxtime.Sleep(f.ctx, d)) },
 	}
 	status, err := call.Run(f.ctx)
-	if err == nil {
+	if err == nil && f.ctx.Err() == nil {
 		p.do(func() { f.judgeExit(p.job, status) })
 	}
 	return err
@@ -55,6 +56,10 @@ func (p *fateProcess) prepareAttempt(o *client.Options) (_ keep.Attempt, failure
 			p.job.passOn()
 		}
 		j := p.job
+		if j.host.shortage != noShortage {
+			failure = shortOfTasks()
+			return
+		}
 		if !j.shepherd.lives() {
 			j.shepherd, j.work, j.grant = p.kernel.spawn(j), fateWork{}, client.Grant{}
 		}
@@ -70,6 +75,7 @@ func (p *fateProcess) prepareAttempt(o *client.Options) (_ keep.Attempt, failure
 func (j *fateJob) passOn() {
 	next := j.host.newJob(j.holderKind, j.lock, j.host, j.parent, j.rng)
 	j.wrapper, next.wrapper = next.wrapper, j.wrapper
+	next.task = j.task
 	j.wrapper.job, next.wrapper.job = j, next
 	j.exit(j.wrapper)
 }
@@ -98,10 +104,18 @@ func (a *fateAttempt) Frontend(l *client.Locker) keep.Frontend {
 	front.GiveWay = a.giveWay
 	front.SaveJob = func() { a.process.do(a.job.save) }
 	front.WarnRunner = func() {}
+	front.NoRun = func(int) bool { return a.job.noRun }
 	return front
 }
 
-func (a *fateAttempt) Wake() *keep.Failure { return nil }
+func (a *fateAttempt) Wake() (failure *keep.Failure) {
+	a.process.do(func() {
+		if a.job.host.shortage == shortAtWake {
+			failure = shortOfTasks()
+		}
+	})
+	return failure
+}
 
 func (a *fateAttempt) Bequeath(terms holder.Terms) {
 	a.process.do(func() { a.job.grant, a.job.work.will = a.lock.Grant(), &terms })
@@ -117,6 +131,10 @@ var errExpired = errors.New("the deadline has passed before the start")
 func (a *fateAttempt) Start(giveBack func(status int)) (failure *keep.Failure) {
 	j := a.job
 	a.process.do(func() {
+		if j.host.shortage == shortAtStart {
+			failure = shortOfTasks()
+			return
+		}
 		if j.late() {
 			failure = failureOf(errExpired)
 			return
@@ -135,7 +153,14 @@ func (a *fateAttempt) Start(giveBack func(status int)) (failure *keep.Failure) {
 	return failure
 }
 
-func (a *fateAttempt) End(holder.Exit) holder.Runner { return holder.Runner{} }
+// End has an older runner half of the time, which does not report that the work has finished.
+func (a *fateAttempt) End(holder.Exit) (facts holder.Runner) {
+	j := a.job
+	a.process.do(func() {
+		facts = holder.Runner{CannotRestore: j.noRun, Finished: j.saves && j.finished && j.rng.IntN(2) == 0}
+	})
+	return facts
+}
 
 func (a *fateAttempt) HasFinished() (finished bool) {
 	a.process.do(func() { finished = a.job.finished })

@@ -13,8 +13,9 @@ import (
 // such a job is a program. Its field shepherd is the keeper of --exec, or the lockersh of --stdio.
 
 var (
-	execJob  = &holderKind{name: "exec", library: true, beside: true}
-	stdioJob = &holderKind{name: "stdio", library: true, beside: true}
+	execJob    = &holderKind{name: "exec", library: true, beside: true, exec: true}
+	execAllJob = &holderKind{name: "execall", library: true, beside: true, exec: true, waitAll: true}
+	stdioJob   = &holderKind{name: "stdio", library: true, beside: true}
 )
 
 // fateCommand is the process that works. It implements keep.Command.
@@ -38,7 +39,7 @@ func (j *fateJob) runBeside() error {
 		j.begin()
 		j.runIn(j.wrapper, func() error { c.work(); return nil })
 	})
-	if j.holderKind == execJob {
+	if j.exec {
 		keep.RunKeeper(f.ctx, j.holderTerms(), l, c, front)
 		return nil
 	}
@@ -49,13 +50,16 @@ func (j *fateJob) runBeside() error {
 			c.tellToStop()
 		}
 	}
-	keep.RunForCaller(f.ctx, hold, c.ended, func() holder.InputEnded { return holder.InputEnded{HasStatus: true, Status: c.result.Status} }, front)
+	keep.RunForCaller(f.ctx, hold, c.done, func() holder.InputEnded { return holder.InputEnded{HasStatus: true, Status: c.result.Status} }, front)
 	return nil
 }
 
 // work is the main function of the process. The caller of --stdio lives until its lock is released.
 func (c fateCommand) work() {
 	j := c.job
+	if j.waitAll { // the command leaves its work to a daemon
+		j.wrapper.do(c.ended.set)
+	}
 	select {
 	case <-c.told:
 		c.result.Status = 128 + int(syscall.SIGTERM)
@@ -66,6 +70,7 @@ func (c fateCommand) work() {
 	j.wrapper.do(func() {
 		j.ended, j.finished = true, c.result.Status == 0
 		c.ended.set()
+		c.done.set()
 	})
 	if j.holderKind == stdioJob {
 		time.Sleep(holder.ReleaseTime)
@@ -81,10 +86,10 @@ func (c fateCommand) tellToStop() {
 }
 
 func (c fateCommand) Over() <-chan struct{}     { return c.ended }
-func (c fateCommand) AllEnded() <-chan struct{} { return c.ended }
+func (c fateCommand) AllEnded() <-chan struct{} { return c.done }
 
 func (c fateCommand) End(syscall.Signal, time.Duration) (survivors int) {
 	c.tellToStop()
-	<-c.ended
+	<-c.done
 	return 0
 }

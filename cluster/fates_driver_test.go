@@ -25,10 +25,11 @@ type fateHandle struct {
 	signals            chan os.Signal
 
 	// These fields need f.mu.
-	decoyKilled latch
-	hasLingered bool // since the last signal
-	result      holder.Result
-	endedPaused bool
+	decoyKilled   latch
+	hasLingered   bool // since the last signal
+	result        holder.Result
+	endedPaused   bool
+	losses, hooks int // how often the process has told of a loss, and has run --on-lost-run
 }
 
 // A latch is a channel that may be closed repeatedly, with f.mu.
@@ -78,10 +79,10 @@ func (h *fateHandle) frontend(l *client.Locker) keep.Frontend {
 	j.host.closeAtEnd(l)
 	return keep.Frontend{
 		Signals:      h.signals,
-		Tell:         func(t holder.Tell) { do(func() { j.host.judgeNews(j, t) }) },
+		Tell:         func(t holder.Tell) { do(func() { j.host.judgeNews(h, t) }) },
 		Flush:        h.job.filer.flusher(),
-		RunHook:      func(string) {},
-		ReportOutput: func(time.Duration) {},
+		RunHook:      func(string) { do(func() { h.hooks++ }) },
+		ReportOutput: func(time.Duration) { do(func() { j.reported = true }) },
 	}
 }
 

@@ -56,6 +56,16 @@ var fateFaults = []fateFault{
 	{"pool", (*fates).preemptPool},
 	{"moved-job", (*fates).moveJob},
 	{"vacate", (*fates).vacate},
+	{"silent-relay", (*fates).silenceRelay},
+	{"late-move", (*fates).delayMove},
+	{"hang-up", (*fates).returnAfterHangUp},
+	{"new-pin", (*fates).pinBetweenRenewals},
+	{"no-tasks", (*fates).lackTasks},
+	{"no-tasks-rival", (*fates).lackTasksWithRival},
+	{"once-retry", (*fates).retryOnce},
+	{"end-giving-way", (*fates).endWhileGivingWay},
+	{"return", (*fates).returnAfterGivingWay},
+	{"killed-at-start", (*fates).killAtStart},
 	{"storm", (*fates).storm},
 }
 

@@ -42,7 +42,9 @@ type fateHost struct {
 	// A clone has the host name of its original, and may have its network cards too.
 	hostname, cards string
 
-	engineHangs bool // its container engine answers no request
+	engineHangs   bool // its container engine answers no request
+	cannotRestore bool // its runners refuse all checkpoints
+	shortage      shortage
 
 	boots    int
 	kernel   *fateKernel // nil while the power is off
@@ -81,7 +83,7 @@ func (f *fates) repair() {
 	f.locked(func() {
 		f.excuses.mustNotStart = nil
 		for _, h := range f.hosts {
-			h.engineHangs = false
+			h.engineHangs, h.cannotRestore, h.shortage = false, false, noShortage
 		}
 		for _, j := range f.jobs {
 			j.resume()

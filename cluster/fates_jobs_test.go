@@ -28,6 +28,13 @@ type holderKind struct {
 	priority    int32
 	preemptible bool
 	saves       bool // it has --checkpoint
+
+	brief                 bool // it works for a moment
+	exec, waitAll, newest bool // it has these options
+	once, retries         bool // it has --once, with fateWindow, and --once-retry
+	timeout               time.Duration
+	ownTerm               time.Duration // if it is not 0, it replaces the failover time of the seed
+	connectTries          int
 }
 
 const fateSlots = 2
@@ -38,6 +45,7 @@ var (
 	plainJob    = &holderKind{name: "plain"}
 	pinnedJob   = &holderKind{name: "pinned", failover: true, shape: sudoShape}
 	dockerJob   = &holderKind{name: "docker", failover: true, shape: dockerShape}
+	waitAllJob  = &holderKind{name: "waitall", failover: true, waitAll: true, shape: daemonShape}
 	leasedJob   = &holderKind{name: "leased", lease: true}
 	libraryJob  = &holderKind{name: "library", library: true}
 	serviceJob  = &holderKind{name: "service", library: true, lease: true}
@@ -53,7 +61,7 @@ var fateUsers = []struct {
 	kinds []*holderKind
 }{
 	{"a", []*holderKind{failoverJob, failoverJob, failoverJob}},
-	{"b", []*holderKind{failoverJob, failoverJob}},
+	{"b", []*holderKind{failoverJob, waitAllJob}},
 	{"c", []*holderKind{failoverJob, limitedJob}},
 	{loneLock, []*holderKind{failoverJob}},
 	{"sudo", []*holderKind{pinnedJob, pinnedJob, plainJob}},
@@ -61,7 +69,7 @@ var fateUsers = []struct {
 	{"lease", []*holderKind{leasedJob, leasedJob}},
 	{"service", []*holderKind{serviceJob, serviceJob}},
 	{"program", []*holderKind{libraryJob, libraryJob, libraryJob}},
-	{"script", []*holderKind{execJob, stdioJob}},
+	{"script", []*holderKind{execJob, execAllJob, stdioJob}},
 	{"ssh", []*holderKind{parentJob, parentJob}},
 	{"gpu", []*holderKind{dividedJob, dividedJob}},
 }
@@ -80,6 +88,7 @@ type fateJob struct {
 	lock   string
 	host   *fateHost
 	parent *fateJob
+	task   *fateTask
 	rng    *rand.Rand
 	over   chan struct{} // closed when nothing is left of the job
 
@@ -96,6 +105,9 @@ type fateJob struct {
 	ended      bool         // its work is over
 	finished   bool         // its command has done all its work
 	toldOfLoss bool         // lockersh has said that the lock is lost
+	givesWay   bool         // its runner was asked to save it
+	noRun      bool         // its runner has not restored it
+	reported   bool         // the end of its log has gone to the cluster
 	cutShort   bool         // a fault has killed or signalled one of its processes
 	writtenOff bool         // the manual says that it may work beside the next job
 	gone       bool         // over is closed
@@ -217,8 +229,11 @@ const forever = 1000 * time.Hour
 
 // length draws how long the job works.
 func (j *fateJob) length() time.Duration {
-	if j.endless {
+	switch {
+	case j.endless:
 		return forever
+	case j.brief:
+		return between(j.rng, time.Millisecond, 100*time.Millisecond)
 	}
 	return between(j.rng, j.host.longest/12, j.host.longest)
 }
@@ -234,7 +249,7 @@ func (h *fateHost) mayStartJobs() bool {
 func (f *fates) newJob(kind *holderKind, lock string, h *fateHost, parent *fateJob, rng *rand.Rand) *fateJob {
 	f.started++
 	j := &fateJob{
-		holderKind: kind, id: fmt.Sprintf("%s%d@%s", kind.name, f.started, h), lock: lock, host: h, parent: parent,
+		holderKind: kind, id: fmt.Sprintf("%s%d@%s", kind.name, f.started, h), lock: lock, host: h, parent: parent, task: new(fateTask),
 		rng: rand.New(rand.NewPCG(rng.Uint64(), 0)), over: make(chan struct{}),
 	}
 	j.wrapper = h.kernel.spawn(j)
@@ -274,6 +289,8 @@ func (j *fateJob) runIn(p *fateProcess, main func() error) {
 func (j *fateJob) begin() {
 	j.began = time.Now()
 	j.host.noteLocked(j.lock, "%s begins, fence %d, slots %v %s", j, j.grant.Fence, j.grant.Slots, j.work.shape)
+	j.host.judgeBeginning(j)
+	j.task.runs = append(j.task.runs, j)
 	j.host.judgeWork(j)
 }
 
@@ -360,6 +377,9 @@ func (j *fateJob) stop() {
 // resume is SIGCONT for all processes of the job. The shepherd comes first, because the manual allows an overlap otherwise.
 func (j *fateJob) resume() {
 	j.wrapper.resume()
+	if c := j.work.container; c != nil {
+		c.relay.resume()
+	}
 	if j.shepherd != nil {
 		j.endStandIn()
 		j.shepherd.resume()

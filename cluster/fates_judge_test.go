@@ -76,6 +76,9 @@ func (f *fates) judgeEvent(e fsm.Event) {
 	if e.Cause != fsm.CauseOwner {
 		f.losses[e.Fence] = true
 	}
+	if e.Kind == fsm.EventReleased && e.Cause == fsm.CauseOwner && e.Fence == j.fence() && !j.library {
+		f.judgeRelease(j, e.Exit)
+	}
 	if e.Fence != j.fence() {
 		return
 	}
@@ -88,6 +91,39 @@ func (f *fates) judgeEvent(e fsm.Event) {
 	status, known := e.Exit.Status()
 	if known && (!j.library || j.beside) {
 		f.judgeStatus(j, int(status))
+	}
+}
+
+// judgeRelease checks what the holder of a command has told the cluster about its run.
+func (f *fates) judgeRelease(j *fateJob, exit fsm.Exit) {
+	status, known := exit.Status()
+	hasRun := !j.began.IsZero() && !j.noRun
+	switch {
+	case known && !hasRun:
+		f.failLocked(j.lock, "WRONG STATUS: %s has not run, but reports %d", j, status)
+	case status == savedStatus && !j.givesWay:
+		f.failLocked(j.lock, "WRONG STATUS: %s is saved for later, but reports a failure", j)
+	case !known && hasRun && !j.saves && !j.limited && !f.losses[j.fence()]: // the client sends no status after a notice
+		f.failLocked(j.lock, "WRONG STATUS: %s has run, but reports no result", j)
+	case hasRun && !j.reported:
+		f.failLocked(j.lock, "WRONG NEWS: %s has released its lock before it has sent its output", j)
+	}
+}
+
+// judgeBeginning checks that the work of a job is still wanted.
+func (f *fates) judgeBeginning(j *fateJob) {
+	switch {
+	case j.task.isFinished():
+		f.failLocked(j.lock, "RAN AGAIN: %s begins, although one of %v has finished its work", j, j.task.runs)
+	case j.task.cancelled:
+		f.failLocked(j.lock, "RAN AGAIN: %s begins, although its user has cancelled it", j)
+	}
+}
+
+// judgeFinished checks a job that is over, and had no reason to fail.
+func (f *fates) judgeFinished(j *fateJob) {
+	if !j.task.isFinished() {
+		f.failLocked(j.lock, "NOT RUN: %s has ended, and its work is not done", j)
 	}
 }
 
@@ -139,12 +175,14 @@ func (f *fates) judgeEnding(j *fateJob, what string) {
 }
 
 // judgeNews checks that the user hears only of a true loss.
-func (f *fates) judgeNews(j *fateJob, t holder.Tell) {
+func (f *fates) judgeNews(h *fateHandle, t holder.Tell) {
+	j := h.job
 	if !slices.Contains([]holder.News{holder.LockLost, holder.LeaseKilled, holder.LeaseOver}, t.News) {
 		return
 	}
 	f.noteLocked(j.lock, "%s has lost its lock: %s", j, cmp.Or(t.Loss.Cause, holder.CauseLease))
 	j.toldOfLoss = true
+	h.losses++
 	if t.Loss.Cause == holder.CauseSuspended {
 		f.failLocked(j.lock, "WRONG NEWS: %s is saved to disk, and has not lost its lock", j)
 	}
@@ -155,10 +193,14 @@ func (f *fates) judgeExit(j *fateJob, status int) {
 	f.noteLocked(j.lock, "%s exits with %d", j, status)
 	f.judgeStatus(j, status)
 	saysLost := status == holder.StatusLost || status == holder.StatusGaveWay
-	switch {
+	switch h := j.work.handle; {
 	case saysLost && !j.toldOfLoss && !j.began.IsZero():
 		f.failLocked(j.lock, "WRONG NEWS: %s has not told its user of the loss", j)
-	case status == savedStatus && !j.toldOfLoss:
+	case h.losses > 1 || h.hooks != h.losses:
+		f.failLocked(j.lock, "WRONG NEWS: %s has told of %d losses, and has run its hook %d times", j, h.losses, h.hooks)
+	case h.result.Lost && !saysLost && status != holder.StatusSuspended && !j.work.left:
+		f.failLocked(j.lock, "WRONG STATUS: %s was ended after a loss, but exits with %d", j, status)
+	case status == savedStatus && j.givesWay && !j.toldOfLoss && !j.task.cancelled:
 		f.failLocked(j.lock, "KILLED: %s was saved to give way, and does not wait again", j)
 	}
 }

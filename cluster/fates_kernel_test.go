@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
@@ -97,9 +98,10 @@ type fateProcess struct {
 	pid    int32
 	job    *fateJob
 
-	stopped chan struct{} // nil while it runs; closed when it continues
-	dead    bool
-	conns   []net.Conn
+	stopped   chan struct{} // nil while it runs; closed when it continues
+	dead      bool
+	conns     []net.Conn
+	noSockets bool // it can open no further connection
 
 	ties          []*fateTie
 	estate, child *fateGeneration // what a new child would inherit, and what its living child has; either may be nil
@@ -212,7 +214,11 @@ func (h *fateHost) serverAt(server string) *fateHost {
 }
 
 func (p *fateProcess) dial(ctx context.Context, server string) (net.Conn, error) {
-	p.awaitTurn()
+	refused := false
+	p.do(func() { refused = p.noSockets })
+	if refused {
+		return nil, syscall.EMFILE
+	}
 	h, from := p.kernel.host, p.address()
 	anchor, _ := ctx.Value(anchorKey{}).(*fateAnchor)
 	if anchor != nil {

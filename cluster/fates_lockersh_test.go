@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"syscall"
 	"time"
@@ -16,13 +17,13 @@ import (
 // This file has the two processes that run package keep for a command: lockersh and its shepherd.
 
 func (j *fateJob) holderTerms() holder.Terms {
-	t := holder.Terms{Grace: j.grace(), LostSignal: syscall.SIGTERM}
+	t := holder.Terms{Grace: j.grace(), LostSignal: syscall.SIGTERM, WaitAll: j.waitAll}
 	t.Flushes = j.filer != nil
 	if j.lease {
 		t.Lease = j.host.term
 	}
 	if j.failover {
-		t.Failover = j.host.term
+		t.Failover = cmp.Or(j.ownTerm, j.host.term)
 	}
 	if j.saves {
 		t.Checkpoints = holder.Checkpoints{Restores: true, SavedStatus: savedStatus}
@@ -40,6 +41,9 @@ func (j *fateJob) holdOptions(p *fateProcess) client.Options {
 	o.Hosts, o.Locks, o.User = j.host.servers(), []string{j.lock}, j.id
 	o.Autounlock, o.HoldLimit = true, client.NoLimit
 	o.Lease, o.Failover, o.Notice = t.Lease, t.Failover, holder.Notice(t.Grace)
+	if j.once {
+		o.Once = fateWindow
+	}
 	if j.limited {
 		o.HoldLimit = j.limit()
 	}

@@ -39,6 +39,8 @@ import (
 //	fates_ties_test.go        the ties and children of programs, and their faults
 //	fates_yield_test.go       jobs that give way or move, and the faults that ask them to
 //	fates_writes_test.go      a job whose write arrives late at its file server
+//	fates_again_test.go       jobs that need several attempts, and the faults that cause them
+//	fates_doubts_test.go      the faults in which a living job looks dead, or cannot see its work
 //	fates_judge_test.go       the checks: no two jobs, no job killed without an excuse, no stuck lock
 
 const faultsPerSeed = 4

@@ -293,17 +293,20 @@ func (f *fates) outliveProgram() {
 	f.awaitStart(next, settleTime)
 }
 
+// stealTies closes the ties behind the back of the library. It needs f.mu.
+func (p *fateProcess) stealTies() {
+	for _, t := range p.ties {
+		t.stolen = true
+		_ = t.Conn.Close()
+	}
+}
+
 // closeTiesByMistake is a program that closes all its descriptors but those of its hold, and is stopped later.
 // It has spoken since that close, so the close is no evidence of its end.
 func (f *fates) closeTiesByMistake() {
 	defer f.endTrial()
 	j, _ := f.startContest(residentJob, pickOne(f.rng, f.hostsOf(deskHost)))
-	j.act("closes the descriptors of its ties", func() {
-		for _, t := range j.wrapper.ties {
-			t.stolen = true
-			_ = t.Conn.Close()
-		}
-	})
+	j.act("closes the descriptors of its ties", j.wrapper.stealTies)
 	time.Sleep(f.within(2*fateGrace, 4*fateGrace))
 	j.act("is stopped", j.stop)
 	time.Sleep(settleTime)

@@ -68,7 +68,7 @@ type habit struct {
 
 // herdTerms are those that lockersh chooses by default.
 func (j *fateJob) herdTerms() herd.Terms {
-	t := herd.Terms{LostSignal: syscall.SIGTERM, Grace: j.grace(), Rest: herd.AwaitRest, Pause: j.failover}
+	t := herd.Terms{LostSignal: syscall.SIGTERM, Grace: j.grace(), Rest: herd.AwaitRest, Pause: j.failover, WaitAll: j.waitAll}
 	if j.lease || j.saves {
 		t.Rest = herd.KillRest
 	}
@@ -91,6 +91,9 @@ func (j *fateJob) startCommand() {
 	}
 	end, cleanup := now.Add(j.length()), between(j.rng, time.Millisecond, j.grace())
 	command := &habit{born: now, endAt: end}
+	if j.saves && j.host.cannotRestore {
+		j.noRun, command.endAt, command.status = true, now, holder.StatusTempFail
+	}
 	w.habits = map[int]*habit{herdtest.Command: command}
 	catches := w.shape == trapShape || w.shape == sudoShape
 	w.tree = herdtest.New(j.herdTerms(), herdtest.Process{Stubborn: catches}, j.noteAction)
@@ -216,11 +219,11 @@ func (j *fateJob) endProcessesWhenDue() {
 		}
 		w.tree.Exit(p, syscall.WaitStatus(h.status<<8))
 		if p.PID == herdtest.Command && w.shape != dockerShape {
-			j.finished = !h.told
+			j.finished = !h.told && h.status == 0
 		}
 	}
-	// A daemon keeps no lock after the command, unless the lock was lost before.
-	if w.shape == daemonShape && w.tree.Find(herdtest.Command) == nil && !w.tree.Herd.Lost {
+	// A daemon keeps no lock after the command, unless the job has --wait-all, or the lock was lost before.
+	if w.shape == daemonShape && !j.waitAll && w.tree.Find(herdtest.Command) == nil && !w.tree.Herd.Lost {
 		daemon := w.habits[herdtest.Command+1]
 		if !daemon.excused {
 			daemon.excused, daemon.endAt = true, time.Now().Add(time.Second)

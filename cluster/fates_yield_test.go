@@ -31,6 +31,7 @@ func (f *fates) saveTime() time.Duration { return f.notice() + 5*time.Second }
 
 // save is the runner's work when its job gives way. It needs f.mu.
 func (j *fateJob) save() {
+	j.givesWay = true
 	runner := j.work.habits[herdtest.Command]
 	runner.told, runner.status, runner.endAt = true, savedStatus, time.Now().Add(j.host.saveTime())
 	j.update()

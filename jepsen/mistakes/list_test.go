@@ -55,8 +55,33 @@ var mistakes = []mistake{
 		"fsm/suspend.go", "updated.setPin(Pin{Turn: 1, Pinned: true}, pinnedByRestart)", "",
 		simulation("moved-job", 1, "UNPROTECTED"),
 	},
+	{
+		"moved-stays-orphaned", "a moved hold stays orphaned",
+		"fsm/notice.go", "h.forgetDeath()", "",
+		simulation("late-move", 1, "UNPROTECTED"),
+	},
+	{
+		"hang-up-stays", "a renewal does not cancel a hang-up",
+		"fsm/renew.go", "updated.setReturnBy(0)", "",
+		simulation("hang-up", 1, "UNPROTECTED"),
+	},
 
 	// The holder.
+	{
+		"silent-relay-is-empty", "a silent relay counts as having no containers",
+		"internal/holder/relay.go", "report.Running = []string{all}", "",
+		simulation("silent-relay", 1, "UNPROTECTED"),
+	},
+	{
+		"one-try-to-move", "a failed move to the decoy is not repeated",
+		"internal/holder/rest.go", "r.needsDecoy || r.moving", "r.needsDecoy",
+		simulation("late-move", 1, "UNPROTECTED"),
+	},
+	{
+		"pin-waits", "a new pin waits for the next renewal",
+		"client/watch.go", "!h.pinned.Load() && h.l.opts.pin().Pinned", "false",
+		simulation("new-pin", 1, "UNPROTECTED"),
+	},
 	{
 		"term-from-answer", "a waiter counts its first term from the answer, and not from a renewal",
 		"internal/holdtime/holdtime.go", "(queued || answeredAfter > t.Term()/2)", "answeredAfter > t.Term()/2",
@@ -141,6 +166,33 @@ var mistakes = []mistake{
 		"lost-job-is-over", "a job that has lost its lock is over with its command",
 		"internal/herd/herd.go", "h.doomed() || h.WaitAll", "h.WaitAll",
 		simulation("break", 1, "UNPROTECTED"),
+	},
+
+	// The attempts of a job.
+	{
+		"finished-goes-on", "a job that has finished while it gave way asks again",
+		"internal/holder/again.go", " && !f.Runner.Finished", "",
+		simulation("end-giving-way", 1, "RAN AGAIN"),
+	},
+	{
+		"success-not-left", "the success of a job with --once-retry is lost in an outage",
+		"internal/holder/terms.go", "!anchored || retries", "!anchored",
+		simulation("once-retry", 1, "RAN AGAIN"),
+	},
+	{
+		"repeat-is-new", "a repeated request counts as the newest",
+		"internal/keep/call.go", "o.Continue(s.last)", "",
+		simulation("no-tasks-rival", 1, "RAN AGAIN"),
+	},
+	{
+		"replaced-by-itself", "a job takes its own earlier request for a newer one",
+		"client/continue.go", "!own || ", "own || ",
+		simulation("no-tasks-rival", 1, "NOT RUN"),
+	},
+	{
+		"no-gathering", "jobs return from a shortage of tasks in any order",
+		"internal/holder/again.go", "next.Gather = gatherTime", "",
+		simulation("no-tasks", 1, "OVERTAKEN"),
 	},
 
 	// The replacement of servers.
