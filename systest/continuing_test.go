@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/internal/testwait"
 )
@@ -29,22 +31,28 @@ var continuedPrograms = []continuedProgram{
 	{"java", "java Chain"},
 	{"go", "./chain"},
 	{"xz", "sh chain.sh xz"},
+	{"parts", "sh chain-files.sh parts"},
+	{"sort", "TMPDIR=/run/ann/disk/tmp sh chain-files.sh sort"},
+	{"sort-tmp", "sh chain-files.sh sort-tmp"},
+	{"git", "sh chain-files.sh git"},
+	{"sem", "sh chain-files.sh sem"},
 }
 
 // hardCells are the rows that each column has in a sample.
 var hardCells = map[string][]string{
-	"dead_ahead":    {"threads", "multiprocessing", "sqlite", "java"},
-	"urgent_behind": {"asyncio", "go"},
+	"dead_ahead":    {"threads", "multiprocessing", "sqlite", "java", "parts"},
+	"power_ahead":   {"xz", "sort"},
+	"urgent_behind": {"asyncio", "go", "git", "sem"},
 }
 
 const month = 30 * 24 * 60 * 60 // seconds
 
 func TestContinuedJobIsRightOrSaysWhy(t *testing.T) {
-	for _, program := range []string{"python3", "javac", "xz"} {
+	for _, program := range []string{"python3", "javac", "xz", "git", "sem", "mkfs.ext4"} {
 		testenv.NeedProgram(t, program)
 	}
 	t.Parallel()
-	for _, event := range []string{"dead", "cut", "drain", "urgent"} {
+	for _, event := range []string{"dead", "power", "cut", "drain", "urgent"} {
 		for clock, uptimes := range map[string][]any{"ahead": {0, month}, "behind": {month, 0}} {
 			column := event + "_" + clock
 			rows := slices.DeleteFunc(slices.Clone(continuedPrograms), func(p continuedProgram) bool {
@@ -65,7 +73,7 @@ func TestContinuedJobIsRightOrSaysWhy(t *testing.T) {
 
 // continueAfter runs one column: the event moves each program from w1 to w2.
 func continueAfter(d *desk, event string, rows []continuedProgram) {
-	d.expect(0, "", "install -m 644 testdata/continuing/?hain.* /run/ann")
+	d.expect(0, "", "install -m 644 testdata/continuing/?hain*.* /run/ann")
 	options := "--checkpoint ckpt --checkpoint-every 2"
 	if event == "urgent" {
 		options += fmt.Sprintf(" --slots cpu=%d --take cpu=1 --preemptible --min-run 0", len(rows))
@@ -79,9 +87,10 @@ func continueAfter(d *desk, event string, rows []continuedProgram) {
 			d.expect(0, "", "chmod 755 /run/ann/chain")
 		}
 	}
+	makeDisk(d, event, rows)
 	submit := func(host string) {
 		for _, p := range rows {
-			d.expect(0, "", startAsAnn(host, p.name+"."+host, "lockersh --lock "+p.name+" "+options+" -- nice "+p.command))
+			d.expect(0, "", startAsAnn(host, p.name+"."+host, "lockersh --lock "+p.name+" "+options+" -- nice env -C disk "+p.command))
 		}
 	}
 	submit("w1")
@@ -89,15 +98,30 @@ func continueAfter(d *desk, event string, rows []continuedProgram) {
 		d.eventually("w1", "tail -1 /run/ann/"+p.name+".steps")
 	}
 	d.expect(0, "", "touch /run/ann/begun")
-	submit("w2")
+	if event != "power" { // in that column, w2 needs the disk first
+		submit("w2")
+		for _, p := range rows {
+			d.eventually(`"ticket"`, onHost("lock1", "lockctl locks --json "+p.name))
+		}
+	}
 	for _, p := range rows {
-		d.eventually(`"ticket"`, onHost("lock1", "lockctl locks --json "+p.name))
+		if p.name == "sem" {
+			d.eventually("warns: checkpoints fail.*"+namesWorkers, onHost("lock1", "lockctl why sem"))
+			continue
+		}
+		if strings.HasPrefix(p.name, "sort") { // it must have closed some temporary files
+			d.eventually("(?s)sort.*sort", onHost("w1", "ls "+map[string]string{"sort": "/run/ann/disk/tmp", "sort-tmp": "/tmp"}[p.name]))
+			d.expect(0, "", "touch /run/ann/begun")
+		}
 		d.eventually(`\.ckpt\n`, newCheckpoints(p.name))
 	}
 
 	switch event {
 	case "dead":
 		d.expect(0, "", "ip link set w1 down; kill -KILL $(cat /run/hosts/w1/pid)")
+	case "power":
+		losePower(d)
+		submit("w2")
 	case "cut":
 		d.expect(0, "", "ip link set w1 down")
 		for _, p := range rows {
@@ -116,12 +140,14 @@ func continueAfter(d *desk, event string, rows []continuedProgram) {
 	for _, p := range rows {
 		testwait.Within(d.t, 2*time.Minute, p.name+" to get further on w2, or to end", func() error {
 			log, steps := annsFile(p.name+".w2.log"), annsFile(p.name+".steps")
-			if strings.Contains(log, "\nstatus ") || lastStep(steps, "w2") > lastStep(steps, "w1")+1 {
+			startedAnew := p.name == "sem" && lastStep(steps, "w2") > 0
+			if strings.Contains(log, "\nstatus ") || startedAnew || lastStep(steps, "w2") > lastStep(steps, "w1")+1 {
 				return nil
 			}
 			time.Sleep(100 * time.Millisecond)
 			return fmt.Errorf("its log has %q", log)
 		})
+		checkNamespaces(d, p.name)
 		if p.name == "multiprocessing" {
 			d.eventually("warns: .*monotonic clock", onHost("lock1", "lockctl why "+p.name))
 		}
@@ -133,7 +159,7 @@ func continueAfter(d *desk, event string, rows []continuedProgram) {
 	for range 2 { // a checkpoint may have begun already
 		d.expect(0, "", "touch /run/ann/begun")
 		for _, p := range rows {
-			d.eventually(`\.ckpt\n|status`, newCheckpoints(p.name)+"; grep ^status /run/ann/"+p.name+".w2.log")
+			d.eventually(`\.ckpt\n|status|`+namesWorkers, newCheckpoints(p.name)+"; grep -e ^status -e workers /run/ann/"+p.name+".w2.log")
 		}
 	}
 	d.expect(0, "", "touch /run/ann/end")
@@ -141,6 +167,48 @@ func continueAfter(d *desk, event string, rows []continuedProgram) {
 		d.eventually(`(?m)^status \d+$`, "cat /run/ann/"+p.name+".w2.log")
 		// A continued job goes on writing to the log that it has opened on w1.
 		judgeContinued(d.t, event, p.name, annsFile(p.name+".w1.log"), annsFile(p.name+".w2.log"))
+	}
+}
+
+// namesWorkers is the reason why a job with sem has no checkpoint.
+const namesWorkers = `parent has ended.*"sem" \(\d+\)`
+
+// makeDisk makes the jobs' working directory. For a loss of power, it is a disk of its own, so that the flush of
+// a checkpoint's file does nothing for it.
+func makeDisk(d *desk, event string, rows []continuedProgram) {
+	d.expect(0, "", "install -d -o 4711 /run/ann/disk")
+	if event == "power" {
+		d.expect(0, "", onHost("w1", "truncate -s 1G /run/disk; mkfs.ext4 -q -E root_owner=4711:4711 /run/disk; mount -o loop /run/disk /run/ann/disk"))
+	}
+	links := "../?hain* ../end"
+	for _, p := range rows {
+		links += " ../" + p.name + ".steps"
+	}
+	d.expect(0, "", asAnn("w1", "cd disk; mkdir tmp; ln -s "+links+" .; sync -f ."))
+}
+
+// losePower ends w1, drops the pages that it has not written, and gives w2 what is on the disk.
+func losePower(d *desk) {
+	const shutdown, noLogFlush = 0x8004587d, 2 // EXT4_IOC_SHUTDOWN, EXT4_GOING_FLAGS_NOLOGFLUSH
+	pid := strings.TrimSpace(d.expect(0, "", "cat /run/hosts/w1/pid"))
+	disk := must1(os.Open("/proc/" + pid + "/root/run/ann/disk"))(d.t) // this prevents the unmount, which would flush
+	defer disk.Close()
+	d.expect(0, "", "ip link set w1 down; kill -KILL "+pid)
+	d.eventually("^$", "ps -o stat= -u 4711 | grep -v Z || true")
+	must(d.t, unix.IoctlSetPointerInt(int(disk.Fd()), shutdown, noLogFlush))
+	d.expect(0, "", onHost("w2", "cp /run/disk /run/disk.left; mount -o loop /run/disk.left /run/ann/disk"))
+}
+
+// checkNamespaces asserts whether a job that runs on w2 has got namespaces of its own.
+func checkNamespaces(d *desk, row string) {
+	runners := d.expect(0, "", onHost("w2", `ps -ww -o pidns=,args= -u 4711 | awk '$2 == "lockersh-batch" && /"lock":"`+row+`"/ { print $1 }' | sort -u`))
+	got, want := len(strings.Fields(runners)) == 2, row != "multiprocessing" && row != "sem"
+	switch {
+	case got == want:
+	case want: // only a job that has failed may lack its runners
+		d.eventually(`\nstatus [1-9]`, "cat /run/ann/"+row+".w2.log")
+	default:
+		d.t.Errorf("%s has got namespaces", row)
 	}
 }
 
@@ -167,20 +235,31 @@ func lastStep(steps, host string) (last int) {
 
 func judgeContinued(t *testing.T, event, row, first, second string) {
 	right := false
-	results := regexp.MustCompile(`(?m)^result ([1-9]\d*) (\d+)$`).FindAllStringSubmatch(first, -1)
+	results := regexp.MustCompile(`(?m)^result ([1-9]\d*) (\d+)$`).FindAllStringSubmatch(first+second, -1)
 	if len(results) == 1 {
 		rounds, _ := new(big.Int).SetString(results[0][1], 10)
 		right = new(big.Int).Exp(big.NewInt(48271), rounds, big.NewInt(2147483647)).String() == results[0][2]
 	}
-	right = right && strings.Contains(second, "continues from its checkpoint") && strings.HasSuffix(second, "status 0\n")
+	right = right && strings.Contains(second, "continues from its checkpoint") == (row != "sem") && strings.HasSuffix(second, "status 0\n")
 	warned := regexp.MustCompile(`monotonic clock has .* multiprocessing`).MatchString(second)
-	ranOn := event == "dead" || event == "cut" // the job has worked after its last checkpoint
-	refused := regexp.MustCompile(`cannot be restored .*chain\.db.*\nstatus 71\n$`).MatchString(second)
+	ranOn := event == "dead" || event == "power" || event == "cut" // the job has worked after its last checkpoint
+	refused := func(file string) bool {
+		return regexp.MustCompile(`cannot be restored .*` + file + `.*\nstatus 71\n$`).MatchString(second)
+	}
+	failed := func(own, ours string) bool {
+		return regexp.MustCompile(own).MatchString(first) && strings.Contains(second, ours) && !strings.HasSuffix(second, "status 0\n")
+	}
 	switch {
 	case row == "multiprocessing" && warned:
 		t.Logf("%s: warned of the clock; the result is right: %v", row, right)
-	case row == "sqlite" && ranOn && refused:
-		t.Logf("%s: refused, because the database has changed", row)
+	case ranOn && (row == "sqlite" && refused(`chain\.db`) || row == "parts" && refused(`part\.tmp`) || row == "git" && refused("/repo/")):
+		t.Logf("%s: refused, because a file has changed", row)
+	case row == "git" && ranOn && failed("fatal: |error: ", "files do not go back in time"):
+		t.Logf("%s: fails with its own message, because its files are ahead", row)
+	case row == "sort-tmp" && strings.Contains(first, "set TMPDIR") && (refused("/tmp/sort") || failed("sort: .*/tmp/sort", "no shared TMPDIR")):
+		t.Logf("%s: fails, and was warned of its TMPDIR", row)
+	case row == "sem" && right && regexp.MustCompile(namesWorkers).MatchString(first):
+		t.Logf("%s: was never saved, names its workers, and is right after a fresh start", row)
 	case right && !strings.Contains(second, "clock"):
 		t.Logf("%s: right", row)
 	default:

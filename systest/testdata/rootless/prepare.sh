@@ -5,7 +5,7 @@
 set -e
 umask 022
 here=$(cd "${0%/*}" && pwd)
-cp "$PROGRAMS/lockersh-checkpoint" "$PROGRAMS"/cr_* /run/bin
+cp "$PROGRAMS/lockersh-checkpoint" "$PROGRAMS/pidwatch" "$PROGRAMS"/cr_* /run/bin
 install -d -o 4711 /run/ann /run/ann/ckpt
 install -m 755 "$here"/steps.py "$here"/Steps.java "$here/../../../docs/examples/steps.sh" /run/ann
 
