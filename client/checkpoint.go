@@ -19,3 +19,16 @@ func (l *Locker) NoteCheckpoint(ctx context.Context, saved time.Time, continues 
 	q.Checkpoint = transport.Checkpoint{Turn: uint64(Clock().Microseconds()), Saved: uint64(max(0, saved.UnixMilli())), Continues: continues}
 	return h.amendWith(ctx, transport.FeatureCheckpoint, q)
 }
+
+// Stay tells the cluster that the job could not be saved after Hooks.GiveWay. If Stay succeeds, the request to give
+// way is withdrawn, as lockctl drain --keep-unsaved allows. [ErrRefused] means that the job must end all the same.
+// The other errors are those of [Locker.Move].
+func (l *Locker) Stay(ctx context.Context) error {
+	h, err := l.liveHold("asks no job to give way")
+	if err != nil {
+		return err
+	}
+	q := l.newRequest(transport.VerbKeptBy)
+	q.Checkpoint.Stay = true
+	return h.amendWith(ctx, transport.FeatureStay, q)
+}

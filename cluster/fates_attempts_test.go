@@ -103,6 +103,7 @@ func (a *fateAttempt) Frontend(l *client.Locker) keep.Frontend {
 	front := a.frontend(l)
 	front.GiveWay = a.giveWay
 	front.SaveJob = func() { a.process.do(a.job.save) }
+	front.TrySaving = front.SaveJob
 	front.WarnRunner = func() {}
 	front.NoRun = func(int) bool { return a.job.noRun }
 	return front

@@ -20,7 +20,7 @@ type Claim = pending.Claim
 // Acquire asks for locks. The result is Granted, Queued, Busy, Superseded, Skipped, Deadlocked or
 // Refused. After Queued, notify is called once, with EventGranted, EventWithdrawn or
 // EventSuperseded. After a grant, it is called at most once, with EventReleased, EventSuspended or
-// EventSuperseded. One EventEnding may come before that, if the request has a Notice, or two if the first one GivesWay.
+// EventSuperseded. One EventEnding may come before that, if the request has a Notice, and before it any that GivesWay.
 // It is not called when the owner itself releases the lock. notify must not
 // block, and may be called before Acquire returns. If err is not nil, the node undoes the request.
 func (n *Node) Acquire(ctx context.Context, a fsm.Acquire, notify func(fsm.Event)) (*Claim, fsm.Result, error) {

@@ -5,11 +5,15 @@ import "strconv"
 // FeatureCheckpoint stands for the settings checkpoint, checkpoint_time and continues.
 const FeatureCheckpoint = "checkpoint"
 
+// FeatureStay stands for the settings stay and warning_kind.
+const FeatureStay = "stay"
+
 // Checkpoint is what a holder says about the checkpoints of its job, with a KEPT_BY.
 type Checkpoint struct {
 	Turn      uint64 // the note with the highest Turn counts; 0 = no note
 	Saved     uint64 // the time of the last good checkpoint, in Unix milliseconds; 0 if there is none
 	Continues bool   // the job was restored from a checkpoint under this hold
+	Stay      bool   // instead of a note: the job could not be saved to give way, and asks to run on
 }
 
 func (c Checkpoint) append(dst []byte) []byte {
@@ -22,6 +26,9 @@ func (c Checkpoint) append(dst []byte) []byte {
 	if c.Continues {
 		dst = appendBool(dst, "continues", true)
 	}
+	if c.Stay {
+		dst = appendBool(dst, "stay", true)
+	}
 	return dst
 }
 
@@ -31,6 +38,8 @@ func (c *Checkpoint) take(key string, rest []byte) (fault *Fault) {
 		c.Turn, fault = noteTurn(key, rest)
 	case "continues":
 		c.Continues = isTrue(rest)
+	case "stay":
+		c.Stay = isTrue(rest)
 	default:
 		n, err := strconv.ParseUint(firstWord(rest), 10, 63)
 		if err != nil {

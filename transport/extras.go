@@ -63,14 +63,15 @@ type Extras struct {
 	Output Output // for an OUTPUT
 	OnHost string // for HOLDS: list only the holds and waiters of this host
 
-	Notice    time.Duration // for a LOCK: how long the hold may outlast a break or its limit
-	Probe     bool          // for a LOCK: after a wait, the server asks for a sign of life before it reports the grant
-	News      News          // for a LOCK: what the server tells the client while it waits
-	Now       bool          // for a BREAK_LOCK: give no notice
-	Processes string        // for KEPT_BY, and for a RENEW that pins: one line of text
-	Outside   uint64        // for KEPT_BY: Processes names work that outlives the holder; the highest value counts
-	Warning   uint64        // for KEPT_BY: Processes is a warning about the job; the highest value counts
-	Instance  string        // for an ANCHOR: only this node may accept it; see Watcher
+	Notice      time.Duration // for a LOCK: how long the hold may outlast a break or its limit
+	Probe       bool          // for a LOCK: after a wait, the server asks for a sign of life before it reports the grant
+	News        News          // for a LOCK: what the server tells the client while it waits
+	Now         bool          // for a BREAK_LOCK: give no notice
+	Processes   string        // for KEPT_BY, and for a RENEW that pins: one line of text
+	Outside     uint64        // for KEPT_BY: Processes names work that outlives the holder; the highest value counts
+	Warning     uint64        // for KEPT_BY: Processes is a warning about the job; the highest value counts
+	WarningKind string        // with Warning: a word for programs
+	Instance    string        // for an ANCHOR: only this node may accept it; see Watcher
 
 	Failover time.Duration // for a LOCK: after this time without a RENEW, another request may take the lock
 	Pin      Pin           // for a RENEW of such a hold
@@ -184,6 +185,9 @@ func (x *Extras) appendTo(dst []byte) []byte {
 	}
 	if x.Outside != 0 {
 		dst = appendLine(dst, "outside", strconv.FormatUint(x.Outside, 10))
+	}
+	if x.WarningKind != "" {
+		dst = appendLine(dst, "warning_kind", x.WarningKind)
 	}
 	if x.Warning != 0 {
 		dst = appendLine(dst, "warning", strconv.FormatUint(x.Warning, 10))
@@ -338,7 +342,9 @@ func (x *Extras) take(key string, rest []byte) (fault *Fault) {
 		x.Outside, fault = noteTurn(key, rest)
 	case "warning":
 		x.Warning, fault = noteTurn(key, rest)
-	case "checkpoint", "checkpoint_time", "continues":
+	case "warning_kind":
+		x.WarningKind, fault = warningKind(rest)
+	case "checkpoint", "checkpoint_time", "continues", "stay":
 		fault = x.Checkpoint.take(key, rest)
 	case "on_host":
 		x.OnHost, fault = host(firstWord(rest))

@@ -168,6 +168,11 @@ func (c *Client) Vacate(ctx context.Context, r api.PauseRequest) (api.Locks, err
 	return call[api.Locks](ctx, c, post("/v1/vacate", r))
 }
 
+// VacateWith is [Client.Vacate] with further options. A node of an earlier release refuses those.
+func (c *Client) VacateWith(ctx context.Context, r api.VacateRequest) (api.Locks, error) {
+	return call[api.Locks](ctx, c, post("/v1/vacate", r))
+}
+
 // Resume ends a pause. It is for administrators.
 func (c *Client) Resume(ctx context.Context, r api.PauseRequest) (api.Pause, error) {
 	return call[api.Pause](ctx, c, post("/v1/resume", r))

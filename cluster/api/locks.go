@@ -41,6 +41,8 @@ type Hold struct {
 	Job     string `json:"job,omitempty"`     // the name of the job: see lockersh --job
 	Warning string `json:"warning,omitempty"` // from its holder: what is wrong with the job, such as failing checkpoints
 
+	WarningKind string `json:"warning_kind,omitempty"` // unsaved if its checkpoints fail, caveat if nobody has to act, or another word for other trouble
+
 	Checkpoint int64 `json:"checkpoint_unix_ms,omitempty"` // the time of its job's last good checkpoint, by the job's clock
 	Continues  bool  `json:"continues,omitempty"`          // its job was restored from a checkpoint
 

@@ -3,24 +3,49 @@ package main
 import (
 	"context"
 	"fmt"
-	"io"
-	"strings"
+	"slices"
+	"time"
 
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/warning"
 )
 
-// moveJobs asks the jobs of a drained host to give way, and reports to w. It names those that lose
-// work, and with list also those that stay.
-func (p *program) moveJobs(ctx context.Context, w io.Writer, drain api.Pause, list bool) error {
-	t, err := ask(ctx, p, with((*admin.Client).Vacate, api.PauseRequest{Scope: drain.Scope, Name: drain.Name}))
+// departures follows the jobs of a drained host until their last checkpoints have succeeded or failed.
+type departures struct {
+	*program
+	keepUnsaved bool
+	saving      []api.Hold      // as they were last seen
+	named       map[uint64]bool // the fences whose loss was announced
+}
+
+// moveJobs asks the jobs of a drained host to give way, and names those that lose work. With wait, it also
+// names those that stay, and waits for the end of all.
+func (p *program) moveJobs(ctx context.Context, drain api.Pause, keepUnsaved, wait bool) error {
+	t, err := ask(ctx, p, with((*admin.Client).VacateWith, api.VacateRequest{Scope: drain.Scope, Name: drain.Name, KeepUnsaved: keepUnsaved}))
 	if err != nil {
 		return fmt.Errorf("the host is drained, but its jobs were not asked to give way: %w", err)
 	}
+	d := &departures{program: p, keepUnsaved: keepUnsaved, named: map[uint64]bool{}}
+	d.begin(t.Holds, wait)
+	if wait {
+		return p.awaitHolds(ctx, drain, d.update)
+	}
+	for since := time.Now(); err == nil && len(d.saving) > 0 && time.Since(since) < longWait; {
+		_ = ctxtime.Sleep(ctx, waitEvery) // update fails if ctx has ended
+		err = d.update(ctx)
+	}
+	for _, h := range d.saving {
+		d.name(h, "Is not saved yet, and --wait would report the result")
+	}
+	return err
+}
+
+func (d *departures) begin(holds []api.Hold, listStaying bool) {
 	var leaving, staying []api.Hold
-	for _, h := range t.Holds {
+	for _, h := range holds {
 		switch {
 		case h.Ending != nil:
 			leaving = append(leaving, h)
@@ -28,30 +53,94 @@ func (p *program) moveJobs(ctx context.Context, w io.Writer, drain api.Pause, li
 			staying = append(staying, h)
 		}
 	}
-	fmt.Fprintf(w, "Giving way: %d. Staying: %d.\n", len(leaving), len(staying))
+	fmt.Fprintf(d.errs, "Giving way: %d. Staying: %d.\n", len(leaving), len(staying))
 	for _, h := range leaving {
-		if loss := lostWork(h); loss != "" {
-			fmt.Fprintf(w, "%s: %s, held by %s (fence %d)%s\n", loss, names(h.Locks), plain(h.Owner), h.Fence, warningOf(h))
+		switch {
+		case h.Movable:
+			d.follow(h)
+		case h.Preemptible:
+			d.name(h, "Is ended without a checkpoint")
 		}
 	}
-	if !list {
-		return nil
-	}
 	for _, h := range staying {
-		fmt.Fprintf(w, "Stays until it ends: %s, held by %s (fence %d)\n", names(h.Locks), plain(h.Owner), h.Fence)
+		switch {
+		case h.Movable && isUnsaved(h):
+			d.follow(h)
+		case listStaying:
+			fmt.Fprintf(d.errs, "Stays until it ends: %s, held by %s (fence %d)\n", names(h.Locks), plain(h.Owner), h.Fence)
+		}
+	}
+}
+
+// follow takes the present state of a hold whose job was to be saved.
+func (d *departures) follow(h api.Hold) {
+	if h.Ending == nil {
+		d.name(h, "Cannot be saved, and runs on; its end would cost "+unsavedWork(h))
+		return
+	}
+	d.saving = append(d.saving, h)
+	if isUnsaved(h) && !d.keepUnsaved && !d.named[h.Fence] {
+		d.named[h.Fence] = true
+		d.name(h, "Cannot be saved, and loses "+unsavedWork(h))
+	}
+}
+
+// update reports what has become of the jobs since the last look.
+func (d *departures) update(ctx context.Context) error {
+	before := d.saving
+	d.saving = nil
+	byHost := map[string]api.Locks{}
+	for _, h := range before {
+		t, known := byHost[h.Host]
+		if !known {
+			var err error
+			t, err = ask(ctx, d.program, with((*admin.Client).LocksOn, h.Host))
+			if err != nil {
+				return fmt.Errorf("the jobs were asked to give way, but it is unknown whether they were saved: %w", err)
+			}
+			byHost[h.Host] = t
+		}
+		if i := slices.IndexFunc(t.Holds, func(now api.Hold) bool { return now.Fence == h.Fence }); i >= 0 {
+			d.follow(t.Holds[i])
+		} else {
+			d.judgeEnded(ctx, h)
+		}
 	}
 	return nil
 }
 
-// lostWork says why a job that gives way loses work, or returns "".
-func lostWork(h api.Hold) string {
-	switch {
-	case h.Preemptible && !h.Movable:
-		return "Is ended without a checkpoint"
-	case strings.HasPrefix(h.Warning, batch.Unsaved):
-		return "Cannot be saved, and loses its work since its last good checkpoint"
+// judgeEnded stays silent only if the history shows that the job has lost nothing.
+func (d *departures) judgeEnded(ctx context.Context, h api.Hold) {
+	var r api.Record
+	page, _ := ask(ctx, d.program, with((*admin.Client).History, admin.HistoryQuery{Lock: h.Lock, Host: h.Host})) // after an error, the result is unknown
+	if i := slices.IndexFunc(page.Records, func(r api.Record) bool { return r.Kind == api.RecordHold && r.Fence == h.Fence }); i >= 0 {
+		r = page.Records[i]
 	}
-	return ""
+	switch saved := explain.Saved(r.Cause, r.Status); {
+	case saved && d.named[h.Fence]:
+		h.Warning = ""
+		d.name(h, "Was saved after all")
+	case saved, r.NotRun, d.named[h.Fence]:
+	case r.Status == nil:
+		d.name(h, "Has reported no last checkpoint, and may lose "+unsavedWork(h))
+	default:
+		d.name(h, fmt.Sprintf("Has ended with status %d, without a last checkpoint; unless its log says that it has finished, it loses %s", *r.Status, unsavedWork(h)))
+	}
+}
+
+func (d *departures) name(h api.Hold, fate string) {
+	fmt.Fprintf(d.errs, "%s: %s, held by %s (fence %d)%s\n", fate, names(h.Locks), plain(h.Owner), h.Fence, warningOf(h))
+}
+
+func isUnsaved(h api.Hold) bool { return warning.KindOf(h.WarningKind, h.Warning) == warning.Unsaved }
+
+// unsavedWork says how long a job has worked since its last good checkpoint.
+func unsavedWork(h api.Hold) string {
+	if h.Checkpoint == 0 {
+		return "all its work of " + duration(h.GrantedAgo)
+	}
+	since := min(max(0, time.Now().UnixMilli()-h.Checkpoint), h.GrantedAgo) // a checkpoint of an earlier hold was followed by a wait
+	return "the work of " + duration(since) + " since its last good checkpoint"
 }
 
 func warningOf(h api.Hold) string {

@@ -47,9 +47,10 @@ waiters of that host keep their places, but the waiters of other hosts pass them
 keeps serving. The host stays drained until lockctl resume --node NODE.
 
 With --move, the jobs with --checkpoint are saved, and continue on other waiting hosts. Other jobs
-with --preemptible are ended. All other jobs stay; --wait lists them, and waits for their end too.`,
+with --preemptible are ended. All other jobs stay; --wait lists them, and waits for their end too.
+A job whose last checkpoint fails is named, with the work that it loses. --keep-unsaved lets it stay.`,
 		Example: `  lockctl drain n7 --wait && ssh n7 reboot
-  lockctl drain n7 --move --wait
+  lockctl drain n7 --move --keep-unsaved --wait
   lockctl resume --node n7`,
 	})
 }
@@ -59,7 +60,7 @@ with --preemptible are ended. All other jobs stay; --wait lists them, and waits 
 func (p *program) addPauseAction(host bool, c *cobra.Command) *cobra.Command {
 	var reason string
 	var slots []string
-	var wait, anyHost, move bool
+	var wait, anyHost, move, keepUnsaved bool
 	c.Args = cobra.ExactArgs(1)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		req, err := pauseRequest(args[0], host)
@@ -69,6 +70,9 @@ func (p *program) addPauseAction(host bool, c *cobra.Command) *cobra.Command {
 		req, err = withSlots(req, slots)
 		if err != nil {
 			return err
+		}
+		if keepUnsaved && !move {
+			return errors.New("--keep-unsaved needs --move")
 		}
 		req.Reason = transport.ToUTF8(reason)
 		p.findAdminSocket(cmd, sameCluster)
@@ -94,13 +98,10 @@ func (p *program) addPauseAction(host bool, c *cobra.Command) *cobra.Command {
 			fmt.Fprintln(p.errs, "lockctl:", note)
 		}
 		if move {
-			err = p.moveJobs(cmd.Context(), p.errs, got, wait)
-		}
-		if err != nil {
-			return err
+			return p.moveJobs(cmd.Context(), got, keepUnsaved, wait)
 		}
 		if wait {
-			return p.awaitHolds(cmd.Context(), got)
+			return p.awaitHolds(cmd.Context(), got, nil)
 		}
 		return nil
 	}
@@ -108,6 +109,7 @@ func (p *program) addPauseAction(host bool, c *cobra.Command) *cobra.Command {
 	if host {
 		c.Flags().BoolVar(&anyHost, "host", false, "NODE is the name of a host on which no node runs now")
 		c.Flags().BoolVar(&move, "move", false, "ask the jobs with --checkpoint or --preemptible to give way")
+		c.Flags().BoolVar(&keepUnsaved, "keep-unsaved", false, "with --move: a job with --checkpoint runs on if its last checkpoint fails")
 	} else {
 		c.Flags().StringArrayVar(&slots, "slot", nil, "stop only the slots with these `numbers`, such as 1 or 0,4-7")
 	}
@@ -161,8 +163,8 @@ func memberNames(members []api.Member) (list []string) {
 // longWait is how long --wait stays silent.
 const longWait = 20 * time.Second
 
-// awaitHolds waits until all holds that the pause covers have ended.
-func (p *program) awaitHolds(ctx context.Context, pause api.Pause) error {
+// awaitHolds waits until all holds that the pause covers have ended. It calls each, if not nil, after every look.
+func (p *program) awaitHolds(ctx context.Context, pause api.Pause, each func(context.Context) error) error {
 	sayOverdue := sync.OnceFunc(func() {
 		fmt.Fprintln(p.errs, "lockctl: ending the holds whose failover time has passed; their jobs are killed if their hosts return")
 	})
@@ -171,6 +173,9 @@ func (p *program) awaitHolds(ctx context.Context, pause api.Pause) error {
 	})
 	for since := time.Now(); ; {
 		all, err := ask(ctx, p, (*admin.Client).Pauses)
+		if err == nil && each != nil {
+			err = each(ctx)
+		}
 		if err != nil {
 			return err
 		}

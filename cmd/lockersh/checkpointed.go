@@ -25,7 +25,7 @@ import (
 type batchCommand struct {
 	batch.Job
 	passSignals func(context.Context)
-	giveWay     chan struct{} // asks passSignals to have the command saved and ended
+	giveWay     chan syscall.Signal // asks passSignals to have the command saved and ended
 	terminated  atomic.Bool
 }
 
@@ -123,8 +123,8 @@ func (b *batchCommand) notify(s *runState, paused func() bool) <-chan os.Signal 
 			select {
 			case <-ctx.Done():
 				return
-			case <-b.giveWay:
-				sig, givingWay = batch.Drain, true
+			case sig = <-b.giveWay:
+				givingWay = sig == batch.Drain
 				if b.terminated.Load() {
 					continue // a second Drain would cancel the checkpoint
 				}
@@ -152,7 +152,7 @@ func (b *batchCommand) startSignals() (stop func()) {
 	var passing sync.WaitGroup
 	ctx, cancel := context.WithCancel(context.Background())
 	if b != nil {
-		b.giveWay = make(chan struct{}, 1)
+		b.giveWay = make(chan syscall.Signal, 2)
 		passing.Go(func() { b.passSignals(ctx) })
 	}
 	return func() {

@@ -31,15 +31,23 @@ func (a *attempt) saveToGiveWay() {
 // connectRunner adds the runner of --checkpoint to a frontend.
 func (a *attempt) connectRunner(front *keep.Frontend) {
 	front.GiveWay = a.giveWay
-	front.SaveJob = func() { offer(a.batch.giveWay, struct{}{}) }
+	front.SaveJob = func() { offer(a.batch.giveWay, batch.Drain) }
+	front.TrySaving = func() { offer(a.batch.giveWay, batch.SaveAndEnd) }
+	notSaved := make(chan struct{}, 1)
+	front.NotSaved = notSaved
 	front.WarnRunner = func() { a.batch.warnOfLoss(a.work.Job, a.job.LostSignal) }
-	front.Errands = append(front.Errands, func(ctx context.Context) { a.reports.Pass(ctx, a.lock, &a.work.Warnings) })
+	front.Errands = append(front.Errands, func(ctx context.Context) {
+		a.reports.Pass(ctx, a.lock, &a.work.Warnings, func() { offer(notSaved, struct{}{}) })
+	})
 	front.NoRun = func(status int) bool { return a.reports.NoRun(status) }
 	tell := front.Tell
 	front.Tell = func(t holder.Tell) {
-		if t.News == holder.GivingWay {
+		switch t.News {
+		case holder.Staying:
+			a.notice("the command keeps the lock %s and runs on, because it could not be saved", a.shownNames())
+		case holder.GivingWay:
 			a.notice("giving way on the lock %s, because %s; saving the command", a.shownNames(), givingWayTo(client.Loss(t.Loss)))
-		} else {
+		default:
 			tell(t)
 		}
 	}

@@ -15,8 +15,6 @@ const (
 	MaxWarning = 1024
 	// MaxReport is the largest size of a datagram, in bytes.
 	MaxReport = 2 * MaxWarning
-	// Unsaved is the beginning of the warning that the last checkpoint has failed.
-	Unsaved = "checkpoints fail"
 )
 
 // Report is the state of a job with checkpoints.
@@ -33,6 +31,9 @@ type Facts struct {
 	Finished  bool  `json:"finished,omitempty"`  // the command has ended by itself
 	Survived  bool  `json:"survived,omitempty"`  // it has run on after each signal that could have cancelled it
 	NoRun     bool  `json:"no_run,omitempty"`    // the command has not run: it has ended elsewhere, or has to wait
+
+	WarningKind string `json:"warning_kind,omitempty"` // of Report.Warning: see package warning
+	NotEnded    int    `json:"not_ended,omitempty"`    // how often SaveAndEnd has failed, so that the command has run on
 }
 
 // Encode returns the datagram: the warning, a newline, and any facts in JSON.

@@ -1,10 +1,10 @@
 package explain
 
-import "strings"
+import "github.com/lockerd/lockerd/internal/warning"
 
 const (
 	writesTo   = "writes to "
-	lateWrites = "late writes to "
+	lateWrites = warning.LateWritesText
 )
 
 // WritesTo names the cause of a pin, for a job that writes to the network file system at this mount point.
@@ -13,11 +13,6 @@ func WritesTo(mount string) string { return writesTo + mount }
 // LateWrites is the warning of such a job if its lock can move all the same. It follows all other warnings.
 func LateWrites(mount string) string {
 	return lateWrites + mount + " can damage the next holder's files, if this host is cut off and returns after the lock has moved"
-}
-
-// IsCaveat reports whether a warning only names a risk of a healthy job: see [Caveat].
-func IsCaveat(warning string) bool {
-	return strings.HasPrefix(warning, Caveat) || strings.HasPrefix(warning, lateWrites)
 }
 
 // pendingWrites explains the pin of [WritesTo], and the ways out.

@@ -29,6 +29,12 @@ type (
 	// SaveJob asks the runner to save the job, and to end it.
 	SaveJob struct{}
 
+	// TrySaving is like SaveJob, but the job runs on after a failure. That is reported as [NotSaved].
+	TrySaving struct{}
+
+	// AskToStay asks the cluster whether the job may run on without giving way. The result is [Stayed].
+	AskToStay struct{}
+
 	// WarnRunner tells the runner that the job is about to be ended, so that it keeps the checkpoints.
 	WarnRunner struct{}
 
@@ -115,6 +121,7 @@ const (
 	LeaseOver                      // likewise, but some processes have survived
 	GivingWay                      // the job is being saved, because of Loss
 	NotSavedInTime                 // the job is ended without that checkpoint
+	Staying                        // the job is not saved, and the drain lets it run on
 	RestKeepsLock                  // the command has ended, and its other processes keep the lock
 	RestSurvives                   // likewise, and they have survived SIGKILL
 	ContainersKeepLock             // the lock lasts until the Containers have ended
@@ -144,6 +151,8 @@ func (EndJob) action()         {}
 func (CutShort) action()       {}
 func (PollContainers) action() {}
 func (SaveJob) action()        {}
+func (TrySaving) action()      {}
+func (AskToStay) action()      {}
 func (WarnRunner) action()     {}
 func (WatchCommand) action()   {}
 func (Leave) action()          {}

@@ -46,6 +46,9 @@ type (
 	// Moved is the result of [MoveHold].
 	Moved struct{ Reply Reply }
 
+	// Stayed is the result of [AskToStay].
+	Stayed struct{ Reply Reply }
+
 	// Named is the result of [NameRest].
 	Named struct{ Reply Reply }
 
@@ -76,6 +79,9 @@ type (
 		Signalled bool // a [Signalled] is on its way
 		NoRun     bool // the runner has not run the command: it has ended elsewhere, or cannot be restored now
 	}
+
+	// NotSaved reports that a checkpoint which was to end the job has failed, as after [TrySaving].
+	NotSaved struct{}
 
 	// HolderKilled reports that the process that the hold names was killed: the shepherd, or a decoy.
 	HolderKilled struct{}

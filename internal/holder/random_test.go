@@ -70,7 +70,9 @@ func (j *randomJob) choose(canBeSaved bool) string {
 		return "lost " + cause
 	case n < 16 && canBeSaved:
 		j.askedToGiveWay = true
-		return "give-way"
+		return j.oneOf("give-way", "drain", "not-saved")
+	case n > 70 && j.holder.givingWay.asking:
+		return "stayed " + j.oneOf("accepted", "refused", "unanswered")
 	case n < 28 && !j.ended:
 		j.ended, j.expired = true, !j.told && j.random.IntN(5) == 0
 		return fmt.Sprint("ended ", j.oneOf("0", "1", "143"), flags(j.told, "lost"), flags(j.expired, "expired"), j.oneOf("", " paused"))

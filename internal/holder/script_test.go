@@ -129,6 +129,12 @@ func (p *player) play(words []string) {
 		p.step(Lost{Loss: Loss{Cause: arg}, Ending: has("ending")})
 	case "notice-over":
 		p.step(NoticeOver{})
+	case "drain":
+		p.step(AskedToGiveWay{Why: Loss{Cause: CauseDrained}})
+	case "not-saved":
+		p.step(NotSaved{})
+	case "stayed":
+		p.step(Stayed{Reply: map[string]Reply{"unanswered": Failed, "refused": Impossible}[arg]})
 	case "give-way":
 		p.step(AskedToGiveWay{Why: Loss{Cause: CausePreempted}})
 	case "signal":
@@ -239,6 +245,7 @@ func (p *player) step(e Event) {
 }
 
 var newsNames = map[News]string{
+	Staying:  "Staying",
 	LockLost: "LockLost", LockEnding: "LockEnding", LeaseKilled: "LeaseKilled", LeaseOver: "LeaseOver", GivingWay: "GivingWay",
 	NotSavedInTime: "NotSavedInTime", RestKeepsLock: "RestKeepsLock", RestSurvives: "RestSurvives",
 	ContainersKeepLock: "ContainersKeepLock", WorkAbandoned: "WorkAbandoned", WorkSurvives: "WorkSurvives",

@@ -19,13 +19,6 @@ type ending struct {
 	abandons  bool           // it had a client whose work may go on elsewhere
 }
 
-// givingWay is the state of a job that should let another job have the lock.
-type givingWay struct {
-	saving  bool          // the runner was asked to save the job
-	savedBy time.Duration // when the job is ended without that checkpoint
-	ended   bool          // the job has no checkpoints, and was ended as after a loss
-}
-
 // leaving is the state of lockersh when the command has ended, and the rest of the job goes on.
 type leaving struct {
 	lingers bool          // Lingers has come before
@@ -69,24 +62,6 @@ func (s *step) reportLoss() {
 func (s *step) warnRunner() {
 	if s.terms.Checkpoints.Restores {
 		s.do(WarnRunner{})
-	}
-}
-
-func (e AskedToGiveWay) apply(s *step) {
-	ended := s.phase != working || s.lossKnown
-	if ended || s.givingWay.saving {
-		return
-	}
-	s.givingWay.saving, s.givingWay.savedBy = true, s.now+s.terms.Checkpoints.Wait+saveTime
-	s.do(Tell{News: GivingWay, Loss: e.Why}, SaveJob{})
-}
-
-func (s *step) endUnsavedWhenDue() {
-	if s.due(s.givingWay.savedBy) {
-		s.givingWay.savedBy = 0
-		s.tell(NotSavedInTime)
-		s.warnRunner()
-		s.do(EndJob{})
 	}
 }
 

@@ -20,6 +20,7 @@ type Frontend struct {
 	ReportOutput func(patience time.Duration)
 	Flush        func(context.Context) holder.Flushed // must return as soon as its context ends
 	SaveJob      func()
+	TrySaving    func()
 	WarnRunner   func()
 
 	// NoRun, if not nil, gives holder.JobEnded.NoRun for the status of the runner.
@@ -27,8 +28,9 @@ type Frontend struct {
 	// OutputLost, if not nil, gives holder.Result.OutputLost. It may wait for a disk, so the driver asks only after a success.
 	OutputLost func() bool
 
-	Signals <-chan os.Signal   // see holder.Signalled
-	GiveWay <-chan client.Loss // see holder.AskedToGiveWay
+	Signals  <-chan os.Signal   // see holder.Signalled
+	GiveWay  <-chan client.Loss // see holder.AskedToGiveWay
+	NotSaved <-chan struct{}    // see holder.NotSaved
 
 	// Errands run beside the work. Their context ends at holder.EndErrands, and the release waits for their return.
 	Errands []func(context.Context)
@@ -147,6 +149,8 @@ func (d *driver) next() holder.Event {
 		return holder.NoticeOver{}
 	case why := <-d.front.GiveWay:
 		return holder.AskedToGiveWay{Why: holder.Loss(why)}
+	case <-d.front.NotSaved:
+		return holder.NotSaved{}
 	case sig := <-d.front.Signals:
 		return holder.Signalled{Signal: sig.(syscall.Signal)}
 	case <-d.work.commandEnded:
@@ -180,6 +184,10 @@ func (d *driver) perform(action holder.Action) (answer holder.Event) {
 		return d.job.order(Order{End: a.Signal, Close: true}).Containers
 	case holder.SaveJob:
 		d.front.SaveJob()
+	case holder.TrySaving:
+		d.front.TrySaving()
+	case holder.AskToStay:
+		d.errands.start(d.hold.stay)
 	case holder.WarnRunner:
 		d.front.WarnRunner()
 	case holder.WatchCommand:

@@ -72,6 +72,15 @@ func (h *Hold) nameRest(ctx context.Context, rest string) holder.Named {
 	return holder.Named{Reply: replyOf(err)}
 }
 
+// stay carries holder.AskToStay out.
+func (h *Hold) stay(ctx context.Context) holder.Event {
+	err := h.lock.Stay(ctx)
+	if errors.Is(err, client.ErrRefused) {
+		return holder.Stayed{Reply: holder.Impossible}
+	}
+	return holder.Stayed{Reply: replyOf(err)}
+}
+
 func replyOf(err error) holder.Reply {
 	switch {
 	case err == nil:

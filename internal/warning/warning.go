@@ -15,8 +15,9 @@ const MaxKind = 32
 
 // Before format 10, a warning has no kind, and these beginnings of its text stand for one. They must never change.
 const (
-	UnsavedText = "checkpoints fail"
-	CaveatText  = "if the host dies, the job can continue only if "
+	UnsavedText    = "checkpoints fail"
+	CaveatText     = "if the host dies, the job can continue only if "
+	LateWritesText = "late writes to " // a caveat too
 )
 
 // KindOf returns the kind of a warning, which may have come without one. It is "" if there is no warning.
@@ -28,7 +29,7 @@ func KindOf(stated, text string) string {
 		return stated
 	case strings.HasPrefix(text, UnsavedText):
 		return Unsaved
-	case strings.HasPrefix(text, CaveatText):
+	case strings.HasPrefix(text, CaveatText), strings.HasPrefix(text, LateWritesText):
 		return Caveat
 	}
 	return Other

@@ -103,14 +103,14 @@ func (p *webPort) readReclaim(ctx context.Context, req api.PauseRequest) (comman
 
 // vacate answers POST /v1/vacate.
 func (p *webPort) vacate(w http.ResponseWriter, r *http.Request) {
-	var req api.PauseRequest
+	var req api.VacateRequest
 	who, ok := p.readAdminRequest(w, r, &req)
 	if !ok {
 		return
 	}
 	ctx, cancel := context.WithTimeoutCause(r.Context(), httpWait, fmt.Errorf("no answer within %v", httpWait))
 	defer cancel()
-	c, err := p.readPause(ctx, req)
+	c, err := p.readPause(ctx, api.PauseRequest{Scope: req.Scope, Name: req.Name, Reason: req.Reason})
 	if req.Scope != api.ScopeHost {
 		err = errors.New(`"scope" must be "host"`)
 	}
@@ -119,7 +119,7 @@ func (p *webPort) vacate(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	c.By = orderedBy(who)
-	holds, err := p.vacateHost(ctx, c)
+	holds, err := p.vacateHost(ctx, c, req.KeepUnsaved)
 	p.log.Info("vacate", "name", transport.Excerpt(c.Name), "who", who.String(), "from", who.From, "error", err)
 	if err != nil {
 		failAdmin(w, err)
@@ -130,8 +130,8 @@ func (p *webPort) vacate(w http.ResponseWriter, r *http.Request) {
 }
 
 // vacateHost asks the holds under a drain to give way, and describes them.
-func (p *webPort) vacateHost(ctx context.Context, drain fsm.Pause) (api.Locks, error) {
-	res, err := p.node.Submit(ctx, fsm.Vacate{Host: drain.Name, By: drain.By})
+func (p *webPort) vacateHost(ctx context.Context, drain fsm.Pause, keepUnsaved bool) (api.Locks, error) {
+	res, err := p.node.Submit(ctx, fsm.Vacate{Host: drain.Name, By: drain.By, KeepUnsaved: keepUnsaved})
 	switch {
 	case err != nil:
 		return api.Locks{}, err

@@ -95,7 +95,10 @@ func (s *session) execute(q *transport.Request) bool {
 			return s.amend(q, fsm.NoteOutside{Owner: q.User, Fence: fsm.Fence(q.Fence), Turn: q.Outside, Text: q.Processes})
 		}
 		if q.Warning != 0 {
-			return s.amend(q, fsm.NoteWarning{Owner: q.User, Fence: fsm.Fence(q.Fence), Turn: q.Warning, Text: q.Processes})
+			return s.amend(q, fsm.NoteWarning{Owner: q.User, Fence: fsm.Fence(q.Fence), Turn: q.Warning, Text: q.Processes, Kind: q.WarningKind})
+		}
+		if q.Checkpoint.Stay {
+			return s.amend(q, fsm.Stay{Owner: q.User, Fence: fsm.Fence(q.Fence)})
 		}
 		if c := q.Checkpoint; c.Turn != 0 {
 			return s.amend(q, fsm.NoteCheckpoint{Owner: q.User, Fence: fsm.Fence(q.Fence), Turn: c.Turn, Saved: c.Saved, Continues: c.Continues})

@@ -10,6 +10,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/warning"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -199,7 +200,7 @@ func (t *presentJobs) addTrouble(d *api.Job, lock string, q *JobQuery) {
 		}
 	}
 	for _, h := range p.holds {
-		if heard(h.UserName(), h.Call.Name) && !explain.IsCaveat(h.Warning()) {
+		if heard(h.UserName(), h.Call.Name) && h.WarningKind() != warning.Caveat {
 			d.Warning = cmp.Or(d.Warning, transport.ToUTF8(h.Warning()))
 		}
 	}

@@ -22,7 +22,7 @@ type Claim struct {
 	fence       fsm.Fence     // the hold's fence, or 0 if this node has seen no grant
 	renewed     bool          // the latest request is a Renew, so withdrawing it would not end the hold
 	noticed     bool          // the client has been told that its hold is ending
-	givesWay    bool          // the client has been asked to give way
+	givesWay    fsm.Ending    // the latest request to give way that the client has got; another may follow an fsm.Stay
 	called      fsm.Millis    // the time of the latest EventRollCall
 	ended       bool          // the client gets no more events
 	cancelled   bool          // the client has gone or given up, so the request is undone
@@ -271,13 +271,19 @@ func (p *Requests) applyEvent(c *Claim, e fsm.Event) bool {
 		return tell
 	case fsm.EventEnding:
 		// If the grant was missed, Reconcile delivers it, and then this event.
-		told := &c.noticed
-		if e.Cause.GivesWay() {
-			told = &c.givesWay
+		if c.fence == 0 || c.noticed {
+			return false
 		}
-		tell := c.fence != 0 && !c.noticed && !*told
-		*told = *told || tell
-		return tell
+		if !e.Cause.GivesWay() {
+			c.noticed = true
+			return true
+		}
+		request := fsm.Ending{Cause: e.Cause, At: e.At}
+		if request == c.givesWay || e.At < c.givesWay.At {
+			return false
+		}
+		c.givesWay = request
+		return true
 	case fsm.EventReleased, fsm.EventWithdrawn, fsm.EventSuperseded, fsm.EventSuspended:
 		p.endClaim(c)
 		return true

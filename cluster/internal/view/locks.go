@@ -87,7 +87,7 @@ func (v *View) Hold(i int) api.Hold {
 	detail, pool := h.Details(), v.pools[h.Locks[0]]
 	d.Slots, d.Used, d.Numbers = pool.Count, pool.Used, detail.Numbers
 	d.Takes, d.Job = detail.Takes, transport.ToUTF8(h.Call.Name)
-	d.Stranded, d.Warning = h.Stranded(), transport.ToUTF8(h.Warning())
+	d.Stranded, d.Warning, d.WarningKind = h.Stranded(), transport.ToUTF8(h.Warning()), h.WarningKind()
 	d.Checkpoint, d.Continues = int64(detail.Checkpoint), detail.Continues
 	d.Preemptible, d.Priority, d.Movable = detail.PreemptAfter != 0, detail.Priority, detail.Movable
 	if d.Preemptible && !detail.Ripe {

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
-	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/warning"
 )
 
 // maxNamedFiles is how many files a message names.
@@ -21,7 +21,7 @@ type databases struct {
 // update takes the fingerprints of a new checkpoint. It returns the warning for the hold, and the first
 // time also a line for the log. Files that are empty, that the job only reads, or that are as at the previous
 // checkpoint cause no warning: most of them are plain lock files.
-func (d *databases) update(now []checkpoint.Fingerprint) (news, warning string) {
+func (d *databases) update(now []checkpoint.Fingerprint) (news, text string) {
 	var names []string
 	for _, f := range now {
 		if f.Written && f.Size > 0 && !slices.Contains(d.last, f) {
@@ -36,9 +36,9 @@ func (d *databases) update(now []checkpoint.Fingerprint) (news, warning string) 
 	if more := len(names) - maxNamedFiles; more > 0 {
 		list += fmt.Sprintf(" and %d more", more)
 	}
-	warning = explain.Caveat + "these files are unchanged since its last checkpoint, because it has locked or mapped them: " + list
+	text = warning.CaveatText + "these files are unchanged since its last checkpoint, because it has locked or mapped them: " + list
 	if !d.told {
-		news, d.told = warning+"; a move with a last checkpoint works", true
+		news, d.told = text+"; a move with a last checkpoint works", true
 	}
-	return news, warning
+	return news, text
 }

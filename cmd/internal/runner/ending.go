@@ -207,7 +207,8 @@ func (r *runner) recordEnd() {
 		case tries == 2:
 			text := fmt.Sprintf("the command has ended with status %d, and the lock is kept until that is recorded, so that no host runs it again: %v", status, err)
 			r.say("%s", text)
-			r.warnings.set(topicSaving, text)
+			r.warnings.texts[topicSaving] = ""
+			r.warnings.set(topicEnding, text)
 		}
 		select {
 		case <-time.After(recordInterval):

@@ -11,17 +11,22 @@ import (
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/internal/batch"
 	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/warning"
 )
 
 // topic is a subject on which the runner warns. The hold shows the warnings in this order, and cuts long ones.
 type topic int
 
 const (
-	topicSaving topic = iota // the first, because lockctl looks for batch.Unsaved
+	topicSaving topic = iota // the first: see warning.UnsavedText
+	topicEnding
 	topicClock
-	topicDatabases // the last: see explain.Caveat
+	topicDatabases // the last: see warning.CaveatText
 	topics
 )
+
+// kinds has the kind of each topic. The first topic with a text gives the kind of the whole warning.
+var kinds = [topics]string{topicSaving: warning.Unsaved, topicEnding: warning.Other, topicClock: warning.Other, topicDatabases: warning.Caveat}
 
 // warnings is our end of the socket of batch.WarningsVariable. The zero value sends nothing.
 type warnings struct {
@@ -57,6 +62,9 @@ func (w *warnings) send() {
 	report := batch.Report{Warning: strings.Join(texts, "; ")}
 	if w.withFacts {
 		report.Facts = w.facts
+		if len(texts) > 0 {
+			report.WarningKind = kinds[slices.Index(w.texts[:], texts[0])]
+		}
 	}
 	if w.fd == 0 || report == w.sent {
 		return
@@ -70,11 +78,11 @@ func (w *warnings) send() {
 // noteSaved tells lockersh of a good checkpoint.
 func (r *runner) noteSaved(m *checkpoint.Manifest) {
 	r.warnings.texts[topicSaving], r.warnings.facts.Saved = "", m.Created.UnixMilli()
-	news, warning := r.databases.update(m.Fingerprints)
+	news, text := r.databases.update(m.Fingerprints)
 	if news != "" {
 		r.say("%s", news)
 	}
-	r.warnings.set(topicDatabases, warning)
+	r.warnings.set(topicDatabases, text)
 }
 
 // warnUnsaved says on the hold that a checkpoint has failed. The cause comes last, because the text may be cut.
@@ -83,5 +91,5 @@ func (r *runner) warnUnsaved(cause string) {
 	if !r.lastSaved.IsZero() {
 		state = "the last good one is from " + r.lastSaved.Format(time.RFC3339)
 	}
-	r.warnings.set(topicSaving, batch.Unsaved+", and "+state+": "+cause)
+	r.warnings.set(topicSaving, warning.UnsavedText+", and "+state+": "+cause)
 }

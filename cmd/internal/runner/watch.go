@@ -337,6 +337,10 @@ func (r *runner) finished(a attempt) {
 // backToRunning enters the state running, and begins the next checkpoint if one is pending. If
 // batch.Drain did not save the command, backToRunning sends the command SIGTERM.
 func (r *runner) backToRunning() {
+	if r.why == batch.SaveAndEnd {
+		r.warnings.facts.NotEnded++
+		r.warnings.send()
+	}
 	if r.why == batch.Drain {
 		r.say("the command gets SIGTERM, without a checkpoint")
 		r.stopSaving()

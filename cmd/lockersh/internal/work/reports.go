@@ -13,6 +13,7 @@ import (
 	"github.com/lockerd/lockerd/internal/batch"
 	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/internal/warning"
 )
 
 const (
@@ -110,11 +111,16 @@ func (r *Reports) Close() {
 
 // Pass puts the runner's reports on the hold, until ctx ends. The release waits for its return, so
 // the cluster also learns of a restore if the job ends at once.
-func (r *Reports) Pass(ctx context.Context, l *client.Locker, w *Warnings) {
+// It calls notSaved after each failure of batch.SaveAndEnd, when the hold shows the cause.
+func (r *Reports) Pass(ctx context.Context, l *client.Locker, w *Warnings, notSaved func()) {
 	var passed batch.Report
 	for ctx.Err() == nil {
 		r.awaitChange(ctx, passed)
+		failures := passed.NotEnded
 		passed = r.passReport(ctx, l, w, passed)
+		if passed.NotEnded != failures {
+			notSaved()
+		}
 		_ = ctxtime.Sleep(ctx, reportInterval) // the loop's condition looks at ctx
 	}
 	now := r.latest()
@@ -135,7 +141,7 @@ func (r *Reports) passReport(ctx context.Context, l *client.Locker, w *Warnings,
 		}
 	}
 	if now.Warning != passed.Warning {
-		err := w.set(ctx, l, &w.runner, now.Warning)
+		err := w.set(ctx, l, &w.runner, warningPart{warning.KindOf(now.WarningKind, now.Warning), now.Warning})
 		if worthRetrying(err) {
 			now.Warning = passed.Warning
 		}

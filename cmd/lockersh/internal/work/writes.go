@@ -1,6 +1,7 @@
 package work
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"sync"
@@ -11,6 +12,7 @@ import (
 	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/internal/holder"
 	"github.com/lockerd/lockerd/internal/netfs"
+	"github.com/lockerd/lockerd/internal/warning"
 )
 
 // Writes says what is known of a job's writes to network file systems.
@@ -83,13 +85,15 @@ func (j *Job) ReportWrites(ctx context.Context, l *client.Locker, terms holder.T
 // Warnings joins the two sources of a hold's one warning.
 type Warnings struct {
 	mu           sync.Mutex
-	runner, risk string
+	runner, risk warningPart
 }
+
+type warningPart struct{ kind, text string }
 
 // NoteRisk shows in lockctl why that writes to the mount may arrive after the lock has moved.
 func (w *Warnings) NoteRisk(ctx context.Context, l *client.Locker, mount string) {
 	for ctx.Err() == nil {
-		err := w.set(ctx, l, &w.risk, explain.LateWrites(mount))
+		err := w.set(ctx, l, &w.risk, warningPart{warning.Caveat, explain.LateWrites(mount)})
 		if !worthRetrying(err) {
 			return
 		}
@@ -97,11 +101,11 @@ func (w *Warnings) NoteRisk(ctx context.Context, l *client.Locker, mount string)
 	}
 }
 
-func (w *Warnings) set(ctx context.Context, l *client.Locker, part *string, text string) error {
+func (w *Warnings) set(ctx context.Context, l *client.Locker, part *warningPart, to warningPart) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	*part = text
-	return l.Warn(ctx, strings.Trim(w.runner+"; "+w.risk, "; "))
+	*part = to
+	return l.WarnOf(ctx, client.WarningKind(cmp.Or(w.runner.kind, w.risk.kind)), strings.Trim(w.runner.text+"; "+w.risk.text, "; "))
 }
 
 // pinLookTime is how long a renewal waits for a look at the job's processes.

@@ -1,0 +1,9 @@
+package api
+
+// VacateRequest is the body of POST /v1/vacate.
+type VacateRequest struct {
+	Scope       string `json:"scope"` // host
+	Name        string `json:"name"`
+	Reason      string `json:"reason,omitempty"`       // not used
+	KeepUnsaved bool   `json:"keep_unsaved,omitempty"` // a movable job runs on if its last checkpoint fails
+}

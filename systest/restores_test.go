@@ -1,0 +1,99 @@
+package systest
+
+import "testing"
+
+// untilFile returns a script that waits for a file.
+func untilFile(name string) string { return "until [ -e " + name + " ]; do sleep 0.05; done" }
+
+// Around a job, these things can change: a library, an open file, and the meaning of its pids.
+func TestContinuedJobMeetsAChangedHost(t *testing.T) {
+	d := newUserHosts(t, "w1 w2")
+	if d == nil {
+		return
+	}
+	start := func(host, name, command string) {
+		d.expect(0, "", startAsAnn(host, name, command+" & echo $! >"+name+".pid; wait $!"))
+	}
+	save := func(host, name string) {
+		d.expect(0, "", asAnn(host, "kill $(cat "+name+".pid)"))
+		d.eventually("last checkpoint is kept.*\nstatus 143\n", "cat /run/ann/"+name+".log")
+	}
+
+	// An upgrade replaces a library in a directory of root. The job moves there and back.
+	const upgraded = "lockersh --lock upgraded --checkpoint ckpt -- env LD_LIBRARY_PATH=/run/lib sh -c 'uname -n >>starts; until [ -e end ]; do sleep 0.05; done'"
+	d.expect(0, "", `install -D $(ldd /bin/sh | awk '/libc\.so/ { print $3 }') /run/lib/libc.so.6`)
+	start("w1", "first", upgraded)
+	d.eventually("w1", "cat /run/ann/starts")
+	d.expect(0, "", "cd /run/lib; cp -p libc.so.6 new; echo patched >>new; mv new libc.so.6")
+	save("w1", "first")
+	d.expect(0, "after a move, .*owners and groups .*--checkpoint-setuid.*\n.*set TMPDIR", "cat /run/ann/first.log")
+	start("w2", "second", upgraded)
+	d.eventually("(?s)continues from its checkpoint.*no shared TMPDIR", "cat /run/ann/second.log")
+	save("w2", "second")
+	start("w1", "third", upgraded)
+	d.eventually("continues from its checkpoint .* made on w2", "cat /run/ann/third.log")
+	d.expect(1, "^$", onHost("w2", "ls -A /tmp | grep deleted"))
+
+	// A step takes a lock as IPC::Locker does, by its host's name and its pid.
+	d.expect(0, "", `cat >/run/ann/job <<'END'
+exec 4>'so far'; echo 10% >&4; `+untilFile("moved")+`
+(
+	exec 3<>/dev/tcp/127.0.0.1/1751
+	printf 'user step\nlocks table\nblock 1\ntimeout 0\nautounlock 1\nhostname w2\npid %s\nLOCK\n\nEOF\n' $BASHPID >&3
+	echo $BASHPID >step; cat <&3 >answer; exec 3<&-; `+untilFile("done")+`
+)
+`+untilFile("end")+"\nEND\nchmod 644 /run/ann/job")
+	const job = "TMPDIR=/run/ann lockersh --lock job --checkpoint ckpt "
+	start("w1", "before", job+"-- bash job")
+	d.eventually("10%", "cat '/run/ann/so far'")
+	save("w1", "before")
+	d.expect(0, "", "cd /run/ann; echo 20% >'so far'; touch moved")
+	start("w2", "refused", job+"-- bash job")
+	d.eventually("add --checkpoint-accept '/run/ann/so far'; .*\nstatus 71\n", "cat /run/ann/refused.log")
+	start("w2", "after", job+"--checkpoint-accept 'so far' -- bash job")
+	d.eventually("locked 1", "cat /run/ann/answer")
+	d.eventually("from now on, .*owners and groups", "cat /run/ann/after.log")
+	d.expect(1, "^$", "grep -h 'temporary files' /run/ann/before.log /run/ann/after.log")
+	for _, host := range []string{"w1", "w2"} {
+		start(host, "barrier."+host, "pidwatch --wait w2:$(cat step)")
+	}
+	d.expect(75, "", asAnn("w1", "lockersh --timeout 2 --lock table true"))
+	d.expect(1, "^$", "grep -h ^status /run/ann/barrier.*.log")
+	d.expect(0, "", asAnn("w1", "touch done; lockersh --timeout 60 --lock table true"))
+	d.eventually("^status 0\nstatus 0\n$", "grep -h ^status /run/ann/barrier.*.log")
+
+	d.expect(0, "", "touch /run/ann/end")
+	d.eventually("status 0\n", "cat /run/ann/after.log")
+	d.eventually("status 0\nw1\n$", "cd /run/ann; cat third.log starts")
+}
+
+// The job's regular checkpoints have worked, and only the drain finds out that it has got a worker outside its tree.
+func TestDrainNamesOrKeepsAJobWhoseLastCheckpointFails(t *testing.T) {
+	d := newUserHosts(t, "w1")
+	if d == nil {
+		return
+	}
+	start := func(job string) {
+		d.expect(0, "", startAsAnn("w1", job, "lockersh --lock "+job+" --checkpoint ckpt -- sh -c 'cr_checkpoint --self unused; ({ echo works; "+
+			untilFile(job+".calm")+"; } &); "+untilFile(job+".end")+"'"))
+		d.eventually("works\n", "cat /run/ann/"+job+".log")
+	}
+	for _, job := range []string{"recovers", "finishes", "loses"} {
+		start(job)
+	}
+	const cost, cause = `the work of \S+ since its last good checkpoint: `, `, .*parent has ended.*"sh" \(\d+\)`
+	d.expect(64, "needs --move", onHost("lock1", "lockctl drain w1 --keep-unsaved"))
+	d.expect(0, "", onHost("lock1", "lockctl drain w1 --move --keep-unsaved --wait </dev/null >/run/drain 2>&1 &"))
+	d.eventually("(?s:.*(?-s:Cannot be saved, and runs on; its end would cost "+cost+`\w+`+cause+")){3}", "cat /run/drain")
+	d.expect(0, `"warning_kind": "unsaved"`, onHost("lock1", "lockctl locks --json loses"))
+
+	d.expect(0, "", "cd /run/ann; touch finishes.calm finishes.end recovers.calm")
+	d.eventually("runs on, because it could not be saved\n(?s:.*)status 0\n", "cat /run/ann/finishes.log")
+	d.eventually(`"verdict":"succeeded"`, onHost("lock1", "lockctl history --json finishes"))
+
+	d.expect(0, "", onHost("lock1", "lockctl resume --node w1"))
+	start("surprises")
+	d.expect(0, "and loses "+cost+"loses"+cause+"(?s:.*)Was saved after all: recovers", onHost("lock1", "lockctl drain w1 --move --wait >/run/plain 2>&1; cat /run/plain"))
+	d.expect(0, "loses "+cost+"surprises", "cat /run/plain")
+	d.expect(0, "^loses.log\nsurprises.log\n$", "cd /run/ann; grep -l 'gets SIGTERM' *.log")
+}
