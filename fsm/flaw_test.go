@@ -1,6 +1,15 @@
 package fsm
 
-import "fmt"
+import (
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+)
 
 // restoreFlawless is Restore, but refuses a table that breaks any rule.
 func restoreFlawless(b []byte) (*Machine, error) {
@@ -9,4 +18,150 @@ func restoreFlawless(b []byte) (*Machine, error) {
 		return nil, fmt.Errorf("%w: %w", ErrCorrupt, m.Flaw())
 	}
 	return m, err
+}
+
+// Released servers have written such snapshots in format 9.
+func TestAnswerWithTheLongestPrefixIsRead(t *testing.T) {
+	p := replicaPair{New(), New()}
+	longest := Selection{Lock: strings.Repeat("x", MaxName), Prefix: true}
+	p.mustApply(t, Ask{}, UseFormat{FormatResults}, NodeJoin{Name: "n", Nonce: [16]byte{1}}, Dismiss{Selection: longest, For: 1000})
+	p.mustApply(t, Ask{1, 1}, Dismiss{Selection: longest})
+	if got := p.restarted.session(1).answer(1).Locks; !slices.Equal(got, []string{longest.Lock + "*"}) {
+		t.Errorf("the answer names %q, want the prefix", got)
+	}
+}
+
+func (p *replicaPair) mustApply(t *testing.T, ask Ask, commands ...Command) {
+	t.Helper()
+	for _, c := range commands {
+		r, err := p.apply(Entry{Proposals: []Proposal{{Ask: ask, Command: c}}})
+		if err != nil || r.Code == Refused {
+			t.Fatalf("%T: %v %s", c, err, r.Reason)
+		}
+	}
+}
+
+func TestDrainCoversNoWaiterWithoutAHost(t *testing.T) {
+	site := NoteHosts{Set: []Host{{Origin: Origin{"h1", "x"}, Below: true}}}
+	holder, drain := Acquire{Owner: "ann", Locks: []string{"a"}}, Pause{Scope: ScopeHost, Name: "h1"}
+	waiter := Acquire{Owner: "bob", Locks: []string{"a"}, Block: true, Process: Process{Boot: "x/7"}}
+	for _, log := range [][]Command{{waiter, drain}, {drain, waiter}, {drain, waiter, Unpause{ScopeHost, "h1"}}} {
+		log = append([]Command{site, holder}, log...)
+		p := replicaPair{New(), New()}
+		p.mustApply(t, Ask{}, UseFormat{LatestFormat})
+		p.mustApply(t, Ask{}, log...)
+
+		upgraded := New()
+		apply(upgraded, slices.Concat([]Command{UseFormat{formatNameless - 1}}, log, []Command{UseFormat{formatNameless}})...)
+		mustCheck(t, upgraded)
+	}
+}
+
+// Restore and EncodeChecked must agree, or a server would give up its log for a snapshot that it then refuses.
+func TestOnlyTablesWithTwoHoldersAreRefused(t *testing.T) {
+	const plain, slot, otherSlot, parent, part, otherPart = 1, 2, 3, 4, 5, 6
+	table := func() *Machine {
+		take := func(owner, lock string, pass Pass) Acquire {
+			return Acquire{Owner: owner, Locks: []string{lock}, Mode: Slots, Slots: 4, Extras: Extras{Notice: 40, Terms: &Terms{Take: 1, Pass: pass}}}
+		}
+		whole := take("ann", "q", Pass{Seal: Seal{1}})
+		whole.Guests, whole.Terms.Take = true, 2
+		m := New()
+		apply(m, UseFormat{LatestFormat}, Acquire{Owner: "ann", Locks: []string{"a"}}, take("ann", "p", Pass{}), take("bob", "p", Pass{}),
+			whole, take("bob", "q", Pass{parent, Seal{1}}), take("cat", "q", Pass{parent, Seal{1}}), Acquire{Owner: "bob", Locks: []string{"a"}, Block: true})
+		return m
+	}
+	for _, c := range []struct {
+		rule   string
+		opens  bool
+		damage func(*Machine)
+	}{
+		{"I4: ticket 1 could be granted", true, func(m *Machine) { m.Hold(plain).Locks = []string{"b"} }},
+		{"I7: ticket 1", true, func(m *Machine) { m.OldestWait().Since += 1000 }},
+		{"I10: ticket 1", true, func(m *Machine) { m.OldestWait().Ask = Ask{7, 1} }},
+		{"owner: 200000 is more", true, func(m *Machine) { m.Hold(plain).Owner = strings.Repeat("x", 200_000) }},
+		{"control characters", true, func(m *Machine) { m.Hold(plain).Command = "a\nb" }},
+		{"I8: the deadlock", true, func(m *Machine) { m.cycles[1] = &Cycle{Links: []Link{{Outer: 99, Ticket: 1}}} }},
+		{"I1:", false, func(m *Machine) { m.Hold(plain).Locks = []string{"p"} }}, // behind a waiter that could be granted
+		{"I1:", false, func(m *Machine) { m.Hold(slot).Detail.Numbers = m.Hold(otherSlot).Detail.Numbers }},
+		{"I2:", false, func(m *Machine) { m.fence-- }},
+		{"I23:", false, func(m *Machine) { m.Hold(plain).Failover, m.Hold(plain).Contact = 60_000, ContactForfeit }},
+		{"I27:", false, func(m *Machine) { m.Hold(part).Detail.Numbers = []uint32{3} }},
+		{"I30:", false, func(m *Machine) { m.Hold(part).Detail.Numbers = m.Hold(otherPart).Detail.Numbers }},
+	} {
+		m := table()
+		c.damage(m)
+		_, unreadable := encodeChecked(m.Snapshot())
+		back, err := Restore(encode(t, m))
+		if (err == nil) != c.opens || errors.Is(unreadable, ErrUnreadable) == c.opens {
+			t.Errorf("%s: Restore says %v, and EncodeChecked %v", c.rule, err, unreadable)
+			continue
+		}
+		if c.opens {
+			err = back.Flaw()
+			back.Recover(1, 0)
+			if back.Snapshot().HoldsDigest() != m.Snapshot().HoldsDigest() {
+				t.Errorf("%s: the holds have changed", c.rule)
+			}
+		}
+		if !strings.Contains(fmt.Sprint(err), c.rule) {
+			t.Errorf("got %v, want %s", err, c.rule)
+		}
+	}
+}
+
+// Each changed byte stands for a mistake of the encoder. The chunks are single bytes, so every read meets an end.
+func TestReadingBackPassesOnlyWhatRestoresTheHolds(t *testing.T) {
+	s := sampleTable(t).Snapshot()
+	good, _ := encodeChecked(s)
+	readBack := func(b []byte) error {
+		next, stop := iter.Pull(slices.Chunk(b, 1))
+		defer stop()
+		return s.readBack(s.holdsByFence(), next)
+	}
+	err := readBack(good)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := range good {
+		b := slices.Clone(good)
+		b[i] ^= 1
+		if readBack(b) == nil || readBack(good[:i]) == nil {
+			t.Fatalf("byte %d: a wrong checksum or a missing end has passed", i)
+		}
+		b = seal(b[:len(b)-4])
+		m, err := Restore(b)
+		if readBack(b) == nil && (err != nil || m.Snapshot().HoldsDigest() != s.HoldsDigest()) {
+			t.Errorf("byte %d has passed, but the holds do not return: %v", i, err)
+		}
+	}
+}
+
+func TestReadingBackKeepsNoSecondTable(t *testing.T) {
+	heap := func() int64 {
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&stats)
+		return int64(stats.HeapAlloc)
+	}
+	m, empty := New(), heap()
+	for i := range 20_000 {
+		apply(m, Acquire{Owner: fmt.Sprint("node0001.example.com_4711_", i), Locks: []string{fmt.Sprint("render/shot/", i)}})
+	}
+	full, most := heap(), int64(0)
+	err := m.Snapshot().EncodeChecked(func([]byte) error {
+		most = max(most, heap())
+		return nil
+	})
+	if err != nil || most-full > (full-empty)/8 {
+		t.Errorf("%v: the table takes %d bytes, and reading it back %d more", err, full-empty, most-full)
+	}
+	runtime.KeepAlive(m)
+}
+
+func TestFailedWriteIsNoMistakeOfTheEncoder(t *testing.T) {
+	err := sampleTable(t).Snapshot().EncodeChecked(func([]byte) error { return io.ErrShortWrite })
+	if !errors.Is(err, io.ErrShortWrite) || errors.Is(err, ErrUnreadable) {
+		t.Errorf("got %v, want only the error of the write", err)
+	}
 }

@@ -44,6 +44,7 @@ import (
 // And it adds [PauseSlots], [UnpauseSlots] and [ReclaimSlots]. Its snapshots include pauses of [ScopeSlot].
 // It also adds [Call], [FailedCall], [Accepted] and Selection.Job, and has more room for results.
 // And it adds [Stay], Vacate.KeepUnsaved and NoteWarning.Kind.
+// And a drain covers no process without a host name.
 const LatestFormat = 10
 
 // formatTopTags is the first format with the tags from firstTopTag to lastTopTag.
@@ -244,6 +245,9 @@ func (m *Machine) useFormat(c UseFormat) Result {
 	}
 	if before < FormatResults && m.format >= FormatResults {
 		m.beginResults()
+	}
+	if before < formatNameless && m.format >= formatNameless {
+		m.undrainNameless()
 	}
 	if c.Format >= formatAmounts {
 		m.grantPassers()

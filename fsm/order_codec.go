@@ -140,7 +140,7 @@ func (r *reader) orders(m *Machine) {
 	if r.err == nil && m.orders.last == 0 {
 		r.fail("a list of orders, although there never was an order")
 	}
-	n := r.count(len(m.orders.ended), 1, "reasons")
+	n := r.upTo(uint64(len(m.orders.ended)), "reasons")
 	for i := range n {
 		m.orders.ended[i] = r.uvarint()
 	}

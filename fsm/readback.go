@@ -60,7 +60,7 @@ func (s *Snapshot) readBack(holds []*Hold, next func() ([]byte, bool)) error {
 	switch {
 	case err != nil:
 		return err
-	case binary.LittleEndian.Uint32(back.buffer[back.given:]) != back.sum:
+	case len(back.buffer) < crc32.Size || binary.LittleEndian.Uint32(back.buffer[back.given:]) != back.sum:
 		return errors.New("the checksum is wrong")
 	case len(back.holds)+len(back.waits) > 0:
 		return fmt.Errorf("%d holds and %d waiters are missing", len(back.holds), len(back.waits))

@@ -9,10 +9,16 @@ import (
 // formatSites is the first format in which a node's name covers its containers.
 const formatSites = 8
 
+// formatNameless is the first format in which a process without a host name runs on no site. Its claims are not
+// indexed by origin, so the beginning and the end of a drain do not find them.
+const formatNameless = 10
+
 // Sites says on which host a container runs. It follows from the [Host] records of the nodes that watch
 // containers, and is never changed. It is empty below format 8.
 type Sites struct {
 	names map[string][]string // of the nodes, by boot id
+
+	needsHost bool // see formatNameless
 }
 
 // siteNames returns the names that cover the containers of a record's boot, the fuller one first.
@@ -27,6 +33,7 @@ func (m *Machine) findSites() (s Sites) {
 	if m.format < formatSites {
 		return s
 	}
+	s.needsHost = m.format >= formatNameless
 	for _, h := range m.records {
 		for _, name := range h.siteNames() {
 			if s.names == nil {
@@ -43,7 +50,7 @@ func (m *Machine) findSites() (s Sites) {
 func (s Sites) Around(o Origin) []string {
 	boot := ident.ParseBoot(o.Boot)
 	names := s.names[boot.ID()]
-	if boot.ByName() || slices.ContainsFunc(names, func(name string) bool { return ident.SameHost(name, o.Host) }) {
+	if s.needsHost && o.Host == "" || boot.ByName() || slices.ContainsFunc(names, func(name string) bool { return ident.SameHost(name, o.Host) }) {
 		return nil
 	}
 	return names
@@ -83,6 +90,14 @@ func (s Sites) drains(p Pauses, o Origin) bool { return s.Covering(p, nil, o) !=
 
 // Sites returns what the table knows of the hosts of containers.
 func (m *Machine) Sites() Sites { return m.sites }
+
+// undrainNameless puts back the waiters that only the formats below formatNameless count as drained.
+func (m *Machine) undrainNameless() {
+	m.sites = m.findSites()
+	m.requeue(m.waiters(func(c *claim) bool { return c.aside && !m.belongsAside(c.wait) })...)
+	m.requeueParts(m.returningParts(m.waiters(func(c *claim) bool { return c.absent })...))
+	m.grantWaiters()
+}
 
 // updateSites follows a change of the records or of the format. A drain then covers other waiters.
 func (m *Machine) updateSites() {

@@ -177,7 +177,7 @@ func (r *reader) upTo(bound uint64, what string) uint64 {
 }
 
 // count reads a number of items. Each item takes at least size bytes, so a number too large
-// for the remaining bytes is an error.
+// for the remaining bytes is an error. A lenient reader may return more than bound.
 func (r *reader) count(bound, size int, what string) int {
 	v := r.uvarint()
 	if v > uint64(bound) {
