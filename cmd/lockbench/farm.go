@@ -66,6 +66,8 @@ The phases:
   burst     a tenth as many further jobs start within a second, and run for %v
   arrival   the waiters join the queues of the pools, 1,000 in a second
   queues    like steady, but with these queues, which stay to the end
+  fill      requests without an effect fill the log, until a snapshot is due
+  snapshot  like queues, but first all servers write a snapshot and read it back
   restart   all agents restart, eight at a time, and their waiters ask again
   election  the leader is killed; the phase lasts until every job has renewed
 
@@ -83,7 +85,7 @@ most three times as long as in the steady phase.`, scrapeEvery, seek.LocalPatien
 	f.IntVar(&m.jobs, "jobs", 100_000, "keep this `many` jobs running")
 	f.IntVar(&m.waiters, "waiters", 10_000, "let this `many` further jobs wait for pools")
 	f.IntVar(&m.servers, "servers", 3, "start this `many` servers")
-	f.DurationVar(&m.time, "for", 30*time.Second, "stay in each of the phases steady and queues for this `long`")
+	f.DurationVar(&m.time, "for", 30*time.Second, "stay in each of the phases steady, queues and snapshot for this `long`")
 	f.DurationVar(&m.failover, "failover", time.Minute, "the jobs' failover `time`")
 	f.DurationVar(&m.jobTime, "job-time", 30*time.Minute, "the mean `time` for which a job runs")
 	f.BoolVar(&p.noGoals, "no-goals", false, "only measure: exit with 0 when goals are missed")
@@ -105,6 +107,8 @@ type farmResult struct {
 	Burst    phase `json:"burst,omitzero"`
 	Arrival  phase `json:"arrival,omitzero"`
 	Queues   phase `json:"queues,omitzero"`
+	Fill     phase `json:"fill,omitzero"`
+	Snapshot phase `json:"snapshot,omitzero"`
 	Restart  phase `json:"restart,omitzero"`
 	Election phase `json:"election,omitzero"`
 }
@@ -138,11 +142,11 @@ func (r *farmResult) table() [][]any {
 	return rows
 }
 
-var phaseNames = [...]string{"start", "steady", "burst", "arrival", "queues", "restart", "election"}
+var phaseNames = [...]string{"start", "steady", "burst", "arrival", "queues", "fill", "snapshot", "restart", "election"}
 
 // finished returns the phases that have been measured, in the order of phaseNames.
 func (r *farmResult) finished() []phase {
-	all := []phase{r.Start, r.Steady, r.Burst, r.Arrival, r.Queues, r.Restart, r.Election}
+	all := []phase{r.Start, r.Steady, r.Burst, r.Arrival, r.Queues, r.Fill, r.Snapshot, r.Restart, r.Election}
 	return slices.DeleteFunc(all, func(p phase) bool { return p == phase{} })
 }
 
@@ -200,6 +204,7 @@ func (m *farmLoad) run(ctx context.Context, p *program) (_ result, err error) {
 	}
 	hosts.TakeTally()
 	r := &farmResult{Servers: m.servers, Hosts: m.hosts, Jobs: m.jobs}
+	snapshots := &snapshotWatch{servers: c.Nodes}
 	for i, step := range []struct {
 		into *phase
 		do   func(lead *farm.Node) error
@@ -209,6 +214,8 @@ func (m *farmLoad) run(ctx context.Context, p *program) (_ result, err error) {
 		{&r.Burst, func(*farm.Node) error { return hosts.Fire(max(m.jobs/10, 1), burstLength) }},
 		{&r.Arrival, func(*farm.Node) error { return pools.Add(m.waiters) }},
 		{&r.Queues, func(*farm.Node) error { return ctxtime.Sleep(ctx, m.time) }},
+		{&r.Fill, func(*farm.Node) error { return snapshots.provoke(hosts) }},
+		{&r.Snapshot, func(*farm.Node) error { return snapshots.await(ctx, m.time) }},
 		{&r.Restart, func(*farm.Node) error { return hosts.Restart() }},
 		{&r.Election, func(lead *farm.Node) (err error) {
 			lead.Kill()

@@ -155,7 +155,7 @@ func TestEachMeasurementRuns(t *testing.T) {
 		{"elections --for 300ms --no-goals", []string{"pairs", "worst_pair_ms"}},
 		{"farm --hosts 3 --jobs 30 --waiters 60 --failover 2s --job-time 5s --for 0.1s --no-goals", []string{
 			"start.grant.count", "start.leader_cores", "start.agents_cores", "steady.peak_resident_bytes", "burst.grant.p50_ms", "election.entries_per_second",
-			"queues.waiting", "restart.entries_per_second", "election.waiting",
+			"queues.waiting", "snapshot.peak_resident_bytes", "restart.entries_per_second", "election.waiting",
 		}},
 		{"memory --holds 500", []string{"peak_resident_bytes", "processor_seconds"}},
 		{"command --runs 2 --idle 0.1s", []string{"lockersh.p50_ms", "lockersh.processor_ms", "lockersh.idle.threads", "lockersh.idle.private_bytes"}},
