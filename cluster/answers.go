@@ -160,6 +160,9 @@ func (srv *server) answer(p *peer, id uint64, method byte, payload []byte) {
 		// instead of retrying with the next leader.
 		return
 	}
+	if err == nil {
+		err = peerwire.CheckSize(b, peerwire.MaxFrame)
+	}
 	status := byte(peerwire.ReplyOK)
 	if err != nil {
 		status, b = peerwire.ReplyError, []byte(err.Error())

@@ -76,7 +76,10 @@ func (n *Node) isCrowded() bool {
 
 // ownReport returns the health report that this node sends to others.
 func (srv *server) ownReport() health.Report {
-	return health.Report{DiskLow: srv.space.IsLow(), DiskHangs: srv.diskHangs(), DiskWrite: srv.diskWrites.Value(), Memory: srv.cfg.Memory, LimitsAgents: srv.cfg.Access.LimitAgents}
+	return health.Report{
+		DiskLow: srv.space.IsLow(), DiskHangs: srv.diskHangs(), DiskWrite: srv.diskWrites.Value(), Memory: srv.cfg.Memory,
+		LimitsAgents: srv.cfg.Access.LimitAgents, SnapshotFailed: srv.compaction.failure.Load() != nil, BackupFailed: srv.backupsFail(),
+	}
 }
 
 // facts returns the input of the health checks that every node has. It asks no other node.
@@ -114,7 +117,7 @@ func (srv *server) addLimits(f *health.Facts) {
 	if err := srv.compaction.failure.Load(); err != nil {
 		f.Snapshot = *err
 	}
-	f.History = srv.history.Err()
+	f.History, f.Flaw = srv.history.Err(), srv.replica.Flaw()
 	now := srv.replica.Now()
 	srv.replica.View(func(m *fsm.Machine) { f.Limits, f.Fills = m.Usage(now), append(m.Fills(now), f.Fills...) })
 	f.Limits = append(f.Limits, fsm.Usage{What: "connected nodes", Used: len(srv.peers.ids()), Max: maxPeers, Remedy: "split the farm into several clusters"})

@@ -19,7 +19,10 @@ var (
 // Build puts programs into dir. A name is a folder of cmd, such as "lockerd", or a package relative
 // to the test's own, such as "./testdata/beat". They are compiled as by make build, so they have
 // no race detector, and need no second compilation.
-func Build(dir string, names ...string) error {
+func Build(dir string, names ...string) error { return BuildWith(nil, dir, names...) }
+
+// BuildWith is [Build] with further flags for the go command.
+func BuildWith(flags []string, dir string, names ...string) error {
 	for _, name := range names {
 		pkg := name
 		if !strings.HasPrefix(name, ".") {
@@ -27,7 +30,8 @@ func Build(dir string, names ...string) error {
 		}
 		// Unlike go build, go run keeps the linked program in Go's cache, so all packages and later
 		// runs share it. With -exec, it runs "cp PROGRAM TARGET" instead of the program.
-		cmd := exec.Command("go", "run", "-trimpath", "-exec", "cp", pkg, filepath.Join(dir, path.Base(name)))
+		cmd := exec.Command("go", "run", "-trimpath", "-exec", "cp")
+		cmd.Args = append(append(cmd.Args, flags...), pkg, filepath.Join(dir, path.Base(name)))
 		cmd.Dir, cmd.Env = startDir, startEnv
 		if out, err := cmd.CombinedOutput(); err != nil {
 			return fmt.Errorf("build %s: %w\n%s", name, err, out)

@@ -56,6 +56,7 @@ type Facts struct {
 
 	Disk         Disk
 	Snapshot     error // why the last snapshot has failed
+	Flaw         error // see fsm.Machine.Flaw
 	History      error // why the history loses records
 	Limits       []fsm.Usage
 	Fills        []share.Fill
@@ -211,7 +212,7 @@ func (f *Facts) checkNode(p *findings) {
 		p.add(api.Warning, "history", "check the disk of the data directory; locks are not affected", "cannot write the history: %v", f.History)
 	}
 	if f.Backup != nil && f.NoLeader == nil {
-		p.add(api.Warning, "backup", "check --backup-dir", "%v", f.Backup)
+		p.add(api.Warning, "backup", saveAdvice(f.Backup, "check --backup-dir"), "%v", f.Backup)
 	}
 }
 

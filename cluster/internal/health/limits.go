@@ -65,7 +65,5 @@ func (f *Facts) checkLimits(p *findings) {
 	if d.FreeInodes < min(d.Inodes/10, fewInodes) {
 		p.add(api.Warning, "disk", "delete other files there, because a server that cannot create a file stops", "the disk of %s has only %d free inodes", f.DataDir, d.FreeInodes)
 	}
-	if f.Snapshot != nil {
-		p.add(api.Warning, "snapshot", "check the space and the permissions of "+f.DataDir, "the log grows, because the last snapshot has failed: %v", f.Snapshot)
-	}
+	f.checkSnapshots(p)
 }

@@ -15,10 +15,12 @@ type Report struct {
 	Memory    int64         // how many bytes the server may use; 0 if it does not say
 	Ahead     time.Duration // how far the server's clock is ahead of the receiver's; the receiver computes it
 
+	SnapshotFailed, BackupFailed bool
+
 	LimitsAgents bool
 }
 
-// Append encodes a report. The first byte has DiskLow in bit 0, DiskHangs in bit 1, and LimitsAgents in bit 2. Two
+// Append encodes a report. Bits 0 to 4 of the first byte are DiskLow, DiskHangs, LimitsAgents, SnapshotFailed and BackupFailed. Two
 // varints follow: DiskWrite and the Unix time, both in milliseconds. A third has Memory, unless that is 0.
 func (r Report) Append(b []byte, now time.Time) []byte {
 	if b = append(b, 0); r.DiskLow {
@@ -29,6 +31,12 @@ func (r Report) Append(b []byte, now time.Time) []byte {
 	}
 	if r.LimitsAgents {
 		b[len(b)-1] |= 4
+	}
+	if r.SnapshotFailed {
+		b[len(b)-1] |= 8
+	}
+	if r.BackupFailed {
+		b[len(b)-1] |= 16
 	}
 	b = binary.AppendVarint(binary.AppendVarint(b, r.DiskWrite.Milliseconds()), now.UnixMilli())
 	if r.Memory != 0 {
@@ -66,6 +74,7 @@ func (h *Heard) Note(b []byte, now time.Time) {
 	defer h.mu.Unlock()
 	h.latest = Report{DiskLow: b[0]&1 != 0, DiskHangs: b[0]&2 != 0, DiskWrite: time.Duration(write) * time.Millisecond}
 	h.latest.LimitsAgents = b[0]&4 != 0
+	h.latest.SnapshotFailed, h.latest.BackupFailed = b[0]&8 != 0, b[0]&16 != 0
 	h.latest.Memory, _ = binary.Varint(b[1+n+k:])
 	h.ahead = append(h.ahead[max(len(h.ahead)-clockSamples+1, 0):], time.UnixMilli(clock).Sub(now))
 }

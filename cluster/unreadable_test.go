@@ -1,0 +1,39 @@
+package cluster
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/fsm"
+)
+
+func TestUnreadableCommandStaysOutOfTheLog(t *testing.T) {
+	n := newFarm(t, 1).nodes[0]
+	_, err := n.Submit(t.Context(), fsm.Tick{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	lead, codes := n.router.leading.Load(), make(chan fsm.Code, 3)
+	var batch []proposal
+	for _, owner := range []string{"ann", strings.Repeat("x", fsm.MaxOwner+1), "bob"} {
+		encoded := fsm.AppendProposal(nil, fsm.Proposal{Command: fsm.Acquire{Owner: owner, Locks: []string{"a"}}})
+		batch = append(batch, proposal{encoded: encoded, done: func(r fsm.Result, _ error) { codes <- r.Code }})
+	}
+	lead.proposer.mu.Lock()
+	lead.proposer.queue = append(lead.proposer.queue, batch...)
+	lead.proposer.mu.Unlock()
+	signal(lead.proposer.wake)
+	got := []fsm.Code{<-codes, <-codes, <-codes}
+	if want := []fsm.Code{fsm.Granted, fsm.Refused, fsm.Busy}; !slices.Equal(got, want) || n.Err() != nil {
+		t.Errorf("got %v and the node's error %v, want %v", got, n.Err(), want)
+	}
+}
+
+func TestQuestionBeyondTheLimitOfAFrameIsNotSent(t *testing.T) {
+	_, err := new(link).ask(t.Context(), peerwire.AskStatus, make([]byte, maxPeerRequest))
+	if err == nil || !strings.Contains(err.Error(), "too many for a message") {
+		t.Errorf("got %v, want the limit", err)
+	}
+}
