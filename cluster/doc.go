@@ -127,6 +127,7 @@
 //	retire.go                          how a removed server learns of its removal, and stops
 //	format.go                          switching to a newer format after all nodes are upgraded
 //	space.go                           a disk that is nearly full
+//	crash.go                           a panic in the table
 //	hang.go                            a disk that hangs
 //	processes.go, anchor.go, dead.go   reporting that a process has ended, and anchors
 //	watchers.go                        the nodes at which a client can open an anchor
