@@ -55,13 +55,21 @@ A job whose last checkpoint fails is named, with the work that it loses. --keep-
 	})
 }
 
+// noBareSlots names the option for a user who types "pause gpu 1" or "pause gpu --slot 1 2".
+func noBareSlots(cmd *cobra.Command, args []string) error {
+	if len(args) < 2 || cmd.Flags().Lookup("slot") == nil {
+		return nil
+	}
+	return fmt.Errorf("%s takes one name; give the numbers of slots as in --slot 1 or --slot 0,2", cmd.Name())
+}
+
 // addPauseAction adds the flags and the action to c. If host is true, c is the command "drain".
 // Otherwise c is the command "pause".
 func (p *program) addPauseAction(host bool, c *cobra.Command) *cobra.Command {
 	var reason string
 	var slots []string
 	var wait, anyHost, move, keepUnsaved bool
-	c.Args = cobra.ExactArgs(1)
+	c.Args = cobra.MatchAll(noBareSlots, cobra.ExactArgs(1))
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		req, err := pauseRequest(args[0], host)
 		if err != nil {
@@ -211,7 +219,7 @@ func (p *program) resumeCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "resume NAME|'PREFIX*'|--node NODE",
 		Short: "End a grant stop, or the drain of a host",
-		Args:  cobra.MaximumNArgs(1),
+		Args:  cobra.MatchAll(noBareSlots, cobra.MaximumNArgs(1)),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			host := cmd.Flags().Changed("node")
 			if host == (len(args) == 1) {

@@ -12,6 +12,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/explain"
 )
 
 // Limits of the page of pools. A pool that is alone on the page gets more room.
@@ -79,6 +80,9 @@ func (c *Console) poolList(ctx context.Context, p *page) any {
 	}), maxRows, p.holder)
 	return b
 }
+
+// StoppedSlots names the stopped slots. A bare number would look like their count.
+func (p poolCard) StoppedSlots() string { return explain.NamedSlots(p.Stopped) }
 
 // busierFirst orders pools by four classes: with waiters, in use, with stopped slots, and idle. A finer order would
 // make them change places at every update of the page.

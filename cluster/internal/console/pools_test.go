@@ -131,7 +131,7 @@ func TestPoolShowsItsFailingAndStoppedSlots(t *testing.T) {
 	}
 	s.Apply(fsm.PauseSlots{PoolSlots: fsm.PoolSlots{Lock: "gpu", Slots: []uint32{0, 1}}, By: "root", Reason: "<fan>"})
 	s.await(pools, "", "3 runs, 3 failed")
-	s.check(pools, "", "gpu", "2 of 4 free", "stopped: 0-1", "slot 0", "alice", "stopped by root", "1 run, 0 failed",
+	s.check(pools, "", "gpu", "2 of 4 free", "slots 0-1 stopped", "slot 0", "alice", "stopped by root", "1 run, 0 failed",
 		"slot 1", ">stopped<", "&lt;fan&gt;", "3 runs, 3 failed", "slot 2", ">free<", "Most failures", "3 of 3", "a0", "!grants held back", "!no room")
 	s.check("/", "", "slot 0 of gpu", "slot 1 of gpu")
 }
