@@ -42,9 +42,16 @@ func slotAdvice(verb string, req api.PauseRequest) (pool, advice string) {
 }
 
 // isKnownLock reports whether a lock is in use, has been, or has a stored count.
-func (p *program) isKnownLock(ctx context.Context, name string) (bool, error) {
-	why, err := ask(ctx, p, func(c *admin.Client, ctx context.Context) (api.Why, error) { return c.Why(ctx, name, "") })
-	return why.Slots > 0 || why.Holds+why.Queue+len(why.Runs) > 0, err
+func isKnownLock(why api.Why) bool { return why.Slots > 0 || why.Holds+why.Queue+len(why.Runs) > 0 }
+
+// beyondCount returns a note if one of the slots is beyond the pool's present count, or else "". The table
+// cannot refuse such a number if the jobs state the count, because the next job may state a higher one.
+func beyondCount(why api.Why, slots string) string {
+	numbers, _ := explain.ParseSlotRanges(slots) // other scopes have none
+	if why.Slots == 0 || len(numbers) == 0 || slices.Max(numbers) < why.Slots {
+		return ""
+	}
+	return fmt.Sprintf("%s now grants only the slots 0 to %d; check the number with lockctl usage %s", plain(why.Lock), why.Slots-1, explain.Argument(why.Lock))
 }
 
 // checkPoolName catches a stop that is meant for a slot, and would stop nothing. A name may contain brackets,
@@ -54,17 +61,22 @@ func (p *program) checkPoolName(ctx context.Context, req api.PauseRequest) (note
 	if pool == "" && req.Scope != api.ScopeSlot {
 		return "", nil
 	}
-	known, err := p.isKnownLock(ctx, req.Name)
+	look := func(name string) (api.Why, error) {
+		return ask(ctx, p, func(c *admin.Client, ctx context.Context) (api.Why, error) { return c.Why(ctx, name, "") })
+	}
+	why, err := look(req.Name)
 	switch {
 	case errors.Is(err, admin.ErrRefused): // the request to pause decides about rights and names
 		return advice, nil
-	case err != nil || known:
+	case err != nil:
 		return "", err
+	case isKnownLock(why):
+		return beyondCount(why, req.Slots), nil
 	case pool == "":
 		return fmt.Sprintf("no pool %s is known yet; check the name with lockctl slots or lockctl history", plain(req.Name)), nil
 	}
-	known, _ = p.isKnownLock(ctx, pool) // after an error, the note must do
-	if known {
+	why, _ = look(pool) // after an error, the note must do
+	if isKnownLock(why) {
 		return "", fmt.Errorf("no lock has the name %s; %s", plain(req.Name), advice)
 	}
 	return fmt.Sprintf("%s means a lock with exactly this name; %s", plain(req.Name), advice), nil
