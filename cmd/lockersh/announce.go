@@ -42,7 +42,7 @@ func (s *runState) announceWait(ctx context.Context, l *client.Locker) {
 	}
 }
 
-// waitReason describes the first of the wanted locks that is held or paused.
+// waitReason describes the first of the wanted locks that is an obstacle.
 func (s *runState) waitReason(ctx context.Context, l *client.Locker) string {
 	ctx, cancel := context.WithTimeout(ctx, explainTime)
 	defer cancel()
@@ -51,11 +51,17 @@ func (s *runState) waitReason(ctx context.Context, l *client.Locker) string {
 		if err != nil {
 			break // older servers do not support Why
 		}
-		if why.Holds > 0 || why.Paused != nil || why.Stopped > 0 || i == len(s.locker.Locks)-1 {
+		if isObstacle(why, l.User()) || i == len(s.locker.Locks)-1 {
 			return summary(why, l.User())
 		}
 	}
 	return s.shownNames() + " is held by " + transport.Printable(l.WaitedFor())
+}
+
+// isObstacle reports whether a lock is held or paused, or the owner's request needs its stopped slots.
+func isObstacle(why api.Why, owner string) bool {
+	lacksSlots := func(b api.Barred) bool { return !b.Elsewhere && transport.FromUTF8(b.Owner) == owner }
+	return why.Holds > 0 || why.Paused != nil || slices.ContainsFunc(why.Barred, lacksSlots)
 }
 
 // summary gives the holder of a lock, the owner's place in the queue and the usual duration of a run.

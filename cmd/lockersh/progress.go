@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
@@ -16,6 +17,9 @@ const (
 
 	// progressPerPlace makes the waiters far back in a queue ask less often, so that it causes little load.
 	progressPerPlace = 100 * time.Millisecond
+
+	// progressLocks limits the locks in one report.
+	progressLocks = 4
 )
 
 // followWait reports the changes of a wait until ctx ends. look describes the wanted locks in their order, as far as
@@ -40,8 +44,9 @@ func progressInterval(locks []api.Why, owner string) (interval time.Duration) {
 	return min(max(interval, progressEvery), 10*progressEvery)
 }
 
-// progress describes the first lock that has news for the owner, or returns "".
+// progress describes the first locks that have news for the owner, or returns "".
 func progress(told, now []api.Why, owner string) string {
+	var news []string
 	for i, why := range now {
 		var old api.Why
 		if i < len(told) {
@@ -54,12 +59,12 @@ func progress(told, now []api.Why, owner string) string {
 		case place == 0: // the grant is on its way
 		case newcomer >= 0:
 			why.Holders = why.Holders[newcomer:] // the summary names the first one
-			return summary(why, owner)
+			news = append(news, summary(why, owner))
 		case place != placeOf(old, owner), why.Holds != old.Holds, why.Stopped != old.Stopped:
-			return summary(why, owner)
+			news = append(news, summary(why, owner))
 		}
 	}
-	return ""
+	return strings.Join(news[:min(len(news), progressLocks)], ". ")
 }
 
 // placeOf returns the owner's place in the queue, or 0.

@@ -39,3 +39,23 @@ func TestLongWaitReportsOnlyNewsAndAtMostOnceAMinute(t *testing.T) {
 		}
 	})
 }
+
+func TestBusyPoolDoesNotHideTheNewHolderOfAnotherLock(t *testing.T) {
+	held := func(lock string, fence uint64) api.Why {
+		holder := api.Holder{Hold: api.Hold{Owner: fmt.Sprint("job", fence), Fence: fence}}
+		return api.Why{Lock: lock, Holds: 1, Holders: []api.Holder{holder}, Queue: 1, Waiters: []api.Waiter{{Owner: "me", Place: 1}}}
+	}
+	got := progress([]api.Why{held("gpu", 1), held("db", 2)}, []api.Why{held("gpu", 3), held("db", 4)}, "me")
+	if got != "gpu is held by job3 (for 0s); your place is 1 of 1. db is held by job4 (for 0s); your place is 1 of 1" {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestIdlePoolIsBlamedOnlyIfTheWaiterNeedsItsStoppedSlots(t *testing.T) {
+	why := api.Why{Slots: 4, Stopped: 1, Barred: []api.Barred{{Owner: "large", Needs: 4}, {Owner: "joint", Elsewhere: true}}}
+	for owner, want := range map[string]bool{"large": true, "joint": false, "small": false} {
+		if isObstacle(why, owner) != want {
+			t.Errorf("%s: want %v", owner, want)
+		}
+	}
+}
