@@ -18,12 +18,15 @@ func (o *Options) times() holdtime.Terms {
 	return holdtime.Terms{Limit: o.HoldLimit, Lease: o.Lease, Failover: o.Failover}
 }
 
-// pin asks Hooks.Pinned. The turn is the time, because several processes of a host may renew one hold.
+// pinTurn is the time, because several processes of a host may renew one hold.
+func (o *Options) pinTurn() uint64 { return uint64(o.now().Microseconds()) }
+
+// pin asks Hooks.Pinned. It takes its turn first, so that an old result cannot undo [Locker.ConfirmPin].
 func (o *Options) pin() transport.Pin {
 	if o.Failover == 0 {
 		return transport.Pin{}
 	}
-	return transport.Pin{Turn: uint64(o.now().Microseconds()), Pinned: o.Hooks.Pinned != nil && o.Hooks.Pinned()}
+	return transport.Pin{Turn: o.pinTurn(), Pinned: o.Hooks.Pinned != nil && o.Hooks.Pinned()}
 }
 
 // pinnedBy asks Hooks.PinnedBy.

@@ -6,19 +6,23 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// ConfirmPin returns when the cluster knows that Hooks.Pinned is true. Call it before work that must not
+// ConfirmPin pins the hold, and returns when the cluster knows that. Call it before work that must not
 // begin while the hold can still fail over: otherwise the cluster learns of a pin only within a few seconds.
-// It does nothing without Options.Failover, or if the hook returns false. The hooks Pinned and PinnedBy
-// run in the caller's goroutine. The errors are those of [Locker.Move].
+// Hooks.Pinned must already be true, or the next renewal removes the pin.
+//
+// It does nothing without Options.Failover. Hooks.PinnedBy runs in the caller's goroutine. The errors are
+// those of [Locker.Move].
 func (l *Locker) ConfirmPin(ctx context.Context) error {
-	pin := l.opts.pin()
-	if !pin.Pinned {
+	if l.opts.Failover == 0 {
 		return nil
 	}
 	h, err := l.liveHold("has no failover")
 	if err != nil {
 		return err
 	}
+	// Only the monitor may ask Hooks.Pinned, because the next Hooks.Renewed confirms the hook's latest result.
+	// A renewal without the pin may be under way, and this request may never arrive.
+	pin := transport.Pin{Turn: l.opts.pinTurn(), Pinned: true}
 	// As a stand-in, the request leaves the news of the hold to the monitor's connection.
 	q := l.newRequest(transport.VerbRenew)
 	q.ID, q.Pin, q.Processes, q.StandIn = h.ID, pin, l.opts.pinnedBy(pin), true
