@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -151,7 +152,8 @@ func (f jobFiles) flush(ctx context.Context) holder.Flushed {
 	f.log.beginFlush()
 	err := netfs.Run(ctx, func(t *netfs.Task) error {
 		f.log.settle(t)
-		return files.Flush(t)
+		err := files.Flush(t)
+		return cmp.Or(err, takeStreamFailure())
 	}, func(p netfs.Progress) error {
 		if !f.quiet {
 			tell.Do(func() {

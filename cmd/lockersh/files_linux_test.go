@@ -51,6 +51,7 @@ func TestLockProtectsSharedFiles(t *testing.T) {
 		{"log", `echo 1 >nfs/log; take; lockersh --lock $A --log nfs/log echo 3 & await queued; echo 2 >>export/log; drop; wait
 			cat export/log; lockctl logs $A | grep -x '[0-9]'`, "1 2 3 3"},
 		{"failed refresh", `ln -s loop nfs/loop; lockersh --lock $A --files nfs/loop echo ran 2>said; echo $?; grep -c nfs/loop said; holds`, "74 1 0"},
+		{"a message meets the error", `truncate -s 1G export/err; ulimit -f 10000; lockersh --lock $A --files 'warns*' true 2>>nfs/err; echo $?`, "74"},
 		{"removed by the job", `mkdir nfs/d; cd nfs/d; lockersh --lock $A --files . rmdir ../d; echo $?`, "0"},
 
 		{"pin from the start", `lockersh --lock $A --slots 2 --files nfs/new/file "$WORK"` + begun + pins + finish, "1 0"},

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"fmt"
 	"os"
 	"runtime"
 	"sync"
@@ -39,6 +40,21 @@ var (
 	unwritten atomic.Int32
 )
 
+// streamFailure keeps a file server's error for the flush. The kernel reports a lost write only once for each
+// open file (fsync(2)), so a message may get the error that belongs to the job's output.
+var streamFailure struct {
+	sync.Mutex // held while a message waits for the server
+	err        error
+}
+
+// takeStreamFailure may wait for a file server.
+func takeStreamFailure() (err error) {
+	streamFailure.Lock()
+	defer streamFailure.Unlock()
+	err, streamFailure.err = streamFailure.err, nil
+	return err
+}
+
 // messageQueue starts the goroutine that writes messages. It lives as long as the process.
 var messageQueue = sync.OnceValue(func() chan<- message {
 	queue := make(chan message, maxQueued)
@@ -54,14 +70,27 @@ var messageQueue = sync.OnceValue(func() chan<- message {
 	return queue
 })
 
-// write ignores errors, because there is no other place to report them. Jobs of other hosts may append to the
-// same file, so the message must go to its true end, and at once.
+// write has no place to report an error. On a network file system, jobs of other hosts may append to the same
+// file, so the message must go to its true end, and at once.
 func (m message) write() {
-	for _, s := range networkMounts().Streams(m.fd) {
-		s.Refresh()
-		defer s.Flush()
+	streams := networkMounts().Streams(m.fd)
+	if len(streams) == 0 || !streams[0].Writes {
+		_ = writeAll(m.fd, m.text)
+		return
 	}
-	_ = writeAll(m.fd, m.text)
+	streamFailure.Lock()
+	defer streamFailure.Unlock()
+	s := streams[0]
+	s.Refresh()
+	err := writeAll(m.fd, m.text)
+	if err != nil {
+		err = fmt.Errorf("%s: %w", s.Name, err)
+	} else {
+		err = s.Flush()
+	}
+	if err != nil {
+		streamFailure.err = err
+	}
 }
 
 func (o outlet) Write(text []byte) (int, error) {
