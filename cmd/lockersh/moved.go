@@ -18,6 +18,7 @@ import (
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
 	"github.com/lockerd/lockerd/internal/atomicfile"
 	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/internal/holder"
 	"github.com/lockerd/lockerd/internal/jsonname"
 	"github.com/lockerd/lockerd/internal/keep"
@@ -89,6 +90,8 @@ func adoptMoved(j *work.Job, socket string, notice time.Duration) (holder.Exit, 
 	for _, name := range h.Locks {
 		w.Locks = append(w.Locks, transport.ToUTF8(jsonname.Decode(name)))
 	}
+	w.Writes.Mount = explain.MountOfPin(jsonname.Decode(h.PinnedBy)) // a pin by writes lasts as long as the job
+	j.SetWrites(w.Writes)
 	adoption := w.Open() // this ignores the files of this host, which may name another cluster
 	bequeath := func() { j.Bequeath(w.encode()) }
 	return adoption.RunMoved(context.Background(), j.ForDriver(), bequeath, func(l *client.Locker) keep.Frontend {

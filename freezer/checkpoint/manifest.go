@@ -100,6 +100,8 @@ type Lock struct {
 	Owner string `json:"owner,omitempty"`
 	Mode  string `json:"mode,omitempty"`
 	Fence uint64 `json:"fence,omitempty"`
+	// PinnedBy names what kept the hold from failing over, in the words of lockctl why.
+	PinnedBy string `json:"pinned_by,omitempty"`
 }
 
 // Part describes one member of the context file, which is a tar archive.

@@ -38,4 +38,5 @@ type MovedHold struct {
 	Locks    []string
 	Fence    uint64
 	Failover time.Duration
+	PinnedBy string // what pinned the hold when the job was saved, or ""
 }

@@ -33,7 +33,7 @@ func States(h api.Hold) (list []State) {
 	}
 	switch {
 	case h.Stranded:
-	case h.Pinned && strings.HasPrefix(h.PinnedBy, writesTo):
+	case h.Pinned && MountOfPin(h.PinnedBy) != "":
 		add("pinned", "the hold is %s: %s", Pin(h.PinnedBy), pendingWrites(h.Host))
 	case h.Pinned:
 		add("pinned", "the hold is %s: its job has a process that cannot be paused, so the lock does not fail over", Pin(h.PinnedBy))

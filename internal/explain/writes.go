@@ -1,6 +1,10 @@
 package explain
 
-import "github.com/lockerd/lockerd/internal/warning"
+import (
+	"strings"
+
+	"github.com/lockerd/lockerd/internal/warning"
+)
 
 const (
 	writesTo   = "writes to "
@@ -9,6 +13,15 @@ const (
 
 // WritesTo names the cause of a pin, for a job that writes to the network file system at this mount point.
 func WritesTo(mount string) string { return writesTo + mount }
+
+// MountOfPin is the inverse of [WritesTo]. It returns "" for any other cause of a pin.
+func MountOfPin(cause string) string {
+	mount, found := strings.CutPrefix(cause, writesTo)
+	if !found {
+		return ""
+	}
+	return mount
+}
 
 // LateWrites is the warning of such a job if its lock can move all the same. It follows all other warnings.
 func LateWrites(mount string) string {

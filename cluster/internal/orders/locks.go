@@ -49,6 +49,7 @@ type TaskHold struct {
 	Resumed   bool   // the hold was resumed, and TaskLocks.Runs has not confirmed yet that its process runs
 	// The hold's failover time, and its notice before a break. A suspended hold has those that it will get back.
 	Failover, Notice time.Duration
+	PinnedBy         string // what keeps the hold from failing over, or ""
 }
 
 // Holds returns the holds of a lock. If lock is "", it returns the holds of this host's
@@ -63,7 +64,7 @@ func (l *TaskLocks) Holds(ctx context.Context, lock string) ([]TaskHold, error) 
 		i := TaskHold{
 			Fence: uint64(h.Fence), Locks: h.Locks, Owner: h.Owner, Mode: h.Mode.String(),
 			Host: h.Process.Host, PID: int(h.Process.PID), Start: h.Process.Start, Here: l.Table.Place().Counts(h.Process) || l.Table.Place().Outlived(h.Process),
-			Over: l.Table.Place().Outlived(h.Process), Resumed: h.Resumed != nil,
+			Over: l.Table.Place().Outlived(h.Process), Resumed: h.Resumed != nil, PinnedBy: h.PinnedBy(),
 		}
 		failover, notice := h.Failover, h.Notice
 		if s := h.Suspended; s != nil {

@@ -68,6 +68,7 @@ type Hold struct {
 	Resumed   bool   // Locks.Resume has succeeded, but Locks.Runs has not been called yet
 	// The hold's failover time, and its notice before a break. A suspended hold has those that it will get back.
 	Failover, Notice time.Duration
+	PinnedBy         string // what keeps the hold from failing over, or ""
 }
 
 // Locks is the lock table.

@@ -138,7 +138,7 @@ func (x *Executor) restart(ctx context.Context, order uint64, s RestartSpec, m *
 	if hold != nil {
 		v.Fence, err = x.resume(ctx, locks, hold.Fence, made)
 		if err == nil && p.shepherded {
-			v.Hold, err = describeResumed(ctx, locks, hold.Locks[0], v.Fence)
+			v.Hold, err = describeResumed(ctx, locks, m.Locks[0], v.Fence)
 		}
 		if err != nil {
 			return fail(err)

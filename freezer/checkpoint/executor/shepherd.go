@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 
+	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/internal/batch"
 	"github.com/lockerd/lockerd/internal/jsonname"
 	"github.com/lockerd/lockerd/internal/procfs"
@@ -56,8 +57,8 @@ func startUnderLockersh(path string, m batch.Moved) (*parent, error) {
 }
 
 // describeResumed reads the hold that [Locks.Resume] has made.
-func describeResumed(ctx context.Context, locks Locks, lock string, fence uint64) (*batch.MovedHold, error) {
-	holds, err := locks.Holds(ctx, lock)
+func describeResumed(ctx context.Context, locks Locks, saved checkpoint.Lock, fence uint64) (*batch.MovedHold, error) {
+	holds, err := locks.Holds(ctx, saved.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +66,7 @@ func describeResumed(ctx context.Context, locks Locks, lock string, fence uint64
 		if h.Fence != fence {
 			continue
 		}
-		moved := &batch.MovedHold{Owner: jsonname.Encode(h.Owner), Fence: fence, Failover: h.Failover}
+		moved := &batch.MovedHold{Owner: jsonname.Encode(h.Owner), Fence: fence, Failover: h.Failover, PinnedBy: jsonname.Encode(saved.PinnedBy)}
 		for _, name := range h.Locks {
 			moved.Locks = append(moved.Locks, jsonname.Encode(name))
 		}

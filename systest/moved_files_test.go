@@ -1,0 +1,33 @@
+package systest
+
+import (
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/lockerd/lockerd/internal/testfs"
+	"github.com/lockerd/lockerd/internal/testwait"
+)
+
+func TestMovedJobStaysPinnedByItsWrites(t *testing.T) {
+	needCRIU(t)
+	isInside := inside(t, syscall.CLONE_NEWPID|syscall.CLONE_NEWNS|syscall.CLONE_NEWNET|syscall.CLONE_NEWUTS)
+	if !isInside {
+		return
+	}
+	ownProc(t)
+	shared := testfs.New(t, t.TempDir(), t.TempDir()).Point
+	j := newJobs(t)
+	a, b, file := j.farm.Nodes[0], j.farm.Nodes[3], j.file("job.ckpt")
+	job := j.startJob(a, lockersh, "--lock", "job1", "--failover", "1h", "--no-accept-late-writes", "--files", shared, "--checkpointable", "--", "sh", "job")
+	j.awaitProgress()
+	j.mustRun(a, lockctl, "checkpoint", "--lock", "job1", "--suspend", "--file", file)
+	waitEnded(job)
+	j.mustRun(a, lockctl, "restart", "--node", b.Name, "--no-restore-pid", "--file", file)
+	testwait.Until(t, "the pin on the new host", func() bool {
+		return strings.Contains(j.mustRun(a, lockctl, "locks", "--lock", "job1", "--json"), "writes to "+shared)
+	})
+	must(t, os.WriteFile(j.file("stop"), nil, 0o644))
+	j.awaitFree(a)
+}
