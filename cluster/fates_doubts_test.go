@@ -6,6 +6,7 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/herd"
 	"github.com/lockerd/lockerd/internal/herd/herdtest"
+	"github.com/lockerd/lockerd/transport"
 )
 
 // In the faults of this file, a living job looks dead for a while, or cannot see its own work. It must keep its lock.
@@ -38,12 +39,11 @@ func (f *fates) silenceRelay() {
 	f.awaitStart(next, settleTime+f.notice())
 }
 
-// delayMove kills the shepherd of a job on a desk, while lockersh can open no connection. So the first moves to the
-// decoy fail, and a neighbour reports the death. A later move is still in time.
+// delayMove kills the shepherd of a job on a desk, while lockersh can open no connection. So a neighbour reports
+// the death before the move to the decoy, which is still in time.
 func (f *fates) delayMove() {
 	defer f.endTrial()
 	h, kind := f.hostsOf(deskHost)[0], f.drawFamily(makeShape, trapShape, sudoShape)
-	kind.connectTries = 1
 	j, next := f.startContest(kind, h)
 	j.act("has no descriptors left", func() { j.wrapper.noSockets = true })
 	f.hit(j, killShepherd)
@@ -56,6 +56,45 @@ func (f *fates) delayMove() {
 	f.awaitDecoy(j)
 	f.awaitHold(j, settleTime, "does not name the rest of its job", func(h *fsm.Hold) bool { return h.KeptBy() != "" })
 	f.endRest(j, next)
+}
+
+// failMove kills the shepherd while lockersh can open no connection, for longer than the client tries.
+func (f *fates) failMove() {
+	defer f.endTrial()
+	kind := f.drawFamily(makeShape, trapShape, sudoShape)
+	kind.connectTries = 1
+	j, next := f.startContest(kind, pickOne(f.rng, append(f.hostsOf(agentHost), f.hostsOf(deskHost)[0])))
+	j.act("has no descriptors left", func() { j.wrapper.noSockets = true })
+	f.hit(j, killShepherd)
+	time.Sleep(transport.PlaceKept + f.within(2*time.Second, 5*time.Second))
+	j.act("has descriptors again", func() { j.wrapper.noSockets = false })
+	f.awaitDecoy(j)
+	f.endRest(j, next)
+}
+
+// killDecoys leaves a job only a process of root, which has no anchor, and then kills each process that the hold
+// names. Only the anchor of the surviving holder keeps the lock.
+func (f *fates) killDecoys() {
+	for _, b := range []blow{killLockersh, killShepherd} {
+		j, next := f.startContest(f.drawFamily(singleShape), pickOne(f.rng, f.hostsOf(agentHost)))
+		j.callSudo(forever)
+		f.hit(j, b)
+		for range 2 {
+			f.awaitDecoy(j)
+			f.killNamedProcess(j)
+			time.Sleep(3 * time.Second)
+		}
+		f.endRest(j, next)
+		f.endTrial()
+	}
+}
+
+// callSudo gives the command a child that nobody may signal.
+func (j *fateJob) callSudo(d time.Duration) {
+	j.act("calls sudo", func() {
+		j.work.fork(herdtest.Process{Process: herd.Process{Barred: true}}, habit{endAt: time.Now().Add(d)})
+		j.update()
+	})
 }
 
 // returnAfterHangUp is a program that loses all its connections as at an exit. It returns within the grace time.
@@ -81,10 +120,7 @@ func (f *fates) pinBetweenRenewals() {
 	defer f.endTrial()
 	kind := &holderKind{name: "long", failover: true, ownTerm: shippedTerm, endless: true, shape: singleShape}
 	j, _ := f.startContest(kind, pickOne(f.rng, f.hostsOf(agentHost, deskHost)))
-	j.act("calls sudo", func() {
-		j.work.fork(herdtest.Process{Process: herd.Process{Barred: true}}, habit{endAt: time.Now().Add(2 * pinTime)})
-		j.update()
-	})
+	j.callSudo(2 * pinTime)
 	time.Sleep(pinTime)
 	pinned := f.holdsWhere(func(other *fateJob, h *fsm.Hold) bool { return other == j && h.Pin.Pinned })
 	if len(pinned) == 0 {

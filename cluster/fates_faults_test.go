@@ -58,6 +58,8 @@ var fateFaults = []fateFault{
 	{"vacate", (*fates).vacate},
 	{"silent-relay", (*fates).silenceRelay},
 	{"late-move", (*fates).delayMove},
+	{"failed-move", (*fates).failMove},
+	{"killed-decoy", (*fates).killDecoys},
 	{"hang-up", (*fates).returnAfterHangUp},
 	{"new-pin", (*fates).pinBetweenRenewals},
 	{"no-tasks", (*fates).lackTasks},

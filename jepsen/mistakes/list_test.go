@@ -75,7 +75,7 @@ var mistakes = []mistake{
 	{
 		"one-try-to-move", "a failed move to the decoy is not repeated",
 		"internal/holder/rest.go", "r.needsDecoy || r.moving", "r.needsDecoy",
-		simulation("late-move", 1, "UNPROTECTED"),
+		simulation("failed-move", 1, "STUCK"),
 	},
 	{
 		"pin-waits", "a new pin waits for the next renewal",
@@ -110,7 +110,7 @@ var mistakes = []mistake{
 	{
 		"one-try-for-anchor", "lockersh asks a restarting node only once for a new anchor",
 		"internal/holder/anchor.go", "if s.anchor.closed {", "if false {",
-		simulation("killed-shepherd", 2, "UNPROTECTED"),
+		simulation("killed-shepherd", 4, "UNPROTECTED"),
 	},
 	{
 		"short-release", "the shepherd gives up a release that nothing can replace",
@@ -140,7 +140,7 @@ var mistakes = []mistake{
 	{
 		"heir-without-anchor", "the shepherd takes no anchor after the end of lockersh",
 		"internal/holder/holder.go", "s.do(TakeAnchor{})", "",
-		simulation("killed-lockersh", 1, "UNPROTECTED"),
+		simulation("killed-decoy", 1, "UNPROTECTED"),
 	},
 	{
 		"no-decoy", "the hold goes on naming a process that was killed",
