@@ -2,10 +2,19 @@ package client
 
 import (
 	"context"
+	"crypto/rand"
 	"crypto/sha256"
 	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"math"
 	"os"
+	"slices"
 	"strings"
+	"syscall"
+	"time"
+	"unicode"
 
 	"github.com/lockerd/lockerd/internal/account"
 	"github.com/lockerd/lockerd/transport"
@@ -20,9 +29,76 @@ type Job struct {
 	Resumes bool
 	// Attended says that the user watches the work on a terminal, and needs no reminder of an early failure.
 	Attended bool
-	// Arguments tell this work from other work in a pool or under a shared lock. The cluster gets only their
-	// digest. If Arguments is nil, it is [os.Args].
+	// Arguments are the words of the work. Without a Name, only a later call with the same locks, host, directory
+	// and Arguments closes a failure. The cluster gets only a digest. If Arguments is nil, it is [os.Args].
 	Arguments []string
+	// Name names the work: see [JobName].
+	Name string
+	// Began is when the call began, if that was before [Locker.Lock].
+	Began time.Time
+	// FormerCommand is another Options.Command that an earlier version of the program may have stated for this work.
+	// A success closes the failures that a client without job names has left under it. The cluster gets only a checksum.
+	FormerCommand string
+}
+
+// JobName names the work of [Do], in one line of at most 1024 bytes. A later success of the same user and name under
+// the lock closes a failure, on any host. With [Once], [Newest] or [Replace], the default is the name of the lock.
+func JobName(name string) Option {
+	return Option{func(o *Options) error {
+		o.Job.Name = name
+		if name == "" {
+			return errBlankJob
+		}
+		return nil
+	}}
+}
+
+var errBlankJob = errors.New("the name of the job is empty; is a variable not set?")
+
+func (j *Job) check() error {
+	switch name := strings.TrimSpace(j.Name); {
+	case name == "" && j.Name != "":
+		return errBlankJob
+	case len(name) > transport.MaxName:
+		return fmt.Errorf("the name of the job has %d bytes, and at most %d are allowed", len(name), transport.MaxName)
+	case strings.ContainsFunc(name, unicode.IsControl):
+		return fmt.Errorf("the name of the job cannot contain control characters: %q", name)
+	}
+	return nil
+}
+
+// Succeed is [Locker.Finish] for work that is done, although its status is not 0, or its hold is giving way.
+// Until all nodes are upgraded, it is the same as Finish.
+func (l *Locker) Succeed(ctx context.Context, status uint8) error {
+	return l.unlockWith(ctx, transport.Exit{Known: true, Status: status, Success: true})
+}
+
+// ReportFailure records that the job has failed without a run: Lock has failed, or was never called. It takes
+// no hold, and asks each server once. Everybody who may see the lock can read the reason.
+// If the cluster has already recorded the failure of the last Lock, the report adds none.
+//
+// The status 0 says that the call was ended on purpose, so that it does not count as a lost waiter.
+func (l *Locker) ReportFailure(ctx context.Context, status uint8, reason string) error {
+	err := l.lockMutex(ctx)
+	if err != nil {
+		return err
+	}
+	defer l.unlockMutex()
+	a := &attempt{Locker: l, id: l.lastID, retries: l.retries(), began: l.opts.now()}
+	if a.id == [16]byte{} {
+		rand.Read(a.id[:])
+	}
+	q := a.request()
+	a.describeCall(q)
+	q.Verb, q.Exit, q.Reason = transport.VerbFail, transport.Exit{NotRun: true, Status: status}, oneLine(reason, ' ', transport.MaxReason)
+	return l.tryEachOnce(ctx, dial, func(c *conn) error {
+		defer c.close()
+		err := c.require(ctx, transport.FeatureFail)
+		if err != nil {
+			return err
+		}
+		return c.confirm(ctx, q)
+	})
 }
 
 // Postpone is Unlock for a run whose work was saved, and is to go on later. The run has neither failed nor succeeded.
@@ -32,18 +108,47 @@ func (l *Locker) Postpone(ctx context.Context) error {
 
 // describeJob adds the user and the job to a LOCK.
 func (o *Options) describeJob(q *transport.Request) {
-	q.Login, q.Job = o.login(), transport.Job{Reports: o.Job.Reports, Resumes: o.Job.Resumes, Attended: o.Job.Attended}
+	q.Login, q.Job = o.login(), transport.Job{Reports: o.Job.Reports, Resumes: o.Job.Resumes, Attended: o.Job.Attended && o.Once == 0}
 	isRun := o.Job.Reports || o.Record
 	mayBePooled := o.Shared || o.Slots > 0 || o.Take > 0 || len(o.Amounts) > 0 || o.Ticket != ""
 	if !isRun || !mayBePooled {
 		return
 	}
-	words := o.Job.Arguments
-	if words == nil {
-		words = os.Args
+	q.Job.Digest = digest(o.Job.words())
+}
+
+// statesCall reports whether the cluster keeps results of the request's job.
+func (o *Options) statesCall() bool {
+	return o.Job.Reports || o.Record || o.Once > 0 || o.Job.Name != ""
+}
+
+// describeCall adds to a request what tells its work from other work.
+func (a *attempt) describeCall(q *transport.Request) {
+	job := &a.opts.Job
+	dir, _ := syscall.Getwd() // unlike $PWD, it has one spelling; all removed directories count as one
+	locks := strings.Join(slices.Sorted(slices.Values(a.opts.Locks)), " ")
+	age := a.opts.now() - a.began
+	if !job.Began.IsZero() {
+		age = max(age, time.Since(job.Began))
 	}
+	q.Call = transport.Call{
+		Name:   strings.TrimSpace(job.Name),
+		Digest: max(digest(append([]string{locks, a.host, dir}, job.words()...)), 1),
+		Former: crc32.ChecksumIEEE([]byte(oneLine(job.FormerCommand, '?', transport.MaxCommand))),
+		Age:    uint32(min(age.Milliseconds(), math.MaxUint32)),
+	}
+}
+
+func (j *Job) words() []string {
+	if j.Arguments == nil {
+		return os.Args
+	}
+	return j.Arguments
+}
+
+func digest(words []string) uint64 {
 	sum := sha256.Sum256([]byte(strings.Join(words, "\x00")))
-	q.Job.Digest = binary.BigEndian.Uint64(sum[:])
+	return binary.BigEndian.Uint64(sum[:])
 }
 
 // login returns the name that this process states as its user. Unlike the name in the owner, it does not depend on $USER.

@@ -45,7 +45,7 @@ func (l *Locker) Lock(ctx context.Context) error {
 	l.waitedFor.Store(nil)
 	l.inQueue.Store(false)
 	a := &attempt{Locker: l, retries: l.retries()}
-	if l.opts.ages() {
+	if l.opts.ages() || l.opts.statesCall() {
 		a.began = a.opts.now()
 		defer a.noteRequest()
 	}
@@ -70,6 +70,7 @@ func (l *Locker) Lock(ctx context.Context) error {
 	if tied != nil {
 		a.id = tied.ID
 	}
+	l.lastID = a.id
 	defer func() {
 		a.end()
 		if a.hold == nil {
@@ -109,7 +110,7 @@ type attempt struct {
 	secret  [16]byte       // with Options.Guests: of the ticket
 	ownID   bool           // id is random, and not Options.Request, so no other process uses it
 	turn    uint64         // with ownID: how often the request has been sent; otherwise 0
-	began   time.Duration  // with Options.ages: when Lock was called, on CLOCK_BOOTTIME
+	began   time.Duration  // with Options.ages or statesCall: when Lock was called, on CLOCK_BOOTTIME
 	until   time.Time      // end of the wait; zero if there is no limit
 	queued  bool           // our request is, or may be, queued at the current server
 	waited  bool           // Hooks.Waiting has been called
@@ -320,6 +321,9 @@ func (a *attempt) request() *transport.Request {
 	q.Reason, q.Command = oneLine(o.Reason, ' ', transport.MaxReason), oneLine(o.Command, '?', transport.MaxCommand)
 	q.Amounts, q.News = o.amounts(), a.wantedNews()
 	o.describeJob(&q)
+	if o.statesCall() {
+		a.describeCall(&q)
+	}
 	if o.ages() {
 		q.Age = (a.opts.now() - a.began).Truncate(time.Millisecond)
 	}

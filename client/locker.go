@@ -30,6 +30,7 @@ type Locker struct {
 	held   *hold // the latest hold; stays set until it has certainly ended, so that Unlock can be retried
 	closed bool
 	tied   *tie.Use // of held; nil without ties
+	lastID [16]byte // of the latest call of Lock
 
 	current atomic.Pointer[hold] // the current hold, for the methods that do not lock mutex
 

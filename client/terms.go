@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"errors"
 	"maps"
 	"slices"
@@ -81,7 +82,7 @@ func (o Options) CheckTerms() error {
 			t.Amounts[slices.Index(names, a.Lock)] = request.Amount{Take: a.Take, Count: a.Count}
 		}
 	}
-	return t.CheckForClient()
+	return cmp.Or(t.CheckForClient(), o.Job.check())
 }
 
 // millis rounds up, as a server does.

@@ -25,6 +25,9 @@ type Call struct {
 func (c *Call) stated() bool { return c.Digest != 0 }
 
 func (c *Call) tagged(t *tags) {
+	if !t.reads && *c == (Call{}) { // every request passes here several times
+		return
+	}
 	t.text(160, &c.Name, MaxName)
 	t.number(161, &c.Digest)
 	t.smallNumber(162, &c.Former)
@@ -39,7 +42,10 @@ func (c *Call) fields(f *fields) {
 }
 
 func (c *Call) validate() error {
-	if !c.stated() && *c != (Call{}) {
+	switch {
+	case *c == Call{}:
+		return nil
+	case !c.stated():
 		return errors.New("a job needs the digest of its call")
 	}
 	return checkText("job name", c.Name, MaxName)

@@ -81,18 +81,19 @@ type Acquire struct {
 	Locks      []string // in order of preference; no empty name, no name twice
 	Choice     Choice
 	Mode       Mode
-	Slots      uint32 // with Mode Slots: the count of the lock's slots; may be 0 with Terms.Take
 	Block      bool   // if the locks are busy: true queues the request, false answers Busy
+	Slots      uint32 // with Mode Slots: the count of the lock's slots; may be 0 with Terms.Take
 	Limit      Millis // longest time held; 0 = none
 	Lease      Millis // the hold ends unless it is renewed within this time; 0 = none
 	Process    Process
-	Autounlock bool     // the hold or the waiter ends when Process ends
-	Returned   bool     `json:",omitempty"` // the client has been out of contact until now; dropped below [FormatOutages]
-	HadTies    bool     `json:",omitempty"` // see [Hold.HadTies]; dropped below [FormatHadTies]
-	Amounts    []Amount `json:",omitempty"` // one for each of Locks, or none; needs Choice All and format 7
+	Autounlock bool // the hold or the waiter ends when Process ends
+	Returned   bool `json:",omitempty"` // the client has been out of contact until now; dropped below [FormatOutages]
+	HadTies    bool `json:",omitempty"` // see [Hold.HadTies]; dropped below [FormatHadTies]
 
 	// With Guests and a Seal, the hold has a ticket, but does not become a reservation. It needs format 7.
 	Guests bool `json:",omitempty"`
+
+	Amounts []Amount `json:",omitempty"` // one for each of Locks, or none; needs Choice All and format 7
 
 	// User is the caller's proven user, or else its stated login name. It is empty if Owner names the same one.
 	// It is dropped below format 8. See [Acquire.UserName].

@@ -12,13 +12,14 @@ import (
 type Extras struct {
 	Priority int32 // from -MaxPriority to MaxPriority
 
-	Record bool   // the hold is a run, which the table remembers when it has ended
-	Once   Millis // skip the request if a run with Once began less than this long ago; implies Record
-	Retry  bool   // with Once: only a run that has succeeded counts
-	Age    Millis // with Once or Newest: how long ago the client first asked; Once counts back from that moment
+	Record     bool // the hold is a run, which the table remembers when it has ended
+	Retry      bool // with Once: only a run that has succeeded counts
+	NoDeadlock bool // answer Deadlocked if queueing the request would cause a deadlock
 
-	Inside     []Outer // the holds that the client runs under
-	NoDeadlock bool    // answer Deadlocked if queueing the request would cause a deadlock
+	Once Millis // skip the request if a run with Once began less than this long ago; implies Record
+	Age  Millis // with Once or Newest: how long ago the client first asked; Once counts back from that moment
+
+	Inside []Outer // the holds that the client runs under
 
 	Notice   Millis // how long the hold may outlast a Break or its Limit; needs [FormatNotice]
 	Failover Millis // after this time without a Renew, another request may take the locks; needs [FormatNotice]

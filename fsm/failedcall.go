@@ -163,6 +163,9 @@ func (m *Machine) noteLost(c *GiveUp, cause Cause) {
 
 // takeBackLost forgets that the waiter of a request was lost.
 func (rs *results) takeBackLost(owner string, id RequestID) {
+	if len(rs.linked) == 0 {
+		return
+	}
 	for j := range rs.linked[link{kind: lostByRequest, number: id.number()}] {
 		if j.Failure.Owner == owner {
 			rs.remove(j.JobID)

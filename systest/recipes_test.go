@@ -58,7 +58,7 @@ morning() { rm date; hash -r; }
 		},
 		{
 			"after", "cat >b <<'END'\n" + strings.ReplaceAll(after[0], "    ", "") + `END
-			a() { lockersh --lock nightly --log nightly.log -- ./nightly; }
+			a() { lockersh --lock nightly --job nightly --log nightly.log -- ./nightly; }
 			sh b; >fail; a; rm fail; sh b; a; until grep -q report runs; do sh b; done; sh b
 			echo next day >>runs; midnight; sh b; cat runs`,
 			`^./nightly\n./nightly\n./report\nnext day\n$`,

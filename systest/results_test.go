@@ -16,23 +16,23 @@ func TestFailedJobsAndTheirLastLinesAreFoundFromAnotherHost(t *testing.T) {
 	}
 	f := start(t, farm.Options{Servers: 1, Agents: 1, Hosts: true})
 	server, agent, u := f.Nodes[0], f.Nodes[1], newUser(t, f)
-	u.until(server, "lockctl status --json", `"format": ([89]|\d\d)`)
-	u.start(agent, "lockersh --lock ci --try --log none/log -- touch ran; echo $?; test ! -e ran").want(0, "lockersh: --log: cannot open none/log: no such .*\n73\n")
-	u.start(agent, "mkfifo fifo; lockersh --lock ci --try --log fifo true").want(73, ".*not a regular file\n")
+	u.until(server, "lockctl status --json", `"format": \d\d`)
+	u.start(agent, "lockersh --lock unlogged --try --log none/log -- touch ran; echo $?; test ! -e ran").want(0, "lockersh: --log: cannot open none/log: no such .*\n73\n")
+	u.start(agent, "mkfifo fifo; lockersh --lock unlogged --try --log fifo true").want(73, ".*not a regular file\n")
 
 	events := u.start(agent, "exec lockctl watch --json")
 	u.start(agent, `lockersh --lock ci --log log 'seq 5000; test -p /dev/stdout && printf "\033[31mred\033[0m\033c\n" >&2; exit 3'`).want(3, "")
 	u.start(server, "lockctl logs ci").want(0, `lockctl: ci, fence \d+, .* on `+agent.Hostname()+`: exit 3; the end of its \d+ bytes in .*/log\n(\d*\n)+5000\nred\\x1bc\n$`)
 	u.start(server, "lockctl why ci").want(0, `(?s).*the last run failed \(exit 3\) on .*`)
-	u.start(server, "lockctl jobs --check").want(1, `(?s)NOT OK: 1 of 1 .*\nci +FAILED +0 +0 +exit 3 .*`)
+	u.start(server, "lockctl jobs ci --check").want(1, `(?s)NOT OK: 1 of 1 .*\nci +FAILED +0 +0 +exit 3 .*`)
 	u.start(server, "lockersh --lock ci --log log -- echo mine; head -1 log; stat -c %a log").want(0, "1\n600\n")
 	u.start(agent, "lockctl logs ci").want(0, "lockctl: .*exit 0; its 5 bytes .*\nmine\n$")
 	u.start(agent, "lockctl jobs c --check").want(1, "(?s)NOT OK: .*seq has failed .*") // another program has succeeded
 	u.start(agent, "lockctl dismiss ci; lockctl jobs c --check").want(0, "Dismissed: ci\nOK: .*\n")
 	u.start(agent, "lockctl jobs typo --check").want(1, "NOT OK: .*\n")
 	u.start(agent, "lockctl logs --failed 'c*' | tail -2").want(0, `lockctl: .*exit 3.*\n5000\nred.*\n$`)
-	u.start(agent, "lockctl logs --failed | tail -2").want(0, `lockctl: .*exit 3.*\n5000\nred.*\n$`)
-	u.start(agent, "lockctl history --failed").want(0, `START .* FENCE +COMMAND\n.* ci .* exit 3 +\d+ .*\n$`)
+	u.start(agent, "lockctl logs --failed | tail -2").want(0, `(lockctl: unlogged.*\n){2}lockctl: .*exit 3.*\n5000\nred.*\n$`)
+	u.start(agent, "lockctl history --failed ci").want(0, `START .* FENCE +COMMAND\n.* ci .* exit 3 +\d+ .*\n$`)
 
 	u.start(agent, "lockctl runs --failed ci").want(0, `HOST .*\n.* exit 3 +\d+ +\S+ +seq\n$`)
 
@@ -56,9 +56,12 @@ func TestFailedJobsAndTheirLastLinesAreFoundFromAnotherHost(t *testing.T) {
 	}{{"--log start -- ./none", 127}, {"--log start -- ./plain", 126}, {"--log start -- not-in-path", 127}, {"--exec -- ./none", 127}, {"--exec -- not-in-path", 127}} {
 		name := fmt.Sprint("start", i)
 		u.start(agent, "lockersh --once 1h --lock "+name+" "+c.call).want(c.status, "lockersh: cannot run .*\n$")
-		u.start(server, "lockctl jobs --check "+name).want(1, fmt.Sprintf(`(?s)NOT OK: .* FAILED +0 +0 +exit %d .*`, c.status))
-		u.start(server, "lockctl runs "+name).want(0, fmt.Sprintf(`HOST .*\n.* %d +- .*\n$`, c.status))
-		if strings.HasPrefix(c.call, "--log") {
+		u.start(server, "lockctl jobs --check "+name).want(1, fmt.Sprintf(`(?s)NOT OK: .* FAILED +0 +0 +(not started, )?exit %d .*`, c.status))
+		u.start(server, "lockctl runs "+name).want(0, fmt.Sprintf(`HOST .*\n.* %d +[-0] .*\n$`, c.status))
+		if c.call == "--log start -- not-in-path" { // it takes no hold
+			u.start(server, "lockctl logs "+name).want(1, "lockctl: .*cannot be started: exit 127.*\n$")
+			u.start(agent, "tail -1 start").want(0, "lockersh: cannot run .*not-in-path.*\n$")
+		} else if strings.HasPrefix(c.call, "--log") {
 			u.start(server, "lockctl logs "+name).want(0, "lockctl: .*\nlockersh: cannot run .*\n$")
 		}
 		u.start(server, "lockersh --once 1h --lock "+name+" echo ran").want(0, "ran\n")

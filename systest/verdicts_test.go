@@ -190,10 +190,11 @@ func TestEachHolderAndEndingHasItsVerdict(t *testing.T) {
 	f.want(0, `daemon .* gave up`, "lockctl history --failed command.timeout.server")
 	f.want(1, `IN DOUBT(?s:.*)a run may be lost`, "lockctl jobs --check command.host-dies")
 
-	// A failure needs its own user and program, or a dismissal.
+	// A failure needs a repetition by its own user, or a dismissal.
 	f.asRoot(server, "USER=daemon lockersh --lock command.fails.server -- sh -c 'exit 0'; lockersh --lock roots false || :")
 	f.want(1, `daemon's exit has failed`, "lockersh --lock command.fails.server true; lockctl jobs --check command.fails.server")
-	f.want(0, `^$`, "lockersh --lock command.fails.server -- sh -c 'exit 0'; lockctl jobs --check --quiet command.fails.server")
+	f.want(1, `no repetition`, "lockersh --lock command.fails.server -- sh -c 'exit 0'; lockctl jobs --check --quiet command.fails.server")
+	f.want(0, `^$`, "for s in 3 0; do S=$s lockersh --lock mended 'exit $S' || :; done; lockctl jobs --check --quiet mended")
 	f.want(1, `root stays in trouble`, "lockctl dismiss roots")
 	f.want(1, `no such job`, "lockctl dismiss typo")
 	f.want(0, `OK: 0 of`, "lockctl dismiss 'slot.fails*'; lockctl jobs --check slot.fails")

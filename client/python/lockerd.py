@@ -203,16 +203,32 @@ def _listed_name(uid: int) -> str:
     return re.sub("[\x00-\x20\x7f]", "_", name) if name != str(uid) else ""
 
 
-def _describe_job(reports: bool) -> str:
+def _describe_job(reports: bool, scheduled: bool = False) -> str:
     """Returns the settings of a LOCK that name the user, and that tell the cluster how to judge a run."""
     listed = _listed_name(os.geteuid()) if hasattr(os, "geteuid") else ""
     text = f"login {listed or _user_name()}\n"
     if not reports:
         return text
-    words = [os.fsencode(word) for word in getattr(sys, "argv", None) or [""]]
+    words = _words()
     digest = hashlib.sha256(b"\0".join(words)).hexdigest()[:16]
     script = re.sub("[^!-~]", "?", os.path.basename(words[0]).decode("latin-1"))[:100]
-    return f"{text}reports 1\nattended {os.isatty(2):d}\ndigest {digest}\ncommand python {script}\n"
+    return f"{text}reports 1\nattended {os.isatty(2) and not scheduled:d}\ndigest {digest}\ncommand python {script}\n"
+
+
+def _words() -> list[bytes]:
+    return [os.fsencode(word) for word in getattr(sys, "argv", None) or [""]]
+
+
+def _describe_call(locks: tuple[str, ...], age: float) -> str:
+    """Returns the setting by which the cluster knows a repetition of this call, which began age seconds ago."""
+    try:
+        directory = os.getcwd()
+    except OSError:  # it has been removed
+        directory = ""
+    # With -c, only the interpreter's own words tell two programs apart.
+    code = getattr(sys, "orig_argv", [])[1:] if _words()[0] == b"-c" else []
+    facts = ascii([sorted(locks), socket.gethostname(), directory, _words(), code])
+    return f"call {hashlib.sha256(facts.encode()).hexdigest()[:16]} {max(int(age * 1000), 0)}\n"
 
 
 def _user_name() -> str:
@@ -1500,6 +1516,7 @@ class _Terms(NamedTuple):
     retry: bool = False
     amounts: tuple[_Amount, ...] = ()
     notice: float = 0
+    job: str = ""
 
     def check(self, choice: Choice) -> None:
         """Applies the rules of internal/request that concern several options."""
@@ -1543,6 +1560,8 @@ class _Terms(NamedTuple):
             text += f"once {self.once}\nretry {self.retry:d}\n"
         if self.notice or self.replace:
             text += f"notice {self.notice or self.replace}\n"
+        if self.job:
+            text += f"job {self.job}\n"
         if self.lease:
             text += f"lease {self.lease}\n"
         if self.priority:
@@ -1580,6 +1599,13 @@ class _Call(NamedTuple):
     pid: int
     reentrant: bool
     reports: bool = False  # a with statement will report a status
+
+
+def _job_name(text: str) -> str:
+    name = text.strip() if isinstance(text, str) else ""
+    if not 0 < len(name.encode("utf-8", "surrogateescape")) <= 1024 or re.search("[\x00-\x1f\x7f-\x9f]", name):
+        raise ValueError(f"job must be one line of 1 to 1024 bytes, not {text!r:.80}")
+    return name
 
 
 def _ticket(text: str) -> str:
@@ -2463,7 +2489,9 @@ class _Request:
         if inside:
             text += f"deadlock warn\ninside {' '.join(inside[:_MAX_INSIDE])}\n"
         text += "news 1\n"  # even from a single server, or a proxy would end the idle connection, and with it the wait
-        text += _describe_job(call.reports and not terms.secret)
+        text += _describe_job(call.reports and not terms.secret, scheduled=terms.once > 0)
+        if (call.reports or terms.once or terms.job) and not terms.secret:
+            text += _describe_call(call.choice.names, _lease_clock() - call.began)
         self._turn += 1
         self._in_cluster = True
         return f"{self._settings}{self._process}{text}request {self.id} {self._turn}\nLOCK\n"
@@ -3459,6 +3487,8 @@ class Lock:
         the ticket's job, lost is set, and the next holder waits for the release, but at most for this time.
     replace: like newest, and a holder that gave replace loses the lock. The value is the notice.
     reason: a text for the people who wait.
+    job: the name of the work. A later success with this name closes a failure in lockctl jobs, on any host.
+        With once, newest or replace, the default is the name of the lock.
     ticket: work under this reservation: see reserve.
     lease: the cluster ends the hold if it hears nothing from this process for so many seconds.
     priority: queue as if the request had come so many minutes earlier.
@@ -3494,6 +3524,7 @@ class Lock:
         once_retry: bool = False,
         notice: float | None = None,
         blocking: bool = True,
+        job: str | None = None,
     ) -> None:
         timeout = _wait_limit(timeout)
         amounts: tuple[_Amount, ...] = ()
@@ -3532,6 +3563,7 @@ class Lock:
             once=_duration("once", once),
             retry=bool(once_retry),
             notice=_duration("notice", notice or None),
+            job="" if job is None else _job_name(job),
         )
         self._terms.check(self._wish())
         self._timeout, self._on_lost, self._reentrant, self._blocking = timeout, on_lost, reentrant, blocking

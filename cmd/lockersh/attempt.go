@@ -119,7 +119,6 @@ func (a *attempt) startShepherd() *keep.Failure {
 		return shortOfTasks(false)
 	}
 	if err != nil {
-		a.reportUnstarted(err)
 		return failure(job.StartCode(err), err)
 	}
 	a.work.Containers, err = a.planRelay(a.work.Job)
@@ -253,6 +252,7 @@ func (a *attempt) End(exit holder.Exit) holder.Runner {
 	}
 	defer a.reports.Close()
 	facts := a.reports.Facts(exit.Status)
+	a.call.unrestored = facts.CannotRestore
 	facts.Terminated = a.batch.terminated.Load()
 	return facts
 }

@@ -42,7 +42,6 @@ const maxMessage = 8 << 20
 func runInPlace(s *runState) (code int, err error) {
 	// A mistyped command must fail at once, and not after the wait for the lock.
 	if err := job.Find(s.job.Argv); err != nil {
-		s.reportUnstarted(err)
 		return job.StartCode(err), err
 	}
 	signals := job.Notify()
@@ -74,6 +73,7 @@ func runInPlace(s *runState) (code int, err error) {
 	// Print the reason first, because the release may take some time.
 	code = failed(code, err)
 	s.releaseUnstarted(l, err)
+	s.reportFailure(code, err)
 	return code, nil
 }
 

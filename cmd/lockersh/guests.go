@@ -60,6 +60,7 @@ func (s *runState) runInside(ctx context.Context, h outerHold, g *client.Grant) 
 	if f != nil {
 		return f.Status, f.Err
 	}
+	s.call.accounted = true
 	if s.opt.Stdio {
 		return s.lendToCaller(*g), nil
 	}

@@ -35,7 +35,8 @@ const (
 func (s *runState) holderTerms() holder.Terms {
 	t := holder.Terms{
 		Lease: s.locker.Lease, Failover: s.locker.Failover,
-		Grace: s.job.Grace, LostSignal: s.job.LostSignal, WaitAll: s.job.WaitAll, AnyEnd: s.job.AnyEnd,
+		Success: s.opt.Success,
+		Grace:   s.job.Grace, LostSignal: s.job.LostSignal, WaitAll: s.job.WaitAll, AnyEnd: s.job.AnyEnd,
 		Flushes: s.files.needFlush(), AcceptsLateWrites: s.opt.AcceptLateWrites,
 	}
 	if s.batch != nil {

@@ -114,20 +114,23 @@ func run(args []string) int {
 	for _, line := range s.opt.Warnings {
 		fmt.Fprintln(stderr, "lockersh:", line)
 	}
+	isGuest := s.opt.Ticket != "" && !s.opt.Release
+	if isGuest { // first, because only the ticket may name the locks under which a failure is recorded
+		err = s.findReservation()
+		if err != nil {
+			return s.ended(exitStatus(err), err)
+		}
+	}
 	err = s.openFiles()
 	if errors.As(err, new(serverHangs)) {
-		return failed(exitTempFail, err)
+		return s.ended(exitTempFail, err)
 	}
 	if err != nil {
-		s.reportUnopenedLog()
-		return failed(exitCannotCreate, err)
+		return s.ended(exitCannotCreate, err)
 	}
 	defer s.log.close()
 	s.allowSiteFailover()
-	if s.opt.Ticket != "" && !s.opt.Release {
-		if err := s.findReservation(); err != nil {
-			return s.ended(exitStatus(err), err)
-		}
+	if isGuest {
 		return s.ended(s.runGuest())
 	}
 	if s.opt.Reentrant {
@@ -150,11 +153,12 @@ func (s *runState) runLocked() (code int, err error) {
 	return do(s)
 }
 
-// ended prints why lockersh ends, as --quiet and --verbose allow, and returns the exit status.
+// ended records a failed call, prints why lockersh ends, as --quiet and --verbose allow, and returns the exit status.
 func (s *runState) ended(code int, err error) int {
 	if s.opt.Stdio {
 		reportDenial(err)
 	}
+	s.reportFailure(code, err)
 	switch {
 	case errors.Is(err, client.ErrSkipped):
 		if s.opt.Verbose {

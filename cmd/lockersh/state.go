@@ -19,6 +19,7 @@ type runState struct {
 	locker client.Options
 	job    job.Options
 
+	call      *callState
 	siteTerms *options.SiteTerms // nil unless the job may still take the failover time of the servers
 	log       *jobLog            // nil without --log
 	files     jobFiles
@@ -37,6 +38,7 @@ type runState struct {
 
 func newRunState(opt options.Options) *runState {
 	s := &runState{opt: opt, locker: opt.Request(), job: opt.Job()}
+	s.call, s.locker.Job.Began = new(callState), time.Now()
 	if opt.Batch != nil {
 		s.batch = &batchCommand{Job: *opt.Batch}
 	}

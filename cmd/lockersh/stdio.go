@@ -36,6 +36,7 @@ func holdForCaller(s *runState) (code int, err error) {
 	tie.DeclareSole() // on a host without a node, nothing else could tell the cluster that both processes are gone
 	caller := s.nameCaller()
 	in := readInput()
+	in.success = s.opt.Success
 	s.locker.Hooks.Waiting = func(owner string) { emit(event{Event: "waiting", Holder: owner}) }
 	s.locker.Hooks.Untied = func(cause string) {
 		// Programs usually give --quiet, so this warning ignores it.
@@ -99,7 +100,7 @@ func (s *runState) nameCaller() pidprobe.Process {
 		pid = os.Getpid()
 	}
 	s.locker.PID = pid
-	s.locker.Command = options.ProgramName(procfs.Of(pid).Args(), true)
+	options.Describe(&s.locker, procfs.Of(pid).Args(), true)
 	p, err := pidprobe.Lookup(int32(pid))
 	if err != nil {
 		return pidprobe.Process{PID: int32(pid)}
@@ -145,6 +146,7 @@ type input struct {
 	ended     chan struct{}
 	status    uint8
 	hasStatus bool
+	success   holder.Statuses
 }
 
 // readInput starts the goroutine that reads the input to its end. An error counts as the end: a
@@ -159,7 +161,7 @@ func readInput() *input {
 }
 
 func (in *input) result() holder.InputEnded {
-	return holder.InputEnded{Status: int(in.status), HasStatus: in.hasStatus}
+	return holder.InputEnded{Status: int(in.status), HasStatus: in.hasStatus, Accepted: in.success.Has(int(in.status))}
 }
 
 func (in *input) hasEnded() bool {

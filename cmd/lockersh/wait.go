@@ -71,6 +71,7 @@ func withWaitLimit(limit time.Duration) (context.Context, context.CancelFunc) {
 // such process. If awaitLock gives up, it releases a grant that has already arrived. It keeps a hold
 // that an earlier lockersh took; "earlier" lists the fences of such holds (see releaseNew).
 func (s *runState) awaitLock(l *client.Locker, signals <-chan os.Signal, killed <-chan struct{}, earlier []uint64) (code int, err error) {
+	s.call.asker = l
 	defer func() { awaitWithdrawal(err) }()
 	var observers sync.WaitGroup
 	defer observers.Wait()

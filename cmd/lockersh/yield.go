@@ -39,6 +39,7 @@ func (a *attempt) connectRunner(front *keep.Frontend) {
 	front.Errands = append(front.Errands, func(ctx context.Context) {
 		a.reports.Pass(ctx, a.lock, &a.work.Warnings, func() { offer(notSaved, struct{}{}) })
 	})
+	front.Unfinished = func(status int) bool { return !a.reports.Facts(status).Finished }
 	front.NoRun = func(status int) bool { return a.reports.NoRun(status) }
 	tell := front.Tell
 	front.Tell = func(t holder.Tell) {

@@ -85,9 +85,10 @@ type (
 
 	// Release ends the hold, and tries for at most the time Patience. The answer is [Released].
 	Release struct {
-		As       Run
-		Status   int // for Finished
-		Patience time.Duration
+		As        Run
+		Status    int  // for Finished
+		Succeeded bool // for Finished: the work is done, whatever the Status, and even if the hold gives way
+		Patience  time.Duration
 	}
 
 	// Exit is the last action.

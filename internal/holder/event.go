@@ -78,6 +78,8 @@ type (
 		Paused    bool // the job was paused at its deadline when it ended
 		Signalled bool // a [Signalled] is on its way
 		NoRun     bool // the runner has not run the command: it has ended elsewhere, or cannot be restored now
+
+		Unfinished bool // the runner has not said that the command has ended by itself
 	}
 
 	// NotSaved reports that a checkpoint which was to end the job has failed, as after [TrySaving].
@@ -104,6 +106,7 @@ type (
 	// InputEnded reports that the caller of --stdio has closed its pipe.
 	InputEnded struct {
 		Status    int
+		Accepted  bool // Status is one of --success-status
 		HasStatus bool // the caller has reported Status as the result of its work
 	}
 )

@@ -11,11 +11,12 @@ type Holder struct {
 	role  role
 	phase phase
 
-	anchored  bool   // a node watches the job, and gave it an anchor at the start
-	result    Result // the latest news of the job's end
-	noRun     bool   // see JobEnded.NoRun
-	loss      Loss   // the cause of Lost
-	lossKnown bool   // this process, or lockersh before it, has dealt with a loss
+	anchored   bool   // a node watches the job, and gave it an anchor at the start
+	result     Result // the latest news of the job's end
+	noRun      bool   // see JobEnded.NoRun
+	unfinished bool   // see JobEnded.Unfinished
+	loss       Loss   // the cause of Lost
+	lossKnown  bool   // this process, or lockersh before it, has dealt with a loss
 
 	ending     ending
 	givingWay  givingWay
@@ -194,7 +195,7 @@ func (e JobEnded) apply(s *step) {
 	case s.role == keeper:
 		s.endExec(e.Survivors)
 	default:
-		s.noRun = e.NoRun
+		s.noRun, s.unfinished = e.NoRun, e.Unfinished
 		s.drain(e)
 	}
 }

@@ -46,7 +46,7 @@ func (s *step) releaseJob() {
 	if !s.flush.pending { // otherwise the read would hang too
 		s.do(ReportOutput{Patience: patience})
 	}
-	s.release(Release{As: s.run(), Status: r.Status, Patience: patience})
+	s.release(Release{As: s.run(), Status: r.Status, Succeeded: s.succeeded(), Patience: patience})
 }
 
 // reportExpiry is reportLoss for a job that the shepherd has killed at its deadline.
@@ -57,6 +57,15 @@ func (s *step) reportExpiry() {
 		s.tell(LeaseKilled)
 	}
 	s.do(RunHook{Cause: CauseLease})
+}
+
+// IsSuccess reports whether a command that ends by itself with this status has done its work.
+func (h *Holder) IsSuccess(status int) bool { return status == 0 || h.terms.Success.Has(status) }
+
+// succeeded reports whether the work is done. A job that was told to stop may end with any status.
+func (s *step) succeeded() bool {
+	r := s.result
+	return s.IsSuccess(r.Status) && !r.Lost && !r.OutputLost && !s.flush.failed && !s.unfinished
 }
 
 // run says how the job counts in the history of its lock.

@@ -20,6 +20,7 @@ type Terms struct {
 	LostSignal      syscall.Signal // the first signal after a loss
 	WaitAll         bool           // the job lasts until its last process has ended
 	AnyEnd          bool           // any end of the command ends the rest of the job
+	Success         Statuses       `json:",omitzero"` // the statuses beside 0 that count as a success
 	// MustRelease says that the end of the holding process cannot replace a release: see [Terms.NeedRelease].
 	MustRelease bool
 	// Flushes says that writes may be pending when the work has ended: see [Flush].

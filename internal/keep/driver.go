@@ -25,6 +25,8 @@ type Frontend struct {
 
 	// NoRun, if not nil, gives holder.JobEnded.NoRun for the status of the runner.
 	NoRun func(status int) bool
+	// Unfinished is like NoRun, for holder.JobEnded.Unfinished.
+	Unfinished func(status int) bool
 	// OutputLost, if not nil, gives holder.Result.OutputLost. It may wait for a disk, so the driver asks only after a success.
 	OutputLost func() bool
 

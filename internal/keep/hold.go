@@ -98,7 +98,11 @@ func (h *Hold) release(ctx context.Context, r holder.Release) holder.Released {
 	var err error
 	switch r.As {
 	case holder.Finished:
-		err = h.lock.Finish(ctx, uint8(r.Status))
+		finish := h.lock.Finish
+		if r.Succeeded {
+			finish = h.lock.Succeed
+		}
+		err = finish(ctx, uint8(r.Status))
 	case holder.NoResult:
 		err = h.lock.Unlock(ctx)
 	case holder.Postponed:

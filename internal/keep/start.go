@@ -20,12 +20,13 @@ func runJob(ctx context.Context, start *holder.Holder, hold *Hold, j Job, front 
 		commandEnded: p.Ended(), holderKilled: p.Alone(), ended: p.Done(),
 		endEvent: func() holder.Event {
 			result, paused := p.Result()
-			succeeded := result.Status == 0 && !result.Lost
+			succeeded := start.IsSuccess(result.Status) && !result.Lost
 			if succeeded && front.OutputLost != nil {
 				result.OutputLost = front.OutputLost()
 			}
 			noRun := front.NoRun != nil && front.NoRun(result.Status)
-			return holder.JobEnded{Result: result, Paused: paused, Signalled: front.signalWaits(), NoRun: noRun}
+			unfinished := front.Unfinished != nil && front.Unfinished(result.Status)
+			return holder.JobEnded{Result: result, Paused: paused, Signalled: front.signalWaits(), NoRun: noRun, Unfinished: unfinished}
 		},
 		endJob: func() holder.Event {
 			p.Lost()

@@ -55,16 +55,32 @@ def _listed_name(uid: int) -> str:
     return re.sub("[\x00-\x20\x7f]", "_", name) if name != str(uid) else ""
 
 
-def _describe_job(reports: bool) -> str:
+def _describe_job(reports: bool, scheduled: bool = False) -> str:
     """Returns the settings of a LOCK that name the user, and that tell the cluster how to judge a run."""
     listed = _listed_name(os.geteuid()) if hasattr(os, "geteuid") else ""
     text = f"login {listed or _user_name()}\n"
     if not reports:
         return text
-    words = [os.fsencode(word) for word in getattr(sys, "argv", None) or [""]]
+    words = _words()
     digest = hashlib.sha256(b"\0".join(words)).hexdigest()[:16]
     script = re.sub("[^!-~]", "?", os.path.basename(words[0]).decode("latin-1"))[:100]
-    return f"{text}reports 1\nattended {os.isatty(2):d}\ndigest {digest}\ncommand python {script}\n"
+    return f"{text}reports 1\nattended {os.isatty(2) and not scheduled:d}\ndigest {digest}\ncommand python {script}\n"
+
+
+def _words() -> list[bytes]:
+    return [os.fsencode(word) for word in getattr(sys, "argv", None) or [""]]
+
+
+def _describe_call(locks: tuple[str, ...], age: float) -> str:
+    """Returns the setting by which the cluster knows a repetition of this call, which began age seconds ago."""
+    try:
+        directory = os.getcwd()
+    except OSError:  # it has been removed
+        directory = ""
+    # With -c, only the interpreter's own words tell two programs apart.
+    code = getattr(sys, "orig_argv", [])[1:] if _words()[0] == b"-c" else []
+    facts = ascii([sorted(locks), socket.gethostname(), directory, _words(), code])
+    return f"call {hashlib.sha256(facts.encode()).hexdigest()[:16]} {max(int(age * 1000), 0)}\n"
 
 
 def _user_name() -> str:

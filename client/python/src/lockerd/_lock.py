@@ -16,7 +16,7 @@ from ._errors import Error
 from ._host import _is_uwsgi_master
 from ._request import _Request, _requests
 from ._search import _Background
-from ._terms import _MAX_REASON, _MAX_TAKE, Choice, _Amount, _amounts, _choice, _Terms, _ticket, _whole, _with_pools, any_of
+from ._terms import _MAX_REASON, _MAX_TAKE, Choice, _Amount, _amounts, _choice, _job_name, _Terms, _ticket, _whole, _with_pools, any_of
 from ._threads import _await_last_thread
 from ._times import _MAX_NOTICE, _MIN_LEASE, _NOTICE, _PATIENCE, _RESERVE_LEASE, _duration, _wait_limit
 from ._uses import _Turns, _Use
@@ -63,6 +63,8 @@ class Lock:
         the ticket's job, lost is set, and the next holder waits for the release, but at most for this time.
     replace: like newest, and a holder that gave replace loses the lock. The value is the notice.
     reason: a text for the people who wait.
+    job: the name of the work. A later success with this name closes a failure in lockctl jobs, on any host.
+        With once, newest or replace, the default is the name of the lock.
     ticket: work under this reservation: see reserve.
     lease: the cluster ends the hold if it hears nothing from this process for so many seconds.
     priority: queue as if the request had come so many minutes earlier.
@@ -98,6 +100,7 @@ class Lock:
         once_retry: bool = False,
         notice: float | None = None,
         blocking: bool = True,
+        job: str | None = None,
     ) -> None:
         timeout = _wait_limit(timeout)
         amounts: tuple[_Amount, ...] = ()
@@ -136,6 +139,7 @@ class Lock:
             once=_duration("once", once),
             retry=bool(once_retry),
             notice=_duration("notice", notice or None),
+            job="" if job is None else _job_name(job),
         )
         self._terms.check(self._wish())
         self._timeout, self._on_lost, self._reentrant, self._blocking = timeout, on_lost, reentrant, blocking

@@ -17,7 +17,7 @@ from typing import Callable, Protocol
 
 from ._connection import _FINAL_ERRORS, _Connection, _connections, _Hold, _poll, _Reply, _word
 from ._errors import Busy, Deadlock, Error, Lost, Unavailable, _log
-from ._host import _describe_job, _hostname, _process, _user_name
+from ._host import _describe_call, _describe_job, _hostname, _process, _user_name
 from ._outer import _find_loan, _lockersh_holds, _Outer
 from ._search import _Name, _note_failure, _Search, _Servers, _Unwanted
 from ._terms import _MAX_INSIDE, _Call
@@ -358,7 +358,9 @@ class _Request:
         if inside:
             text += f"deadlock warn\ninside {' '.join(inside[:_MAX_INSIDE])}\n"
         text += "news 1\n"  # even from a single server, or a proxy would end the idle connection, and with it the wait
-        text += _describe_job(call.reports and not terms.secret)
+        text += _describe_job(call.reports and not terms.secret, scheduled=terms.once > 0)
+        if (call.reports or terms.once or terms.job) and not terms.secret:
+            text += _describe_call(call.choice.names, _lease_clock() - call.began)
         self._turn += 1
         self._in_cluster = True
         return f"{self._settings}{self._process}{text}request {self.id} {self._turn}\nLOCK\n"

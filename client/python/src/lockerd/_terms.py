@@ -77,6 +77,7 @@ class _Terms(NamedTuple):
     retry: bool = False
     amounts: tuple[_Amount, ...] = ()
     notice: float = 0
+    job: str = ""
 
     def check(self, choice: Choice) -> None:
         """Applies the rules of internal/request that concern several options."""
@@ -120,6 +121,8 @@ class _Terms(NamedTuple):
             text += f"once {self.once}\nretry {self.retry:d}\n"
         if self.notice or self.replace:
             text += f"notice {self.notice or self.replace}\n"
+        if self.job:
+            text += f"job {self.job}\n"
         if self.lease:
             text += f"lease {self.lease}\n"
         if self.priority:
@@ -157,6 +160,13 @@ class _Call(NamedTuple):
     pid: int
     reentrant: bool
     reports: bool = False  # a with statement will report a status
+
+
+def _job_name(text: str) -> str:
+    name = text.strip() if isinstance(text, str) else ""
+    if not 0 < len(name.encode("utf-8", "surrogateescape")) <= 1024 or re.search("[\x00-\x1f\x7f-\x9f]", name):
+        raise ValueError(f"job must be one line of 1 to 1024 bytes, not {text!r:.80}")
+    return name
 
 
 def _ticket(text: str) -> str:

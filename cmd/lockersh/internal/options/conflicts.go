@@ -26,6 +26,7 @@ var conflicts = []struct{ options, modes, reason string }{
 	{"print-env", "release", "there is no hold to describe"},
 	{"log", "for release stdio", "it needs a command"},
 	{"log", "exec", "lockersh has to keep running to report the output; use >>FILE 2>&1"},
+	{"success-status", "exec for release", "lockersh has to keep running to report the exit status"},
 	{"once-retry", "exec", "lockersh has to keep running to report the exit status"},
 	{"kill-rest", "exec", "lockersh has to keep running to know the command's processes"},
 	{"checkpoint checkpointable", "exec", "lockersh has to keep running to make the checkpoints"},

@@ -50,6 +50,8 @@ type raw struct {
 	guests                 bool
 	reason, ticket, log    string
 	logDirect              bool
+	job                    string
+	success                statusList
 	printEnv               bool
 	fenceFD, connectTries  int
 	onLost                 string
@@ -94,6 +96,8 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.Var(&r.files, "files", "the lock protects the file or tree `PATH`; can be repeated. On a network file system, the job sees what the last holder has written, and the lock does not fail over")
 	fs.BoolVar(&r.acceptLateWrites, "accept-late-writes", false, "let the lock fail over although the job writes to a network file system. A host that returns may then overwrite the next holder's data. --failover on the command line, --lease and --checkpoint imply it")
 	fs.BoolVar(&r.logDirect, "log-direct", false, "with --log: give the command the file itself, and not a pipe. Node.js then loses no output at its exit, but >/dev/stderr empties the file")
+	fs.StringVar(&r.job, "job", "", "`NAME` of the work. A later success with this name closes a failure in lockctl jobs, on any host. Without a name, only an exact repetition does")
+	fs.Var(&r.success, "success-status", "`LIST` of further exit statuses that count as a success, such as 24,143. The status of lockersh does not change")
 	fs.BoolVar(&r.newest, "newest", false, "drop the older waiters that gave --newest or --replace; they end with status 80")
 	fs.BoolVar(&r.replace, "replace", false, "like --newest, and also end a running job that gave --replace")
 	fs.BoolVar(&r.try, "try", false, "do not wait: if the lock is busy, end with status 75")
@@ -153,6 +157,7 @@ func flags(r *raw) *pflag.FlagSet {
 	getopt.Later(fs, "guests", "failover", "take", "ticket", "reason", "newest", "replace", "print-env", "stdio", "notice", "docker")
 	getopt.Later(fs, "preemptible", "min-run", "log")
 	getopt.Later(fs, "log-direct", "files", "accept-late-writes")
+	getopt.Later(fs, "job", "success-status")
 	getopt.Original(fs, "dhost", "port", "lock", "locklist", "timeout", "verbose", "debug", "help", "version")
 	return fs
 }
@@ -257,6 +262,7 @@ func (at site) parse(args []string) (*Options, error) {
 	if err != nil {
 		return nil, err
 	}
+	s.describeJob(&r)
 	if fs.Changed("fence-fd") {
 		if err := checkInherited(r.fenceFD); err != nil {
 			return nil, fmt.Errorf("--fence-fd %d: %w", r.fenceFD, err)
@@ -272,7 +278,7 @@ func (s *Options) readCommand(r *raw, words []string, literal bool) (err error) 
 	if len(words) == 0 || words[0] == "" {
 		return errors.New("No command specified") //lint:ignore ST1005 the text is that of IPC::Locker
 	}
-	s.locker.Command = ProgramName(words, literal)
+	Describe(&s.locker, words, literal)
 	s.warnOfStrayAmounts(words)
 	if s.job.Argv = words; !literal {
 		s.job.Argv = s.shellCommand(words)
@@ -286,7 +292,6 @@ func (s *Options) readCommand(r *raw, words []string, literal bool) (err error) 
 	if err := s.readBatch(r); err != nil {
 		return err
 	}
-	s.describeJob(words)
 	err = s.readRest(r)
 	if err != nil {
 		return err

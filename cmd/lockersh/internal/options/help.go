@@ -9,7 +9,7 @@ import (
 // optionGroups has the options in the order of the help. docs/reference/lockersh.md has the same groups, and
 // scripts/manpages knows the form of the titles.
 var optionGroups = []struct{ title, names string }{
-	{"Common options", "lock try timeout once log files shared reason local verbose quiet"},
+	{"Common options", "lock try timeout once job success-status log files shared reason local verbose quiet"},
 	{"Options for several locks and pools", "all name slots take ticket guests"},
 	{"Options for waiting", "busy-status priority preemptible min-run newest replace once-retry reentrant fail-on-deadlock"},
 	{"Options for dead hosts and lost locks", "failover accept-late-writes lease hold on-lost on-lost-run grace"},

@@ -50,6 +50,7 @@ type Options struct {
 	LogPath    string // the value of --log
 	LogDirect  bool
 	BusyStatus int
+	Success    holder.Statuses // of --success-status
 	OnLostRun  string
 	Reentrant  bool
 	PrintEnv   bool

@@ -2,7 +2,6 @@ package options
 
 import (
 	"cmp"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -20,9 +19,18 @@ var (
 	prefixes = []string{"exec", "env", "time", "nice", "nohup", "command", "{", "!", "if", "while", "until", "then", "else", "elif", "do"}
 )
 
-// ProgramName names a command for the history, which everybody may read. Arguments and variables may
-// be secrets, so it adds only a first argument that is a file, as in "python3 train.py".
-func ProgramName(words []string, literal bool) string {
+// runsScripts reports whether the first argument of a program is a script, unless it is an option.
+func runsScripts(program string) bool {
+	return slices.Contains([]string{
+		"sh", "ash", "bash", "dash", "ksh", "zsh", "csh", "tcsh", "fish", "python", "pypy", "perl", "ruby", "node", "nodejs", "php", "lua", "tclsh", "Rscript", "julia",
+	}, strings.TrimRight(program, "0123456789."))
+}
+
+// programNames returns the label of a command, which everybody may read. Arguments and variables may be secrets,
+// so it adds only the script of an interpreter, as in "python3 train.py". It looks at no file.
+//
+// Earlier releases added any first argument that was a file. former is that name, which must not be shown.
+func programNames(words []string, literal bool) (label, former string) {
 	commands := [][]string{words}
 	switch {
 	case !literal:
@@ -30,7 +38,6 @@ func ProgramName(words []string, literal bool) string {
 	case len(words) > 2 && strings.HasSuffix(words[0], "sh") && slices.Contains([]string{"-c", "-ec", "-lc", "-xc"}, words[1]):
 		commands = simpleCommands(words[2])
 	}
-	var dir, firstPreparation string
 	for _, command := range commands {
 		command = withoutPrefixes(command)
 		if len(command) == 0 {
@@ -44,29 +51,24 @@ func ProgramName(words []string, literal bool) string {
 			command = []string{"test"}
 		}
 		if command[0] == "[[" {
-			return cmp.Or(firstPreparation, "test")
+			return cmp.Or(label, "test"), former
 		}
-		name, argument := filepath.Base(command[0]), ""
+		name, argument, long := filepath.Base(command[0]), "", ""
 		if len(command) > 1 {
 			argument = command[1]
+			long = name + " " + filepath.Base(argument)
 		}
-		path := argument
-		if !filepath.IsAbs(path) {
-			path = filepath.Join(dir, path)
+		isPath := argument != "" && !strings.ContainsAny(argument[:1], "-+~") && !strings.ContainsAny(argument, "$=@:<>*?")
+		switch {
+		case runsScripts(name) && isPath:
+			return long, ""
+		case !slices.Contains(preparations, command[0]) && (name != "conda" || argument != "activate"):
+			return name, long
+		case label == "":
+			label, former = name, long
 		}
-		info, err := os.Stat(path)
-		if err == nil && info.Mode().IsRegular() {
-			name += " " + filepath.Base(path)
-		}
-		if !slices.Contains(preparations, command[0]) && (name != "conda" || argument != "activate") {
-			return name
-		}
-		if name == "cd" || name == "pushd" {
-			dir = path
-		}
-		firstPreparation = cmp.Or(firstPreparation, name)
 	}
-	return firstPreparation
+	return label, former
 }
 
 // withoutPrefixes drops assignments, and words such as exec. A prefix with options stays, because the

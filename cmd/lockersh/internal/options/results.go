@@ -1,13 +1,51 @@
 package options
 
-import "github.com/lockerd/lockerd/client"
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"unicode"
 
-// describeJob tells the cluster how to judge the run of a command.
-func (s *Options) describeJob(words []string) {
-	s.locker.Job = client.Job{
-		Reports:   !s.Exec,
-		Resumes:   s.Batch != nil && s.Batch.Dir != "",
-		Attended:  s.terminal,
-		Arguments: words,
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/holder"
+)
+
+// Describe adds the words of the work to a request. literal says that no shell reads them.
+func Describe(o *client.Options, words []string, literal bool) {
+	o.Command, o.Job.FormerCommand = programNames(words, literal)
+	o.Job.Arguments = words
+}
+
+// describeJob tells the cluster how to judge the run.
+func (s *Options) describeJob(r *raw) {
+	j := &s.locker.Job
+	j.Name, s.Success = r.job, r.success.set
+	j.Reports = len(s.job.Argv) > 0 && !s.Exec
+	j.Resumes = s.Batch != nil && s.Batch.Dir != ""
+	j.Attended = s.terminal && !s.Stdio && s.LogPath == ""
+}
+
+// statusList is the value of --success-status. Each use of the option adds to it.
+type statusList struct {
+	set  holder.Statuses
+	text string
+}
+
+func (l *statusList) String() string { return l.text }
+func (l *statusList) Type() string   { return "LIST" }
+
+func (l *statusList) Set(text string) error {
+	words := strings.FieldsFunc(text, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
+	if len(words) == 0 {
+		words = []string{text}
 	}
+	for _, word := range words {
+		status, err := strconv.ParseUint(word, 10, 8)
+		if err != nil {
+			return fmt.Errorf("%.20q is not an exit status: give numbers from 0 to 255, as in 24,143; a signal gives 128 plus its number", word)
+		}
+		l.set.Add(uint8(status))
+	}
+	l.text = text
+	return nil
 }

@@ -150,11 +150,13 @@ func FuzzJoinWords(f *testing.F) {
 
 func TestProgramNameHasNoSecrets(t *testing.T) {
 	for want, words := range map[string][]string{
-		"curl":        {"/bin/curl", "-u", "ann:secret"},
-		"go words.go": {"/bin/sh", "-c", "go ./words.go secret"},
-		"make":        {"bash", "-c", "TOKEN=secret make"},
+		"curl":               {"/bin/curl", "-u", "ann:secret"},
+		"go":                 {"/bin/sh", "-c", "go ./words.go secret"},
+		"python3.12 none.py": {"python3.12", "a/none.py", "secret"},
+		"perl":               {"perl", "-esecret"},
+		"make":               {"bash", "-c", "TOKEN=secret make"},
 	} {
-		if got := ProgramName(words, true); got != want {
+		if got, _ := programNames(words, true); got != want {
 			t.Errorf("%q: got %q, want %q", words, got, want)
 		}
 	}
@@ -163,7 +165,7 @@ func TestProgramNameHasNoSecrets(t *testing.T) {
 func TestProgramNameSkipsPreparations(t *testing.T) {
 	for line, want := range map[string]string{
 		"cd x && VAR=1 ./train secret":                             "train",
-		"cd ..;go options/words.go":                                "go words.go",
+		"cd ..;go options/words.go":                                "go",
 		`A="a secret" B='b;secret' C=c\ secret exec env D=1 make`:  "make",
 		`A="$(get "a secret")" B=${C:-a secret} D=$((1 + 2)) make`: "make",
 		"A=`get secret` make":                                      "make",
@@ -183,7 +185,7 @@ func TestProgramNameSkipsPreparations(t *testing.T) {
 		`A=$'a\' secret' make`:                                     "",
 		`A="a secret`:                                              "",
 	} {
-		if got := ProgramName([]string{line}, false); got != want {
+		if got, _ := programNames([]string{line}, false); got != want {
 			t.Errorf("%s: got %q, want %q", line, got, want)
 		}
 	}
@@ -193,7 +195,7 @@ func FuzzProgramNameIgnoresValues(f *testing.F) {
 	f.Add(`a "b" $(c) 'd'; e`)
 	f.Fuzz(func(t *testing.T, text string) {
 		simpleCommands(text)
-		if got := ProgramName([]string{"A=" + Quoted(text), "make"}, false); got != "make" {
+		if got, _ := programNames([]string{"A=" + Quoted(text), "make"}, false); got != "make" {
 			t.Fatalf("got %q", got)
 		}
 	})

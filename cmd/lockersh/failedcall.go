@@ -1,0 +1,82 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"syscall"
+	"time"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/job"
+)
+
+// failureReportTime is how long the report of a failed call may delay the exit.
+const failureReportTime = 1800 * time.Millisecond
+
+// callState is what the exit of lockersh must know of the attempts before it. All copies of a runState share it.
+type callState struct {
+	asker      *client.Locker // of the latest request, or nil
+	accounted  bool           // a hold, our own or an outer one, has the result
+	unrestored bool           // the latest attempt could not restore the job
+}
+
+// reportFailure tells the cluster if lockersh ends without having run its job. The user gets the error itself, so
+// a report that fails adds no second line.
+func (s *runState) reportFailure(code int, err error) {
+	if s.opt.List || s.opt.Release || s.call.accounted || len(s.locker.Locks) == 0 {
+		return
+	}
+	status, reason := s.describeFailure(code, err)
+	if reason == "" {
+		return
+	}
+	if s.log != nil && errors.As(err, new(*job.StartError)) {
+		fmt.Fprintln(s.log.file, "lockersh:", err)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), failureReportTime)
+	defer cancel()
+	go func() { // the start of a local server, or a key file that hangs, ignores ctx; the exit ends this goroutine
+		defer cancel()
+		_ = s.sendFailure(ctx, uint8(status), reason)
+	}()
+	<-ctx.Done()
+}
+
+func (s *runState) sendFailure(ctx context.Context, status uint8, reason string) (err error) {
+	l := s.call.asker
+	if l == nil {
+		l, err = client.New(s.locker)
+	}
+	if err != nil {
+		return err
+	}
+	return l.ReportFailure(ctx, status, reason)
+}
+
+// describeFailure returns the arguments of client.Locker.ReportFailure, or no reason if there is nothing to report.
+// Everybody may read the reason, so it has no words of the command line.
+func (s *runState) describeFailure(code int, err error) (status int, reason string) {
+	sig, isSignal := errors.AsType[signalled](err)
+	switch {
+	case err == nil && s.call.unrestored && code == exitTempFail:
+		return code, "its checkpoint cannot be restored on this host"
+	case err == nil, code == exitUsage, errors.As(err, new(misuse)), errors.Is(err, client.ErrNoServer):
+		return 0, ""
+	case errors.Is(err, client.ErrSkipped), errors.Is(err, client.ErrReplaced), errors.Is(err, client.ErrCancelled), errors.Is(err, errInputEnded):
+		return 0, ""
+	case errors.As(err, new(busy)): // --try is a skip, and the server records the end of --timeout
+		return 0, ""
+	case isSignal && (s.opt.Success.Has(128+int(sig)) || syscall.Signal(sig) == syscall.SIGINT && job.HasTerminal()):
+		return 0, "cancelled"
+	case isSignal:
+		return 128 + int(sig), "a signal has ended the wait"
+	case errors.As(err, new(*job.StartError)):
+		return code, "the command cannot be started"
+	case errors.Is(err, client.ErrRefused), errors.Is(err, client.ErrUnsupported), errors.Is(err, client.ErrDeadlock), errors.Is(err, client.ErrStale):
+		return code, "the cluster has refused the request"
+	case code == exitCannotCreate:
+		return code, "its log or another file does not open"
+	}
+	return code, "lockersh has failed before the command"
+}

@@ -1,0 +1,111 @@
+package systest
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/systest/farm"
+)
+
+// newResultsDesk has the program work, which fails while the file $FAIL exists.
+func newResultsDesk(t *testing.T) *desk {
+	t.Parallel()
+	d, f := newDesk(t), start(t, farm.Options{})
+	d.use(f.Nodes[0])
+	awaitLatestFormat(t, f)
+	d.env = append(d.env, "FAIL="+d.path("fail"))
+	d.expect(0, "", `mkdir other; printf '#!/bin/sh\ntest ! -e $FAIL\n' >work; chmod +x work; cp work other`)
+	return d
+}
+
+func TestOnlyARepetitionOrTheNameClosesAFailure(t *testing.T) {
+	d := newResultsDesk(t)
+	d.expect(1, "", ">fail; lockersh --lock a -- nice -n 1 ./work")
+	d.expect(1, "a later run has succeeded.*--job.*dismiss", "rm fail; lockersh --lock a -- nice -n 1 true; cd other; lockersh --lock a -- nice -n 1 ./work; lockctl jobs --check")
+	d.expect(0, "^OK", "ln -s . link; cd link; lockersh --lock a -- nice -n 1 ./work; lockctl jobs --check")
+
+	d.expect(1, `(?s)\(job part 5\) has failed.*2 more failures.*dismiss --job 'part 5' b`,
+		`for n in 1 2 3 4 5; do n=$n lockersh --lock b --job "part $n" --log log 'echo in $n; false' || :; done; lockctl jobs --check`)
+	d.expect(0, "\nin 2\n$", "lockctl logs b --job 'part 2'")
+	d.expect(0, "job part 2", "lockctl runs b")
+	d.expect(0, "^OK", "cd other; lockersh --lock b --job ' part 1 ' true; lockctl jobs --check --within 1h --job 'part 1'")
+	d.expect(0, "\nOK", "lockctl dismiss b --job 'part 2'; lockctl jobs --check --job 'part 2'")
+	d.expect(24, "^$", "lockersh --lock b --job 'part 3' --success-status '23, 24' 'exit 24'")
+	d.expect(0, "ok .*exit 24, a success", "lockctl jobs --job 'part 3'")
+	d.expect(0, "^OK", `mkfifo events; { read -r _; echo 24; } <events | lockersh --lock b --job 'part 4' --success-status 24 --stdio >events; lockctl jobs --check --job 'part 4'`)
+	d.expect(0, `"open_failures": 1,`, "lockctl jobs b --json")
+	d.expect(1, "no such job", "lockctl dismiss b --job typo")
+	d.expect(64, "empty", "lockctl dismiss b --job ''")
+
+	d.expect(0, "^OK", "lockersh --lock c --newest false || lockersh --lock c --newest true; lockctl jobs --check --job c")
+	d.expect(0, "^$", "for n in 1 2; do lockersh --lock d --once 1h --once-retry --success-status 3 'exit 3' || test $n = 1; done")
+
+	testenv.NeedProgram(t, "python3")
+	d.env = append(d.env, "PYTHONPATH="+must1(filepath.Abs("../client/python"))(t))
+	const python = "python3 -B -c 'import lockerd\nwith lockerd.Lock(\"b\", job=%s): exit(%d)' || :; "
+	d.expect(0, "^OK", fmt.Sprintf(python, `"part 5"`, 0)+"lockctl jobs b --check")
+	d.expect(1, "no repetition", fmt.Sprintf(python+"cd other; "+python, "None", 3, "None", 0)+"lockctl jobs b --check")
+}
+
+func TestCallThatFailsWithoutAHoldIsRecordedOnce(t *testing.T) {
+	d := newResultsDesk(t)
+	const waits = ` true & until lockctl locks $L | grep -q waits; do sleep 0.1; done; `
+	for lock, c := range map[string]struct{ call, failure string }{
+		"program":  {"--try -- not-in-path", "exit 127"},
+		"log":      {"--log none/log true", "exit 73"},
+		"engine":   {"--docker true", `exit \d+`},
+		"refused":  {"--slots 4 --take 5 true", "exit 69"},
+		"timeout":  {"--timeout 2 true", "gave up"},
+		"signal":   {waits + "kill $!", "exit 143"},
+		"killed":   {waits + "kill -9 $!; until ! lockctl jobs --check $L; do sleep 0.1; done", "killed or cut off"},
+		"standby":  {"--success-status 143" + waits + "kill $!", ""},
+		"skipped":  {"--try true", ""},
+		"cancel":   {waits + "lockctl cancel $L", ""},
+		"replaced": {"--newest" + waits + "first=$!; lockersh --lock $L --newest --success-status 143 true & wait $first; kill $!", ""},
+	} {
+		d.expect(0, "", "L="+lock+"; export DOCKER_HOST=unix://$PWD/none; lockersh --lock $L --for $$; set +e; lockersh --lock $L "+c.call+"; wait")
+		if c.failure == "" {
+			d.expect(0, "^OK", "lockctl jobs --check "+lock)
+			continue
+		}
+		d.expect(1, "has failed at .*"+c.failure+"\n", "lockctl jobs --check "+lock)
+		d.expect(0, `"open_failures": 1,`, "lockctl jobs --json "+lock)
+	}
+	d.expect(1, "log.*exit 73", "lockctl logs log")
+}
+
+// Each recipe runs with stand-ins for its programs. A recipe with --job is repaired in another directory, and one with
+// --once by hand.
+func TestEachRecipeIsRedUntilItsRepair(t *testing.T) {
+	d := newResultsDesk(t)
+	d.expect(0, "", `for p in nightly report scheduler float vacuum upgrade ansible-playbook deploy bazel gradlew terraform flash test convert sim solve simulate train post
+		do cp work $p; cp work other/$p; done; printf '#!/bin/sh\nshift; exec "$@"\n' >ssh; chmod +x ssh; mkdir -m 700 ckpt`)
+	notShell := regexp.MustCompile(`(?m)^ *(ExecStart=|.* \* \* \*  |#.*|\[\w+\]$|[A-Z]\w*=\S*( lockerd.service)?$)|--once \S+( \+\S+)?( --once-retry)?`)
+	local := strings.NewReplacer("/usr/local/bin/", "./", "--take 5", "--slots 40 --take 5", "~/ckpt", "ckpt", `\%`, "%", "$(date +%Hh%Mm)", "9h", `$(date +\%Hh)`, "9h", `"$@"`, `"$@"; ./work`)
+	tried := 0
+	for _, block := range regexp.MustCompile(`(?m)(^    .*\n)+`).FindAllString(string(must1(os.ReadFile(recipesPage))(t)), -1) {
+		isTranscript, isPlaybook := strings.HasPrefix(block, "    $ "), strings.Contains(block, "tasks:")
+		lacksCRIU := strings.Contains(block, "--checkpoint") && (os.Getenv("LOCKERD_CRIU") == "" || os.Geteuid() != 0)
+		if !strings.Contains(block, "lockersh --") || isTranscript || isPlaybook || lacksCRIU {
+			continue
+		}
+		if strings.Contains(block, "--once") && tried > 0 { // each needs a schedule of its own; B asks for the first one
+			block = strings.ReplaceAll(block, "lockersh --lock ", fmt.Sprint("lockersh --lock ", tried))
+		}
+		tried++
+		run := func(dir string, once bool) string {
+			script := notShell.ReplaceAllStringFunc(local.Replace(block), func(s string) string { return either(once && strings.HasPrefix(s, "--once"), s, "") })
+			return "cd " + dir + "; cat >recipe <<'END'\n#!/bin/sh\n" + script + "END\nchmod +x recipe; PATH=$PATH:$PWD; PATH=" + d.dir + ":$PATH SLURM_ARRAY_TASK_ID=1 ./recipe"
+		}
+		d.expect(1, "FAILED", ">fail; "+run(".", true)+" || :; lockctl jobs --check")
+		d.expect(0, "(?m)^OK", "rm fail; "+run(either(strings.Contains(block, "--job"), "other", "."), false)+"; lockctl jobs --check --within 1h")
+	}
+	if tried < 20 {
+		t.Errorf("only %d recipes were found", tried)
+	}
+}
