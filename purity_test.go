@@ -18,7 +18,7 @@ import (
 var pure = []string{
 	"bytes", "cmp", "container/heap", "encoding/binary", "errors", "fmt", "hash/crc32", "hash/fnv",
 	"iter", "maps", "math", "math/bits", "slices", "sort", "strconv", "strings", "unicode/utf8",
-	module + "/internal/ident", module + "/internal/request", module + "/internal/share",
+	module + "/internal/ident", module + "/internal/request", module + "/internal/share", module + "/internal/warning",
 }
 
 // pureFunctions lists what pure code may call in any other package. It may also use the types and
@@ -33,7 +33,7 @@ var pureFunctions = []string{
 // The lock table must depend only on the log's entries. Map order, goroutines, channels and
 // package variables could make the table depend on something else.
 func TestFSMIsDeterministic(t *testing.T) {
-	for _, dir := range []string{"fsm", "internal/ident", "internal/request", "internal/share"} {
+	for _, dir := range []string{"fsm", "internal/ident", "internal/request", "internal/share", "internal/warning"} {
 		fset, files := checkDeterministic(t, dir)
 		for _, f := range files {
 			name := fset.File(f.Pos()).Name()
