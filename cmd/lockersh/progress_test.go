@@ -59,3 +59,14 @@ func TestIdlePoolIsBlamedOnlyIfTheWaiterNeedsItsStoppedSlots(t *testing.T) {
 		}
 	}
 }
+
+func TestGivingUpOnAnIdlePoolNamesItsStoppedSlot(t *testing.T) {
+	table := map[string]api.Why{"gpu": {Slots: 4, Stopped: 1}, "cpu": {Holds: 1, Used: 2, Slots: 2}}
+	look := func(name string) (api.Why, error) { return table[name], nil }
+	for other, want := range map[string]string{"free": "; 1 slot is stopped (see lockctl pauses)", "cpu": "; 2 of 2 slots are in use"} {
+		got := firstObstacle([]string{"gpu", other}, look)
+		if got != want {
+			t.Errorf("beside %s: got %q, want %q", other, got, want)
+		}
+	}
+}

@@ -182,15 +182,29 @@ func (s *runState) gaveUp(l *client.Locker, err error) busy {
 			cause = client.ErrTimeout
 		}
 		return busy{fmt.Errorf("%w: other parts of the same hold are in the way, or its slots are stopped; see lockctl why %s", cause, explain.Argument(l.LockName()))}
+	case s.opt.Quiet:
+		return busy{err}
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), explainTime)
 	defer cancel()
-	for i := 0; i < len(s.locker.Locks) && !s.opt.Quiet; i++ {
-		if why, failed := l.Why(ctx, s.locker.Locks[i]); failed != nil || why.Holds > 0 {
-			return busy{fmt.Errorf("%w%s", err, explain.Obstacle(why))}
+	look := func(name string) (api.Why, error) { return l.Why(ctx, name) }
+	return busy{fmt.Errorf("%w%s", err, firstObstacle(s.locker.Locks, look))}
+}
+
+// firstObstacle returns explain.Obstacle for the first lock that is held, or else for the first one with stopped slots.
+func firstObstacle(locks []string, look func(name string) (api.Why, error)) (text string) {
+	for _, name := range locks {
+		why, err := look(name)
+		switch {
+		case err != nil:
+			return text
+		case why.Holds > 0:
+			return explain.Obstacle(why)
+		case text == "":
+			text = explain.Obstacle(why)
 		}
 	}
-	return busy{err}
+	return text
 }
 
 // namingHolder adds the owner of the lock to the error of a wait that took too long. It asks the
