@@ -20,6 +20,16 @@ func TestBreakWarnsThatWaitingEndsNoSilentJob(t *testing.T) {
 	}
 }
 
+func TestBreakWarnsOfPendingWrites(t *testing.T) {
+	got := nowHint(api.Hold{
+		Failover: 20_000, Pinned: true, PinnedBy: "writes to /nfs",
+		Doubt: &api.Doubt{State: api.HostSilent}, Ending: &api.Ending{Left: 10_000},
+	})
+	if !strings.Contains(got, "switch the host off") {
+		t.Errorf("got %q", got)
+	}
+}
+
 func TestLogsNamesAFileThatCouldNotBeOpened(t *testing.T) {
 	for status, want := range map[int]string{73: "cannot open the file of --log", 1: "needs lockersh --log FILE"} {
 		got := whyNoOutput(api.Record{Status: &status})

@@ -4,7 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -55,12 +57,30 @@ func (s *Options) readFiles(r *raw, fs *pflag.FlagSet) {
 	}
 }
 
+// warnOfStrayPaths warns of "--files *.db -- make", where the second path begins the command. It goes by the
+// names alone, because their server may hang.
+func (s *Options) warnOfStrayPaths(command []string) {
+	if len(s.Files) == 0 || !slices.Contains(command, "--") {
+		return
+	}
+	path, word := filepath.Clean(s.Files[len(s.Files)-1]), filepath.Clean(command[0])
+	dir, ext := filepath.Dir(path), filepath.Ext(path)
+	if dir != "." && dir == filepath.Dir(word) || ext != "" && ext == filepath.Ext(word) {
+		s.warn("--files takes one path, so the next one counts as the command; name the directory, or repeat the option")
+	}
+}
+
 // weighFailover accepts late writes for a command line that asks for a move to another host. A default
 // failover time does not: its author cannot know the job. typed are the options without the defaults.
 func (s *Options) weighFailover(typed *Options) {
 	moves := typed.locker.Failover > 0 || typed.Batch != nil && typed.Batch.Dir != ""
 	if moves && !typed.decidesOnWrites {
 		s.AcceptLateWrites = true
+	}
+	// The default lease of a job with checkpoints may still give way to the servers' failover time.
+	leased := s.locker.Lease > 0 && s.Batch == nil
+	if leased && typed.decidesOnWrites && !typed.AcceptLateWrites {
+		s.warn("--no-accept-late-writes has no effect, because a lease ends in spite of pending writes; give --lease 0")
 	}
 }
 

@@ -56,3 +56,25 @@ func TestFilesAsPeopleTypeThem(t *testing.T) {
 		}
 	}
 }
+
+func TestWarnsOfFilesThatStayUnprotected(t *testing.T) {
+	for args, want := range map[string]string{
+		"--files a.db b.db -- make":               "counts as the command",
+		"--files /nfs/a/ /nfs/b/ --try -- make":   "counts as the command",
+		"--files /nfs/a -- /nfs/run -- x":         "",
+		"--files /nfs/a /nfs/run x":               "",
+		"--files repo git checkout -- x":          "",
+		"--lease 1m --no-accept-late-writes make": "has no effect",
+		"--lease 0 --no-accept-late-writes make":  "",
+		"--lease 1m --files a make":               "",
+	} {
+		s, err := site{goos: "linux"}.read(strings.Fields("--lock a " + args))
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := strings.Join(s.Warnings, "\n")
+		if !strings.Contains(got, want) || want == "" && got != "" {
+			t.Errorf("%s: got %q, want %q", args, got, want)
+		}
+	}
+}

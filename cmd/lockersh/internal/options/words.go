@@ -25,6 +25,7 @@ func (s *Options) shellCommand(words []string) []string {
 	if len(words) == 1 {
 		return job.Shell(words)
 	}
+	s.warnOfStrayPaths(words)
 	last, scripts := len(words)-1, findScripts(words)
 	isInner, innerNeedsQuotes := endsWithInnerCommand(words)
 	joined := slices.Clone(words)
