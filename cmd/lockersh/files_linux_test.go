@@ -46,6 +46,8 @@ func TestLockProtectsSharedFiles(t *testing.T) {
 		{"for", `stale; take --files nfs; $SIZE; drop --files nfs; echo $?; holds`, "4 0 0"},
 		{"stdio", `stale; (await grep -qs granted events; $SIZE >size) | lockersh --lock $A --stdio --files nfs >events; echo $?; cat size`, "0 4"},
 		{"reentrant", `stale; lockersh --lock $A -- lockersh --lock $A --reentrant --files nfs $SIZE`, "4"},
+		{"reentrant without a pin", `for outer in --files=export --files=nfs --failover=off; do
+			lockersh --lock $A $outer -- lockersh --lock $A --reentrant --files nfs true 2>&1 | grep -c 'outer lockersh'; done; :`, "1 0 0"},
 		{"input", `stale; lockersh --lock $A $SIZE <nfs/d/f`, "4"},
 		{"output", `stale; lockersh --lock $A "$SIZE >size" >>nfs/d/f; cat size`, "4"},
 		{"log", `echo 1 >nfs/log; take; lockersh --lock $A --log nfs/log echo 3 & await queued; echo 2 >>export/log; drop; wait

@@ -56,11 +56,12 @@ func (s *runState) runInside(ctx context.Context, h outerHold, g *client.Grant) 
 		}
 		s.notice(undivided + "not all nodes of the cluster are upgraded")
 	}
-	_, f := s.refreshFiles(context.Background(), nil, nil)
+	mount, f := s.refreshFiles(context.Background(), nil, nil)
 	if f != nil {
 		return f.Status, f.Err
 	}
 	s.call.accounted = true
+	s.warnOfOuterFailover(g, mount)
 	if s.opt.Stdio {
 		return s.lendToCaller(*g), nil
 	}
