@@ -81,7 +81,7 @@ func TestDrainNamesOrKeepsAJobWhoseLastCheckpointFails(t *testing.T) {
 	for _, job := range []string{"recovers", "finishes", "loses"} {
 		start(job)
 	}
-	const cost, cause = `the work of \S+ since its last good checkpoint: `, `, .*parent has ended.*"sh" \(\d+\)`
+	const cost, cause = `the work of \S+ since its last good checkpoint(?:, or all if [a-z ]+)?: `, `, .*parent has ended.*"sh" \(\d+\)`
 	d.expect(64, "needs --move", onHost("lock1", "lockctl drain w1 --keep-unsaved"))
 	d.expect(0, "", onHost("lock1", "lockctl drain w1 --move --keep-unsaved --wait </dev/null >/run/drain 2>&1 &"))
 	d.eventually("(?s:.*(?-s:Cannot be saved, and runs on; its end would cost "+cost+`\w+`+cause+")){3}", "cat /run/drain")
@@ -96,4 +96,28 @@ func TestDrainNamesOrKeepsAJobWhoseLastCheckpointFails(t *testing.T) {
 	d.expect(0, "and loses "+cost+"loses"+cause+"(?s:.*)Was saved after all: recovers", onHost("lock1", "lockctl drain w1 --move --wait >/run/plain 2>&1; cat /run/plain"))
 	d.expect(0, "loses "+cost+"surprises", "cat /run/plain")
 	d.expect(0, "^loses.log\nsurprises.log\n$", "cd /run/ann; grep -l 'gets SIGTERM' *.log")
+}
+
+// The job is saved between a close and a rename, and continues from there after its next step. Later, it meets an upgrade.
+func TestJobNamesTheFilesThatSpoilItsCheckpoint(t *testing.T) {
+	d := newUserHosts(t, "w1")
+	if d == nil {
+		return
+	}
+	job := "lockersh --lock job --checkpoint ckpt -- env LD_LIBRARY_PATH=/run/lib sh -c 'touch older; echo a >part.tmp; cr_checkpoint --self unused; echo saved; " +
+		untilFile("end") + "'"
+	d.expect(0, "", `install -D $(ldd /bin/sh | awk '/libc\.so/ { print $3 }') /run/lib/libc.so.6`)
+	d.expect(0, "", startAsAnn("w1", "first", job+" & echo $! >pid; wait $!"))
+	d.eventually("(?m)^saved$", "cat /run/ann/first.log")
+	d.expect(0, "", asAnn("w1", "cp -a ckpt early; kill $(cat pid)"))
+	d.eventually("status 143", "cat /run/ann/first.log")
+	d.expect(0, "", asAnn("w1", "rm ckpt/*.ckpt; mv early/*.ckpt ckpt; mv part.tmp a.result; echo b >part.tmp"))
+	d.expect(0, "", startAsAnn("w1", "second", job))
+	d.eventually(`written later: "/run/ann/part.tmp"\n(?s:.*)from now on`, "cat /run/ann/second.log")
+
+	d.expect(0, "", "cd /run/lib; cp -p libc.so.6 new; echo patched >>new; mv new libc.so.6")
+	d.expect(0, "", onHost("lock1", "lockctl drain w1 --move --keep-unsaved --wait </dev/null >/run/drain 2>&1 &"))
+	d.eventually(`would cost all its work, also .*needs the old version of .*/run/lib/libc`, "cat /run/drain")
+	d.expect(0, "", "touch /run/ann/end")
+	d.eventually("(?s)let the job finish here.*status 0\n", "cat /run/ann/second.log")
 }

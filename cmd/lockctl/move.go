@@ -122,9 +122,9 @@ func (d *departures) judgeEnded(ctx context.Context, h api.Hold) {
 		d.name(h, "Was saved after all")
 	case saved, r.NotRun, d.named[h.Fence]:
 	case r.Status == nil:
-		d.name(h, "Has reported no last checkpoint, and may lose "+unsavedWork(h))
+		d.name(h, "Has reported no last checkpoint, and may lose "+unseenLoss(h))
 	default:
-		d.name(h, fmt.Sprintf("Has ended with status %d, without a last checkpoint; unless its log says that it has finished, it loses %s", *r.Status, unsavedWork(h)))
+		d.name(h, fmt.Sprintf("Has ended with status %d, without a last checkpoint; unless its log says that it has finished, it loses %s", *r.Status, unseenLoss(h)))
 	}
 }
 
@@ -136,11 +136,22 @@ func isUnsaved(h api.Hold) bool { return warning.KindOf(h.WarningKind, h.Warning
 
 // unsavedWork says how long a job has worked since its last good checkpoint.
 func unsavedWork(h api.Hold) string {
+	if h.Checkpoint == 0 && h.Continues {
+		return "all its work, also that from before its last move"
+	}
 	if h.Checkpoint == 0 {
 		return "all its work of " + duration(h.GrantedAgo)
 	}
 	since := min(max(0, time.Now().UnixMilli()-h.Checkpoint), h.GrantedAgo) // a checkpoint of an earlier hold was followed by a wait
 	return "the work of " + duration(since) + " since its last good checkpoint"
+}
+
+// unseenLoss is for a job that has ended between two looks. Its last failure may have shown that no checkpoint is good.
+func unseenLoss(h api.Hold) string {
+	if h.Checkpoint == 0 {
+		return unsavedWork(h)
+	}
+	return unsavedWork(h) + ", or all if an upgrade has replaced its libraries"
 }
 
 func warningOf(h api.Hold) string {

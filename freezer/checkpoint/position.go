@@ -27,8 +27,8 @@ type Position struct {
 	Size   int64  `json:"size"`
 	Offset int64  `json:"offset"`        // at most Size
 	Sum    string `json:"sum,omitempty"` // of the bytes just before Offset; "" if the file was not readable
-	// Inodes are those of the file and of its directory. They are set only for output at the offset 0, which has no
-	// contents to compare. Inodes may differ among hosts, so the first counts only if the second is unchanged.
+	// Inodes are those of the file and of its directory. They are set only for output, which may begin like that of
+	// a later step. Inodes may differ among hosts, so the first counts only if the second is unchanged.
 	Inodes [2]uint64 `json:"inodes,omitzero"`
 }
 
@@ -107,7 +107,8 @@ func positionIn(path string, offset int64, written bool) (Position, error) {
 	p := Position{Path: Path(path), Size: info.Size(), Offset: max(0, min(offset, info.Size()))}
 	if p.Offset > 0 {
 		p.Sum, err = sumBefore(path, p.Offset)
-	} else if written {
+	}
+	if written && err == nil {
 		var dir fs.FileInfo
 		dir, err = os.Stat(filepath.Dir(path))
 		if err == nil {

@@ -29,7 +29,9 @@ func TestOpenFileMustBeTheOneThatTheJobKnew(t *testing.T) {
 		after, want string
 	}{
 		{"echo abc >f", 4, "echo more >>f", ""},
-		{"echo abc >f", 4, "cp f g; echo more >>g; mv g f", ""},
+		{"echo abc >f", 4, "cp f g; mv g f", ""},
+		{"echo heading >f", 8, "mv f done; (echo heading; echo next) >f", "replaced"},
+		{"echo abc >f", 4, "echo more >>f; cd ..; mv dir old; cp -r old dir", ""},
 		{"echo abc >f", 2, "echo abX >f", ""},
 		{"echo abc >f", 9, "echo more than nine >>f", ""},
 		{"echo abc >f", 2, "echo ab >f", "shrunk from 4 to 3"},

@@ -188,14 +188,15 @@ func firstFence(m *checkpoint.Manifest) uint64 {
 	return m.FirstFence
 }
 
-// continueWith takes a restored job for the command, and says so.
-func (r *runner) continueWith(m *checkpoint.Manifest) {
+// continueWith takes a restored job for the command, and says so. ahead is from [filesAhead].
+func (r *runner) continueWith(m *checkpoint.Manifest, ahead []string) {
+	r.lastFiles = withLocalTimes(m.Files)
 	r.root, r.lastSaved, r.firstFence = m.Root, m.Created, firstFence(m)
 	r.warnings.facts.Continues, r.warnings.facts.Saved = true, m.Created.UnixMilli()
 	_, warning := r.databases.update(m.Fingerprints)
 	r.warnings.set(topicDatabases, warning)
 	r.say("the command continues from its checkpoint of %s, which was made on %s", m.Created.Format(time.RFC3339), m.Host)
-	r.tellDifferences(m)
+	r.tellDifferences(m, ahead)
 	old, _ := procfs.Of(r.root).Getenv(slotsVariable) // empty if the command has ended already
 	if now := os.Getenv(slotsVariable); old != "" && old != now {
 		r.say("the command now has the slots %q, and finds them in $%s; its %s is still %q", now, batch.SlotsVariable, slotsVariable, old)

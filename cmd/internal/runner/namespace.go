@@ -110,11 +110,16 @@ func (r *runner) restartHere(path string) (*checkpoint.Job, error) {
 	for _, path := range r.Accept {
 		accept = append(accept, jsonname.Decode(path))
 	}
+	var ahead []string
+	m, err := r.readManifest(path) // Restart reports a failure
+	if err == nil && m.RanOn {
+		ahead = filesAhead(m)
+	}
 	restored, err := checkpoint.Restart(context.Background(), checkpoint.Plan{
 		File: path, Trusted: r.Trust, KeepGroups: true, KeepSessions: true, LockTimeout: fileLockTimeout, CRIU: r.criu, Accept: accept,
 	})
 	if err == nil {
-		r.continueWith(restored.Manifest)
+		r.continueWith(restored.Manifest, ahead)
 	}
 	return restored, err
 }

@@ -71,10 +71,11 @@ type runner struct {
 	nextTime       <-chan time.Time     // fires when the next regular checkpoint is due
 	overdue        bool                 // nextTime fired while a checkpoint was being saved
 
-	toldToEnd bool      // the command got a signal that should end it
-	hint      hint      // its last signal that may or may not end it
-	lastSaved time.Time // the time of the last good checkpoint, or zero
-	advice    string    // the last Manifest.Advice that was printed, to avoid repeating it
+	toldToEnd bool              // the command got a signal that should end it
+	hint      hint              // its last signal that may or may not end it
+	lastSaved time.Time         // the time of the last good checkpoint, or zero
+	lastFiles []checkpoint.File // the files that it needs
+	advice    string            // the last Manifest.Advice that was printed, to avoid repeating it
 	warnings  warnings
 	databases databases
 }

@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -78,6 +79,7 @@ func (w *warnings) send() {
 // noteSaved tells lockersh of a good checkpoint.
 func (r *runner) noteSaved(m *checkpoint.Manifest) {
 	r.warnings.texts[topicSaving], r.warnings.facts.Saved = "", m.Created.UnixMilli()
+	r.lastFiles = m.Files
 	news, text := r.databases.update(m.Fingerprints)
 	if news != "" {
 		r.say("%s", news)
@@ -88,7 +90,15 @@ func (r *runner) noteSaved(m *checkpoint.Manifest) {
 // warnUnsaved says on the hold that a checkpoint has failed. The cause comes last, because the text may be cut.
 func (r *runner) warnUnsaved(cause string) {
 	state := "there is no good one yet"
-	if !r.lastSaved.IsZero() {
+	switch replaced := replacedProgram(r.lastFiles); {
+	case replaced != "":
+		state = fmt.Sprintf("all its work is at stake, because its checkpoint of %s needs the old version of %q", r.lastSaved.Format(time.RFC3339), replaced)
+		if r.warnings.facts.Saved != 0 {
+			r.say("let the job finish here: %s", state)
+		}
+		r.warnings.facts.Saved = 0
+	case !r.lastSaved.IsZero():
+		r.warnings.facts.Saved = r.lastSaved.UnixMilli()
 		state = "the last good one is from " + r.lastSaved.Format(time.RFC3339)
 	}
 	r.warnings.set(topicSaving, warning.UnsavedText+", and "+state+": "+cause)
