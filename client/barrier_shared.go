@@ -3,7 +3,6 @@ package client
 import (
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/lockerd/lockerd/internal/clientconfig"
 	"github.com/lockerd/lockerd/internal/ident"
@@ -68,6 +67,6 @@ func (w *barrierWait) knowsNoHost(doubt error) bool {
 		c, err := clientconfig.Load()
 		return err == nil && c.Servers == nil && w.Config.Hosts == nil && w.Config.Dial == nil
 	}
-	// Nodes of earlier releases have no other sign for it than these words.
-	return errors.Is(doubt, ErrNoNode) || doubt != nil && strings.Contains(doubt.Error(), "runs in a container, and finds no such process")
+	_, isContained := errors.AsType[containedError](doubt)
+	return isContained || errors.Is(doubt, ErrNoNode)
 }

@@ -37,6 +37,9 @@ var (
 	// and that the cluster keeps the lock for this job.
 	ErrSuspended = fmt.Errorf("%w because its job was saved to disk", ErrLost)
 
+	// ErrPaused wraps ErrBusy, and has its text. Nobody holds the lock, but its grants are stopped, as by lockctl pause or drain.
+	ErrPaused = fmt.Errorf("%w", ErrBusy)
+
 	// ErrRefused is returned when the server refuses a request. The error's text gives the
 	// server's reason.
 	ErrRefused = errors.New("the lock server refused")

@@ -369,7 +369,7 @@ func (a *attempt) finish(ctx context.Context, c *conn, st transport.Status, aske
 			return fmt.Errorf("%w: kept for an earlier request of %s", ErrBusy, transport.Printable(st.Owner))
 		}
 		if a.opts.Try {
-			return fmt.Errorf("%w: %s", ErrBusy, heldBy(st.Owner))
+			return fmt.Errorf("%w: %s", busyCause(st.Owner), heldBy(st.Owner))
 		}
 		return again("lock server %v neither granted the lock nor gave an error", c.at)
 	}
@@ -474,6 +474,15 @@ func (a *attempt) reportIfDead(ctx context.Context, c *conn, r transport.Reply) 
 		_, err = second.next(ctx, time.Time{})
 	}
 	return true
+}
+
+// busyCause tells a stop of grants from a holder. The protocol has placeholders for the owner of such a lock.
+func busyCause(owner string) error {
+	switch owner {
+	case "(paused)", "(drained)", "(settling)":
+		return ErrPaused
+	}
+	return ErrBusy
 }
 
 // heldBy names the owner of a busy lock for an error message.

@@ -59,6 +59,20 @@ type noNodeError string
 func (e noNodeError) Error() string { return string(e) }
 func (noNodeError) Unwrap() error   { return ErrNoNode }
 
+// containedError is the doubt of a node that runs in a container, and finds no such process there.
+type containedError string
+
+func (e containedError) Error() string { return string(e) }
+
+// doubtOf returns the reason why the node of a host cannot answer.
+func doubtOf(state transport.ProcessState, reason string) error {
+	// Nodes of earlier releases have only these words for the state.
+	if state == transport.ProcessContained || strings.Contains(reason, "runs in a container, and finds no such process") {
+		return containedError(transport.Printable(reason))
+	}
+	return errors.New(transport.Printable(reason))
+}
+
 // Processes asks the nodes of their hosts whether some processes are alive. It tries each server once.
 // If that fails, or ctx ends, it returns the answers so far with the error. To wait, use a [Barrier].
 func (c *Client) Processes(ctx context.Context, list ...Process) (map[Process]ProcessStatus, error) {
@@ -182,6 +196,6 @@ func (w *processWatch) note(r *transport.ProcessReport) {
 		if known != r.Birth { // the process was found, but the report was skipped because this client was slow, or its node is unsure
 			w.tell(p, ProcessStatus{Verdict: pidprobe.Alive})
 		}
-		w.tell(p, ProcessStatus{Doubt: errors.New(transport.Printable(r.Reason))})
+		w.tell(p, ProcessStatus{Doubt: doubtOf(r.State, r.Reason)})
 	}
 }

@@ -12,7 +12,6 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/internal/tie"
 )
 
@@ -243,7 +242,7 @@ func (f *fates) killProgram() {
 	}
 	if hasChild {
 		time.Sleep(settleTime)
-		expect(settleTime, " has a child, but its hold is gone or does not say so", func(h *fsm.Hold) bool { return h != nil && h.KeptBy() == explain.KeptByChild })
+		expect(settleTime, " has a child, but its hold is gone or does not say so", func(h *fsm.Hold) bool { return h != nil && h.KeptForChild() })
 		act("loses its child", p.endChild)
 	}
 	if !hasChild || restarts < len(servers) { // otherwise the child has had no tie

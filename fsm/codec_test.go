@@ -126,6 +126,7 @@ func fullCommands() []Command {
 		Output{Owner: "o", Locks: []string{"a"}, Fence: 300, Path: "/log", User: "ann"},
 		Acquire{Locks: []string{"a"}, HadTies: true},
 		NoteHadTies{[]Fence{3, 300}},
+		NoteChild{300},
 		Acquire{Locks: []string{"a"}, Call: Call{"night", 300, 301, 302}},
 		Release{Fence: 300, Exit: Accepted(24)},
 		GiveUp{Locks: []string{"a"}, FailedCall: FailedCall{Call{"night", 300, 301, 302}, RequestID{1}, 2, Unstarted(73), "no log", true, 303, true}},

@@ -178,6 +178,8 @@ func (c *NoteTies) fields(f *fields) {
 
 func (c *NoteHadTies) fields(f *fields) { numbersField(f, &c.Fences) }
 
+func (c *NoteChild) fields(f *fields) { numberField(f, &c.Fence) }
+
 func (c *Unsure) fields(f *fields) {
 	numberField(f, &c.Fence)
 	f.process(&c.Process)

@@ -45,6 +45,7 @@ import (
 // It also adds [Call], [FailedCall], [Accepted] and Selection.Job, and has more room for results.
 // And it adds [Stay], Vacate.KeepUnsaved and NoteWarning.Kind.
 // And a drain covers no process without a host name.
+// And it adds [NoteChild].
 const LatestFormat = 10
 
 // formatTopTags is the first format with the tags from firstTopTag to lastTopTag.
@@ -147,6 +148,9 @@ func ForFormat(c Command, format uint64) (Command, error) {
 	if note, ok := c.(NoteWarning); ok && format < formatStay {
 		note.Kind = ""
 		c = note
+	}
+	if note, ok := c.(NoteChild); ok && format < formatChild {
+		c = KeptBy{Fence: note.Fence, Text: releasedChildText}
 	}
 	if note, ok := c.(NoteOutside); ok && format < formatOutside {
 		c = note.keptBy()

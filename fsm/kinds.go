@@ -73,6 +73,7 @@ const (
 	kindVacateKeeping        byte = 230
 	kindStay                 byte = 231
 	kindNoteWarningKind      byte = 232
+	kindNoteChild            byte = 220
 )
 
 // commands is the table of commands. It never changes. A row has these columns:
@@ -133,6 +134,7 @@ var commands = [256]spec{
 	kindHangUp:               describe(FormatHangups, (*HangUp).fields, HangUp.validate, anyAsk((*Machine).hangUp)),
 	kindNoteTies:             describe(FormatHangups, (*NoteTies).fields, NoteTies.validate, anyAsk((*Machine).noteTies)),
 	kindNoteHadTies:          describe(FormatHadTies, (*NoteHadTies).fields, NoteHadTies.validate, anyAsk((*Machine).noteHadTies)),
+	kindNoteChild:            describe(formatChild, (*NoteChild).fields, NoteChild.validate, anyAsk((*Machine).noteChild)),
 	kindUnsure:               describe(formatUnsure, (*Unsure).fields, Unsure.validate, anyAsk((*Machine).unsure)),
 	kindSettle:               describe(formatSettle, (*Settle).fields, nil, anyAsk((*Machine).settle)),
 	kindNoteOutside:          describe(formatOutside, (*NoteOutside).fields, NoteOutside.validate, anyAsk((*Machine).noteOutside)),

@@ -140,7 +140,9 @@ func (m *Machine) move(c Move) Result {
 	return Result{Fence: h.Fence, Locks: h.Locks}
 }
 
-func (m *Machine) keptBy(c KeptBy) Result {
+func (m *Machine) keptBy(c KeptBy) Result { return m.noteKeeper(c, false) }
+
+func (m *Machine) noteKeeper(c KeptBy, isChild bool) Result {
 	if h := m.Hold(c.Fence); h != nil && c.Owner == "" {
 		c.Owner = h.Owner
 	}
@@ -150,6 +152,7 @@ func (m *Machine) keptBy(c KeptBy) Result {
 	}
 	h := *cl.hold
 	h.setKeptBy(c.Text)
+	h.setChild(isChild)
 	m.replaceHold(cl, &h)
 	return Result{Fence: h.Fence, Locks: h.Locks}
 }

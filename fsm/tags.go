@@ -88,6 +88,7 @@ func (d *Detail) tagged(t *tags) {
 	t.number(129, &d.CheckpointTurn)
 	t.flag(210, &d.MayStay)
 	t.text(211, &d.WarningKind, maxWarningKind)
+	t.flag(220, &d.Child)
 }
 
 func (r *Result) tagged(t *tags) {

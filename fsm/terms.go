@@ -51,6 +51,7 @@ type Detail struct {
 	ReturnBy Millis `json:",omitempty"` // see [Hold.ReturnBy]; needs format 7
 	Tied     bool   `json:",omitempty"` // see [NoteTies]
 	HadTies  bool   `json:",omitempty"` // see [Hold.HadTies]; needs format 9
+	Child    bool   `json:",omitempty"` // see [NoteChild]; needs format 10
 	Unsure   string `json:",omitempty"` // see [Hold.Unsure]; needs format 8
 
 	// These fields need format 8: see [NoteOutside].

@@ -37,12 +37,13 @@ func (h *Hold) setPin(p Pin, by string) {
 	h.setTrouble(trouble{h.Orphaned(), h.KeptBy(), h.Due(), by})
 }
 
-// forgetDeath clears Orphaned, KeptBy, ReturnBy, Unsure and Stranded.
+// forgetDeath clears Orphaned, KeptBy, KeptForChild, ReturnBy, Unsure and Stranded.
 func (h *Hold) forgetDeath() {
 	h.setTrouble(trouble{due: h.Due(), pinnedBy: h.PinnedBy()})
 	h.setReturnBy(0)
 	h.setUnsure("")
 	h.setStranded(false)
+	h.setChild(false)
 }
 
 func (h *Hold) troubles() trouble {

@@ -40,6 +40,8 @@ const (
 	ProcessEnded   ProcessState = "ended"   // the last report of a watch
 	ProcessUnknown ProcessState = "unknown" // nobody can answer for the process now
 	ProcessNoNode  ProcessState = "no_node" // like ProcessUnknown, because the cluster knows no such host
+	// ProcessContained is like ProcessUnknown, because the node with this name runs in a container, which has no such process.
+	ProcessContained ProcessState = "contained"
 )
 
 // ProcessReport is one answer to a WATCH.

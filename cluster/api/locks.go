@@ -46,7 +46,8 @@ type Hold struct {
 	Checkpoint int64 `json:"checkpoint_unix_ms,omitempty"` // the time of its job's last good checkpoint, by the job's clock
 	Continues  bool  `json:"continues,omitempty"`          // its job was restored from a checkpoint
 
-	Stranded bool `json:"stranded,omitempty"` // its processes have ended, but the work in KeptBy may still run, such as a container
+	Stranded bool   `json:"stranded,omitempty"` // its processes have ended, but the work in KeptBy may still run, such as a container
+	KeptFor  string `json:"kept_for,omitempty"` // what KeptBy names: "leftovers", "child" or "outside"; earlier releases omit it
 
 	On     string `json:"on,omitempty"`     // the host around its container, if Host is another name
 	Birth  string `json:"birth,omitempty"`  // tells its process from others with the same Host and PID
@@ -153,3 +154,10 @@ type Event struct {
 	Failed  bool   `json:"failed,omitempty"`
 	Took    int64  `json:"took_ms,omitempty"`
 }
+
+// The values of Hold.KeptFor.
+const (
+	KeptForLeftovers = "leftovers" // processes that the command has left behind
+	KeptForChild     = "child"     // a child of a program that has left its hold
+	KeptForOutside   = "outside"   // work outside the job's processes, such as a container
+)

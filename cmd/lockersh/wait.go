@@ -173,7 +173,7 @@ const ownerTime = 500 * time.Millisecond
 // gaveUp returns the error for a busy lock, with the slots in use and the holder's reason.
 func (s *runState) gaveUp(l *client.Locker, err error) busy {
 	switch {
-	case strings.Contains(err.Error(), "held by ("): // a pause has a name in parentheses
+	case errors.Is(err, client.ErrPaused):
 		return busy{fmt.Errorf("%w; see lockctl pauses", err)}
 	case s.locker.Divide != 0 || s.opt.Ticket != "" && s.divides():
 		// The lock's holder and its free slots would mislead: a part competes only with other parts.

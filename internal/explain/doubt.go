@@ -25,7 +25,7 @@ func Doubt(h api.Hold) string {
 	if h.Doubt == nil && h.Unsure != "" {
 		return unsure(h)
 	}
-	if !Silent(h) && h.KeptBy == KeptByChild {
+	if !Silent(h) && keptFor(h) == api.KeptForChild {
 		return fmt.Sprintf("its program or a child of it may still work on %s; end these processes there, and if the lock stays held, run %s",
 			Name(h.Host), BreakCommand(h.Fence, h.Lock))
 	}
@@ -40,10 +40,7 @@ func Doubt(h api.Hold) string {
 func Silent(h api.Hold) bool { return h.Doubt != nil && h.Doubt.State == api.HostSilent }
 
 func stranded(h api.Hold) string {
-	stop := "end it there"
-	if strings.HasPrefix(h.KeptBy, "container ") {
-		stop += " with docker stop"
-	}
+	stop := "end it there (a container with docker stop)"
 	if Silent(h) { // a living host without a node falls silent too, when its last job is killed
 		stop = "if that host is down, " + forgetAdvice(h.Host) + "; otherwise " + stop
 	}

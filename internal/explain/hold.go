@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/warning"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -17,17 +18,16 @@ type State struct {
 // States describes a hold. All commands and the console use it, so that they agree.
 func States(h api.Hold) (list []State) {
 	add := func(word, format string, args ...any) { list = append(list, State{word, fmt.Sprintf(format, args...)}) }
-	parts, hasCommand := strings.CutPrefix(h.KeptBy, WithCommand)
 	switch {
 	case h.Suspended != nil && h.Suspended.Ending:
 		add("suspended (job ending)", "%s has saved its job in %s, and the job is ending", Name(h.Suspended.By), Name(h.Suspended.Context))
 	case h.Suspended != nil:
 		add("suspended", "its job is saved in %s, and waits for lockctl restart (suspended by %s)", Name(h.Suspended.Context), Name(h.Suspended.By))
-	case h.KeptBy == KeptByChild:
+	case keptFor(h) == api.KeptForChild:
 		add("kept", "its program no longer answers; unless it is stopped, it has ended, and the lock is kept for a child or daemon that it has started")
 	case h.Stranded: // Doubt names the work
-	case hasCommand:
-		add("", "its job includes %s", Name(parts))
+	case keptFor(h) == api.KeptForOutside:
+		add("", "its job includes %s", Name(strings.TrimPrefix(h.KeptBy, WithCommand)))
 	case h.KeptBy != "":
 		add("kept", "its command has ended, but the lock is kept by %s", Name(h.KeptBy))
 	}
@@ -64,7 +64,7 @@ func States(h api.Hold) (list []State) {
 		add("", "its last good checkpoint is from %s", Time(h.Checkpoint))
 	}
 	switch {
-	case strings.HasPrefix(h.Warning, lateWrites):
+	case warning.KindOf(h.WarningKind, h.Warning) == warning.Caveat:
 		add("", "%s", Warning(h.Warning))
 	case h.Warning != "":
 		add("warning", "%s", Warning(h.Warning))
@@ -97,7 +97,20 @@ func Words(h api.Hold) (words []string) {
 
 // runsCommand reports whether the command of a hold may still run.
 func runsCommand(h api.Hold) bool {
-	return h.Suspended == nil && !h.Stranded && (h.KeptBy == "" || strings.HasPrefix(h.KeptBy, WithCommand))
+	return h.Suspended == nil && !h.Stranded && (h.KeptBy == "" || keptFor(h) == api.KeptForOutside)
+}
+
+// keptFor returns h.KeptFor. Nodes of earlier releases omit it, and only their words tell it.
+func keptFor(h api.Hold) string {
+	switch {
+	case h.KeptFor != "" || h.KeptBy == "":
+		return h.KeptFor
+	case h.Stranded || strings.HasPrefix(h.KeptBy, WithCommand):
+		return api.KeptForOutside
+	case h.KeptBy == KeptByChild:
+		return api.KeptForChild
+	}
+	return api.KeptForLeftovers
 }
 
 // places says where the user's own requests wait, or returns "".

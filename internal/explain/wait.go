@@ -34,7 +34,7 @@ func silentHold(h api.Hold) string {
 		return text + moves + within(h.Ending.Left)
 	case Stuck(h) && h.Pinned:
 		return text + ", and the hold is " + Pin(h.PinnedBy) + "; if it is down, " + forgetAdvice(h.Host)
-	case Stuck(h) && h.KeptBy == KeptByChild: // the host may be up, and forget would free all its locks
+	case Stuck(h) && keptFor(h) == api.KeptForChild: // the host may be up, and forget would free all its locks
 		return text + "; if it is down, " + forgetAdvice(h.Host) + "; if only the program and its children have ended, run " + BreakCommand(h.Fence, h.Lock)
 	case Stuck(h):
 		return text + "; if it is down, " + forgetAdvice(h.Host)

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/internal/tie"
 )
 
@@ -61,7 +60,7 @@ func (e TiesSeen) apply(s *step) {
 			if verdict == tie.Deserted && hasDeputy(h) {
 				verdict = tie.Unknown
 			}
-			s.out.Batch = appendConclusions(s.out.Batch, h, verdict, r)
+			s.out.Batch = appendConclusions(s.out.Batch, m.Format(), h, verdict, r)
 			if !h.NeedsWatcher() || verdict == tie.Ended {
 				continue
 			}
@@ -120,11 +119,11 @@ func (e DeathReported) childMayLive(h *fsm.Hold) bool {
 	}
 	// No node in reach knows of ties. If there were some, then only their close shows that no child is left.
 	// Before fsm.FormatHadTies, the table remembers ties only if they have shown a child.
-	return h.HadTies() && awaitsEnd(h) || h.KeptBy() == explain.KeptByChild
+	return h.HadTies() && awaitsEnd(h) || h.KeptForChild()
 }
 
 // HadTies reports whether the table, in any format, records any tie of the hold's program, open or lost.
-func HadTies(h *fsm.Hold) bool { return h.HadTies() || h.Tied() || h.KeptBy() == explain.KeptByChild }
+func HadTies(h *fsm.Hold) bool { return h.HadTies() || h.Tied() || h.KeptForChild() }
 
 // hasDeputy reports whether the ties of a hold belong to the relay of lockersh --docker. The job's processes
 // do not inherit those ties, so the ties cannot show whether one of these processes lives.
@@ -217,12 +216,13 @@ func (t *ties) holder(f fsm.Fence, r TieReport, now time.Time) tie.Holder {
 
 // appendConclusions adds the commands that a verdict calls for. The note about a child stays until the program
 // is back or has ended, because the loss of the child's ties says nothing about the child.
-func appendConclusions(commands []fsm.Command, h *fsm.Hold, v tie.Verdict, r TieReport) []fsm.Command {
+func appendConclusions(commands []fsm.Command, format uint64, h *fsm.Hold, v tie.Verdict, r TieReport) []fsm.Command {
 	settled := r.Holder.Connected || v == tie.Ended
 	switch {
-	case v == tie.Deserted && h.KeptBy() == "":
-		commands = append(commands, fsm.KeptBy{Fence: h.Fence, Text: explain.KeptByChild})
-	case settled && h.KeptBy() == explain.KeptByChild:
+	case v == tie.Deserted && h.KeptBy() == "" && !h.KeptForChild():
+		note, _ := fsm.ForFormat(fsm.NoteChild{Fence: h.Fence}, format) // every format with ties can store it
+		commands = append(commands, note)
+	case settled && h.KeptForChild():
 		commands = append(commands, fsm.KeptBy{Fence: h.Fence})
 	}
 	if v == tie.Ended && h.Unsure() != "" {

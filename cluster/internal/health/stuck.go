@@ -2,7 +2,6 @@ package health
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/view"
@@ -29,11 +28,7 @@ func (f *Facts) checkStuck(p *findings) {
 	stuck := f.Table.Stuck
 	for _, h := range stuck[:min(len(stuck), maxListed)] {
 		// Everybody sees this message, and lock rules may hide the names of the lock and of its work.
-		work := "other work"
-		if strings.HasPrefix(h.KeptBy, "container ") {
-			work = "a container"
-		}
-		h.Lock, h.KeptBy = "LOCK", work
+		h.Lock, h.KeptBy = "LOCK", "work such as a container"
 		severity, effect := urgency(h)
 		p.add(severity, "stuck", "lockctl locks shows the name of the lock", "%s for the hold with fence %d: %s", effect, h.Fence, explain.Doubt(h))
 	}

@@ -5,7 +5,6 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/evidence"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/internal/tie"
 )
 
@@ -19,8 +18,8 @@ func TestTiesShowWhatKeepsAHold(t *testing.T) {
 		for _, connected := range []bool{false, true} {
 			s.ties = map[fsm.Fence]evidence.TieReport{1: {Sight: open.Sight, Holder: tie.Holder{Connected: connected}}}
 			s.pass(10)
-			if got := s.m.Hold(1).KeptBy(); (got == explain.KeptByChild) == connected {
-				s.Errorf("with a connection: %v, the hold is kept by %q", connected, got)
+			if got := s.m.Hold(1).KeptForChild(); got == connected {
+				s.Errorf("with a connection: %v, the hold is kept for a child: %v", connected, got)
 			}
 		}
 		s.want("a")
@@ -45,7 +44,7 @@ func TestTheEndOfADeputyOnlyStrands(t *testing.T) {
 			s.apply(fsm.NoteOutside{Owner: "desk1", Fence: 1, Turn: 1, Text: c.work})
 			s.ties = map[fsm.Fence]evidence.TieReport{1: c.report}
 			s.pass(10)
-			if h := s.m.Hold(1); h == nil || h.Stranded() != c.stranded || h.KeptBy() == explain.KeptByChild {
+			if h := s.m.Hold(1); h == nil || h.Stranded() != c.stranded || h.KeptForChild() {
 				s.Errorf("got the hold %+v, want one that is stranded: %v", h, c.stranded)
 			}
 		})

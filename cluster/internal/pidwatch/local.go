@@ -81,8 +81,9 @@ func (l *Local) add(p transport.Watched, w *localWatch) (key pidprobe.Process, _
 	switch missing := errors.Is(err, pidprobe.ErrDead); {
 	case errors.Is(err, errReused):
 		return key, ended
-	case missing && born.Tag == "" && l.container: // clients recognize these words
-		return key, Unknown("node %s runs in a container, and finds no such process there: run a node on the host itself", l.node)
+	case missing && born.Tag == "" && l.container: // clients of earlier releases recognize these words
+		reason := "node " + l.node + " runs in a container, and finds no such process there: run a node on the host itself"
+		return key, Report{State: transport.ProcessContained, Reason: reason}
 	case missing:
 		return key, ended
 	case err != nil && born.Container != "":

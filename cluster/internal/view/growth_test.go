@@ -76,6 +76,7 @@ var works = []work{
 	{"Break", "crowd", flat, func(c *crowd) { c.do(fsm.Break{Locks: []string{"licence"}, By: "root"}) }},
 	{"ProcessGone", "crowd", flat, func(c *crowd) { c.do(fsm.ProcessGone{Process: mine, Fences: []fsm.Fence{c.dir}}) }},
 	{"Unsure", "crowd", flat, func(c *crowd) { c.do(fsm.Unsure{Fence: c.dir, Process: c.Hold(c.dir).Process, Text: "why"}) }},
+	{"NoteChild", "crowd", flat, func(c *crowd) { c.do(fsm.NoteChild{Fence: c.dir}) }},
 	{"NoteHadTies", "crowd", flat, func(c *crowd) { c.do(fsm.NoteHadTies{Fences: []fsm.Fence{c.dir}}) }},
 	{"NoteTies", "crowd", flat, func(c *crowd) { c.do(fsm.NoteTies{Fences: []fsm.Fence{c.dir}, Tied: true}) }},
 	{"HangUp", "crowd", flat, func(c *crowd) { c.do(fsm.HangUp{Ask: c.Hold(c.dir).Ask, Grace: 1000}) }},

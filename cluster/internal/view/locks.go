@@ -93,10 +93,17 @@ func (v *View) Hold(i int) api.Hold {
 	if d.Preemptible && !detail.Ripe {
 		d.PreemptIn = max(1, int64(detail.PreemptAfter)-int64(now-h.Granted))
 	}
-	if d.Stranded {
-		d.KeptBy = transport.ToUTF8(strings.TrimPrefix(detail.Outside, explain.WithCommand))
-	} else if d.KeptBy == "" {
-		d.KeptBy = transport.ToUTF8(detail.Outside)
+	switch {
+	case d.Stranded:
+		d.KeptFor, d.KeptBy = api.KeptForOutside, transport.ToUTF8(strings.TrimPrefix(detail.Outside, explain.WithCommand))
+	case h.KeptForChild():
+		d.KeptFor, d.KeptBy = api.KeptForChild, explain.KeptByChild
+	case strings.HasPrefix(d.KeptBy, explain.WithCommand): // below format 8, a note of outside work has no other sign
+		d.KeptFor = api.KeptForOutside
+	case d.KeptBy != "":
+		d.KeptFor = api.KeptForLeftovers
+	case detail.Outside != "":
+		d.KeptFor, d.KeptBy = api.KeptForOutside, transport.ToUTF8(detail.Outside)
 	}
 	for i := range detail.Amounts {
 		d.Modes = append(d.Modes, h.ShareOf(h.Locks[i]).Mode.String())

@@ -151,7 +151,8 @@ class _Barrier:
             return
         self._births[key] = match[4]
         # Nodes of earlier releases have no other sign than these words that they run in a container.
-        no_host = match[4] == "-" and (match[1] == "no_node" or "runs in a container, and finds no such process" in match[5])
+        contained = match[1] == "contained" or "runs in a container, and finds no such process" in match[5]
+        no_host = match[4] == "-" and (match[1] == "no_node" or contained)
         if match[1] == "ended" or (key in self._shared and (no_host or _is_born_here(match[4]))):
             self._end_outside(key)
         elif match[1] == "alive":

@@ -1,0 +1,29 @@
+package fsm
+
+// formatChild is the first format with [NoteChild].
+const formatChild = 10
+
+// releasedChildText stands for a [NoteChild] in earlier formats, so it must not change.
+const releasedChildText = "a child or daemon of its program"
+
+// NoteChild says that the program of a hold has left it, while a child of that program may still work. It takes
+// the place of a [KeptBy], has the same result, and lasts as long. Below format 10, [ForFormat] turns it into one.
+type NoteChild struct{ Fence Fence }
+
+func (NoteChild) kind() byte { return kindNoteChild }
+
+func (c NoteChild) validate() error { return KeptBy{Fence: c.Fence}.validate() }
+
+func (m *Machine) noteChild(c NoteChild) Result { return m.noteKeeper(KeptBy{Fence: c.Fence}, true) }
+
+// KeptForChild reports whether a [NoteChild] applies to the hold.
+func (h *Hold) KeptForChild() bool {
+	return h.Detail != nil && h.Detail.Child || h.KeptBy() == releasedChildText
+}
+
+func (h *Hold) setChild(child bool) {
+	if d := h.Details(); d.Child != child {
+		d.Child = child
+		h.Detail = d.orNil()
+	}
+}
