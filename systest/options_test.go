@@ -65,7 +65,7 @@ func TestLockershOptionsWorkAcrossHosts(t *testing.T) {
 		defer end()
 		u.start(b, "lockersh --lock busy --try --busy-status 0 echo ran").want(0, "lockersh: the lock is busy: held by "+owner(a)+"\n")
 		u.start(c, "lockersh --lock busy --timeout 3 --busy-status 9 --quiet echo ran").want(9, "")
-		u.start(b, "lockersh --path none --lock busy --timeout 0.1 --busy-status 0 --quiet echo ran").want(75, "lockersh: gave up.*no lock server has answered\n")
+		u.start(b, "lockersh --path none --lock busy --timeout 0.1 --busy-status 0 --quiet echo ran").want(75, "lockersh: gave up.*no lock server has answered; .*majority: see lockctl status\n")
 	})
 	test("lost", func(u *user) {
 		for _, option := range []string{"", "--exec", "--lease 60"} {
@@ -171,5 +171,5 @@ func TestClusterThatDiesDuringTheWaitIsNotBusy(t *testing.T) {
 	waiter := u.start(n, "lockersh --lock a --timeout 8 --busy-status 0 --quiet echo ran")
 	u.until(n, "lockctl why a", "(?s)PLACE.*\n1 ")
 	n.Kill()
-	waiter.want(75, "lockersh: gave up .*no lock server has answered\n")
+	waiter.want(75, "lockersh: gave up .*no lock server has answered; .*majority: see lockctl status\n")
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"syscall"
 	"time"
@@ -60,7 +59,7 @@ func (s *runState) askSiteFailover(signals <-chan os.Signal) (d time.Duration, e
 	case <-answered:
 	}
 	if errors.Is(err, client.ErrTimeout) {
-		return 0, fmt.Errorf("%w: no lock server has answered", err)
+		return 0, unanswered(err)
 	}
 	if limit > 0 {
 		s.locker.WaitLimit = max(limit-time.Since(began), min(limit, shortestWait))

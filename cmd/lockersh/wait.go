@@ -136,7 +136,7 @@ func (s *runState) awaitLock(l *client.Locker, signals <-chan os.Signal, killed 
 			s.reportStuck(ctx, l)
 			return s.opt.BusyStatus, s.gaveUp(l, namingHolder(l, err))
 		case errors.Is(err, client.ErrTimeout):
-			err = fmt.Errorf("%w: no lock server has answered", err)
+			err = unanswered(err)
 		}
 		if errors.Is(err, client.ErrBusy) {
 			return s.opt.BusyStatus, s.gaveUp(l, err)
@@ -263,4 +263,10 @@ func (s *runState) describeLocks(ctx context.Context, l *client.Locker) (list []
 		list = append(list, why)
 	}
 	return list
+}
+
+// unanswered explains a timeout for which no holder is to blame. Nodes without a leader close their
+// ports, so lockersh cannot tell the causes apart.
+func unanswered(timeout error) error {
+	return fmt.Errorf("%w: no lock server has answered; the servers may be down, out of reach or without a majority: see lockctl status", timeout)
 }
