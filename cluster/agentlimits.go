@@ -55,7 +55,7 @@ func (srv *server) mayPropose(p *peer, c fsm.Command) error {
 func (srv *server) forbiddenCommand(p *peer, command fsm.Command) string {
 	switch c := command.(type) {
 	case fsm.RemoveServer, fsm.RevokeToken, fsm.UseFormat, fsm.SetMemory, fsm.NodeGone, fsm.NodesAway, fsm.NodesBack,
-		fsm.Vouch, fsm.Reprieve, fsm.NoteHosts, fsm.Forget:
+		fsm.Vouch, fsm.Reprieve, fsm.NoteHosts, fsm.Forget, fsm.Reopen, fsm.FindDeadlocks:
 		return "act for the leader"
 	case fsm.OrderOpen:
 		if c.AllNodes || !slices.Equal(c.Nodes, []string{p.hello.Name}) {

@@ -49,6 +49,7 @@ func TestSimulatedServersLimitAgents(t *testing.T) {
 			order(), order("w2"), order("w1", "w2"), end,
 			fsm.RemoveServer{ID: a.up[0].self.id, Name: "s1", Addr: a.up[0].self.addr},
 			fsm.RevokeToken{ID: 1},
+			fsm.Reopen{Last: true},
 			fsm.NodeGone{Node: w2.pending.Incarnation()},
 			fsm.Pause{Scope: fsm.ScopeHost, Name: "elsewhere"},
 			fsm.Vacate{Host: "elsewhere", By: "root"},

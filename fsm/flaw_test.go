@@ -11,11 +11,15 @@ import (
 	"testing"
 )
 
-// restoreFlawless is Restore, but refuses a table that breaks any rule.
+// restoreFlawless is Restore, but refuses a table that breaks any rule. Every other table must pass the
+// check of a new snapshot, or a healthy server would keep its log for ever.
 func restoreFlawless(b []byte) (*Machine, error) {
 	m, err := Restore(b)
 	if err == nil && m.Flaw() != nil {
 		return nil, fmt.Errorf("%w: %w", ErrCorrupt, m.Flaw())
+	}
+	if err == nil {
+		err = m.Snapshot().EncodeChecked(func([]byte) error { return nil })
 	}
 	return m, err
 }
@@ -133,6 +137,43 @@ func TestReadingBackPassesOnlyWhatRestoresTheHolds(t *testing.T) {
 		m, err := Restore(b)
 		if readBack(b) == nil && (err != nil || m.Snapshot().HoldsDigest() != s.HoldsDigest()) {
 			t.Errorf("byte %d has passed, but the holds do not return: %v", i, err)
+		}
+	}
+}
+
+// Each change stands for an encoder that loses something, and still writes a snapshot that opens.
+func TestReadingBackNoticesWhatARestoreWouldLack(t *testing.T) {
+	table := func() *Snapshot {
+		p := replicaPair{New(), New()}
+		p.mustApply(t, Ask{}, UseFormat{LatestFormat}, NodeJoin{Name: "n", Nonce: [16]byte{1}},
+			NoteHosts{Set: []Host{{Origin: Origin{"h1", "x"}}}}, SetSlots{Lock: "p", Count: 4, PerUser: 2})
+		p.mustApply(t, Ask{1, 1}, Dismiss{Selection: Selection{Lock: "x"}, For: 1000})
+		s, failed := p.running.Snapshot(), &JobRun{}
+		s.histories = []*history{{name: "a"}, {name: "b"}}
+		s.results = []*JobResult{{JobID: JobID{Lock: "a"}, Last: failed, Failure: failed, Failures: 2}}
+		return s
+	}
+	for lost, change := range map[string]func(*Snapshot){
+		"nothing":           func(*Snapshot) {},
+		"a history":         func(s *Snapshot) { s.histories = s.histories[1:] },
+		"a history's name":  func(s *Snapshot) { s.histories[1].name = "a" },
+		"a result":          func(s *Snapshot) { s.results = nil },
+		"a result's run":    func(s *Snapshot) { s.results[0].Failure = nil },
+		"a failure":         func(s *Snapshot) { s.results[0].Failures-- },
+		"an answer":         func(s *Snapshot) { s.sessions[0].answers = nil },
+		"a host":            func(s *Snapshot) { s.records = nil },
+		"a silenced job":    func(s *Snapshot) { s.mutes = nil },
+		"the cap of a pool": func(s *Snapshot) { s.pools[0].PerUser = 0 },
+	} {
+		written := table()
+		change(written)
+		next, stop := iter.Pull(func(yield func([]byte) bool) {
+			_ = written.Encode(func(b []byte) error { yield(b); return nil })
+		})
+		err := table().readBack(nil, next)
+		stop()
+		if (err == nil) != (lost == "nothing") {
+			t.Errorf("with %s lost, the check says: %v", lost, err)
 		}
 	}
 }

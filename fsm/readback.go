@@ -15,8 +15,8 @@ import (
 var ErrUnreadable = errors.New("the lock table cannot be read back, because of a bug in lockerd")
 
 // EncodeChecked is like [Snapshot.Encode], but also passes each chunk through the decoder of [Restore], and compares
-// the claims, the counters and the administrators' settings with those of s. It returns [ErrUnreadable] if the
-// written bytes must not be trusted.
+// the claims, the counters and the administrators' settings with those of s. It counts the items of the other lists.
+// It returns [ErrUnreadable] if the written bytes must not be trusted.
 //
 // It builds no second table: it drops each claim, answer, history and result as soon as it has read it.
 func (s *Snapshot) EncodeChecked(write func([]byte) error) error {
@@ -68,8 +68,10 @@ func (s *Snapshot) readBack(holds []*Hold, next func() ([]byte, bool)) error {
 		m.incarnation != s.incarnation || m.floor != s.floor || m.settled != s.settled:
 		return errors.New("the format, the time or a counter has changed")
 	case !slices.Equal(m.pauses, s.pauses) || !slices.Equal(m.revoked, s.revoked) || !slices.Equal(m.removed, s.removed) ||
-		!slices.EqualFunc(m.pools, s.pools, func(a, b *SetSlots) bool { return a.Lock == b.Lock && a.Count == b.Count }):
+		!slices.EqualFunc(m.pools, s.pools, func(a, b *SetSlots) bool { return a.Lock == b.Lock && a.Count == b.Count && a.PerUser == b.PerUser }):
 		return errors.New("a pause, a revoked token, a removed server or a stored count has changed")
+	case back.dropped.with(m) != s.census():
+		return fmt.Errorf("it has %+v instead of %+v", back.dropped.with(m), s.census())
 	}
 	return s.checkExclusion(holds)
 }
@@ -84,6 +86,8 @@ type readback struct {
 	// The claims that the reader has yet to find.
 	holds []*Hold
 	waits []*Wait
+
+	dropped census
 }
 
 // lookahead is enough bytes for a number, and for a look at the bytes after it.

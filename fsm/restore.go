@@ -151,6 +151,8 @@ func (r *reader) sessions(m *Machine) {
 			seq, result := r.uvarint(), r.result()
 			if r.keeps() {
 				s.answers = append(s.answers, answer{seq: seq, result: new(result)})
+			} else {
+				r.back.dropped.answers++
 			}
 		}
 		if r.err != nil {

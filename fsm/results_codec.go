@@ -136,6 +136,8 @@ func (r *reader) results(m *Machine) {
 		last = j.JobID
 		if r.keeps() {
 			m.results.put(j)
+		} else {
+			r.back.dropped.addResult(&j)
 		}
 	}
 }

@@ -134,6 +134,8 @@ func (r *reader) histories(m *Machine) {
 		last = h.name
 		if r.keeps() {
 			m.histories.put(h)
+		} else {
+			r.back.dropped.addHistory(&h)
 		}
 	}
 }
