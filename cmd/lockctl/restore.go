@@ -138,7 +138,8 @@ node through which it came: both would send it again.`,
 			defer s.Close()
 			p.say(recoverWarning, orDash(s.Header.Node), s.Term, s.Index, timeAndAge(s.Header.Time), s.Table.Counts().Holds, orDash(strings.Join(s.Others, ", ")))
 			if s.Omitted > 0 {
-				p.say("The entries %d to %d are left out.\n\n", before, s.Index)
+				p.say("The entries %d to %d are left out. Compare the first number with the last line of lockerd's log:\n"+
+					"if the servers got past that entry, running jobs lose the locks that were granted from there on.\n\n", before, s.Index)
 			}
 			p.warnOfFlaw(s.Table)
 			for _, dir := range s.Skipped {
