@@ -29,3 +29,13 @@ func TestPartsOfAJobAreNoUsualDuration(t *testing.T) {
 		want(500, part, finished, plain)
 	}
 }
+
+func TestEveryKindOfSuccessGivesTheUsualDuration(t *testing.T) {
+	failed := &fsm.Run{Took: 1, Exit: fsm.Exited(1)}
+	for _, exit := range []fsm.Exit{fsm.Exited(0), fsm.Accepted(0), fsm.Accepted(24)} {
+		got := *usual([]*fsm.Run{failed, failed, {Took: 500, Exit: exit}})
+		if got != 500 {
+			t.Errorf("exit %d: got %d ms, want the 500 ms of the success", exit, got)
+		}
+	}
+}

@@ -135,7 +135,7 @@ func describeRun(r *fsm.Run) api.Run {
 // they count only if no run has succeeded.
 func usual(runs []*fsm.Run) *int64 {
 	runs = wholeRuns(runs)
-	list := slices.DeleteFunc(slices.Clone(runs), func(r *fsm.Run) bool { return r.Exit != fsm.Exited(0) })
+	list := slices.DeleteFunc(slices.Clone(runs), func(r *fsm.Run) bool { return r.Job.Judge(r.Cause, r.Exit) != fsm.VerdictSucceeded })
 	if len(list) == 0 {
 		list = slices.Clone(runs)
 	}
