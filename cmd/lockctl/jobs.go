@@ -219,15 +219,13 @@ func (p *program) printJobs(list []api.Job, within time.Duration, none string) e
 		return nil
 	}
 	w := p.columns()
-	// A table never shortens a heading, so the blanks keep the times whole.
-	fmt.Fprintf(w, "JOB\tSTATE\tRUNNING\tWAITING\tLAST RESULT\tHOST\t%-*s\tLAST SUCCESS\tRECENT\n", len(time.DateTime), "ENDED")
+	w.Optional = []string{"ENDED", "HOST", "RECENT"}
+	fmt.Fprintln(w, "JOB\tSTATE\tRUNNING\tWAITING\tLAST RESULT\tHOST\tENDED\tLAST SUCCESS\tRECENT")
 	for _, j := range list {
 		result, host, ended, success, recent := "-", "-", "-", "-", "-"
 		if j.Last != nil {
-			result, host, ended = explain.Outcome(*j.Last), orDash(j.Last.Host), explain.Time(j.Last.Ended)
-		}
-		if j.Last != nil {
-			result = explain.WithJob(result, plain(j.Last.Job), plain(j.Lock))
+			host, ended = orDash(j.Last.Host), explain.Time(j.Last.Ended)
+			result = explain.WithJob(explain.Outcome(*j.Last), plain(j.Last.Job), plain(j.Lock))
 		}
 		if j.Runs > 0 {
 			recent = fmt.Sprintf("%d of %d failed", j.Failures, j.Runs)

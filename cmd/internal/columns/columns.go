@@ -5,6 +5,7 @@ package columns
 import (
 	"io"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/rivo/uniseg"
@@ -26,6 +27,9 @@ const (
 
 // A Table collects the lines that are written to it. Tabs separate the cells of a line.
 type Table struct {
+	// Optional has the headings of the columns that a table drops, in this order, before it shortens a cell.
+	Optional []string
+
 	out   io.Writer
 	width int
 	text  strings.Builder
@@ -57,6 +61,7 @@ func (t *Table) Flush() error {
 	}
 	t.text.Reset()
 	if t.width > 0 {
+		t.dropOptional(rows)
 		fit(rows, t.width)
 	}
 	widths := measure(rows, func(n int) bool { return t.width > 0 || n <= maxColumn })
@@ -90,6 +95,29 @@ func measure(rows [][]string, counts func(width int) bool) (widths []int) {
 	return widths
 }
 
+// total returns the width of a table with these columns.
+func total(widths []int) int {
+	sum := gap * (len(widths) - 1)
+	for _, w := range widths {
+		sum += w
+	}
+	return sum
+}
+
+func (t *Table) dropOptional(rows [][]string) {
+	for _, heading := range t.Optional {
+		if total(measure(rows, func(int) bool { return true })) <= t.width {
+			return
+		}
+		i := slices.Index(rows[0], heading)
+		for r, row := range rows {
+			if i >= 0 && i < len(row) {
+				rows[r] = slices.Delete(row, i, i+1)
+			}
+		}
+	}
+}
+
 // fit shortens the cells of the widest columns until the table has the given width. Headings
 // stay whole, and so do numbers: a part of a fence would look like another fence.
 func fit(rows [][]string, width int) {
@@ -103,11 +131,7 @@ func fit(rows [][]string, width int) {
 			}
 		}
 	}
-	over := gap*(len(widths)-1) - width
-	for _, w := range widths {
-		over += w
-	}
-	for ; over > 0; over-- {
+	for over := total(widths) - width; over > 0; over-- {
 		widest := -1
 		for i, w := range widths {
 			if w > least[i] && (widest < 0 || w > widths[widest]) {

@@ -57,3 +57,19 @@ func TestWideAndCombiningCharactersLineUp(t *testing.T) {
 		t.Errorf("got %q, want two spaces at the end", got)
 	}
 }
+
+func TestOptionalColumnsGoBeforeACellIsShortened(t *testing.T) {
+	for width, want := range map[int]string{
+		0: "night/report  FAILED  alpha  03:00", 34: "night/report  FAILED  alpha  03:00",
+		33: "night/report  FAILED  03:00", 26: "night/report  FAILED", 15: "nig…ort  FAILED",
+	} {
+		var out strings.Builder
+		c := New(&out, width)
+		c.Optional = []string{"HOST", "ENDED"}
+		fmt.Fprint(c, "JOB\tSTATE\tHOST\tENDED\nnight/report\tFAILED\talpha\t03:00\n")
+		err := c.Flush()
+		if err != nil || !strings.HasSuffix(out.String(), "\n"+want+"\n") {
+			t.Errorf("width %d: got %q, %v; want %q", width, out.String(), err, want)
+		}
+	}
+}
