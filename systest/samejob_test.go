@@ -1,6 +1,8 @@
 package systest
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -8,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/testenv"
 	"github.com/lockerd/lockerd/systest/farm"
 )
@@ -52,6 +55,30 @@ func TestOnlyARepetitionOrTheNameClosesAFailure(t *testing.T) {
 	d.expect(1, "no repetition", fmt.Sprintf(python+"cd other; "+python, "None", 3, "None", 0)+"lockctl jobs b --check")
 }
 
+func TestGoProgramNamesItsJobs(t *testing.T) {
+	t.Parallel()
+	d, f := newDesk(t), start(t, farm.Options{})
+	d.use(f.Nodes[0])
+	awaitLatestFormat(t, f)
+	c := must1(client.NewClient(client.Config{Hosts: []string{f.Nodes[0].Client()}}))(t)
+	defer c.Close()
+	do := func(name string, result error) error {
+		return c.Do(t.Context(), "db", func(context.Context, *client.Hold) error { return result }, client.JobName(name))
+	}
+	backup, report := do("backup", os.ErrInvalid), do("report", nil)
+	if !errors.Is(backup, os.ErrInvalid) || report != nil {
+		t.Fatalf("the jobs have ended with %v and %v", backup, report)
+	}
+	d.expect(1, `\(job backup\) has failed`, "lockctl jobs --check")
+	d.expect(0, "^OK", "lockersh --lock db --job backup true; lockctl jobs --check --within 1h")
+	for _, name := range []string{"", " ", "a\nLOCK", strings.Repeat("x", 1025)} {
+		err := do(name, nil)
+		if err == nil || !strings.Contains(err.Error(), "name of the job") {
+			t.Errorf("the name %.10q: got %v", name, err)
+		}
+	}
+}
+
 func TestCallThatFailsWithoutAHoldIsRecordedOnce(t *testing.T) {
 	d := newResultsDesk(t)
 	const waits = ` true & until lockctl locks $L | grep -q waits; do sleep 0.1; done; `
@@ -76,7 +103,7 @@ func TestCallThatFailsWithoutAHoldIsRecordedOnce(t *testing.T) {
 		d.expect(1, "has failed at .*"+c.failure+"\n", "lockctl jobs --check "+lock)
 		d.expect(0, `"open_failures": 1,`, "lockctl jobs --json "+lock)
 	}
-	d.expect(1, "log.*exit 73", "lockctl logs log")
+	d.expect(1, "unlogged.*exit 73", "lockersh --lock unlogged --log none/log true || lockctl logs unlogged")
 }
 
 // Each recipe runs with stand-ins for its programs. A recipe with --job is repaired in another directory, and one with
