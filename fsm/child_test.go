@@ -3,7 +3,7 @@ package fsm
 import "testing"
 
 func TestANoteOfAChildLastsAsAKeptByDoes(t *testing.T) {
-	request := Acquire{Locks: []string{"a"}, Owner: "ann"}
+	request := Acquire{Locks: []string{"a"}, Owner: "ann", Autounlock: true, Process: Process{Host: "w1", PID: 6}}
 	for name, c := range map[string]struct {
 		next Command
 		want bool
