@@ -19,6 +19,7 @@ type callState struct {
 	asker      *client.Locker // of the latest request, or nil
 	accounted  bool           // a hold, our own or an outer one, has the result
 	unrestored bool           // the latest attempt could not restore the job
+	gaveWay    bool           // the job waits to continue, and the cluster keeps its run open until it does so anywhere
 }
 
 // reportFailure tells the cluster if lockersh ends without having run its job. The user gets the error itself, so
@@ -61,13 +62,13 @@ func (s *runState) describeFailure(code int, err error) (status int, reason stri
 	switch {
 	case err == nil && s.call.unrestored && code == exitTempFail:
 		return code, "its checkpoint cannot be restored on this host"
-	case err == nil, code == exitUsage, errors.As(err, new(misuse)), errors.Is(err, client.ErrNoServer):
+	case err == nil, errors.As(err, new(misuse)), errors.Is(err, client.ErrNoServer):
 		return 0, ""
 	case errors.Is(err, client.ErrSkipped), errors.Is(err, client.ErrReplaced), errors.Is(err, client.ErrCancelled), errors.Is(err, errInputEnded):
 		return 0, ""
 	case errors.As(err, new(busy)): // --try is a skip, and the server records the end of --timeout
 		return 0, ""
-	case isSignal && (s.opt.Success.Has(128+int(sig)) || syscall.Signal(sig) == syscall.SIGINT && job.HasTerminal()):
+	case isSignal && (s.call.gaveWay || s.opt.Success.Has(128+int(sig)) || syscall.Signal(sig) == syscall.SIGINT && job.HasTerminal()):
 		return 0, "cancelled"
 	case isSignal:
 		return 128 + int(sig), "a signal has ended the wait"

@@ -73,6 +73,7 @@ func tellOfJob(t holder.Tell, names string, l *client.Locker, j *work.Job) {
 
 // announceAttempt says why lockersh asks for the lock again.
 func (s *runState) announceAttempt(v holder.Verdict) {
+	s.call.gaveWay = v.Reason == holder.GaveWay && s.batch.restores()
 	switch v.Reason {
 	case holder.ShortOfTasks:
 		s.notice("giving the lock %s back, and asking again until the job can start: %s", s.shownNames(), nothread.Advice)
