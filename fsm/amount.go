@@ -30,7 +30,15 @@ func (h *Hold) ShareOf(lock string) Share {
 	if h.Mode == Slots {
 		return Share{Slots, h.Take(), h.Slots}
 	}
-	return namedShare(h.Mode, h.Details().Amounts, h.Locks, lock)
+	return namedShare(h.Mode, h.amounts(), h.Locks, lock)
+}
+
+// amounts is like numbers, for Detail.Amounts.
+func (h *Hold) amounts() []Amount {
+	if h.Detail == nil {
+		return nil
+	}
+	return h.Detail.Amounts
 }
 
 func namedShare(mode Mode, amounts []Amount, locks []string, lock string) Share {
@@ -52,7 +60,7 @@ func (c *claim) shareOf(lock string) Share {
 func (s *seat) share() Share { return s.claim.shareOf(s.lock.name) }
 
 // ShownMode is the Mode for lists and events. It is Slots if the hold has slots of any lock.
-func (h *Hold) ShownMode() Mode { return shownMode(h.Mode, h.Details().Amounts) }
+func (h *Hold) ShownMode() Mode { return shownMode(h.Mode, h.amounts()) }
 
 // ShownMode is like [Hold.ShownMode].
 func (a *Acquire) ShownMode() Mode { return shownMode(a.Mode, a.Amounts) }

@@ -145,9 +145,11 @@ func BenchmarkMemory(b *testing.B) {
 	}
 }
 
-// Each hold has one value of each of these types, and each type fills a size class of Go's allocator.
+// Each hold of a pool has one value of each of these types, and each type fills a size class of Go's allocator.
 func TestHoldsStaySmall(t *testing.T) {
-	for typ, limit := range map[reflect.Type]uintptr{reflect.TypeFor[Hold](): 320, reflect.TypeFor[claim](): 80, reflect.TypeFor[lock](): 48} {
+	for typ, limit := range map[reflect.Type]uintptr{
+		reflect.TypeFor[Hold](): 320, reflect.TypeFor[Detail](): 352, reflect.TypeFor[claim](): 80, reflect.TypeFor[lock](): 48,
+	} {
 		if typ.Size() > limit {
 			t.Errorf("%v has %d bytes, want at most %d: rare fields belong in Detail, trouble, annex or crowd", typ, typ.Size(), limit)
 		}

@@ -75,7 +75,8 @@ func (m *Machine) tryGrant(c *claim) {
 
 // granted returns the result that tells a client of its hold.
 func (h *Hold) granted(owner string, checks []Check) Result {
-	return Result{Code: Granted, Fence: h.Fence, Locks: h.Locks, Slots: h.Details().Numbers, Takes: h.Details().Takes, Owner: owner, Checks: checks}
+	numbers, takes := h.numbers()
+	return Result{Code: Granted, Fence: h.Fence, Locks: h.Locks, Slots: numbers, Takes: takes, Owner: owner, Checks: checks}
 }
 
 // ready returns the locks that a waiter can be granted now, or nil. Only the head of a lock's

@@ -81,13 +81,22 @@ func (h *Hold) Take() uint32 {
 	if h.Mode != Slots {
 		return 0
 	}
-	return uint32(max(1, len(h.Details().Numbers)/len(h.Locks)))
+	numbers, _ := h.numbers()
+	return uint32(max(1, len(numbers)/len(h.Locks)))
 }
 
 // SlotsOf returns the hold's slot numbers in Locks[i], rising. There are none below [FormatPools].
 func (h *Hold) SlotsOf(i int) []uint32 {
-	d := h.Details()
-	return request.Part(d.Numbers, d.Takes, len(h.Locks), i)
+	numbers, takes := h.numbers()
+	return request.Part(numbers, takes, len(h.Locks), i)
+}
+
+// numbers returns two fields of the Detail. Each grant reads them many times, and [Hold.Details] would copy all fields.
+func (h *Hold) numbers() (numbers, takes []uint32) {
+	if h.Detail == nil {
+		return nil, nil
+	}
+	return h.Detail.Numbers, h.Detail.Takes
 }
 
 // names returns how many of its locks the request needs.

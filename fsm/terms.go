@@ -30,7 +30,8 @@ func (x *Extras) Wants() Terms {
 	return *x.Terms
 }
 
-// Detail has the fields of [FormatPools] that few holds need. It is never changed.
+// Detail has the fields of [FormatPools] that few holds need. It is never changed. Every hold of a pool has one,
+// so small fields stand together.
 type Detail struct {
 	Numbers  []uint32 // of its slots, in the order of the locks; see [Hold.SlotsOf]
 	Reason   string
@@ -39,25 +40,23 @@ type Detail struct {
 	Reserved bool // the hold is a reservation or lingers, and no longer depends on its requester
 
 	// These fields need format 7.
+	Guests  bool     `json:",omitempty"` // as in the request
+	Part    bool     `json:",omitempty"` // the guest has slots or locks that no other part has
+	Awaited bool     `json:",omitempty"` // the guest's notice does not run out while it may work
+	Exit    Exit     `json:",omitempty"` // of the job, while its hold lingers
 	Amounts []Amount `json:",omitempty"` // as in the request
 	Takes   []uint32 `json:",omitempty"` // how many of Numbers each lock has; nil in slots mode, where all have the same amount
 
-	// These fields need format 7.
-	Guests  bool `json:",omitempty"` // as in the request
-	Part    bool `json:",omitempty"` // the guest has slots or locks that no other part has
-	Awaited bool `json:",omitempty"` // the guest's notice does not run out while it may work
-	Exit    Exit `json:",omitempty"` // of the job, while its hold lingers
-
 	ReturnBy Millis `json:",omitempty"` // see [Hold.ReturnBy]; needs format 7
+	Unsure   string `json:",omitempty"` // see [Hold.Unsure]; needs format 8
 	Tied     bool   `json:",omitempty"` // see [NoteTies]
 	HadTies  bool   `json:",omitempty"` // see [Hold.HadTies]; needs format 9
 	Child    bool   `json:",omitempty"` // see [NoteChild]; needs format 10
-	Unsure   string `json:",omitempty"` // see [Hold.Unsure]; needs format 8
 
 	// These fields need format 8: see [NoteOutside].
+	Stranded    bool   `json:",omitempty"`
 	Outside     string `json:",omitempty"`
 	OutsideTurn uint64 `json:",omitempty"`
-	Stranded    bool   `json:",omitempty"`
 
 	// These fields need format 8: see [NoteWarning].
 	Warning     string `json:",omitempty"`
@@ -72,8 +71,8 @@ type Detail struct {
 
 	// These fields need format 8: see [Yield].
 	PreemptAfter Millis `json:",omitempty"`
-	Movable      bool   `json:",omitempty"`
 	Priority     int32  `json:",omitempty"` // of the request; 0 without PreemptAfter
+	Movable      bool   `json:",omitempty"`
 	Ripe         bool   `json:",omitempty"` // PreemptAfter has passed
 
 	// These fields need [FormatResults].
