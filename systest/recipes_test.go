@@ -64,7 +64,7 @@ morning() { rm date; hash -r; }
 			`^./nightly\n./nightly\n./report\nnext day\n$`,
 		},
 	} {
-		script := strings.NewReplacer("/usr/local/bin/", "./", "--lock nightly", "--lock "+c.lock, "logs nightly", "logs "+c.lock).Replace(c.script)
+		script := strings.NewReplacer("/usr/local/bin/", "./", "--lock nightly", "--lock "+c.lock, "--job nightly", "--job "+c.lock, "logs nightly", "logs "+c.lock).Replace(c.script)
 		f.prints(t, c.lock, common+script, c.want)
 	}
 }
