@@ -39,18 +39,25 @@ func (a *attempt) noteRequest() {
 	a.asked.Store(&formerRequests{began: a.began, ended: a.opts.now(), owners: owners})
 }
 
+// successorIn returns the owner of the newer request from a block with the error replaced.
+func successorIn(st transport.Status) string {
+	if st.Owner != "" {
+		return st.Owner
+	}
+	return strings.TrimSuffix(st.Fault.Text, " has made a newer request") // older nodes name it only there
+}
+
 // correctAge makes the request a little younger if its successor is an earlier request of the same job, and
 // reports whether it has. The cluster dates a request by its arrival and its age. Delays and the drift of clocks
 // thus give one moment two slightly different dates.
-func (a *attempt) correctAge(replaced *transport.Fault) bool {
+func (a *attempt) correctAge(successor string) bool {
 	f := a.opts.former
 	if f == nil {
 		return false
 	}
-	// The protocol promises only that the text names the owner.
-	own := slices.ContainsFunc(strings.Fields(replaced.Text), func(word string) bool { return slices.Contains(f.owners, word) })
+	own := slices.Contains(f.owners, successor)
 	now := a.opts.now()
-	drift := (now - f.began) / 10 // as much as the margin of a lease allows
+	drift := (now - f.began) / 10               // as much as the margin of a lease allows
 	latest := min(f.ended+drift+firstSkew, now) // a later request is that of another job with the same owner
 	if !own || a.began >= latest {
 		return false

@@ -355,7 +355,7 @@ func (a *attempt) finish(ctx context.Context, c *conn, st transport.Status, aske
 			// the grant reached us. So ask again.
 			err = again("lock server %v answered %w", c.at, st.Fault)
 		case transport.WordReplaced:
-			corrected := a.correctAge(st.Fault)
+			corrected := a.correctAge(successorIn(st))
 			if corrected {
 				err = errOwnRequest
 			}

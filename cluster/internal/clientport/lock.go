@@ -114,7 +114,7 @@ func (s *session) lockUntil(q *transport.Request, end time.Time) bool {
 	case fsm.Skipped:
 		return s.refuse(skippedFault(res.Owner))
 	case fsm.Replaced:
-		return s.refuse(replacedFault(res.Owner))
+		return s.answer(replacedStatus(res.Owner))
 	case fsm.NotHeld:
 		return s.refuse(staleFault(res.Reason))
 	case fsm.Deadlocked:
@@ -404,7 +404,7 @@ func (s *session) answerWait(n notice, later []notice) bool {
 	case fsm.CauseNone, fsm.CauseUnfit:
 		return s.refuse(transport.Faultf(transport.WordRefused, "%s", n.event.By))
 	case fsm.CauseReplaced:
-		return s.refuse(replacedFault(n.event.By))
+		return s.answer(replacedStatus(n.event.By))
 	case fsm.CauseCancelled:
 		return s.answer(cancelledStatus(n.event.By))
 	case fsm.CauseUnreserved:
@@ -554,6 +554,10 @@ func skippedFault(owner string) *transport.Fault {
 
 func replacedFault(owner string) *transport.Fault {
 	return transport.Faultf(transport.WordReplaced, "%s has made a newer request", owner)
+}
+
+func replacedStatus(owner string) transport.Status {
+	return transport.Status{Owner: owner, Fault: replacedFault(owner)}
 }
 
 // cancelledStatus has the word for a refusal, because released clients ask again after other words.

@@ -1,0 +1,46 @@
+package client
+
+import (
+	"errors"
+	"io"
+	"sync/atomic"
+	"testing"
+
+	"github.com/lockerd/lockerd/transport"
+)
+
+func TestOnlyAnotherJobReplacesAContinuedRequest(t *testing.T) {
+	for _, c := range []struct {
+		name, owner, text string
+		want              error
+	}{
+		{"its own request", "a", "any wording", nil},
+		{"another job", "b", "b has made a newer request", ErrReplaced},
+		{"its own request, at an older node", "", "a has made a newer request", nil},
+		{"another job, at an older node", "", "b has made a newer request", ErrReplaced},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			f := newFake(t, 2, nil)
+			o := Options{Locks: []string{"x"}, User: "a", Record: true}
+			first := newLocker(t, o, f)
+			err := errors.Join(first.Lock(t.Context()), first.Unlock(t.Context()))
+			if err != nil {
+				t.Fatal(err)
+			}
+			var refused atomic.Bool
+			f.setIntercept(func(q transport.Request, w io.Writer) bool {
+				refuses := q.Verb == transport.VerbLock && !refused.Swap(true)
+				if refuses {
+					fault := &transport.Fault{Word: transport.WordReplaced, Text: c.text}
+					_, _ = w.Write(transport.Status{Owner: c.owner, Fault: fault}.Append(nil, 2))
+				}
+				return refuses
+			})
+			o.Continue(first)
+			err = newLocker(t, o, f).Lock(t.Context())
+			if !errors.Is(err, c.want) {
+				t.Errorf("got %v, want %v", err, c.want)
+			}
+		})
+	}
+}
