@@ -100,12 +100,13 @@ func (f *fates) lackTasks() {
 // lackTasksWithRival checks that a job with --newest or --once runs after a shortage, unless a rival has run meanwhile.
 func (f *fates) lackTasksWithRival() {
 	defer f.endTrial()
-	kind := *briefJob
-	kind.newest = !f.chance(3)
-	kind.once = !kind.newest
-	for _, outsider := range []*holderKind{briefJob, &kind} {
+	newest, once := *briefJob, *briefJob
+	newest.newest, once.once = true, true
+	contested := pickOne(f.rng, []*holderKind{&newest, &newest, &once})
+	for _, pair := range [][2]*holderKind{{&newest, briefJob}, {&once, briefJob}, {contested, contested}} {
+		kind, outsider := pair[0], pair[1]
 		time.Sleep(fateWindow)
-		j := f.starveQueue(outsider, &kind)[0]
+		j := f.starveQueue(outsider, kind)[0]
 		f.repair()
 		f.awaitEnd(j)
 		f.locked(func() {

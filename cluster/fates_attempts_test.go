@@ -144,6 +144,7 @@ func (a *fateAttempt) Start(giveBack func(status int)) (failure *keep.Failure) {
 			a.anchor.open.inherited = !j.saves
 		}
 		j.work.handle, j.ticket = a.fateHandle, a.lock.Ticket()
+		j.host.judgeDeadline(j)
 		j.startCommand()
 		j.startGuests()
 	})

@@ -120,6 +120,13 @@ func (f *fates) judgeBeginning(j *fateJob) {
 	}
 }
 
+// judgeDeadline checks a command at its start. lockersh may be stopped at once, and could then set no deadline.
+func (f *fates) judgeDeadline(j *fateJob) {
+	if (j.lease || j.failover) && j.work.deadline.Until == 0 {
+		f.failLocked(j.lock, "UNPROTECTED: %s starts without a deadline", j)
+	}
+}
+
 // judgeFinished checks a job that is over, and had no reason to fail.
 func (f *fates) judgeFinished(j *fateJob) {
 	if !j.task.isFinished() {

@@ -121,7 +121,7 @@ func (f Facts) goesOn() bool {
 	return f.GaveWay && !cancelled && !f.Runner.Finished && !f.Runner.CannotRestore
 }
 
-// awaitTasks ends a call that has had no room from its start, and so leaves the room to the older ones.
+// awaitTasks ends a new call that finds no room, so that the older calls get it.
 func (a *Attempts) awaitTasks(f Facts) Verdict {
 	pause := tasksPause/2 + time.Duration(f.Chance*float64(tasksPause/2)) // jobs must not all take the room at once
 	next, allowed := a.request.after(f.Spent + pause)

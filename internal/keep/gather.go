@@ -45,6 +45,7 @@ func (c *Call) gather(ctx context.Context, request *client.Options, d time.Durat
 }
 
 // idleRequest asks for the same locks as o, without waiting. Its hold is no run, and displaces no job.
+// The Reason keeps it from a server of IPC::Locker, which would take its release for that of the job.
 func idleRequest(o client.Options, limit time.Duration) client.Options {
 	return client.Options{
 		Hosts: o.Hosts, Port: o.Port, Family: o.Family, KeyFile: o.KeyFile, TLS: o.TLS, Dial: o.Dial, Simulated: o.Simulated,

@@ -167,8 +167,18 @@ var mistakes = []mistake{
 		"internal/herd/herd.go", "h.doomed() || h.WaitAll", "h.WaitAll",
 		simulation("break", 1, "UNPROTECTED"),
 	},
+	{
+		"grace-in-pause", "a paused job is continued to hear of its loss",
+		"internal/herd/end.go", "grace <= 0 || s.Held || s.late", "grace <= 0",
+		ownTest("./internal/herd", "TestScripts"),
+	},
 
 	// The attempts of a job.
+	{
+		"start-before-deadline", "a command starts before it has a deadline",
+		"internal/keep/call.go", "granted(l.Grant().Since)", "",
+		simulation("early-cut", 1, "UNPROTECTED"),
+	},
 	{
 		"finished-goes-on", "a job that has finished while it gave way asks again",
 		"internal/holder/again.go", " && !f.Runner.Finished", "",
@@ -187,6 +197,11 @@ var mistakes = []mistake{
 	{
 		"replaced-by-itself", "a job takes its own earlier request for a newer one",
 		"client/continue.go", "!own || ", "own || ",
+		simulation("no-tasks-rival", 1, "NOT RUN"),
+	},
+	{
+		"unused-grant-counts", "a grant that was given back counts as the run of --once",
+		"internal/keep/hold.go", "err = l.Undo(ctx)", "err = l.Unlock(ctx)",
 		simulation("no-tasks-rival", 1, "NOT RUN"),
 	},
 	{
