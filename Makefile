@@ -6,6 +6,7 @@
 # make apidiff compares the exported Go names with those of the last release
 # make jepsen breaks real clusters on purpose, for a few minutes, as root
 # make vmtest tests the Debian packages in a booted guest, as root
+# make nfstest tests locks on real NFS, in a booted guest
 # make kubetest tests deploy/kubernetes on real kubelets, as root
 # make versus compares the speed with that of other products: see bench/README.md
 # make vulncheck fails if the code reaches a known vulnerability
@@ -126,7 +127,7 @@ vulncheck:
 sbom:
 	@scripts/sbom $(CYCLONEDX)
 
-.PHONY: programs install deb debtest rpm rpmtest vmtest kubetest dist distcheck ports
+.PHONY: programs install deb debtest rpm rpmtest vmtest nfstest kubetest dist distcheck ports
 
 # install copies the results of the last make build, so that root needs no Go.
 install:
@@ -148,6 +149,10 @@ rpmtest: build
 # For example: make vmtest STEPS='start install init cron'
 vmtest: build
 	scripts/vmtest/run $(VERSION) $(STEPS)
+
+# For example: make nfstest STEPS='handover cost'
+nfstest: programs
+	scripts/nfstest/run $(STEPS)
 
 # For example: make kubetest STEPS='install killed'
 kubetest:
