@@ -61,8 +61,8 @@ func TestSimulatedStatusWarnsOfAStuckHold(t *testing.T) {
 				_, err = n.Submit(t.Context(), c)
 				nodetest.Must(t, err)
 			}
-			if p := finding(t, n, says); p.Text != "" {
-				t.Errorf("without a waiter: got %+v", p)
+			if p := finding(t, n, says); p.Severity != api.Notice {
+				t.Errorf("without a waiter: got %+v, want a notice", p)
 			}
 			_, _, err = n.Acquire(t.Context(), fsm.Acquire{Owner: "bob", Locks: []string{"secret"}, Block: true}, func(fsm.Event) {})
 			nodetest.Must(t, err)

@@ -55,7 +55,7 @@ func TestAPidOfAContainerIsNotTakenForTheHosts(t *testing.T) {
 		{"pod", 8, "no_node", true},
 		{"lone", 7, "no_node", true},
 		{"w2", 7, `0 in ""`, true},
-		{"w2", 8, "contained", true},
+		{"w2", 8, "runs in a container", true},
 	} {
 		got := firstReport(d.Route(Place{host: c.host, pid: c.pid}), transport.Watched{Host: c.host, PID: c.pid})
 		if !strings.Contains(fmt.Sprint(got), c.want) || (got.Birth == "") != c.pidstatd {

@@ -63,7 +63,7 @@ func TestNodeSaysEndedOnlyIfCertain(t *testing.T) {
 		{host, 9, birthOf(99, birth.Tag(container)), "unknown"},
 		{host, 9, "nonsense", "unknown"},
 		{container, 7, "", "alive"},
-		{container, 9, "", "unknown"},
+		{container, 9, "", "contained"},
 		{container, 9, birthOf(99, birth.Tag(container)), "ended"},
 	} {
 		l := starts{7: 100, 8: 0}.local(c.boot)
