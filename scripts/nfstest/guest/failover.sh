@@ -53,7 +53,7 @@ end_writers() {
 	: >end
 	each await_end old
 	each await_end new
-	on w1 sync -f /nfs4.2 /nfs3
+	on w1 sync -f /nfs4.2 /nfs3 2>/dev/null # this fails if the server has refused a late write
 	sleep 10
 	each count_lines
 }
