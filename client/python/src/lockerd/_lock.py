@@ -16,7 +16,20 @@ from ._errors import Error
 from ._host import _is_uwsgi_master
 from ._request import _Request, _requests
 from ._search import _Background
-from ._terms import _MAX_REASON, _MAX_TAKE, Choice, _Amount, _amounts, _choice, _job_name, _Terms, _ticket, _whole, _with_pools, any_of
+from ._terms import (
+    _MAX_REASON,
+    _MAX_TAKE,
+    Choice,
+    _Amount,
+    _amounts,
+    _choice,
+    _job_name,
+    _Terms,
+    _ticket,
+    _whole,
+    _with_pools,
+    any_of,
+)
 from ._threads import _await_last_thread
 from ._times import _MAX_NOTICE, _MIN_LEASE, _NOTICE, _PATIENCE, _RESERVE_LEASE, _duration, _wait_limit
 from ._uses import _Turns, _Use
