@@ -28,11 +28,14 @@ import (
 // and the node's log must match the pattern.
 func (d *desk) refused(n *farm.Node, code int, reason, pattern, script string) {
 	d.t.Helper()
-	before := refusals(d.t, n, reason)
+	before, want := refusals(d.t, n, reason), 1
+	if strings.Contains(script, "lockersh") {
+		want++ // the report of the failed call is refused too
+	}
 	d.expect(code, pattern, script)
 	line := regexp.MustCompile(`refused: what=\S.* who=\S.* from=\S+ reason=` + reason + ` why=.*` + pattern)
-	if got := refusals(d.t, n, reason); got != before+1 || !line.MatchString(n.Log()) {
-		d.t.Errorf("%s: counted %d refusals, want 1 and a line in the log:\n%s", script, got-before, lastLines(n.Log(), 3))
+	if got := refusals(d.t, n, reason); got != before+want || !line.MatchString(n.Log()) {
+		d.t.Errorf("%s: counted %d refusals, want %d and a line in the log:\n%s", script, got-before, want, lastLines(n.Log(), 3))
 	}
 }
 
