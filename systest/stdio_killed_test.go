@@ -38,7 +38,7 @@ func TestKilledProgramInJavaOrNodeHasFailed(t *testing.T) {
 			must(t, os.WriteFile(d.path(c.file), []byte(c.text), 0o600))
 			d.expect(0, "^$", c.build)
 			d.expect(0, "", awaitFunction+c.run+` >out & await grep -qs held out; kill -9 $!; lockersh --lock work true`)
-			d.expect(1, `has failed at .*: exit 1\n`, "lockctl jobs --lock work --check")
+			d.expect(1, `has failed at .*: exit 1; a later run has succeeded, but was no repetition`, "lockctl jobs --lock work --check")
 		})
 	}
 }
