@@ -93,10 +93,10 @@ race:
 # processors, and those of ./freezer start 5,000 processes instead of 300. The scripts about
 # the limit of tasks run whole only here, because the race detector lets the C library start the threads.
 sim:
-	$(TEST) -run 'Simulated|Cost|AllOrders|SimpleModel|ClosesACycle' ./cluster ./cluster/internal/evidence ./fsm
+	$(TEST) -timeout 40m -run 'Simulated|Cost|AllOrders|SimpleModel|ClosesACycle' ./cluster ./cluster/internal/evidence ./fsm
 	$(TEST) -run '^(TestMachine|TestForkBombsDoNotEscape|TestRepeatedlyForkingProcessIsStopped)$$' ./freezer
 	$(TEST) -run '^TestScripts$$/^limits-' ./cmd/lockersh
-	$(TEST) ./jepsen/mistakes
+	$(TEST) -timeout 40m ./jepsen/mistakes
 
 # The console in a real Chromium. With -v, the test says so if it is skipped.
 browser:
