@@ -68,10 +68,17 @@ func parse(fs *pflag.FlagSet, args []string, mixed bool) (words []string, litera
 			if args, err = u.apply(fs, args); err != nil {
 				return nil, false, err
 			}
+			_ = fs.SetAnnotation(u.flag.Name, spelling, []string{arg}) // it fails for unknown names only
 		}
 	}
 	return words, false, nil
 }
+
+const spelling = "spelling"
+
+// Spelling returns the last word of the command line that has set a flag, such as -h for --help. It is
+// empty if [Parse] has not set the flag.
+func Spelling(f *pflag.Flag) string { return strings.Join(f.Annotations[spelling], "") }
 
 // use is one occurrence of an option on the command line.
 type use struct {

@@ -115,8 +115,8 @@ func flags(o *options) *pflag.FlagSet {
 	getopt.Later(fs, "default-failover")
 	fs.BoolVar(&o.debug, "debug", false, "log more details")
 	fs.BoolVar(&o.nofork, "nofork", false, "has no effect, because lockerd never forks; accepted for old command lines")
-	fs.BoolVar(&o.version, "version", false, "print the version")
-	fs.BoolVar(&o.help, "help", false, "print this text")
+	fs.BoolVarP(&o.version, "version", "V", false, "print the version")
+	fs.BoolVarP(&o.help, "help", "h", false, "print this text; -h prints a summary")
 	getopt.Original(fs, "help", "version", "debug", "host", "port", "path", "nofork")
 	getopt.AllowEmptyList(fs, "join", "http-names", "executors", "protect")
 	return fs
@@ -140,11 +140,11 @@ func parse(args []string, getenv func(string) string) (*options, *pflag.FlagSet,
 	words, err := getopt.Parse(fs, args, true)
 	switch {
 	case err != nil:
-		return nil, nil, usagef("%w", suggest.Or(err, ", see lockerd --help"))
+		return nil, nil, usagef("%w", suggest.Or(err, ", see lockerd -h"))
 	case o.help || o.version:
 		return o, fs, nil
 	case len(words) > 0:
-		return nil, nil, usagef("unexpected argument %s: lockerd takes only options", getopt.Quote(words[0]))
+		return nil, nil, usagef("unexpected argument %s: lockerd takes only options, see lockerd -h", getopt.Quote(words[0]))
 	}
 	if err := getopt.RefuseEmpty(fs, o.mayBeEmpty()...); err != nil {
 		return nil, nil, usageError{err}
@@ -435,4 +435,34 @@ Examples:
           --executors fs --hooks /etc/hooks.d  the same, with freezes
 `
 
-func help(fs *pflag.FlagSet) string { return helpHead + fs.FlagUsagesWrapped(80) + helpTail }
+// shortHelp fits a terminal of 80 by 24, with the next prompt.
+const shortHelp = `Usage: lockerd [OPTION]...
+Run a node of a lock cluster, in the foreground.
+
+  lockerd                             a cluster of one node, for this host
+  lockctl init lock1 lock2 lock3      write the files and keys for a cluster
+  lockerd --config /etc/lockerd.toml  a node of that cluster
+
+      --config FILE         read options from this TOML file
+      --check               test the options and keys, and exit
+      --name NAME           name of the node (default the host's name)
+      --data-dir DIRECTORY  where the node stores its data
+      --host ADDRESS        address for clients (default localhost)
+      --port PORT           port for clients (default 1751)
+      --http ADDRESS        console, API and metrics (default 127.0.0.1:1755)
+      --join HOST:PORT,...  gossip addresses of other nodes
+      --bootstrap-expect N  form a cluster when N servers have found each other
+      --agent               serve clients, but have no vote and no log
+      --key-file FILE       the cluster's key
+      --debug               log more details
+  -V, --version             print the version
+
+All options and exit statuses: lockerd --help. Health: lockctl status.
+`
+
+func help(fs *pflag.FlagSet) string {
+	if getopt.Spelling(fs.Lookup("help")) == "-h" {
+		return shortHelp
+	}
+	return helpHead + fs.FlagUsagesWrapped(80) + helpTail
+}

@@ -11,3 +11,5 @@ import (
 func TestAbbreviations(t *testing.T) {
 	getopttest.Abbreviations(t, "lockerd", func() *pflag.FlagSet { return flags(&options{}) })
 }
+
+func TestShortHelpFitsAScreen(t *testing.T) { getopttest.ShortHelp(t, shortHelp, flags(&options{})) }

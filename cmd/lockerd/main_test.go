@@ -254,7 +254,7 @@ func TestUnixSocketOfKilledNodeIsReplaced(t *testing.T) {
 func TestHelpAndVersion(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	for arg, want := range map[string]string{"--help": "Exit status:", "--version": "Version: " + version + "\n", "-vers": "Version: "} {
+	for arg, want := range map[string]string{"--help": "Exit status:", "--version": "Version: " + version + "\n", "-vers": "Version: ", "-v": "Version: ", "-V": "Version: ", "-h": shortHelp} {
 		cmd := exec.CommandContext(ctx, os.Args[0], arg)
 		cmd.Env = append(os.Environ(), "TEST_MAIN_OF_LOCKERD=1")
 		out, err := cmd.Output()

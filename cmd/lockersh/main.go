@@ -92,6 +92,9 @@ func run(args []string) int {
 		fmt.Fprintf(os.Stderr, "%%Error: %v\n", err)
 		return exitUsage
 	}
+	if opt.ShortHelp {
+		return program.Print(options.ShortHelpText)
+	}
 	if opt.Help {
 		return program.Print(options.HelpText())
 	}
@@ -194,7 +197,7 @@ func failed(code int, err error) int {
 		}
 		return 128 + int(err)
 	case misuse:
-		fmt.Fprintf(os.Stderr, "%%Error: %v; see --help\n", err)
+		fmt.Fprintf(os.Stderr, "%%Error: %v; see lockersh -h\n", err)
 		return exitUsage
 	}
 	fmt.Fprintln(stderr, "lockersh:", err)

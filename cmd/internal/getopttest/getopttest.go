@@ -1,9 +1,10 @@
 // Package getopttest checks that a program accepts the options of IPC::Locker's program of the
-// same name, in every abbreviated form.
+// same name, in every abbreviated form. It also checks the text of -h.
 package getopttest
 
 import (
 	_ "embed"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -43,5 +44,19 @@ func Abbreviations(t *testing.T, program string, flags func() *pflag.FlagSet) {
 	}
 	if tried == 0 {
 		t.Errorf("abbreviations.txt has no options of %s", program)
+	}
+}
+
+// ShortHelp checks that the text of -h fits a terminal with the next prompt, and names only options of fs.
+func ShortHelp(t *testing.T, text string, fs *pflag.FlagSet) {
+	t.Helper()
+	if strings.Count(text, "\n") > 23 || regexp.MustCompile(`.{80}`).MatchString(text) {
+		t.Errorf("the text exceeds 23 lines or 79 columns:\n%s", text)
+	}
+	for _, m := range regexp.MustCompile(`(?:-(\w), )?--([a-z-]+)`).FindAllStringSubmatch(text, -1) {
+		f := fs.Lookup(m[2])
+		if f == nil || m[1] != "" && m[1] != f.Shorthand {
+			t.Errorf("the program has no option %s", m[0])
+		}
 	}
 }

@@ -17,7 +17,6 @@ import (
 	"github.com/lockerd/lockerd/internal/clientconfig"
 	"github.com/lockerd/lockerd/internal/holder"
 	"github.com/lockerd/lockerd/internal/holdtime"
-	"github.com/lockerd/lockerd/internal/suggest"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/pidprobe"
 )
@@ -150,10 +149,11 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.BoolVar(&r.ignoreDefaults, "ignore-defaults", false, "ignore the table [lockersh] of client.toml, and the servers' failover time")
 	fs.BoolVar(&r.list, "locklist", false, "print the held locks and their owners, and run no command")
 	fs.BoolVar(&r.json, "json", false, "with --locklist: print the whole table as JSON, with fences and queues")
-	fs.BoolVar(&r.verbose, "verbose", false, "say who holds the lock, your place in the queue, and when you get the lock")
+	fs.BoolVarP(&r.verbose, "verbose", "v", false, "say who holds the lock, your place in the queue, and when you get the lock")
 	fs.BoolVar(&r.debug, "debug", false, "no effect; accepted for old command lines")
 	addFlockOptions(fs, r)
-	r.Add(fs)
+	fs.BoolVarP(&r.Help, "help", "h", false, "print this text; -h prints a summary")
+	fs.BoolVarP(&r.Version, "version", "V", false, "print the version")
 	getopt.Later(fs, "guests", "failover", "take", "ticket", "reason", "newest", "replace", "print-env", "stdio", "notice", "docker")
 	getopt.Later(fs, "preemptible", "min-run", "log")
 	getopt.Later(fs, "log-direct", "files", "accept-late-writes")
@@ -171,12 +171,13 @@ func (at site) parse(args []string) (*Options, error) {
 	fs := flags(&r)
 	words, literal, err := getopt.ParseCommand(fs, args)
 	if err != nil {
-		return nil, suggest.Or(err, ", see lockersh --help")
+		return nil, advise(err)
 	}
 	s := &Options{Standard: r.Standard, List: r.list, JSON: r.json, Verbose: r.verbose, Quiet: r.quiet, FenceFD: -1, ignoreDefaults: r.ignoreDefaults, terminal: at.terminal}
 	s.Docker, s.Stdio, s.LogPath, s.LogDirect = r.docker, r.stdio, r.log, r.logDirect
 	s.Config = clientconfig.Config{Servers: at.Servers, Keys: at.Keys}
 	if s.Asked() {
+		s.ShortHelp = getopt.Spelling(fs.Lookup("help")) == "-h"
 		return s, nil
 	}
 	if words, literal, err = readFlock(&r, fs, words, literal); err != nil {
@@ -232,6 +233,7 @@ func (at site) parse(args []string) (*Options, error) {
 		return nil, noLock(words)
 	}
 	s.warnOfNames(&r)
+	s.warnOfNoWait(&r, fs)
 	if err := checkSystem(at.goos, &r, fs.Changed("for")); err != nil {
 		return nil, err
 	}
@@ -306,7 +308,7 @@ func (s *Options) readCommand(r *raw, words []string, literal bool) (err error) 
 // means that the command line has --for.
 func (s *Options) readProcess(r *raw, words []string, hasPID bool) (err error) {
 	if len(words) > 0 {
-		return errors.New("--for and --release run no command: remove the words after the options, or see --help")
+		return errors.New("--for and --release run no command: remove the words after the options, or see lockersh -h")
 	}
 	s.Release, s.NamesProcess = r.release, hasPID
 	s.Process = int32(os.Getppid())
@@ -345,7 +347,7 @@ func checkInherited(fd int) error {
 // readStdio checks the rest of a command line with --stdio.
 func readStdio(words []string) error {
 	if len(words) > 0 {
-		return errors.New("--stdio runs no command: remove the words after the options, or see --help")
+		return errors.New("--stdio runs no command: remove the words after the options, or see lockersh -h")
 	}
 	return nil
 }

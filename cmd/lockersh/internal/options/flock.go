@@ -65,5 +65,5 @@ func noLock(words []string) error {
 	if likeFile {
 		return errors.New("--lock not specified; unlike flock, lockersh takes no file: write --lock NAME -- COMMAND")
 	}
-	return errors.New("--lock not specified; see --help")
+	return errors.New("--lock not specified; see lockersh -h")
 }

@@ -26,6 +26,7 @@ func TestOptionsOfFlock(t *testing.T) {
 	t.Setenv("SHELL", "/bin/bash")
 	for same, forms := range map[string][]string{
 		"c":                              {"-x c", "--exclusive c", "-s -x c", "--slots 2 -x c"},
+		"--verbose c":                    {"-v c", "-xv c"},
 		"--shared c":                     {"-s c", "-xs c"},
 		"--try --busy-status 1 c":        {"-n c", "--nb c", "--nonblock c", "-xn c", "-en c", "-w 0 c"},
 		"--try --busy-status 0 c":        {"-n -E 0 c", "-E0 -n c", "-nE 0 c", "--conflict-exit-code=0 -n c", "--busy-status 0 -n c"},
@@ -53,6 +54,8 @@ func TestMistakesInOptionsAreNamed(t *testing.T) {
 		"-c a --for 1":         "run no command",
 		"--lock -- c":          "is a variable empty?",
 		"--locklist --for 1":   "only prints",
+		"--ttl 30 c":           "use --hold",
+		"--ttl=30 c":           "use --hold",
 		"--timout 5 c":         "did you mean --timeout?",
 		"-conect-tries 1 c":    "did you mean --connect-tries?",
 		"--non-block c":        "did you mean --nonblock?",

@@ -35,6 +35,32 @@ func HelpText() string {
 	return usage + text.String() + usageEnd
 }
 
+// ShortHelpText is the text of -h. It fits a terminal of 80 by 24, with the next prompt.
+const ShortHelpText = `Usage: lockersh --lock NAME [OPTION]... -- PROGRAM [ARGUMENT]...
+       lockersh --lock NAME [OPTION]... 'SHELL COMMAND'
+Wait for a lock of the cluster, and hold it while the command runs.
+
+  lockersh --lock db -- ./backup                      one job at a time
+  lockersh --lock nightly --once 10m -- ./report      on one host of many
+  lockersh --lock gpu --slots 8 'echo $LOCKER_SLOTS'  one of 8 GPUs
+
+      --try            if the lock is busy, end at once with status 75
+      --timeout TIME   the same after a wait, such as 90, 10m or 2h
+      --once TIME      skip the command if it was started within this time
+  -s, --shared         share the lock with other jobs that give --shared
+      --slots N        let N jobs run at a time; --take K takes K of the slots
+      --files PATH     protect this file or tree on NFS
+      --hold TIME      end the job when it has had the lock for this time
+      --failover TIME  let the lock move if this host is silent for this time
+      --job NAME       name the work, for lockctl jobs
+      --log FILE       append the job's output to FILE, for lockctl logs
+      --local          lock on this host alone, without a cluster
+  -v, --verbose        say who holds the lock, and your place in the queue
+  -V, --version        print the version
+
+All options and exit statuses: lockersh --help. A busy lock: lockctl why NAME.
+`
+
 const usage = `lockersh - run a command while holding a lock of the cluster
 
 Usage: lockersh --lock NAME [OPTION]... -- PROGRAM [ARGUMENT]...
@@ -65,7 +91,9 @@ cancelled, the lock lasts until the job's last process has ended. If lockersh
 is killed, the command is killed too.
 
 Options can be shortened to any unique prefix. They can begin with one dash,
-and case does not matter. --no-NAME turns off an option that takes no value.
+and the case of a name does not matter. --no-NAME turns off an option that
+takes no value.
+
 SECONDS can have a fraction, or units: 90s, 90min, 1h30m, 1d. The first word
 that is not an option begins the command. Without a number after them, -w is
 short for --wait-all, and -E for --exec.

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/spf13/pflag"
+
+	"github.com/lockerd/lockerd/cmd/internal/getopttest"
 )
 
 func TestHelpNamesEveryOption(t *testing.T) {
@@ -36,6 +38,23 @@ func TestManualHasTheGroupsOfTheHelp(t *testing.T) {
 			if !regexp.MustCompile(`(?m)^\|[^|\n]*--` + name + `[^\w-]`).MatchString(table) {
 				t.Errorf("the manual's table %q lacks --%s", g.title, name)
 			}
+		}
+	}
+}
+
+func TestShortHelpFitsAScreen(t *testing.T) { getopttest.ShortHelp(t, ShortHelpText, Flags()) }
+
+func TestNoWaitKeepsItsMeaningAndNamesTry(t *testing.T) {
+	for args, warns := range map[string]bool{"--nowait": true, "--no-wait": true, "-NoWait": true, "--no-wait-all": false, "--nowait --quiet": false} {
+		s, err := parseArgs(strings.Fields("--lock x --wait-all " + args + " c --nowait"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if s.Job().WaitAll || s.Request().Try {
+			t.Errorf("%s does not mean --no-wait-all", args)
+		}
+		if strings.Contains(strings.Join(s.Warnings, ""), "use --try") != warns {
+			t.Errorf("%s: got the warnings %q; want a hint: %v", args, s.Warnings, warns)
 		}
 	}
 }

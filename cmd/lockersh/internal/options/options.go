@@ -26,6 +26,7 @@ import (
 // Options are the checked command line with its defaults. They do not change after Parse.
 type Options struct {
 	getopt.Standard
+	ShortHelp                  bool // Help comes from -h
 	List, JSON, Verbose, Quiet bool
 	Warnings                   []string // about a command line that may not do what the user means
 

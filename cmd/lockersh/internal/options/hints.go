@@ -1,0 +1,27 @@
+package options
+
+import (
+	"errors"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/suggest"
+)
+
+// advise adds advice to an error of getopt. The users of etcdctl lock expect --ttl.
+func advise(err error) error {
+	if strings.HasPrefix(err.Error(), "unknown option --ttl") {
+		return errors.New("there is no --ttl, because a lock lasts as long as its job; use --hold to limit the job, or --failover to free the lock of a dead host")
+	}
+	return suggest.Or(err, ", see lockersh -h")
+}
+
+// warnOfNoWait warns of --nowait. It looks like --try, but is a released abbreviation of --no-wait-all.
+func (s *Options) warnOfNoWait(r *raw, fs *pflag.FlagSet) {
+	word := getopt.Spelling(fs.Lookup("wait-all"))
+	if strings.EqualFold(strings.ReplaceAll(word, "-", ""), "nowait") && !r.try && !r.quiet {
+		s.warn("%s is short for --no-wait-all, so lockersh still waits for a busy lock; use --try to give up at once", word)
+	}
+}
