@@ -1459,20 +1459,25 @@ class Choice(NamedTuple):
     names: tuple[str, ...]
 
 
-def any_of(*names: str) -> Choice:
+def any_of(*names: str | os.PathLike[str]) -> Choice:
     """Lock(any_of("a", "b")) takes the first lock that is free. Lock.granted says which."""
     return _choice("any", names)
 
 
-def all_of(*names: str) -> Choice:
+def all_of(*names: str | os.PathLike[str]) -> Choice:
     """Lock(all_of("a", "b")) takes all locks in one step, and holds none while it waits."""
     return _choice("all", names)
 
 
-def _choice(kind: str, names: Sequence[str]) -> Choice:
+def _lock_name(name: str | os.PathLike[str]) -> str:
+    """A path is not resolved, so that it names the same lock as its text does in every client."""
+    return _word("lock name", os.fspath(name) if isinstance(name, os.PathLike) else name)
+
+
+def _choice(kind: str, names: Sequence[str | os.PathLike[str]]) -> Choice:
     if not 1 <= len(names) <= _MAX_NAMES:
         raise ValueError(f"{kind}_of needs 1 to {_MAX_NAMES} lock names, not {len(names)}")
-    return Choice(kind, tuple(dict.fromkeys([_word("lock name", name) for name in names])))
+    return Choice(kind, tuple(dict.fromkeys([_lock_name(name) for name in names])))
 
 
 class _Amount(NamedTuple):
@@ -1491,7 +1496,7 @@ def _amounts(take: int | dict[str, int] | None, slots: int | dict[str, int] | No
     )
 
 
-def _with_pools(name: str | Choice, amounts: Sequence[_Amount]) -> Choice:
+def _with_pools(name: str | os.PathLike[str] | Choice, amounts: Sequence[_Amount]) -> Choice:
     choice = name if isinstance(name, Choice) else all_of(name)
     if choice.kind == "any" and len(choice.names) > 1:
         raise ValueError("a request with amounts by name takes all its locks: use all_of")
@@ -3473,7 +3478,7 @@ class Lock:
 
     Threads and tasks that share a Lock take turns, also with shared or slots.
 
-    name: the lock's name, or the result of any_of or all_of.
+    name: the lock's name, or the result of any_of or all_of. A Path stands for its text; no file is used.
     timeout: the longest wait in seconds. None and -1 wait for ever, and 0 does not wait.
     blocking: False is like a timeout of 0.
     on_lost: a function that a background thread calls with the cause when the hold is lost.
@@ -3504,7 +3509,7 @@ class Lock:
 
     def __init__(
         self,
-        name: str | Choice,
+        name: str | os.PathLike[str] | Choice,
         timeout: float | None = None,
         on_lost: Callable[[str], object] | None = None,
         user: str | None = None,
@@ -3540,7 +3545,7 @@ class Lock:
             raise ValueError(f"the lease must be None or from {_MIN_LEASE} to 1e9 seconds, not {lease!r}")
         mode = "shared" if shared else "exclusive" if slots is None else f"slots {_whole('slots', slots, 1, 2**32 - 1)}"
         self._choice = _choice(*name) if isinstance(name, Choice) else None
-        self.name = " ".join(name.names) if isinstance(name, Choice) else _word("lock name", name)
+        self.name = " ".join(name.names) if isinstance(name, Choice) else _lock_name(name)
         if replace is not None and (isinstance(replace, bool) or not 0 < replace <= _MAX_NOTICE):
             raise ValueError(f"replace must be the seconds that the work needs to end, at most {_MAX_NOTICE}, not {replace!r}")
         if notice is None:

@@ -5,6 +5,7 @@ import pickle
 import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 from support import PATIENCE, Case, in_thread, wait_for
 
@@ -12,6 +13,14 @@ from lockerd import Busy, Deadlock, Error, Lock, Lost, Replaced, Stale, all_of, 
 
 
 class Options(Case):
+    def test_path_names_the_same_lock_as_its_text(self) -> None:
+        path = Path("/data", self.name)
+        with Lock(path) as lock:
+            self.assertEqual(lock.granted, (str(path),))
+            for name in str(path), any_of(path), all_of(path, self.name):
+                self.assertRaises(Busy, Lock(name, 0).acquire)
+        self.assertRaisesRegex(ValueError, "blanks", Lock, Path("a b"))
+
     def test_shared_holders_exclude_a_writer(self):
         with Lock(self.name, shared=True), Lock(self.name, shared=True):
             self.assertRaises(Busy, Lock(self.name, 0).acquire)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Callable, NamedTuple, Sequence, TypeVar, 
 
 from ._blocks import _Block, _calling_frame, _TrackedExit
 from ._config import _find_cluster
-from ._connection import _encode, _word
+from ._connection import _encode
 from ._errors import Error
 from ._host import _is_uwsgi_master
 from ._request import _Request, _requests
@@ -24,6 +24,7 @@ from ._terms import (
     _amounts,
     _choice,
     _job_name,
+    _lock_name,
     _Terms,
     _ticket,
     _whole,
@@ -61,7 +62,7 @@ class Lock:
 
     Threads and tasks that share a Lock take turns, also with shared or slots.
 
-    name: the lock's name, or the result of any_of or all_of.
+    name: the lock's name, or the result of any_of or all_of. A Path stands for its text; no file is used.
     timeout: the longest wait in seconds. None and -1 wait for ever, and 0 does not wait.
     blocking: False is like a timeout of 0.
     on_lost: a function that a background thread calls with the cause when the hold is lost.
@@ -92,7 +93,7 @@ class Lock:
 
     def __init__(
         self,
-        name: str | Choice,
+        name: str | os.PathLike[str] | Choice,
         timeout: float | None = None,
         on_lost: Callable[[str], object] | None = None,
         user: str | None = None,
@@ -128,7 +129,7 @@ class Lock:
             raise ValueError(f"the lease must be None or from {_MIN_LEASE} to 1e9 seconds, not {lease!r}")
         mode = "shared" if shared else "exclusive" if slots is None else f"slots {_whole('slots', slots, 1, 2**32 - 1)}"
         self._choice = _choice(*name) if isinstance(name, Choice) else None
-        self.name = " ".join(name.names) if isinstance(name, Choice) else _word("lock name", name)
+        self.name = " ".join(name.names) if isinstance(name, Choice) else _lock_name(name)
         if replace is not None and (isinstance(replace, bool) or not 0 < replace <= _MAX_NOTICE):
             raise ValueError(f"replace must be the seconds that the work needs to end, at most {_MAX_NOTICE}, not {replace!r}")
         if notice is None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from typing import NamedTuple, Sequence
 
@@ -20,20 +21,25 @@ class Choice(NamedTuple):
     names: tuple[str, ...]
 
 
-def any_of(*names: str) -> Choice:
+def any_of(*names: str | os.PathLike[str]) -> Choice:
     """Lock(any_of("a", "b")) takes the first lock that is free. Lock.granted says which."""
     return _choice("any", names)
 
 
-def all_of(*names: str) -> Choice:
+def all_of(*names: str | os.PathLike[str]) -> Choice:
     """Lock(all_of("a", "b")) takes all locks in one step, and holds none while it waits."""
     return _choice("all", names)
 
 
-def _choice(kind: str, names: Sequence[str]) -> Choice:
+def _lock_name(name: str | os.PathLike[str]) -> str:
+    """A path is not resolved, so that it names the same lock as its text does in every client."""
+    return _word("lock name", os.fspath(name) if isinstance(name, os.PathLike) else name)
+
+
+def _choice(kind: str, names: Sequence[str | os.PathLike[str]]) -> Choice:
     if not 1 <= len(names) <= _MAX_NAMES:
         raise ValueError(f"{kind}_of needs 1 to {_MAX_NAMES} lock names, not {len(names)}")
-    return Choice(kind, tuple(dict.fromkeys([_word("lock name", name) for name in names])))
+    return Choice(kind, tuple(dict.fromkeys([_lock_name(name) for name in names])))
 
 
 class _Amount(NamedTuple):
@@ -52,7 +58,7 @@ def _amounts(take: int | dict[str, int] | None, slots: int | dict[str, int] | No
     )
 
 
-def _with_pools(name: str | Choice, amounts: Sequence[_Amount]) -> Choice:
+def _with_pools(name: str | os.PathLike[str] | Choice, amounts: Sequence[_Amount]) -> Choice:
     choice = name if isinstance(name, Choice) else all_of(name)
     if choice.kind == "any" and len(choice.names) > 1:
         raise ValueError("a request with amounts by name takes all its locks: use all_of")
