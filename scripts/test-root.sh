@@ -48,6 +48,24 @@ stub() {
 	done
 }
 
+check_manual() {
+	diff -r docs "$root/usr/share/doc/lockerd/docs" || fail "the manual is not complete"
+	cmp README.md "$root/usr/share/doc/lockerd/README.md"
+	for file in prometheus-alerts.yml grafana-dashboard.json; do
+		cmp "deploy/$file" "$root/usr/share/lockerd/$file"
+	done
+}
+
+# check_import SCHEME: the host's Python imports the client from the root's directory for modules. That
+# directory comes from a scheme of sysconfig. The import leaves a compiled file, as on a real host.
+check_import() {
+	/usr/bin/python3 -I -S - "$1" "$root/usr" <<-'END' || fail "import lockerd has failed"
+		import sys, sysconfig
+		sys.path.append(sysconfig.get_path("purelib", sys.argv[1], {"base": sys.argv[2]}))
+		from lockerd import Lock
+	END
+}
+
 # try_services starts the programs as their units say, and uses them. It sets state to lockerd's
 # directory, and data to the files there.
 try_services() {

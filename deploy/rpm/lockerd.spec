@@ -29,12 +29,14 @@ This package has the node (lockerd), pidstatd, and their systemd units.
 %package client
 Summary: Programs that use the locks of a lockerd cluster
 AutoReqProv: no
-Requires(post,postun): coreutils
+Requires(post,preun,postun): coreutils
 
 %description client
 lockersh runs a command under a lock. lockctl shows and administers the
 cluster. lockerd-pidstat, pidwatch and uriexec replace the programs of
 IPC::Locker. Without sysstat, lockerd-pidstat also has the name pidstat.
+
+This package also has the manual, the alert rules, and the Python module.
 
 %package tools
 Summary: Programs that freeze and checkpoint processes
@@ -88,6 +90,10 @@ fi
 
 %triggerpostun client -- sysstat
 [ -e /usr/bin/pidstat ] || [ -L /usr/bin/pidstat ] || ln -s lockerd-pidstat /usr/bin/pidstat
+
+%preun client
+# Python writes these files when root imports the client.
+rm -f /usr/lib/python3.*/site-packages/__pycache__/lockerd.*.pyc
 
 %postun client
 if [ "$1" = 0 ] && [ "$(readlink /usr/bin/pidstat)" = lockerd-pidstat ]; then
