@@ -186,6 +186,7 @@ func TestPythonExamplesRunFromTheInstalledPackage(t *testing.T) {
 		`^rotating\ntraining on gpu0\nsending\n$`,
 		`^(simulating \w+\n){3}$`,
 		`^\[1, 2, 6\]\n$`,
+		`^holding /data/cache.lock\n$`,
 	}
 	if len(examples) != len(outputs) {
 		t.Fatalf("docs/guides/clients.md has %d examples in Python, and this test knows the output of %d", len(examples), len(outputs))

@@ -1,6 +1,9 @@
 package systest
 
 import (
+	"cmp"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -97,4 +100,86 @@ until ssh web1 test -s runs </dev/null >/dev/null 2>&1; do kill -0 $! || exit; s
 kill $!
 `+recipe[0]+`echo status $?; ssh web1 'cat runs; rm runs ended'`, `\nstatus 0\nbegins\nends\nbegins\n$`)
 	}
+}
+
+// saveRecipes writes the blocks of a section to scripts with these names.
+func (d *desk) saveRecipes(heading string, names ...string) {
+	d.t.Helper()
+	blocks := commandsBelow(d.t, recipesPage, heading)
+	for i, name := range names {
+		must(d.t, os.WriteFile(d.path(name), []byte(blocks[i]), 0o600))
+	}
+}
+
+func TestRecipesForDevicesAndQueues(t *testing.T) {
+	d := newResultsDesk(t)
+	d.expect(0, "", `printf '#!/bin/sh\necho "$*"; [ "$1" != bad ]\n' | tee test flash >convert; chmod +x test flash convert`)
+
+	d.saveRecipes("A wrapper that sets the GPU", "with-gpu")
+	d.expect(0, `^<a  b><><\$x;'><--try>$`, `sh with-gpu printf '<%s>' 'a  b' '' "\$x;'" --try`)
+	d.expect(0, "^1\n$", `lockersh --lock "gpu/$(hostname)" --slots 8 --for $$; sh with-gpu printenv CUDA_VISIBLE_DEVICES`)
+
+	d.saveRecipes("Boards in turn", "next", "each")
+	d.expect(0, "^board2\nboard3\nboard1\n$", `for n in 1 2 3; do ID=$n sh next; done`)
+	d.expect(0, "^board1\n$", `ID=1 lockersh --lock board2 -- sh next`)
+	d.expect(0, "^board1\nboard2\nboard3\n$", `sh each`)
+
+	d.saveRecipes("Any board with any analyser", "pools", "nested")
+	d.expect(0, "^1 0\n$", `lockersh --slots boards=4 -- sh pools`)
+	d.expect(0, "^board1 analyser2\n$", `lockersh --lock analyser1 -- sh nested`)
+
+	d.saveRecipes("CI: a lab device for several steps", "steps")
+	d.expect(0, "board1\nboard1\n600\n$", `umask 022; sh -e steps; stat -c %a ticket`)
+
+	d.saveRecipes("A long queue of jobs", "queue")
+	d.expect(123, `^(.+\n){16}$`, `{ echo bad; echo "it's one"; seq 14; } >parts; sh queue`)
+	d.expect(0, "part-bad", "lockctl jobs --lock convert")
+}
+
+// Pipeline 2 pushes before pipeline 3, but asks after it. Pipeline 1 comes when all is over.
+func TestRecipeDeploysTheLatestCommitInAnyOrder(t *testing.T) {
+	testenv.NeedProgram(t, "git")
+	d := newResultsDesk(t)
+	d.saveRecipes("CI: deploy only the latest commit", "recipe")
+	d.expect(0, "\nlive: 3\n$", awaitFunction+`export GIT_CONFIG_GLOBAL=/dev/null
+		git init -q origin; cd origin
+		for n in 1 2 3; do
+			echo "echo $n >>../live" >deploy; chmod +x deploy; git add deploy
+			git -c user.name=ann -c user.email=ann@example.com commit -qm $n; git clone -q . ../$n
+		done; cd ..
+		pipeline() (cd $1; COMMIT=$(git rev-parse HEAD) sh -c "$(sed -n "$2" ../recipe)")
+		queued() { lockersh --locklist --json | tr -d ' \n' | grep -qF '"waiters":[{'; }
+		lockersh --lock deploy-production --for $$
+		pipeline 2 1p
+		pipeline 3 p & third=$!
+		await queued
+		pipeline 2 '2,$p' &
+		wait $third; lockersh --lock deploy-production --release; wait $!
+		pipeline 1 p || echo live: $(cat live)`)
+}
+
+func TestRecipeForAMigrationLeavesNoStatementBehind(t *testing.T) {
+	testenv.NeedRoot(t, "the database runs in a user namespace")
+	found := must1(filepath.Glob(filepath.Join(cmp.Or(os.Getenv(postgresEnv), "/"), "usr/lib/postgresql/*/bin/initdb")))(t)
+	if len(found) == 0 {
+		testenv.Missing(t, "PostgreSQL")
+	}
+	d := newResultsDesk(t)
+	d.saveRecipes("A database migration", "recipe")
+	// The full path of the socket could be too long.
+	d.env = append(d.env, "POSTGRES="+filepath.Dir(found[0]), "PGHOST=/proc/self/cwd/db", "PGUSER=ann", "PGDATABASE=postgres")
+	d.expect(0, `(?s)canceling statement.*\nstatus 76\n.*status 137\n.*\nrows 1\n$`, awaitFunction+`PATH=$POSTGRES:$PATH
+		user='unshare --map-user=65534 setpriv --pdeathsig QUIT' # PostgreSQL refuses to run as root
+		$user initdb -N -A trust -U ann --no-locale db >log
+		$user postgres -F -D db -h '' -k . 2>>log &
+		trap "kill -QUIT $!; wait $!" EXIT
+		await pg_isready -q; psql -qc 'create table done (step int)'
+		sleepers() { [ "$(psql -Atc "select count(*) from pg_stat_activity where wait_event = 'PgSleep'")" = $1 ]; }
+		printf '%s\n' '\! echo $PPID >pid' 'insert into done values (1);' 'select pg_sleep(600);' >migrate.sql
+		for end in 'lockctl break schema >/dev/null' 'kill -9 $(cat pid)'; do
+			sh recipe & await sleepers 1
+			eval "$end"; wait $! || echo status $?
+			await sleepers 0
+		done
+		sed -i '$d' migrate.sql; sh recipe; echo rows $(psql -Atc 'select count(*) from done')`)
 }
