@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"os"
 	"runtime/debug"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -38,8 +40,9 @@ var noPidstat = []string{"--pidstat-port", "0"}
 
 // farmLoad measures the servers under the load of a batch farm.
 type farmLoad struct {
-	hosts, jobs, waiters, servers int
-	time, failover, jobTime       time.Duration
+	hosts, jobs, burst, waiters, servers int
+	time, failover, jobTime              time.Duration
+	until                                string
 }
 
 func (p *program) farmCommand() *cobra.Command {
@@ -63,7 +66,7 @@ takes %v.
 The phases:
   start     all jobs start, as fast as they get their locks
   steady    a new job replaces each one that ends, here and in all other phases
-  burst     a tenth as many further jobs start within a second, and run for %v
+  burst     the further jobs of --burst start within a second, and run for %v
   arrival   the waiters join the queues of the pools, 1,000 in a second
   queues    like steady, but with these queues, which stay to the end
   fill      requests without an effect fill the log, until a snapshot is due
@@ -74,26 +77,32 @@ The phases:
 Processor time is shown in percent of a core, for the leader, the busiest
 follower, and all agents with their jobs. They all share this machine. Memory is
 the highest peak of a server so far. Disk writes are those of the busiest server.
+An agent reconnects when it has lost its connection to a server that still runs.
 If a phase fails, lockbench still prints the phases before it.
 
-Goals: no job pauses, no grant or renewal takes %[2]v, and the steady phase needs
-under a third of a core on the leader. Beside the queues, 99 of 100 grants take at
-most three times as long as in the steady phase.`, scrapeEvery, seek.LocalPatience, burstLength),
+Goals: no job pauses, no agent reconnects, no grant or renewal takes %[2]v, and the
+steady phase needs under a third of a core on the leader. Beside the queues, 99 of
+100 grants take at most three times as long as in the steady phase.`, scrapeEvery, seek.LocalPatience, burstLength),
 	}
 	f := c.Flags()
 	f.IntVar(&m.hosts, "hosts", 1000, "simulate this `many` hosts")
 	f.IntVar(&m.jobs, "jobs", 100_000, "keep this `many` jobs running")
+	f.IntVar(&m.burst, "burst", 0, "start this `many` jobs in the burst (default: a tenth of --jobs)")
 	f.IntVar(&m.waiters, "waiters", 10_000, "let this `many` further jobs wait for pools")
 	f.IntVar(&m.servers, "servers", 3, "start this `many` servers")
 	f.DurationVar(&m.time, "for", 30*time.Second, "stay in each of the phases steady, queues and snapshot for this `long`")
 	f.DurationVar(&m.failover, "failover", time.Minute, "the jobs' failover `time`")
 	f.DurationVar(&m.jobTime, "job-time", 30*time.Minute, "the mean `time` for which a job runs")
+	f.StringVar(&m.until, "until", phaseNames[len(phaseNames)-1], "stop after this `phase`")
 	f.BoolVar(&p.noGoals, "no-goals", false, "only measure: exit with 0 when goals are missed")
 	return p.bind(c, &m)
 }
 
 func (m *farmLoad) validate() error {
-	return errors.Join(inRange("hosts", m.hosts, 1, maxHosts), inRange("jobs", m.jobs, 1, maxHolds), inRange("waiters", m.waiters, 0, maxHolds),
+	if !slices.Contains(phaseNames[:], m.until) {
+		return fmt.Errorf("--until %q names no phase: choose among %s", m.until, strings.Join(phaseNames[:], ", "))
+	}
+	return errors.Join(inRange("burst", m.burst, 0, maxHolds), inRange("hosts", m.hosts, 1, maxHosts), inRange("jobs", m.jobs, 1, maxHolds), inRange("waiters", m.waiters, 0, maxHolds),
 		inRange("servers", m.servers, 3, maxServers), inRange("for", m.time, time.Millisecond, maxTime),
 		inRange("failover", m.failover, 2*time.Second, maxTime), inRange("job-time", m.jobTime, time.Second, 1000*time.Hour))
 }
@@ -126,17 +135,20 @@ type phase struct {
 	Paused   int            `json:"paused"`
 	Waiting  int            `json:"waiting"` // at the end
 	Killed   int            `json:"killed"`
+
+	Reconnects int `json:"reconnects"`
+	Elections  int `json:"elections"`
 }
 
 func (r *farmResult) table() [][]any {
 	tenths := func(f float64) string { return fmt.Sprintf("%.1f", f) }
 	rows := [][]any{
-		{"phase", "s", "leader %", "follower %", "agents %", "MB", "disk MB/s", "entries/s", "grants", "p50 ms", "p99 ms", "worst ms", "worst renewal ms", "paused", "waiting"},
+		{"phase", "s", "leader %", "follower %", "agents %", "MB", "disk MB/s", "entries/s", "grants", "p50 ms", "p99 ms", "worst ms", "worst renewal ms", "paused", "waiting", "reconnects", "elections"},
 	}
 	for i, p := range r.finished() {
 		rows = append(rows, []any{
 			phaseNames[i], tenths(p.Seconds), tenths(100 * p.Leader), tenths(100 * p.Follower), tenths(100 * p.Agents), p.Memory / megabyte,
-			tenths(p.Disk / megabyte), math.Round(p.Entries), p.Grant.Count, p.Grant, p.Renewal.Worst, p.Paused, p.Waiting,
+			tenths(p.Disk / megabyte), math.Round(p.Entries), p.Grant.Count, p.Grant, p.Renewal.Worst, p.Paused, p.Waiting, p.Reconnects, p.Elections,
 		})
 	}
 	return rows
@@ -151,13 +163,17 @@ func (r *farmResult) finished() []phase {
 }
 
 func (r *farmResult) missed() (missed []string) {
-	paused, worst := 0, loadgen.Millis(0)
+	paused, reconnects, worst := 0, 0, loadgen.Millis(0)
 	for _, p := range r.finished() {
 		paused, worst = paused+p.Paused, max(worst, p.Grant.Worst, p.Renewal.Worst)
+		reconnects += p.Reconnects
 	}
 	missed = tooSlow("the slowest answer", worst, seek.LocalPatience)
 	if paused > 0 {
 		missed = append(missed, fmt.Sprintf("%d jobs had to pause, the goal is none", paused))
+	}
+	if reconnects > 0 {
+		missed = append(missed, fmt.Sprintf("agents had to reconnect %d times, the goal is never", reconnects))
 	}
 	if r.Steady.Leader >= goalCores {
 		missed = append(missed, fmt.Sprintf("the leader needed %.2f cores, the goal is under a third", r.Steady.Leader))
@@ -211,7 +227,7 @@ func (m *farmLoad) run(ctx context.Context, p *program) (_ result, err error) {
 	}{
 		{&r.Start, func(*farm.Node) error { return hosts.Keep(m.jobs, m.jobTime) }},
 		{&r.Steady, func(*farm.Node) error { return ctxtime.Sleep(ctx, m.time) }},
-		{&r.Burst, func(*farm.Node) error { return hosts.Fire(max(m.jobs/10, 1), burstLength) }},
+		{&r.Burst, func(*farm.Node) error { return hosts.Fire(cmp.Or(m.burst, m.jobs/10, 1), burstLength) }},
 		{&r.Arrival, func(*farm.Node) error { return pools.Add(m.waiters) }},
 		{&r.Queues, func(*farm.Node) error { return ctxtime.Sleep(ctx, m.time) }},
 		{&r.Fill, func(*farm.Node) error { return snapshots.provoke(hosts) }},
@@ -227,6 +243,9 @@ func (m *farmLoad) run(ctx context.Context, p *program) (_ result, err error) {
 	} {
 		if *step.into, err = c.measure(ctx, hosts, step.do); err != nil {
 			return nil, unfinished{fmt.Errorf("phase %s: %w", phaseNames[i], err), r}
+		}
+		if phaseNames[i] == m.until {
+			break
 		}
 	}
 	return r, nil
@@ -246,6 +265,7 @@ type reading struct {
 	at     time.Time
 	lead   *farm.Node
 	commit uint64
+	term   uint64
 	used   map[*farm.Node]usage
 	agents time.Duration // the processor time of lockbench, in which the agents run
 }
@@ -257,7 +277,7 @@ func (c *cluster) read(ctx context.Context) (r reading, err error) {
 		return r, err
 	}
 	s, err := r.lead.API().Status(ctx)
-	r.at, r.commit, r.used = time.Now(), s.Commit, make(map[*farm.Node]usage)
+	r.at, r.commit, r.term, r.used = time.Now(), s.Commit, s.Term, make(map[*farm.Node]usage)
 	for _, n := range c.Running() {
 		if err == nil {
 			r.used[n], err = usageOf(n)
@@ -286,6 +306,7 @@ func (c *cluster) measure(ctx context.Context, hosts *simhost.Farm, do func(lead
 	p := phase{
 		Seconds: span.Seconds(), Agents: float64(to.agents-from.agents) / float64(span), Entries: loadgen.Rate(int(to.commit-from.commit), span),
 		Grant: seen.Grants.Spread(), Renewal: seen.Renewals.Spread(), Paused: seen.Paused, Waiting: seen.Waiting, Killed: seen.Killed,
+		Reconnects: seen.Reconnects, Elections: int(to.term - from.term),
 	}
 	for n, u := range to.used {
 		p.Memory, p.Disk = max(p.Memory, u.peak), max(p.Disk, loadgen.Rate(int(u.written-from.used[n].written), span))

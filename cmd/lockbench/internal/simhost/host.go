@@ -10,6 +10,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,6 +21,7 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/loadgen"
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/transport"
 )
 
 const (
@@ -64,6 +66,7 @@ type Tally struct {
 	Paused           int             // jobs that lockersh would have paused
 	Killed           int
 	Waiting          int // jobs that are in a queue now
+	Reconnects       int // connections of an agent to a server, other than the first
 }
 
 type host struct {
@@ -137,7 +140,7 @@ func (f *Farm) startAgent(ctx context.Context, h *host) error {
 		Name: h.name, Host: h.name, SimulatedBoot: h.boot, Agent: true, Version: product.Version,
 		Servers: f.Servers, Access: cluster.Access{KeyFile: f.AgentKey}, Logger: hclog.NewNullLogger(),
 		NoLeaderGrace: loadgen.ReplyTime, // lockersh would retry
-		Processes:     h.processes.open,
+		Processes:     h.processes.open, Dial: f.dialer(),
 	}
 	agent, err := cluster.Open(f.ctx, cfg)
 	if err != nil {
@@ -146,6 +149,24 @@ func (f *Farm) startAgent(ctx context.Context, h *host) error {
 	h.agent, h.restarted = agent, make(chan struct{})
 	_, err = h.agent.Submit(ctx, fsm.Tick{})
 	return err
+}
+
+// dialer returns the dialer for one agent. It counts Tally.Reconnects.
+func (f *Farm) dialer() func(context.Context, string) (net.Conn, error) {
+	met := make(map[string]bool) // guarded by f.mu
+	return func(ctx context.Context, addr string) (net.Conn, error) {
+		conn, err := new(transport.Dialer).Dial(ctx, addr)
+		if err != nil {
+			return nil, err
+		}
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		if met[addr] {
+			f.tally.Reconnects++
+		}
+		met[addr] = true
+		return conn, nil
+	}
 }
 
 // Close stops the jobs and the agents. It releases no locks.
