@@ -117,7 +117,7 @@ func run(args []string, getenv func(string) string, signals <-chan os.Signal, st
 		return exitOK
 	}
 
-	tuneCollector(!o.agent, getenv, memlimit.FromCgroup, log)
+	tuneCollector(!o.agent, getenv, memlimit.FromCgroup, memlimit.FromSystem, log)
 	ports, err := o.listen(ctx, log)
 	if err != nil {
 		return printError(stderr, err)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"math"
 	"runtime"
@@ -13,9 +14,9 @@ import (
 
 // By default, Go collects garbage when the heap has doubled. That is too often for a small table, and
 // wastes memory with a large one. So a server's heap may grow by minGrowth percent, or by minHeadroom bytes
-// if that is more.
+// if that is more. Near the memory limit, Go collects sooner by itself.
 const (
-	minGrowth   = 15
+	minGrowth   = 60
 	minHeadroom = 16 << 20
 
 	// Go treats a smaller heap as if it had this size: see defaultHeapMinimum in runtime/mgcpacer.go.
@@ -23,7 +24,7 @@ const (
 )
 
 // tuneCollector sets up the garbage collector of this process. GOMEMLIMIT and GOGC have precedence.
-func tuneCollector(server bool, getenv func(string) string, cgroupLimit memlimit.Provider, log hclog.Logger) {
+func tuneCollector(server bool, getenv func(string) string, cgroupLimit, ofHost memlimit.Provider, log hclog.Logger) {
 	if getenv("GOMEMLIMIT") == "" {
 		switch limit, err := cgroupLimit(); {
 		case err == nil:
@@ -32,6 +33,7 @@ func tuneCollector(server bool, getenv func(string) string, cgroupLimit memlimit
 		case !errors.Is(err, memlimit.ErrNoLimit):
 			log.Debug("cannot read the memory limit of this cgroup; set GOMEMLIMIT if it has one", "error", err)
 		}
+		debug.SetMemoryLimit(cmp.Or(usableMemory(ofHost), math.MaxInt64))
 	}
 	if server && getenv("GOGC") == "" {
 		paceCollector(0)

@@ -24,10 +24,10 @@ func TestCgroupLimitsMemoryUnlessTheOperatorDoes(t *testing.T) {
 		variable string
 		err      error
 		want     int64
-	}{{"", nil, 8e9}, {"off", nil, math.MaxInt64}, {"", memlimit.ErrNoLimit, math.MaxInt64}, {"", memlimit.ErrNoCgroup, math.MaxInt64}} {
+	}{{"", nil, 8e9}, {"off", nil, math.MaxInt64}, {"", memlimit.ErrNoLimit, 16e9}, {"", memlimit.ErrNoCgroup, 16e9}} {
 		debug.SetMemoryLimit(math.MaxInt64)
 		getenv := func(name string) string { return map[string]string{"GOMEMLIMIT": c.variable}[name] }
-		tuneCollector(false, getenv, func() (uint64, error) { return 10e9, c.err }, hclog.NewNullLogger())
+		tuneCollector(false, getenv, func() (uint64, error) { return 10e9, c.err }, memlimit.Limit(20e9), hclog.NewNullLogger())
 		if got := debug.SetMemoryLimit(-1); got != c.want {
 			t.Errorf("%+v: the limit is %d", c, got)
 		}
