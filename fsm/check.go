@@ -276,7 +276,7 @@ func (m *Machine) checkDeadlines() error {
 			return fmt.Errorf("I7: the deadline of fence %d is misplaced", c.hold.Fence)
 		case at <= m.now:
 			return fmt.Errorf("I7: fence %d should have ended at %d", c.hold.Fence, at)
-		case c.timer > 0 && m.deadlines[c.timer].before(m.deadlines[(c.timer-1)/2]):
+		case c.timer > 0 && m.deadlines[c.timer].before(m.deadlines[m.deadlines.parent(int(c.timer))]):
 			return errors.New("I7: the deadlines are out of order")
 		}
 	}

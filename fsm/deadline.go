@@ -62,6 +62,9 @@ func (t timer) before(u timer) bool {
 
 func (t timer) movedTo(i int) { t.claim.timer = int32(i) }
 
+// fanOut keeps the heap flat. Each renewal moves a timer through all levels, and each level misses the cache.
+func (timer) fanOut() int { return 8 }
+
 // firstDeadline returns the hold that expires first, or nil, and its deadline.
 func (m *Machine) firstDeadline() (Millis, *claim) {
 	if len(m.deadlines) == 0 {

@@ -18,6 +18,8 @@ func (c candidate) before(d candidate) bool { return c.rank.before(d.rank) }
 
 func (candidate) movedTo(int) {} // only the first candidate is ever removed
 
+func (candidate) fanOut() int { return 2 }
+
 // markDirty makes grantWaiters check l, because the head of its queue may be granted now.
 func (m *Machine) markDirty(l *lock) {
 	m.press(l)

@@ -1,13 +1,19 @@
 package fsm
 
-// heap is a binary heap: neither element 2i+1 nor 2i+2 comes before element i. Unlike with
+// heap is a heap in which no element comes before its parent. Unlike with
 // container/heap, a push or a removal does not allocate an interface value.
 type heap[T heapElement[T]] []T
 
 type heapElement[T any] interface {
 	before(T) bool
 	movedTo(i int) // tells the element its new index
+
+	// fanOut is the number of children, the same for all elements. It decides the order of equal elements,
+	// so it must not change for a type that has such.
+	fanOut() int
 }
+
+func (h heap[T]) parent(i int) int { return (i - 1) / h[i].fanOut() }
 
 func (h *heap[T]) push(v T) {
 	i := len(*h)
@@ -36,7 +42,7 @@ func (h heap[T]) fix(i int) {
 
 func (h heap[T]) up(i int) {
 	for i > 0 {
-		parent := (i - 1) / 2
+		parent := h.parent(i)
 		if !h[i].before(h[parent]) {
 			return
 		}
@@ -47,9 +53,13 @@ func (h heap[T]) up(i int) {
 
 func (h heap[T]) down(i int) {
 	v := h[i]
-	for child := 2*i + 1; child < len(h); child = 2*i + 1 {
-		if child+1 < len(h) && h[child+1].before(h[child]) {
-			child++
+	fanOut := v.fanOut()
+	for first := fanOut*i + 1; first < len(h); first = fanOut*i + 1 {
+		child := first
+		for other := first + 1; other < min(first+fanOut, len(h)); other++ {
+			if h[other].before(h[child]) {
+				child = other
+			}
 		}
 		if !h[child].before(v) {
 			break

@@ -147,6 +147,8 @@ func (c partCursor) before(d partCursor) bool { return byRank(c.claim, d.claim) 
 
 func (partCursor) movedTo(int) {}
 
+func (partCursor) fanOut() int { return 2 }
+
 // partWaiters returns the waiters of some queues by rank. It leaves a queue as soon as that is blocked:
 // see block. The caller may remove the waiter that it has just got.
 func (m *Machine) partWaiters(queues []partQueue, blocked map[partQueue]bool) iter.Seq[*claim] {

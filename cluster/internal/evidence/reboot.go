@@ -25,7 +25,7 @@ type computers struct {
 func (s *step) computers() *computers {
 	c := &computers{
 		connected: make([]*hosts.Node, 0, len(s.nodes)), running: make(map[string]bool, len(s.nodes)),
-		known: make(map[string]*boot), bySystem: make(map[string][]*hosts.Node),
+		known: make(map[string]*boot, len(s.listed)), bySystem: make(map[string][]*hosts.Node, len(s.nodes)),
 	}
 	for i := range s.nodes {
 		if n := &s.nodes[i]; !n.Left {

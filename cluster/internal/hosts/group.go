@@ -27,7 +27,7 @@ func Groups(records fsm.Hosts, tallies []fsm.Tally) []*Group {
 
 // GroupsBy is Groups for a leader, which knows better than the records which nodes are connected.
 func GroupsBy(records fsm.Hosts, tallies []fsm.Tally, connected func(*fsm.Host) bool) (all []*Group) {
-	byKey := make(map[string][]*Group)
+	byKey := make(map[string][]*Group, 2*len(records)) // a boot and a name for each
 	for _, r := range records {
 		if r.Node {
 			g := &Group{Record: *r}
