@@ -85,6 +85,9 @@ func runPairs(ctx context.Context, c *cluster, clients int, span time.Duration) 
 		return 0, 0, err
 	}
 	all, err := loadgen.Pairs(ctx, lockers, 0, span)
+	if errors.Is(err, loadgen.ErrNoPair) && span < loadgen.ReplyTime { // one slow write can fill a short run
+		return runPairs(ctx, c, clients, 4*span)
+	}
 	if err != nil {
 		return 0, 0, err
 	}

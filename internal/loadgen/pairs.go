@@ -2,6 +2,7 @@ package loadgen
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -25,6 +26,9 @@ func Pipelined(ctx context.Context, conns []*Conn, depth int, warmUp, length tim
 		return w.pipelined(conns[i], i, depth, maxPairs)
 	})
 }
+
+// ErrNoPair says that a measurement was too short for a single pair.
+var ErrNoPair = errors.New("no client could lock and unlock")
 
 // window is the time after the warm-up. Only the pairs that end in it are measured.
 type window struct{ begin, end time.Time }
@@ -53,7 +57,7 @@ func (w window) collect(ctx context.Context, clients int, run func(ctx context.C
 	}
 	all := slices.Concat(parts...)
 	if len(all) == 0 {
-		return nil, fmt.Errorf("no client could lock and unlock within %v; try a longer --for", length)
+		return nil, fmt.Errorf("%w within %v; try a longer --for", ErrNoPair, length)
 	}
 	return all, nil
 }

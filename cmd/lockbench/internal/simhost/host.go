@@ -52,6 +52,7 @@ type Farm struct {
 	jobs  atomic.Int64 // how many jobs were made
 	steps sync.RWMutex // each step of a job holds it for reading, so that Close can wait
 
+	workers workers
 	waits   sync.WaitGroup // a goroutine for each job in a queue
 	waiting atomic.Int64
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"sync/atomic"
 	"time"
 
@@ -18,6 +19,8 @@ import (
 const (
 	// parallelStarts keeps the start of a farm from overloading the process that all its agents share.
 	parallelStarts = 256
+	// startsInARow is how many jobs Fire starts before it yields.
+	startsInARow = 64
 	// grace is the default of lockersh --grace.
 	grace = 10 * time.Second
 	// wakeSpread stands for the time that a host needs to wake all its jobs.
@@ -56,12 +59,20 @@ func (f *Farm) Keep(n int, mean time.Duration) error {
 }
 
 // Fire starts n jobs of one length within a second, and returns when all have ended.
+//
+// All hosts share the scheduler of this process, which real hosts do not. If all jobs were ready to run at once,
+// each agent's pings would wait behind the jobs of all other hosts. So Fire yields between its starts.
+// If it falls behind, the delay counts as a part of the grant.
 func (f *Farm) Fire(n int, length time.Duration) error {
-	ended := make(chan struct{}, n)
-	for i := range n {
-		j := f.newJob(i, length)
+	ended, began := make(chan struct{}, n), time.Now()
+	for i, place := range rand.Perm(n) {
+		j, due := f.newJob(place, length), began.Add(time.Second*time.Duration(i)/time.Duration(n))
 		j.ended = func() { ended <- struct{}{} }
-		j.after(rand.N(time.Second), j.lock)
+		time.Sleep(time.Until(due))
+		j.start(func(ctx context.Context) error { return j.lockSince(ctx, due) })
+		if i%startsInARow == 0 {
+			runtime.Gosched()
+		}
 	}
 	for range n {
 		select {
@@ -88,20 +99,25 @@ func (f *Farm) newJob(place int, length time.Duration) *job {
 	return j
 }
 
-// after takes a step later, unless the farm is closed by then.
 func (j *job) after(delay time.Duration, step func(context.Context) error) {
-	time.AfterFunc(delay, func() {
-		j.steps.RLock()
-		defer j.steps.RUnlock()
-		if j.ctx.Err() != nil {
-			return
-		}
-		overdue := time.AfterFunc(loadgen.ReplyTime, func() { j.Fail(errOverloaded) })
-		defer overdue.Stop()
-		if err := step(j.ctx); err != nil && j.ctx.Err() == nil {
-			j.Fail(fmt.Errorf("the job with the lock %s: %w", j.request.Locks[0], err))
-		}
-	})
+	time.AfterFunc(delay, func() { j.start(step) })
+}
+
+func (j *job) start(step func(context.Context) error) { j.workers.run(j.ctx, func() { j.take(step) }) }
+
+// take takes a step, unless the farm is closed.
+func (j *job) take(step func(context.Context) error) {
+	j.steps.RLock()
+	defer j.steps.RUnlock()
+	if j.ctx.Err() != nil {
+		return
+	}
+	overdue := time.AfterFunc(loadgen.ReplyTime, func() { j.Fail(errOverloaded) })
+	defer overdue.Stop()
+	err := step(j.ctx)
+	if err != nil && j.ctx.Err() == nil {
+		j.Fail(fmt.Errorf("the job with the lock %s: %w", j.request.Locks[0], err))
+	}
 }
 
 func expect(want fsm.Code, res fsm.Result, err error) error {
@@ -111,8 +127,9 @@ func expect(want fsm.Code, res fsm.Result, err error) error {
 	return err
 }
 
-func (j *job) lock(ctx context.Context) error {
-	sent := time.Now()
+func (j *job) lock(ctx context.Context) error { return j.lockSince(ctx, time.Now()) }
+
+func (j *job) lockSince(ctx context.Context, sent time.Time) error {
 	res, _, err := j.host.acquire(ctx, j.request, func(fsm.Event) {}) // the next request finds a loss
 	if err := expect(fsm.Granted, res, err); err != nil {
 		return err
