@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -12,6 +13,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/health"
+	"github.com/lockerd/lockerd/cluster/internal/pace"
+	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -37,6 +40,7 @@ type proposal struct {
 	encoded []byte                  // the command, encoded for the log entry
 	aged    func() []byte           // for an Acquire with Once: encodes it with its time in the queue added to Age
 	done    func(fsm.Result, error) // called once; must not block
+	away    bool                    // the command is a NodesAway
 }
 
 // veto returns the reason why the leader cannot accept a command now, or "" if it can. Its
@@ -63,8 +67,8 @@ type proposer struct {
 	routine func(fsm.Command) bool // see renewals.go; may be nil
 
 	mu     sync.Mutex
-	queue  []proposal
-	spare  []proposal  // the emptied list of the last batch, for the next queue
+	queue  pace.Queue[proposal]
+	away   int         // the NodesAway in queue
 	soon   *time.Timer // see wakeSoon; nil until it is needed
 	waits  bool        // soon is running
 	closed bool
@@ -129,13 +133,25 @@ func (pr *proposer) enqueueEncoded(p fsm.Proposal, encoded []byte, done func(fsm
 		go done(fsm.Result{}, errNotLeading)
 		return
 	}
-	pr.queue = append(pr.queue, queued)
+	pr.add(queued, p.Command)
 	pr.mu.Unlock()
-	if pr.routine != nil && pr.routine(p.Command) {
+	// If the next entry is due anyway, do not wait for the table: the caller has pings to answer.
+	if len(pr.wake) == 0 && pr.routine != nil && pr.routine(p.Command) {
 		pr.wakeSoon()
 	} else {
 		signal(pr.wake)
 	}
+}
+
+// add appends to the queue. A release does not pass the mark for a disconnected node, or it could give
+// the lock to a waiter that cannot be told. The caller holds pr.mu.
+func (pr *proposer) add(p proposal, c fsm.Command) {
+	_, p.away = c.(fsm.NodesAway)
+	if p.away {
+		pr.away++
+	}
+	_, releases := c.(fsm.Release)
+	pr.queue.Add(p, len(p.encoded), pending.IsUrgent(c) && !(releases && pr.away > 0))
 }
 
 // do proposes a command that the leader itself has made, and waits for its result.
@@ -154,35 +170,22 @@ func (pr *proposer) do(ctx context.Context, c fsm.Command) (fsm.Result, error) {
 	}
 }
 
-// take removes the next batch from the queue. If commands are left, it signals wake.
-func (pr *proposer) take() []proposal {
+// take removes the next batch from the queue, into the memory of the last one. If commands are left, it signals wake.
+func (pr *proposer) take(last []proposal) []proposal {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
-	size, n := 0, 0
-	for n < len(pr.queue) && n < maxBatch && (n == 0 || size+len(pr.queue[n].encoded) <= maxEntry-entryHead) {
-		size += len(pr.queue[n].encoded)
-		n++
+	batch := pr.queue.Take(last[:0], maxBatch, maxEntry-entryHead)
+	for _, p := range batch {
+		if p.away {
+			pr.away--
+		}
 	}
-	batch := pr.queue[:n:n]
-	if n == len(pr.queue) {
-		batch = pr.queue // with its capacity, for recycle
-		pr.queue, pr.spare = pr.spare, nil
+	if pr.queue.Len() == 0 {
 		pr.cancelWake()
 	} else {
-		pr.queue = pr.queue[n:]
 		signal(pr.wake)
 	}
 	return batch
-}
-
-// recycle keeps the list of a batch that has been answered.
-func (pr *proposer) recycle(batch []proposal) {
-	clear(batch)
-	pr.mu.Lock()
-	defer pr.mu.Unlock()
-	if cap(batch) > cap(pr.spare) && cap(batch) <= maxBatch {
-		pr.spare = batch[:0]
-	}
 }
 
 // run commits one batch after the other until ctx ends. Commands pile up during a commit, so a slower
@@ -195,15 +198,16 @@ func (pr *proposer) run(ctx context.Context) {
 		<-ctx.Done()
 		pr.close()
 	})
+	var batch []proposal
 	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
 		case <-pr.wake:
-			batch := pr.take()
+			batch = pr.take(batch)
 			if len(batch) > 0 {
 				pr.commit(batch)
 			}
-			pr.recycle(batch)
+			clear(batch)
 		}
 	}
 }
@@ -274,8 +278,8 @@ func (pr *proposer) commitReadable(batch []proposal, err error) {
 // close answers all queued commands, and all later ones, with errNotLeading.
 func (pr *proposer) close() {
 	pr.mu.Lock()
-	queue := pr.queue
-	pr.queue, pr.closed = nil, true
+	queue := pr.queue.Take(nil, math.MaxInt, math.MaxInt)
+	pr.closed = true
 	pr.mu.Unlock()
 	for _, p := range queue {
 		p.done(fsm.Result{}, errNotLeading)

@@ -3,6 +3,7 @@ package cluster
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -11,7 +12,7 @@ import (
 
 // TestBatchesAreBounded fills the leader's queue with commands of all sizes. The table must be
 // able to decode every batch. No batch may end early while more commands fit. Every command is
-// in exactly one batch, and the commands keep their order.
+// in exactly one batch, and the commands keep their order, because none is urgent.
 func TestBatchesAreBounded(t *testing.T) {
 	names := func(n, size int) []string {
 		list := make([]string, n)
@@ -28,7 +29,7 @@ func TestBatchesAreBounded(t *testing.T) {
 	}
 	mixes := map[string][]fsm.Command{
 		"small":   {fsm.Tick{}},
-		"usual":   {fsm.Acquire{Owner: "amy", Locks: []string{"a"}}, fsm.Release{Fence: 1}},
+		"usual":   {fsm.Acquire{Owner: "amy", Locks: []string{"a"}}, fsm.Release{Owner: "amy", Locks: []string{"a"}}},
 		"largest": {fsm.Acquire{Owner: strings.Repeat("o", fsm.MaxOwner), Locks: names(fsm.MaxLocks, fsm.MaxName), Process: fsm.Process{Host: strings.Repeat("h", fsm.MaxHost), PID: 1, Boot: strings.Repeat("b", fsm.MaxHost)}}},
 		"deaths":  {fsm.ProcessGone{Process: fsm.Process{Host: strings.Repeat("h", fsm.MaxHost), PID: 1}, Fences: fences, Tickets: tickets}},
 		"suspensions": {
@@ -39,7 +40,7 @@ func TestBatchesAreBounded(t *testing.T) {
 		"mixed": {
 			fsm.Tick{},
 			fsm.Release{Owner: "amy", Locks: names(fsm.MaxLocks, fsm.MaxName)},
-			fsm.Renew{Owner: "amy", Fence: 3},
+			fsm.Withdraw{Ask: fsm.Ask{Node: 1, Seq: 3}},
 			fsm.Break{By: strings.Repeat("o", fsm.MaxOwner), Locks: names(9, 999)},
 			fsm.NodeJoin{Name: "n", Nonce: [16]byte{1}},
 		},
@@ -51,13 +52,15 @@ func TestBatchesAreBounded(t *testing.T) {
 			if name != "small" && name != "usual" {
 				all = 300
 			}
+			numbered := func(seq uint64) fsm.Proposal {
+				return fsm.Proposal{Ask: fsm.Ask{Node: ^fsm.Incarnation(0), Seq: seq}, Floor: ^uint64(0), Command: mix[int(seq-1)%len(mix)]}
+			}
 			for i := range all {
-				ask := fsm.Ask{Node: ^fsm.Incarnation(0), Seq: uint64(i + 1)}
-				lead.enqueue(fsm.Proposal{Ask: ask, Floor: ^uint64(0), Command: mix[i%len(mix)]}, func(fsm.Result, error) {})
+				lead.enqueue(numbered(uint64(i+1)), func(fsm.Result, error) {})
 			}
 			next := uint64(1)
 			for {
-				batch := lead.take()
+				batch := lead.take(nil)
 				if len(batch) == 0 {
 					break
 				}
@@ -79,7 +82,7 @@ func TestBatchesAreBounded(t *testing.T) {
 				if len(batch) > 1 && len(b) > maxEntry {
 					t.Errorf("a batch of %d commands has %d bytes, want at most %d", len(batch), len(b), maxEntry)
 				}
-				if next <= uint64(all) && len(batch) < maxBatch && size+len(lead.queue[0].encoded) <= maxEntry-entryHead {
+				if next <= uint64(all) && len(batch) < maxBatch && size+len(fsm.AppendProposal(nil, numbered(next))) <= maxEntry-entryHead {
 					t.Errorf("a batch ends after %d commands and %d bytes, although the next command fits", len(batch), size)
 				}
 			}
@@ -102,6 +105,28 @@ func TestEndedTermRejectsItsCommands(t *testing.T) {
 	for range 2 {
 		if err := <-answers; !errors.Is(err, errNotLeading) {
 			t.Errorf("got %v, want %v", err, errNotLeading)
+		}
+	}
+}
+
+// A release that passed the mark could give its lock to a waiter of the disconnected node.
+func TestReleasePassesABacklogButNoDisconnection(t *testing.T) {
+	lead := newProposer(nil, 1, 0)
+	for range 2 { // the second round shows that the mark is forgotten
+		var order []int
+		for range maxBatch {
+			lead.enqueue(fsm.Proposal{Command: fsm.Tick{}}, func(fsm.Result, error) {})
+		}
+		for i, c := range []fsm.Command{fsm.Tick{}, fsm.Release{Fence: 1}, fsm.NodesAway{Nodes: []fsm.Incarnation{1}}, fsm.Release{Fence: 2}, fsm.Renew{Owner: "amy", Fence: 3}} {
+			lead.enqueue(fsm.Proposal{Command: c}, func(fsm.Result, error) { order = append(order, i) })
+		}
+		for lead.queue.Len() > 0 {
+			for _, p := range lead.take(nil) {
+				p.done(fsm.Result{}, nil)
+			}
+		}
+		if want := []int{1, 4, 0, 2, 3}; !slices.Equal(order, want) {
+			t.Errorf("got the order %v, want %v", order, want)
 		}
 	}
 }

@@ -39,7 +39,7 @@ func (lead *leaderTerm) isRoutine(c fsm.Command) (routine bool) {
 func (pr *proposer) wakeSoon() {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
-	if pr.waits || len(pr.queue) == 0 {
+	if pr.waits || pr.queue.Len() == 0 {
 		return
 	}
 	pr.waits = true

@@ -92,7 +92,7 @@ func TestTimeInTheLeadersQueueAddsToTheAgeOfARequest(t *testing.T) {
 		term := newProposer(nil, 1, 0)
 		term.enqueue(fsm.Proposal{Command: fsm.Acquire{Locks: []string{"a"}, Extras: fsm.Extras{Once: 1, Age: 7}}}, nil)
 		time.Sleep(3 * time.Second)
-		e, err := fsm.DecodeEntry(term.entry(term.take()))
+		e, err := fsm.DecodeEntry(term.entry(term.take(nil)))
 		if must(t, err); e.Proposals[0].Command.(fsm.Acquire).Age != 3007 {
 			t.Errorf("got %+v, want an age of 3007 ms", e)
 		}

@@ -22,7 +22,9 @@ func TestUnreadableCommandStaysOutOfTheLog(t *testing.T) {
 		batch = append(batch, proposal{encoded: encoded, done: func(r fsm.Result, _ error) { codes <- r.Code }})
 	}
 	lead.proposer.mu.Lock()
-	lead.proposer.queue = append(lead.proposer.queue, batch...)
+	for _, p := range batch {
+		lead.proposer.add(p, fsm.Acquire{})
+	}
 	lead.proposer.mu.Unlock()
 	signal(lead.proposer.wake)
 	got := []fsm.Code{<-codes, <-codes, <-codes}

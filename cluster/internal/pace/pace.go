@@ -1,7 +1,10 @@
-// Package pace keeps bulk work, such as listings, from crowding out grants.
+// Package pace lets important work go first on a busy node.
 //
 // Go's scheduler has no priorities: a grant waits behind every goroutine that is ready to run. So bulk
-// work passes a [Gate], one piece at a time and in the order of arrival. A piece that waits costs nothing.
+// work, such as listings, passes a [Gate], one piece at a time and in the order of arrival. A piece that waits costs nothing.
+//
+// In the same way, new requests must not crowd out running jobs. A [Window] keeps them at their node while
+// the leader is behind, and the leader's [Queue] lets renewals and releases pass those that have arrived.
 package pace
 
 import (

@@ -90,7 +90,8 @@ func (c *Claim) Withdraw(ctx context.Context) {
 
 func (c *Claim) awaitsNumber() bool {
 	own := func(next *Call) bool { return next.Claim == c }
-	return slices.ContainsFunc(c.pending.unnumbered, own) || slices.ContainsFunc(c.pending.held, own)
+	p := c.pending
+	return slices.ContainsFunc(p.unnumbered, own) || slices.ContainsFunc(p.held, own) || slices.ContainsFunc(p.backlog, own)
 }
 
 // undo asks the cluster to end the hold or the waiter of a claim. It sends a Withdraw with the number

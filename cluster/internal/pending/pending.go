@@ -3,6 +3,7 @@
 // node passes in the answers and events.
 //
 //	pending.go     numbering and resending commands, and joining the cluster
+//	order.go       which commands wait under overload, and which pass them
 //	claim.go       a client's request and its hold: their events, and undoing them
 //	reconcile.go   comparing the claims with the table after events were missed
 //
@@ -20,6 +21,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
+	"github.com/lockerd/lockerd/cluster/internal/pace"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -27,11 +29,6 @@ import (
 // beyond the window wait. The table must remember every answer within the window, to recognize repeated
 // commands, so maxOpen must stay below the table's limit (fsm's maxAnswers).
 const maxOpen = 32 << 10
-
-// maxReturning is how many returning waiters of a node are unanswered at a time. After a restart or an
-// outage they all come at once, and other commands must not queue behind them at the leader. They wait here,
-// without a number, because the leader must keep the order of a node's commands.
-const maxReturning = 64
 
 // ResendPause is the pause before a bounced command is sent again. A node that does not lead bounces
 // commands, that is, tells the sender to retry. A newly elected leader needs about this long before it
@@ -54,16 +51,9 @@ type Call struct {
 	Stalled chan<- struct{}
 
 	seq      uint64
-	paced    bool // it counts in Requests.returning
+	counted  limit
 	repeated bool // a copy with an earlier number may have taken effect
 	sent     int  // how often it was sent
-}
-
-// returns reports whether the command asks again for a place in a queue. Other commands may overtake it. That is safe
-// only for a request with a turn, by which the table recognizes a late copy.
-func (c *Call) returns() bool {
-	a, ok := c.Command.(fsm.Acquire)
-	return ok && a.Block && c.Claim != nil && !c.Claim.ended && (a.Turn > 1 || a.Turn == 1 && c.repeated)
 }
 
 // Requests keeps every command that this node has made until it is answered, and every claim
@@ -91,6 +81,8 @@ type Requests struct {
 	unnumbered   []*Call            // commands that cannot be sent yet: the node has no incarnation, or too many are open
 	held         []*Call            // returning waiters that wait for one of the others to be answered
 	returning    int                // the returning waiters in open
+	backlog      []*Call            // a request that waits for window, and all later commands that must not pass it
+	window       pace.Window        // for the other requests in open
 	claims       map[uint64]*Claim  // the claims of this incarnation, by the number of their latest request
 	pastClaims   map[fsm.Ask]*Claim // the claims of earlier incarnations, until they are compared with the table
 	reconcileDue chan struct{}      // see ReconcileDue
@@ -108,7 +100,7 @@ func New(name string) *Requests {
 // reset prepares to join anew: the node then has no incarnation, no numbered commands and no claims.
 func (p *Requests) reset() {
 	copy(p.nonce[:], datadir.NewID())
-	p.node, p.next, p.floor, p.returning = 0, 1, 1, 0
+	p.node, p.next, p.floor, p.returning, p.window = 0, 1, 1, 0, pace.Window{}
 	p.open = make(map[uint64]*Call)
 	p.claims = make(map[uint64]*Claim)
 }
@@ -145,10 +137,7 @@ func (p *Requests) number() {
 		if c.Claim != nil && c.Claim.ended && !c.repeated {
 			continue // the client has gone before the request was sent
 		}
-		c.paced = c.returns()
-		if c.paced {
-			p.returning++
-		}
+		p.count(c)
 		c.seq = p.next
 		p.next++
 		p.open[c.seq] = c
@@ -162,33 +151,12 @@ func (p *Requests) number() {
 	}
 }
 
-// nextCall takes the command that gets the next number, or returns nil.
-func (p *Requests) nextCall() *Call {
-	if len(p.held) > 0 && p.returning < maxReturning {
-		return shift(&p.held)
-	}
-	for len(p.unnumbered) > 0 {
-		c := shift(&p.unnumbered)
-		if p.returning < maxReturning || !c.returns() {
-			return c
-		}
-		p.held = append(p.held, c)
-	}
-	return nil
-}
-
-func shift(list *[]*Call) *Call {
-	c := (*list)[0]
-	(*list)[0] = nil
-	*list = (*list)[1:]
-	return c
-}
-
 // Abandon drops a command, so that no later leader gets it.
 func (p *Requests) Abandon(c *Call) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.unnumbered = slices.DeleteFunc(p.unnumbered, func(o *Call) bool { return o == c })
+	same := func(o *Call) bool { return o == c }
+	p.unnumbered, p.backlog = slices.DeleteFunc(p.unnumbered, same), slices.DeleteFunc(p.backlog, same)
 	if p.open[c.seq] == c {
 		p.close(c)
 		p.number()
@@ -223,7 +191,7 @@ func (p *Requests) SetRoute(r Route) {
 		for _, c := range p.open {
 			c.stall()
 		}
-		for _, c := range slices.Concat(p.held, p.unnumbered) {
+		for _, c := range p.unsent() {
 			c.stall()
 		}
 	}
@@ -360,9 +328,7 @@ func (c *Call) Unsure(res fsm.Result) bool {
 // close removes c from the open commands, and advances floor.
 func (p *Requests) close(c *Call) {
 	delete(p.open, c.seq)
-	if c.paced {
-		p.returning--
-	}
+	p.uncount(c)
 	for p.floor < p.next && p.open[p.floor] == nil {
 		p.floor++
 	}
@@ -440,7 +406,7 @@ func (p *Requests) rejoin() (tell []func()) {
 		}
 		again = append(again, c)
 	}
-	p.unnumbered, p.held = slices.Concat(again, p.held, p.unnumbered), nil
+	p.unnumbered, p.held, p.backlog = append(again, p.unsent()...), nil, nil
 	for _, c := range p.claims {
 		p.pastClaims[c.ask] = c
 	}
@@ -466,7 +432,7 @@ func (p *Requests) Leaderless() time.Duration {
 func (p *Requests) Idle() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.node != 0 && p.route != nil && len(p.open)+len(p.unnumbered)+len(p.held)+len(p.claims)+len(p.pastClaims) == 0
+	return p.node != 0 && p.route != nil && len(p.open)+len(p.unnumbered)+len(p.held)+len(p.backlog)+len(p.claims)+len(p.pastClaims) == 0
 }
 
 // Incarnation returns this node's incarnation, or 0 while the node has not joined.
@@ -492,7 +458,7 @@ func (p *Requests) State() State {
 	defer p.mu.Unlock()
 	s := State{
 		Next: fsm.Ask{Node: p.node, Seq: p.next}, Floor: p.floor,
-		Unnumbered: len(p.unnumbered) + len(p.held), Claims: len(p.claims), HasRoute: p.route != nil,
+		Unnumbered: len(p.unsent()), Claims: len(p.claims), HasRoute: p.route != nil,
 	}
 	for _, seq := range p.openSeqs() {
 		s.Open = append(s.Open, *p.open[seq])
