@@ -221,6 +221,12 @@ func (a *attempt) ask(ctx context.Context, c *conn) error {
 			a.noteUnanswered(c)
 			return err
 		}
+		if r.Kind == transport.ReplyAlive && !a.queued { // the cluster is busy, and a second copy would only add load
+			promised := time.Now().Add(min(r.Within, maxCheckPause))
+			c.overdue.postpone(promised)
+			deadline = promised.Add(answerTime)
+			continue
+		}
 		if answered && (r.Kind == transport.ReplyHold || r.Kind == transport.ReplyAlive) {
 			a.noteNews(c, r) // the deadline stays, because it also times the return to the home node
 			continue
@@ -319,7 +325,7 @@ func (a *attempt) request() *transport.Request {
 		q.Ticket.Secret = a.secret
 	}
 	q.Reason, q.Command = oneLine(o.Reason, ' ', transport.MaxReason), oneLine(o.Command, '?', transport.MaxCommand)
-	q.Amounts, q.News = o.amounts(), a.wantedNews()
+	q.Amounts, q.News, q.Progress = o.amounts(), a.wantedNews(), true
 	o.describeJob(&q)
 	if o.statesCall() {
 		a.describeCall(&q)

@@ -66,6 +66,7 @@ type Extras struct {
 	Notice      time.Duration // for a LOCK: how long the hold may outlast a break or its limit
 	Probe       bool          // for a LOCK: after a wait, the server asks for a sign of life before it reports the grant
 	News        News          // for a LOCK: what the server tells the client while it waits
+	Progress    bool          // for a LOCK: while its first answer is late, the server says that the cluster works
 	Now         bool          // for a BREAK_LOCK: give no notice
 	Processes   string        // for KEPT_BY, and for a RENEW that pins: one line of text
 	Outside     uint64        // for KEPT_BY: Processes names work that outlives the holder; the highest value counts
@@ -176,6 +177,9 @@ func (x *Extras) appendTo(dst []byte) []byte {
 	}
 	if x.News != NewsNone {
 		dst = appendLine(dst, "news", newsWords[min(x.News, NewsOwn)])
+	}
+	if x.Progress {
+		dst = appendBool(dst, "progress", true)
 	}
 	if x.Now {
 		dst = appendBool(dst, "now", true)
@@ -334,6 +338,8 @@ func (x *Extras) take(key string, rest []byte) (fault *Fault) {
 		x.Probe = isTrue(rest)
 	case "news":
 		x.News, fault = parseNews(firstWord(rest))
+	case "progress":
+		x.Progress = isTrue(rest)
 	case "now":
 		x.Now = isTrue(rest)
 	case "processes":

@@ -1398,6 +1398,11 @@ class _Search:
                 if reply.kind == "version":
                     self._ready.append(conn)
                     self._open[conn] = math.inf
+                elif reply.kind == "alive":  # the cluster is busy, and a further copy would only add load
+                    promised = time.monotonic() + float(reply.text)
+                    self._open[conn] = promised + _ANSWER_TIME
+                    if conn is self._latest:
+                        self._next_send = max(self._next_send, promised)
                 elif conn in self._ready or (reply.error and reply.error not in self._final):
                     raise OSError(reply.text)
                 elif conn is self._latest or not self._is_lock:
@@ -2494,6 +2499,7 @@ class _Request:
         if inside:
             text += f"deadlock warn\ninside {' '.join(inside[:_MAX_INSIDE])}\n"
         text += "news 1\n"  # even from a single server, or a proxy would end the idle connection, and with it the wait
+        text += "progress 1\n"
         text += _describe_job(call.reports and not terms.secret, scheduled=terms.once > 0)
         if (call.reports or terms.once or terms.job) and not terms.secret:
             text += _describe_call(call.choice.names, _lease_clock() - call.began)

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"net"
 	"slices"
-	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/cluster/internal/sockstate"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/streams"
 	"github.com/lockerd/lockerd/transport"
@@ -194,6 +194,8 @@ func (s *session) armWatch(h *sessionHold) *hangupWatch {
 	w.ctx, w.cancel = context.WithCancelCause(s.ctx)
 	w.timer = time.AfterFunc(slowLock, func() {
 		defer close(w.over)
+		stopProgress := s.reportProgress(&w.hold.request)
+		defer stopProgress()
 		s.watchForHangup(w)
 	})
 	s.hangup = w
@@ -268,7 +270,7 @@ func (s *session) await(h *sessionHold, place int, ticket fsm.Ticket) bool {
 				continue
 			}
 			if n.event.Kind == 0 { // see subscriber.wake
-				s.sendNews(news)
+				s.out = s.takeNews(s.out, news)
 				continue
 			}
 			if n.event.Kind == fsm.EventRollCall {
@@ -457,25 +459,8 @@ func hungUp(conn net.Conn) bool {
 	if st, ok := conn.(*streams.Stream); ok && st.HasEnded() {
 		return true
 	}
-	gone, _ := poll(conn, unix.POLLRDHUP)
+	gone, _ := sockstate.Poll(conn, unix.POLLRDHUP)
 	return gone
-}
-
-// poll asks poll(2) about the socket below a connection, without waiting. known is false if there is none.
-func poll(conn net.Conn, events int16) (ready, known bool) {
-	sc, ok := transport.Find[syscall.Conn](conn)
-	if !ok {
-		return false, false
-	}
-	raw, err := sc.SyscallConn()
-	if err != nil {
-		return false, false
-	}
-	raw.Control(func(fd uintptr) {
-		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: events}}, 0)
-		ready, known = err == nil && n > 0, err == nil
-	})
-	return ready, known
 }
 
 // addHold notes the hold h, so that the client is told when h ends.

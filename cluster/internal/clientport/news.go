@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/sockstate"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
@@ -179,12 +180,17 @@ func (s *session) subscribe(h *sessionHold, place int, ticket fsm.Ticket) *subsc
 	s.out = transport.AppendAlive(s.out, newsSlack+min(time.Duration(max(place, 1))*newsTick, maxNewsPause))
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.subscribers[v] = struct{}{}
+	d.add(v)
 	d.joinQueue(v)
+	return v
+}
+
+// add adds a subscriber. The caller has locked d.mu.
+func (d *newsDesk) add(v *subscriber) {
+	d.subscribers[v] = struct{}{}
 	if len(d.subscribers) == 1 && len(d.first) == 0 {
 		d.first <- struct{}{}
 	}
-	return v
 }
 
 // unsubscribe may be repeated, and accepts nil.
@@ -197,17 +203,19 @@ func (s *session) unsubscribe(v *subscriber) {
 	}
 }
 
-// sendNews drops the news for a client that has stopped reading, because a blocked write would end its wait.
-func (s *session) sendNews(v *subscriber) {
+// takeNews appends the unsent news to dst. It drops the news for a client that has stopped reading,
+// because a blocked write would end its wait.
+func (s *session) takeNews(dst []byte, v *subscriber) []byte {
 	news, soon := v.unsent.Swap(nil), v.soon.Swap(false)
-	ready, known := poll(s.conn, unix.POLLOUT)
+	ready, known := sockstate.Poll(s.conn, unix.POLLOUT)
 	if known && !ready {
-		return
+		return dst
 	}
 	if news != nil {
-		s.out = append(s.out, *news...)
+		dst = append(dst, *news...)
 	}
 	if soon {
-		s.out = transport.AppendSoon(s.out)
+		dst = transport.AppendSoon(dst)
 	}
+	return dst
 }

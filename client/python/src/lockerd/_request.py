@@ -358,6 +358,7 @@ class _Request:
         if inside:
             text += f"deadlock warn\ninside {' '.join(inside[:_MAX_INSIDE])}\n"
         text += "news 1\n"  # even from a single server, or a proxy would end the idle connection, and with it the wait
+        text += "progress 1\n"
         text += _describe_job(call.reports and not terms.secret, scheduled=terms.once > 0)
         if (call.reports or terms.once or terms.job) and not terms.secret:
             text += _describe_call(call.choice.names, _lease_clock() - call.began)

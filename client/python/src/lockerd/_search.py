@@ -308,6 +308,11 @@ class _Search:
                 if reply.kind == "version":
                     self._ready.append(conn)
                     self._open[conn] = math.inf
+                elif reply.kind == "alive":  # the cluster is busy, and a further copy would only add load
+                    promised = time.monotonic() + float(reply.text)
+                    self._open[conn] = promised + _ANSWER_TIME
+                    if conn is self._latest:
+                        self._next_send = max(self._next_send, promised)
                 elif conn in self._ready or (reply.error and reply.error not in self._final):
                     raise OSError(reply.text)
                 elif conn is self._latest or not self._is_lock:
