@@ -30,13 +30,14 @@ type agent struct {
 	liveness *liveness.Watch
 	orders   *orders.Duties
 
-	heardFormat atomic.Uint64 // the cluster's format as the leader last reported it, or 0
+	heardFormat  atomic.Uint64 // the cluster's format as the leader last reported it, or 0
+	askingFormat chan struct{} // a mutex whose wait can be cancelled: see usedFormat
 }
 
 func newAgent(n *Node) *agent {
 	return &agent{
 		env: n.env, pending: n.pending, router: n.router, roster: n.roster,
-		resync: n.resync, liveness: n.liveness, orders: n.orders,
+		resync: n.resync, liveness: n.liveness, orders: n.orders, askingFormat: make(chan struct{}, 1),
 	}
 }
 

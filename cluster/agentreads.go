@@ -140,6 +140,17 @@ func (a *agent) usedFormat(ctx context.Context) (uint64, error) {
 	if f := a.format(); f == fsm.LatestFormat {
 		return f, nil
 	}
+	if a.format() == 0 { // after a new connection, all commands come here, and one answer serves them all
+		select {
+		case a.askingFormat <- struct{}{}:
+			defer func() { <-a.askingFormat }()
+		case <-ctx.Done():
+			return 0, context.Cause(ctx)
+		}
+		if f := a.format(); f != 0 {
+			return f, nil
+		}
+	}
 	f, err := decoded[uint64](a.router.askServer(ctx, peerwire.AskFormat, nil))
 	a.heardFormat.Store(f)
 	switch {

@@ -16,7 +16,7 @@ import (
 // term as own. Otherwise own is nil, and call gets the link to the leader as other.
 //
 // A finalError or peerwire.ErrGarbage (an undecodable answer) is returned immediately. After any other
-// error, callLeader retries as soon as the route to the leader changes, or after pending.ResendPause.
+// error, callLeader retries as soon as the route to the leader changes, or after pending.ResendPause on the same route.
 // If there has been no leader for longer than Config.NoLeaderGrace, it gives up with [ErrNoLeader].
 func (rt *router) callLeader(ctx context.Context, call func(own *leaderTerm, other *link) error) error {
 	for {
@@ -53,10 +53,14 @@ func finalIfAnswered(err error) error {
 
 // awaitLeader waits until another try may succeed. err is the error of the last try.
 func (rt *router) awaitLeader(ctx context.Context, changed <-chan struct{}, err error) error {
-	if rt.pending.Leaderless() > rt.cfg.NoLeaderGrace {
+	pause, leaderless := pending.ResendPause, rt.pending.Leaderless()
+	if leaderless > rt.cfg.NoLeaderGrace {
 		return rt.noLeader()
 	}
-	t := time.NewTimer(pending.ResendPause)
+	if leaderless > 0 { // only a new route helps, and thousands of callers may wait for it
+		pause += rt.cfg.NoLeaderGrace - leaderless
+	}
+	t := time.NewTimer(pause)
 	defer t.Stop()
 	select {
 	case <-changed:

@@ -105,8 +105,9 @@
 //	internal/pending                   unanswered commands, and the claims of clients
 //	resync.go                          catching up with the table after missed events
 //	marks.go                           how an agent learns whether it has missed any
-//	bulk.go, internal/pace             keeping comparisons and listings from delaying grants
+//	bulk.go, internal/pace             running jobs go before new requests, and these before listings
 //	link.go, peer.go, pings.go         the two ends of a connection between nodes, and pings
+//	silence.go                         telling a busy node from a silent one
 //	linkowner.go                       what the node does with the frames that a link receives
 //	internal/peerwire                  their protocol
 //	peers.go                           the nodes that are connected to this server, and their events

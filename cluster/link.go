@@ -73,6 +73,8 @@ type link struct {
 	marks  bool            // see peerwire.Welcome.Marks
 	pinged fsm.Incarnation // in the latest ping on this connection
 
+	busyUntil time.Time // see silence.go
+
 	mayRest  bool          // the server allows an idle agent to rest, that is, send fewer pings: see pings.go
 	rests    bool          // this node is resting: it sends a ping on this link only every restInterval
 	restOver chan struct{} // signalled when the rest is over
@@ -256,7 +258,7 @@ func (l *link) connect(ctx context.Context) error {
 	defer stop()
 	defer func() { _ = conn.Close() }()
 
-	r := bufio.NewReader(conn)
+	r := bufio.NewReader(patientReader{conn: conn})
 	welcome, err := l.greet(conn, r)
 	if err != nil {
 		return err
@@ -275,7 +277,7 @@ func (l *link) connect(ctx context.Context) error {
 	l.name, l.ended = welcome.Name, false
 	l.leaderless = welcome.Leader.ID == ""
 	l.mayRest, l.rests = welcome.Rests, false
-	l.marks, l.pinged = welcome.Marks, 0
+	l.marks, l.pinged, l.busyUntil = welcome.Marks, 0, time.Time{}
 	l.conn, l.out = conn, out
 	l.watches, l.serverWatches = watches, welcome.Watches
 	l.mu.Unlock()

@@ -37,7 +37,7 @@ const (
 	// peerSilence is how long a peer may send nothing before its connection is closed. Nodes send a
 	// ping every second, unless they rest (see pings.go). Closing the connection drops requests that
 	// are stuck in the network. The limit is short, so that such a request cannot arrive after its
-	// client has retried at another node.
+	// client has retried at another node. A node that is only busy gets more time: see silence.go.
 	peerSilence = 3 * time.Second
 
 	// maxPeerRequest is the largest size of a frame from a peer, in bytes.
@@ -73,7 +73,11 @@ type peer struct {
 	heard atomic.Int64 // the time of the last frame, in nanoseconds since began
 
 	watches *pidwatch.Channel
-	pongs   pongs // only the goroutine that reads conn uses it
+
+	// Only the goroutine that reads conn uses these.
+	pongs  pongs
+	busy   bool      // the node is an agent, and reports that it is busy: see silence.go
+	probed time.Time // see probeBusy
 
 	marks   marks
 	stopped bool // the agent has said goodbye; guarded by peers.mu
@@ -111,8 +115,8 @@ func (srv *server) servePeer(conn net.Conn) {
 	defer func() { _ = conn.Close() }()
 	stop := context.AfterFunc(srv.life.ctx, func() { _ = conn.Close() })
 	defer stop()
-	r := bufio.NewReader(conn)
 	p := newPeer(srv, srv.peers, conn)
+	r := bufio.NewReader(patientReader{conn, p.probeBusy})
 	defer close(p.gone)
 	defer p.watches.Close()
 	if err := p.handshake(r); err != nil {

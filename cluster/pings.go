@@ -33,6 +33,7 @@ const (
 	pingLowDisk = 1 << iota // the node's disk is nearly full
 	pingRests               // the next ping comes after restInterval
 	pingCrowded             // see health.IsCrowded
+	pingBusy                // a ping was late: see silence.go
 )
 
 // rest is shared by all links of a node, so that new work wakes them all.
@@ -68,7 +69,7 @@ func (l *link) pingLoop(ctx context.Context, conn net.Conn, out *outbox.Outbox) 
 	defer t.Stop()
 	rests := false
 	for {
-		interval, was := pingInterval, rests
+		began, interval, was := time.Now(), pingInterval, rests
 		if rests = l.decideRest(); rests {
 			interval = restInterval
 		}
@@ -82,6 +83,11 @@ func (l *link) pingLoop(ctx context.Context, conn net.Conn, out *outbox.Outbox) 
 			return
 		case <-t.C:
 		case <-l.restOver:
+		}
+		if time.Since(began) > interval+busyAfter {
+			l.mu.Lock()
+			l.busyUntil = time.Now().Add(busyFor)
+			l.mu.Unlock()
 		}
 	}
 }
@@ -112,12 +118,15 @@ func (l *link) extendDeadline(conn net.Conn) {
 func (l *link) sendPing(out *outbox.Outbox) {
 	inc, flags := l.owner.pingState()
 	l.mu.Lock()
-	rests := l.rests
+	rests, busy := l.rests, time.Now().Before(l.busyUntil)
 	l.pinged = inc
 	l.mu.Unlock()
 	b := binary.AppendUvarint(nil, uint64(inc))
 	if rests {
 		flags |= pingRests
+	}
+	if busy {
+		flags |= pingBusy
 	}
 	if flags != 0 {
 		b = append(b, flags)
@@ -150,14 +159,19 @@ func (p *peer) handlePing(b []byte) error {
 	p.lowDisk.Store(flags&pingLowDisk != 0)
 	p.crowded.Store(flags&pingCrowded != 0)
 	p.rests.Store(flags&pingRests != 0)
+	p.busy = p.hello.Agent && flags&pingBusy != 0
 	p.set.noteConnected(p, fsm.Incarnation(inc))
 	now := time.Now()
 	if p.hello.Agent && !p.pongs.due(now, inc, flags) {
 		return nil
 	}
-	p.set.mark(p)
-	p.out.Send(peerwire.FramePong, p.owner.ownReport().Append(nil, now))
+	p.sendPong(now)
 	return nil
+}
+
+func (p *peer) sendPong(now time.Time) {
+	p.set.mark(p)
+	p.out.Send(peerwire.FramePong, p.owner.ownReport().Append(make([]byte, 0, usualProposal), now))
 }
 
 // pongs halves a server's answers to a busy agent, because a write costs more than all the rest of a

@@ -123,7 +123,8 @@ func (srv *server) raftConfig(notify chan bool) *raft.Config {
 	conf.Logger = raftnet.Logger{Logger: srv.log.Named("raft")}
 	conf.HeartbeatTimeout = srv.cfg.HeartbeatTimeout
 	conf.ElectionTimeout = srv.cfg.HeartbeatTimeout
-	conf.LeaderLeaseTimeout = srv.cfg.HeartbeatTimeout / 2
+	// A busy leader must not give up before its followers do. No read relies on this lease: see verifyLeader.
+	conf.LeaderLeaseTimeout = srv.cfg.HeartbeatTimeout
 	conf.CommitTimeout = commitTimeout
 	conf.MaxAppendEntries = 128
 	conf.TrailingLogs = trailingLogs

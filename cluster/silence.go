@@ -1,0 +1,75 @@
+package cluster
+
+import (
+	"errors"
+	"net"
+	"os"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/cluster/internal/sockstate"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// A connection between nodes ends when the other node is silent. But a new connection costs a handshake, repeated
+// commands and a comparison. If a busy node counted as silent, that work would make it busier, and it would
+// never recover. So a read that times out first looks for evidence that one of the two nodes is only busy.
+
+const (
+	// A node whose ping is late by busyAfter says for busyFor that it is busy.
+	busyAfter = 250 * time.Millisecond
+	busyFor   = 20 * time.Second
+
+	// busySilence replaces peerSilence for a busy agent, as long as its kernel answers.
+	busySilence = 15 * time.Second
+)
+
+// patientReader reads from another node. The caller sets the connection's deadlines.
+type patientReader struct {
+	conn net.Conn
+	// probeBusy, if not nil, is called after each timeout. If it returns true, the read goes on for pingInterval.
+	probeBusy func() bool
+}
+
+func (r patientReader) Read(b []byte) (int, error) {
+	for {
+		n, err := r.conn.Read(b)
+		if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
+			return n, err
+		}
+		goesOn := hasUnread(r.conn) || r.probeBusy != nil && r.probeBusy()
+		if !goesOn {
+			return 0, err
+		}
+		err = r.conn.SetReadDeadline(time.Now().Add(pingInterval))
+		if err != nil {
+			return 0, err
+		}
+	}
+}
+
+// hasUnread reports whether this node is the busy one: after a deadline, Go does not look at the socket.
+// If the other node has given the connection up, its last requests are out of date, and do not count.
+func hasUnread(conn net.Conn) bool {
+	readable, _ := sockstate.Poll(conn, unix.POLLIN)
+	ended, _ := sockstate.Poll(conn, unix.POLLRDHUP)
+	return readable && !ended
+}
+
+// probeBusy reports whether to wait longer for a silent node. If so, it sends a pong, which the node's kernel must
+// acknowledge before the next call. So a busy host that vanishes counts as connected for only one more second.
+// The pong also keeps the node from ending the connection for lack of answers to pings that it has not sent.
+func (p *peer) probeBusy() bool {
+	heard := p.began.Add(time.Duration(p.heard.Load()))
+	unanswered := p.probed.After(heard) && transport.Silence(p.conn) > time.Since(p.probed)+kernelTick
+	if !p.busy || unanswered || time.Since(heard) >= busySilence {
+		return false
+	}
+	p.probed = time.Now()
+	p.sendPong(p.probed)
+	return true
+}
+
+// kernelTick is more than the error of transport.Silence, which counts in ticks of up to 10 ms.
+const kernelTick = 50 * time.Millisecond

@@ -1,0 +1,121 @@
+package cluster
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/cluster/internal/sockstate"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ctxtime"
+	"github.com/lockerd/lockerd/internal/testwait"
+)
+
+// lateAgent delays its pings, one delay for each. After the last, it hangs.
+type lateAgent struct {
+	linkOwner
+	ctx    context.Context
+	delays []time.Duration
+	hangs  chan struct{}
+}
+
+func (*lateAgent) idle() bool { return false }
+
+func (*lateAgent) hello() peerwire.Hello {
+	return peerwire.Hello{Protocol: peerwire.Version, ID: "late", Name: "late", Agent: true, Format: fsm.LatestFormat}
+}
+
+func (a *lateAgent) pingState() (fsm.Incarnation, byte) {
+	if len(a.delays) == 0 {
+		signal(a.hangs)
+		<-a.ctx.Done()
+		return 0, 0
+	}
+	_ = ctxtime.Sleep(a.ctx, a.delays[0])
+	a.delays = a.delays[1:]
+	return 0, 0
+}
+
+func TestOnlyABusyAgentOnALiveHostGetsMoreTime(t *testing.T) {
+	busy := []time.Duration{0, time.Second, 0, 2 * pingTimeout}
+	for name, c := range map[string]struct {
+		delays   []time.Duration
+		vanishes bool
+		lasts    time.Duration // from the last ping
+	}{
+		"stopped":            {[]time.Duration{0, 0}, false, peerSilence},
+		"busy":               {busy, false, busySilence},
+		"busy, then gone":    {busy, true, peerSilence + pingInterval},
+		"busy only long ago": {append(busy, make([]time.Duration, 2*busyFor/pingInterval)...), false, peerSilence},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				s := newSim(t, 1)
+				defer s.close()
+				peers := s.leader().server.peers
+				s.configure = simAgent
+				l := s.start("a").spareLink("n1", s.addr("n1"))
+				a := &lateAgent{linkOwner: l.owner, ctx: t.Context(), delays: c.delays, hangs: make(chan struct{}, 1)}
+				l.owner = a
+				go func() { _ = l.connect(t.Context()) }()
+				select {
+				case <-a.hangs:
+				case <-time.After(2 * time.Minute):
+					t.Fatal("the connection has ended while the agent was busy")
+				}
+				p := peers.byID("late")
+				if p == nil {
+					t.Fatal("the server has dropped the busy agent")
+				}
+				if c.vanishes {
+					s.net.Isolate(s.addr("a"))
+				}
+				<-p.gone
+				if lasted := time.Since(p.hostNode().Heard); lasted != c.lasts {
+					t.Errorf("the connection has outlasted the last ping by %v, want %v", lasted, c.lasts)
+				}
+			})
+		})
+	}
+}
+
+func TestBusyReaderDoesNotBlameTheOtherNode(t *testing.T) {
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ln.Close()
+	there, err := net.Dial("tcp", ln.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer there.Close()
+	here, err := ln.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer here.Close()
+	readLate := func(when string, event int16, want error) {
+		t.Helper()
+		testwait.Until(t, when, func() bool { ready, _ := sockstate.Poll(here, event); return ready })
+		_ = here.SetReadDeadline(time.Unix(1, 0))
+		_, err := bufio.NewReader(patientReader{conn: here}).ReadByte()
+		if !errors.Is(err, want) {
+			t.Errorf("%s: got %v, want %v", when, err, want)
+		}
+	}
+	readLate("silence", unix.POLLOUT, os.ErrDeadlineExceeded)
+	_, _ = io.WriteString(there, "x")
+	readLate("an unread message", unix.POLLIN, nil)
+	_, _ = io.WriteString(there, "x")
+	there.Close()
+	readLate("the last message of a node that has given up", unix.POLLRDHUP, os.ErrDeadlineExceeded)
+}
