@@ -48,7 +48,7 @@ var mistakes = []mistake{
 	{
 		"equal-displaces", "a waiter displaces a holder of its own priority",
 		"fsm/displace.go", "h.Detail.Priority < a.Priority", "h.Detail.Priority <= a.Priority",
-		simulation("pool", 2, "KILLED"),
+		simulation("pool", 3, "KILLED"),
 	},
 	{
 		"restart-without-pin", "a restarted job can fail over before its lockersh has the hold",
@@ -220,5 +220,10 @@ var mistakes = []mistake{
 		"no-replacement", "a server loses its vote without a replacement",
 		"cluster/internal/votes/votes.go", "s.Voter && timeIsUp && hasNewcomer", "s.Voter && timeIsUp && (hasNewcomer || true)",
 		ownTest(votes, "TestOnlyReplacedServersAreRemoved"),
+	},
+	{
+		"lagging-voter", "a server gets a vote before it has the log",
+		"cluster/internal/votes/votes.go", "s.CaughtUp && ", "",
+		ownTest(votes, "TestNoSequenceOfEventsCostsTheMajority"),
 	},
 }

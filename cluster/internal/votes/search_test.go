@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 const searchAfter = 10 * time.Second
@@ -18,6 +20,7 @@ const (
 	up   condition = 'u'
 	cut  condition = 'c' // from the leader, while other nodes hear it
 	dead condition = 'd'
+	lags condition = 'l' // it answers, but has not applied the log
 )
 
 // host is a server as it really is.
@@ -29,6 +32,8 @@ type host struct {
 	deadFor       int    // rounds
 	awayFor       int    // rounds in which it was cut or dead
 }
+
+func (h host) answers() bool { return h.is == up || h.is == lags }
 
 func (h host) address() string { return cmp.Or(h.at, h.id) }
 
@@ -57,7 +62,7 @@ func (w world) voters() int { return w.count(func(h host) bool { return h.voter 
 
 // spare returns how many more voters may fail if the host with this id fails. It is negative without a majority.
 func (w world) spare(without string) int {
-	return w.count(func(h host) bool { return h.voter && h.is == up && h.id != without }) - w.voters()/2 - 1
+	return w.count(func(h host) bool { return h.voter && h.answers() && h.id != without }) - w.voters()/2 - 1
 }
 
 func (w world) isMember(id string) bool {
@@ -65,7 +70,7 @@ func (w world) isMember(id string) bool {
 }
 
 func (w world) isDisplaced(id string) bool {
-	return slices.ContainsFunc(w.hosts, func(h host) bool { return h.at == id && h.is == up })
+	return slices.ContainsFunc(w.hosts, func(h host) bool { return h.at == id && h.answers() })
 }
 
 // round lets the leader observe, and make at most limit changes.
@@ -82,16 +87,15 @@ func (w *world) round(t *testing.T, limit int) (made int) {
 			h.deadFor = 0
 		}
 		h.awayFor++
-		if h.is == up {
+		if h.answers() {
 			h.awayFor = 0
 		}
 		if h.member {
-			works := h.is == up
 			seen = append(seen, Server{
-				ID: h.id, Voter: h.voter, Answered: works, CaughtUp: works, Connected: works,
+				ID: h.id, Voter: h.voter, Answered: h.answers(), CaughtUp: h.is == up, Connected: h.answers(),
 				Heard: h.is != dead, Displaced: w.isDisplaced(h.id),
 			})
-		} else if h.is == up && !w.isMember(h.at) {
+		} else if h.answers() && !w.isMember(h.at) {
 			h.member, h.at = true, ""
 		}
 	}
@@ -124,7 +128,8 @@ func (w *world) change(t *testing.T, c Change) {
 		require(w.spare(other.id) >= 0 || before.spare(other.id) < 0, "the cluster now depends on "+other.id)
 	}
 	if c.Action == GiveVote {
-		allUp := before.count(func(h host) bool { return h.voter && h.is != up }) == 0
+		require(h.is == up, "the new voter lacks the log")
+		allUp := before.count(func(h host) bool { return h.voter && !h.answers() }) == 0
 		require(allUp || w.spare(c.ID) >= before.spare(""), "the death of the new voter would leave the cluster worse off")
 		return
 	}
@@ -170,7 +175,7 @@ func (w world) successors(t *testing.T) []world {
 		if h.member && h.is == dead && !addressIsTaken {
 			start(h.id)
 		}
-		for _, to := range []condition{up, cut, dead} {
+		for _, to := range []condition{up, cut, dead, lags} {
 			if to != h.is && !addressIsTaken {
 				next := w.after(fmt.Sprintf("%s becomes %c", h.id, to))
 				next.hosts[i].is = to
@@ -184,7 +189,7 @@ func (w world) successors(t *testing.T) []world {
 // checkSettled checks that a cluster with enough living servers has got its full strength back.
 func (w world) checkSettled(t *testing.T) {
 	hasCut := w.count(func(h host) bool { return h.is == cut }) > 0
-	enough := w.count(func(h host) bool { return h.is == up }) >= w.plan.Voters
+	enough := w.count(func(h host) bool { return h.is == up || h.is == lags && h.voter }) >= w.plan.Voters
 	if w.spare("") < 0 || hasCut || !enough {
 		return
 	}
@@ -208,9 +213,12 @@ func (w world) key() string {
 	return strings.Join(parts, "|")
 }
 
-// TestNoSequenceOfEventsCostsTheMajority tries all short sequences of starts, deaths, cuts, returns,
+// TestNoSequenceOfEventsCostsTheMajority tries all short sequences of starts, deaths, cuts, lags, returns,
 // elections and waits. VOTES_SEARCH=deep tries longer ones.
 func TestNoSequenceOfEventsCostsTheMajority(t *testing.T) {
+	if testenv.Race {
+		t.Skip("it has one goroutine, and is part of make test")
+	}
 	depth := 6
 	if os.Getenv("VOTES_SEARCH") == "deep" {
 		depth = 9
