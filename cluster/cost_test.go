@@ -20,6 +20,8 @@ func TestCostOfAPair(t *testing.T) {
 	if testenv.Race {
 		t.Skip("the race detector allocates memory of its own")
 	}
+	// With one processor, the server answers each request before the next client runs, so nothing is batched.
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
 	var addr string
 	newFarm(t, 1, func(c *Config) {
 		ln, err := net.Listen("tcp", "127.0.0.1:0")
