@@ -27,6 +27,7 @@ GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.10.0
 CYCLONEDX   := github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0
 APIDIFF     := golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5
 RELEASE     := 35bbc3ec
+GOTEST      ?= go test
 FUZZTIME    ?= 3s
 RACE_TESTS  ?= $(shell n=$$(getconf _NPROCESSORS_ONLN); echo $$((n + 1)))
 BROWSERTEST := cluster/internal/console/browsertest
@@ -38,10 +39,10 @@ PROGRAMS    := ./cmd/...
 # All targets compile in the same way, so that each package is compiled once. Only the race detector needs cgo.
 export CGO_ENABLED := 0
 # Some tests run programs, and Go's cache of results does not notice when these change. make lint runs vet.
-TEST := go test -trimpath -vet=off -count=1
+TEST := $(GOTEST) -trimpath -vet=off -count=1
 
 # The targets run ordinary commands, such as go build and go test. You can also type them by hand.
-.PHONY: build try test test-all lint apidiff python ruff mypy race sim browser fuzz jepsen demo bench versus vulncheck sbom clean
+.PHONY: build try test test-all lint apidiff python ruff mypy race norace sim browser fuzz jepsen demo bench versus vulncheck sbom clean
 
 build: programs
 	go build -trimpath -o bin/tools/ ./scripts/manpages
@@ -58,7 +59,7 @@ try: programs
 test:
 	$(TEST) -short -p 4 ./cluster ./client ./cmd/lockersh ./systest ./...
 
-test-all: lint race sim browser fuzz
+test-all: lint race norace sim browser fuzz
 
 # The folders bench and $(BROWSERTEST) are modules of their own, which ./... leaves out.
 lint:
@@ -83,20 +84,24 @@ mypy:
 	mypy --strict --cache-dir /dev/null client/python/src/lockerd client/python/bundle.py
 
 # The race detector makes each program sleep for a second before it exits, so GORACE shortens this
-# to 10 ms. The tests that wait most begin first. Three packages run at a time, each with one test
+# to 10 ms. The longest packages begin first. Three packages run at a time, each with one test
 # more than there are processors, because the cores would otherwise be idle half of the time.
 # The timeout leaves room for a machine that is busy with other work.
 race:
-	CGO_ENABLED=1 GORACE=atexit_sleep_ms=10 $(TEST) -race -exec 'env CGO_ENABLED=0' -p 3 -parallel $(RACE_TESTS) -timeout 40m ./systest ./...
+	CGO_ENABLED=1 GORACE=atexit_sleep_ms=10 $(TEST) -race -exec 'env CGO_ENABLED=0' -p 3 -parallel $(RACE_TESTS) -timeout 40m ./systest ./cluster ./...
 
-# Without the race detector, the random tests run all their rounds, those of ./cluster use all
-# processors, and those of ./freezer start 5,000 processes instead of 300. The scripts about
-# the limit of tasks run whole only here, because the race detector lets the C library start the threads.
-sim:
-	$(TEST) -timeout 40m -run 'Simulated|Cost|AllOrders|SimpleModel|ClosesACycle' ./cluster ./cluster/internal/evidence ./fsm
-	$(TEST) -run '^(TestMachine|TestForkBombsDoNotEscape|TestRepeatedlyForkingProcessIsStopped)$$' ./freezer
+# These tests are complete only without the race detector. It allocates memory, makes thousands of
+# forks too slow, and lets the C library start the threads, which matters at the limit of tasks.
+norace:
+	$(TEST) -p 1 -run 'CostOfAPair|TenThousandProcesses' ./cluster ./pidprobe
+	$(TEST) -run 'TestMachine$$|Fork|GuardKilledWhileFreezing|CancelledFreeze|KnowsItsOwnThaw' ./freezer
 	$(TEST) -run '^TestScripts$$/^limits-' ./cmd/lockersh
-	$(TEST) -timeout 40m ./jepsen/mistakes
+
+# Without the race detector, the random tests run all their rounds, and those of ./cluster use all
+# processors. No test here may depend on real time, because .ci/run gives them only idle processors.
+sim:
+	$(TEST) -timeout 80m -run 'Simulated|Costs|AllOrders|SimpleModel|ClosesACycle|OldLogsReplay|IsReadBack|MistakesAreNoticed' \
+		./cluster ./jepsen/mistakes ./fsm ./cluster/internal/evidence
 
 # The console in a real Chromium. With -v, the test says so if it is skipped.
 browser:

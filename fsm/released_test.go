@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // A releasedTable is the reference for the formats that its release has added: a cluster stays at such a format
@@ -29,7 +31,7 @@ var releasedTables = []releasedTable{{"35bbc3ec", 9, 9}, {"440d9315", 8, 8}, {"6
 // LOCKERD_REPLAY_SEEDS sets the number of logs.
 func TestOldLogsReplayAsInTheirRelease(t *testing.T) {
 	seeds := 160
-	if testing.Short() {
+	if !testenv.Thorough() {
 		seeds = 16
 	}
 	n, err := strconv.Atoi(os.Getenv("LOCKERD_REPLAY_SEEDS"))
@@ -38,8 +40,8 @@ func TestOldLogsReplayAsInTheirRelease(t *testing.T) {
 	}
 	for i, old := range releasedTables {
 		t.Run(old.commit, func(t *testing.T) {
-			if i > 0 && testing.Short() {
-				t.Skip("not in the quick tier")
+			if i > 0 && !testenv.Thorough() {
+				t.Skip("it is part of make sim")
 			}
 			program := old.build(t)
 			for seed := range seeds {

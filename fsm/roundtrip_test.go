@@ -9,13 +9,15 @@ import (
 	"slices"
 	"strconv"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // TestEverythingWrittenIsReadBack applies random commands with texts, lists and numbers at their limits. Each entry,
 // result, event and table must come back from its encoding. LOCKERD_ROUNDTRIP_SEEDS sets a larger number of logs.
 func TestEverythingWrittenIsReadBack(t *testing.T) {
 	seeds, _ := strconv.Atoi(os.Getenv("LOCKERD_ROUNDTRIP_SEEDS"))
-	if !testing.Short() {
+	if testenv.Thorough() {
 		seeds = max(seeds, 100)
 	}
 	seen := newCoverage()
