@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -187,7 +188,11 @@ func TestOrderEndsWhenANodeStops(t *testing.T) {
 				id := s.open(by, api.OrderRequest{Action: "freeze", All: true, TimeoutMS: -1})
 				s.reach(by, id, fsm.OrderFrozen)
 				from := time.Now()
-				tc.stop(s, n)
+				var stopping sync.WaitGroup
+				stopping.Go(func() { tc.stop(s, n) })
+				if tc.node != "leader" { // clearing a dead leader away takes as long as its lease, and delays no thaw
+					stopping.Wait()
+				}
 				s.until("all to thaw", func() bool { return len(s.frozen()) == 0 })
 				within := 500*time.Millisecond + closeStepTimeout
 				if tc.node == "leader" {
@@ -196,6 +201,7 @@ func TestOrderEndsWhenANodeStops(t *testing.T) {
 				if took := time.Since(from); took > within {
 					t.Errorf("thawed after %v, want at most %v", took, within)
 				}
+				stopping.Wait()
 				if tc.want == fsm.OrderNodeAway && s.nodes[n.Name()] == nil {
 					// Nobody has reported that the dead node has thawed.
 					if o := s.reach(by, id, fsm.OrderThawing); !slices.Contains(o.Nodes, api.OrderNode{Node: n.Name(), State: "unknown", Text: "3 processes"}) {
