@@ -76,6 +76,8 @@ func TestVariantsCompile(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		// The programs never run. Without optimization, the compiler takes half the time.
+		args = append(args, "-gcflags=github.com/lockerd/lockerd/...=-N -l -dwarf=false", "-ldflags=-checklinkname=0 -s -w")
 		build := exec.CommandContext(t.Context(), "go", append(append([]string{"build", "-o", os.DevNull}, args...), "./cmd/lockerd", "./cmd/lockersh")...)
 		build.Dir = root
 		if out, err := build.CombinedOutput(); err != nil {
