@@ -23,6 +23,24 @@ func IsUrgent(command fsm.Command) bool {
 	return false
 }
 
+// skipsBacklog reports whether a command passes the new requests that wait at its node. No such command depends on
+// an unanswered request. At the leader, it keeps its place unless it is urgent.
+func skipsBacklog(command fsm.Command) bool {
+	switch command.(type) {
+	case fsm.OrderOpen, fsm.OrderReport, fsm.OrderEnd: // jobs stay frozen meanwhile
+		return true
+	case fsm.NodeReturned: // without it, this node's waiters can cause a failover too early
+		return true
+	case fsm.HangUp: // a later Renew or Move undoes it, and so must not pass it
+		return true
+	case fsm.Move, fsm.NoteOutside: // without them, the leader may free a lock that is in use
+		return true
+	case fsm.KeptBy, fsm.NoteCheckpoint, fsm.NoteWarning, fsm.Output, fsm.Stay: // a running job waits for the answer
+		return true
+	}
+	return IsUrgent(command)
+}
+
 // limit names what limits the number of unanswered calls of one kind.
 type limit uint8
 
@@ -58,7 +76,7 @@ func (p *Requests) nextCall() *Call {
 		switch l := c.limit(); {
 		case l == returningLimit && !p.hasRoom(l):
 			p.held = append(p.held, c)
-		case l == returningLimit, IsUrgent(c.Command), len(p.backlog) == 0 && p.hasRoom(l):
+		case l == returningLimit, skipsBacklog(c.Command), len(p.backlog) == 0 && p.hasRoom(l):
 			return c
 		default:
 			p.backlog = append(p.backlog, c)

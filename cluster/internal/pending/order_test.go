@@ -56,3 +56,27 @@ func TestNewRequestsWaitInTheirOrderWhileRunningJobsPass(t *testing.T) {
 		})
 	}
 }
+
+func TestOrdersOutagesAndNotesOfJobsDoNotWaitForNewRequests(t *testing.T) {
+	p, route := New("n"), new(listRoute)
+	p.Answer(fsm.Ask{}, fsm.Result{Node: 1})
+	p.SetRoute(route)
+	for range pace.WindowSize + 1 {
+		p.Add(&Call{Command: fsm.Acquire{}, Claim: p.NewClaim(func(fsm.Event) {})})
+	}
+	for _, command := range []fsm.Command{
+		fsm.OrderOpen{},
+		fsm.OrderReport{},
+		fsm.OrderEnd{},
+		fsm.NodeReturned{},
+		fsm.Move{},
+		fsm.HangUp{},
+		fsm.NoteOutside{},
+		fsm.Output{},
+	} {
+		p.Add(&Call{Command: command})
+		if !reflect.DeepEqual(route.sent[len(route.sent)-1].Command, command) {
+			t.Errorf("%T was not sent", command)
+		}
+	}
+}
