@@ -3,6 +3,7 @@ package transport
 import (
 	"bytes"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -24,5 +25,30 @@ func TestNewsOnTheWire(t *testing.T) {
 	_, err = NewReplyReader(strings.NewReader("alive soon\n")).Next()
 	if !errors.Is(err, ErrReply) {
 		t.Errorf("got %v, want %v", err, ErrReply)
+	}
+}
+
+func TestProgressIsSentOnlyInProto2AndLastsForOneVerb(t *testing.T) {
+	for _, proto := range []int{1, 2} {
+		plain := Request{Verb: VerbLock, Proto: proto, User: "U", Locks: []string{"a"}}
+		asking := plain
+		asking.Progress = true
+		wire := asking.Append(nil, false)
+		if same := bytes.Equal(wire, plain.Append(nil, false)); same != (proto == 1) {
+			t.Errorf("proto %d: sent %q", proto, wire)
+		}
+		read, err := requests(bytes.NewReader(plain.Append(wire, false)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		var got []bool
+		for _, q := range read {
+			if q.Verb == VerbLock {
+				got = append(got, q.Progress)
+			}
+		}
+		if !slices.Equal(got, []bool{proto == 2, false}) {
+			t.Errorf("proto %d: the two requests have Progress %v", proto, got)
+		}
 	}
 }

@@ -109,11 +109,13 @@ class Case(unittest.TestCase):
 class Relay:
     """Another address of the node. While it hangs, it delivers nothing, not even the end of a connection."""
 
-    def __init__(self, hang_at=None, delay=lambda: 0, path=None):
+    def __init__(self, hang_at=None, delay=lambda: 0, path=None, says: bytes = b""):
         self.running = threading.Event()
         self.running.set()
         self.accepted = self.finished = 0
         self._hang_at, self._delay = hang_at, delay
+        self._says = says  # to the client, when the relay begins to hang
+        self.locks = 0
         self._listener = socket.create_server(path, family=socket.AF_UNIX) if path else socket.create_server(("127.0.0.1", 0))
         self.address = path or f"127.0.0.1:{self._listener.getsockname()[1]}"
         in_thread(self._accept)
@@ -135,9 +137,12 @@ class Relay:
             while data:
                 source = select.select([client, node], [], [])[0][0]
                 data = source.recv(65536)
+                self.locks += data.count(b"\nLOCK\n")
                 if self._hang_at and self._hang_at in data:
                     self._hang_at = None
                     self.running.clear()
+                    if self._says:
+                        client.sendall(self._says)
                 self.running.wait()
                 time.sleep(self._delay())
                 (node if source is client else client).sendall(data)

@@ -34,6 +34,21 @@ class Servers(Case):
             self.resume(relay)
             self.assertEqual(self.table(), [])
 
+    @tuned(_STAGGER=1, _ANSWER_TIME=1)
+    def test_lock_is_not_repeated_while_the_cluster_is_busy(self) -> None:
+        busy, other = self.relay(hang_at=b"\nprogress 1\n", says=b"alive 60\n"), self.relay()
+        job = in_thread(Lock(self.name, servers=[busy.address, other.address])(self.table))
+        wait_for(lambda: not busy.running.is_set())
+        time.sleep(2)  # both timeouts pass
+        busy.running.set()
+        self.assertEqual(job.result(PATIENCE), ["hold"])
+        self.assertEqual((busy.locks, other.locks), (1, 0))
+
+    def test_busy_server_that_falls_silent_is_passed_over(self) -> None:
+        busy = self.relay(hang_at=b"\nLOCK", says=b"alive 0.1\n")
+        with Lock(self.name, PATIENCE, servers=[busy.address, NODE]):
+            self.assertEqual(self.table(), ["hold"])
+
     def test_failed_server_goes_to_the_end(self):
         relay = self.relay(hang_at=b"VERSION")
         Lock(self.name, servers=[relay.address, NODE])(self.table)()
