@@ -220,4 +220,16 @@ func (p *program) printForgotten(t api.Locks, req api.ForgetRequest) {
 	if len(t.Drains) > 0 {
 		fmt.Fprintf(p.out, "%s: %s\n", undrained, names(t.Drains))
 	}
+	p.printAdvice(lateWrites(t.Holds))
+}
+
+// lateWrites warns of the holds whose host can do harm even after their jobs have ended.
+func lateWrites(holds []api.Hold) (lines []string) {
+	for _, h := range holds {
+		if mount := explain.MountOfPin(h.PinnedBy); mount != "" {
+			lines = append(lines, fmt.Sprintf("%s: if %s returns, its pending writes to %s can damage the next holder's files: make sure that it is switched off",
+				names(h.Locks), plain(h.Host), plain(mount)))
+		}
+	}
+	return lines
 }

@@ -324,7 +324,7 @@ func whyStillOpen(f api.OpenFailure) string {
 	case !f.OtherSuccess:
 		return ""
 	case f.Last.Job != "":
-		return "; a later run has succeeded, but not with this user and --job: run this job again, or use lockctl dismiss"
+		return "; a later run has succeeded, but not with this user and --job " + plain(f.Last.Job) + ": run the job again with that option, or use lockctl dismiss"
 	}
 	return "; a later run has succeeded, but was no repetition: name such runs with lockersh --job, or use lockctl dismiss"
 }

@@ -268,5 +268,5 @@ func (s *runState) describeLocks(ctx context.Context, l *client.Locker) (list []
 // unanswered explains a timeout for which no holder is to blame. Nodes without a leader close their
 // ports, so lockersh cannot tell the causes apart.
 func unanswered(timeout error) error {
-	return fmt.Errorf("%w: no lock server has answered; the servers may be down, out of reach or without a majority: see lockctl status", timeout)
+	return fmt.Errorf("%w: no lock server has answered; the servers may be overloaded, down, out of reach or without a majority: see lockctl status", timeout)
 }
