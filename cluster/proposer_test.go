@@ -112,12 +112,14 @@ func TestEndedTermRejectsItsCommands(t *testing.T) {
 // A release that passed the mark could give its lock to a waiter of the disconnected node.
 func TestReleasePassesABacklogButNoDisconnection(t *testing.T) {
 	lead := newProposer(nil, 1, 0)
+	hangUp := fsm.HangUp{Ask: fsm.Ask{Node: 1, Seq: 1}, Grace: 1000} // the renewal must still undo it
+
 	for range 2 { // the second round shows that the mark is forgotten
 		var order []int
 		for range maxBatch {
 			lead.enqueue(fsm.Proposal{Command: fsm.Tick{}}, func(fsm.Result, error) {})
 		}
-		for i, c := range []fsm.Command{fsm.Tick{}, fsm.Release{Fence: 1}, fsm.NodesAway{Nodes: []fsm.Incarnation{1}}, fsm.Release{Fence: 2}, fsm.Renew{Owner: "amy", Fence: 3}} {
+		for i, c := range []fsm.Command{fsm.Tick{}, fsm.Release{Fence: 1}, fsm.NodesAway{Nodes: []fsm.Incarnation{1}}, fsm.Release{Fence: 2}, hangUp, fsm.Renew{Owner: "amy", Fence: 3}} {
 			lead.enqueue(fsm.Proposal{Command: c}, func(fsm.Result, error) { order = append(order, i) })
 		}
 		for lead.queue.Len() > 0 {
@@ -125,7 +127,7 @@ func TestReleasePassesABacklogButNoDisconnection(t *testing.T) {
 				p.done(fsm.Result{}, nil)
 			}
 		}
-		if want := []int{1, 4, 0, 2, 3}; !slices.Equal(order, want) {
+		if want := []int{1, 4, 5, 0, 2, 3}; !slices.Equal(order, want) {
 			t.Errorf("got the order %v, want %v", order, want)
 		}
 	}

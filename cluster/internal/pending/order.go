@@ -10,12 +10,12 @@ import (
 // outage they all come at once, and new requests must not queue behind them.
 const maxReturning = 64
 
-// IsUrgent reports whether a command renews or releases the hold of a running job. Under overload it passes other
-// commands, at its node and at the leader. That is safe because it names its hold by the fence. So its request
-// has been answered, and no command that it passes can make that hold.
+// IsUrgent reports whether a command concerns the hold of a running job. Under overload it passes other commands, at
+// its node and at the leader. That is safe because it names one granted hold, which no command that it passes can make.
+// Urgent commands keep their order among themselves, so a Renew still undoes an earlier HangUp.
 func IsUrgent(command fsm.Command) bool {
 	switch c := command.(type) {
-	case fsm.Renew:
+	case fsm.Renew, fsm.HangUp, fsm.Move, fsm.Stay, fsm.Output, fsm.KeptBy, fsm.NoteOutside, fsm.NoteCheckpoint, fsm.NoteWarning:
 		return true
 	case fsm.Release:
 		return c.Fence != 0
@@ -30,12 +30,6 @@ func skipsBacklog(command fsm.Command) bool {
 	case fsm.OrderOpen, fsm.OrderReport, fsm.OrderEnd: // jobs stay frozen meanwhile
 		return true
 	case fsm.NodeReturned: // without it, this node's waiters can cause a failover too early
-		return true
-	case fsm.HangUp: // a later Renew or Move undoes it, and so must not pass it
-		return true
-	case fsm.Move, fsm.NoteOutside: // without them, the leader may free a lock that is in use
-		return true
-	case fsm.KeptBy, fsm.NoteCheckpoint, fsm.NoteWarning, fsm.Output, fsm.Stay: // a running job waits for the answer
 		return true
 	}
 	return IsUrgent(command)
