@@ -259,6 +259,7 @@ func (l *link) connect(ctx context.Context) error {
 	defer func() { _ = conn.Close() }()
 
 	r := bufio.NewReader(patientReader{conn: conn})
+	greeted := time.Now()
 	welcome, err := l.greet(conn, r)
 	if err != nil {
 		return err
@@ -281,6 +282,7 @@ func (l *link) connect(ctx context.Context) error {
 	l.conn, l.out = conn, out
 	l.watches, l.serverWatches = watches, welcome.Watches
 	l.mu.Unlock()
+	l.noteDelay(time.Since(greeted))
 	select {
 	case <-l.redial: // it was meant for this dial
 	default:

@@ -84,11 +84,7 @@ func (l *link) pingLoop(ctx context.Context, conn net.Conn, out *outbox.Outbox) 
 		case <-t.C:
 		case <-l.restOver:
 		}
-		if time.Since(began) > interval+busyAfter {
-			l.mu.Lock()
-			l.busyUntil = time.Now().Add(busyFor)
-			l.mu.Unlock()
-		}
+		l.noteDelay(time.Since(began) - interval)
 	}
 }
 

@@ -17,13 +17,22 @@ import (
 // never recover. So a read that times out first looks for evidence that one of the two nodes is only busy.
 
 const (
-	// A node whose ping is late by busyAfter says for busyFor that it is busy.
+	// A node whose ping or greeting is late by busyAfter says for busyFor that it is busy.
 	busyAfter = 250 * time.Millisecond
 	busyFor   = 20 * time.Second
 
 	// busySilence replaces peerSilence for a busy agent, as long as its kernel answers.
 	busySilence = 15 * time.Second
 )
+
+// noteDelay takes a long delay as a sign that this node is busy.
+func (l *link) noteDelay(delay time.Duration) {
+	if delay > busyAfter {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.busyUntil = time.Now().Add(busyFor)
+	}
+}
 
 // patientReader reads from another node. The caller sets the connection's deadlines.
 type patientReader struct {

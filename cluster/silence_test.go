@@ -19,7 +19,7 @@ import (
 	"github.com/lockerd/lockerd/internal/testwait"
 )
 
-// lateAgent delays its pings, one delay for each. After the last, it hangs.
+// lateAgent delays its greeting and its pings, one delay for each. After the last, it hangs.
 type lateAgent struct {
 	linkOwner
 	ctx    context.Context
@@ -29,7 +29,8 @@ type lateAgent struct {
 
 func (*lateAgent) idle() bool { return false }
 
-func (*lateAgent) hello() peerwire.Hello {
+func (a *lateAgent) hello() peerwire.Hello {
+	a.pingState()
 	return peerwire.Hello{Protocol: peerwire.Version, ID: "late", Name: "late", Agent: true, Format: fsm.LatestFormat}
 }
 
@@ -45,7 +46,7 @@ func (a *lateAgent) pingState() (fsm.Incarnation, byte) {
 }
 
 func TestOnlyABusyAgentOnALiveHostGetsMoreTime(t *testing.T) {
-	busy := []time.Duration{0, time.Second, 0, 2 * pingTimeout}
+	busy := []time.Duration{0, 0, time.Second, 0, 2 * pingTimeout}
 	for name, c := range map[string]struct {
 		delays   []time.Duration
 		vanishes bool
@@ -53,6 +54,7 @@ func TestOnlyABusyAgentOnALiveHostGetsMoreTime(t *testing.T) {
 	}{
 		"stopped":            {[]time.Duration{0, 0}, false, peerSilence},
 		"busy":               {busy, false, busySilence},
+		"busy at its start":  {[]time.Duration{time.Second, 0}, false, busySilence},
 		"busy, then gone":    {busy, true, peerSilence + pingInterval},
 		"busy only long ago": {append(busy, make([]time.Duration, 2*busyFor/pingInterval)...), false, peerSilence},
 	} {
