@@ -11,7 +11,7 @@ import (
 const (
 	// WriteChecked rests for restTime after each restEvery bytes, so that grants find a free processor.
 	restEvery = 64 << 10
-	restTime  = 2 * time.Millisecond
+	restTime  = 8 * time.Millisecond
 
 	// recheckEvery is long, because a check holds up the entries.
 	recheckEvery = time.Minute
