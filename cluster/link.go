@@ -73,8 +73,6 @@ type link struct {
 	marks  bool            // see peerwire.Welcome.Marks
 	pinged fsm.Incarnation // in the latest ping on this connection
 
-	busyUntil time.Time // see silence.go
-
 	mayRest  bool          // the server allows an idle agent to rest, that is, send fewer pings: see pings.go
 	rests    bool          // this node is resting: it sends a ping on this link only every restInterval
 	restOver chan struct{} // signalled when the rest is over
@@ -259,7 +257,6 @@ func (l *link) connect(ctx context.Context) error {
 	defer func() { _ = conn.Close() }()
 
 	r := bufio.NewReader(patientReader{conn: conn})
-	greeted := time.Now()
 	welcome, err := l.greet(conn, r)
 	if err != nil {
 		return err
@@ -278,11 +275,10 @@ func (l *link) connect(ctx context.Context) error {
 	l.name, l.ended = welcome.Name, false
 	l.leaderless = welcome.Leader.ID == ""
 	l.mayRest, l.rests = welcome.Rests, false
-	l.marks, l.pinged, l.busyUntil = welcome.Marks, 0, time.Time{}
+	l.marks, l.pinged = welcome.Marks, 0
 	l.conn, l.out = conn, out
 	l.watches, l.serverWatches = watches, welcome.Watches
 	l.mu.Unlock()
-	l.noteDelay(time.Since(greeted))
 	select {
 	case <-l.redial: // it was meant for this dial
 	default:

@@ -75,9 +75,10 @@ type peer struct {
 	watches *pidwatch.Channel
 
 	// Only the goroutine that reads conn uses these.
-	pongs  pongs
-	busy   bool      // the node is an agent, and reports that it is busy: see silence.go
-	probed time.Time // see probeBusy
+	pongs    pongs
+	pingDue  time.Time // see notePing
+	lastLate time.Time // when a ping last came late
+	probed   time.Time // see probeBusy
 
 	marks   marks
 	stopped bool // the agent has said goodbye; guarded by peers.mu
@@ -95,7 +96,7 @@ func newPeer(owner peerOwner, set *peers, conn net.Conn) *peer {
 	out := outbox.New(conn)
 	return &peer{
 		owner: owner, set: set, conn: conn, out: out, watches: newWatchChannel(out, owner.watchSource()), began: time.Now(),
-		gone: make(chan struct{}), queries: make(map[uint64]chan []byte),
+		pingDue: time.Now(), gone: make(chan struct{}), queries: make(map[uint64]chan []byte),
 	}
 }
 

@@ -33,7 +33,6 @@ const (
 	pingLowDisk = 1 << iota // the node's disk is nearly full
 	pingRests               // the next ping comes after restInterval
 	pingCrowded             // see health.IsCrowded
-	pingBusy                // a ping was late: see silence.go
 )
 
 // rest is shared by all links of a node, so that new work wakes them all.
@@ -69,7 +68,7 @@ func (l *link) pingLoop(ctx context.Context, conn net.Conn, out *outbox.Outbox) 
 	defer t.Stop()
 	rests := false
 	for {
-		began, interval, was := time.Now(), pingInterval, rests
+		interval, was := pingInterval, rests
 		if rests = l.decideRest(); rests {
 			interval = restInterval
 		}
@@ -84,7 +83,6 @@ func (l *link) pingLoop(ctx context.Context, conn net.Conn, out *outbox.Outbox) 
 		case <-t.C:
 		case <-l.restOver:
 		}
-		l.noteDelay(time.Since(began) - interval)
 	}
 }
 
@@ -114,15 +112,12 @@ func (l *link) extendDeadline(conn net.Conn) {
 func (l *link) sendPing(out *outbox.Outbox) {
 	inc, flags := l.owner.pingState()
 	l.mu.Lock()
-	rests, busy := l.rests, time.Now().Before(l.busyUntil)
+	rests := l.rests
 	l.pinged = inc
 	l.mu.Unlock()
 	b := binary.AppendUvarint(nil, uint64(inc))
 	if rests {
 		flags |= pingRests
-	}
-	if busy {
-		flags |= pingBusy
 	}
 	if flags != 0 {
 		b = append(b, flags)
@@ -155,9 +150,9 @@ func (p *peer) handlePing(b []byte) error {
 	p.lowDisk.Store(flags&pingLowDisk != 0)
 	p.crowded.Store(flags&pingCrowded != 0)
 	p.rests.Store(flags&pingRests != 0)
-	p.busy = p.hello.Agent && flags&pingBusy != 0
 	p.set.noteConnected(p, fsm.Incarnation(inc))
 	now := time.Now()
+	p.notePing(now)
 	if p.hello.Agent && !p.pongs.due(now, inc, flags) {
 		return nil
 	}

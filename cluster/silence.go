@@ -17,7 +17,7 @@ import (
 // never recover. So a read that times out first looks for evidence that one of the two nodes is only busy.
 
 const (
-	// A node whose ping or greeting is late by busyAfter says for busyFor that it is busy.
+	// If an agent's ping is late by busyAfter, the agent or this server is busy. That counts for busyFor.
 	busyAfter = 250 * time.Millisecond
 	busyFor   = 20 * time.Second
 
@@ -25,12 +25,14 @@ const (
 	busySilence = 15 * time.Second
 )
 
-// noteDelay takes a long delay as a sign that this node is busy.
-func (l *link) noteDelay(delay time.Duration) {
-	if delay > busyAfter {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.busyUntil = time.Now().Add(busyFor)
+// notePing notes whether a ping is late, and when the next one is due. The first is due with the connection.
+func (p *peer) notePing(now time.Time) {
+	if now.Sub(p.pingDue) > busyAfter {
+		p.lastLate = now
+	}
+	p.pingDue = now.Add(pingInterval)
+	if p.rests.Load() {
+		p.pingDue = now.Add(restInterval)
 	}
 }
 
@@ -72,7 +74,8 @@ func hasUnread(conn net.Conn) bool {
 func (p *peer) probeBusy() bool {
 	heard := p.began.Add(time.Duration(p.heard.Load()))
 	unanswered := p.probed.After(heard) && transport.Silence(p.conn) > time.Since(p.probed)+kernelTick
-	if !p.busy || unanswered || time.Since(heard) >= busySilence {
+	busy := p.hello.Agent && heard.Sub(p.lastLate) < busyFor
+	if !busy || unanswered || time.Since(heard) >= busySilence {
 		return false
 	}
 	p.probed = time.Now()
