@@ -13,7 +13,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/spf13/cobra"
 
 	"github.com/lockerd/lockerd/cmd/lockbench/internal/simhost"
@@ -79,7 +78,6 @@ Processor time is shown in percent of a core, for the leader, the busiest
 follower, and all agents with their jobs. They all share this machine. Memory is
 the highest peak of a server so far. Disk writes are those of the busiest server.
 An agent reconnects when it has lost its connection to a server that still runs.
-lockbench itself uses up to a third of the memory, to avoid garbage collections.
 If a phase fails, lockbench still prints the phases before it.
 
 Goals: no job pauses, no agent reconnects, no grant or renewal takes %[2]v, and the
@@ -190,13 +188,7 @@ func (m *farmLoad) run(ctx context.Context, p *program) (_ result, err error) {
 	if err := allowFiles(m.hosts * m.servers); err != nil {
 		return nil, err
 	}
-	// A collection here stops all hosts at once for seconds, which no real farm does. So it waits until memory is short.
-	memory, err := memlimit.ApplyFallback(memlimit.FromCgroup, memlimit.FromSystem)()
-	if err != nil {
-		return nil, fmt.Errorf("find the size of the memory: %w", err)
-	}
-	defer debug.SetMemoryLimit(debug.SetMemoryLimit(int64(memory / 3)))
-	defer debug.SetGCPercent(debug.SetGCPercent(-1))
+	defer debug.SetGCPercent(debug.SetGCPercent(400)) // a collection here delays all hosts at once
 	p.keys = true
 	c, err := p.start(ctx, farm.Options{Servers: m.servers, Args: noPidstat})
 	if err != nil {
