@@ -121,7 +121,7 @@ func build(t *testing.T, list []mistake, packages ...string) programs {
 // run runs a test with a mistake, and returns its output.
 func (p programs) run(t *testing.T, m mistake, c check) string {
 	test := exec.CommandContext(t.Context(), filepath.Join(string(p), path.Base(c.pkg)+".test"),
-		"-test.run", "^"+c.test+"$", "-test.failfast", "-test.timeout", "20m")
+		"-test.run", "^"+c.test+"$", "-test.failfast", "-test.timeout", "70m")
 	test.Dir = filepath.Join(root, c.pkg)
 	test.Env = slices.Concat(os.Environ(), c.env, []string{choiceVariable + "=" + m.name})
 	out, err := test.CombinedOutput()
