@@ -25,7 +25,7 @@ func TestHeapsAreSorted(t *testing.T) {
 			all = append(all, c)
 		}
 		for j := range d {
-			if int(d[j].claim.timer) != j || j > 0 && d[j].before(d[(j-1)/2]) {
+			if int(d[j].claim.timer) != j || j > 0 && d[j].before(d[d.parent(j)]) {
 				t.Fatalf("step %d: element %d is in the wrong place", i, j)
 			}
 		}
