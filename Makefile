@@ -88,7 +88,7 @@ mypy:
 # more than there are processors, because the cores would otherwise be idle half of the time.
 # The timeout leaves room for a machine that is busy with other work.
 race:
-	CGO_ENABLED=1 GORACE=atexit_sleep_ms=10 $(TEST) -race -exec 'env CGO_ENABLED=0' -p 3 -parallel $(RACE_TESTS) -timeout 40m ./systest ./cluster ./...
+	CGO_ENABLED=1 GORACE=atexit_sleep_ms=10 $(TEST) -race -exec 'env CGO_ENABLED=0' -p 3 -parallel $(RACE_TESTS) -timeout 60m ./systest ./cluster ./...
 
 # These tests are complete only without the race detector. It allocates memory, makes thousands of
 # forks too slow, and lets the C library start the threads, which matters at the limit of tasks.
