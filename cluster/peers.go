@@ -30,6 +30,8 @@ type peers struct {
 
 	leads bool   // events and marks are sent: see setLeading
 	index uint64 // the last log entry whose events are in the marks of the peers
+
+	rush rush
 }
 
 func newPeers() *peers {

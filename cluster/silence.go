@@ -21,6 +21,10 @@ const (
 	busyAfter = 250 * time.Millisecond
 	busyFor   = 20 * time.Second
 
+	// All agents count as busy if one in rushShare nodes, and at least minRush, are late within a pingInterval.
+	rushShare = 20
+	minRush   = 8
+
 	// busySilence replaces peerSilence for a busy agent, as long as its kernel answers.
 	busySilence = 15 * time.Second
 )
@@ -29,11 +33,39 @@ const (
 func (p *peer) notePing(now time.Time) {
 	if now.Sub(p.pingDue) > busyAfter {
 		p.lastLate = now
+		p.set.noteLate(now)
 	}
 	p.pingDue = now.Add(pingInterval)
 	if p.rests.Load() {
 		p.pingDue = now.Add(restInterval)
 	}
+}
+
+// rush notices load that hits many hosts at once, as when cron starts their jobs. Such load can stop an agent
+// before any of its own pings has come late. peers.mu guards it.
+type rush struct {
+	since time.Time
+	late  int       // the late pings since then
+	seen  time.Time // when they last were enough
+}
+
+func (ps *peers) noteLate(now time.Time) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	r := &ps.rush
+	if now.Sub(r.since) >= pingInterval {
+		r.since, r.late = now, 0
+	}
+	r.late++
+	if r.late >= max(minRush, len(ps.all)/rushShare) {
+		r.seen = now
+	}
+}
+
+func (ps *peers) lastRush() time.Time {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	return ps.rush.seen
 }
 
 // patientReader reads from another node. The caller sets the connection's deadlines.
@@ -74,7 +106,7 @@ func hasUnread(conn net.Conn) bool {
 func (p *peer) probeBusy() bool {
 	heard := p.began.Add(time.Duration(p.heard.Load()))
 	unanswered := p.probed.After(heard) && transport.Silence(p.conn) > time.Since(p.probed)+kernelTick
-	busy := p.hello.Agent && heard.Sub(p.lastLate) < busyFor
+	busy := p.hello.Agent && min(heard.Sub(p.lastLate), heard.Sub(p.set.lastRush())) < busyFor
 	if !busy || unanswered || time.Since(heard) >= busySilence {
 		return false
 	}

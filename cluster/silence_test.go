@@ -4,9 +4,11 @@ import (
 	"bufio"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"os"
+	"slices"
 	"testing"
 	"time"
 
@@ -22,6 +24,7 @@ import (
 // lateAgent delays its greeting and its pings, one delay for each. After the last, it hangs.
 type lateAgent struct {
 	linkOwner
+	name   string
 	ctx    context.Context
 	delays []time.Duration
 	hangs  chan struct{}
@@ -31,7 +34,7 @@ func (*lateAgent) idle() bool { return false }
 
 func (a *lateAgent) hello() peerwire.Hello {
 	a.pingState()
-	return peerwire.Hello{Protocol: peerwire.Version, ID: "late", Name: "late", Agent: true, Format: fsm.LatestFormat}
+	return peerwire.Hello{Protocol: peerwire.Version, ID: a.name, Name: a.name, Agent: true, Format: fsm.LatestFormat}
 }
 
 func (a *lateAgent) pingState() (fsm.Incarnation, byte) {
@@ -47,16 +50,22 @@ func (a *lateAgent) pingState() (fsm.Incarnation, byte) {
 
 func TestOnlyABusyAgentOnALiveHostGetsMoreTime(t *testing.T) {
 	busy := []time.Duration{0, 0, time.Second, 0, 2 * pingTimeout}
+	punctual, long := make([]time.Duration, 2), make([]time.Duration, 2*busyFor/pingInterval)
 	for name, c := range map[string]struct {
 		delays   []time.Duration
+		others   int // further agents, each with one late ping
 		vanishes bool
 		lasts    time.Duration // from the last ping
 	}{
-		"stopped":            {[]time.Duration{0, 0}, false, peerSilence},
-		"busy":               {busy, false, busySilence},
-		"busy at its start":  {[]time.Duration{time.Second, 0}, false, busySilence},
-		"busy, then gone":    {busy, true, peerSilence + pingInterval},
-		"busy only long ago": {append(busy, make([]time.Duration, 2*busyFor/pingInterval)...), false, peerSilence},
+		"stopped":               {delays: punctual, lasts: peerSilence},
+		"busy":                  {delays: busy, lasts: busySilence},
+		"busy at its start":     {delays: []time.Duration{time.Second, 0}, lasts: busySilence},
+		"busy, then gone":       {delays: busy, vanishes: true, lasts: peerSilence + pingInterval},
+		"busy only long ago":    {delays: slices.Concat(busy, long), lasts: peerSilence},
+		"a few others are busy": {delays: punctual, others: minRush - 1, lasts: peerSilence},
+		"in a rush":             {delays: punctual, others: minRush, lasts: busySilence},
+		"gone in a rush":        {delays: punctual, others: minRush, vanishes: true, lasts: peerSilence + pingInterval},
+		"long after a rush":     {delays: long, others: minRush, lasts: peerSilence},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
@@ -64,10 +73,18 @@ func TestOnlyABusyAgentOnALiveHostGetsMoreTime(t *testing.T) {
 				defer s.close()
 				peers := s.leader().server.peers
 				s.configure = simAgent
-				l := s.start("a").spareLink("n1", s.addr("n1"))
-				a := &lateAgent{linkOwner: l.owner, ctx: t.Context(), delays: c.delays, hangs: make(chan struct{}, 1)}
-				l.owner = a
-				go func() { _ = l.connect(t.Context()) }()
+				own, other := s.start("a"), s.start("b")
+				connect := func(node *Node, name string, delays ...time.Duration) *lateAgent {
+					l := node.spareLink("n1", s.addr("n1"))
+					a := &lateAgent{linkOwner: l.owner, name: name, ctx: t.Context(), delays: delays, hangs: make(chan struct{}, 1)}
+					l.owner = a
+					go func() { _ = l.connect(t.Context()) }()
+					return a
+				}
+				for i := range c.others {
+					connect(other, fmt.Sprint("other", i), 0, 0, time.Second)
+				}
+				a := connect(own, "late", c.delays...)
 				select {
 				case <-a.hangs:
 				case <-time.After(2 * time.Minute):
