@@ -75,7 +75,8 @@ func (j *randomJob) choose(canBeSaved bool) string {
 		return "stayed " + j.oneOf("accepted", "refused", "unanswered")
 	case n < 28 && !j.ended:
 		j.ended, j.expired = true, !j.told && j.random.IntN(5) == 0
-		return fmt.Sprint("ended ", j.oneOf("0", "1", "143"), flags(j.told, "lost"), flags(j.expired, "expired"), j.oneOf("", " paused"))
+		// The job may end by itself just before it is told to.
+		return fmt.Sprint("ended ", j.oneOf("0", "1", "143"), flags(j.told && j.random.IntN(4) > 0, "lost"), flags(j.expired, "expired"), j.oneOf("", " paused"))
 	}
 	return j.oneOf("containers db", "containers", "flushed", "signal TERM", "signal INT", "command-ended", "lingers 143", "lingers 137 busy",
 		"holder-killed", "anchor-closed", "cluster down", "cluster up", "client", "wait 100ms", "wait 10s", "wait 10s", j.oneOf("wait 1s", "wait 12m"))
@@ -106,6 +107,7 @@ func (j *randomJob) check(action Action) {
 		j.require(j.hooks == j.losses, "the hook runs without a loss")
 	case Exit:
 		j.exited = true
+		j.require(a.Status != 0 || j.flushed || !j.flushing, "the status is 0 while writes are pending")
 		j.require(j.released || j.shepherd, "lockersh exits, and no process keeps the lock")
 	}
 }
