@@ -4,11 +4,12 @@ import (
 	"bytes"
 	"fmt"
 	"os"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/netfs"
 )
 
 const (
@@ -59,8 +60,9 @@ func takeStreamFailure() (err error) {
 var messageQueue = sync.OnceValue(func() chan<- message {
 	queue := make(chan message, maxQueued)
 	go func() {
-		runtime.LockOSThread()
-		blockWriteSignals()
+		// The shield never ends, so it also holds back the signals that a write raises. lockersh would pass
+		// SIGXFSZ on to the command, and SIGTTOU would stop the whole job.
+		netfs.Shield()
 		for m := range queue {
 			m.write()
 			unwritten.Add(-1)

@@ -30,6 +30,3 @@ func signalProcess(p pidprobe.Process, sig syscall.Signal) error {
 
 // checkTree has nothing to add: checkSystem refuses the options that these systems cannot honour.
 func checkTree() error { return nil }
-
-// blockWriteSignals does nothing, because package unix cannot mask the signals of one thread here.
-func blockWriteSignals() {}

@@ -20,11 +20,3 @@ func signalProcess(p pidprobe.Process, sig syscall.Signal) error { return pidpro
 
 // checkTree returns an error if processes can leave a job unnoticed.
 func checkTree() error { return kernel.CheckTree() }
-
-// blockWriteSignals keeps the writes of the calling thread from raising signals. lockersh would pass
-// SIGXFSZ on to the command, and SIGTTOU would stop the whole job.
-func blockWriteSignals() {
-	var set unix.Sigset_t
-	set.Val[0] = 1<<(unix.SIGPIPE-1) | 1<<(unix.SIGXFSZ-1) | 1<<(unix.SIGTTOU-1)
-	_ = unix.PthreadSigmask(unix.SIG_BLOCK, &set, nil)
-}

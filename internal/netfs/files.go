@@ -126,6 +126,7 @@ func (w *walk) list(dir string) error {
 		select {
 		case w.helpers <- struct{}{}:
 			w.running.Go(func() {
+				defer Shield()()
 				visit()
 				<-w.helpers
 			})

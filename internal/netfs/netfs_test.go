@@ -6,10 +6,13 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/internal/testfs"
@@ -94,6 +97,36 @@ func TestRunNamesTheFileThatHangs(t *testing.T) {
 	})
 	if err != context.Canceled {
 		t.Errorf("got %v, want the error of slow", err)
+	}
+}
+
+// Linux offers SIGCHLD first to the thread that has started the child, and other signals to the main thread.
+func TestSignalsArriveWhileATaskHangs(t *testing.T) {
+	host := testfs.New(t, t.TempDir(), t.TempDir())
+	host.Hang()
+	ended, child := make(chan os.Signal, 1), exec.Command("sleep", "600")
+	started := make(chan error, 1)
+	done := errors.New("done")
+	err := Run(t.Context(), func(task *Task) error {
+		runtime.LockOSThread()
+		defer runtime.UnlockOSThread()
+		started <- child.Start()
+		return Files{Paths: []string{host.Point}}.Flush(task)
+	}, func(Progress) error {
+		check(t, <-started)
+		signal.Notify(ended, syscall.SIGCHLD)
+		defer signal.Stop(ended)
+		check(t, child.Process.Kill())
+		defer child.Wait()
+		select {
+		case <-ended:
+			return done
+		case <-time.After(20 * time.Second):
+			return errors.New("the signal has not arrived")
+		}
+	})
+	if err != done {
+		t.Error(err)
 	}
 }
 

@@ -28,14 +28,17 @@ type Progress struct {
 // Stalled reports whether the server seems to hang.
 func (p Progress) Stalled() bool { return time.Since(p.Since) >= SlowTime/2 }
 
-// Run runs work as a Task. It returns the result of work, or the cause of ctx as soon as ctx ends. While
-// it waits, it calls slow every [SlowTime]. An error of slow ends the wait too.
+// Run runs work as a Task, behind a [Shield]. It returns the result of work, or the cause of ctx as soon as ctx
+// ends. While it waits, it calls slow every [SlowTime]. An error of slow ends the wait too.
 func Run(ctx context.Context, work func(*Task) error, slow func(Progress) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	t := &Task{ctx: ctx, progress: Progress{Since: time.Now()}}
 	result := make(chan error, 1)
-	go func() { result <- work(t) }()
+	go func() {
+		defer Shield()()
+		result <- work(t)
+	}()
 	for {
 		select {
 		case err := <-result:
