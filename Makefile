@@ -29,6 +29,7 @@ APIDIFF     := golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5
 RELEASE     := 35bbc3ec
 GOTEST      ?= go test
 FUZZTIME    ?= 3s
+# Tests often wait, so a package runs one more at a time than there are processors.
 RACE_TESTS  ?= $(shell n=$$(getconf _NPROCESSORS_ONLN); echo $$((n + 1)))
 BROWSERTEST := cluster/internal/console/browsertest
 PREFIX      ?= /usr/local
@@ -42,7 +43,7 @@ export CGO_ENABLED := 0
 TEST := $(GOTEST) -trimpath -vet=off -count=1
 
 # The targets run ordinary commands, such as go build and go test. You can also type them by hand.
-.PHONY: build try test test-all lint apidiff python ruff mypy race norace sim browser fuzz jepsen demo bench versus vulncheck sbom clean
+.PHONY: build try test test-all lint apidiff python ruff mypy race system norace sim browser fuzz jepsen demo bench versus vulncheck sbom clean
 
 build: programs
 	go build -trimpath -o bin/tools/ ./scripts/manpages
@@ -59,7 +60,7 @@ try: programs
 test:
 	$(TEST) -short -p 4 ./cluster ./client ./cmd/lockersh ./systest ./...
 
-test-all: lint race norace sim browser fuzz
+test-all: lint race system norace sim browser fuzz
 
 # The folders bench and $(BROWSERTEST) are modules of their own, which ./... leaves out.
 lint:
@@ -84,11 +85,14 @@ mypy:
 	mypy --strict --cache-dir /dev/null client/python/src/lockerd client/python/bundle.py
 
 # The race detector makes each program sleep for a second before it exits, so GORACE shortens this
-# to 10 ms. The longest packages begin first. Three packages run at a time, each with one test
-# more than there are processors, because the cores would otherwise be idle half of the time.
-# The timeout leaves room for a machine that is busy with other work.
+# to 10 ms. The longest packages begin first. The timeouts leave room for a busy machine.
 race:
-	CGO_ENABLED=1 GORACE=atexit_sleep_ms=10 $(TEST) -race -exec 'env CGO_ENABLED=0' -p 3 -parallel $(RACE_TESTS) -timeout 60m ./systest ./cluster ./...
+	CGO_ENABLED=1 GORACE=atexit_sleep_ms=10 $(TEST) -race -exec 'env CGO_ENABLED=0' -parallel $(RACE_TESTS) -timeout 60m \
+		./cluster ./cmd/lockersh ./freezer $$(go list ./... | grep -v '/systest$$')
+
+# These tests start the programs as they are released, so a race detector would not see into them.
+system:
+	$(TEST) -parallel $(RACE_TESTS) -timeout 60m ./systest
 
 # These tests are complete only without the race detector. It allocates memory, makes thousands of
 # forks too slow, and lets the C library start the threads, which matters at the limit of tasks.
@@ -100,8 +104,8 @@ norace:
 # Without the race detector, the random tests run all their rounds, and those of ./cluster use all
 # processors. No test here may depend on real time, because .ci/run gives them only idle processors.
 sim:
-	$(TEST) -timeout 80m -run 'Simulated|Costs|AllOrders|SimpleModel|ClosesACycle|OldLogsReplay|IsReadBack|MistakesAreNoticed' \
-		./cluster ./jepsen/mistakes ./fsm ./cluster/internal/evidence
+	$(TEST) -timeout 80m -run 'Simulated|Costs|AllOrders|SimpleModel|ClosesACycle|OldLogsReplay|IsReadBack|DoesNotGrowWithQueues|MistakesAreNoticed' \
+		./cluster ./jepsen/mistakes ./fsm ./cluster/internal/evidence ./cluster/internal/view
 
 # The console in a real Chromium. With -v, the test says so if it is skipped.
 browser:

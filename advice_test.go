@@ -7,10 +7,13 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // Without a fence, a break ends all holders of a pool, or the job that has got the lock meanwhile.
 func TestMessagesAdviseToBreakOnlyOneHold(t *testing.T) {
+	testenv.Sequential(t)
 	advice := regexp.MustCompile(`(?m)^[^/\n]*"[^"\n]*lockctl break[^"\n]*".*`)
 	err := filepath.WalkDir(".", func(path string, _ fs.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 var (
@@ -28,6 +30,7 @@ func anchors(text string) map[string]bool {
 // Every link between pages must lead to a file. A link with a fragment must also lead to a
 // heading in that file.
 func TestLinksInDocsAreValid(t *testing.T) {
+	testenv.Sequential(t)
 	pages := 0
 	err := filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
 		if err != nil || filepath.Ext(path) != ".md" {
@@ -119,6 +122,7 @@ func TestManualListsItsPages(t *testing.T) {
 
 // The docs and the Makefile select tests by "go test -run". Each name must match a test.
 func TestTestsNamedInDocsExist(t *testing.T) {
+	testenv.Sequential(t)
 	var tests []string
 	for _, files := range packages(t) {
 		for _, f := range files {

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // documented lists the packages in which every exported name must have a comment.
@@ -54,6 +56,7 @@ func TestEveryPackageHasOneDocComment(t *testing.T) {
 }
 
 func TestExportedNamesHaveDocs(t *testing.T) {
+	testenv.Sequential(t)
 	all := packages(t)
 	for _, dir := range documented {
 		for _, name := range all[dir] {

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // pure lists the packages that pure code may use freely. They bring no clock, I/O or random numbers into it.
@@ -33,6 +35,7 @@ var pureFunctions = []string{
 // The lock table must depend only on the log's entries. Map order, goroutines, channels and
 // package variables could make the table depend on something else.
 func TestFSMIsDeterministic(t *testing.T) {
+	testenv.Sequential(t)
 	for _, dir := range []string{"fsm", "internal/ident", "internal/request", "internal/share", "internal/warning"} {
 		fset, files := checkDeterministic(t, dir)
 		for _, f := range files {
@@ -52,6 +55,7 @@ func TestFSMIsDeterministic(t *testing.T) {
 // The leader's and the holder's parts of the rule of evidence must depend only on their events. Otherwise
 // the scripts and the simulation would test something else than what runs on a farm.
 func TestRulesOfLeaderAndHolderAreDeterministic(t *testing.T) {
+	testenv.Sequential(t)
 	for _, dir := range []string{"cluster/internal/evidence", "internal/herd", "internal/holder", "internal/holdtime"} {
 		checkDeterministic(t, dir)
 	}

@@ -8,14 +8,26 @@ import (
 	"github.com/lockerd/lockerd/internal/testenv"
 )
 
-// rounds returns how many of the n rounds of a simulation are run. Under the race detector a
-// simulation has one processor and takes several times as long, so only a fifth of the rounds
-// is run. A few rounds are enough to find races, and for the quick tier.
+// rounds returns how many of the n rounds of a simulation are run. make sim runs all. Under the race detector a
+// round takes about twenty times as long, and the first few already reach the code that can race.
 func rounds(n int) int {
-	if !testenv.Thorough() {
-		return n / 5
+	switch {
+	case testenv.Thorough():
+		return n
+	case testenv.Race:
+		return min(n/5, 20)
 	}
-	return n
+	return n / 5
+}
+
+// sample is like rounds for a table of long cases. The race detector gets every fifth one, and all other runs get all.
+func sample[T any](cases []T) (chosen []T) {
+	for i, c := range cases {
+		if i%5 == 0 || !testenv.Race {
+			chosen = append(chosen, c)
+		}
+	}
+	return chosen
 }
 
 // bubble runs f in virtual time, in a bubble of testing/synctest. Under the race detector it sets

@@ -121,7 +121,7 @@ func TestSimulatedFates(t *testing.T) {
 	case testenv.Thorough():
 		count *= 4
 	case testenv.Race: // a seed takes ten times as long
-		count = 3
+		count = 1
 	}
 	if n := seedSetting(t, "LOCKERD_SIM_SEED"); n > 0 {
 		first, count = n, 1

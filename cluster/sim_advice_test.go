@@ -119,7 +119,7 @@ func TestSimulatedAdviceOnServersIsSafe(t *testing.T) {
 	const after = 30 * time.Second
 	oneDies := func(a *autoscaled) { a.killOldest() }
 	newcomerWaits := func(a *autoscaled) { a.killOldest(); a.add("s4") }
-	for _, c := range []struct {
+	for _, c := range sample([]struct {
 		finding  string
 		after    time.Duration
 		cause    func(*autoscaled)
@@ -157,8 +157,8 @@ func TestSimulatedAdviceOnServersIsSafe(t *testing.T) {
 			a.remove("s1")
 			a.killOldest()
 		}, []remedy{editJoin}},
-	} {
-		for _, r := range c.remedies {
+	}) {
+		for _, r := range sample(c.remedies) {
 			t.Run(fmt.Sprint(c.finding, ", ", c.after, ", ", r.phrase[:7]), func(t *testing.T) {
 				inAutoscaledLAN(t, c.after, func(t *testing.T, a *autoscaled) {
 					c.cause(a)

@@ -438,11 +438,11 @@ func TestSimulatedChaos(t *testing.T) {
 		name                     string
 		servers, agents, clients int
 	}{
-		{"three servers", 3, 0, 12},
 		{"three servers and agents", 3, 2, 12},
+		{"three servers", 3, 0, 12},
 		{"five servers", 5, 0, 12},
 	}
-	for _, s := range shapes {
+	for _, s := range sample(shapes) {
 		t.Run(s.name, func(t *testing.T) {
 			for _, seed := range chaosSeeds(t) {
 				runChaos(t, seed, s.servers, s.agents, s.clients, 90*time.Second)

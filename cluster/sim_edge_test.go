@@ -380,7 +380,7 @@ func TestReturningNodeLeavesMovedClientsAlone(t *testing.T) {
 			return res, err
 		}},
 	}
-	for _, tt := range tests {
+	for _, tt := range sample(tests) {
 		for _, agent := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s, agent %v", tt.name, agent), func(t *testing.T) {
 				bubble(t, func(t *testing.T) {

@@ -208,7 +208,7 @@ func TestSimulatedCrashIsNoticedAtOnce(t *testing.T) {
 		defer s.close()
 		ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
 		defer cancel()
-		for round := range 20 {
+		for round := range rounds(20) {
 			old := s.leader()
 			var follower *Node
 			for _, n := range s.nodes {

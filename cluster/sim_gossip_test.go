@@ -121,7 +121,7 @@ func TestSimulatedServerServesAtItsNewAddress(t *testing.T) {
 		nodetest.Must(h.lan.t, os.CopyFS(cfg.DataDir, os.DirFS(h.cfg.DataDir)))
 		return h.lan.start(cfg, ips...)
 	}
-	for _, c := range []struct {
+	for _, c := range sample([]struct {
 		name   string
 		server int
 		move   func(*lan, *lanHost) *lanHost
@@ -147,7 +147,7 @@ func TestSimulatedServerServesAtItsNewAddress(t *testing.T) {
 			l.setName("s1", next)
 			return restart(h, "s1", next)
 		}},
-	} {
+	}) {
 		t.Run(c.name, func(t *testing.T) {
 			inLAN(t, 3, func(t *testing.T, l *lan) {
 				agent := l.agent("a")

@@ -40,7 +40,7 @@ func TestSimulatedIdleNodeStays(t *testing.T) {
 			return n
 		}},
 	}
-	for _, tt := range tests {
+	for _, tt := range sample(tests) {
 		// A node sends its incarnation every second, and every second the leader looks for nodes to
 		// give up. Which of the two comes first depends on when the node joined. So let the node
 		// join at several points within a second.

@@ -32,14 +32,14 @@ func TestSimulatedScheduleRunsOncePerFiring(t *testing.T) {
 		firings, idle = n, 3*time.Hour
 	}
 	const window = 4 * time.Second
-	for _, tt := range []struct {
+	for _, tt := range sample([]struct {
 		name              string
 		period, job, idle time.Duration
 	}{
 		{"short job", 10 * time.Second, 10 * time.Millisecond, 0},
 		{"job longer than the window", 10 * time.Second, 8500 * time.Millisecond, 0},
 		{"after a pause without traffic", 10 * time.Second, 10 * time.Millisecond, idle},
-	} {
+	}) {
 		t.Run(tt.name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
 				c := newChaos(t, 1, 3, 2)

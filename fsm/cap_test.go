@@ -5,6 +5,8 @@ import (
 	"math/rand"
 	"slices"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 func TestAWaiterAtTheCapKeepsItsPlaceAndHoldsUpNobody(t *testing.T) {
@@ -66,6 +68,7 @@ func TestANestedRequestAtItsOwnCapIsADeadlock(t *testing.T) {
 
 // Check verifies that no waiter is left waiting, and that exactly those at a cap are set aside.
 func TestCapsHoldUnderRandomCommands(t *testing.T) {
+	testenv.Sequential(t)
 	atCap := 0
 	for seed := range int64(100) {
 		b := make([]byte, 6000)

@@ -55,6 +55,7 @@ func randomSeeds(n int64) iter.Seq[int64] {
 
 // The table searches only when DeadlocksChanged asks for it. The twin searches after every step.
 func TestEveryStepThatClosesACycleIsNoticed(t *testing.T) {
+	testenv.Sequential(t)
 	closers := map[string]int{}
 	for seed := range randomSeeds(150) {
 		rng, m, simple := rand.New(rand.NewSource(seed)), New(), newTwin()

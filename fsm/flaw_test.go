@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // restoreFlawless is Restore, but refuses a table that breaks any rule. Every other table must pass the
@@ -116,6 +118,7 @@ func TestOnlyTablesWithTwoHoldersAreRefused(t *testing.T) {
 
 // Each changed byte stands for a mistake of the encoder. The chunks are single bytes, so every read meets an end.
 func TestReadingBackPassesOnlyWhatRestoresTheHolds(t *testing.T) {
+	testenv.Sequential(t)
 	s := sampleTable(t).Snapshot()
 	good, _ := encodeChecked(s)
 	readBack := func(b []byte) error {

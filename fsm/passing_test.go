@@ -5,10 +5,13 @@ import (
 	"math/rand"
 	"slices"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // I28: a request is granted at the same time, whether or not later requests exist.
 func TestLaterRequestsDelayNoEarlierOne(t *testing.T) {
+	testenv.Sequential(t)
 	passed := 0
 	for seed := range int64(200) {
 		rng := rand.New(rand.NewSource(seed))

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"math/rand"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 func applyAt(m *Machine, now Millis, c Command) Outcome {
@@ -12,6 +14,7 @@ func applyAt(m *Machine, now Millis, c Command) Outcome {
 
 // Released servers always search, so a missed cycle would make the replicas differ.
 func TestSkippedSearchWouldFindNoDeadlock(t *testing.T) {
+	testenv.Sequential(t)
 	skipped, found := 0, 0
 	for seed := range int64(150) {
 		rng, m := rand.New(rand.NewSource(seed)), New()

@@ -30,6 +30,7 @@ var releasedTables = []releasedTable{{"35bbc3ec", 9, 9}, {"440d9315", 8, 8}, {"6
 // results and events must be equal after every entry: during an upgrade, both are replicas of one cluster.
 // LOCKERD_REPLAY_SEEDS sets the number of logs.
 func TestOldLogsReplayAsInTheirRelease(t *testing.T) {
+	testenv.Sequential(t)
 	seeds := 160
 	if !testenv.Thorough() {
 		seeds = 16

@@ -16,6 +16,7 @@ import (
 // TestEverythingWrittenIsReadBack applies random commands with texts, lists and numbers at their limits. Each entry,
 // result, event and table must come back from its encoding. LOCKERD_ROUNDTRIP_SEEDS sets a larger number of logs.
 func TestEverythingWrittenIsReadBack(t *testing.T) {
+	testenv.Sequential(t)
 	seeds, _ := strconv.Atoi(os.Getenv("LOCKERD_ROUNDTRIP_SEEDS"))
 	if testenv.Thorough() {
 		seeds = max(seeds, 100)

@@ -965,6 +965,7 @@ func union(a, b []string) []string {
 // TestMachineMatchesASimpleModel applies random commands to the lock table and to its twin.
 // Results, events and tables must be equal.
 func TestMachineMatchesASimpleModel(t *testing.T) {
+	testenv.Sequential(t)
 	granted, queued, reconnected, suspended, resumed, resuspended := 0, 0, 0, 0, 0, 0
 	revoked, paused := 0, map[string]int{}
 	orders := map[OrderReason]int{} // ended orders, by reason; the zero reason counts orders that froze

@@ -22,6 +22,15 @@ func Slow(t testing.TB) {
 // tier has no time for that, and the race detector makes a round several times slower.
 func Thorough() bool { return !testing.Short() && !Race }
 
+// Sequential skips a test under the race detector. It is for long computations that share no memory between
+// goroutines. The test must be in the quick tier or in make sim, or .ci/run fails.
+func Sequential(t testing.TB) {
+	t.Helper()
+	if Race {
+		t.Skip("the race detector has nothing to find here")
+	}
+}
+
 // NeedRoot skips a test, with the given reason, unless root runs the full tier. So the quick tier
 // passes also for the root of a container, which may not mount or create namespaces.
 func NeedRoot(t testing.TB, why string) {

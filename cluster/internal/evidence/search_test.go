@@ -161,6 +161,7 @@ func (w world) key(tables *tables) world {
 
 // TestAllOrdersOfEvents takes another bound from LOCKERD_SEARCH_SURPRISES.
 func TestAllOrdersOfEvents(t *testing.T) {
+	testenv.Sequential(t)
 	maxSurprises := 4
 	if !testenv.Thorough() {
 		maxSurprises = 2

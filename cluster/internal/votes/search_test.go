@@ -216,9 +216,7 @@ func (w world) key() string {
 // TestNoSequenceOfEventsCostsTheMajority tries all short sequences of starts, deaths, cuts, lags, returns,
 // elections and waits. VOTES_SEARCH=deep tries longer ones.
 func TestNoSequenceOfEventsCostsTheMajority(t *testing.T) {
-	if testenv.Race {
-		t.Skip("it has one goroutine, and is part of make test")
-	}
+	testenv.Sequential(t)
 	depth := 6
 	if os.Getenv("VOTES_SEARCH") == "deep" {
 		depth = 9

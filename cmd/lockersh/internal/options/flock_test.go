@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/testenv"
 )
 
 // sameSettings fails unless two command lines mean the same.
@@ -69,6 +70,7 @@ func TestMistakesInOptionsAreNamed(t *testing.T) {
 
 // A new option must not change the meaning of an abbreviation that a release has accepted.
 func TestReleasedAbbreviationsKeepTheirMeaning(t *testing.T) {
+	testenv.Sequential(t)
 	released := strings.Fields(`lock name local all shared slots try timeout busy-status quiet priority once once-retry
 		reentrant fail-on-deadlock hold lease on-lost on-lost-run grace checkpoint checkpoint-every checkpoint-zstd
 		checkpoint-trust checkpointable checkpoint-wait wait-all exec for release fence-fd dhost port path connect-tries
