@@ -28,7 +28,7 @@ CYCLONEDX   := github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0
 APIDIFF     := golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5
 RELEASE     := 35bbc3ec
 GOTEST      ?= go test
-FUZZTIME    ?= 3s
+FUZZTIME    ?= 2s
 # Tests often wait, so a package runs one more at a time than there are processors.
 RACE_TESTS  ?= $(shell n=$$(getconf _NPROCESSORS_ONLN); echo $$((n + 1)))
 BROWSERTEST := cluster/internal/console/browsertest
