@@ -44,9 +44,13 @@ func connect(t *testing.T, o Options) *Client {
 // fakeNode serves a node that behaves as its kind says. It answers a transfer with its kind.
 func fakeNode(t *testing.T, kind string, posts *atomic.Int32) string {
 	if kind == "off" {
-		s := httptest.NewServer(nil)
-		s.Close()
-		return s.Listener.Addr().String()
+		// Nothing listens at the near end of a connection. Unlike a closed port, it cannot go to the next server.
+		conn, err := net.Dial("tcp", serve(t, http.NotFound))
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { conn.Close() })
+		return conn.LocalAddr().String()
 	}
 	return serve(t, func(w http.ResponseWriter, r *http.Request) {
 		io.Copy(io.Discard, r.Body)
