@@ -28,7 +28,7 @@ CYCLONEDX   := github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0
 APIDIFF     := golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5
 RELEASE     := 35bbc3ec
 GOTEST      ?= go test
-FUZZTIME    ?= 2s
+FUZZTIME    ?= 3s
 # Tests often wait, so a package runs one more at a time than there are processors.
 RACE_TESTS  ?= $(shell n=$$(getconf _NPROCESSORS_ONLN); echo $$((n + 1)))
 BROWSERTEST := cluster/internal/console/browsertest
@@ -60,7 +60,7 @@ try: programs
 test:
 	$(TEST) -short -p 4 ./cluster ./client ./cmd/lockersh ./systest ./...
 
-test-all: lint race system norace sim browser fuzz
+test-all: lint test race system norace sim browser fuzz
 
 # The folders bench and $(BROWSERTEST) are modules of their own, which ./... leaves out.
 lint:
