@@ -40,13 +40,17 @@ import (
 // It also adds [Job], [ExitSaved], Output.User, [GiveUp], [Dismiss] and [Reopen]. Its snapshots include the results of jobs.
 // And it adds [NoteCheckpoint] and [NoteHadTies].
 // And it refuses the numbered repeat of another process's request.
-// Format 10 adds the tagged fields from tag 160 to tag 254.
+// Format 10 adds the tagged fields from tag 160 to tag 223.
 // And it adds [PauseSlots], [UnpauseSlots] and [ReclaimSlots]. Its snapshots include pauses of [ScopeSlot].
 // It also adds [Call], [FailedCall], [Accepted] and Selection.Job, and has more room for results.
 // And it adds [Stay], Vacate.KeepUnsaved and NoteWarning.Kind.
 // And a drain covers no process without a host name.
 // And it adds [NoteChild].
-const LatestFormat = 10
+// Format 11 adds the tagged fields from tag 224 to tag 254.
+const LatestFormat = 11
+
+// formatEndTags is the first format with the tags from firstEndTag to lastEndTag.
+const formatEndTags = 11
 
 // formatTopTags is the first format with the tags from firstTopTag to lastTopTag.
 const formatTopTags = 10

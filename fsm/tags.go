@@ -11,12 +11,17 @@ const firstLateTag = 16
 // These tags, and all between them, belong to format 9.
 const firstHighTag, lastHighTag = 96, 159
 
-// These tags, and all between them, belong to format 10. The tag after them belongs to format 8.
-const firstTopTag, lastTopTag = 160, 254
+// These tags, and all between them, belong to format 10.
+const firstTopTag, lastTopTag = 160, 223
+
+// These tags, and all between them, belong to format 11. The tag after them belongs to format 8.
+const firstEndTag, lastEndTag = 224, 254
 
 // formatOfTag returns the first format that has the tag.
 func formatOfTag(tag byte) uint64 {
 	switch {
+	case tag >= firstEndTag && tag <= lastEndTag:
+		return formatEndTags
 	case tag >= firstTopTag && tag <= lastTopTag:
 		return formatTopTags
 	case tag >= firstHighTag && tag <= lastHighTag:
