@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	writesTo   = "writes to "
+	writesTo   = warning.WritesPinText
 	lateWrites = warning.LateWritesText
 )
 
