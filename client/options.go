@@ -96,6 +96,9 @@ type Options struct {
 	// With Newest, the request drops the older waiters that have Newest too. Their Lock returns
 	// ErrReplaced. Replace implies Newest, needs a Notice, and also ends a hold that has Replace.
 	Newest, Replace bool
+	// With Awaited, a hold that is replaced outlasts its Notice, as a pinned one does. The newer request
+	// then waits until the hold ends in another way. Servers that are too old for Awaited ignore it.
+	Awaited bool
 	// If PreemptAfter is not 0, the hold gives way to a waiter with a higher Priority once it has lasted
 	// this long. Such a hold, and a Movable one, also gives way to lockctl drain --move. Lost then fires,
 	// and the next holder waits for the release, however long that takes. Both need a Notice.

@@ -136,6 +136,7 @@ func (m *Machine) addWait(w *Wait) *claim {
 }
 
 func (m *Machine) replaceHold(c *claim, h *Hold) {
+	m.awaitIfPinned(h)
 	m.shareDetail(h)
 	old := c.hold
 	rerated := old.preemptible() != h.preemptible() || old.leaving() != h.leaving()
@@ -258,6 +259,9 @@ func (m *Machine) index(c *claim) {
 	if c.hold != nil && c.hold.doubted() {
 		m.doubted[c.hold.Fence] = c
 	}
+	if c.hold != nil && c.hold.isAwaitedInner() {
+		m.awaitedInner++
+	}
 	if c.hold == nil {
 		m.addInner(c)
 	} else if at, ok := c.hold.Deadline(); ok {
@@ -282,6 +286,9 @@ func (m *Machine) unindex(c *claim) {
 	}
 	if c.hold != nil && c.hold.doubted() {
 		delete(m.doubted, c.hold.Fence)
+	}
+	if c.hold != nil && c.hold.isAwaitedInner() {
+		m.awaitedInner--
 	}
 	if c.timer != noTimer {
 		m.deadlines.remove(int(c.timer))

@@ -12,6 +12,8 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/warning"
 )
 
 var update = flag.Bool("update", false, "write testdata/golden.txt again")
@@ -127,6 +129,8 @@ func fullCommands() []Command {
 		Acquire{Locks: []string{"a"}, HadTies: true},
 		NoteHadTies{[]Fence{3, 300}},
 		NoteChild{300},
+		Acquire{Locks: []string{"a"}, Awaited: true},
+		Renew{Owner: "ann", Fence: 5, Pin: Pin{1, true}, PinnedBy: warning.WritesPinText + "/nfs"},
 		Acquire{Locks: []string{"a"}, Call: Call{"night", 300, 301, 302}},
 		Release{Fence: 300, Exit: Accepted(24)},
 		GiveUp{Locks: []string{"a"}, FailedCall: FailedCall{Call{"night", 300, 301, 302}, RequestID{1}, 2, Unstarted(73), "no log", true, 303, true}},

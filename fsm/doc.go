@@ -112,13 +112,12 @@
 //
 // A parent that is ending admits no more guests, and gives notice to those that have a Notice. It never
 // ends before them, not even by a failover: it loses its holder instead, and lingers. A Break also breaks
-// the guests. From format 7 on, guests are awaited: their notice runs out only when their own
-// Failover or Limit has stopped them. After [Machine.Recover], older tickets admit no guests.
+// the guests. After [Machine.Recover], older tickets admit no guests.
 //
 // A guest with a Take is a part. It gets slots of its parent that no other part has, or whole locks if
 // there is no count. It waits for them outside the locks' queues, behind earlier parts of the same parent.
 // An inner guest is a part that names its parent in Extras.Inside, and has no Seal. It runs among the
-// processes of the parent's job, so it ends with the parent, and may itself be divided.
+// processes of the parent's job, so it ends with the parent unless it is awaited. It may itself be divided.
 //
 // From format 8 on, a part fails over like any hold, but to the waiters for parts of the same slots: these
 // are its queue, and the waiters for the lock itself are not. A part with Acquire.Guests has a ticket of its
@@ -217,6 +216,15 @@
 //
 // Nothing revives an ending hold. A request under rule 1 is refused, and a [Suspend] gets NotHeld.
 // [Renew], [Move] and [KeptBy] work as before.
+//
+// # Awaited holds
+//
+// Another job can tell a holder to stop, but the end of the notice is no evidence that it has stopped. So an
+// awaited hold outlasts such a notice, until its own Failover (without a pin), Lease or Limit has stopped it.
+// From format 7 on, the guests that show a ticket are awaited, whatever the cause of their notice.
+//
+// From format 11 on, a hold with Replace and an inner guest are awaited once they have been pinned or stranded, or
+// if their request says so. The parent of such a guest lingers. A [Break] ends these holds after the usual time.
 //
 // # Giving way
 //
@@ -464,8 +472,9 @@
 //	I26  A lock has at most one waiter for whose Newest it counts. The newest requests are sorted
 //	     and unique.
 //	I27  A guest has the locks and slots of its parent, or a part of them. A reservation and a
-//	     lingering hold have no holder, and are ending only while guests have their ticket. Such
-//	     guests of an ending parent are ending too, if they have a Notice.
+//	     lingering hold have no holder, and are ending only while guests outlast them. Guests with the
+//	     ticket of an ending parent are ending too, if they have a Notice. From format 11 on, a pinned
+//	     hold that another job could end is awaited.
 //	I28  A grant never delays a waiter that is ahead in a queue: it leaves room for all such
 //	     waiters together. The room of a standby is that of the holder for which it waits.
 //	I29  A numbered request whose waiter a [Cancel] has ended gets no claim again, as long as the

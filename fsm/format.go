@@ -46,7 +46,9 @@ import (
 // And it adds [Stay], Vacate.KeepUnsaved and NoteWarning.Kind.
 // And a drain covers no process without a host name.
 // And it adds [NoteChild].
+// And a Renew.PinnedBy that begins with "writes to " (warning.WritesPinText) stands for pending writes.
 // Format 11 adds the tagged fields from tag 224 to tag 254.
+// It also awaits pinned holds, and adds Acquire.Awaited. A hold without a ticket can linger.
 const LatestFormat = 11
 
 // formatEndTags is the first format with the tags from firstEndTag to lastEndTag.
@@ -175,6 +177,10 @@ func ForFormat(c Command, format uint64) (Command, error) {
 		a.HadTies = false
 		c = a
 	}
+	if a, ok := c.(Acquire); ok && a.Awaited && format < formatAwaited {
+		a.Awaited = false
+		c = a
+	}
 	needed := FormatOf(c)
 	if needed >= formatLateTags && format < needed {
 		return nil, ErrFormat
@@ -256,6 +262,9 @@ func (m *Machine) useFormat(c UseFormat) Result {
 	}
 	if before < formatNameless && m.format >= formatNameless {
 		m.undrainNameless()
+	}
+	if before < formatAwaited && m.format >= formatAwaited {
+		m.beginAwaiting()
 	}
 	if c.Format >= formatAmounts {
 		m.grantPassers()

@@ -18,6 +18,7 @@ type script struct {
 	outages  bool     // with failover: many commands use FormatOutages
 	amounts  bool     // with pools: many commands use formatAmounts
 	stops    bool     // slots are stopped and resumed; table must be set
+	pins     bool     // with guests: many holds are pinned or replaced
 	yields   bool     // many holds give way; table must be set
 	pools    bool     // like extras, for Terms; the table soon moves to FormatPools
 	resumed  bool     // the last command was a Resume, and the next one is to follow it up
@@ -52,6 +53,7 @@ func (s *script) entry() Entry {
 
 func (s *script) proposal() Proposal {
 	p := Proposal{Command: s.addYield(s.addParts(s.addGuests(s.addAmounts(s.addTerms(s.addOutages(s.addFailover(s.command())))))))}
+	p.Command = s.addPins(p.Command)
 	p.Command = s.addStops(p.Command)
 	if s.next(3) == 0 {
 		return p

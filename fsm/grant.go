@@ -167,7 +167,8 @@ func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, from *Hold)
 	if (a.Job.Reports || a.Call.stated()) && len(locks) < len(a.Locks) {
 		d.Alternatives = slices.DeleteFunc(slices.Clone(a.Locks), func(name string) bool { return slices.Contains(locks, name) })
 	}
-	d.Awaited = a.parent() != 0 && !t.Pass.inner() && m.format >= formatGuests
+	showsTicket := a.parent() != 0 && !t.Pass.inner()
+	d.Awaited = a.Awaited || showsTicket && m.format >= formatGuests
 	if from != nil {
 		h.Resumed, d.Numbers, d.Reason = from.Suspended, from.Details().Numbers, cmp.Or(d.Reason, from.Details().Reason)
 		d.Amounts, d.Takes = from.Details().Amounts, from.Details().Takes

@@ -20,27 +20,12 @@ func (a *Acquire) parent() Fence {
 }
 
 // Lingers reports whether the hold's job has ended, so that only its guests keep it.
-func (h *Hold) Lingers() bool { return h.reserved() && h.Detail.Guests }
+func (h *Hold) Lingers() bool { return h.reserved() && !h.IsReservation() }
 
 // IsReservation reports whether the hold is a reservation, or is about to become one.
 func (h *Hold) IsReservation() bool { return h.Details().Pass.Reserves() && !h.Detail.Guests }
 
 func (h *Hold) hasOwnTicket() bool { return h.Detail != nil && h.Detail.OwnSeal != Seal{} }
-
-func (h *Hold) awaited() bool { return h.Detail != nil && h.Detail.Awaited }
-
-// awaitedTime is EndingTime for an awaited guest. Only the guest's own clock stops it without
-// contact: it pauses after its Failover, and ends after its Limit.
-func (h *Hold) awaitedTime() (span Millis) {
-	until := func(at Millis) Millis { return max(at, h.Ending.At) - h.Ending.At }
-	if h.Failover != 0 && !h.Pin.Pinned {
-		return max(h.Notice, until(h.Renewed+h.Failover))
-	}
-	if h.Limit != 0 && h.Limit < maxTime {
-		return until(max(h.Granted+h.Limit, h.Renewed)) + h.Notice
-	}
-	return 0
-}
 
 // admitGuest answers a request under another hold.
 func (m *Machine) admitGuest(ask Ask, a Acquire, returned bool) Result {
@@ -150,16 +135,15 @@ func (m *Machine) lineage(h *Hold) (list []*Hold) {
 	return list
 }
 
-// ticketGuests returns the guests that have shown the hold's ticket, by fence.
-func (m *Machine) ticketGuests(c *claim) []*claim {
-	return slices.DeleteFunc(slices.Clone(m.guests[c.hold.Fence]), func(g *claim) bool { return g.hold.Detail.Pass.inner() })
-}
-
-// withTicketGuests returns a hold, the guests that have shown its ticket, their guests, and so on, by fence.
-func (m *Machine) withTicketGuests(c *claim) []*claim {
+// withLastingGuests returns a hold, the guests that would outlast it, their guests, and so on, by fence.
+func (m *Machine) withLastingGuests(c *claim) []*claim {
 	list := []*claim{c}
 	for i := 0; i < len(list); i++ {
-		list = append(list, m.ticketGuests(list[i])...)
+		for _, g := range m.guests[list[i].hold.Fence] {
+			if m.outlastsParent(g) {
+				list = append(list, g)
+			}
+		}
 	}
 	slices.SortFunc(list, byAge)
 	return list
@@ -175,25 +159,29 @@ func guestCause(cause Cause) Cause {
 
 // noticeGuests passes on the notice that a hold has just got.
 func (m *Machine) noticeGuests(c *claim) {
-	for _, g := range m.ticketGuests(c) {
-		if g.hold.Notice != 0 {
+	for _, g := range m.guests[c.hold.Fence] {
+		if g.hold.showsTicket() && g.hold.Notice != 0 {
 			m.giveNotice(g, guestCause(c.hold.Ending.Cause), c.hold.Ending.By)
 		}
 	}
 }
 
-// awaitGuests ends the inner guests of a hold that is about to end. It reports whether the hold must
-// stay for other guests. The hold is then ending, and has no holder any more.
+// awaitGuests ends the inner guests of a hold that is about to end, or gives them notice. It reports whether
+// the hold must stay for guests. The hold is then ending, and has no holder any more.
 func (m *Machine) awaitGuests(c *claim, cause Cause, by string, exit Exit) bool {
 	for _, g := range slices.Clone(m.guests[c.hold.Fence]) {
-		if g.hold.Detail.Pass.inner() {
+		switch {
+		case g.hold.showsTicket():
+		case !g.hold.Detail.Awaited:
 			m.endHold(g, guestCause(cause), by)
+		case g.hold.Notice != 0:
+			m.giveNotice(g, guestCause(cause), by)
 		}
 	}
 	if len(m.guests[c.hold.Fence]) == 0 {
 		return false
 	}
-	if !c.hold.Detail.Guests {
+	if c.hold.IsReservation() {
 		cause = guestCause(cause)
 	}
 	m.giveNotice(c, cause, by)
@@ -241,17 +229,22 @@ func (m *Machine) forfeitParent(a *Acquire, locks []string) *claim {
 		if l == nil || l.admits(m.demand(a, name)) {
 			continue
 		}
-		if c := m.firstWithGuests(&l.forfeit.parents, l.obstructs(m.demand(a, name))); c != nil {
+		if c := m.firstToLinger(&l.forfeit.holders, &l.forfeit.parents, l.obstructs(m.demand(a, name))); c != nil {
 			return c
 		}
 	}
 	return nil
 }
 
-// firstWithGuests returns the first of some holds that obstructs, and whose ticket a guest has shown, or nil.
-func (m *Machine) firstWithGuests(holds *rankTree, obstructs func(*Hold) bool) *claim {
+// firstToLinger returns the first of the forfeit holds that obstructs, and whose guests would outlast it, or nil.
+// withTickets has those of them that admit guests. The others matter only if an inner guest is awaited.
+func (m *Machine) firstToLinger(forfeit, withTickets *rankTree, obstructs func(*Hold) bool) *claim {
+	holds := withTickets
+	if m.awaitedInner > 0 {
+		holds = forfeit
+	}
 	for s := holds.first(); s != nil; s = holds.after(s.claim.hold.rank()) {
-		if len(m.ticketGuests(s.claim)) > 0 && obstructs(s.claim.hold) {
+		if m.wouldLinger(s.claim) && obstructs(s.claim.hold) {
 			return s.claim
 		}
 	}
@@ -296,6 +289,11 @@ func countByAge[K comparable](index map[K][]*claim, key K, c *claim, n int) {
 	}
 }
 
+func (h *Hold) dependsOnHolder() bool {
+	needsProcess := h.Process != Process{} && h.IsReservation() // a lingering hold only records it
+	return h.Detail.Awaited || h.Ask != Ask{} || needsProcess || h.Lease != 0 || h.Attended()
+}
+
 func (m *Machine) checkGuests() error {
 	indexed, tickets := 0, make(map[Pass]bool)
 	for _, c := range m.holds.claims {
@@ -313,13 +311,18 @@ func (m *Machine) checkGuests() error {
 		switch d, parent := h.Details(), m.Hold(h.Under()); {
 		case d.Pass != Pass{} && h.hasSuspension():
 			return fmt.Errorf("I27: fence %d has a ticket, and is suspended", h.Fence)
-		case d.Reserved && (!d.Pass.Reserves() && !h.hasOwnTicket() || d.Awaited || h.Ask != Ask{} || h.Process != Process{} && !d.Guests || h.Lease != 0 || h.Attended()):
-			return fmt.Errorf("I27: the reservation %d has no seal, or depends on a holder", h.Fence)
-		case d.Reserved && h.Ending != nil && len(m.ticketGuests(c)) == 0:
+		case d.Reserved && !d.Pass.Reserves() && !h.hasOwnTicket() && m.format < formatAwaited:
+			return fmt.Errorf("I27: the reservation %d has no seal", h.Fence)
+		case d.Reserved && h.dependsOnHolder():
+			return fmt.Errorf("I27: the reservation %d has a holder", h.Fence)
+		case m.mustBecomeAwaited(h):
+			return fmt.Errorf("I27: another job could end fence %d, which is pinned", h.Fence)
+		case d.Reserved && h.Ending != nil && !m.wouldLinger(c):
 			return fmt.Errorf("I27: the reservation %d is ending, but has no guests", h.Fence)
 		case h.Lingers() && h.Ending == nil, !h.Lingers() && h.Ending != nil && !h.GivingWay() && h.Ending.Cause != guestCause(h.Ending.Cause):
 			return fmt.Errorf("I27: the ending of fence %d does not fit the state of its job", h.Fence)
-		case (d.Guests || d.Part || d.Awaited) && m.format < formatGuests, (d.Part || d.Awaited) && h.Under() == 0:
+		case (d.Guests || d.Part || d.Awaited) && m.format < formatGuests, d.Part && h.Under() == 0,
+			d.Awaited && h.Under() == 0 && m.format < formatAwaited:
 			return fmt.Errorf("I27: fence %d has details of guests without a parent, or in format %d", h.Fence, m.format)
 		case h.hasOwnTicket() != (d.Guests && h.Under() != 0), h.hasOwnTicket() && (!d.Part || d.Pass.inner()):
 			return fmt.Errorf("I27: fence %d has a ticket of its own, but is no part with guests, or the reverse", h.Fence)

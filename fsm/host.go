@@ -147,7 +147,7 @@ func (m *Machine) forget(c Forget) Result {
 		case h.Fence > c.Fence, m.Hold(h.Fence) == nil: // an order may have ended it with an earlier hold
 		case h.Resumed != nil && h.Ending == nil:
 			m.suspendHold(cl, h.Resumed, CauseProcessGone)
-		case c.Wait && h.MayWork(m.now) && !(h.awaited() && h.Pin.Pinned): // no time would end such a guest
+		case c.Wait && h.MayWork(m.now) && !(h.awaited() && h.Pin.Pinned): // no time would end such a hold
 			updated := *h
 			updated.Notice = max(h.Notice, 1) // only a hold with a Notice can be ending
 			m.replaceHold(cl, &updated)

@@ -118,6 +118,8 @@ type Machine struct {
 	nesting   nesting
 	byTicket  rankTree // a seat of each waiter
 
+	awaitedInner int // the number of inner guests that are awaited
+
 	guests       map[Fence][]*claim      // the holds under each parent, by fence
 	tickets      map[Pass][]*claim       // the parts that have given out each ticket, by fence; normally one
 	parts        map[partQueue]*partLine // the waiters for parts of holds

@@ -29,7 +29,7 @@ type Ending struct {
 // EndingTime returns how long an ending hold may last after Ending.At. That is its Notice, or longer
 // with a Failover: a holder that is cut off works on until that time has passed since its last renewal.
 // The answer to a later renewal tells of the Ending, so renewals gain at most Failover in all.
-// The result is 0 if no time ends the hold: see Guests and Giving way in the package comment.
+// The result is 0 if no time ends the hold: see Awaited holds and Giving way in the package comment.
 func (h *Hold) EndingTime() Millis {
 	if h.GivingWay() {
 		return 0
@@ -87,9 +87,8 @@ func (m *Machine) evict(c *claim, cause Cause, by string) {
 	m.giveNotice(c, cause, by)
 }
 
-// giveNotice keeps an earlier notice, except that a notice with a time limit replaces a request to give way.
 func (m *Machine) giveNotice(c *claim, cause Cause, by string) {
-	if c.hold.Ending != nil && (!c.hold.GivingWay() || cause.GivesWay()) {
+	if !c.hold.takesNotice(cause) {
 		return
 	}
 	h := *c.hold

@@ -138,7 +138,8 @@ func (m *Machine) clearPart(a *Acquire, blocked map[partQueue]bool) (locks []str
 
 func (m *Machine) forfeitPartWithGuests(a *Acquire, locks []string) *claim {
 	for _, name := range locks {
-		if c := m.firstWithGuests(&m.division(a.parent(), name).parents, m.obstructsPart(a, name)); c != nil && !m.partFits(a, name, contacts) {
+		d := m.division(a.parent(), name)
+		if c := m.firstToLinger(&d.silent[ContactForfeit], &d.parents, m.obstructsPart(a, name)); c != nil && !m.partFits(a, name, contacts) {
 			return c
 		}
 	}

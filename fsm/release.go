@@ -98,7 +98,7 @@ func (m *Machine) breakLocks(c Break) Result {
 		}) {
 			return Result{Code: NotHeld, Owner: m.blocker(c.Locks)}
 		}
-		broken = m.withTicketGuests(cl)
+		broken = m.withLastingGuests(cl)
 	} else {
 		for _, name := range c.Locks {
 			if l := m.locks.get(name); l != nil {

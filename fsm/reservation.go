@@ -98,7 +98,7 @@ func (m *Machine) reserve(p Pass, locks []string) Result {
 	return Result{Fence: p.Fence, Locks: c.hold.Locks, Slots: c.hold.Detail.Numbers, Takes: c.hold.Detail.Takes}
 }
 
-// dropHolder makes a hold with a ticket independent of its request, process and lease.
+// dropHolder makes a parent independent of its request, process and lease.
 func (m *Machine) dropHolder(c *claim, exit Exit) {
 	h := *c.hold
 	if h.reserved() {
@@ -106,9 +106,9 @@ func (m *Machine) dropHolder(c *claim, exit Exit) {
 	}
 	m.supersede(c, Ask{})
 	h.detach()
-	d := *h.Detail
+	d := h.Details()
 	d.Reserved, d.Awaited, d.Exit, h.Detail = true, false, exit, &d
-	if !d.Guests { // the record of a run names its host
+	if h.IsReservation() { // the record of a run names its host
 		h.Process = Process{}
 	}
 	m.replaceHold(c, &h)

@@ -17,7 +17,7 @@ import (
 //	        [lease=MS] [host=H pid=N] [start=N] [boot=B] [auto] [priority=N] [record]
 //	        [once=MS] [retry] [age=MS] [inside=FENCE,...] [nodeadlock] [notice=MS] [failover=MS]
 //	        [take=N] [newest] [replace] [reason=R] [seal=N] [fence=N] [guests] [own=N] [outer=ID] [amounts=TAKE[/COUNT],...]
-//	        [preempt=MS] [movable] [seniority=MS]
+//	        [preempt=MS] [movable] [seniority=MS] [awaited]
 //	vacate HOST
 //	stop LOCK slots=N,..., unstop LOCK slots=N,...
 //	cancel tickets=N,... by=B, extend fence=N seal=N for=MS
@@ -234,6 +234,7 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 			Limit: Millis(a.number("limit")), Lease: Millis(a.number("lease")),
 			Process: a.process(), Autounlock: a.has("auto"), Returned: a.has("returned"), Guests: a.has("guests"),
 		}
+		c.Awaited = a.has("awaited")
 		c.Yield = Yield{Millis(a.number("preempt")), a.has("movable"), Millis(a.number("seniority"))}
 		priority, _ := strconv.Atoi(a.values["priority"])
 		c.Extras = Extras{

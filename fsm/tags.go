@@ -46,6 +46,7 @@ func (a *Acquire) tagged(t *tags) {
 	a.Job.tagged(t)
 	t.flag(102, &a.HadTies)
 	a.Call.tagged(t)
+	t.flag(224, &a.Awaited)
 }
 
 // A waiter continues the list of its request, so no field of Acquire can have a higher tag than these.

@@ -42,7 +42,7 @@ type Detail struct {
 	// These fields need format 7.
 	Guests  bool     `json:",omitempty"` // as in the request
 	Part    bool     `json:",omitempty"` // the guest has slots or locks that no other part has
-	Awaited bool     `json:",omitempty"` // the guest's notice does not run out while it may work
+	Awaited bool     `json:",omitempty"` // a notice from another job does not run out while the holder may work
 	Exit    Exit     `json:",omitempty"` // of the job, while its hold lingers
 	Amounts []Amount `json:",omitempty"` // as in the request
 	Takes   []uint32 `json:",omitempty"` // how many of Numbers each lock has; nil in slots mode, where all have the same amount

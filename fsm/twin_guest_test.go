@@ -223,7 +223,7 @@ func (t *twin) takePart(w Wait) ([]string, Detail) {
 	for _, withGuests := range []bool{true, false} {
 		for _, name := range locks {
 			for _, h := range t.rivals(w.Request, name) {
-				if _, ok := t.freeSlots(w.Request, name); ok || h.Contact != ContactForfeit || t.freesNothing(h, w.Request, name) || withGuests && len(t.guests(h.Fence, false)) == 0 {
+				if _, ok := t.freeSlots(w.Request, name); ok || h.Contact != ContactForfeit || t.freesNothing(h, w.Request, name) || withGuests && !t.outlasted(h.Fence) {
 					continue
 				}
 				t.partsLost++
@@ -330,12 +330,16 @@ func (t *twin) guests(f Fence, inner bool) []Hold {
 
 func (t *twin) awaitGuests(h Hold, cause Cause, by string, exit Exit) bool {
 	for _, g := range t.guests(h.Fence, true) {
-		t.drop(g, guestCause(cause), by)
+		if !g.Detail.Awaited {
+			t.drop(g, guestCause(cause), by)
+		} else if g.Notice != 0 {
+			t.giveNotice(g, guestCause(cause), by)
+		}
 	}
-	if len(t.guests(h.Fence, false)) == 0 {
+	if !t.outlasted(h.Fence) {
 		return false
 	}
-	if cause == CauseOrder && !h.Detail.Guests {
+	if cause == CauseOrder && h.IsReservation() {
 		cause = CauseUnreserved
 	}
 	t.giveNotice(h, cause, by)
@@ -344,7 +348,7 @@ func (t *twin) awaitGuests(h Hold, cause Cause, by string, exit Exit) bool {
 }
 
 func (t *twin) dropHolder(h *Hold, exit Exit) {
-	d := *h.Detail
+	d := h.Details()
 	if d.Reserved {
 		return
 	}
@@ -354,7 +358,7 @@ func (t *twin) dropHolder(h *Hold, exit Exit) {
 	h.detach()
 	d.ReturnBy, d.Unsure = 0, ""
 	d.Reserved, d.Awaited, d.Exit, h.Detail = true, false, exit, &d
-	if !d.Guests {
+	if h.IsReservation() {
 		h.Process = Process{}
 	}
 	t.event(EventRenewed, holdEvent(*h))
@@ -365,7 +369,7 @@ func (t *twin) take(w Wait) []string {
 	locks := t.ready(w)
 	for _, name := range locks {
 		for _, h := range t.holds {
-			if h.Contact == ContactForfeit && h.Under() == 0 && slices.Contains(h.Locks, name) && len(t.guests(h.Fence, false)) > 0 && !t.room(w.Request, name) && !t.freesNothing(h, w.Request, name) {
+			if h.Contact == ContactForfeit && h.Under() == 0 && slices.Contains(h.Locks, name) && t.outlasted(h.Fence) && !t.room(w.Request, name) && !t.freesNothing(h, w.Request, name) {
 				t.drop(h, CauseFailover, "")
 				return t.take(w)
 			}

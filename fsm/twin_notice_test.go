@@ -22,11 +22,11 @@ func (t *twin) dueHolds() {
 			}
 			if h.Ending == nil || h.GivingWay() && !h.reserved() {
 				due(h.Granted, h.Limit, CauseLimit)
-			} else if h.Details().Awaited && h.Failover != 0 && !h.Pin.Pinned {
+			} else if twinAwaits(h) && h.Failover != 0 && !h.Pin.Pinned {
 				due(0, max(h.Ending.At+h.Notice, h.Renewed+h.Failover), CauseNone)
-			} else if h.Details().Awaited && h.Limit != 0 {
+			} else if twinAwaits(h) && h.Limit != 0 {
 				due(max(h.Ending.At, h.Renewed, h.Granted+h.Limit), h.Notice, CauseNone)
-			} else if !h.reserved() && !h.Details().Awaited {
+			} else if !h.reserved() && !twinAwaits(h) {
 				end := h.Ending.At + h.Notice
 				due(0, max(end, min(h.Renewed, end)+h.Failover), CauseNone)
 			}
@@ -63,7 +63,8 @@ func (t *twin) dueHolds() {
 }
 
 func (t *twin) giveNotice(h Hold, cause Cause, by string) {
-	if h.Ending != nil && (!h.GivingWay() || cause.GivesWay()) {
+	sterner := h.GivingWay() && !cause.GivesWay() || cause == CauseBroken && twinAwaits(h) && !h.showsTicket()
+	if h.Ending != nil && !sterner {
 		return
 	}
 	ending := &Ending{cause, by, t.now}
@@ -150,5 +151,6 @@ func (t *twin) holderGone(h Hold) {
 		return
 	}
 	t.hold(h.Fence).strand(t.now)
+	t.awaitPinned()
 	t.event(EventRenewed, holdEvent(*t.hold(h.Fence)))
 }

@@ -88,7 +88,7 @@ func (t *twin) forget(c Forget) {
 		case h == nil || h.Fence > c.Fence || h.Suspended != nil || h.reserved() || !meant(h.Process):
 		case h.Resumed != nil && h.Ending == nil:
 			t.suspend(slices.IndexFunc(t.holds, func(o Hold) bool { return o.Fence == h.Fence }), *h.Resumed, CauseProcessGone)
-		case c.Wait && !(h.Details().Awaited && h.Pin.Pinned) && h.Failover != 0 && t.now <= h.Renewed+h.Failover:
+		case c.Wait && !(twinAwaits(*h) && h.Pin.Pinned) && h.Failover != 0 && t.now <= h.Renewed+h.Failover:
 			h.Notice = max(h.Notice, 1)
 			t.giveNotice(*h, CauseBroken, c.By)
 		default:

@@ -204,7 +204,7 @@ func (t *twin) addDetail(h *Hold, w Wait, waited bool, from Detail) {
 	h.Detail = Detail{Numbers: from.Numbers, Takes: from.Takes, Amounts: from.Amounts, Reason: cmp.Or(terms.Reason, from.Reason), Pass: terms.Pass, Replace: terms.Replace}.orNil()
 	d := h.Details()
 	d.setYield(&w.Request)
-	d.User = w.Request.User
+	d.User, d.Awaited = w.Request.User, w.Request.Awaited
 	h.Detail = d.orNil()
 	if terms.Pass != (Pass{}) {
 		h.Detail.Guests, h.Detail.Part, h.Detail.OwnSeal = w.Request.Guests, w.Request.divides(), terms.OwnSeal

@@ -162,7 +162,7 @@ func (t *twin) run(ask Ask, c Command) Result {
 				if c.Owner != "" && c.Owner != h.Owner || c.ID != (RequestID{}) && c.ID != h.ID {
 					return Result{Code: Refused, Reason: "the hold with this fence belongs to another owner"}
 				}
-				if d := h.Details(); d.Reserved && d.Guests {
+				if d := h.Details(); h.Lingers() {
 					if d.Exit == ExitUnknown && c.Exit > ExitNotRun {
 						d.Exit, t.hold(h.Fence).Detail = c.Exit, &d
 					}
@@ -225,7 +225,7 @@ func (t *twin) run(ask Ask, c Command) Result {
 		}
 		family := map[Fence]bool{c.Fence: true}
 		for _, h := range t.holds {
-			family[h.Fence] = family[h.Fence] || h.Under() != 0 && family[h.Under()] && !h.Detail.Pass.inner()
+			family[h.Fence] = family[h.Fence] || h.Under() != 0 && family[h.Under()] && (!h.Detail.Pass.inner() || h.Detail.Awaited || t.outlasted(h.Fence))
 		}
 		for _, name := range append(slices.Clone(c.Locks), "") {
 			for _, h := range slices.Clone(t.holds) {
@@ -293,6 +293,7 @@ func (t *twin) run(ask Ask, c Command) Result {
 						c.PinnedBy = ""
 					}
 					t.holds[i].setPin(c.Pin, c.PinnedBy)
+					t.awaitPinned()
 				}
 				if h.Run != nil && h.Run.Once && t.now >= h.Run.At.Table+500 {
 					t.holds[i].Run = &Start{At: h.Run.At, Once: true, Sure: true, Late: h.Run.Late}
@@ -345,6 +346,7 @@ func (t *twin) run(ask Ask, c Command) Result {
 		t.format = max(t.format, c.Format)
 		t.numberHolders()
 		t.compareClocks()
+		t.awaitPinned()
 		if before < 8 && t.format >= 8 {
 			t.beginPartFailovers()
 		}
@@ -642,6 +644,7 @@ func (t *twin) acquire(ask Ask, a Acquire) Result {
 			d.setYield(&a)
 			h.Detail = d.orNil()
 			t.holds[i] = h
+			t.awaitPinned()
 			t.event(EventRenewed, holdEvent(h))
 			return Result{Code: Granted, Fence: h.Fence, Locks: h.Locks, Owner: t.busy(a.Locks), Slots: d.Numbers, Takes: d.Takes}
 		}
@@ -970,7 +973,7 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 	revoked, paused := 0, map[string]int{}
 	orders := map[OrderReason]int{} // ended orders, by reason; the zero reason counts orders that froze
 	extras := map[string]int{}
-	for seed := range randomSeeds(850) {
+	for seed := range randomSeeds(900) {
 		b := make([]byte, 6000)
 		rand.New(rand.NewSource(seed)).Read(b)
 		s, m, simple := &script{b: b}, New(), newTwin()
@@ -1008,6 +1011,10 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 			s.stops, s.pools, s.yields, s.guests, s.parts = true, true, seed%5 < 2, seed%5 > 2, seed%5 == 4
 			s.failover = s.failover || s.parts
 			m.format, simple.format = FormatSlotPauses, FormatSlotPauses
+		}
+		if seed >= 850 {
+			s.pins, s.guests, s.parts, s.failover, s.stops = true, true, seed%2 == 0, true, false
+			m.format, simple.format = formatAwaited, formatAwaited
 		}
 		watch := newStopWatch()
 		for i := 0; !s.done(); i++ {

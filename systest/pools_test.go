@@ -49,6 +49,7 @@ func TestPoolsAndReservations(t *testing.T) {
 		third := u.start(at, "USER=third lockersh --lock deploy --replace cat ended")
 		second.want(80, "lockersh: replaced: .*_third has made a newer request\n")
 		first.shows("ending\n")
+		u.until(at, "lockctl why deploy", "it lasts until its job has ended")
 		u.start(at, "touch go-first").want(0, "")
 		first.want(76, "(?s).*replaced by .*_third.*")
 		third.want(0, "first\n")

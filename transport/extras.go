@@ -92,6 +92,8 @@ type Extras struct {
 
 	Amounts []Amount // for a LOCK: at most one for each lock
 
+	Awaited bool // for a LOCK: if the hold is replaced, it outlasts its notice
+
 	PreemptAfter time.Duration // for a LOCK: after this time, the hold gives way to a waiter with a higher priority
 	Movable      bool          // for a LOCK: the hold gives way when its host is vacated
 	Seniority    time.Duration // for a LOCK: queue as if it had come that much earlier
@@ -258,6 +260,9 @@ func (x *Extras) appendPools(dst []byte) []byte {
 	if x.PreemptAfter != 0 {
 		dst = appendSeconds(dst, "preempt_after", x.PreemptAfter)
 	}
+	if x.Awaited {
+		dst = appendBool(dst, "awaited", true)
+	}
 	if x.Movable {
 		dst = appendBool(dst, "movable", true)
 	}
@@ -393,6 +398,8 @@ func (x *Extras) takePools(key string, rest []byte) (fault *Fault) {
 		x.Replace = isTrue(rest)
 	case "preempt_after":
 		x.PreemptAfter, fault = seconds("preempt_after", rest)
+	case "awaited":
+		x.Awaited = isTrue(rest)
 	case "movable":
 		x.Movable = isTrue(rest)
 	case "seniority":

@@ -86,7 +86,9 @@ func (s *runState) runPart(ctx context.Context, h outerHold) (code int, err erro
 	o := &part.locker
 	o.Divide, o.Locks = h.Fence, locks
 	o.Lease, o.HoldLimit = 0, client.NoLimit
-	if h.common == h.Fence { // the part of a guest competes with other hosts, so it must fail over by itself
+	insideGuest := h.common != h.Fence // the part competes with other hosts, so it must fail over by itself
+	mayNeedPin := len(s.opt.Files) > 0 // only a hold with a failover time can be pinned
+	if !insideGuest && !mayNeedPin {
 		o.Failover, part.siteTerms = 0, nil
 	}
 	o.Newest, o.Record = false, false

@@ -117,6 +117,8 @@ func ending(h api.Hold) string {
 		return "the job is over: the hold lasts until its guests have ended"
 	case e.Awaits == api.AwaitsCommand && h.Failover > 0 && !h.Pinned:
 		return fmt.Sprintf("the hold is ending (%s): it lasts until its command has ended, or until it fails over", reason)
+	case e.Awaits == api.AwaitsCommand && e.Cause == "replaced":
+		return fmt.Sprintf("the hold is ending (%s): it does not fail over, so it lasts until its job has ended and released it", reason)
 	case e.Awaits == api.AwaitsCommand:
 		return fmt.Sprintf("the hold is ending (%s): it lasts until its command has ended; if its host is dead, use %s", reason, BreakNowCommand(h))
 	}

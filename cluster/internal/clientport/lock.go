@@ -485,6 +485,7 @@ func acquireCommand(q *transport.Request) fsm.Acquire {
 		Autounlock: q.Autounlock,
 		Returned:   q.Returned,
 		Guests:     q.Guests,
+		Awaited:    q.Awaited && q.Replace,
 		Job:        fsm.Job(q.Job),
 		Yield:      fsm.Yield{PreemptAfter: millis(q.PreemptAfter), Movable: q.Movable, Seniority: millis(q.Seniority)},
 		Extras: fsm.Extras{

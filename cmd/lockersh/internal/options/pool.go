@@ -18,6 +18,8 @@ func (s *Options) readPool(r *raw, fs *pflag.FlagSet) error {
 	}
 	o := &s.locker
 	o.Newest, o.Replace, o.Reason = r.newest, r.replace, r.reason
+	// The caller of --stdio sets its own limit with --notice, but cannot hurry a file server.
+	o.Awaited = r.replace && (!r.stdio || len(r.files) > 0)
 	s.Guests, o.Guests = r.guests, r.guests && r.ticket == ""
 	s.Ticket, s.PrintEnv = r.ticket, r.printEnv
 	return nil
