@@ -85,13 +85,14 @@ func (a *fateAttempt) Abandon() { a.Close() }
 func (a *fateAttempt) Await(o client.Options) (*client.Locker, *keep.Failure) {
 	f, w, pinned := a.job.host, &a.job.work, o.Hooks.Pinned
 	o.Hooks.Pinned = func() bool {
-		pins := pinned()
+		pins, delay := pinned(), time.Duration(0)
 		a.process.do(func() {
 			if atUnpin := w.atUnpin; atUnpin != nil && !pins {
-				w.atUnpin = nil
+				w.atUnpin, delay = nil, w.unpinDelay
 				atUnpin()
 			}
 		})
+		time.Sleep(delay)
 		return pins
 	}
 	var err error
@@ -122,10 +123,7 @@ func (a *fateAttempt) Bequeath(terms holder.Terms) {
 	a.process.do(func() { a.job.grant, a.job.work.will = a.lock.Grant(), &terms })
 }
 
-func (a *fateAttempt) Ready() *keep.Failure {
-	a.refresh()
-	return nil
-}
+func (a *fateAttempt) Ready() (writesTo string, _ *keep.Failure) { return a.refresh(), nil }
 
 var errExpired = errors.New("the deadline has passed before the start")
 

@@ -81,6 +81,7 @@ func (h *fateHandle) frontend(l *client.Locker) keep.Frontend {
 		Signals:      h.signals,
 		Tell:         func(t holder.Tell) { do(func() { j.host.judgeNews(h, t) }) },
 		Flush:        h.job.filer.flusher(),
+		NoteRisk:     func(context.Context, string) {},
 		RunHook:      func(string) { do(func() { h.hooks++ }) },
 		ReportOutput: func(time.Duration) { do(func() { j.reported = true }) },
 	}

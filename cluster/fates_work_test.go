@@ -40,6 +40,7 @@ type fateWork struct {
 	extended   time.Time     // when the deadline last moved
 	pinAsked   bool          // a renewal has asked for a pin
 	atUnpin    func()        // if not nil, it runs once, before a renewal without a pin is sent
+	unpinDelay time.Duration // that renewal is sent so much later
 
 	events    []herd.Event // for a reaper that is stopped
 	timer     *time.Timer

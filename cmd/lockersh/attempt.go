@@ -154,7 +154,6 @@ func (a *attempt) Await(request client.Options) (*client.Locker, *keep.Failure) 
 func (a *attempt) Frontend(l *client.Locker) keep.Frontend {
 	a.hook = &lostHook{command: a.onLostRun(), commonFence: a.commonFence}
 	front := jobFrontend(l, &a.work, a.hook, a.files)
-	front.Errands = append(front.Errands, a.reportWrites)
 	front.Signals = notifyCancels()
 	if a.log != nil {
 		front.Errands = append(front.Errands, func(ctx context.Context) { a.log.announce(ctx, l) })
@@ -168,7 +167,8 @@ func (a *attempt) Frontend(l *client.Locker) keep.Frontend {
 func (a *attempt) Bequeath(terms holder.Terms) {
 	if a.will == nil {
 		a.will = a.describe(a.lock, a.locker.PID)
-		a.will.Writes = a.writesToWatch()
+		a.work.Outputs = a.files.outputs()
+		a.will.Outputs = a.work.Outputs
 		if c := a.work.Containers; c != nil {
 			c.Follow(a.will.Ref)
 			a.will.Docker = &c.Setup
@@ -178,18 +178,16 @@ func (a *attempt) Bequeath(terms holder.Terms) {
 	a.work.Bequeath(a.will.encode())
 }
 
-func (a *attempt) Ready() *keep.Failure {
-	mount, f := a.refreshFiles(context.Background(), a.lock, a.signals)
+func (a *attempt) Ready() (writesTo string, f *keep.Failure) {
+	writesTo, f = a.refreshFiles(context.Background(), a.lock, a.signals)
 	if f != nil {
-		return f
+		return "", f
 	}
 	a.log.begin(a.batch != nil)
-	a.will.Writes.Mount = mount
-	a.work.SetWrites(a.will.Writes)
-	if a.log != nil || mount != "" {
-		a.work.Bequeath(a.will.encode()) // the will has the log's new offset, and the mount
+	if a.log != nil {
+		a.work.Bequeath(a.will.encode()) // the will has the log's new offset
 	}
-	return failure(exitInternal, writeFence(a.opt.FenceFD, a.jobFence(a.lock.Fence())))
+	return writesTo, failure(exitInternal, writeFence(a.opt.FenceFD, a.jobFence(a.lock.Fence())))
 }
 
 func (a *attempt) Start(giveBack func(status int)) *keep.Failure {

@@ -203,30 +203,14 @@ func flushFailure(cause error) string {
 
 const writesPending = "the file server has not confirmed all writes; they may still arrive, and damage the next holder's files"
 
-// writesToWatch says which open files of the job count. Slots and shared locks guard no file,
-// so only --files counts for them.
-func (a *attempt) writesToWatch() work.Writes {
-	g := a.lock.Grant()
-	whole := !a.locker.Shared && a.locker.Slots == 0 && slices.ContainsFunc(g.Locks, func(name string) bool { return len(g.SlotsOf(name)) == 0 })
-	w := work.Writes{Watched: whole && (a.locker.Failover > 0 || a.locker.Lease > 0)}
-	for _, s := range a.files.Streams {
+// outputs returns the value of work.Job.Outputs.
+func (f jobFiles) outputs() (ids []netfs.FileID) {
+	for _, s := range f.Streams {
 		if s.Writes {
-			w.Ignored = append(w.Ignored, s.ID)
+			ids = append(ids, s.ID)
 		}
 	}
-	return w
-}
-
-// reportWrites is the errand that tells the shepherd and the cluster of the job's writes. Otherwise a renewal
-// by the shepherd would remove the pin.
-func (a *attempt) reportWrites(ctx context.Context) {
-	seen := a.work.AwaitWrites(ctx)
-	if !seen || a.will.Writes.Mount != "" && a.will.WritesPin() { // the driver has pinned the hold before the start
-		return
-	}
-	a.will.Writes = a.work.Writes()
-	a.work.Bequeath(a.will.encode())
-	a.work.ReportWrites(ctx, a.lock, a.will.Terms)
+	return ids
 }
 
 // endStartAtLoss lets a loss end a command that hangs in its own start, when the driver does not run yet.

@@ -58,6 +58,7 @@ func jobFrontend(l *client.Locker, j *work.Job, hook *lostHook, files jobFiles) 
 		RunHook:      func(cause string) { hook.start(l, cause, j.CommandPID()) },
 		ReportOutput: func(patience time.Duration) { log.report(l, patience) },
 		Flush:        files.flushUnder(l),
+		NoteRisk:     func(ctx context.Context, path string) { j.Warnings.NoteRisk(ctx, l, path) },
 		Errands:      []func(context.Context){j.Watch},
 	}
 	if !files.needFlush() { // otherwise the flush finds that out, and may take any time

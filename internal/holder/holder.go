@@ -131,6 +131,7 @@ func (Started) apply(s *step) {
 	case s.anchored:
 		s.do(WatchAnchor{})
 	}
+	s.beginWrites()
 }
 
 // The actions that have an answer come last, because the answer may end the hold.

@@ -27,6 +27,8 @@ type Terms struct {
 	Flushes bool
 	// AcceptsLateWrites lets the lock fail over although the job writes to a network file system.
 	AcceptsLateWrites bool
+	// Writes are the only terms that change while the job runs: see [Bequeath].
+	Writes Writes
 	// Checkpoints concern only lockersh, which alone talks to the runner.
 	Checkpoints Checkpoints `json:"-"`
 }
@@ -53,10 +55,6 @@ func (t Terms) NeedRelease(anchored, retries bool) bool {
 	}
 	return !anchored || retries
 }
-
-// WritesPin reports whether writes to a network file system pin the hold. A pause stops processes, but the
-// kernel sends their pending writes whenever it can.
-func (t Terms) WritesPin() bool { return t.Failover > 0 && !t.AcceptsLateWrites }
 
 // Notice returns how long the cluster must keep a hold after a break, or at its time limit, so that a
 // job with this grace can end.

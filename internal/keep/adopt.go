@@ -31,7 +31,7 @@ func (a Adoption) options() client.Options {
 func (a Adoption) shepherdOptions(j Job) client.Options {
 	o := a.options()
 	if j.Processes != nil && a.Terms.ShepherdExtends() {
-		j.followRenewals(a.Terms, &o.Hooks)
+		j.followRenewals(&o.Hooks)
 	}
 	return o
 }
@@ -56,6 +56,7 @@ func (a Adoption) adopt(ctx context.Context, o client.Options) (*client.Locker, 
 // j.Processes is nil if the command was never started. The containers are told to end first, because no
 // server may be in reach. After an error, the hold is still tied to the shepherd.
 func (a Adoption) RunShepherd(ctx context.Context, j Job, frontend func(*client.Locker) Frontend) error {
+	j.terms = newPresentTerms(a.Terms)
 	j.order(Order{End: syscall.SIGTERM, Ending: true})
 	l, err := a.adopt(ctx, a.shepherdOptions(j))
 	if err != nil {
@@ -73,6 +74,10 @@ func (a Adoption) RunShepherd(ctx context.Context, j Job, frontend func(*client.
 // StandIn renews a hold with failover in the shepherd while lockersh is stopped, until ctx ends. If the
 // hold is lost, the job pauses at its deadline, and lockersh ends it when it continues.
 func (a Adoption) StandIn(ctx context.Context, j Job) {
+	j.terms = newPresentTerms(a.Terms)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go j.watchWritesAlone(ctx)
 	_ = client.StandIn(ctx, a.shepherdOptions(j), a.Grant)
 }
 
@@ -80,8 +85,9 @@ func (a Adoption) StandIn(ctx context.Context, j Job) {
 // The function bequeath gives the shepherd its will. After an error, the hold is unchanged.
 func (a Adoption) RunMoved(ctx context.Context, j Job, bequeath func(), frontend func(*client.Locker) Frontend) (holder.Exit, error) {
 	o := a.options()
+	j.terms = newPresentTerms(a.Terms)
 	// The hold is pinned until our first renewal. The answer to that may be lost, so the deadline comes first.
-	granted := j.followRenewals(a.Terms, &o.Hooks)
+	granted := j.followRenewals(&o.Hooks)
 	granted(a.Grant.Since)
 	bequeath()
 	l, err := client.Adopt(o, a.Grant)

@@ -40,8 +40,9 @@ type Attempt interface {
 	Wake() *Failure
 	// Bequeath describes the hold to the shepherd and to the relay. It is repeated if the terms change.
 	Bequeath(holder.Terms)
-	// Ready does what the command needs under its lock. The hold is renewed meanwhile.
-	Ready() *Failure
+	// Ready does what the command needs under its lock. The hold is renewed meanwhile. If --files
+	// names a place on a network file system, Ready returns it for holder.Writes.
+	Ready() (writesTo string, failure *Failure)
 	// Start lets the command run. Before it fails, it calls giveBack once, if possible while the process of the
 	// hold still exists, and ends the shepherd. For the status, see [GiveBack].
 	Start(giveBack func(status int)) *Failure
@@ -122,12 +123,13 @@ func (s *attempts) attempt(ctx context.Context, r holder.Request) (facts holder.
 		return facts, failure
 	}
 	j := a.Job()
+	j.terms = newPresentTerms(s.Terms)
 	defer j.Anchor.Close()                 // after the release: if the shepherd is killed, this copy keeps the hold
 	o.Hooks.Soon = func() { _ = a.Wake() } // after the grant, a failure counts
-	granted := j.followRenewals(s.Terms, &o.Hooks)
+	granted := j.followRenewals(&o.Hooks)
 	l, failure := s.ask(ctx, a, o, r.Gather)
 	if failure == nil {
-		facts, failure = s.useGrant(ctx, a, l, granted)
+		facts, failure = s.useGrant(ctx, a, j, l, granted)
 	} else {
 		a.Abandon()
 	}
@@ -157,17 +159,22 @@ func (s *attempts) ask(ctx context.Context, a Attempt, o client.Options, gatherT
 
 // useGrant has the steps from the grant to the end of the job. If the command does not start, the grant
 // does not count as a run for --once.
-func (s *attempts) useGrant(ctx context.Context, a Attempt, l *client.Locker, granted func(since time.Duration)) (facts holder.Facts, failure *Failure) {
-	j, terms, front := a.Job(), s.Terms, a.Frontend(l)
+func (s *attempts) useGrant(ctx context.Context, a Attempt, j Job, l *client.Locker, granted func(since time.Duration)) (facts holder.Facts, failure *Failure) {
+	terms, front := s.Terms, a.Frontend(l)
+	terms.Writes.Watched = terms.WatchesWrites(isWhole(&s.Request, l.Grant()))
+	j.bequeath = a.Bequeath
 	giveBack := func(status int) { GiveBack(ctx, l, status, front.Tell) }
 	failure = a.Wake()
 	if failure == nil {
 		granted(l.Grant().Since)
-		a.Bequeath(terms)
-		failure = a.Ready()
+		j.setTerms(terms)
+		terms.Writes.Path, failure = a.Ready()
 	}
-	if failure == nil {
-		failure = s.awaitPin(ctx, j, l)
+	if terms.Writes.Path != "" {
+		j.setTerms(terms)
+	}
+	if failure == nil && terms.WritesPin() {
+		failure = s.awaitPin(ctx, l)
 	}
 	if failure != nil {
 		giveBack(failure.RunStatus())
@@ -177,7 +184,7 @@ func (s *attempts) useGrant(ctx context.Context, a Attempt, l *client.Locker, gr
 	hold := NewHold(ctx, l, j.Anchor)
 	if terms.NeedRelease(hold.anchored, s.Request.Retry) {
 		terms.MustRelease = true
-		a.Bequeath(terms)
+		j.setTerms(terms)
 	}
 	failure = a.Start(giveBack)
 	if failure != nil {

@@ -18,7 +18,8 @@ type Frontend struct {
 	Tell         func(holder.Tell) // an errand may call it too, so it must be safe for concurrent use
 	RunHook      func(cause string)
 	ReportOutput func(patience time.Duration)
-	Flush        func(context.Context) holder.Flushed // must return as soon as its context ends
+	Flush        func(context.Context) holder.Flushed   // must return as soon as its context ends
+	NoteRisk     func(ctx context.Context, path string) // likewise
 	SaveJob      func()
 	TrySaving    func()
 	WarnRunner   func()
@@ -211,6 +212,14 @@ func (d *driver) perform(action holder.Action) (answer holder.Event) {
 		d.errands.start(func(ctx context.Context) holder.Event { return d.hold.nameRest(ctx, d.job.Running()) })
 	case holder.Flush:
 		d.errands.start(func(ctx context.Context) holder.Event { return d.front.Flush(ctx) })
+	case holder.WatchWrites:
+		d.errands.start(d.job.watchWrites)
+	case holder.Bequeath:
+		d.job.setTerms(a.Terms)
+	case holder.ConfirmPin:
+		d.errands.running.Go(func() { _ = d.hold.lock.ConfirmPin(d.errands.ctx) })
+	case holder.NoteRisk:
+		d.errands.running.Go(func() { d.front.NoteRisk(d.errands.ctx, a.Path) })
 	case holder.Tell:
 		d.front.Tell(a)
 	case holder.RunHook:

@@ -25,8 +25,8 @@ type Processes interface {
 	Unpin()
 	// PinnedBy names a process that would work on after the deadline, or whose work would. It may return "".
 	PinnedBy() string
-	// WritesTo returns the mount point of a network file system that the job is known to write to, or "".
-	WritesTo() string
+	// AwaitWrites waits until the job is seen writing to a network file system. It returns false when ctx has ended.
+	AwaitWrites(ctx context.Context) (holder.WritesSeen, bool)
 
 	// Result describes the end of the processes, after Done is closed. See holder.JobEnded.
 	Result() (r holder.Result, paused bool)

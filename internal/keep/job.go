@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/internal/holder"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -26,22 +27,33 @@ type Job struct {
 	Processes  Processes
 	Containers Containers // nil without --docker
 	Anchor     Anchor
+
+	terms    *presentTerms
+	bequeath func(holder.Terms) // nil if no shepherd needs later terms
+}
+
+// setTerms carries holder.Bequeath out.
+func (j Job) setTerms(terms holder.Terms) {
+	j.terms.set(terms)
+	if j.bequeath != nil {
+		j.bequeath(terms)
+	}
 }
 
 // followRenewals sets the hooks through which each renewal of the hold moves the job's deadline. Call
 // the result when the lock is granted, with the time at which its term began.
-func (j Job) followRenewals(terms holder.Terms, hooks *client.Hooks) (granted func(since time.Duration)) {
+func (j Job) followRenewals(hooks *client.Hooks) (granted func(since time.Duration)) {
 	// The channel is the mutex of the deadline. A wait for a sync.Mutex would stop the time of the simulation.
 	shared := make(chan *holder.Deadline, 1)
-	shared <- holder.NewDeadline(terms)
+	shared <- holder.NewDeadline(j.terms.get())
 	hooks.Renewed = func(termEnd time.Duration) {
 		deadline := <-shared
 		j.extend(deadline.Renewed(termEnd))
 		shared <- deadline
 	}
-	hooks.PinnedBy = func() string { return j.pinnedBy(terms) }
+	hooks.PinnedBy = j.pinnedBy
 	hooks.Pinned = func() bool {
-		pinned := j.pinnedBy(terms) != ""
+		pinned := j.pinnedBy() != ""
 		deadline := <-shared
 		unpin := deadline.Reporting(pinned)
 		if unpin {
@@ -88,10 +100,10 @@ func (j Job) order(o Order) holder.RelayReport {
 func (j Job) AskRelay() holder.RelayReport { return j.order(Order{}) }
 
 // pinnedBy names a part of the job that would work on after its deadline, or returns "".
-func (j Job) pinnedBy(terms holder.Terms) string {
-	writes := j.pinByWrites(terms)
-	if writes != "" {
-		return writes
+func (j Job) pinnedBy() string {
+	terms := j.terms.get()
+	if terms.WritesPin() {
+		return explain.WritesTo(terms.Writes.Path)
 	}
 	process := j.Processes.PinnedBy()
 	if process != "" {

@@ -4,10 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/internal/holder"
 	"github.com/lockerd/lockerd/internal/holdtime"
 )
@@ -15,19 +16,47 @@ import (
 // pinPause is the time between two tries to pin a hold before its job starts.
 const pinPause = 500 * time.Millisecond
 
-// pinByWrites names the writes that would arrive after a pause of the job, or returns "".
-func (j Job) pinByWrites(terms holder.Terms) string {
-	mount := j.Processes.WritesTo()
-	if mount == "" || !terms.WritesPin() {
-		return ""
+// presentTerms pass the terms of a job to its renewals, which must never wait for the driver.
+type presentTerms struct{ latest atomic.Pointer[holder.Terms] }
+
+func newPresentTerms(t holder.Terms) *presentTerms {
+	p := new(presentTerms)
+	p.set(t)
+	return p
+}
+
+func (p *presentTerms) set(t holder.Terms) { p.latest.Store(&t) }
+
+func (p *presentTerms) get() holder.Terms { return *p.latest.Load() }
+
+// isWhole reports whether a hold excludes all other jobs from one of its locks.
+func isWhole(o *client.Options, g client.Grant) bool {
+	return !o.Shared && o.Slots == 0 && slices.ContainsFunc(g.Locks, func(name string) bool { return len(g.SlotsOf(name)) == 0 })
+}
+
+// watchWrites carries holder.WatchWrites out.
+func (j Job) watchWrites(ctx context.Context) holder.Event {
+	e, seen := j.Processes.AwaitWrites(ctx)
+	if !seen {
+		return nil
 	}
-	return explain.WritesTo(mount)
+	return e
+}
+
+// watchWritesAlone is watchWrites for a stand-in, which has no holder.
+func (j Job) watchWritesAlone(ctx context.Context) {
+	terms := j.terms.get()
+	if terms.AwaitsWrites() {
+		e, _ := j.Processes.AwaitWrites(ctx)
+		terms.Writes.Path = e.Path
+		j.terms.set(terms)
+	}
 }
 
 // awaitPin keeps a job from its first write until its lock can no longer fail over. In an outage, the job
 // waits as a paused one would.
-func (c *Call) awaitPin(ctx context.Context, j Job, l *client.Locker) *Failure {
-	for j.pinByWrites(c.Terms) != "" {
+func (c *Call) awaitPin(ctx context.Context, l *client.Locker) *Failure {
+	for {
 		asking, cancel := context.WithTimeout(ctx, holdtime.PingTimeout)
 		err := l.ConfirmPin(asking)
 		cancel()
@@ -42,5 +71,4 @@ func (c *Call) awaitPin(ctx context.Context, j Job, l *client.Locker) *Failure {
 			return failure
 		}
 	}
-	return nil
 }

@@ -103,6 +103,31 @@ var mistakes = []mistake{
 		simulation("late-write", 1, "LATE WRITE"),
 	},
 	{
+		"start-after-pin-timeout", "a job starts after its pin has timed out",
+		"internal/keep/writes.go", "case err == nil:", "case err == nil, errors.Is(err, context.DeadlineExceeded):",
+		simulation("late-write", 1, "LATE WRITE"),
+	},
+	{
+		"renewal-forgets-writes", "a renewal forgets the writes",
+		"internal/keep/job.go", "if terms.WritesPin() {", "if false {",
+		simulation("late-write", 1, "LATE WRITE"),
+	},
+	{
+		"overtaken-renewal-unpins", "an overtaken renewal removes a pin",
+		"fsm/renew.go", "c.Pin.Turn > updated.Pin.Turn", "c.Pin.Turn > 0",
+		simulation("late-write", 1, "LATE WRITE"),
+	},
+	{
+		"cancel-ends-flush", "a cancelled job gives up its flush",
+		"internal/holder/flushing.go", "s.leaving.at = cmp.Or(s.leaving.at, s.now+cancelledFlushTime)", "Flushed{}.apply(s)",
+		simulation("late-write", 4, "LATE WRITE"),
+	},
+	{
+		"writes-not-bequeathed", "the shepherd is not told of the writes",
+		"internal/keep/driver.go", "d.job.setTerms(a.Terms)", "d.job.terms.set(a.Terms)",
+		simulation("late-write", 17, "LATE WRITE"),
+	},
+	{
 		"pin-stays", "a job relies on a pin that it has taken back",
 		"internal/holder/deadline.go", "return !pinned", "return false",
 		simulation("debugger", 1, "UNPROTECTED"),

@@ -39,9 +39,9 @@ func (j *Job) root() int {
 	}
 }
 
-// Watch is the errand that keeps clients.latest and the [Writes] up to date.
+// Watch is the errand that keeps clients.latest up to date, and answers [Job.AwaitWrites].
 func (j *Job) Watch(ctx context.Context) {
-	var writers netfs.Writers
+	writers := netfs.Writers{Ignored: j.Outputs}
 	for pause := firstLook; ctxtime.Sleep(ctx, pause) == nil; {
 		begun := time.Now()
 		j.lookForWriters(&writers)

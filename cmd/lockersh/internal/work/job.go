@@ -10,6 +10,7 @@ import (
 	"github.com/lockerd/lockerd/cmd/internal/docker"
 	"github.com/lockerd/lockerd/internal/holder"
 	"github.com/lockerd/lockerd/internal/keep"
+	"github.com/lockerd/lockerd/internal/netfs"
 	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/job"
 )
@@ -26,10 +27,12 @@ type Job struct {
 	Paused atomic.Bool
 
 	Warnings Warnings
+	// Outputs are the job's log and standard streams, which [Job.AwaitWrites] ignores.
+	Outputs []netfs.FileID
 
-	writes  writeWatch
-	pin     pinLook
-	clients clients
+	writesFound atomic.Pointer[chan string] // nil unless AwaitWrites wants an answer
+	pin         pinLook
+	clients     clients
 }
 
 // ForDriver returns the parts that the job has.

@@ -8,6 +8,7 @@ import (
 	"github.com/lockerd/lockerd/cmd/internal/holdref"
 	"github.com/lockerd/lockerd/internal/holder"
 	"github.com/lockerd/lockerd/internal/keep"
+	"github.com/lockerd/lockerd/internal/netfs"
 	"github.com/lockerd/lockerd/job"
 )
 
@@ -21,7 +22,7 @@ type Will struct {
 	Slots   []uint32
 	Takes   []uint32
 	Request [16]byte
-	Writes  Writes
+	Outputs []netfs.FileID // see Job
 
 	Since, Limit, Once, Notice time.Duration
 	Docker                     *docker.Setup // nil without a relay
@@ -39,8 +40,7 @@ func (w *Will) Open() keep.Adoption {
 
 // Job returns the work of the shepherd. processes is nil if the command was never started.
 func (w *Will) Job(processes *job.Job) *Job {
-	j := &Job{Job: processes}
-	j.SetWrites(w.Writes)
+	j := &Job{Job: processes, Outputs: w.Outputs}
 	if w.Docker != nil {
 		j.Containers = &Containers{Setup: *w.Docker}
 	}

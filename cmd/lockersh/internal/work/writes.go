@@ -15,70 +15,27 @@ import (
 	"github.com/lockerd/lockerd/internal/warning"
 )
 
-// Writes says what is known of a job's writes to network file systems.
-type Writes struct {
-	// Mount is a mount point that the job writes to, or "". It stays when the job has closed its file,
-	// because most of its later files would be open too briefly to be seen.
-	Mount   string
-	Watched bool           // the job's open files can set Mount
-	Ignored []netfs.FileID // its log and its standard streams
-}
-
-// writeWatch is a job's present Writes. It is safe for concurrent use.
-type writeWatch struct {
-	mu    sync.Mutex
-	known Writes
-	seen  chan struct{} // closed when Mount is set; nil before SetWrites
-}
-
-// SetWrites must be called before the job's errands start.
-func (j *Job) SetWrites(w Writes) {
-	j.writes.mu.Lock()
-	defer j.writes.mu.Unlock()
-	if j.writes.seen == nil {
-		j.writes.seen = make(chan struct{})
+// AwaitWrites implements keep.Processes. It needs the errand [Job.Watch].
+func (j *Job) AwaitWrites(ctx context.Context) (holder.WritesSeen, bool) {
+	found := make(chan string, 1)
+	j.writesFound.Store(&found)
+	select {
+	case path := <-found:
+		return holder.WritesSeen{Path: path}, true
+	case <-ctx.Done():
+		return holder.WritesSeen{}, false
 	}
-	if j.writes.known.Mount == "" && w.Mount != "" {
-		close(j.writes.seen)
-	}
-	j.writes.known = w
 }
-
-// Writes never waits for a look at the job.
-func (j *Job) Writes() Writes {
-	j.writes.mu.Lock()
-	defer j.writes.mu.Unlock()
-	return j.writes.known
-}
-
-// WritesTo implements keep.Processes.
-func (j *Job) WritesTo() string { return j.Writes().Mount }
 
 func (j *Job) lookForWriters(writers *netfs.Writers) {
-	w := j.Writes()
-	if w.Watched && w.Mount == "" {
-		writers.Ignored = w.Ignored
-		w.Mount = writers.Find(j.root())
-		j.SetWrites(w)
+	found := j.writesFound.Load()
+	if found == nil {
+		return
 	}
-}
-
-// AwaitWrites reports whether the job is known to write to a network file system before ctx ends.
-func (j *Job) AwaitWrites(ctx context.Context) bool {
-	select {
-	case <-j.writes.seen:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
-// ReportWrites tells the cluster of the pin, or of the risk that the job has accepted instead.
-func (j *Job) ReportWrites(ctx context.Context, l *client.Locker, terms holder.Terms) {
-	if terms.WritesPin() {
-		_ = l.ConfirmPin(ctx) // otherwise the next ping brings it
-	} else if terms.Lease > 0 || terms.Failover > 0 {
-		j.Warnings.NoteRisk(ctx, l, j.WritesTo())
+	path := writers.Find(j.root())
+	if path != "" {
+		j.writesFound.Store(nil)
+		*found <- path
 	}
 }
 
