@@ -37,6 +37,15 @@ type Frontend struct {
 
 	// Errands run beside the work. Their context ends at holder.EndErrands, and the release waits for their return.
 	Errands []func(context.Context)
+
+	// Trace, if not nil, sees each event before the holder, and each action before it is carried out.
+	Trace func(step any)
+}
+
+func (f Frontend) trace(step any) {
+	if f.Trace != nil {
+		f.Trace(step)
+	}
 }
 
 // signalWaits reports whether a signal has come that the holder has not seen.
@@ -123,7 +132,9 @@ func (d *driver) run() holder.Exit {
 func (d *driver) now() time.Duration { return time.Since(d.epoch) + 1 }
 
 func (d *driver) step(e holder.Event) {
+	d.front.trace(e)
 	for _, action := range d.holder.Step(d.now(), e) {
+		d.front.trace(action)
 		answer := d.perform(action)
 		if answer != nil {
 			d.step(answer)

@@ -154,6 +154,14 @@ func (n *Net) Heal() {
 	n.repaired()
 }
 
+// HealOneWay undoes CutOneWay, and leaves all other cuts as they are.
+func (n *Net) HealOneWay(from, to string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	delete(n.cuts, [2]string{from, to})
+	n.repaired()
+}
+
 // Reconnect undoes one call of Isolate.
 func (n *Net) Reconnect(addr string) {
 	n.mu.Lock()
