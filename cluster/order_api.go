@@ -201,16 +201,16 @@ func (n *Node) Thaw(ctx context.Context, req api.ThawRequest, by string) ([]api.
 	if req.ID != 0 && len(list) == 0 {
 		return nil, orders.NotFound(req, all)
 	}
-	for _, o := range list {
+	for i, o := range list {
 		res, err := n.Submit(ctx, fsm.OrderEnd{Order: fsm.OrderID(o.ID), By: by, Reason: fsm.OrderThawed})
 		about := []any{"order", o.ID, "action", o.Action, "asked for by", o.By, "by", by}
 		switch {
 		case err != nil:
 			n.log.Warn("it is not known whether an order ends", append(about, "error", err)...)
-			return nil, fmt.Errorf("it is not known whether order %d ends: %w (try again)", o.ID, err)
+			return nil, fmt.Errorf("it is not known whether order %d ends: %w (try again)%s", o.ID, err, endedBefore(list[:i]))
 		case res.Code == fsm.Refused:
 			n.log.Warn("cannot end an order", append(about, "reason", res.Reason)...)
-			return nil, Refusal(res.Reason)
+			return nil, Refusal(res.Reason + endedBefore(list[:i]))
 		}
 		n.log.Info("ending an order", about...)
 	}
@@ -224,6 +224,14 @@ func (n *Node) Thaw(ctx context.Context, req api.ThawRequest, by string) ([]api.
 		}
 	}
 	return list, nil
+}
+
+// endedBefore completes the error of a thaw that has ended some orders. A second thaw would not judge them.
+func endedBefore(ended []api.OrderInfo) string {
+	if len(ended) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("; this request has ended %d of the orders already: see in lockctl orders --all whether they stayed frozen", len(ended))
 }
 
 // absentServers asks the leader, which may be this node, which servers are disconnected.

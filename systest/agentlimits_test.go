@@ -30,6 +30,9 @@ func TestRootOnAWorkerDoesNotRuleTheCluster(t *testing.T) {
 		lockctl --token-file admin.token token revoke operator.token`))
 	d.expect(0, "executors are off on lock1", onHost("w1", "! lockctl --token-file admin.token fsfreeze --node lock1 /none -- true"))
 
+	// The status stays that of the worker's own node.
+	d.expect(0, `Node +w1 \(agent\)`, onHost("w1", "lockctl --token-file admin.token status"))
+
 	// New folders for an existing cluster keep its choice.
 	again := func(key string) string {
 		return "rm -rf again; lockctl init --dir again --key-file " + key + " lock1 >steps; grep -h limit-agents steps again/server/lockerd.toml"

@@ -53,7 +53,8 @@ type Options struct {
 
 	// Hosts are the names of the cluster's servers. They are used if Addrs is empty. The client
 	// then asks the node on this host, at [DefaultAddr]. If that node does not answer, or belongs to
-	// another cluster, the client asks the same port of Hosts.
+	// another cluster, the client asks the same port of Hosts. With a token or the server key, it prefers
+	// Hosts to this host's agent, except for questions about the node itself, such as [Client.Status].
 	Hosts []string
 
 	// Socket is the path of a node's admin socket, which is then used instead of any address. There,
@@ -89,6 +90,7 @@ type Client struct {
 	localTime            time.Duration             // its head start
 	foreign              atomic.Bool               // that node belongs to another cluster
 	localHung, localSame atomic.Pointer[time.Time] // when it last hung, and when its cluster was last compared
+	serversHung          atomic.Pointer[time.Time] // when preferServer last waited in vain
 }
 
 // New checks the options, and reads the files that they name. It does not connect, and does not
@@ -176,7 +178,7 @@ func decode[T any](node seek.Server, text []byte) (v T, err error) {
 func (c *Client) fetch(ctx context.Context, r request) (node seek.Server, text []byte, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, c.options.Timeout, timeout(c.options.Timeout))
 	defer cancel()
-	if node, err = c.choose(ctx); err == nil {
+	if node, err = c.choose(ctx, r.path); err == nil {
 		text, err = c.fetchAt(ctx, node, r)
 	}
 	return node, text, err
@@ -195,8 +197,7 @@ func (c *Client) fetchAt(ctx context.Context, node seek.Server, r request) ([]by
 	return text, nil
 }
 
-// send sends a request to one node, and returns the body of a successful answer. If this host's agent may not
-// pass the request on, send asks a server instead.
+// send sends a request to one node, and returns the body of a successful answer.
 func (c *Client) send(ctx context.Context, node seek.Server, r request) (io.ReadCloser, error) {
 	req, err := r.encode()
 	if err != nil {
@@ -210,16 +211,6 @@ func (c *Client) send(ctx context.Context, node seek.Server, r request) (io.Read
 		return resp.Body, nil
 	}
 	defer resp.Body.Close()
-	if node == c.local && resp.Header.Get(transport.AskServerHeader) != "" {
-		server, _, err := c.race(ctx)
-		if err != nil {
-			return nil, notSent{err}
-		}
-		if server != node {
-			c.last.Store(&server.Name)
-			return c.send(ctx, server, r)
-		}
-	}
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, maxFailure)) // a part of it fails the check below
 	var f api.Failure
 	if r.path == readyPath && resp.StatusCode == http.StatusServiceUnavailable {
@@ -237,7 +228,7 @@ func (c *Client) RoundTrip(req *http.Request) (*http.Response, error) {
 	search, cancel := context.WithTimeoutCause(req.Context(), c.options.Timeout, timeout(c.options.Timeout))
 	defer cancel()
 	var resp *http.Response
-	node, err := c.choose(search)
+	node, err := c.choose(search, req.URL.Path)
 	if err == nil {
 		resp, err = c.exchange(req.Context(), node, req)
 	}

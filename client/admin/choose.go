@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/keys"
 	"github.com/lockerd/lockerd/internal/seek"
 )
 
@@ -18,17 +19,20 @@ const (
 	// betterTime is how long the search for a better node goes on when one node has answered.
 	betterTime = 3 * seek.Stagger
 
+	// serverTime bounds the search for a server if this host's agent has answered.
+	serverTime = 4 * time.Second
+
 	// verdictTime is how long the client keeps its decision for or against this host's node.
 	verdictTime = 10 * time.Second
 )
 
-// choose returns the node for the next request. It sends only requests for the status.
-func (c *Client) choose(ctx context.Context) (node seek.Server, err error) {
+// choose returns the node for a request with this path. It sends only requests for the status.
+func (c *Client) choose(ctx context.Context, path string) (node seek.Server, err error) {
 	switch {
 	case c.options.Socket != "":
 		node.Name = c.options.Socket
 	case c.local.Name != "":
-		node, err = c.preferLocal(ctx)
+		node, err = c.preferLocal(ctx, c.needsServer(path))
 	case c.nodes.Single():
 		node.Name = c.nodes.Names()[0]
 	default:
@@ -92,13 +96,16 @@ func (c *Client) race(ctx context.Context) (node seek.Server, cluster string, er
 }
 
 // preferLocal chooses between this host's node and the servers of Options.Hosts. This host's node comes
-// first, because by default a node opens its HTTP port only to its own host.
-func (c *Client) preferLocal(ctx context.Context) (seek.Server, error) {
+// first, because by default a node opens its HTTP port only to its own host. With needsServer, an agent comes last.
+func (c *Client) preferLocal(ctx context.Context, needsServer bool) (seek.Server, error) {
 	var localErr error = timeout(c.localTime)
 	if !c.foreign.Load() && !recent(&c.localHung) {
 		var here api.Status
 		switch here, localErr = c.probe(ctx, c.local, c.localTime); {
 		case localErr == nil && c.sameCluster(ctx, here):
+			if needsServer && here.Role == "agent" {
+				return c.preferServer(ctx), nil
+			}
 			return c.local, nil
 		case localErr == nil:
 			c.foreign.Store(true)
@@ -115,6 +122,30 @@ func (c *Client) preferLocal(ctx context.Context) (seek.Server, error) {
 		return c.local, nil
 	}
 	return node, byCause(err, localErr)
+}
+
+// needsServer reports whether a request would lose rights at an agent, which passes no token or key on.
+func (c *Client) needsServer(path string) bool {
+	aboutNode := path == statusPath || path == readyPath || path == "/healthz" || path == "/metrics" || strings.HasPrefix(path, "/debug/")
+	hasRights := c.options.Token != "" || c.creds != nil && c.creds.Role() == keys.Server
+	return hasRights && !aboutNode
+}
+
+// preferServer returns a server. If none answers, it returns this host's agent: their HTTP ports may be closed.
+func (c *Client) preferServer(ctx context.Context) seek.Server {
+	if recent(&c.serversHung) {
+		return c.local
+	}
+	search, cancel := context.WithTimeout(ctx, min(serverTime, c.options.Timeout/2))
+	defer cancel()
+	node, _, err := c.race(search)
+	if err == nil {
+		return node
+	}
+	if search.Err() != nil && ctx.Err() == nil {
+		c.serversHung.Store(new(time.Now()))
+	}
+	return c.local
 }
 
 // sameCluster reports whether this host's node belongs to the cluster of Options.Hosts. If the names

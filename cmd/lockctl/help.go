@@ -30,7 +30,7 @@ With executors, lockctl also freezes a job, or saves it to a file:
 const helpEnd = `
 lockctl uses the HTTP port of any live node. The addresses come from --addr, $LOCKERD_HTTP, or http
 in client.toml. Without these, lockctl asks this host's node at 127.0.0.1:1755, and then port 1755
-of the servers that lockersh uses.
+of the servers that lockersh uses. With a token or the server key, it prefers a server to an agent.
 
 Only administrators can change the cluster, stop grants, save a backup, freeze, checkpoint and restart.
 On a node's host, these are root and the user that lockerd runs as: lockctl uses the node's admin

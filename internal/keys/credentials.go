@@ -29,6 +29,7 @@ type Credentials struct {
 type loaded struct {
 	text [4][]byte // the bytes of each file, so that Reload notices a change
 	keys []Key
+	role Role // what the certificates prove
 	// One for each key; empty if roots is set, or if the key comes from a token. A client issues its
 	// certificate at the first use, because it needs none on a UNIX socket.
 	certs []func() (*tls.Certificate, error)
@@ -102,6 +103,7 @@ func (c *Credentials) loadKeys(l *loaded, text []byte) (err error) {
 		return nil
 	}
 	id.Role = cmp.Or(id.Role, has)
+	l.role = id.Role
 	for _, k := range l.keys {
 		cert := sync.OnceValues(func() (*tls.Certificate, error) { return k.issue(id) })
 		if id.Role >= Agent {
@@ -151,8 +153,12 @@ func (c *Credentials) loadSiteCerts(l *loaded, cert, private, ca []byte) error {
 	if err != nil {
 		return fmt.Errorf("certificate %s: %w", c.files.Cert, err)
 	}
+	l.role = role
 	return nil
 }
+
+// Role returns the role that these credentials prove to a node.
+func (c *Credentials) Role() Role { return c.current.Load().role }
 
 // Keys returns the cluster keys, in the order of the file. The caller must not change the list.
 func (c *Credentials) Keys() []Key { return c.current.Load().keys }
