@@ -49,7 +49,7 @@ func (lead *leaderTerm) writeFirstEntries(ctx context.Context) {
 	}
 }
 
-// vouch reports the watching nodes after a hold has become late, or a node has come or gone.
+// vouch reports the watching nodes after a hold has become late, or a node has come, gone or fallen silent.
 func (lead *leaderTerm) vouch(ctx context.Context) {
 	for seen := -1; ctx.Err() == nil; _ = ctxtime.Sleep(ctx, vouchEvery) {
 		changes, late := lead.peers.changes(), lead.server.late.Swap(false)
@@ -57,7 +57,7 @@ func (lead *leaderTerm) vouch(ctx context.Context) {
 			continue
 		}
 		seen = changes
-		out := lead.weigh(evidence.Watchers(append(lead.peers.places(), lead.server.liveness.Watches())))
+		out := lead.weigh(evidence.Watchers(append(lead.peers.heardPlaces(), lead.server.liveness.Watches())))
 		err := lead.hosts.Propose(ctx, out)
 		if err != nil {
 			seen = -1

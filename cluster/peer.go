@@ -72,6 +72,8 @@ type peer struct {
 	began time.Time
 	heard atomic.Int64 // the time of the last frame, in nanoseconds since began
 
+	silent atomic.Bool // the connection lasts only because of probeBusy
+
 	watches *pidwatch.Channel
 
 	// Only the goroutine that reads conn uses these.
@@ -249,6 +251,7 @@ func (p *peer) handshake(r *bufio.Reader) error {
 
 func (p *peer) handle(kind byte, b []byte) error {
 	p.heard.Store(int64(time.Since(p.began)))
+	p.setSilent(false)
 	switch kind {
 	case peerwire.FramePing:
 		return p.handlePing(b)

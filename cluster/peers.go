@@ -26,6 +26,7 @@ type peers struct {
 	changed       chan struct{}                 // signalled when an incarnation connects or disconnects
 	departed      []departure                   // the oldest first
 	losses        int                           // how many connections have ended
+	silences      int                           // how often peer.silent has changed
 	closed        bool
 
 	leads bool   // events and marks are sent: see setLeading
@@ -131,11 +132,11 @@ func (ps *peers) links() map[fsm.Incarnation]evidence.Link {
 	return links
 }
 
-// changes returns how often a connection has begun or ended.
+// changes returns how often a connection, or an agent's silence, has begun or ended.
 func (ps *peers) changes() int {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	return len(ps.all) + 2*ps.losses
+	return len(ps.all) + 2*ps.losses + ps.silences
 }
 
 // push sends each event to the nodes that need it. An event about a request goes to the node of

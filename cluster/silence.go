@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/sockstate"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -110,9 +111,33 @@ func (p *peer) probeBusy() bool {
 	if !busy || unanswered || time.Since(heard) >= busySilence {
 		return false
 	}
+	p.setSilent(true)
 	p.probed = time.Now()
 	p.sendPong(p.probed)
 	return true
+}
+
+// setSilent notes that a busy agent has fallen silent, or has spoken again.
+func (p *peer) setSilent(silent bool) {
+	if p.silent.Load() == silent {
+		return
+	}
+	p.set.mu.Lock()
+	defer p.set.mu.Unlock()
+	p.silent.Store(silent)
+	p.set.silences++
+}
+
+// heardPlaces is like places, but without the silent agents: they would not report the end of a process.
+func (ps *peers) heardPlaces() (list []liveness.Place) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	for p := range ps.all {
+		if !p.silent.Load() {
+			list = append(list, p.hello.Place)
+		}
+	}
+	return list
 }
 
 // kernelTick is more than the error of transport.Silence, which counts in ticks of up to 10 ms.

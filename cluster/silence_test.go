@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/sockstate"
 	"github.com/lockerd/lockerd/fsm"
@@ -137,4 +138,50 @@ func TestBusyReaderDoesNotBlameTheOtherNode(t *testing.T) {
 	_, _ = io.WriteString(there, "x")
 	there.Close()
 	readLate("the last message of a node that has given up", unix.POLLRDHUP, os.ErrDeadlineExceeded)
+}
+
+// watchingAgent is a lateAgent that watches the processes of one boot.
+type watchingAgent struct {
+	*lateAgent
+	place liveness.Place
+}
+
+func (a watchingAgent) hello() peerwire.Hello {
+	h := a.lateAgent.hello()
+	h.Place = a.place
+	return h
+}
+
+func TestSilentAgentVouchesForNobody(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		const failover = 8 * time.Second
+		s := newSim(t, 1)
+		defer s.close()
+		lead := s.leader()
+		s.configure = simAgent
+		l := s.start("a").spareLink("n1", s.addr("n1"))
+		// The agent vouches again after its first silence.
+		delays := slices.Concat(make([]time.Duration, 8), []time.Duration{time.Second, 0, 9 * time.Second}, make([]time.Duration, 15))
+		a := &lateAgent{linkOwner: l.owner, name: "late", ctx: t.Context(), delays: delays, hangs: make(chan struct{}, 1)}
+		job := fsm.Process{Host: "192.0.2.7", Boot: "boot/1", PID: 7}
+		l.owner = watchingAgent{a, liveness.Place{Hosts: []string{job.Host}, Boot: job.Boot}}
+		go func() { _ = l.connect(t.Context()) }()
+		time.Sleep(2 * time.Second)
+		stopped := fsm.Acquire{Owner: "old", Locks: []string{"db"}, Process: job, Autounlock: true}
+		stopped.Failover = fsm.Millis(failover.Milliseconds())
+		s.mustAcquire(lead, stopped, fsm.Granted, func(fsm.Event) {})
+		isOverdue := func() (overdue bool) {
+			lead.server.replica.View(func(m *fsm.Machine) { overdue = m.Hold(1).Contact > fsm.ContactLate })
+			return overdue
+		}
+		<-a.hangs
+		time.Sleep(failover)
+		if isOverdue() {
+			t.Error("the job of a live agent has not got its failover time")
+		}
+		time.Sleep(peerSilence + time.Second)
+		if connected := lead.server.peers.byID("late") != nil; !isOverdue() || !connected {
+			t.Errorf("the hold is overdue: %v, and the agent is connected: %v; want both", isOverdue(), connected)
+		}
+	})
 }
