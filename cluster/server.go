@@ -96,7 +96,7 @@ func newServer(n *Node) *server {
 	})
 	srv.backupsFail = func() bool { return n.backups.CannotSave() }
 	srv.history = newHistory(srv.cfg)
-	srv.replica.History = srv.history
+	srv.replica.History, srv.replica.Lifetime = srv.history, srv.life.ctx
 	srv.answers = answerers(n, srv)
 	return srv
 }

@@ -15,6 +15,7 @@ import (
 	"bufio"
 	"bytes"
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -87,7 +88,12 @@ func write(w io.Writer, h Header, writeTable func(io.Writer) error) error {
 // either its whole old content or the whole backup, which has been read back. For a table that could not
 // be restored, the error is [fsm.ErrUnreadable].
 func Save(path string, h Header, table *fsm.Snapshot) error {
-	writeTable := func(w io.Writer) error { return replica.WriteChecked(w, table, maxTable) }
+	return SaveContext(context.Background(), path, h, table)
+}
+
+// SaveContext is like [Save], but gives up when ctx ends.
+func SaveContext(ctx context.Context, path string, h Header, table *fsm.Snapshot) error {
+	writeTable := func(w io.Writer) error { return replica.WriteChecked(ctx, w, table, maxTable) }
 	return atomicfile.WriteChecked(path, 0o600, func(w io.Writer) error { return write(w, h, writeTable) }, checkFile)
 }
 

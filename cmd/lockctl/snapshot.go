@@ -164,5 +164,9 @@ func timeAndAge(t time.Time) string {
 	if t.IsZero() {
 		return "at an unknown time"
 	}
-	return fmt.Sprintf("%s (%v ago)", t.Local().Format("2006-01-02 15:04:05 MST"), time.Since(t).Round(time.Second))
+	date, age := t.Local().Format("2006-01-02 15:04:05 MST"), time.Since(t).Round(time.Second)
+	if age < 0 {
+		return fmt.Sprintf("%s (%v in the future: a clock is wrong, so the age is not known)", date, -age)
+	}
+	return fmt.Sprintf("%s (%v ago)", date, age)
 }

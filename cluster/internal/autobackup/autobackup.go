@@ -7,12 +7,14 @@
 package autobackup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -22,6 +24,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/backup"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/atomicfile"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
 const (
@@ -35,6 +38,7 @@ const (
 var (
 	errCannotRemove = errors.New("cannot remove old backups")
 	errNoTable      = errors.New("read the table")
+	errFuture       = errors.New("the latest automatic backup has a time in the future, because the clock was set back; a new backup follows within a minute")
 )
 
 // Config says where backups go, and how often.
@@ -56,22 +60,26 @@ type Schedule struct {
 }
 
 // State returns the time of the latest backup, and the error of the latest attempt. The error says
-// whether the backup has failed, or only the removal of old backups.
+// whether the backup has failed, or only the removal of old backups. A time in the future proves nothing, so
+// State then returns no time and an error.
 func (s *Schedule) State() (last time.Time, failed error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.last.After(time.Now()) {
+		return time.Time{}, cmp.Or(s.failed, errFuture)
+	}
 	return s.last, s.failed
 }
 
 // CannotSave reports whether the latest attempt has got a table, and has failed to save it.
 func (s *Schedule) CannotSave() bool {
 	_, err := s.State()
-	return err != nil && !errors.Is(err, errCannotRemove) && !errors.Is(err, errNoTable)
+	return err != nil && !errors.Is(err, errCannotRemove) && !errors.Is(err, errNoTable) && !errors.Is(err, errFuture)
 }
 
 // Run makes backups until ctx ends.
 func (s *Schedule) Run(ctx context.Context) {
-	for s.Dir != "" {
+	for s.Dir != "" && ctx.Err() == nil {
 		last, err := s.saveIfDue(ctx)
 		if ctx.Err() != nil {
 			return
@@ -84,10 +92,16 @@ func (s *Schedule) Run(ctx context.Context) {
 		if err != nil {
 			wait = min(wait, retryEvery)
 		}
-		select {
-		case <-ctx.Done():
+		rest(ctx, wait, last)
+	}
+}
+
+// rest waits for the time d. It returns earlier if the clock is set back to before the last backup.
+func rest(ctx context.Context, d time.Duration, last time.Time) {
+	for ; d > 0 && ctx.Err() == nil; d -= retryEvery {
+		_ = ctxtime.Sleep(ctx, min(d, retryEvery))
+		if last.After(time.Now()) {
 			return
-		case <-time.After(wait):
 		}
 	}
 }
@@ -133,18 +147,31 @@ func (s *Schedule) saveIfDue(ctx context.Context) (time.Time, error) {
 	if err != nil {
 		return time.Time{}, err
 	}
-	if n := len(times); n == 0 || h.Time.Sub(times[n-1]) >= s.Every {
+	if s.isDue(times, h.Time) {
 		now := h.Time.Truncate(time.Second)
-		if err := backup.Save(path(now), h, table); err != nil {
+		if err := backup.SaveContext(ctx, path(now), h, table); err != nil {
 			return time.Time{}, err
 		}
 		s.Log.Debug("backup saved", "file", path(now))
-		times = append(times, now)
+		times = slices.CompactFunc(append(times, now), time.Time.Equal)
 	}
 	for _, t := range times[:max(len(times)-s.Keep, 0)] {
 		err = errors.Join(err, os.Remove(path(t)))
 	}
 	return times[len(times)-1], err
+}
+
+// isDue reports whether the backups with these times are too old. A file from a clock that was ahead looks
+// new when its time comes. So only the first attempt trusts a file that this Schedule does not know.
+func (s *Schedule) isDue(times []time.Time, now time.Time) bool {
+	if len(times) == 0 {
+		return true
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	newest := times[len(times)-1]
+	trusted := s.last.IsZero() || s.last.Equal(newest)
+	return !trusted || now.Sub(newest) >= s.Every
 }
 
 // list returns the times of this node's backups, the oldest first. It leaves out times after

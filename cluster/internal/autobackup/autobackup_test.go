@@ -85,3 +85,50 @@ func TestBackupCountsAlthoughAnOldOneCannotBeRemoved(t *testing.T) {
 		}
 	})
 }
+
+func hourly(t *testing.T, now func() time.Time) *Schedule {
+	s := &Schedule{Config: Config{Dir: t.TempDir(), Every: time.Hour, Keep: 1}, Log: hclog.NewNullLogger()}
+	s.Capture = func(context.Context) (backup.Header, *fsm.Snapshot, error) {
+		return backup.Header{Node: "n1", Cluster: strings.Repeat("a", 32), Time: now()}, fsm.New().Snapshot(), nil
+	}
+	return s
+}
+
+func TestBackupFromAClockThatWasAheadProvesNothing(t *testing.T) {
+	for _, ahead := range []time.Duration{50 * time.Minute, time.Hour + retryEvery, 24 * time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			s := hourly(t, func() time.Time {
+				if time.Now().Equal(began) {
+					return began.Add(ahead)
+				}
+				return time.Now()
+			})
+			go s.Run(t.Context())
+			synctest.Wait()
+			if last, err := s.State(); !last.IsZero() || err == nil {
+				t.Errorf("%v ahead: got the last backup at %v, %v; want only an error", ahead, last, err)
+			}
+			time.Sleep(time.Minute)
+			for want := began.Add(retryEvery); time.Since(began) < 2*time.Hour; want = want.Add(time.Hour) {
+				last, err := s.State()
+				files, _ := filepath.Glob(filepath.Join(s.Dir, "*"+want.UTC().Format(timeFormat)+suffix))
+				if !last.Equal(want) || err != nil || len(files) != 1 {
+					t.Errorf("%v ahead: got the last backup at %v in %q, %v; want %v", ahead, last, files, err, want)
+				}
+				time.Sleep(time.Hour)
+			}
+		})
+	}
+}
+
+func TestStopCancelsABackup(t *testing.T) {
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	s := hourly(t, func() time.Time { stop(); return time.Now() })
+	s.Run(ctx)
+	files, _ := os.ReadDir(s.Dir)
+	if _, err := s.State(); len(files) > 0 || err != nil {
+		t.Errorf("got the files %v and the failure %v, want neither", files, err)
+	}
+}

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"time"
@@ -18,10 +19,13 @@ const (
 )
 
 // WriteChecked writes a table with [fsm.Snapshot.EncodeChecked]. It fails if the table has more than limit bytes,
-// which is all that its reader takes.
-func WriteChecked(w io.Writer, table *fsm.Snapshot, limit int64) error {
+// which is all that its reader takes. It gives up when ctx ends.
+func WriteChecked(ctx context.Context, w io.Writer, table *fsm.Snapshot, limit int64) error {
 	var written, rested int64
 	return table.EncodeChecked(func(b []byte) error {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
 		written += int64(len(b))
 		if written > limit {
 			return fmt.Errorf("the lock table has more than %d bytes, so it could not be read again: end some holds or waiters", limit)

@@ -42,7 +42,7 @@ func TestPreparedEntryReplacesNoOther(t *testing.T) {
 }
 
 func TestTableBeyondTheLimitOfItsReaderIsNotWritten(t *testing.T) {
-	err := WriteChecked(io.Discard, fsm.New().Snapshot(), 10)
+	err := WriteChecked(t.Context(), io.Discard, fsm.New().Snapshot(), 10)
 	if err == nil {
 		t.Error("got no error")
 	}

@@ -52,6 +52,9 @@ type Replica struct {
 	// History gets every entry. It may be nil.
 	History History
 
+	// Lifetime ends when the node stops. That cancels a snapshot, for which Raft's shutdown would wait.
+	Lifetime context.Context
+
 	mu      sync.RWMutex
 	machine *fsm.Machine
 	ended   feed.Endings
@@ -82,7 +85,7 @@ func New(h Hooks) *Replica {
 	if h.Crash == nil {
 		h.Crash = func(*Panic) {}
 	}
-	return &Replica{Hooks: h, machine: fsm.New(), ended: feed.NewEndings(), changed: time.Now(), moved: make(chan struct{})}
+	return &Replica{Hooks: h, Lifetime: context.Background(), machine: fsm.New(), ended: feed.NewEndings(), changed: time.Now(), moved: make(chan struct{})}
 }
 
 type decodedEntry struct {
@@ -316,10 +319,10 @@ func (r *Replica) WaitFor(ctx context.Context, index uint64) error {
 
 // Persist writes a table as the snapshot for a log index, and closes the sink. It cancels a snapshot that
 // cannot be read back, so Raft keeps the log and the earlier snapshots.
-func Persist(sink raft.SnapshotSink, index uint64, table *fsm.Snapshot) error {
+func Persist(ctx context.Context, sink raft.SnapshotSink, index uint64, table *fsm.Snapshot) error {
 	n, err := sink.Write(binary.BigEndian.AppendUint64(nil, index))
 	if err == nil {
-		err = WriteChecked(sink, table, maxSnapshot-int64(n))
+		err = WriteChecked(ctx, sink, table, maxSnapshot-int64(n))
 	}
 	if err != nil {
 		return errors.Join(fmt.Errorf("write snapshot: %w", err), sink.Cancel())
@@ -342,7 +345,7 @@ func (s *tableSnapshot) Persist(sink raft.SnapshotSink) error {
 	if r.History != nil {
 		r.History.Flush()
 	}
-	err := Persist(sink, s.index, s.table)
+	err := Persist(r.Lifetime, sink, s.index, s.table)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.unreadable = nil

@@ -13,6 +13,7 @@
 package successor
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -106,5 +107,5 @@ func store(dir string, server raft.Server, term uint64, table *fsm.Machine) (err
 	if err != nil {
 		return err
 	}
-	return replica.Persist(sink, index, table.Snapshot())
+	return replica.Persist(context.Background(), sink, index, table.Snapshot())
 }
