@@ -94,10 +94,12 @@ func (srv *server) serialize(ctx context.Context) (done func(), err error) {
 // leader, to give a server its vote, and to check a removal.
 type logState struct {
 	LowDisk bool   `json:"low_disk,omitempty"`
-	Last    uint64 `json:"last"` // index of the last entry in its log
-	Applied uint64 `json:"applied"`
+	Last    uint64 `json:"last"`    // index of the last entry in its log
+	Applied uint64 `json:"applied"` // only older releases read this
 
 	DiskHangs bool `json:"disk_hangs,omitempty"` // it answers, but cannot vote
+
+	behind bool // set by the leader: see passGuard
 }
 
 func (srv *server) logState() logState {

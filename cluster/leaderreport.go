@@ -7,7 +7,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/health"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 )
 
@@ -44,14 +47,19 @@ func (n *Node) answerReports() func(context.Context, string) (api.Status, error)
 	}
 }
 
-// hasVoters reports whether a list of servers still says rightly who votes, and which voters are reachable.
+// hasVoters reports whether a list of servers still says rightly who votes, and which voters are reachable or behind.
 func (n *Node) hasVoters(ctx context.Context, servers []api.ServerStatus) bool {
 	voters, same := n.role.voterIDs(ctx), 0
+	lead := n.router.leading.Load()
 	for _, s := range servers {
 		if !s.Voter {
 			continue
 		}
 		if !voters[s.ID] || s.Reachable != n.router.isConnected(s.ID) {
+			return false
+		}
+		behind := lead != nil && lead.lagOf(raft.ServerID(s.ID)).Behind
+		if behind != health.IsBehind(s) {
 			return false
 		}
 		same++
@@ -61,8 +69,8 @@ func (n *Node) hasVoters(ctx context.Context, servers []api.ServerStatus) bool {
 
 // consultLeader returns the leader's problems to an agent, which has no table to check. A follower gets only
 // those about servers: it may reach a voter that the leader does not. silent says that the leader has not
-// answered in time. consultLeader also fills in the names and addresses of the servers that this node does
-// not see in gossip.
+// answered in time. consultLeader also fills in the lags, and the names and addresses of the servers that this
+// node does not see in gossip.
 func (n *Node) consultLeader(ctx context.Context, servers []api.ServerStatus) (problems []api.Problem, silent bool) {
 	l := n.router.leaderLink()
 	if l == nil {
@@ -77,6 +85,7 @@ func (n *Node) consultLeader(ctx context.Context, servers []api.ServerStatus) (p
 	for _, known := range lead.Servers {
 		if i := slices.IndexFunc(servers, func(s api.ServerStatus) bool { return s.ID == known.ID }); i >= 0 {
 			servers[i].Name, servers[i].Addr = cmp.Or(servers[i].Name, known.Name), cmp.Or(servers[i].Addr, known.Addr)
+			servers[i].Lag = known.Lag
 		}
 	}
 	if n.server != nil {

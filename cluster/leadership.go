@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/evidence"
+	"github.com/lockerd/lockerd/cluster/internal/health"
 	"github.com/lockerd/lockerd/cluster/internal/hostwatch"
 	"github.com/lockerd/lockerd/cluster/internal/orders"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
@@ -38,6 +39,9 @@ type leaderTerm struct {
 	hosts  *hostwatch.Watch
 	polls  atomic.Pointer[polls.Polls] // set while poll runs
 
+	began  time.Time
+	growth health.Growth
+
 	evidenceMu sync.Mutex
 	evidence   *evidence.Leader
 }
@@ -47,6 +51,8 @@ func newLeaderTerm(srv *server) *leaderTerm {
 	var base fsm.Millis
 	srv.replica.View(func(m *fsm.Machine) { base = m.Now() })
 	lead := &leaderTerm{env: srv.env, proposer: newProposer(srv.raft, term, base), server: srv, replica: srv.replica, peers: srv.peers}
+	lead.began = time.Now()
+	lead.growth.Note(srv.raft.LastIndex(), lead.began)
 	lead.wallClock = srv.cfg.wallClock
 	lead.writeUnixTime.Store(srv.format() >= fsm.FormatRuns)
 	lead.refuse, lead.routine, lead.answered = lead.refuseOnFullDisk, lead.isRoutine, srv.replica.Recycle
@@ -126,6 +132,7 @@ func (srv *server) serveTerm(ctx context.Context) {
 	jobs.Go(func() { lead.run(ctx) })
 	jobs.Go(func() { lead.tick(ctx) })
 	jobs.Go(func() { lead.vouch(ctx) })
+	jobs.Go(func() { lead.noteGrowth(ctx) })
 	jobs.Go(func() { lead.findDeadlocks(ctx) })
 	jobs.Go(func() { lead.trackConnections(ctx) })
 	jobs.Go(func() { lead.reconcileMembers(ctx) })

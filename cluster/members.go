@@ -23,7 +23,6 @@ type membership struct {
 	lead *leaderTerm
 	plan votes.Plan
 
-	commit      uint64            // the previous round's commit index, which a learner must reach
 	lastWarning map[string]string // the last warning about each server, by id
 }
 

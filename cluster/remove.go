@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/hashicorp/raft"
 
@@ -21,7 +22,7 @@ type removeQuery struct {
 
 // Remove removes a server from the cluster for good. The parameter node is the server's name, id or
 // peer address. The server may be down. If it is the leader, it first hands leadership over. Normally a
-// majority of the remaining voters must be connected; force skips this check. If the server cannot be
+// majority of the remaining voters must have caught up; force skips this check. If the server cannot be
 // removed, the error is a [Refusal] that says why. Removing it again does no harm.
 func (n *Node) Remove(ctx context.Context, node string, force bool) (api.RemovedServer, error) {
 	q := removeQuery{Node: node, Force: force}
@@ -48,12 +49,14 @@ func (lead *leaderTerm) removeServer(ctx context.Context, q removeQuery) adminRe
 		return reply
 	}
 	if target.Member {
-		states := lead.server.survey(ctx, lead.server.raftServers())
-		if err := checkRemovable(list, target, states, q.Force); err != nil {
-			return adminReply{Refused: err.Error()}
+		err := lead.passGuard(ctx, func(states map[raft.ServerID]logState) error {
+			return checkRemovable(list, target, states, q.Force)
+		})
+		if err != nil {
+			return guardReply(err)
 		}
 		if reply.ID == lead.self.id {
-			return lead.handOverBeforeRemoval(ctx, list, states)
+			return lead.handOverBeforeRemoval(ctx, list)
 		}
 	}
 	lead.log.Info("removing a server", "name", target.Name, "id", target.ID, "addr", target.Address, "force", q.Force)
@@ -97,18 +100,22 @@ func (lead *leaderTerm) toRemove(list []namedServer, gone replica.Removals, what
 }
 
 // checkRemovable returns an error if the voters that remain without target could not elect a leader.
-// states is the result of survey, and shows which servers are connected. With force, checkRemovable
+// states shows which servers are connected, and which are behind. With force, checkRemovable
 // only checks that another voter remains, connected or not.
 func checkRemovable(list []namedServer, target namedServer, states map[raft.ServerID]logState, force bool) error {
 	if target.Suffrage != raft.Voter {
 		return nil
 	}
 	left, connected := 0, 0
+	var behind []string
 	for _, s := range list {
 		if s.Suffrage == raft.Voter && s.ID != target.ID {
 			left++
 			if state, ok := states[s.ID]; ok && !state.DiskHangs {
 				connected++
+				if state.behind {
+					behind = append(behind, s.title())
+				}
 			}
 		}
 	}
@@ -118,15 +125,17 @@ func checkRemovable(list []namedServer, target namedServer, states map[raft.Serv
 		return Refusal(fmt.Sprintf("%s is the last server with a vote: let another one join first", target.title()))
 	case connected < need && !force:
 		return Refusal(fmt.Sprintf("without %s, %d servers with a vote remain; %d of them must be connected, but only %d are: start the disconnected servers first, or add --force if they will return (no lock can be granted or released until they do)", target.title(), left, need, connected))
+	case connected-len(behind) < need && !force:
+		return Refusal(fmt.Sprintf("without %s, the majority needs a server that has not caught up with the log (%s): see lockctl status, or add --force (no lock can be granted or released until it has caught up)", target.title(), strings.Join(behind, ", ")))
 	}
 	return nil
 }
 
 // handOverBeforeRemoval hands leadership over, so that the next leader removes this server.
-func (lead *leaderTerm) handOverBeforeRemoval(ctx context.Context, list []namedServer, states map[raft.ServerID]logState) adminReply {
-	to, err := chooseLeader(list, lead.self.id, namedServer{}, states)
+func (lead *leaderTerm) handOverBeforeRemoval(ctx context.Context, list []namedServer) adminReply {
+	to, err := lead.nextLeader(ctx, list, namedServer{})
 	if err != nil {
-		return adminReply{Refused: fmt.Sprintf("%s is the leader, and cannot hand leadership over: %v", lead.cfg.Name, err)}
+		return guardReply(fmt.Errorf("%s is the leader, and cannot hand leadership over: %w", lead.cfg.Name, err))
 	}
 	if _, failed := lead.handOverTo(ctx, to); failed != nil {
 		return *failed

@@ -37,8 +37,7 @@ func (m *membership) changeVotes(ctx context.Context) {
 // observe asks the servers, and the new servers that wait for the address of one. It asks nobody if no
 // change is possible.
 func (m *membership) observe(ctx context.Context, servers []raft.Server) []votes.Server {
-	lead, caughtUp := m.lead, m.commit
-	m.commit = lead.raft.CommitIndex()
+	lead := m.lead
 	hasLearner := slices.ContainsFunc(servers, func(s raft.Server) bool { return s.Suffrage != raft.Voter })
 	if !hasLearner && m.plan.ReplaceAfter == 0 {
 		return nil
@@ -61,10 +60,12 @@ func (m *membership) observe(ctx context.Context, servers []raft.Server) []votes
 		id := string(s.ID)
 		state, answered := states[s.ID]
 		_, leaving := gone.Get(id)
+		lag := lead.lagOf(s.ID)
+		cannotVote := state.DiskHangs || s.Suffrage == raft.Voter && lag.Behind
 		list = append(list, votes.Server{
 			ID: id, Voter: s.Suffrage == raft.Voter, Leaving: leaving,
-			Answered:  answered && !state.DiskHangs,
-			CaughtUp:  caughtUp > 0 && state.Applied >= caughtUp,
+			Answered:  answered && !cannotVote,
+			CaughtUp:  !lag.Behind && lag.MS < votes.Round.Milliseconds(),
 			Connected: answered || connected[id],
 			Heard:     slices.ContainsFunc(live, func(g gossip.Member) bool { return g.ID == id }),
 			Displaced: displaced[id],

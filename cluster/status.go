@@ -25,6 +25,9 @@ func (n *Node) Report(ctx context.Context, digest bool) (api.Status, error) {
 		Term: n.router.leader().Term, Servers: n.serverStatus(ctx),
 		Executors: n.cfg.Executor != nil,
 	}
+	if lead := n.router.leading.Load(); lead != nil {
+		lead.addLags(ctx, s.Servers)
+	}
 	atLeader, leaderSilent := n.consultLeader(ctx, s.Servers)
 	for _, v := range s.Servers {
 		if v.Leader {

@@ -67,9 +67,9 @@ func (lead *leaderTerm) transferTo(ctx context.Context, q transferQuery) adminRe
 			return lead.leaderReply(lead.self.id)
 		}
 	}
-	target, err = chooseLeader(list, lead.self.id, target, lead.server.survey(ctx, lead.server.raftServers()))
+	target, err = lead.nextLeader(ctx, list, target)
 	if err != nil {
-		return adminReply{Refused: err.Error()}
+		return guardReply(err)
 	}
 	id, failed := lead.handOverTo(ctx, target)
 	if failed != nil {
@@ -129,6 +129,15 @@ func (rt *router) awaitNewLeader(ctx context.Context, term uint64) (id string, e
 	return id, err
 }
 
+// nextLeader applies chooseLeader to the present states of the servers.
+func (lead *leaderTerm) nextLeader(ctx context.Context, list []namedServer, target namedServer) (chosen namedServer, err error) {
+	err = lead.passGuard(ctx, func(states map[raft.ServerID]logState) (err error) {
+		chosen, err = chooseLeader(list, lead.self.id, target, states)
+		return err
+	})
+	return chosen, err
+}
+
 // chooseLeader chooses the server that gets leadership. If an operator has named a server,
 // target is that server, and chooseLeader only checks it. Otherwise chooseLeader chooses the
 // suitable server with the longest log. The parameter own is this node's id.
@@ -140,6 +149,8 @@ func chooseLeader(list []namedServer, own string, target namedServer, states map
 			return target, Refusal(fmt.Sprintf("%s has no vote yet: a new server gets its vote a few seconds after it has caught up with the log", target.title()))
 		case !answered:
 			return target, Refusal(fmt.Sprintf("%s is not connected to the leader: start it, or name another server", target.title()))
+		case h.behind:
+			return target, Refusal(fmt.Sprintf("%s has not caught up with the log: see lockctl status, or name another server", target.title()))
 		case h.LowDisk:
 			return target, Refusal(fmt.Sprintf("the disk of %s is nearly full: make room there, or name another server", target.title()))
 		}
@@ -148,12 +159,12 @@ func chooseLeader(list []namedServer, own string, target namedServer, states map
 	var fit []namedServer
 	for _, s := range list {
 		h, answered := states[s.ID]
-		if answered && !h.LowDisk && s.Suffrage == raft.Voter && string(s.ID) != own {
+		if answered && !h.LowDisk && !h.behind && s.Suffrage == raft.Voter && string(s.ID) != own {
 			fit = append(fit, s)
 		}
 	}
 	if len(fit) == 0 {
-		return target, Refusal("no other server can lead: no other server with a vote is connected and has free disk space")
+		return target, Refusal("no other server can lead: no other server with a vote is connected, has caught up and has free disk space")
 	}
 	return slices.MinFunc(fit, func(a, b namedServer) int {
 		return cmp.Or(cmp.Compare(states[b.ID].Last, states[a.ID].Last), cmp.Compare(a.ID, b.ID))

@@ -73,6 +73,16 @@ type ServerStatus struct {
 	Voter     bool   `json:"voter"`
 	Leader    bool   `json:"leader"`
 	Reachable bool   `json:"reachable"`
+
+	Lag *Lag `json:"lag,omitempty"` // missing without a leader, or if the leader is of an older release
+}
+
+// Lag says how far a server is behind the leader's log. The leader measures it.
+type Lag struct {
+	MS       int64  `json:"ms"`                 // how long the server has lacked an entry, counted from the last election at most
+	Entries  uint64 `json:"entries,omitempty"`  // how many entries it lacks, if that is known
+	Snapshot bool   `json:"snapshot,omitempty"` // the leader is sending it a snapshot
+	Behind   bool   `json:"behind,omitempty"`   // the leader reaches the server, but does not count it
 }
 
 // TableCounts are the sizes of the lock table.

@@ -68,7 +68,7 @@ func TestAnswersAreShownAsText(t *testing.T) {
 	}{
 		{"status", statusJSON, "/v1/status", []string{
 			"Node     n1 (follower)\n", "Ready    yes\n", "Leader   n2 (h2:1753)\n", "Log      committed 9, applied 8\n",
-			"Table    3 locks, 2 holds, 1 waiting\n", "n1      h1:1753  voter  yes\n", "i3      h3:1753  voter  no\n",
+			"Table    3 locks, 2 holds, 1 waiting\n", "n1      h1:1753  voter  yes        -\n", "i3      h3:1753  voter  no         -\n",
 		}, "Digest"},
 		{"status", `{"name":"n1","role":"candidate","ready":false,"reason":"no leader: 1 of 3 servers reachable","leader":"","leader_id":""}`, "/v1/status", []string{
 			"Ready    no: no leader: 1 of 3 servers reachable\n", "Leader   none\n",

@@ -37,6 +37,6 @@ of them, no lock is granted or released.`,
 			return err
 		},
 	}
-	c.Flags().BoolVar(&force, "force", false, "remove it even if too few of the others are connected now")
+	c.Flags().BoolVar(&force, "force", false, "remove it even if too few of the others have caught up")
 	return c
 }

@@ -118,9 +118,9 @@ func (p *program) printStatus(s api.Status) {
 	}
 	fmt.Fprintln(p.out)
 	w = p.columns()
-	fmt.Fprintln(w, "SERVER\tADDRESS\tROLE\tREACHABLE")
+	fmt.Fprintln(w, "SERVER\tADDRESS\tROLE\tREACHABLE\tLAG")
 	for _, v := range s.Servers {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", plain(cmp.Or(v.Name, v.ID)), plain(v.Addr), role(v.Leader, v.Voter), yesNo(v.Reachable))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", plain(cmp.Or(v.Name, v.ID)), plain(v.Addr), role(v.Leader, v.Voter), yesNo(v.Reachable), explain.Lag(v.Lag))
 	}
 	w.Flush()
 }

@@ -23,6 +23,7 @@ func TestAlertsAndDashboardUseMetricsThatExist(t *testing.T) {
 	_, s := fakeWeb(t)
 	_, metrics := nodetest.Get(t, s.URL+"/metrics")
 	crowded := fixedStatus{&adminFake{Node: nodetest.New(t)}, api.Status{
+		Role: "leader", Servers: []api.ServerStatus{{Name: "n2", Lag: &api.Lag{}}},
 		Capacities: []api.Capacity{{Table: "holds"}}, Problems: []api.Problem{{Share: &api.Share{Table: "holds"}}},
 	}}
 	w := httptest.NewRecorder()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/health"
+	"github.com/lockerd/lockerd/transport"
 )
 
 // metric is one series. Every scrape takes its value from the node's status.
@@ -23,6 +24,8 @@ type metric struct {
 func series(name, help string, kind prometheus.ValueType, value func(*api.Status) float64) metric {
 	return metric{prometheus.NewDesc("lockerd_"+name, help, nil, nil), kind, value}
 }
+
+var serverLag = prometheus.NewDesc("lockerd_server_lag_seconds", "How long each server has lacked an entry of the leader's log. Only the leader reports this.", []string{"server", "id"}, nil)
 
 // severities are the values of lockerd_health.
 var severities = map[string]float64{api.Notice: 1, api.Warning: 2, api.Critical: 3}
@@ -96,6 +99,7 @@ func (c *nodeCollector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- c.ended
 	ch <- capacityUsed
 	ch <- shareUsed
+	ch <- serverLag
 	for _, m := range append(c.all, c.table...) {
 		ch <- m.desc
 	}
@@ -119,6 +123,11 @@ func (c *nodeCollector) Collect(ch chan<- prometheus.Metric) {
 			}
 		}
 		ch <- prometheus.MustNewConstMetric(c.checks, prometheus.GaugeValue, worst, check)
+	}
+	for _, v := range s.Servers {
+		if v.Lag != nil && s.Role == "leader" {
+			ch <- prometheus.MustNewConstMetric(serverLag, prometheus.GaugeValue, float64(v.Lag.MS)/1000, transport.ToUTF8(v.Name), v.ID)
+		}
 	}
 	collectShares(ch, c.shown(s))
 	list := c.all

@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/health"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -177,6 +179,9 @@ func nodesOf(st *state) []nodeRow {
 		// An agent's own connection may be down while the server is fine. So on an agent, a missing
 		// connection makes a server unreachable only if st.members lacks that server too.
 		m.Unreachable = m.Unreachable || !s.Reachable && (!alive || st.status.Role != "agent")
+		if health.IsBehind(s) {
+			m.Note = cmp.Or(m.Note, "has not caught up with the log (lag: "+explain.Lag(s.Lag)+")")
+		}
 		add(m)
 	}
 	for _, m := range st.members {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/votes"
+	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/internal/replacing"
 )
 
@@ -35,6 +36,9 @@ func isReachable(s api.ServerStatus) bool { return s.Reachable }
 func isVoter(s api.ServerStatus) bool     { return s.Voter }
 func isNewcomer(s api.ServerStatus) bool  { return s.Reachable && !s.Voter }
 
+// IsBehind reports whether a server answers, but does not count because it lacks entries of the log.
+func IsBehind(s api.ServerStatus) bool { return s.Reachable && s.Lag != nil && s.Lag.Behind }
+
 // missing returns the voters that are not reachable. If this node knows no voter, any server may be one.
 func (f *Facts) missing() []string {
 	known := slices.ContainsFunc(f.Servers, isVoter)
@@ -56,6 +60,9 @@ func (f *Facts) checkServers(p *findings) {
 		if !s.Reachable && f.NoLeader == nil {
 			p.add(api.Warning, "server", f.unreachableAdvice(s, arg), "server %s is not reachable", name)
 		}
+		if IsBehind(s) && !r.DiskHangs {
+			p.addBehind(s, name)
+		}
 		if r.DiskLow && s.ID != f.ID { // checkNode reports this node's disk
 			p.add(api.Warning, "disk", makeRoom, "the disk of server %s is nearly full", name)
 		}
@@ -71,6 +78,15 @@ func (f *Facts) checkServers(p *findings) {
 				"the clock of server %s is %v %s that of %s", name, r.Ahead.Abs().Round(time.Second), map[bool]string{true: "ahead of", false: "behind"}[r.Ahead > 0], f.Name)
 		}
 	}
+}
+
+func (p *findings) addBehind(s api.ServerStatus, name string) {
+	severity := api.Notice // every new server begins so
+	if s.Voter {
+		severity = api.Warning
+	}
+	p.add(severity, "server", "wait, and stop no other server; if this lasts, read its messages, and check its disk and that large packets reach it (MTU)",
+		"server %s has not caught up with the log (lag: %s)", name, explain.Lag(s.Lag))
 }
 
 // unreachableAdvice says what to do about the server s, which lockctl remove knows as arg.
@@ -97,7 +113,12 @@ func (f *Facts) checkVotes(p *findings) {
 	if f.NoLeader != nil || voters == 0 {
 		return
 	}
-	if reachable < voters && reachable == votes.Majority(voters) {
+	caughtUp := reachable - len(f.servers(func(s api.ServerStatus) bool { return s.Voter && IsBehind(s) }))
+	switch {
+	case caughtUp < reachable && caughtUp <= votes.Majority(voters):
+		p.add(api.Warning, "server", "stop none of these until the others have caught up",
+			"only %d of %d voters have caught up, and every grant needs %d", caughtUp, voters, votes.Majority(voters))
+	case reachable < voters && reachable == votes.Majority(voters):
 		do := "stop no other server until the missing ones are back or removed"
 		if f.ReplaceAfter > 0 {
 			do = "stop no other server until the missing ones are back or replaced"
@@ -108,7 +129,7 @@ func (f *Facts) checkVotes(p *findings) {
 		p.add(api.Warning, "server", f.fewVotersAdvice(voters),
 			"the cluster has only %d of the %d voters that it was set up for: it can lose %d, not %d", voters, f.Expect, mayLose(voters), mayLose(f.Expect))
 	}
-	if f.ReplaceAfter > 0 && reachable > f.Expect {
+	if f.ReplaceAfter > 0 && caughtUp > f.Expect {
 		p.add(api.Notice, "server", "run lockctl remove NAME for each server that was replaced, before you stop it; or raise --bootstrap-expect on all servers"+oneByOne,
 			"there are %d voters, and --replace-after keeps only %d if some fall silent", voters, f.Expect)
 	}

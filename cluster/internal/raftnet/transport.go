@@ -43,6 +43,7 @@ type Transport struct {
 	raft        atomic.Pointer[raft.Raft] // set by Serve
 	early       *earlyAppends
 	diskWorks   func() context.Context
+	followers   followers
 
 	*Confirmations
 }
@@ -126,6 +127,9 @@ func (t *Transport) sendAppend(id raft.ServerID, addr raft.ServerAddress, req *r
 	}
 	sent := t.latestCheck()
 	err := t.NetworkTransport.AppendEntries(id, t.target(id, addr), req, resp)
+	if err == nil {
+		t.followers.noteAppend(id, req, resp)
+	}
 	if err == nil && resp.Success {
 		t.note(id, req.Term, sent)
 	}
@@ -134,7 +138,10 @@ func (t *Transport) sendAppend(id raft.ServerID, addr raft.ServerAddress, req *r
 
 // InstallSnapshot implements raft.Transport.
 func (t *Transport) InstallSnapshot(id raft.ServerID, addr raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
-	return t.NetworkTransport.InstallSnapshot(id, t.target(id, addr), req, resp, data)
+	t.followers.beginSnapshot(id, req)
+	err := t.NetworkTransport.InstallSnapshot(id, t.target(id, addr), req, resp, data)
+	t.followers.endSnapshot(id, req, err == nil && resp.Success)
+	return err
 }
 
 // RequestVote implements raft.Transport.

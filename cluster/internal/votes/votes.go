@@ -31,8 +31,8 @@ type Server struct {
 	Voter   bool
 	Leaving bool // its removal has begun
 
-	Answered  bool // it has answered the leader's question, and its disk works
-	CaughtUp  bool // it has applied what was committed one round ago
+	Answered  bool // it has answered the leader's question, and its disk works; a voter also gets the log
+	CaughtUp  bool // it stores what the leader's log had one round ago
 	Connected bool // it has a connection to the leader
 	Heard     bool // gossip lists it
 	Displaced bool // a new server has its address, and has answered

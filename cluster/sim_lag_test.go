@@ -1,0 +1,208 @@
+package cluster
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/health"
+	"github.com/lockerd/lockerd/cluster/internal/nodetest"
+	"github.com/lockerd/lockerd/fsm"
+)
+
+// lagSim has three servers and an agent. Pings and heartbeats always pass, but entries and snapshots can be held up.
+type lagSim struct {
+	*sim
+	delays           sync.Map // by the address of the receiver
+	lead, far, other *Node
+	locks            int
+}
+
+const forEver = time.Duration(-1)
+
+type lagConn struct {
+	net.Conn
+	sim     *lagSim
+	to      string
+	blocked bool
+}
+
+func (c *lagConn) Write(b []byte) (int, error) {
+	// These are names of fields in Raft's messages.
+	hasLog := bytes.Contains(b, []byte("AppendedAt")) || bytes.Contains(b, []byte("SnapshotVersion"))
+	if delay, ok := c.sim.delays.Load(c.to); ok && hasLog {
+		c.blocked = c.blocked || delay == forEver
+		time.Sleep(delay.(time.Duration))
+	}
+	if c.blocked {
+		return len(b), nil
+	}
+	return c.Conn.Write(b)
+}
+
+func inLagSim(t *testing.T, f func(*testing.T, *lagSim)) {
+	bubble(t, func(t *testing.T) {
+		s := &lagSim{sim: newSim(t, 0)}
+		defer s.close()
+		s.configure = func(c *Config) {
+			dial := c.Dial
+			c.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+				conn, err := dial(ctx, addr)
+				if err != nil {
+					return nil, err
+				}
+				return &lagConn{Conn: conn, sim: s, to: addr}, nil
+			}
+		}
+		s.grow(3)
+		s.lead = s.leader()
+		for _, n := range s.nodes {
+			if n != s.lead {
+				s.far, s.other = n, s.far
+			}
+		}
+		s.configure = simAgent
+		s.start("a")
+		time.Sleep(3 * time.Second)
+		s.wantPasses(len(s.nodes), "at the start")
+		f(t, s)
+	})
+}
+
+func (s *lagSim) delay(n *Node, d time.Duration) { s.delays.Store(s.addr(n.Name()), d) }
+
+func (s *lagSim) grant() error {
+	ctx, cancel := context.WithTimeout(s.t.Context(), 8*time.Second)
+	defer cancel()
+	s.locks++
+	_, _, err := s.nodes["a"].Acquire(ctx, fsm.Acquire{Owner: "ann", Locks: []string{fmt.Sprint(s.locks)}}, func(fsm.Event) {})
+	return err
+}
+
+// starve lets the server far miss an entry for long enough.
+func (s *lagSim) starve() {
+	s.delay(s.far, forEver)
+	nodetest.Must(s.t, s.grant())
+	time.Sleep(health.MaxLag + noteGrowthEvery)
+}
+
+// passes counts the nodes at which lockctl status --check passes.
+func (s *lagSim) passes() (n int) {
+	for _, node := range s.nodes {
+		status, err := node.Report(s.t.Context(), false)
+		nodetest.Must(s.t, err)
+		if !slices.ContainsFunc(status.Problems, func(p api.Problem) bool { return p.Severity != api.Notice }) {
+			n++
+		}
+	}
+	return n
+}
+
+func (s *lagSim) wantPasses(want int, when string) {
+	s.t.Helper()
+	if got := s.passes(); got != want {
+		s.t.Errorf("%s: %d nodes are healthy, want %d", when, got, want)
+	}
+}
+
+func TestSimulatedHealthyClusterSurvivesTheLossOfAnyServer(t *testing.T) {
+	for name, event := range map[string]func(*lagSim){
+		"nothing": func(*lagSim) {},
+		"election": func(s *lagSim) {
+			_, err := s.lead.Transfer(s.t.Context(), "")
+			nodetest.Must(s.t, err)
+		},
+	} {
+		for victim := range 3 {
+			t.Run(fmt.Sprint(name, victim), func(t *testing.T) {
+				inLagSim(t, func(t *testing.T, s *lagSim) {
+					s.starve()
+					event(s)
+					// The server is lost as soon as any node is healthy.
+					for round := 0; s.passes() == 0; round++ {
+						switch round {
+						case 4:
+							s.delays.Clear()
+						case 60:
+							t.Fatal("the warning outlasts its cause")
+						}
+						time.Sleep(time.Second / 2)
+					}
+					s.crashServer([]*Node{s.lead, s.far, s.other}[victim])
+					nodetest.Must(t, s.grant())
+				})
+			})
+		}
+	}
+}
+
+func TestSimulatedLeaderThatCommitsNothingIsNotHealthy(t *testing.T) {
+	inLagSim(t, func(t *testing.T, s *lagSim) {
+		s.delay(s.far, forEver)
+		s.delay(s.other, forEver)
+		if s.grant() == nil {
+			t.Fatal("the entry has reached a follower")
+		}
+		s.wantPasses(0, "without commits")
+		s.delays.Clear()
+		time.Sleep(5 * time.Second)
+	})
+}
+
+func TestSimulatedBusyFollowerRaisesNoAlarm(t *testing.T) {
+	inLagSim(t, func(t *testing.T, s *lagSim) {
+		s.delay(s.far, 2*time.Second)
+		for range 50 {
+			nodetest.Must(t, s.grant())
+			s.wantPasses(len(s.nodes), "while a follower always lacks entries")
+			time.Sleep(time.Second / 4)
+		}
+		s.delays.Clear()
+		time.Sleep(2 * time.Second)
+	})
+}
+
+func TestSimulatedStatusShowsTheLagDuringASnapshot(t *testing.T) {
+	inLagSim(t, func(t *testing.T, s *lagSim) {
+		s.starve()
+		for range 3 {
+			nodetest.Must(t, s.grant())
+		}
+		s.lead.server.compact(1)
+		time.Sleep(6 * time.Second)
+		for _, n := range s.nodes {
+			p := finding(t, n, s.far.Name()+" has not caught up")
+			if p.Severity != api.Warning || !strings.Contains(p.Text, "entries, gets a snapshot") {
+				t.Errorf("%s reports %+v", n.Name(), p)
+			}
+		}
+		s.delays.Clear()
+		time.Sleep(12 * time.Second)
+		s.wantPasses(len(s.nodes), "after the snapshot")
+	})
+}
+
+func TestSimulatedGuardsCountOnlyServersThatGetEntries(t *testing.T) {
+	inLagSim(t, func(t *testing.T, s *lagSim) {
+		s.delay(s.far, forEver) // it lacks no entry yet
+		_, ofOther := s.other.Remove(t.Context(), s.other.Name(), false)
+		_, ofLeader := s.lead.Remove(t.Context(), s.lead.Name(), false)
+		_, transfer := s.nodes["a"].Transfer(t.Context(), s.far.Name())
+		for i, err := range []error{ofOther, ofLeader, transfer} {
+			if !errors.As(err, new(Refusal)) || !strings.Contains(err.Error(), "has not caught up") {
+				t.Errorf("command %d: got %v, want a refusal", i, err)
+			}
+		}
+		_, err := s.lead.Remove(t.Context(), s.far.Name(), false)
+		nodetest.Must(t, err)
+		nodetest.Must(t, s.grant())
+	})
+}
