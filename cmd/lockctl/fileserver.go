@@ -13,7 +13,7 @@ import (
 
 // superviseConfig applies --timeout and signals to the reading of client.toml, whose file server may hang.
 func (p *program) superviseConfig(ctx context.Context) (end func()) {
-	if len(netfs.Mounted()) == 0 {
+	if !netfs.MayBeMounted() {
 		return func() {}
 	}
 	var tell sync.Once

@@ -22,7 +22,7 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// This file refreshes the files of a job at its grant, and flushes them before its release: see package netfs.
+// This file has the files of a job, and flushes them before its release: see package netfs.
 
 const (
 	// exitFiles is the status if the files cannot be refreshed or flushed.
@@ -41,9 +41,9 @@ type jobFiles struct {
 
 // newJobFiles adds the log and the standard streams to the paths of --files.
 func newJobFiles(paths []string, log *jobLog, quiet bool) jobFiles {
-	f := jobFiles{netfs.Files{Paths: paths, Streams: slices.Clone(standardStreams()), Holder: os.Getpid()}, log, quiet, false}
+	f := jobFiles{netfs.Files{Paths: paths, Streams: slices.Clone(standardStreams())}, log, quiet, false}
 	if log != nil {
-		f.Streams = append(f.Streams, netfs.Mounted().Streams(int(log.file.Fd()))...) // an automounter may just have mounted it
+		f.Streams = append(f.Streams, netfs.Streams(int(log.file.Fd()))...)
 	}
 	return f
 }
@@ -83,79 +83,18 @@ func (w *will) files(log *jobLog) jobFiles {
 	return f
 }
 
-// refreshFiles makes this host's view current for the new hold l, which is nil under the hold of an outer job. It
-// returns the mount point of a path of --files that is on a network file system, or "". After a failure, the work must not begin.
-func (s *runState) refreshFiles(ctx context.Context, l *client.Locker, signals <-chan os.Signal) (mount string, f *keep.Failure) {
-	if len(networkMounts()) == 0 && !s.files.needFlush() {
-		return "", nil
-	}
-	checkHold := func() error {
-		if l != nil && !l.Locked() {
-			return fmt.Errorf("%w while lockersh waited for a file server", client.ErrLost)
-		}
-		return nil
-	}
-	ctx, stop := untilSignal(ctx, signals)
-	files, slow := s.files.withHelpers(), s.fileWait().slow()
-	var found string
-	err := netfs.Run(ctx, func(t *netfs.Task) (err error) {
-		found, err = files.Refresh(t)
-		return err
-	}, func(p netfs.Progress) error {
-		err := checkHold()
-		if err != nil {
-			return err
-		}
-		return slow(p)
-	})
-	interruption := stop()
-	if err == nil {
-		err = checkHold()
-	}
-	switch {
-	case interruption != nil:
-		return "", failure(exitCancelled, interruption)
-	case err == nil:
-		return found, nil
-	case errors.Is(err, client.ErrLost):
-		return "", failure(exitLost, err)
-	case errors.As(err, new(serverHangs)):
-		return "", &keep.Failure{Status: exitTempFail, Err: err, Listed: true}
-	}
-	err = fmt.Errorf("--files: cannot refresh %s; the work has not begun", transport.Printable(err.Error()))
-	return "", &keep.Failure{Status: exitFiles, Err: err, Listed: true}
-}
-
-// untilSignal returns a context that a signal ends. The function stop returns why it has ended, or nil.
-func untilSignal(parent context.Context, signals <-chan os.Signal) (ctx context.Context, stop func() error) {
-	ctx, cancel := context.WithCancel(parent)
-	cause := make(chan error, 1)
-	go func() {
-		defer cancel()
-		select {
-		case sig := <-signals:
-			cause <- signalled(sig.(syscall.Signal))
-		case <-ctx.Done():
-			cause <- context.Cause(parent)
-		}
-	}()
-	return ctx, func() error {
-		cancel()
-		return <-cause
-	}
-}
-
 // flush implements keep.Frontend.Flush.
 func (f jobFiles) flush(ctx context.Context) holder.Flushed {
 	var tell sync.Once
-	files := f.withHelpers()
+	files, began := f.withHelpers(), time.Now()
 	f.log.beginFlush()
 	err := netfs.Run(ctx, func(t *netfs.Task) error {
 		f.log.settle(t)
 		err := files.Flush(t)
 		return cmp.Or(err, takeStreamFailure())
 	}, func(p netfs.Progress) error {
-		if !f.quiet {
+		worthTelling := len(f.Paths) > 0 || time.Since(began) >= briefStall
+		if worthTelling && !f.quiet {
 			tell.Do(func() {
 				fmt.Fprintf(stderr, "lockersh: the lock lasts until the file server has all writes; now at %s\n", transport.Printable(p.Path))
 			})
@@ -183,10 +122,8 @@ func (f jobFiles) flushUnder(l *client.Locker) func(context.Context) holder.Flus
 // inherited the descriptors that the script keeps open.
 func (s *runState) flushForProcess() error {
 	files := s.files
-	if len(networkMounts()) > 0 {
-		fds, _ := procfs.Self.FDs()
-		files.Streams = networkMounts().Streams(fds...)
-	}
+	fds, _ := procfs.Self.FDs()
+	files.Streams = netfs.Streams(fds...)
 	if !files.needFlush() {
 		return nil
 	}

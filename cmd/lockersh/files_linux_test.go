@@ -50,10 +50,13 @@ func TestLockProtectsSharedFiles(t *testing.T) {
 			lockersh --lock $A $outer -- lockersh --lock $A --reentrant --files nfs true 2>&1 | grep -c 'outer lockersh'; done; :`, "1 0 0"},
 		{"input", `stale; lockersh --lock $A $SIZE <nfs/d/f`, "4"},
 		{"output", `stale; lockersh --lock $A "$SIZE >size" >>nfs/d/f; cat size`, "4"},
+		{"output of another namespace", `stale; unshare -m lockersh --lock $A "$SIZE >size" >>nfs/d/f; cat size`, "4"},
 		{"log", `echo 1 >nfs/log; take; lockersh --lock $A --log nfs/log echo 3 & await queued; echo 2 >>export/log; drop; wait
 			cat export/log; lockctl logs $A | grep -x '[0-9]'`, "1 2 3 3"},
 		{"failed refresh", `ln -s loop nfs/loop; lockersh --lock $A --files nfs/loop echo ran 2>said; echo $?; grep -c nfs/loop said; holds`, "74 1 0"},
-		{"a message meets the error", `truncate -s 1G export/err; ulimit -f 10000; lockersh --lock $A --files 'warns*' true 2>>nfs/err; echo $?`, "74"},
+		{"an error before the job", `truncate -s 1G export/err; ulimit -f 10000; lockersh --lock $A --files 'warns*' true 2>>nfs/err; echo $?`, "0"},
+		{"an error of the outer job", `truncate -s 1G export/err; ulimit -f 10000
+			lockersh --lock $B -- lockersh --lock $A --files 'warns*' true 2>>nfs/err; echo $?`, "74"},
 		{"removed by the job", `mkdir nfs/d; cd nfs/d; lockersh --lock $A --files . rmdir ../d; echo $?`, "0"},
 
 		{"pin from the start", `lockersh --lock $A --slots 2 --files nfs/new/file "$WORK"` + begun + pins + finish, "1 0"},
@@ -69,7 +72,9 @@ func TestLockProtectsSharedFiles(t *testing.T) {
 		{"site", `echo 'accept-late-writes = true' >>client.toml; lockersh --lock $A ` + writer + begun + risks + finish, "0 0"},
 		{"risk refused", `lockersh --lock $A --failover 1h --no-accept-late-writes --files nfs "$WORK"` + begun + pins + finish, "1 0"},
 
-		{"refresh waits", `hang; lockersh --lock $A --files nfs echo ran ` + waiting + `resume; wait`, "ran"},
+		{"refresh waits", `hang; lockersh --lock $A --files nfs "$WORK" ` + waiting + `await says "waits for the file server of $PWD/nfs"
+			resume; await test -e in; why | grep -c 'not begun'; ` + finish, "0 0"},
+		{"automatic refresh gives up", `take; (cd nfs; exec lockersh --lock $A -- /bin/echo ran 2>&1) & await queued; hang; drop; wait $!; echo $?; holds`, "ran 0 0"},
 		{"refresh and timeout", `hang; lockersh --lock $A --files nfs --timeout 3 echo ran; echo $?; holds`, "75 0"},
 		{"refresh and signal", `hang; lockersh --lock $A --files nfs echo ran ` + waiting + `kill $job; wait $job; echo $?; holds`, "143 0"},
 		{"refresh and break", `hang; lockersh --lock $A --files nfs echo ran ` + waiting + `lockctl break $A >&2; wait $job; echo $?; holds`, "76 0"},

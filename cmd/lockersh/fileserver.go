@@ -16,12 +16,16 @@ import (
 
 // This file keeps lockersh from waiting in silence, or beyond --timeout, for a file server that hangs.
 
-// networkMounts are those of the start. They cover the working directory and the inherited files.
-var networkMounts = sync.OnceValue(netfs.Mounted)
+// briefStall is how long a file server may stall unnoticed by a job without --files. Such a job waits no longer
+// for its refresh, and gets no message before, because cron would mail it.
+const briefStall = 2 * netfs.SlowTime
+
+// mayHaveFileServer goes by the mounts of the start.
+var mayHaveFileServer = sync.OnceValue(netfs.MayBeMounted)
 
 // standardStreams returns those that are on a network file system.
 var standardStreams = sync.OnceValue(func() []netfs.Stream {
-	return networkMounts().Streams(syscall.Stdin, syscall.Stdout, syscall.Stderr)
+	return netfs.Streams(syscall.Stdin, syscall.Stdout, syscall.Stderr)
 })
 
 // serverHangs is the error if --timeout has passed during the wait for this file.
@@ -36,19 +40,23 @@ type fileWait struct {
 	began time.Time
 	limit time.Duration // 0 for none
 	quiet bool
+	asked bool // the job has --files
 }
 
-func (s *runState) fileWait() fileWait { return fileWait{s.waitBegan, s.locker.WaitLimit, s.opt.Quiet} }
+func (s *runState) fileWait() fileWait {
+	return fileWait{s.waitBegan, s.locker.WaitLimit, s.opt.Quiet, len(s.opt.Files) > 0}
+}
 
 // slow returns the last argument of netfs.Run. A large tree may take longer than the limit, as long as its server answers.
 func (w fileWait) slow() func(netfs.Progress) error {
 	var stalled, busy sync.Once
+	start := time.Now()
 	return func(p netfs.Progress) error {
 		path := transport.Printable(p.Path)
 		switch {
 		case p.Stalled() && w.limit > 0 && time.Since(w.began) >= w.limit:
 			return serverHangs(p.Path)
-		case w.quiet:
+		case w.quiet, !w.asked && time.Since(start) < briefStall:
 		case p.Stalled():
 			stalled.Do(func() { fmt.Fprintln(stderr, "lockersh: waiting for the file server of", path) })
 		default:
@@ -64,9 +72,9 @@ func (w fileWait) slow() func(netfs.Progress) error {
 // options are those of the command line alone.
 func parseOptions(args []string, began time.Time) (options.Options, error) {
 	var typed options.Options
-	if len(networkMounts()) > 0 {
+	if mayHaveFileServer() {
 		typed = options.Typed(args)
-		slow := fileWait{began, typed.Request().WaitLimit, typed.Quiet}.slow()
+		slow := fileWait{began, typed.Request().WaitLimit, typed.Quiet, len(typed.Files) > 0}.slow()
 		defer clientconfig.Supervise(func(work func(*netfs.Task) error) error { return netfs.Run(context.Background(), work, slow) })()
 	}
 	opt, err := options.Parse(args, isUsableTerminal(syscall.Stderr))
@@ -78,7 +86,7 @@ func parseOptions(args []string, began time.Time) (options.Options, error) {
 
 // openFiles opens the log, and finds the files that the lock protects. A long wait so far counts for --timeout.
 func (s *runState) openFiles() (err error) {
-	if s.opt.LogPath == "" || len(networkMounts()) == 0 {
+	if s.opt.LogPath == "" || !mayHaveFileServer() {
 		err = s.openLog()
 	} else {
 		err = netfs.Run(context.Background(), func(t *netfs.Task) error {
@@ -90,12 +98,6 @@ func (s *runState) openFiles() (err error) {
 		return err
 	}
 	s.files = newJobFiles(s.opt.Files, s.log, s.opt.Quiet)
-	switch {
-	case s.opt.Process > 0:
-		s.files.Holder = int(s.opt.Process)
-	case s.opt.Stdio:
-		s.files.Holder = syscall.Getppid()
-	}
 	if limit, spent := s.locker.WaitLimit, time.Since(s.waitBegan); limit > 0 && spent > netfs.SlowTime {
 		s.locker.WaitLimit, s.waitBegan = max(limit-spent, min(limit, shortestWait)), time.Now()
 	}

@@ -41,9 +41,10 @@ type jobLog struct {
 	pipe *logpipe.Pipe // nil without a copier, and in the shepherd
 	gaps string        // the last words about missing output
 
-	flushing bool              // a flush has not returned, so the file server may hang
-	end      *transport.Output // the result of tail, if a flush has read it
-	reopen   func() error      // in the shepherd, returns when file is the log; otherwise nil
+	unrefreshed bool              // the refresh has not returned, so the file server may hang
+	flushing    bool              // a flush has not returned, so the file server may hang
+	end         *transport.Output // the result of tail, if a flush has read it
+	reopen      func() error      // in the shepherd, returns when file is the log; otherwise nil
 }
 
 // openLog opens the file of --log, if there is one.
@@ -204,8 +205,19 @@ func (g *jobLog) begin(reopened bool) {
 	if g != nil {
 		_ = g.startCopier() // only a job that has failed before its request still lacks it, and says why elsewhere too
 		g.Reopened, g.end = reopened, nil
-		g.Start, _ = g.file.Seek(0, io.SeekEnd) // it cannot fail for a regular file
+		g.Start, _ = g.seekEnd() // it cannot fail for a regular file
 	}
+}
+
+// seekEnd does not wait for a file server that the refresh has given up on.
+func (g *jobLog) seekEnd() (int64, error) {
+	if g.unrefreshed {
+		size, err := netfs.CachedSize(int(g.file.Fd()))
+		if err == nil {
+			return g.file.Seek(size, io.SeekStart)
+		}
+	}
+	return g.file.Seek(0, io.SeekEnd)
 }
 
 // announce tells the cluster the path, so that it is known even if this host dies.

@@ -2,7 +2,8 @@ package main
 
 import (
 	"bytes"
-	"fmt"
+	"cmp"
+	"context"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -56,6 +57,21 @@ func takeStreamFailure() (err error) {
 	return err
 }
 
+// forgetEarlierFailures takes the errors of writes from before the job, which its flush would report as its own.
+// If ctx ends meanwhile, the job may have begun, so the errors count.
+func forgetEarlierFailures(ctx context.Context, streams []netfs.Stream, t *netfs.Task) {
+	streamFailure.Lock()
+	defer streamFailure.Unlock()
+	for _, s := range streams {
+		t.Visit(s.Name)
+		err := s.Flush()
+		streamFailure.err = cmp.Or(streamFailure.err, err)
+	}
+	if ctx.Err() == nil {
+		streamFailure.err = nil
+	}
+}
+
 // messageQueue starts the goroutine that writes messages. It lives as long as the process.
 var messageQueue = sync.OnceValue(func() chan<- message {
 	queue := make(chan message, maxQueued)
@@ -75,7 +91,7 @@ var messageQueue = sync.OnceValue(func() chan<- message {
 // write has no place to report an error. On a network file system, jobs of other hosts may append to the same
 // file, so the message must go to its true end, and at once.
 func (m message) write() {
-	streams := networkMounts().Streams(m.fd)
+	streams := netfs.Streams(m.fd)
 	if len(streams) == 0 || !streams[0].Writes {
 		_ = writeAll(m.fd, m.text)
 		return
@@ -86,7 +102,7 @@ func (m message) write() {
 	s.Refresh()
 	err := writeAll(m.fd, m.text)
 	if err != nil {
-		err = fmt.Errorf("%s: %w", s.Name, err)
+		err = s.Loss(err)
 	} else {
 		err = s.Flush()
 	}
@@ -97,7 +113,7 @@ func (m message) write() {
 
 func (o outlet) Write(text []byte) (int, error) {
 	switch {
-	case hasJob.Load(), len(networkMounts().Streams(o.fd)) > 0:
+	case hasJob.Load(), len(netfs.Streams(o.fd)) > 0:
 	case o == stdout:
 		return os.Stdout.Write(text)
 	default:

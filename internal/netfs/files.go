@@ -2,15 +2,12 @@ package netfs
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"os"
 	"path/filepath"
 	"sync"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/lockerd/lockerd/internal/procfs"
 )
 
 // Files are the files that a lock protects.
@@ -18,32 +15,30 @@ type Files struct {
 	// Paths name files and trees. A tree ends at symbolic links, and at other file systems.
 	Paths   []string
 	Streams []Stream
-	// Holder is a process that may keep files of the trees open from one hold to the next, or 0.
-	Holder int
 	// Helpers is how many further calls may wait for the server beside the first. Each takes a thread.
 	Helpers int
 }
 
 // Refresh makes this host's view of the files, and of the working directory, current. It returns the
-// mount point of the first path that is on a network file system, or "".
+// first path that may be on a network file system, made absolute, or "".
 //
 // Only a path can make it fail. A job may not need its streams or its directory, and otherwise gets
 // their errors itself.
-func (f Files) Refresh(t *Task) (mount string, err error) {
+func (f Files) Refresh(t *Task) (shared string, err error) {
 	for _, s := range f.Streams {
 		t.Visit(s.Name)
 		s.Refresh()
 	}
 	t.Visit(".")
 	_, _ = look(".", current)
-	return f.visitPaths(t, current, dropPages)
+	return f.visitPaths(t, refreshing)
 }
 
 // Flush returns when the server has what this host has written to the files.
 //
 // It does not use syncfs(2), which would wait for the writes of all other jobs, and report their errors.
 func (f Files) Flush(t *Task) error {
-	_, first := f.visitPaths(t, written, writeOut)
+	_, first := f.visitPaths(t, flushing)
 	for _, s := range f.Streams {
 		t.Visit(s.Name)
 		err := s.Flush()
@@ -52,60 +47,64 @@ func (f Files) Flush(t *Task) error {
 	return first
 }
 
-// visitPaths goes on after an error, so that one bad path leaves no other one unwritten.
-func (f Files) visitPaths(t *Task, e effort, treat func(fd int) error) (mount string, first error) {
+// A treatment is applied to every file of a tree. No cheaper choice is safe: any process of this host may
+// have a file open, and stat(2) sends no pending writes on Ceph and Lustre.
+type treatment struct {
+	effort  effort
+	regular func(fd int) error
+}
+
+var (
+	refreshing = &treatment{current, forget}
+	flushing   = &treatment{cached, writeOut}
+)
+
+// visitPaths goes on after an error, so that one bad file leaves no other one unwritten.
+func (f Files) visitPaths(t *Task, treat *treatment) (shared string, first error) {
 	for _, path := range f.Paths {
-		point, err := f.visitPath(t, path, e, treat)
-		if e == written && point == "" && (isOutOfReach(err) || errors.Is(err, unix.ENOTDIR)) {
+		isShared, err := f.visitPath(t, path, treat)
+		isRemoved := !isShared && (isOutOfReach(err) || errors.Is(err, unix.ENOTDIR))
+		if treat == flushing && isRemoved {
 			continue // the job has removed the path, or its own working directory
 		}
-		mount, first = cmp.Or(mount, point), cmp.Or(first, err)
+		if isShared {
+			shared = cmp.Or(shared, absolute(path))
+		}
+		first = cmp.Or(first, err)
 	}
-	return mount, first
+	return shared, first
 }
 
-func (f Files) visitPath(t *Task, path string, e effort, treat func(fd int) error) (mount string, err error) {
+func (f Files) visitPath(t *Task, path string, treat *treatment) (isShared bool, err error) {
 	root, err := resolve(path, t.Visit)
 	if err != nil {
-		return "", err
+		return false, err
 	}
-	mount, err = root.mountPoint()
+	_, local, err := root.mount()
 	switch {
-	case err != nil || mount == "" || root.missing:
-		return mount, err
+	case err != nil || local:
+		return false, err
+	case root.missing:
+		return true, nil
 	case root.kind == unix.S_IFREG:
-		return mount, failure(path, withOpen(root.path, treat))
+		return true, failure(path, withOpen(root.path, treat.regular))
 	case root.kind != unix.S_IFDIR:
-		return mount, nil
+		return true, nil
 	}
-	w := &walk{task: t, device: root.device, effort: e, treat: treat, open: f.keptOpen(), helpers: make(chan struct{}, f.Helpers)}
-	w.ctx, w.fail = context.WithCancelCause(t.ctx)
-	defer w.fail(nil)
+	w := &walk{task: t, device: root.device, treat: treat, helpers: make(chan struct{}, f.Helpers)}
 	err = w.list(root.path)
 	w.running.Wait()
-	return mount, cmp.Or(failure(path, err), context.Cause(w.ctx))
-}
-
-// keptOpen returns the base names of the files that the holder has open for writing. The rest of a path
-// may differ between two mounts. A namesake only costs a few calls more.
-func (f Files) keptOpen() map[string]bool {
-	names := make(map[string]bool)
-	for s := range Mounted().writtenBy(procfs.Of(f.Holder)) {
-		names[filepath.Base(s.Name)] = true
-	}
-	return names
+	return true, cmp.Or(failure(path, err), w.err, t.ctx.Err())
 }
 
 // A walk visits each file of a tree once.
 type walk struct {
 	task   *Task
 	device uint64
-	effort effort
-	open   map[string]bool    // see keptOpen
-	treat  func(fd int) error // for those files
+	treat  *treatment
 
-	ctx     context.Context // ends at the first error
-	fail    context.CancelCauseFunc
+	failed  sync.Once
+	err     error         // the first one
 	helpers chan struct{} // has an entry for each running helper
 	running sync.WaitGroup
 }
@@ -113,14 +112,14 @@ type walk struct {
 func (w *walk) list(dir string) error {
 	entries, err := os.ReadDir(dir)
 	for _, entry := range entries {
-		if w.ctx.Err() != nil {
+		if w.task.ctx.Err() != nil {
 			break
 		}
 		visit := func() {
 			path := filepath.Join(dir, entry.Name())
 			err := w.visit(path)
 			if err != nil && !isOutOfReach(err) {
-				w.fail(failure(path, err))
+				w.failed.Do(func() { w.err = failure(path, err) })
 			}
 		}
 		select {
@@ -143,14 +142,16 @@ func (w *walk) visit(path string) error {
 	if err != nil || found.device != w.device {
 		return err
 	}
-	found, err = look(path, w.effort)
+	if w.treat.effort != cached {
+		found, err = look(path, w.treat.effort)
+	}
 	switch {
 	case err != nil:
 		return err
 	case found.kind == unix.S_IFDIR:
 		return w.list(path)
-	case found.kind == unix.S_IFREG && w.open[filepath.Base(path)]:
-		return withOpen(path, w.treat)
+	case found.kind == unix.S_IFREG:
+		return withOpen(path, w.treat.regular)
 	}
 	return nil
 }

@@ -6,6 +6,7 @@ import "golang.org/x/sys/unix"
 type inode struct {
 	device uint64
 	kind   uint32 // the bits S_IFMT of its mode
+	size   int64
 }
 
 // An effort says how far a look at a file goes.
@@ -21,26 +22,56 @@ const (
 func lookPlainly(path string, e effort) (inode, error) {
 	var s unix.Stat_t
 	err := uninterrupted(func() error { return unix.Lstat(path, &s) })
-	found := inode{uint64(s.Dev), uint32(s.Mode) & unix.S_IFMT}
+	found := inode{uint64(s.Dev), uint32(s.Mode) & unix.S_IFMT, s.Size}
 	if err != nil || e != current || found.kind != unix.S_IFREG && found.kind != unix.S_IFDIR {
 		return found, err
 	}
-	return found, withOpen(path, func(int) error { return nil })
+	return found, openAndClose(path)
 }
 
-// withOpen calls use with a descriptor of a file. It skips a file that this user may not read.
+func open(path string, flags int) (fd int, err error) {
+	err = uninterrupted(func() (err error) {
+		fd, err = unix.Open(path, flags|unix.O_CLOEXEC|unix.O_NONBLOCK|unix.O_NOCTTY, 0)
+		return err
+	})
+	return fd, err
+}
+
+// openAndClose skips a file that this user may not read.
+func openAndClose(path string) error {
+	fd, err := open(path, unix.O_RDONLY)
+	switch err {
+	case nil:
+		_ = unix.Close(fd)
+	case unix.EACCES:
+		return nil
+	}
+	return err
+}
+
+// withOpen calls use with a descriptor of a regular file. If this user may neither read nor write the file,
+// it only looks at it, which makes NFS send the writes of a job that has just taken these rights away.
 func withOpen(path string, use func(fd int) error) error {
-	return uninterrupted(func() error {
-		fd, err := unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC|unix.O_NONBLOCK|unix.O_NOCTTY, 0)
-		if err == unix.EACCES {
-			return nil
-		}
+	fd, err := open(path, unix.O_RDONLY|unix.O_NOFOLLOW)
+	if err == unix.EACCES || err == unix.EPERM {
+		fd, err = open(path, unix.O_WRONLY|unix.O_NOFOLLOW)
 		if err != nil {
+			_, err = look(path, written)
 			return err
 		}
-		defer unix.Close(fd)
-		return use(fd)
-	})
+	}
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	return use(fd)
+}
+
+// forget drops the cached contents of a file, and the errors of earlier writes. The kernel would report such
+// an error to the next fsync(2), whoever calls it.
+func forget(fd int) error {
+	_ = writeOut(fd)
+	return dropPages(fd)
 }
 
 // uninterrupted repeats a call that a signal has interrupted. SMB and FUSE ignore SA_RESTART.

@@ -33,14 +33,31 @@ func statx(dir int, path string, e effort) (inode, error) {
 	if s.Attributes&unix.STATX_ATTR_AUTOMOUNT != 0 { // another file system begins here, and has no number yet
 		s.Dev_major, s.Dev_minor = 0, 0
 	}
-	return inode{unix.Mkdev(s.Dev_major, s.Dev_minor), uint32(s.Mode) & unix.S_IFMT}, err
+	return inode{unix.Mkdev(s.Dev_major, s.Dev_minor), uint32(s.Mode) & unix.S_IFMT, int64(s.Size)}, err
+}
+
+// lookOpen examines an open file, as far as this host knows it.
+func lookOpen(fd int) (inode, error) { return statx(fd, "", cached) }
+
+// mountID returns the procfs.Mount.ID of a file, or -1 if the kernel does not tell.
+func mountID(path string) (id int, err error) {
+	fd, err := open(path, unix.O_PATH)
+	if err != nil {
+		return -1, err
+	}
+	defer unix.Close(fd)
+	_, id, ok := procfs.Self.FDInfo(fd)
+	if !ok {
+		return -1, nil
+	}
+	return id, nil
 }
 
 // refreshOpen fetches the size of an open file.
 func refreshOpen(fd int) error {
 	_, err := statx(fd, "", current)
 	if lacksStatx(err) {
-		return withOpen(procfs.Self.FDPath(fd), func(int) error { return nil })
+		return openAndClose(procfs.Self.FDPath(fd))
 	}
 	return err
 }

@@ -6,6 +6,10 @@ import "errors"
 
 func look(path string, e effort) (inode, error) { return lookPlainly(path, e) }
 
+func lookOpen(int) (inode, error) { return inode{}, errors.ErrUnsupported }
+
+func mountID(string) (int, error) { return -1, errors.ErrUnsupported }
+
 func refreshOpen(int) error { return errors.ErrUnsupported }
 
 func dropPages(int) error { return errors.ErrUnsupported }

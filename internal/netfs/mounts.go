@@ -1,6 +1,7 @@
 package netfs
 
 import (
+	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -10,8 +11,8 @@ import (
 	"github.com/lockerd/lockerd/internal/procfs"
 )
 
-// isNetwork reports whether a type of proc_pid_mountinfo(5) keeps its files on other hosts. Many file
-// systems of FUSE are local, so only the known ones count.
+// isNetwork reports whether a type of proc_pid_mountinfo(5) is known to keep its files on other hosts.
+// This decides for all files that the user has not named.
 func isNetwork(kind string) bool {
 	switch strings.TrimPrefix(kind, "fuse.") {
 	case "nfs", "nfs4", "cifs", "smb3", "afs", "ceph", "ceph-fuse", "lustre", "gpfs", "beegfs", "panfs", "pvfs2", "wekafs",
@@ -19,6 +20,45 @@ func isNetwork(kind string) bool {
 		return true
 	}
 	return false
+}
+
+// isLocal reports whether a type is known to keep its files on this host, or to be read-only. This decides
+// for [Files.Paths], where doubt counts as a network.
+func isLocal(kind string) bool {
+	switch strings.TrimPrefix(kind, "fuse.") {
+	case "ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "bcachefs", "f2fs", "jfs", "reiserfs", "nilfs2", "ubifs", "jffs2",
+		"vfat", "msdos", "exfat", "ntfs", "ntfs3", "hfsplus", "udf", "fuseblk", "iso9660", "squashfs", "erofs",
+		"overlay", "fuse-overlayfs", "tmpfs", "ramfs", "rootfs", "hugetlbfs", "autofs",
+		"proc", "sysfs", "devtmpfs", "devpts", "mqueue", "cgroup", "cgroup2", "configfs", "debugfs", "tracefs":
+		return true
+	}
+	return false
+}
+
+// fewMounts is how many mounts [MayBeMounted] reads.
+const fewMounts = 100
+
+// MayBeMounted returns false only if [Mounted] would find nothing. Its cost does not grow with the number
+// of mounts. It never asks a server.
+func MayBeMounted() bool {
+	seen := 0
+	_, found, _ := procfs.Self.FindMount(func(m procfs.Mount) bool {
+		seen++
+		return seen > fewMounts || isNetwork(m.Type)
+	})
+	return found
+}
+
+// unlisted describes the file system of a mount that this process does not see. Such a mount belongs to another
+// namespace, or lies above our chroot. The result has only its Dev, unless we see another mount of that file system.
+func unlisted(device uint64) (m procfs.Mount, onDisk bool) {
+	_, err := os.Lstat(fmt.Sprintf("/sys/dev/block/%d:%d", unix.Major(device), unix.Minor(device)))
+	if err == nil {
+		return procfs.Mount{Dev: device}, true
+	}
+	m, _, _ = procfs.Self.FindMount(func(m procfs.Mount) bool { return m.Dev == device })
+	m.Dev = device
+	return m, false
 }
 
 // Mounts are mounts of network file systems.
@@ -36,25 +76,14 @@ func mountsOf(process procfs.Dir) (Mounts, error) {
 	return slices.DeleteFunc(all, func(m procfs.Mount) bool { return !isNetwork(m.Type) }), err
 }
 
-// byID returns the mount point with a procfs.Mount.ID, or "".
-func (ms Mounts) byID(id int) string {
-	for _, m := range ms {
-		if m.ID == id {
-			return m.Point
+// byID is a [mountFinder].
+func (ms Mounts) byID(id int) *procfs.Mount {
+	for i := range ms {
+		if ms[i].ID == id {
+			return &ms[i]
 		}
 	}
-	return ""
-}
-
-// byDevice returns a mount point of the file system with this device number, or "". Several exports of
-// one server may share a number, so it prefers a mount point above the path.
-func (ms Mounts) byDevice(device uint64, path string) (point string) {
-	for _, m := range ms {
-		if m.Dev == device && (point == "" || strings.HasPrefix(path+"/", m.Point+"/")) {
-			point = m.Point
-		}
-	}
-	return point
+	return nil
 }
 
 // MountOf returns the mount point of the network file system that has the path, or "" for a local file.
@@ -63,7 +92,11 @@ func MountOf(path string) (point string, err error) {
 	if err != nil {
 		return "", err
 	}
-	return at.mountPoint()
+	m, _, err := at.mount()
+	if err != nil || !isNetwork(m.Type) {
+		return "", err
+	}
+	return m.Point, nil
 }
 
 // A mountCache keeps the result of [Mounted] until the mounts change. A host with containers may have

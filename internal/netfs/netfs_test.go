@@ -62,12 +62,65 @@ func TestTreeIsRefreshedWithOneVisitForEachFile(t *testing.T) {
 	check(t, os.Symlink(host.Point+"/tree", link))
 	_, toRoot, _ := refresh(t, Files{Paths: []string{link + "/missing"}})
 	mount, visits, err := refresh(t, Files{Paths: []string{link}, Helpers: 3})
-	if want := toRoot - 1 + folders + files; mount != host.Point || visits != want || err != nil {
-		t.Errorf("got %q, %d visits, %v; want %q and %d visits", mount, visits, err, host.Point, want)
+	if want := toRoot - 1 + folders + files; mount != link || visits != want || err != nil {
+		t.Errorf("got %q, %d visits, %v; want %q and %d visits", mount, visits, err, link, want)
 	}
 	for i := range files {
 		if size(t, host.Point+name(i)) != 2 {
 			t.Fatalf("%s has its old size", name(i))
+		}
+	}
+}
+
+// With kernel_cache, FUSE keeps old pages as NFS does for a file that some process has open.
+func TestTreeOfAnUnknownFileSystemIsReadAgain(t *testing.T) {
+	export := t.TempDir()
+	host := testfs.NewWith(t, export, t.TempDir(), "subtype=unheard-of,kernel_cache")
+	writeAndRead := func(text string, f Files) string {
+		put(t, export+"/d/f", text)
+		check(t, os.Chtimes(export+"/d/f", time.Unix(1, 0), time.Unix(1, 0)))
+		shared, _, err := refresh(t, f)
+		if len(f.Paths) > 0 && shared != host.Point {
+			t.Errorf("the shared path is %q, want %q", shared, host.Point)
+		}
+		got, readErr := os.ReadFile(host.Point + "/d/f")
+		check(t, err, readErr)
+		return string(got)
+	}
+	got := writeAndRead("1", Files{}) + writeAndRead("2", Files{}) + writeAndRead("3", Files{Paths: []string{export, host.Point}})
+	if got != "113" {
+		t.Errorf("read %s, want 113: the old byte without the tree, and the new one with it", got)
+	}
+}
+
+// On FUSE, as on Ceph and Lustre, stat(2) leaves a dirty page where it is.
+func TestFlushSendsWritesThatStatLeaves(t *testing.T) {
+	export := t.TempDir()
+	put(t, export+"/d/f", "1")
+	host := testfs.NewWith(t, export, t.TempDir(), "kernel_cache")
+	file, err := os.OpenFile(host.Point+"/d/f", os.O_RDWR, 0)
+	check(t, err)
+	page, err := syscall.Mmap(int(file.Fd()), 0, 1, syscall.PROT_WRITE, syscall.MAP_SHARED)
+	check(t, err, file.Close())
+	defer syscall.Munmap(page)
+	page[0] = '2'
+	check(t, Files{Paths: []string{host.Point}}.Flush(&Task{ctx: t.Context()}))
+	got, err := os.ReadFile(export + "/d/f")
+	if string(got) != "2" {
+		t.Errorf("the server has %q, %v; want 2", got, err)
+	}
+}
+
+func TestStaleFileIsNoLossWhileItsExportAnswers(t *testing.T) {
+	dir := t.TempDir()
+	for _, c := range []struct {
+		mount string
+		cause error
+		lost  bool
+	}{{dir, syscall.ESTALE, false}, {dir, syscall.ENOSPC, true}, {dir + "/gone", syscall.ESTALE, true}, {"", syscall.ESTALE, true}} {
+		err := Stream{mount: c.mount}.Loss(c.cause)
+		if (err != nil) != c.lost {
+			t.Errorf("%+v: got %v", c, err)
 		}
 	}
 }
@@ -164,14 +217,14 @@ func TestOnlyAWriterOfItsOwnFileIsFound(t *testing.T) {
 	log, err := os.Create(host.Point + "/log")
 	check(t, err)
 	defer log.Close()
-	w.Ignored = []FileID{Mounted().Streams(int(log.Fd()))[0].ID}
+	w.Ignored = []FileID{Streams(int(log.Fd()))[0].ID}
 	for script, want := range map[string]string{
 		`exec sleep 600 <input`:                        "",
 		`exec sleep 600 3>&1 4>>log`:                   "",
 		`exec sleep 600 3>"$0"`:                        "",
-		`exec sleep 600 >>data`:                        host.Point,
-		`exec sleep 600 7<>data`:                       host.Point,
-		`exec unshare -m sh -c 'exec sleep 600 >data'`: host.Point,
+		`exec sleep 600 >>data`:                        host.Point + "/data",
+		`exec sleep 600 7<>data`:                       host.Point + "/data",
+		`exec unshare -m sh -c 'exec sleep 600 >data'`: host.Point + "/data",
 	} {
 		cmd := exec.Command("sh", "-c", script, t.TempDir()+"/local")
 		cmd.Dir, cmd.Stdout = host.Point, log

@@ -79,10 +79,18 @@ func namesOf(path string) []string {
 	return append([]string{first}, strings.FieldsFunc(path, func(r rune) bool { return r == '/' })...)
 }
 
-// mountPoint returns "" for a local file. It reads the mounts anew, because resolve may have added one.
-func (p place) mountPoint() (string, error) {
-	mounts, err := mountsOf(procfs.Self)
-	return mounts.byDevice(p.device, absolute(p.path)), err
+// mount reads the mounts anew, because resolve may have added one. It goes by the mount's ID, since the
+// files of btrfs and overlay have other device numbers than their mount.
+func (p place) mount() (m procfs.Mount, local bool, err error) {
+	id, err := mountID(p.path)
+	if err != nil {
+		return m, false, failure(p.path, err)
+	}
+	m, found, err := procfs.Self.FindMount(func(m procfs.Mount) bool { return m.ID == id })
+	if !found && err == nil {
+		m, local = unlisted(p.device)
+	}
+	return m, local || isLocal(m.Type), err
 }
 
 // absolute never asks a server, unlike filepath.Abs.

@@ -2,9 +2,11 @@ package netfs
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"iter"
 	"os"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -18,17 +20,28 @@ type Stream struct {
 	Writes bool // it is open for writing
 
 	fd    int
-	mount string
+	mount string // a mount point of its file system, or "" if we see none
 }
 
-// A FileID is the same for all descriptors of a file on one mount, in all processes. Before Linux 5.14, it
+// A FileID is the same for all descriptors of a file, in all processes. Before Linux 5.14, it
 // changes with the name of the file.
 type FileID string
 
-// Streams returns those descriptors of this process that are on one of the mounts. It never asks a server.
-func (ms Mounts) Streams(fds ...int) (streams []Stream) {
+// Streams returns those descriptors of this process that are on a network file system. It never asks a server
+// of NFS. Another kind may be asked about a file that was opened in another mount namespace.
+func Streams(fds ...int) (streams []Stream) {
+	known := make(map[int]*procfs.Mount)
 	for _, fd := range fds {
-		s, found := ms.stream(procfs.Self, fd)
+		name, _ := os.Readlink(procfs.Self.FDPath(fd))
+		if !strings.HasPrefix(name, "/") || strings.HasPrefix(name, "/dev/") { // a pipe, a socket or a device
+			continue
+		}
+		s, found := stream(procfs.Self, fd, func(id int) *procfs.Mount {
+			if _, isKnown := known[id]; !isKnown {
+				known[id] = networkMountOf(fd, id)
+			}
+			return known[id]
+		})
 		if found {
 			streams = append(streams, s)
 		}
@@ -36,18 +49,38 @@ func (ms Mounts) Streams(fds ...int) (streams []Stream) {
 	return streams
 }
 
-func (ms Mounts) stream(process procfs.Dir, fd int) (s Stream, found bool) {
-	if len(ms) == 0 {
-		return Stream{}, false
+// networkMountOf is a [mountFinder] for a descriptor of this process. A file system that we cannot see at all
+// counts too, because a container often lacks the one that has its log.
+func networkMountOf(fd, id int) *procfs.Mount {
+	m, listed, _ := procfs.Self.FindMount(func(m procfs.Mount) bool { return m.ID == id })
+	onDisk := false
+	if !listed {
+		file, _ := lookOpen(fd) // without an answer, the file system stays unknown
+		m, onDisk = unlisted(file.device)
 	}
+	isUnknown := m.Type == "" && !onDisk
+	if isNetwork(m.Type) || isUnknown {
+		return &m
+	}
+	return nil
+}
+
+// A mountFinder returns the network file system with a procfs.Mount.ID, or nil.
+type mountFinder func(id int) *procfs.Mount
+
+func stream(process procfs.Dir, fd int, find mountFinder) (s Stream, found bool) {
 	flags, mount, ok := process.FDInfo(fd)
-	s = Stream{fd: fd, mount: ms.byID(mount), Writes: flags&unix.O_ACCMODE != unix.O_RDONLY}
-	if !ok || s.mount == "" {
+	if !ok {
 		return Stream{}, false
 	}
+	m := find(mount)
+	if m == nil {
+		return Stream{}, false
+	}
+	s = Stream{fd: fd, mount: m.Point, Writes: flags&unix.O_ACCMODE != unix.O_RDONLY}
 	number := process.FDInode(fd)
 	name, err := os.Readlink(process.FDPath(fd))
-	s.Name, s.ID = name, FileID(fmt.Sprintf("%d %q", mount, cmp.Or(number, name)))
+	s.Name, s.ID = name, FileID(fmt.Sprintf("%d %q", m.Dev, cmp.Or(number, name)))
 	flagsNow, mountNow, _ := process.FDInfo(fd) // a shell replaces its descriptors all the time
 	return s, err == nil && flagsNow == flags && mountNow == mount && process.FDInode(fd) == number
 }
@@ -57,7 +90,7 @@ func (ms Mounts) writtenBy(process procfs.Dir) iter.Seq[Stream] {
 	return func(yield func(Stream) bool) {
 		fds, _ := process.FDs()
 		for _, fd := range fds {
-			s, found := ms.stream(process, fd)
+			s, found := stream(process, fd, ms.byID)
 			if found && s.Writes && !yield(s) {
 				return
 			}
@@ -79,5 +112,23 @@ func (s Stream) Flush() error {
 	if !s.Writes {
 		return nil
 	}
-	return failure(s.Name, writeOut(s.fd))
+	return s.Loss(writeOut(s.fd))
+}
+
+// Loss adds the file's name to the error of a write. It returns nil if another host has only removed the file,
+// which would not fail a write on a local disk either.
+func (s Stream) Loss(err error) error {
+	if errors.Is(err, unix.ESTALE) && s.mount != "" {
+		_, exportErr := look(s.mount, current) // a withdrawn export gives the same error, but its files remain
+		if exportErr == nil {
+			return nil
+		}
+	}
+	return failure(s.Name, err)
+}
+
+// CachedSize returns the size of an open file as this host knows it. It never asks a server of NFS.
+func CachedSize(fd int) (int64, error) {
+	file, err := lookOpen(fd)
+	return file.size, err
 }

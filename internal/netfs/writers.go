@@ -16,9 +16,9 @@ type Writers struct {
 	mounts mountCache
 }
 
-// Find returns the mount point of a file that a descendant of the process root has open for writing, or "".
+// Find returns the path of a file that a descendant of the process root has open for writing, or "".
 // On a host without a network file system, it makes one system call.
-func (w *Writers) Find(root int) (mount string) {
+func (w *Writers) Find(root int) (path string) {
 	ours := w.mounts.get()
 	if len(ours) == 0 {
 		return ""
@@ -38,7 +38,7 @@ func (w *Writers) Find(root int) (mount string) {
 		}
 		for s := range byNamespace[namespace].writtenBy(process) {
 			if !slices.Contains(w.Ignored, s.ID) {
-				return s.mount
+				return s.Name
 			}
 		}
 	}

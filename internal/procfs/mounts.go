@@ -1,8 +1,10 @@
 package procfs
 
 import (
+	"bufio"
 	"errors"
 	"fmt"
+	"os"
 	"strconv"
 	"strings"
 
@@ -36,27 +38,63 @@ func (d Dir) Mounts() ([]Mount, error) {
 	return parseMounts(text)
 }
 
+// FindMount returns the first mount that matches. It reads no further, because a host may have thousands.
+func (d Dir) FindMount(matches func(Mount) bool) (m Mount, found bool, err error) {
+	file, err := os.Open(d.Path("mountinfo"))
+	if err != nil {
+		return Mount{}, false, fmt.Errorf("read the mounts: %w", err)
+	}
+	defer file.Close()
+	lines := bufio.NewScanner(file)
+	lines.Buffer(nil, maxMounts)
+	for lines.Scan() {
+		m, err = parseMount(lines.Text())
+		if err != nil || matches(m) {
+			return m, err == nil, err
+		}
+	}
+	return Mount{}, false, lines.Err()
+}
+
 func parseMounts(text string) (all []Mount, err error) {
 	for line := range strings.Lines(text) {
-		before, after, ok := strings.Cut(strings.TrimSuffix(line, "\n"), " - ")
-		f, g := strings.Split(before, " "), strings.Split(after, " ")
-		if !ok || len(f) < 6 || len(g) < 3 {
-			return nil, fmt.Errorf("%.80q is not a line of mountinfo", line)
+		m, err := parseMount(strings.TrimSuffix(line, "\n"))
+		if err != nil {
+			return nil, err
 		}
-		m := Mount{Root: Unescape(f[3]), Point: Unescape(f[4]), Type: g[0], Source: Unescape(g[1]), Options: g[2]}
-		major, minor, _ := strings.Cut(f[2], ":")
-		var ma, mi uint64
-		var errs [3]error
-		m.ID, errs[0] = strconv.Atoi(f[0])
-		ma, errs[1] = strconv.ParseUint(major, 10, 32)
-		mi, errs[2] = strconv.ParseUint(minor, 10, 32)
-		if err := errors.Join(errs[:]...); err != nil {
-			return nil, fmt.Errorf("%.80q is not a line of mountinfo: %w", line, err)
-		}
-		m.Dev = unix.Mkdev(uint32(ma), uint32(mi))
 		all = append(all, m)
 	}
 	return all, nil
+}
+
+func parseMount(line string) (Mount, error) {
+	before, after, ok := strings.Cut(line, " - ")
+	var f [6]string
+	var g [3]string
+	wordsBefore, wordsAfter := firstWords(f[:], before), firstWords(g[:], after)
+	if !ok || wordsBefore < len(f) || wordsAfter < len(g) {
+		return Mount{}, fmt.Errorf("%.80q is not a line of mountinfo", line)
+	}
+	m := Mount{Root: Unescape(f[3]), Point: Unescape(f[4]), Type: g[0], Source: Unescape(g[1]), Options: g[2]}
+	major, minor, _ := strings.Cut(f[2], ":")
+	var ma, mi uint64
+	var errs [3]error
+	m.ID, errs[0] = strconv.Atoi(f[0])
+	ma, errs[1] = strconv.ParseUint(major, 10, 32)
+	mi, errs[2] = strconv.ParseUint(minor, 10, 32)
+	if err := errors.Join(errs[:]...); err != nil {
+		return Mount{}, fmt.Errorf("%.80q is not a line of mountinfo: %w", line, err)
+	}
+	m.Dev = unix.Mkdev(uint32(ma), uint32(mi))
+	return m, nil
+}
+
+// firstWords fills words from the text without an allocation, and returns how many it has found.
+func firstWords(words []string, text string) (n int) {
+	for more := true; more && n < len(words); n++ {
+		words[n], text, more = strings.Cut(text, " ")
+	}
+	return n
 }
 
 // Unescape decodes octal escapes in a path, such as \040 for a blank.

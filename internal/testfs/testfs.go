@@ -25,12 +25,18 @@ type Mount struct {
 // New mounts the directory export at the directory point, until the end of the test.
 func New(t testing.TB, export, point string) *Mount {
 	t.Helper()
+	return NewWith(t, export, point, "subtype=sshfs")
+}
+
+// NewWith is [New] with other options of mount.fuse(8) in place of the name sshfs.
+func NewWith(t testing.TB, export, point, options string) *Mount {
+	t.Helper()
 	testenv.NeedRoot(t, "only root can mount")
 	_, err := os.Stat("/dev/fuse")
 	if err != nil {
 		testenv.Missing(t, "/dev/fuse")
 	}
-	const options = "subtype=sshfs,attr_timeout=3600,entry_timeout=3600"
+	options += ",attr_timeout=3600,entry_timeout=3600"
 	m := &Mount{point, t, exec.Command(testenv.NeedProgram(t, "bindfs"), "-f", "-o", options, export, point)}
 	err = m.server.Start()
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/internal/netfs"
 	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/internal/reexec"
 	"github.com/lockerd/lockerd/internal/threads"
@@ -137,6 +138,7 @@ type copier struct {
 	permit     *os.File // see enlarge; nil for a pipe of the usual size
 	missing    int      // the bytes that the file has refused
 	cause      error    // of the last refusal
+	removed    bool     // see noteRefusal
 }
 
 // run returns at the end of the pipe.
@@ -174,8 +176,19 @@ func (c *copier) copyPending(buffer []byte) {
 		left -= n
 		written, err := c.file.Write(buffer[:n])
 		if refusal, ok := err.(*os.PathError); ok {
-			c.missing, c.cause = c.missing+n-written, refusal.Err
+			c.noteRefusal(n-written, refusal.Err)
 		}
+	}
+}
+
+// noteRefusal counts the missing bytes, unless another host has removed the file.
+func (c *copier) noteRefusal(size int, cause error) {
+	if cause == unix.ESTALE && !c.removed {
+		streams := netfs.Streams(int(c.file.Fd()))
+		c.removed = len(streams) > 0 && streams[0].Loss(cause) == nil
+	}
+	if !c.removed {
+		c.missing, c.cause = c.missing+size, cause
 	}
 }
 

@@ -1,0 +1,157 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"syscall"
+	"time"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/keep"
+	"github.com/lockerd/lockerd/internal/netfs"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// This file refreshes the files of a job at its grant: see package netfs.
+
+// refreshFiles makes this host's view current for the new hold l, which is nil under the hold of an outer job. It
+// returns a path of --files that may be on a network file system, or "". After a failure, the work must not begin.
+func (s *runState) refreshFiles(ctx context.Context, l *client.Locker, signals <-chan os.Signal) (shared string, f *keep.Failure) {
+	if !mayHaveFileServer() && len(s.files.Paths)+len(s.files.Streams) == 0 {
+		return "", nil
+	}
+	ctx, stop := untilSignal(ctx, signals)
+	var err error
+	if len(s.files.Paths) > 0 {
+		shared, err = s.refreshFully(ctx, l)
+	} else {
+		s.refreshBriefly(ctx, l)
+	}
+	interruption := stop()
+	if err == nil {
+		err = checkStillHeld(l)
+	}
+	switch {
+	case interruption != nil:
+		return "", failure(exitCancelled, interruption)
+	case err == nil:
+		return shared, nil
+	case errors.Is(err, client.ErrLost):
+		return "", failure(exitLost, err)
+	case errors.As(err, new(serverHangs)):
+		return "", &keep.Failure{Status: exitTempFail, Err: err, Listed: true}
+	}
+	err = fmt.Errorf("--files: cannot refresh %s; the work has not begun", transport.Printable(err.Error()))
+	return "", &keep.Failure{Status: exitFiles, Err: err, Listed: true}
+}
+
+// refreshBriefly is for a job without --files, which may not need the file server at all.
+func (s *runState) refreshBriefly(ctx context.Context, l *client.Locker) {
+	ctx, cancel := context.WithTimeout(ctx, briefStall)
+	defer cancel()
+	_, err := s.runRefresh(ctx, func(netfs.Progress) error { return checkStillHeld(l) })
+	if s.log != nil {
+		s.log.unrefreshed = err != nil
+	}
+}
+
+// refreshFully waits as long as it takes, and tells the user and the cluster for what.
+func (s *runState) refreshFully(ctx context.Context, l *client.Locker) (shared string, err error) {
+	slow, note := s.fileWait().slow(), refreshNote{lock: l}
+	defer note.remove()
+	return s.runRefresh(ctx, func(p netfs.Progress) error {
+		err := checkStillHeld(l)
+		if err == nil {
+			err = slow(p)
+		}
+		if err == nil {
+			note.show(ctx, p)
+		}
+		return err
+	})
+}
+
+func (s *runState) runRefresh(ctx context.Context, slow func(netfs.Progress) error) (string, error) {
+	files := s.files.withHelpers()
+	isInner := len(s.outer) > 0 // an earlier error then belongs to the outer job, and must not vanish
+	var shared string
+	err := netfs.Run(ctx, func(t *netfs.Task) (err error) {
+		if !isInner {
+			forgetEarlierFailures(ctx, files.Streams, t)
+		}
+		shared, err = files.Refresh(t)
+		return err
+	}, slow)
+	if err != nil {
+		return "", err
+	}
+	return shared, nil
+}
+
+func checkStillHeld(l *client.Locker) error {
+	if l != nil && !l.Locked() {
+		return fmt.Errorf("%w while lockersh waited for a file server", client.ErrLost)
+	}
+	return nil
+}
+
+// A refreshNote is the warning by which lockctl why explains a slow refresh.
+type refreshNote struct {
+	lock  *client.Locker // nil for no note
+	sent  bool           // the cluster may have a text
+	shown string         // the text that it has confirmed
+}
+
+func (n *refreshNote) show(ctx context.Context, p netfs.Progress) {
+	kind, text := client.WarningCaveat, "the job has not begun, because it still refreshes its --files"
+	if p.Stalled() {
+		kind, text = client.WarningOther, "the job has not begun, because it waits for the file server of "+p.Path
+	}
+	if n.lock == nil || text == n.shown {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, explainTime)
+	defer cancel()
+	n.sent, n.shown = true, ""
+	err := n.lock.WarnOf(ctx, kind, text)
+	if err == nil { // otherwise the next call tries again
+		n.shown = text
+	}
+}
+
+// remove delays the job only briefly. A late removal does no harm, because the cluster orders warnings by their start.
+func (n *refreshNote) remove() {
+	if !n.sent {
+		return
+	}
+	done := make(chan struct{})
+	go func() { // it ends with the client's retries, or with the process
+		defer close(done)
+		_ = n.lock.Warn(context.Background(), "") // it is only for people
+	}()
+	select {
+	case <-done:
+	case <-time.After(explainTime):
+	}
+}
+
+// untilSignal returns a context that a signal ends. The function stop returns why it has ended, or nil.
+func untilSignal(parent context.Context, signals <-chan os.Signal) (ctx context.Context, stop func() error) {
+	ctx, cancel := context.WithCancel(parent)
+	cause := make(chan error, 1)
+	go func() {
+		defer cancel()
+		select {
+		case sig := <-signals:
+			cause <- signalled(sig.(syscall.Signal))
+		case <-ctx.Done():
+			cause <- context.Cause(parent)
+		}
+	}()
+	return ctx, func() error {
+		cancel()
+		return <-cause
+	}
+}
