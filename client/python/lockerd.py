@@ -26,6 +26,7 @@ from typing import cast
 import _socket
 import _thread
 import atexit
+import collections.abc
 import contextlib
 import contextvars
 import copy
@@ -99,6 +100,7 @@ class Unavailable(Error):
 # ---- _times.py: Timeouts and intervals in seconds, and the clock of leases.
 
 _STAGGER = 0.25  # how long a server may be silent before the next one is tried too (RFC 8305)
+_READ_TIME = 0.1  # how long a search waits for client.toml, whose file server may hang
 _CONNECT_TIME = 5  # timeout for connecting and the server's greeting
 _ANSWER_TIME = 10  # timeout for an answer
 _PING_INTERVAL = 3  # time between two pings while the lock is held
@@ -546,6 +548,7 @@ _EXPORT_ADVICE = (
 _Address = Union[str, Tuple[str, int]]  # the path of a UNIX socket, or a host and a port
 _contexts: dict[_Tls, tuple[object, ssl.SSLContext]] = {}  # each with the version of its files
 _learned: dict[object, list[_Address]] = {}  # see _Cluster.learn; a list is replaced, never changed
+_relisted: dict[object, list[_Address]] = {}  # see _Cluster.read_again; likewise
 
 
 class _Tls(NamedTuple):
@@ -597,10 +600,28 @@ class _Cluster(NamedTuple):
     servers: list[_Address]
     source: str  # the option, variable or file that names the servers
     tls: _Tls | None
+    file: str = ""  # the absolute path of source, if that is a file
+    port: str = ""  # for the hosts of that file that name none
+
+    def origin(self) -> object:
+        """Returns a key that is equal for clusters that always have the same servers."""
+        return (*self.servers, self.tls, self.file, self.port)
+
+    def listed(self) -> list[_Address]:
+        """Returns the servers as the source last named them."""
+        return _relisted.get(self.origin(), self.servers)
+
+    def read_again(self) -> None:
+        """Takes over the servers that the file names now. A file that is wrong or names none may be half written."""
+        with contextlib.suppress(ValueError):
+            servers = _servers(_read_config(self.file)[0], self.port, self.file)
+            if len(_relisted) > _MAX_CLUSTERS:
+                _relisted.clear()
+            _relisted[self.origin()] = servers
 
     def learned(self) -> list[_Address]:
         """Returns the further nodes that stopping servers have named, the latest first."""
-        return _learned.get((*self.servers, self.tls), [])
+        return _learned.get((*self.listed(), self.tls), [])
 
     def learn(self, moved: str) -> None:
         """Notes the addresses of a line "moved" for all requests of this process, which may outlast the listed servers."""
@@ -609,10 +630,10 @@ class _Cluster(NamedTuple):
             if re.fullmatch(r"(\[[^]/,]+\]|[^:/,]+):[0-9]+", word) and not word.startswith(("0.0.0.0:", "[::]:")):
                 with contextlib.suppress(ValueError):
                     named += _servers([word], "", "moved")
-        further = [server for server in dict.fromkeys(named + self.learned()) if server not in self.servers]
+        further = [server for server in dict.fromkeys(named + self.learned()) if server not in self.listed()]
         if len(_learned) > _MAX_CLUSTERS:
             _learned.clear()
-        _learned[(*self.servers, self.tls)] = further[:_MAX_LEARNED]
+        _learned[(*self.listed(), self.tls)] = further[:_MAX_LEARNED]
 
 
 def _find_cluster(option: str | Sequence[str] | None) -> _Cluster:
@@ -620,7 +641,8 @@ def _find_cluster(option: str | Sequence[str] | None) -> _Cluster:
     hosts, source = ["localhost"], "IPCLOCKER_HOST"
     credentials: dict[str, str] = {}
     credentials_source = ""
-    for path in _config_files():
+    paths = _config_files()
+    for path in paths:
         listed, files = _read_config(path)
         if listed:
             hosts, source = listed, path
@@ -647,7 +669,10 @@ def _find_cluster(option: str | Sequence[str] | None) -> _Cluster:
         return _Cluster([port], "IPCLOCKER_PORT", tls)
     elif os.environ.get("IPCLOCKER_HOST", "").strip():
         hosts, source = [os.environ["IPCLOCKER_HOST"]], "IPCLOCKER_HOST"
-    return _Cluster(_servers(hosts, "" if port.startswith("/") else port, source), source, tls)
+    port = "" if port.startswith("/") else port
+    cluster = _Cluster(_servers(hosts, port, source), source, tls, os.path.abspath(source) if source in paths else "", port)
+    _relisted.pop(cluster.origin(), None)  # the file may have returned to an earlier list
+    return cluster
 
 
 def _is_configured(option: str | Sequence[str] | None) -> bool:
@@ -895,6 +920,8 @@ class _Connection:
         if word == "moved":
             self._cluster.learn(text)
             raise OSError("the server is stopping")
+        if word.startswith("HTTP/") and not self._greeted:
+            raise _Refusal("this is an HTTP port; name the port for locks, by default 1751")
         if word == "proto":
             self._is_lockerd = True
         elif word == "features":
@@ -1112,6 +1139,7 @@ def _word(what: str, text: object) -> str:
 _T = TypeVar("_T")
 _CLOSED = "connection refused: lockerd is down, or has closed its port for lack of a majority; see lockctl status"
 _failures: dict[_Address, float] = {}  # when each server last failed
+_readings: dict[object, _Background[None]] = {}  # the latest reading of each client.toml, by pid and origin
 
 
 class _Unwanted(Exception):
@@ -1193,11 +1221,13 @@ class _Names:
     """The servers that the user has listed, and those that the cluster has named since."""
 
     def __init__(self, cluster: _Cluster) -> None:
-        self.listed = [_Name(server) for server in cluster.servers]
+        self.listed = [_Name(server) for server in cluster.listed()]
         self._cluster = cluster
         self._learned: dict[_Address, _Name] = {}
 
     def all(self) -> list[_Name]:
+        known = {name.server: name for name in self.listed}
+        self.listed = [known.get(server) or _Name(server) for server in self._cluster.listed()]
         self._learned = {server: self._learned.get(server) or _Name(server) for server in self._cluster.learned()}
         return [*self.listed, *self._learned.values()]
 
@@ -1269,6 +1299,18 @@ class _Servers:
         self.home = _Home(self.names.listed, lease)
         self.problem = "silent"  # the last failure of a server
         self.held = ""  # the granted lock, for warnings
+        self.lacks_descriptor = False  # a connection has failed at the limit on open files
+
+    def read_again(self) -> bool:
+        """Reads the file that has named the servers, and reports whether they have changed."""
+        key, before = (os.getpid(), self.cluster.origin()), self.cluster.listed()
+        reading = _readings.get(key)
+        if self.cluster.file and (not reading or reading.wait(0)):
+            if len(_readings) > _MAX_CLUSTERS:
+                _readings.clear()
+            reading = _readings[key] = _Background(self.cluster.read_again)
+            reading.wait(_READ_TIME)
+        return self.cluster.listed() != before
 
 
 def _note_failure(address: _Address) -> None:
@@ -1364,6 +1406,10 @@ class _Search:
             except OSError as e:
                 self._note(address, e)
             return
+        if not self._latest and not self._only:  # no server of this round has answered
+            changed = self._servers.read_again()
+            if changed:
+                self._refusal = self._closed = ""
         if self._refusal and self._is_lock and not (self.sent or self._open or resolving):
             raise Error(f"cannot use the lock server {self._refusal}")
         if not taken:
@@ -1437,7 +1483,10 @@ class _Search:
         self._note(conn.address, error)
 
     def _note(self, address: _Address, error: OSError) -> None:
-        _note_failure(address)
+        if error.errno in (errno.EMFILE, errno.ENFILE):
+            self._servers.lacks_descriptor = True
+        else:
+            _note_failure(address)
         problem = f"{_show(address)}: {error}"
         if isinstance(error, (ConnectionRefusedError, FileNotFoundError)):
             self._closed = f"{_show(address)}: {_CLOSED}"
@@ -1831,7 +1880,7 @@ class _Family:
         self._retired = False  # it takes no further request
 
         self._names = _Names(cluster)
-        first = cluster.servers[0]
+        first = cluster.listed()[0]
         self._home_until = self._began + _STAGGER if isinstance(first, str) or first[0] == "localhost" else 0
         self._links: dict[_Address, _Link] = {}  # only the thread changes it
         self._old_links: list[_Link] = []  # the ties from before a renewal; only the thread changes it
@@ -2108,7 +2157,7 @@ class _Tie:
         with _families_mutex[0]:
             request = ""
             for family in _families:
-                same = (family.cluster.servers, family.cluster.tls) == (cluster.servers, cluster.tls)
+                same = family.cluster.origin() == cluster.origin()
                 if same and (request := family.join(self)):
                     break
             else:
@@ -2687,9 +2736,10 @@ class _Request:
 
     def give_back(self, patience: float) -> None:
         """Sends UNLOCK. Without a fence, it ends a waiter or a hold, and makes the cluster refuse a late LOCK."""
+        self.servers.lacks_descriptor = False
         if self.fence and self.terms.secret:
             with contextlib.suppress(Error):  # usually the reservation has ended already
-                self.use_ticket("UNRESERVE", patience)
+                self.use_ticket("UNRESERVE", patience, check=self._spare_descriptor)
             return
         target = f"fence {self.fence}" if self.fence else f"request {self.id}"
         if self._first.status is not None:
@@ -2697,12 +2747,24 @@ class _Request:
         elif (self.terms.once or self._call.reports) and not self._first.fence:
             target += "\nexit none"  # the work has never begun, so it is no run
         final = ("lost",) if self.fence else _FINAL_ERRORS  # a server that refuses the LOCK refuses its withdrawal too
-        conn, reply = _Search(self.servers, lambda _: f"{self._settings}{target}\nUNLOCK\n", final=final).run(patience)
+        text = f"{self._settings}{target}\nUNLOCK\n"
+        conn, reply = _Search(self.servers, lambda _: text, lambda: self._spare_descriptor(text), final).run(patience)
         conn.close()
         # The cause "owner" means that an earlier copy of this UNLOCK has ended the hold.
         if reply.error == "lost" and conn.cause != "owner":
             self.cause = conn.cause or "unknown"
             self.lost.set()
+
+    def _spare_descriptor(self, release: str = "") -> None:
+        """At the limit on open files, sends the release on the hold's own connection, and closes that.
+
+        After interrupt(), that connection cannot bring the answer. So the search repeats the release with the free
+        descriptor. If another thread takes the descriptor first, only the confirmation is late.
+        """
+        if self.servers.lacks_descriptor and self._conn:
+            self._conn.send(release)
+            self._conn.is_alive()  # this sends the text
+            self._switch(None)
 
     def bequeath(self) -> int | None:
         """Returns the descriptor of the anchor, with which a new child keeps the hold if this host has a node."""
@@ -3302,8 +3364,8 @@ class _Use:
 
     def _holds(self) -> list[tuple[_Use, _Request]]:
         """Returns the holds of this process in the same cluster."""
-        servers = set(self.lock._cluster.servers)
-        requests = [r for r in _requests.copy() if r.holds() and servers.intersection(r.cluster.servers)]
+        servers = set(self.lock._cluster.listed())
+        requests = [r for r in _requests.copy() if r.holds() and servers.intersection(r.cluster.listed())]
         return [(use, r) for r in requests for use in r.uses if isinstance(use, _Use) and use.fence and use.is_open()]
 
     def _reenter(self) -> bool:
@@ -3453,6 +3515,69 @@ class _Turns:
         uses = [use for use in uses if use.serial > failed]
         found = [use for use in reversed(uses) if use.fence] or [use for use in uses if not use.block]
         return found[0] if found else None
+
+
+# ---- _decorator.py: A Lock as a decorator.
+
+# The classes of work that runs beside its caller: the module, the name, and whether the work goes on.
+_CONCURRENT: tuple[tuple[str, str, Callable[[Any], object]], ...] = (
+    ("asyncio", "Future", lambda future: not future.done()),
+    ("concurrent.futures", "Future", lambda future: not future.done()),
+    ("multiprocessing.pool", "AsyncResult", lambda result: not result.ready()),
+    ("subprocess", "Popen", lambda process: process.returncode is None),
+    ("threading", "Thread", lambda thread: thread.is_alive()),
+)
+
+
+def _decorate(lock: Lock, function: Callable[..., Any]) -> Callable[..., Any]:
+    import inspect
+
+    if inspect.isasyncgenfunction(function):
+        raise TypeError('a Lock cannot decorate an asynchronous generator; use "async with" in its body')
+    warned = False
+
+    def checked(result: object) -> object:
+        """It only warns. To keep the lock for the result would block others for ever if nobody uses that result."""
+        nonlocal warned
+        if not warned and _is_unfinished(result):
+            warned = True
+            _log.warning(
+                "lockerd: %s has returned unfinished work (%s), which will run without the lock %s;"
+                ' put the Lock directly above the def that does the work, or use "with" there',
+                getattr(function, "__qualname__", type(function).__name__),
+                type(result).__name__,
+                lock.name,
+            )
+        return result
+
+    def plain(*args: Any, **kwargs: Any) -> Any:
+        with lock:
+            return checked(function(*args, **kwargs))
+
+    def generator(*args: Any, **kwargs: Any) -> Any:
+        with lock:
+            return checked((yield from function(*args, **kwargs)))
+
+    async def coroutine(*args: Any, **kwargs: Any) -> Any:
+        async with lock:
+            return checked(await function(*args, **kwargs))
+
+    wrapper = generator if inspect.isgeneratorfunction(function) else plain
+    return functools.wraps(function)(coroutine if inspect.iscoroutinefunction(function) else wrapper)
+
+
+def _is_unfinished(result: object) -> bool:
+    """Reports whether a value stands for work that has yet to run. It asks the class, so that it wakes no lazy proxy."""
+    kind, abc = type(result), collections.abc
+    for module, name, goes_on in _CONCURRENT:
+        known = getattr(sys.modules.get(module), name, None)
+        if known in kind.__mro__:
+            return bool(goes_on(result))
+    if issubclass(kind, (abc.Awaitable, abc.Generator, abc.AsyncGenerator, map, filter)):
+        return True
+    # Files, connections and paths are context managers too, but only to be closed.
+    is_resource = hasattr(kind, "close") or hasattr(kind, "aclose") or issubclass(kind, (os.PathLike, memoryview))
+    return not is_resource and (hasattr(kind, "__enter__") or hasattr(kind, "__aenter__"))
 
 
 # ---- _lock.py: The class Lock.
@@ -3775,25 +3900,7 @@ class Lock:
 
     def __call__(self, function: _Function) -> _Function:
         """Decorates a function, a generator function or a coroutine function: each call runs under the lock."""
-        import inspect
-
-        if inspect.isasyncgenfunction(function):
-            raise TypeError('a Lock cannot decorate an asynchronous generator; use "async with" in its body')
-
-        def plain(*args: Any, **kwargs: Any) -> Any:
-            with self:
-                return function(*args, **kwargs)
-
-        def generator(*args: Any, **kwargs: Any) -> Any:
-            with self:
-                return (yield from function(*args, **kwargs))
-
-        async def coroutine(*args: Any, **kwargs: Any) -> Any:
-            async with self:
-                return await function(*args, **kwargs)
-
-        wrapper = generator if inspect.isgeneratorfunction(function) else plain
-        return cast(_Function, functools.wraps(function)(coroutine if inspect.iscoroutinefunction(function) else wrapper))
+        return cast(_Function, _decorate(self, function))
 
     def _to_release(self, status: int | None) -> _Use | None:
         use = self._turns.to_release()
@@ -3821,7 +3928,8 @@ def _exit_status(exception: object) -> int:
 
 # The client has four layers. Each imports only from itself and from those below it:
 #
-#   _lock, _uses, _blocks, _barrier             what the program wants; runs in the program's threads
+#   _lock, _uses, _blocks, _barrier,            what the program wants; runs in the program's threads
+#   _decorator
 #   _children, _request, _tie, _outer, _terms   one thread for each request, which makes the cluster agree with that
 #   _search, _connection                        finding a server, and the wire protocol
 #   _config, _toml, _host, _threads, _times,    the configuration, and helpers

@@ -29,6 +29,7 @@ _EXPORT_ADVICE = (
 _Address = Union[str, Tuple[str, int]]  # the path of a UNIX socket, or a host and a port
 _contexts: dict[_Tls, tuple[object, ssl.SSLContext]] = {}  # each with the version of its files
 _learned: dict[object, list[_Address]] = {}  # see _Cluster.learn; a list is replaced, never changed
+_relisted: dict[object, list[_Address]] = {}  # see _Cluster.read_again; likewise
 
 
 class _Tls(NamedTuple):
@@ -80,10 +81,28 @@ class _Cluster(NamedTuple):
     servers: list[_Address]
     source: str  # the option, variable or file that names the servers
     tls: _Tls | None
+    file: str = ""  # the absolute path of source, if that is a file
+    port: str = ""  # for the hosts of that file that name none
+
+    def origin(self) -> object:
+        """Returns a key that is equal for clusters that always have the same servers."""
+        return (*self.servers, self.tls, self.file, self.port)
+
+    def listed(self) -> list[_Address]:
+        """Returns the servers as the source last named them."""
+        return _relisted.get(self.origin(), self.servers)
+
+    def read_again(self) -> None:
+        """Takes over the servers that the file names now. A file that is wrong or names none may be half written."""
+        with contextlib.suppress(ValueError):
+            servers = _servers(_read_config(self.file)[0], self.port, self.file)
+            if len(_relisted) > _MAX_CLUSTERS:
+                _relisted.clear()
+            _relisted[self.origin()] = servers
 
     def learned(self) -> list[_Address]:
         """Returns the further nodes that stopping servers have named, the latest first."""
-        return _learned.get((*self.servers, self.tls), [])
+        return _learned.get((*self.listed(), self.tls), [])
 
     def learn(self, moved: str) -> None:
         """Notes the addresses of a line "moved" for all requests of this process, which may outlast the listed servers."""
@@ -92,10 +111,10 @@ class _Cluster(NamedTuple):
             if re.fullmatch(r"(\[[^]/,]+\]|[^:/,]+):[0-9]+", word) and not word.startswith(("0.0.0.0:", "[::]:")):
                 with contextlib.suppress(ValueError):
                     named += _servers([word], "", "moved")
-        further = [server for server in dict.fromkeys(named + self.learned()) if server not in self.servers]
+        further = [server for server in dict.fromkeys(named + self.learned()) if server not in self.listed()]
         if len(_learned) > _MAX_CLUSTERS:
             _learned.clear()
-        _learned[(*self.servers, self.tls)] = further[:_MAX_LEARNED]
+        _learned[(*self.listed(), self.tls)] = further[:_MAX_LEARNED]
 
 
 def _find_cluster(option: str | Sequence[str] | None) -> _Cluster:
@@ -103,7 +122,8 @@ def _find_cluster(option: str | Sequence[str] | None) -> _Cluster:
     hosts, source = ["localhost"], "IPCLOCKER_HOST"
     credentials: dict[str, str] = {}
     credentials_source = ""
-    for path in _config_files():
+    paths = _config_files()
+    for path in paths:
         listed, files = _read_config(path)
         if listed:
             hosts, source = listed, path
@@ -130,7 +150,10 @@ def _find_cluster(option: str | Sequence[str] | None) -> _Cluster:
         return _Cluster([port], "IPCLOCKER_PORT", tls)
     elif os.environ.get("IPCLOCKER_HOST", "").strip():
         hosts, source = [os.environ["IPCLOCKER_HOST"]], "IPCLOCKER_HOST"
-    return _Cluster(_servers(hosts, "" if port.startswith("/") else port, source), source, tls)
+    port = "" if port.startswith("/") else port
+    cluster = _Cluster(_servers(hosts, port, source), source, tls, os.path.abspath(source) if source in paths else "", port)
+    _relisted.pop(cluster.origin(), None)  # the file may have returned to an earlier list
+    return cluster
 
 
 def _is_configured(option: str | Sequence[str] | None) -> bool:

@@ -189,6 +189,8 @@ class _Connection:
         if word == "moved":
             self._cluster.learn(text)
             raise OSError("the server is stopping")
+        if word.startswith("HTTP/") and not self._greeted:
+            raise _Refusal("this is an HTTP port; name the port for locks, by default 1751")
         if word == "proto":
             self._is_lockerd = True
         elif word == "features":

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import copy
-import functools
 import os
 import re
 import threading
@@ -12,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Callable, NamedTuple, Sequence, TypeVar, 
 from ._blocks import _Block, _calling_frame, _TrackedExit
 from ._config import _find_cluster
 from ._connection import _encode
+from ._decorator import _decorate
 from ._errors import Error
 from ._host import _is_uwsgi_master
 from ._request import _Request, _requests
@@ -353,25 +353,7 @@ class Lock:
 
     def __call__(self, function: _Function) -> _Function:
         """Decorates a function, a generator function or a coroutine function: each call runs under the lock."""
-        import inspect
-
-        if inspect.isasyncgenfunction(function):
-            raise TypeError('a Lock cannot decorate an asynchronous generator; use "async with" in its body')
-
-        def plain(*args: Any, **kwargs: Any) -> Any:
-            with self:
-                return function(*args, **kwargs)
-
-        def generator(*args: Any, **kwargs: Any) -> Any:
-            with self:
-                return (yield from function(*args, **kwargs))
-
-        async def coroutine(*args: Any, **kwargs: Any) -> Any:
-            async with self:
-                return await function(*args, **kwargs)
-
-        wrapper = generator if inspect.isgeneratorfunction(function) else plain
-        return cast(_Function, functools.wraps(function)(coroutine if inspect.iscoroutinefunction(function) else wrapper))
+        return cast(_Function, _decorate(self, function))
 
     def _to_release(self, status: int | None) -> _Use | None:
         use = self._turns.to_release()

@@ -546,9 +546,10 @@ class _Request:
 
     def give_back(self, patience: float) -> None:
         """Sends UNLOCK. Without a fence, it ends a waiter or a hold, and makes the cluster refuse a late LOCK."""
+        self.servers.lacks_descriptor = False
         if self.fence and self.terms.secret:
             with contextlib.suppress(Error):  # usually the reservation has ended already
-                self.use_ticket("UNRESERVE", patience)
+                self.use_ticket("UNRESERVE", patience, check=self._spare_descriptor)
             return
         target = f"fence {self.fence}" if self.fence else f"request {self.id}"
         if self._first.status is not None:
@@ -556,12 +557,24 @@ class _Request:
         elif (self.terms.once or self._call.reports) and not self._first.fence:
             target += "\nexit none"  # the work has never begun, so it is no run
         final = ("lost",) if self.fence else _FINAL_ERRORS  # a server that refuses the LOCK refuses its withdrawal too
-        conn, reply = _Search(self.servers, lambda _: f"{self._settings}{target}\nUNLOCK\n", final=final).run(patience)
+        text = f"{self._settings}{target}\nUNLOCK\n"
+        conn, reply = _Search(self.servers, lambda _: text, lambda: self._spare_descriptor(text), final).run(patience)
         conn.close()
         # The cause "owner" means that an earlier copy of this UNLOCK has ended the hold.
         if reply.error == "lost" and conn.cause != "owner":
             self.cause = conn.cause or "unknown"
             self.lost.set()
+
+    def _spare_descriptor(self, release: str = "") -> None:
+        """At the limit on open files, sends the release on the hold's own connection, and closes that.
+
+        After interrupt(), that connection cannot bring the answer. So the search repeats the release with the free
+        descriptor. If another thread takes the descriptor first, only the confirmation is late.
+        """
+        if self.servers.lacks_descriptor and self._conn:
+            self._conn.send(release)
+            self._conn.is_alive()  # this sends the text
+            self._switch(None)
 
     def bequeath(self) -> int | None:
         """Returns the descriptor of the anchor, with which a new child keeps the hold if this host has a node."""

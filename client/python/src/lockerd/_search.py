@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import _socket
+import errno
 import itertools
 import math
+import os
 import random
 import re
 import socket
@@ -12,16 +14,17 @@ import threading
 import time
 from typing import Any, Callable, Generic, Sequence, Tuple, TypeVar, cast
 
-from ._config import _Address, _Cluster
+from ._config import _MAX_CLUSTERS, _Address, _Cluster
 from ._connection import _Connection, _poll, _Refusal, _Reply, _show
 from ._errors import Error, Unavailable, _log
 from ._host import _is_green
 from ._threads import _start_thread
-from ._times import _ANSWER_TIME, _CONNECT_TIME, _HOME_PATIENCE, _HOME_PAUSE, _STAGGER, _TICK
+from ._times import _ANSWER_TIME, _CONNECT_TIME, _HOME_PATIENCE, _HOME_PAUSE, _READ_TIME, _STAGGER, _TICK
 
 _T = TypeVar("_T")
 _CLOSED = "connection refused: lockerd is down, or has closed its port for lack of a majority; see lockctl status"
 _failures: dict[_Address, float] = {}  # when each server last failed
+_readings: dict[object, _Background[None]] = {}  # the latest reading of each client.toml, by pid and origin
 
 
 class _Unwanted(Exception):
@@ -103,11 +106,13 @@ class _Names:
     """The servers that the user has listed, and those that the cluster has named since."""
 
     def __init__(self, cluster: _Cluster) -> None:
-        self.listed = [_Name(server) for server in cluster.servers]
+        self.listed = [_Name(server) for server in cluster.listed()]
         self._cluster = cluster
         self._learned: dict[_Address, _Name] = {}
 
     def all(self) -> list[_Name]:
+        known = {name.server: name for name in self.listed}
+        self.listed = [known.get(server) or _Name(server) for server in self._cluster.listed()]
         self._learned = {server: self._learned.get(server) or _Name(server) for server in self._cluster.learned()}
         return [*self.listed, *self._learned.values()]
 
@@ -179,6 +184,18 @@ class _Servers:
         self.home = _Home(self.names.listed, lease)
         self.problem = "silent"  # the last failure of a server
         self.held = ""  # the granted lock, for warnings
+        self.lacks_descriptor = False  # a connection has failed at the limit on open files
+
+    def read_again(self) -> bool:
+        """Reads the file that has named the servers, and reports whether they have changed."""
+        key, before = (os.getpid(), self.cluster.origin()), self.cluster.listed()
+        reading = _readings.get(key)
+        if self.cluster.file and (not reading or reading.wait(0)):
+            if len(_readings) > _MAX_CLUSTERS:
+                _readings.clear()
+            reading = _readings[key] = _Background(self.cluster.read_again)
+            reading.wait(_READ_TIME)
+        return self.cluster.listed() != before
 
 
 def _note_failure(address: _Address) -> None:
@@ -274,6 +291,10 @@ class _Search:
             except OSError as e:
                 self._note(address, e)
             return
+        if not self._latest and not self._only:  # no server of this round has answered
+            changed = self._servers.read_again()
+            if changed:
+                self._refusal = self._closed = ""
         if self._refusal and self._is_lock and not (self.sent or self._open or resolving):
             raise Error(f"cannot use the lock server {self._refusal}")
         if not taken:
@@ -347,7 +368,10 @@ class _Search:
         self._note(conn.address, error)
 
     def _note(self, address: _Address, error: OSError) -> None:
-        _note_failure(address)
+        if error.errno in (errno.EMFILE, errno.ENFILE):
+            self._servers.lacks_descriptor = True
+        else:
+            _note_failure(address)
         problem = f"{_show(address)}: {error}"
         if isinstance(error, (ConnectionRefusedError, FileNotFoundError)):
             self._closed = f"{_show(address)}: {_CLOSED}"

@@ -143,7 +143,7 @@ class _Family:
         self._retired = False  # it takes no further request
 
         self._names = _Names(cluster)
-        first = cluster.servers[0]
+        first = cluster.listed()[0]
         self._home_until = self._began + _STAGGER if isinstance(first, str) or first[0] == "localhost" else 0
         self._links: dict[_Address, _Link] = {}  # only the thread changes it
         self._old_links: list[_Link] = []  # the ties from before a renewal; only the thread changes it
@@ -420,7 +420,7 @@ class _Tie:
         with _families_mutex[0]:
             request = ""
             for family in _families:
-                same = (family.cluster.servers, family.cluster.tls) == (cluster.servers, cluster.tls)
+                same = family.cluster.origin() == cluster.origin()
                 if same and (request := family.join(self)):
                     break
             else:

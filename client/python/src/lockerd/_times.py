@@ -8,6 +8,7 @@ import time
 from typing import Callable, Iterator
 
 _STAGGER = 0.25  # how long a server may be silent before the next one is tried too (RFC 8305)
+_READ_TIME = 0.1  # how long a search waits for client.toml, whose file server may hang
 _CONNECT_TIME = 5  # timeout for connecting and the server's greeting
 _ANSWER_TIME = 10  # timeout for an answer
 _PING_INTERVAL = 3  # time between two pings while the lock is held

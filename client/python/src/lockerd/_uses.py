@@ -187,8 +187,8 @@ class _Use:
 
     def _holds(self) -> list[tuple[_Use, _Request]]:
         """Returns the holds of this process in the same cluster."""
-        servers = set(self.lock._cluster.servers)
-        requests = [r for r in _requests.copy() if r.holds() and servers.intersection(r.cluster.servers)]
+        servers = set(self.lock._cluster.listed())
+        requests = [r for r in _requests.copy() if r.holds() and servers.intersection(r.cluster.listed())]
         return [(use, r) for r in requests for use in r.uses if isinstance(use, _Use) and use.fence and use.is_open()]
 
     def _reenter(self) -> bool:

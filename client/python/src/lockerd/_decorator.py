@@ -1,0 +1,74 @@
+"""A Lock as a decorator."""
+
+from __future__ import annotations
+
+import collections.abc
+import functools
+import os
+import sys
+from typing import TYPE_CHECKING, Any, Callable
+
+from ._errors import _log
+
+if TYPE_CHECKING:
+    from ._lock import Lock
+
+# The classes of work that runs beside its caller: the module, the name, and whether the work goes on.
+_CONCURRENT: tuple[tuple[str, str, Callable[[Any], object]], ...] = (
+    ("asyncio", "Future", lambda future: not future.done()),
+    ("concurrent.futures", "Future", lambda future: not future.done()),
+    ("multiprocessing.pool", "AsyncResult", lambda result: not result.ready()),
+    ("subprocess", "Popen", lambda process: process.returncode is None),
+    ("threading", "Thread", lambda thread: thread.is_alive()),
+)
+
+
+def _decorate(lock: Lock, function: Callable[..., Any]) -> Callable[..., Any]:
+    import inspect
+
+    if inspect.isasyncgenfunction(function):
+        raise TypeError('a Lock cannot decorate an asynchronous generator; use "async with" in its body')
+    warned = False
+
+    def checked(result: object) -> object:
+        """It only warns. To keep the lock for the result would block others for ever if nobody uses that result."""
+        nonlocal warned
+        if not warned and _is_unfinished(result):
+            warned = True
+            _log.warning(
+                "lockerd: %s has returned unfinished work (%s), which will run without the lock %s;"
+                ' put the Lock directly above the def that does the work, or use "with" there',
+                getattr(function, "__qualname__", type(function).__name__),
+                type(result).__name__,
+                lock.name,
+            )
+        return result
+
+    def plain(*args: Any, **kwargs: Any) -> Any:
+        with lock:
+            return checked(function(*args, **kwargs))
+
+    def generator(*args: Any, **kwargs: Any) -> Any:
+        with lock:
+            return checked((yield from function(*args, **kwargs)))
+
+    async def coroutine(*args: Any, **kwargs: Any) -> Any:
+        async with lock:
+            return checked(await function(*args, **kwargs))
+
+    wrapper = generator if inspect.isgeneratorfunction(function) else plain
+    return functools.wraps(function)(coroutine if inspect.iscoroutinefunction(function) else wrapper)
+
+
+def _is_unfinished(result: object) -> bool:
+    """Reports whether a value stands for work that has yet to run. It asks the class, so that it wakes no lazy proxy."""
+    kind, abc = type(result), collections.abc
+    for module, name, goes_on in _CONCURRENT:
+        known = getattr(sys.modules.get(module), name, None)
+        if known in kind.__mro__:
+            return bool(goes_on(result))
+    if issubclass(kind, (abc.Awaitable, abc.Generator, abc.AsyncGenerator, map, filter)):
+        return True
+    # Files, connections and paths are context managers too, but only to be closed.
+    is_resource = hasattr(kind, "close") or hasattr(kind, "aclose") or issubclass(kind, (os.PathLike, memoryview))
+    return not is_resource and (hasattr(kind, "__enter__") or hasattr(kind, "__aenter__"))
