@@ -18,19 +18,23 @@ import (
 const defaultPort = "1751"
 
 // endpoints completes o from the configuration files and the environment. It returns the addresses
-// of the servers, in the order in which to try them.
-func (o *Options) endpoints() ([]string, error) {
+// of the servers, in the order in which to try them, and the file that names them, if any.
+func (o *Options) endpoints() (list []string, file string, err error) {
 	if o.Dial != nil {
-		return []string{"the local socket"}, nil
+		return []string{"the local socket"}, "", nil
 	}
 	config, err := clientconfig.Load()
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
 	if err := o.loadCredentials(config.Keys); err != nil {
-		return nil, err
+		return nil, "", err
 	}
-	return o.addresses(config.Servers)
+	if len(o.Hosts) == 0 {
+		file = config.ServersFile
+	}
+	list, err = o.addresses(config.Servers)
+	return list, file, err
 }
 
 // addresses returns the servers that o names, or else the configured ones.

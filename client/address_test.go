@@ -75,7 +75,7 @@ func TestEndpoints(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Setenv("IPCLOCKER_HOST", tc.envHost)
 			t.Setenv("IPCLOCKER_PORT", tc.envPort)
-			list, err := tc.o.endpoints()
+			list, _, err := tc.o.endpoints()
 			if tc.err != "" {
 				if err == nil || !strings.Contains(err.Error(), tc.err) {
 					t.Errorf("got error %v, want %q", err, tc.err)

@@ -179,6 +179,9 @@ func Do(ctx context.Context, name string, work func(ctx context.Context, h *Hold
 		return err
 	}
 	c, _ := defaultClients.LoadOrStore(fresh.base.cluster(), fresh)
+	if c != fresh {
+		c.(*Client).base.relist(fresh.base.servers.Names()) // client.toml may have returned to an earlier list
+	}
 	return c.(*Client).Do(ctx, name, work, options...)
 }
 

@@ -112,15 +112,18 @@ func (o *Options) tlsFor(at endpoint) *tls.Config {
 
 func (c *conn) read() {
 	defer close(c.replies)
-	in := &countingReader{Reader: c.nc}
+	in := &startReader{Reader: c.nc}
 	r := transport.NewReplyReader(in)
 	for {
 		reply, err := r.Next()
 		if err == io.EOF {
 			err = errServerClosed
-			if in.read == 0 {
+			if in.size == 0 {
 				err = errClosedWithoutReply
 			}
+		}
+		if string(in.start[:]) == httpStart {
+			err = errHTTPPort
 		}
 		if err != nil {
 			c.err = err
@@ -130,15 +133,19 @@ func (c *conn) read() {
 	}
 }
 
-// countingReader counts the bytes that are read.
-type countingReader struct {
+// httpStart begins every answer of a web server.
+const httpStart = "HTTP/"
+
+// startReader keeps the first bytes that are read.
+type startReader struct {
 	io.Reader
-	read int
+	start [len(httpStart)]byte
+	size  int
 }
 
-func (r *countingReader) Read(b []byte) (int, error) {
+func (r *startReader) Read(b []byte) (int, error) {
 	n, err := r.Reader.Read(b)
-	r.read += n
+	r.size += copy(r.start[r.size:], b[:n])
 	return n, err
 }
 
@@ -234,6 +241,7 @@ func (c *conn) next(ctx context.Context, deadline time.Time) (transport.Reply, e
 
 var (
 	errSilent             = errors.New("no answer in time")
+	errHTTPPort           = errors.New("this is an HTTP port; name the port for locks, by default " + defaultPort)
 	errServerClosed       = errors.New("the server closed the connection")
 	errClosedWithoutReply = fmt.Errorf("%w and sent nothing", errServerClosed)
 )

@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -67,6 +68,10 @@ func (o *Options) secure(ctx context.Context, nc net.Conn, at endpoint) (net.Con
 	conn, err := o.creds.Connect(ctx, nc, keys.Agent)
 	if err == nil {
 		return conn, nil
+	}
+	record, _ := errors.AsType[tls.RecordHeaderError](err)
+	if string(record.RecordHeader[:]) == httpStart {
+		return nil, fmt.Errorf("lock server %v: %w", at, errHTTPPort)
 	}
 	if stale != nil {
 		err = fmt.Errorf("%w; the keys could not be read again: %w", err, stale)

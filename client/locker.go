@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -47,6 +48,7 @@ type Locker struct {
 // commons is the part of a Locker that all Lockers of a Client share.
 type commons struct {
 	servers   servers
+	listing   listing
 	home      home
 	host      string               // this host's name: see FQDN
 	boot      string               // the scope in which Options.PID is valid: see pidprobe.Here
@@ -75,11 +77,15 @@ func New(o Options) (*Locker, error) {
 	if err := o.setDefaults(); err != nil {
 		return nil, err
 	}
-	list, err := o.endpoints()
+	list, file, err := o.endpoints()
 	if err != nil {
 		return nil, err
 	}
 	c := &commons{servers: servers{seek.NewList(list)}, host: FQDN(), boot: pidprobe.Here()}
+	c.listing.names = list
+	if file != "" {
+		c.listing.path, _ = filepath.Abs(file) // it fails only without a working directory, and then so does the reading
+	}
 	if first := c.servers.first(); first.IsLocal() {
 		c.home.name = first.Name
 	}

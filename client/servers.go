@@ -60,7 +60,8 @@ func (l *Locker) tryServers(ctx context.Context, r *retries, open connector, f f
 			err = fmt.Errorf("%w; the servers are down or out of reach, or have closed their ports for lack of a majority: see lockctl status", err)
 		}
 		pause, report, ok := r.next()
-		if !ok || !r.urgent() && keys.Refused(err) { // a refused key would be refused again
+		wouldRecur := keys.Refused(err) || errors.Is(err, errHTTPPort) && len(l.servers.Names()) == 1
+		if !ok || !r.urgent() && wouldRecur {
 			err = fmt.Errorf("%w at %v: %w", ErrNoServer, l.servers, err)
 			if l.opts.Hooks.Down != nil {
 				l.opts.Hooks.Down(err)
@@ -94,7 +95,26 @@ func (l *Locker) tryEachOnce(ctx context.Context, open connector, f func(*conn) 
 }
 
 // tryEachFrom is like tryEachOnce, but begins with the server first, unless that is zero.
-func (l *Locker) tryEachFrom(ctx context.Context, first endpoint, open connector, f func(*conn) error) (err error) {
+// If no server answers, and client.toml has come to name others, it tries those too.
+func (l *Locker) tryEachFrom(ctx context.Context, first endpoint, open connector, f func(*conn) error) error {
+	version, answered := l.listing.version(), false
+	err := l.tryListed(ctx, first, open, func(c *conn) error {
+		err := f(c)
+		answered = err == nil || c.proto != 0 && !errors.Is(err, errAgain)
+		return err
+	})
+	if answered {
+		return err
+	}
+	l.readAgain(ctx) // also after the end of ctx: silent servers may outlast every call
+	if errors.Is(err, errAgain) && l.listing.version() != version {
+		return l.tryListed(ctx, endpoint{}, open, f)
+	}
+	return err
+}
+
+// tryListed is one round over the present list.
+func (l *Locker) tryListed(ctx context.Context, first endpoint, open connector, f func(*conn) error) (err error) {
 	if l.servers.Single() { // with no choice, the round trip of a race would be wasted
 		var c *conn
 		if c, err = open(ctx, l.servers.first(), &l.opts); err == nil {

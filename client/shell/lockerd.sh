@@ -445,6 +445,7 @@ ld_on_line() {
 	proto) ld_contact=1 ld_due=$((ld_now + ld_answer_time * 2)) ;;
 	print_waiting) ld_why="it is held by $ld_rest" && ld_on_served ;;
 	moved) ld_next "the server is stopping" ;;
+	HTTP/*) ld_next "this is an HTTP port; name the port for locks, by default 1751" ;;
 	owner) ld_owner=$ld_rest ;;
 	locked) ld_locked=$ld_rest ;;
 	lockname) ld_granted=$ld_rest ;;

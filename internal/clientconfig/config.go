@@ -39,6 +39,8 @@ type Config struct {
 	Source   string   // the file or the variable that Servers and HTTP come from
 	Keys     keys.Files
 	Lockersh []Default
+
+	ServersFile string // the file that Servers come from; "" for a variable
 }
 
 // Default is an entry of the table [lockersh]. Only lockersh can check its name and its value.
@@ -75,6 +77,7 @@ func load(system string) (c Config, err error) {
 		if err != nil {
 			return Config{}, err
 		}
+		layer.ServersFile = path
 		c.overlay(layer)
 	}
 	c.overlay(Config{Keys: keys.FromEnvironment(os.Getenv)})
@@ -119,6 +122,12 @@ func expandHome(path string) string {
 	return path
 }
 
+// ReadServers returns the servers that one file names.
+func ReadServers(path string) ([]string, error) {
+	c, err := readFile(path)
+	return c.Servers, err
+}
+
 func readFile(path string) (Config, error) {
 	var text []byte
 	f, err := os.Open(path)
@@ -138,7 +147,7 @@ func readFile(path string) (Config, error) {
 // overlay applies a later source.
 func (c *Config) overlay(later Config) {
 	if later.Servers != nil {
-		c.Servers = later.Servers
+		c.Servers, c.ServersFile = later.Servers, later.ServersFile
 	}
 	if later.Servers != nil || later.HTTP != nil {
 		c.HTTP, c.Source = later.HTTP, later.Source

@@ -52,12 +52,20 @@ type List struct {
 // NewList returns a list of names, each host:port or the path of a UNIX socket.
 func NewList(names []string) *List {
 	l := &List{lookup: net.DefaultResolver.LookupIPAddr}
+	l.Replace(names)
+	return l
+}
+
+// Replace puts names in place of all present ones.
+func (l *List) Replace(names []string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.names = nil
 	for _, name := range names {
 		if !slices.Contains(l.names, name) {
 			l.names = append(l.names, name)
 		}
 	}
-	return l
 }
 
 // Names returns the names in their current order.
