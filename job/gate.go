@@ -150,7 +150,7 @@ func Replace(argv, changes []string, inherited *os.File) error {
 	if inherited != nil {
 		fd = int(inherited.Fd())
 	}
-	return &StartError{Name: argv[0], Err: execute(path, argv, changes, fd)}
+	return startError(argv[0], execute(path, argv, changes, fd))
 }
 
 // reportError sends the errno of err to the parent, and returns an exit status.

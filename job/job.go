@@ -358,7 +358,7 @@ func (j *Job) OpenOrReport(changes []string, inherited *os.File, undo func(error
 		err = openGate(j.gate, append(renamePID(os.Getpid(), j.pid), changes...), inherited, func() { w = j.takeOver() })
 	}
 	if err != nil && !errors.Is(err, ErrGateEnded) {
-		undo(&StartError{Name: j.opts.Argv[0], Err: err})
+		undo(startError(j.opts.Argv[0], err))
 		_ = syscall.Kill(j.pid, syscall.SIGKILL)
 	}
 	if j.link == nil {
@@ -371,7 +371,7 @@ func (j *Job) OpenOrReport(changes []string, inherited *os.File, undo func(error
 	}
 	if err != nil {
 		<-j.done
-		return &StartError{Name: j.opts.Argv[0], Err: j.whyEnded(err)}
+		return startError(j.opts.Argv[0], j.whyEnded(err))
 	}
 	return nil
 }

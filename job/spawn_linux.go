@@ -23,7 +23,7 @@ func Spawn(argv []string, files [3]*os.File) (pid int, err error) {
 		Sys:   &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL},
 	}
 	if pid, err = forkCommand(path, argv, attr); err != nil {
-		return 0, &StartError{Name: argv[0], Err: err}
+		return 0, startError(argv[0], err)
 	}
 	return pid, nil
 }

@@ -9,6 +9,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/badstart"
 )
 
 // Exit statuses of a shell for a command that does not run (POSIX.1-2024, 2.8.2).
@@ -25,6 +27,28 @@ type StartError struct {
 
 func (e *StartError) Error() string { return fmt.Sprintf("cannot run %q: %v", e.Name, e.Err) }
 func (e *StartError) Unwrap() error { return e.Err }
+
+// notFound is ENOENT with its real cause.
+type notFound string
+
+func (e notFound) Error() string { return string(e) }
+func (e notFound) Unwrap() error { return syscall.ENOENT }
+
+// startError returns the error for a failed search or execution. It replaces a misleading "no such file".
+func startError(name string, err error) *StartError {
+	if !errors.Is(err, syscall.ENOENT) {
+		return &StartError{Name: name, Err: err}
+	}
+	cause := badstart.OfMissing(name)
+	variable, _, assigns := strings.Cut(name, "=")
+	switch {
+	case cause != "":
+		err = notFound(cause)
+	case assigns && !strings.ContainsAny(variable, "/ -"): // the value may be a secret
+		name, err = variable+"=...", notFound("this sets a variable, but no shell reads the command; put env before it")
+	}
+	return &StartError{Name: name, Err: err}
+}
 
 // startSignal is the signal that ended the command's process during [Job.Open].
 type startSignal syscall.Signal
@@ -80,7 +104,7 @@ func lookPath(name string) (string, error) {
 		}
 		return file, nil
 	}
-	return "", &StartError{Name: name, Err: reason}
+	return "", startError(name, reason)
 }
 
 func exitCode(s syscall.WaitStatus) int {

@@ -27,6 +27,7 @@ import (
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/clientconfig"
 	"github.com/lockerd/lockerd/internal/holder"
 	"github.com/lockerd/lockerd/internal/product"
 	"github.com/lockerd/lockerd/internal/reexec"
@@ -104,18 +105,19 @@ func run(args []string) int {
 	if opt.Stdio {
 		defer awaitSettlement(os.Getppid(), reexec.Inherited())
 	}
+	defer clientconfig.Pin(opt.Config)() // the helpers of the job get these servers, and must find the same hold
 	s := newRunState(opt)
 	s.waitBegan = began
 	s.setHooks()
+	for _, line := range s.opt.Warnings {
+		fmt.Fprintln(stderr, "lockersh:", line)
+	}
 	if s.opt.List {
 		l, err := client.New(s.locker)
 		if err != nil {
 			return failed(exitUsage, misuse{err})
 		}
 		return list(l, s)
-	}
-	for _, line := range s.opt.Warnings {
-		fmt.Fprintln(stderr, "lockersh:", line)
 	}
 	isGuest := s.opt.Ticket != "" && !s.opt.Release
 	if isGuest { // first, because only the ticket may name the locks under which a failure is recorded
@@ -162,6 +164,9 @@ func (s *runState) ended(code int, err error) int {
 		reportDenial(err)
 	}
 	s.reportFailure(code, err)
+	if code == job.CodeNotFound && err == nil {
+		s.explainNotFound()
+	}
 	switch {
 	case errors.Is(err, client.ErrSkipped):
 		if s.opt.Verbose {

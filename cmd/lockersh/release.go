@@ -31,6 +31,9 @@ func releaseForProcess(s *runState, p pidprobe.Process) (code int, err error) {
 		return exitLost, fmt.Errorf("this shell does not hold %s: the subshell %d does, and is still running", showNames(all[i].Locks), all[i].shell)
 	}
 	for _, h := range holds {
+		if h.Mode != "exclusive" && s.mayBeOrphan(p) {
+			return exitUsage, fmt.Errorf("nothing was released: process 1 holds a share of %s, but may only have adopted this lockersh; add --for $$", showNames(h.Locks))
+		}
 		if len(without(h.Locks, s.locker.Locks)) > 0 {
 			return exitUsage, fmt.Errorf("nothing was released, because --all took %s as one hold: release these locks together, or take them one by one", showNames(h.Locks))
 		}
@@ -55,6 +58,13 @@ func releaseForProcess(s *runState, p pidprobe.Process) (code int, err error) {
 		return exitLost, fmt.Errorf("process %d does not hold %s", p.PID, showNames(missing))
 	}
 	return 0, nil
+}
+
+// mayBeOrphan reports whether the parent p may not be the caller. A caller that has ended may have had
+// its own share of the lock.
+func (s *runState) mayBeOrphan(p pidprobe.Process) bool {
+	self := pidprobe.Process{PID: int32(os.Getpid())}
+	return p.PID == 1 && self.PID != 1 && !s.opt.NamesProcess && !lineage{p, self}.inTurn().has(p.PID)
 }
 
 // releasable selects the holds that --release means: those of the nearest calling shell that has

@@ -6,6 +6,7 @@ import (
 	"syscall"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/badstart"
 	"github.com/lockerd/lockerd/job"
 )
 
@@ -28,4 +29,15 @@ func (s *runState) noteUnstarted(l *client.Locker, cause error) (status int) {
 	}
 	s.call.accounted = true
 	return job.StartCode(cause)
+}
+
+// explainNotFound adds the cause if a shell or env has called a script "not found" although it exists.
+func (s *runState) explainNotFound() {
+	if s.opt.Exec || s.opt.Batch != nil {
+		return // these modes print the error of the start themselves
+	}
+	cause := badstart.OfScript(s.opt.Program)
+	if cause != "" {
+		fmt.Fprintf(stderr, "lockersh: cannot run %q: %s\n", s.opt.Program, cause)
+	}
 }

@@ -32,6 +32,9 @@ func (f *Flags) Take() pflag.Value { f.take.pools = &f.pools; return &f.take }
 // Slots returns the option --slots.
 func (f *Flags) Slots() pflag.Value { f.slots.pools = &f.pools; return &f.slots }
 
+// DropSlots forgets the values of --slots that have no name.
+func (f *Flags) DropSlots() { f.slots.bare = nil }
+
 // last returns the value without a name that counts, or 0.
 func (o *option) last() uint32 {
 	if len(o.bare) == 0 {
@@ -91,8 +94,15 @@ func (f *Flags) Apply(o *client.Options) (warnings []string, err error) {
 	if len(f.take.bare) > 0 && o.Take == 0 {
 		return nil, errors.New("--take: the number must be 1 or more")
 	}
+	statesNoSlots := len(f.slots.bare) > 0 && o.Slots == 0
+	if statesNoSlots && o.Take == 0 {
+		return nil, errors.New("--slots 0 leaves no slot to take: give 1 or more, or leave the option out to take the whole lock")
+	}
+	if statesNoSlots {
+		warnings = []string{"--slots 0 has no effect, so --take gets slots only if lockctl slots has stored a count; give 1 or more, or leave --slots out"}
+	}
 	if len(f.pools) == 0 {
-		return append(f.take.overruled("--take"), f.slots.overruled("--slots")...), nil
+		return slices.Concat(warnings, f.take.overruled("--take"), f.slots.overruled("--slots")), nil
 	}
 	whole := slices.DeleteFunc(slices.Clone(o.Locks), func(name string) bool { return slices.Contains(f.pools, name) })
 	if len(o.Locks) > 1 && !o.All {

@@ -1,6 +1,7 @@
 package options
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -221,6 +222,9 @@ func (at site) parse(args []string) (*Options, error) {
 	if r.list && (fs.Changed("for") || r.release || r.stdio) {
 		return nil, errors.New("--locklist only prints the locks, so it cannot be used with --for, --release or --stdio")
 	}
+	if r.list && len(words) > 0 {
+		s.warn("--locklist only prints all locks, and ignores the words after the options; leave it out to run a command")
+	}
 	if r.list {
 		return s, nil
 	}
@@ -281,7 +285,9 @@ func (s *Options) readCommand(r *raw, words []string, literal bool) (err error) 
 		return errors.New("No command specified") //lint:ignore ST1005 the text is that of IPC::Locker
 	}
 	Describe(&s.locker, words, literal)
+	s.Program = firstProgram(words, literal)
 	s.warnOfStrayAmounts(words)
+	s.warnOfIdleShell(words, literal)
 	if s.job.Argv = words; !literal {
 		s.job.Argv = s.shellCommand(words)
 	}
@@ -311,7 +317,7 @@ func (s *Options) readProcess(r *raw, words []string, hasPID bool) (err error) {
 		return errors.New("--for and --release run no command: remove the words after the options, or see lockersh -h")
 	}
 	s.Release, s.NamesProcess = r.release, hasPID
-	s.Process = int32(os.Getppid())
+	s.Process = int32(cmp.Or(os.Getppid(), os.Getpid())) // a container's first shell may have become lockersh
 	if hasPID {
 		if s.Process, err = pidprobe.ParsePID(r.process); err != nil {
 			return fmt.Errorf("--for %q: %w", r.process, err)
@@ -319,9 +325,6 @@ func (s *Options) readProcess(r *raw, words []string, hasPID bool) (err error) {
 	}
 	if int(s.Process) == os.Getpid() && !r.release {
 		return fmt.Errorf("--for %d names lockersh itself, so the lock would end at once: that shell has no further command; give a process that goes on, or a command", s.Process)
-	}
-	if s.Process == 1 && !hasPID {
-		return errors.New("the process that called lockersh has ended, or has pid 1: give the holder's pid with --for")
 	}
 	return nil
 }

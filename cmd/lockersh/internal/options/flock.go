@@ -18,7 +18,7 @@ const flockBusy = 1
 func addFlockOptions(fs *pflag.FlagSet, r *raw) {
 	set := func(name, value string) { _ = fs.Set(name, value) } // all values below are valid
 	nonblock := func() { set("try", "true") }
-	exclude := func() { set("shared", "false"); set("slots", "0") }
+	exclude := func() { set("shared", "false"); r.amounts.DropSlots() }
 	act := getopt.Actions{FlagSet: fs}
 	act.Alone("nonblock", "n", "like --try, but end with status 1", nonblock)
 	act.With("wait", "w", "SECONDS", "like --timeout, but end with status 1; 0 means -n", func(text string) error {

@@ -38,6 +38,7 @@ type Options struct {
 	Exec, Release, Stdio bool
 	Process              int32      // the process that gets the lock; 0 if the command gets it
 	NamesProcess         bool       // the command line has --for
+	Program              string     // the path or name of the command's first program, if that is known
 	Batch                *batch.Job // nil for a command that is not checkpointed
 
 	Docker          DockerMode

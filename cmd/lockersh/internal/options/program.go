@@ -31,17 +31,21 @@ func runsScripts(program string) bool {
 //
 // Earlier releases added any first argument that was a file. former is that name, which must not be shown.
 func programNames(words []string, literal bool) (label, former string) {
-	commands := [][]string{words}
-	switch {
-	case !literal:
-		commands = simpleCommands(strings.Join(words, " "))
-	case len(words) > 2 && strings.HasSuffix(words[0], "sh") && slices.Contains([]string{"-c", "-ec", "-lc", "-xc"}, words[1]):
-		commands = simpleCommands(words[2])
+	var parameters []string // of sh -c, from $0 on
+	if _, isScript := shellText(words, literal); isScript && literal {
+		parameters = words[3:]
 	}
-	for _, command := range commands {
+	for _, command := range commandsOf(words, literal) {
 		command = withoutPrefixes(command)
 		if len(command) == 0 {
 			continue
+		}
+		if setsParameters(command) {
+			parameters = nil
+		}
+		if wrapped := wrappedCommand(command[0], parameters); len(wrapped) > 0 {
+			inner, _ := programNames(wrapped, true)
+			return inner, label
 		}
 		if strings.ContainsAny(command[0], "=@<>") {
 			break
@@ -71,18 +75,81 @@ func programNames(words []string, literal bool) (label, former string) {
 	return label, former
 }
 
+// shellText returns the text that a shell reads, if the command has one.
+func shellText(words []string, literal bool) (text string, isScript bool) {
+	switch {
+	case !literal:
+		return strings.Join(words, " "), true
+	case len(words) > 2 && strings.HasSuffix(words[0], "sh") && slices.Contains([]string{"-c", "-ec", "-lc", "-xc"}, words[1]):
+		return words[2], true
+	}
+	return "", false
+}
+
+func commandsOf(words []string, literal bool) [][]string {
+	if text, isScript := shellText(words, literal); isScript {
+		return simpleCommands(text)
+	}
+	return [][]string{words}
+}
+
+// setsParameters reports whether a command may give "$@" other words.
+func setsParameters(command []string) bool {
+	isValue := func(word string) bool { return word == "--" || strings.IndexAny(word, "-+") != 0 && word != "pipefail" }
+	return command[0] == "set" && slices.ContainsFunc(command[1:], isValue)
+}
+
+// wrappedCommand returns the parameters for which the first word of a command stands, as in exec "$@".
+func wrappedCommand(word string, parameters []string) []string {
+	switch {
+	case word == "$0" && len(parameters) > 0:
+		return parameters[:1]
+	case word == "$@" && len(parameters) > 0:
+		return parameters[1:]
+	}
+	return nil
+}
+
+// firstProgram returns the first word of a command that is a program, as seen from the directory of lockersh.
+func firstProgram(words []string, literal bool) string {
+	dir := "."
+	resolve := func(path string) string {
+		if dir == "." || filepath.IsAbs(path) {
+			return path
+		}
+		return dir + "/" + path
+	}
+	for _, command := range commandsOf(words, literal) {
+		command = withoutPrefixes(command)
+		switch {
+		case len(command) == 2 && command[0] == "cd":
+			dir = resolve(command[1])
+		case len(command) == 0 || slices.Contains(preparations, command[0]):
+		case strings.Contains(command[0], "/"):
+			return resolve(command[0])
+		default:
+			return command[0]
+		}
+	}
+	return ""
+}
+
 // withoutPrefixes drops assignments, and words such as exec. A prefix with options stays, because the
 // next word could be the value of an option.
 func withoutPrefixes(words []string) []string {
 	for len(words) > 0 {
-		variable, _, assigns := strings.Cut(words[0], "=")
 		isPrefix := len(words) > 1 && slices.Contains(prefixes, filepath.Base(words[0])) && !strings.HasPrefix(words[1], "-")
-		if !isPrefix && (!assigns || strings.ContainsAny(variable, "/:")) {
+		if !isPrefix && !isAssignment(words[0]) {
 			break
 		}
 		words = words[1:]
 	}
 	return words
+}
+
+func isAssignment(word string) bool {
+	variable, _, assigns := strings.Cut(word, "=")
+	return assigns && !strings.ContainsAny(variable, "/:")
 }
 
 // simpleCommands splits the beginning of a shell's command line into commands and words. It stops at

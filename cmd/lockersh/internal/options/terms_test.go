@@ -7,6 +7,9 @@ import (
 
 func TestOptionsThatCannotKeepTheirPromiseAreRefused(t *testing.T) {
 	for args, want := range map[string]string{
+		"--slots 0 c":                       "no slot",
+		"-x --slots 00 --for 1":             "no slot",
+		"--slots x=0 c":                     "1 or more",
 		"--once 0 c":                        "more than 0",
 		"--once 1m --lock y c":              "exactly one lock",
 		"--once 1m --shared c":              "exactly one lock",

@@ -153,6 +153,10 @@ func TestProgramNameHasNoSecrets(t *testing.T) {
 		"curl":               {"/bin/curl", "-u", "ann:secret"},
 		"go":                 {"/bin/sh", "-c", "go ./words.go secret"},
 		"python3.12 none.py": {"python3.12", "a/none.py", "secret"},
+		"train":              {"sh", "-c", `export A=$B; exec "$@"`, "with-gpu", "./train", "secret"},
+		"python3 fit.py":     {"bash", "-c", `set -eo pipefail; A=1 "$@"`, "-", "env", "B=secret", "python3", "fit.py"},
+		"flash":              {"sh", "-c", `cd x && exec "$0" "$@"`, "flash", "secret"},
+		"set":                {"sh", "-c", `set -- login "$@"; "$@"`, "sh", "secret"},
 		"perl":               {"perl", "-esecret"},
 		"make":               {"bash", "-c", "TOKEN=secret make"},
 	} {
