@@ -2,8 +2,6 @@ package explain
 
 import (
 	"fmt"
-	"regexp"
-	"strings"
 
 	"github.com/lockerd/lockerd/cluster/api"
 )
@@ -72,15 +70,3 @@ func ForgetCommand(host string) string { return "lockctl forget " + Argument(hos
 
 // forgetAdvice names the administrator, because the cluster refuses the command of an ordinary user.
 func forgetAdvice(host string) string { return "an administrator can run " + ForgetCommand(host) }
-
-// Argument quotes a name as the last word of a command that people may paste into a shell.
-func Argument(name string) string {
-	word := Name(name)
-	if plain, _ := regexp.MatchString(`^[\w./:@+-]+$`, word); !plain {
-		word = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
-	}
-	if strings.HasPrefix(name, "-") {
-		word = "-- " + word
-	}
-	return word
-}

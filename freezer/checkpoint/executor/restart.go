@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
+	"github.com/lockerd/lockerd/internal/shellword"
 )
 
 // prepareRestart checks a restart, and returns the function that carries it out.
@@ -86,7 +87,7 @@ func findSuspended(ctx context.Context, m *checkpoint.Manifest, s RestartSpec, l
 		case h.Suspended && h.Job == lock.Fence && h.Ended:
 			return &h, nil
 		case h.Suspended && h.Job == lock.Fence:
-			return nil, fmt.Errorf("the cluster does not know whether the job in %s, process %d of %s, has ended: start the node of that host, or give the lock up with lockctl break --fence %d %s", s.File, h.PID, h.Host, h.Fence, lock.Name)
+			return nil, fmt.Errorf("the cluster does not know whether the job in %s, process %d of %s, has ended: start the node of that host, or give the lock up with lockctl break --fence %d %s", s.File, h.PID, h.Host, h.Fence, shellword.Last(lock.Name))
 		case !h.Suspended && h.Fence == lock.Fence:
 			return nil, fmt.Errorf("the job in %s is already running: it holds %s, with fence %d, as process %d of %s", s.File, lock.Name, h.Fence, h.PID, h.Host)
 		}
