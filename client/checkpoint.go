@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/lockerd/lockerd/transport"
@@ -11,13 +12,28 @@ import (
 // continues says that the job was restored from a checkpoint under this hold. The history then calls the job's
 // previous run continued. The errors are those of [Locker.Move].
 func (l *Locker) NoteCheckpoint(ctx context.Context, saved time.Time, continues bool) error {
+	return l.noteCheckpoint(ctx, transport.FeatureCheckpoint, saved, transport.Checkpoint{Continues: continues})
+}
+
+// NoteRepeatedWork is [Locker.NoteCheckpoint] for a restored job that had run on after its checkpoint. lockctl runs
+// shows that. A cluster with nodes of earlier releases notes only the restore.
+func (l *Locker) NoteRepeatedWork(ctx context.Context, saved time.Time) error {
+	err := l.noteCheckpoint(ctx, transport.FeatureRepeats, saved, transport.Checkpoint{Continues: true, Repeats: true})
+	if errors.Is(err, ErrUnsupported) {
+		return l.NoteCheckpoint(ctx, saved, true)
+	}
+	return err
+}
+
+func (l *Locker) noteCheckpoint(ctx context.Context, feature string, saved time.Time, note transport.Checkpoint) error {
 	h, err := l.liveHold("keeps no notes of checkpoints")
 	if err != nil {
 		return err
 	}
 	q := l.newRequest(transport.VerbKeptBy)
-	q.Checkpoint = transport.Checkpoint{Turn: uint64(Clock().Microseconds()), Saved: uint64(max(0, saved.UnixMilli())), Continues: continues}
-	return h.amendWith(ctx, transport.FeatureCheckpoint, q)
+	note.Turn, note.Saved = uint64(Clock().Microseconds()), uint64(max(0, saved.UnixMilli()))
+	q.Checkpoint = note
+	return h.amendWith(ctx, feature, q)
 }
 
 // Stay tells the cluster that the job could not be saved after Hooks.GiveWay. If Stay succeeds, the request to give

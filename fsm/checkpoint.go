@@ -9,6 +9,9 @@ import (
 // formatCheckpoints is the first format with [NoteCheckpoint].
 const formatCheckpoints = 9
 
+// formatRepeats is the first format with NoteCheckpoint.Repeats.
+const formatRepeats = 11
+
 // NoteCheckpoint records what a holder says about the checkpoints of its job. It affects no grant. As with
 // [NoteWarning], only the note with the highest Turn counts. The result is NotHeld as for a [Move]. It needs format 9.
 type NoteCheckpoint struct {
@@ -17,9 +20,21 @@ type NoteCheckpoint struct {
 	Turn      uint64
 	Saved     uint64 // the time of the last good checkpoint, in Unix milliseconds by the job's clock; 0 if there is none
 	Continues bool   // the job was restored from a checkpoint under this hold
+	Repeats   bool   `json:",omitempty"` // it had run on after that checkpoint; this is dropped below format 11
 }
 
-func (NoteCheckpoint) kind() byte { return kindNoteCheckpoint }
+func (c NoteCheckpoint) kind() byte {
+	if c.Repeats {
+		return kindNoteRepeats
+	}
+	return kindNoteCheckpoint
+}
+
+// repeatsFields are the fields of kindNoteRepeats.
+func (c *NoteCheckpoint) repeatsFields(f *fields) {
+	c.fields(f)
+	c.Repeats = true
+}
 
 func (c *NoteCheckpoint) fields(f *fields) {
 	f.text(&c.Owner, MaxOwner, "owner")
@@ -48,6 +63,7 @@ func (m *Machine) noteCheckpoint(c NoteCheckpoint) Result {
 	h, d := *cl.hold, cl.hold.Details()
 	if c.Turn > d.CheckpointTurn {
 		d.Checkpoint, d.CheckpointTurn, d.Continues = c.Saved, c.Turn, d.Continues || c.Continues
+		d.Repeats = d.Repeats || c.Repeats
 		h.Detail = &d
 		m.replaceHold(cl, &h)
 	}

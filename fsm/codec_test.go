@@ -125,6 +125,7 @@ func fullCommands() []Command {
 		Reopen{Failures: []EarlierFailure{{"db", "ann", JobRun{Fence: 300, Host: "h1", Ended: 400, Took: 5, Cause: CauseOwner, Exit: Exited(3)}}}, Last: true},
 		Dismiss{Selection: Selection{Lock: "night/", Prefix: true, User: "ann"}, By: "ann@h1", For: 300, Retired: true},
 		NoteCheckpoint{Owner: "ann", Fence: 300, Turn: 301, Saved: 1 << 40, Continues: true},
+		NoteCheckpoint{Owner: "ann", Fence: 300, Turn: 301, Continues: true, Repeats: true},
 		Output{Owner: "o", Locks: []string{"a"}, Fence: 300, Path: "/log", User: "ann"},
 		Acquire{Locks: []string{"a"}, HadTies: true},
 		NoteHadTies{[]Fence{3, 300}},

@@ -49,6 +49,7 @@ import (
 // And a Renew.PinnedBy that begins with "writes to " (warning.WritesPinText) stands for pending writes.
 // Format 11 adds the tagged fields from tag 224 to tag 254.
 // It also awaits pinned holds, and adds Acquire.Awaited. A hold without a ticket can linger.
+// And it adds NoteCheckpoint.Repeats.
 const LatestFormat = 11
 
 // formatEndTags is the first format with the tags from firstEndTag to lastEndTag.
@@ -153,6 +154,10 @@ func ForFormat(c Command, format uint64) (Command, error) {
 	}
 	if note, ok := c.(NoteWarning); ok && format < formatStay {
 		note.Kind = ""
+		c = note
+	}
+	if note, ok := c.(NoteCheckpoint); ok && format < formatRepeats {
+		note.Repeats = false
 		c = note
 	}
 	if note, ok := c.(NoteChild); ok && format < formatChild {

@@ -66,6 +66,7 @@ const (
 	kindGiveUpCall           byte = 180
 	kindDismissJob           byte = 181
 	kindNoteCheckpoint       byte = 192
+	kindNoteRepeats          byte = 240
 	kindNoteHadTies          byte = 193
 	kindPauseSlots           byte = 216
 	kindUnpauseSlots         byte = 217
@@ -140,6 +141,7 @@ var commands = [256]spec{
 	kindNoteOutside:          describe(formatOutside, (*NoteOutside).fields, NoteOutside.validate, anyAsk((*Machine).noteOutside)),
 	kindNoteWarning:          describe(formatWarning, (*NoteWarning).fields, NoteWarning.validate, anyAsk((*Machine).noteWarning)),
 	kindNoteCheckpoint:       describe(formatCheckpoints, (*NoteCheckpoint).fields, NoteCheckpoint.validate, anyAsk((*Machine).noteCheckpoint)),
+	kindNoteRepeats:          describe(formatRepeats, (*NoteCheckpoint).repeatsFields, NoteCheckpoint.validate, anyAsk((*Machine).noteCheckpoint)),
 	kindVacate:               describe(formatYield, (*Vacate).fields, Vacate.validate, anyAsk((*Machine).vacate)),
 	kindVacateKeeping:        describe(formatStay, (*Vacate).keepingFields, Vacate.validate, anyAsk((*Machine).vacate)),
 	kindStay:                 describe(formatStay, (*Stay).fields, Stay.validate, anyAsk((*Machine).stay)),

@@ -286,7 +286,7 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 	case "warning":
 		p.Command = NoteWarning{Owner: owner, Fence: fence, Turn: a.number("turn"), Text: a.word(0)}
 	case "checkpoint":
-		p.Command = NoteCheckpoint{Owner: owner, Fence: fence, Turn: a.number("turn"), Saved: a.number("saved"), Continues: a.word(0) == "continues"}
+		p.Command = NoteCheckpoint{Owner: owner, Fence: fence, Turn: a.number("turn"), Saved: a.number("saved"), Continues: a.word(0) == "continues", Repeats: a.word(1) == "repeats"}
 	case "stop":
 		p.Command = PauseSlots{PoolSlots: PoolSlots{a.word(0), numbers[uint32](a, "slots")}, By: "root"}
 	case "unstop":
@@ -413,6 +413,9 @@ func view(m *Machine, cmd string, a scriptArgs) (string, bool) {
 			}
 			if d := h.Details(); d.CheckpointTurn != 0 {
 				fmt.Fprintf(&b, " checkpoint=%d continues=%v", d.Checkpoint, d.Continues)
+				if d.Repeats {
+					b.WriteString(" repeats")
+				}
 			}
 			if h.Warning() != "" {
 				fmt.Fprintf(&b, " warning=%s", h.Warning())

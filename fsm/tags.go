@@ -95,6 +95,7 @@ func (d *Detail) tagged(t *tags) {
 	t.flag(210, &d.MayStay)
 	t.text(211, &d.WarningKind, maxWarningKind)
 	t.flag(220, &d.Child)
+	t.flag(233, &d.Repeats)
 }
 
 func (r *Result) tagged(t *tags) {

@@ -83,6 +83,7 @@ type Detail struct {
 	// These fields need format 9: see [NoteCheckpoint].
 	Checkpoint     uint64 `json:",omitempty"`
 	CheckpointTurn uint64 `json:",omitempty"`
+	Repeats        bool   `json:",omitempty"` // this one needs format 11
 
 	// These fields need format 10.
 	MayStay     bool   `json:",omitempty"` // see [Stay]

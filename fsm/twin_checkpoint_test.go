@@ -3,7 +3,7 @@ package fsm
 func (t *twin) noteCheckpoint(c NoteCheckpoint) Result {
 	h := t.hold(c.Fence)
 	switch {
-	case t.format < 9:
+	case t.format < 9, c.Repeats && t.format < 11:
 		return Result{Code: Refused}
 	case h == nil || h.Suspended != nil || h.reserved() || h.Owner != c.Owner:
 		return Result{Code: NotHeld, Fence: c.Fence}
@@ -12,6 +12,9 @@ func (t *twin) noteCheckpoint(c NoteCheckpoint) Result {
 		d.Checkpoint, d.CheckpointTurn = c.Saved, c.Turn
 		if c.Continues {
 			d.Continues = true
+		}
+		if c.Repeats {
+			d.Repeats = true
 		}
 		h.Detail = &d
 	}

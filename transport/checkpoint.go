@@ -5,6 +5,9 @@ import "strconv"
 // FeatureCheckpoint stands for the settings checkpoint, checkpoint_time and continues.
 const FeatureCheckpoint = "checkpoint"
 
+// FeatureRepeats stands for the setting repeats.
+const FeatureRepeats = "repeats"
+
 // FeatureStay stands for the settings stay and warning_kind.
 const FeatureStay = "stay"
 
@@ -14,6 +17,7 @@ type Checkpoint struct {
 	Saved     uint64 // the time of the last good checkpoint, in Unix milliseconds; 0 if there is none
 	Continues bool   // the job was restored from a checkpoint under this hold
 	Stay      bool   // instead of a note: the job could not be saved to give way, and asks to run on
+	Repeats   bool   // with Continues: the job had run on after that checkpoint, so it repeats work
 }
 
 func (c Checkpoint) append(dst []byte) []byte {
@@ -25,6 +29,9 @@ func (c Checkpoint) append(dst []byte) []byte {
 	}
 	if c.Continues {
 		dst = appendBool(dst, "continues", true)
+	}
+	if c.Repeats {
+		dst = appendBool(dst, "repeats", true)
 	}
 	if c.Stay {
 		dst = appendBool(dst, "stay", true)
@@ -38,6 +45,8 @@ func (c *Checkpoint) take(key string, rest []byte) (fault *Fault) {
 		c.Turn, fault = noteTurn(key, rest)
 	case "continues":
 		c.Continues = isTrue(rest)
+	case "repeats":
+		c.Repeats = isTrue(rest)
 	case "stay":
 		c.Stay = isTrue(rest)
 	default:

@@ -355,7 +355,7 @@ func (x *Extras) take(key string, rest []byte) (fault *Fault) {
 		x.Warning, fault = noteTurn(key, rest)
 	case "warning_kind":
 		x.WarningKind, fault = warningKind(rest)
-	case "checkpoint", "checkpoint_time", "continues", "stay":
+	case "checkpoint", "checkpoint_time", "continues", "repeats", "stay":
 		fault = x.Checkpoint.take(key, rest)
 	case "on_host":
 		x.OnHost, fault = host(firstWord(rest))

@@ -58,6 +58,9 @@ type Record struct {
 	Moved   bool   `json:"moved,omitempty"`
 	MovedTo string `json:"moved_to,omitempty"`
 
+	Continues bool `json:"continues,omitempty"` // as in Hold
+	Repeats   bool `json:"repeats,omitempty"`   // as in Hold
+
 	Action string `json:"action,omitempty"` // named like the command of lockctl
 	Prefix bool   `json:"prefix,omitempty"` // the action is for all locks that begin with the name in Locks
 }

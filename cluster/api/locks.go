@@ -45,6 +45,8 @@ type Hold struct {
 
 	Checkpoint int64 `json:"checkpoint_unix_ms,omitempty"` // the time of its job's last good checkpoint, by the job's clock
 	Continues  bool  `json:"continues,omitempty"`          // its job was restored from a checkpoint
+	Repeats    bool  `json:"repeats,omitempty"`            // it had run on after that checkpoint, so it repeats work
+	Anew       bool  `json:"anew,omitempty"`               // its job has checkpoints, but is known to have started from its beginning
 
 	Stranded bool   `json:"stranded,omitempty"` // its processes have ended, but the work in KeptBy may still run, such as a container
 	KeptFor  string `json:"kept_for,omitempty"` // what KeptBy names: "leftovers", "child" or "outside"; earlier releases omit it

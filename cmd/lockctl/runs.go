@@ -82,6 +82,7 @@ func (p *program) printRuns(why api.Why) bool {
 	w := p.columns()
 	fmt.Fprintln(w, "HOST\tSTART\tDURATION\tSTATUS\tONCE\tFENCE\tOWNER\tBY")
 	row := func(r api.Run, status string) {
+		status = explain.WithRepeats(status, r.Repeats)
 		once := "-"
 		if r.Once {
 			once = "yes"
@@ -97,7 +98,7 @@ func (p *program) printRuns(why api.Why) bool {
 		if h.Suspended != nil {
 			status = "suspended"
 		}
-		row(api.Run{Owner: h.Owner, Host: h.Host, Began: h.Began, Took: h.GrantedAgo, Once: h.Once, Fence: h.Fence, Job: h.Job}, status)
+		row(api.Run{Owner: h.Owner, Host: h.Host, Began: h.Began, Took: h.GrantedAgo, Once: h.Once, Fence: h.Fence, Job: h.Job, Repeats: h.Repeats}, status)
 	}
 	for _, r := range why.Runs {
 		switch {

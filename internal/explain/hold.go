@@ -60,6 +60,9 @@ func States(h api.Hold) (list []State) {
 	if h.Continues {
 		add("", "its job was restored from a checkpoint")
 	}
+	if h.Repeats {
+		add("", "it repeats the work that it had done after that checkpoint")
+	}
 	if h.Checkpoint > 0 {
 		add("", "its last good checkpoint is from %s", Time(h.Checkpoint))
 	}

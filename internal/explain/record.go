@@ -31,13 +31,22 @@ func Succeeded(r api.Record) bool {
 
 // Outcome says in a few words how a record of the history has ended.
 func Outcome(r api.Record) string {
+	text := WithRepeats(howEnded(r), r.Repeats)
 	switch {
 	case r.MovedTo != "":
-		return howEnded(r) + ", continued on " + Name(r.MovedTo)
+		return text + ", continued on " + Name(r.MovedTo)
 	case r.Moved:
-		return howEnded(r) + ", waits to continue"
+		return text + ", waits to continue"
 	}
-	return howEnded(r)
+	return text
+}
+
+// WithRepeats marks the state of a run that was restored from a checkpoint after which its job had run on.
+func WithRepeats(state string, repeats bool) string {
+	if repeats {
+		return state + ", repeated work"
+	}
+	return state
 }
 
 func howEnded(r api.Record) string {

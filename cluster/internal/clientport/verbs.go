@@ -101,7 +101,7 @@ func (s *session) execute(q *transport.Request) bool {
 			return s.amend(q, fsm.Stay{Owner: q.User, Fence: fsm.Fence(q.Fence)})
 		}
 		if c := q.Checkpoint; c.Turn != 0 {
-			return s.amend(q, fsm.NoteCheckpoint{Owner: q.User, Fence: fsm.Fence(q.Fence), Turn: c.Turn, Saved: c.Saved, Continues: c.Continues})
+			return s.amend(q, fsm.NoteCheckpoint{Owner: q.User, Fence: fsm.Fence(q.Fence), Turn: c.Turn, Saved: c.Saved, Continues: c.Continues, Repeats: c.Repeats})
 		}
 		return s.amend(q, fsm.KeptBy{Owner: q.User, Fence: fsm.Fence(q.Fence), Text: q.Processes})
 	case transport.VerbFail:

@@ -72,7 +72,7 @@ type result struct {
 	exit              fsm.Exit
 	cause             fsm.Cause
 	continues, gaveUp bool
-	pooled            bool
+	pooled, repeats   bool
 }
 
 // actors are the texts that most runs of a job share.
@@ -95,7 +95,7 @@ func resultOf(r *Record) result {
 	if len(r.Takes) > 0 && !r.isPooled() {
 		who.jobLock = r.jobLock()
 	}
-	v := result{r.Fence, r.Began, r.Ended, unique.Make(who), r.Job, r.Exit, r.Cause, r.Continues, r.GaveUp, r.isPooled()}
+	v := result{r.Fence, r.Began, r.Ended, unique.Make(who), r.Job, r.Exit, r.Cause, r.Continues, r.GaveUp, r.isPooled(), r.Repeats}
 	if !v.pooled {
 		v.job.Digest = 0
 	}
@@ -106,6 +106,7 @@ func (r result) record() *Record {
 	a := r.actors.Value()
 	v := &Record{Fence: r.fence, Began: r.began, Ended: r.ended, Exit: r.exit, Cause: r.cause, Job: r.job, User: a.user, Host: a.host, Command: a.command, By: a.by}
 	v.JobName, v.Reason = a.name, a.reason
+	v.Continues, v.Repeats = r.continues, r.repeats
 	if r.gaveUp {
 		v.Kind, v.GaveUp = Wait, true
 	}

@@ -77,6 +77,7 @@ type Record struct {
 	Job       fsm.Job
 	JobName   string // see fsm.Call
 	Continues bool   // see fsm.Detail
+	Repeats   bool   // see fsm.Detail
 	GaveUp    bool   // of a Wait: see fsm.GiveUp
 }
 
@@ -136,8 +137,8 @@ const (
 const useReserved, useRun = 1, 2
 
 // facts lists the fields that a record stores as the bits of one number.
-func (r *Record) facts() [5]*bool {
-	return [...]*bool{&r.Job.Reports, &r.Job.Resumes, &r.Job.Attended, &r.Continues, &r.GaveUp}
+func (r *Record) facts() [6]*bool {
+	return [...]*bool{&r.Job.Reports, &r.Job.Resumes, &r.Job.Attended, &r.Continues, &r.GaveUp, &r.Repeats}
 }
 
 var errDamaged = errors.New("the data is damaged")

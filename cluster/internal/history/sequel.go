@@ -128,7 +128,7 @@ func (v *Sequels) Describe(ctx context.Context, r *Record, admin bool) api.Recor
 func CopySequel(d *api.Record, j api.Job) {
 	for _, r := range j.Recent {
 		if r.Fence == d.Fence {
-			d.Moved, d.MovedTo, d.Job = r.Moved, r.MovedTo, r.Job
+			d.Moved, d.MovedTo, d.Job, d.Repeats = r.Moved, r.MovedTo, r.Job, r.Repeats
 		}
 	}
 }
@@ -144,6 +144,6 @@ func (v *Sequels) Correct(ctx context.Context, why *api.Why) {
 		r := &why.Runs[i]
 		d := api.Record{Fence: r.Fence}
 		CopySequel(&d, j)
-		r.Moved, r.MovedTo, r.Job = d.Moved, d.MovedTo, d.Job
+		r.Moved, r.MovedTo, r.Job, r.Repeats = d.Moved, d.MovedTo, d.Job, d.Repeats
 	}
 }

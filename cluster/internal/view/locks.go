@@ -89,6 +89,7 @@ func (v *View) Hold(i int) api.Hold {
 	d.Takes, d.Job = detail.Takes, transport.ToUTF8(h.Call.Name)
 	d.Stranded, d.Warning, d.WarningKind = h.Stranded(), transport.ToUTF8(h.Warning()), h.WarningKind()
 	d.Checkpoint, d.Continues = int64(detail.Checkpoint), detail.Continues
+	d.Repeats, d.Anew = detail.Repeats, detail.CheckpointTurn != 0 && !detail.Continues
 	d.Preemptible, d.Priority, d.Movable = detail.PreemptAfter != 0, detail.Priority, detail.Movable
 	if d.Preemptible && !detail.Ripe {
 		d.PreemptIn = max(1, int64(detail.PreemptAfter)-int64(now-h.Granted))

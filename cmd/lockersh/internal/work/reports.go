@@ -127,15 +127,15 @@ func (r *Reports) Pass(ctx context.Context, l *client.Locker, w *Warnings, notSa
 	if now.Continues && !passed.Continues {
 		ctx, cancel := context.WithTimeout(context.Background(), lastNoteTime)
 		defer cancel()
-		_ = l.NoteCheckpoint(ctx, time.UnixMilli(now.Saved), true) // the release reports an outage
+		_ = noteCheckpoint(ctx, l, now.Facts) // the release reports an outage
 	}
 }
 
 // passReport sends what has changed since the report passed. It returns the report that needs no further try.
 func (r *Reports) passReport(ctx context.Context, l *client.Locker, w *Warnings, passed batch.Report) batch.Report {
 	now := r.latest()
-	if now.Saved != passed.Saved || now.Continues != passed.Continues {
-		err := l.NoteCheckpoint(ctx, time.UnixMilli(now.Saved), now.Continues)
+	if now.Saved != passed.Saved || now.Continues != passed.Continues || now.Anew != passed.Anew {
+		err := noteCheckpoint(ctx, l, now.Facts)
 		if worthRetrying(err) {
 			now.Facts = passed.Facts
 		}
@@ -147,6 +147,13 @@ func (r *Reports) passReport(ctx context.Context, l *client.Locker, w *Warnings,
 		}
 	}
 	return now
+}
+
+func noteCheckpoint(ctx context.Context, l *client.Locker, f batch.Facts) error {
+	if f.Repeats {
+		return l.NoteRepeatedWork(ctx, time.UnixMilli(f.Saved))
+	}
+	return l.NoteCheckpoint(ctx, time.UnixMilli(f.Saved), f.Continues)
 }
 
 func worthRetrying(err error) bool {
