@@ -23,6 +23,7 @@ type risks struct {
 	tmpdirs []string // the values of TMPDIR in the job; see the function tmpdirs
 	local   []string // files that other hosts lack; see localFiles
 	pipes   []int    // descriptors whose pipes a restart breaks
+	broken  []string // quoted mount points that could not be flushed, and on which the job is not known to work
 }
 
 // maxAdviceNames is the largest number of names in one list of Advice.
@@ -62,6 +63,7 @@ func (m *Manifest) Advice() string {
 	add("a restart needs %s: keep the job's TMPDIR, which a batch system may remove when the job ends", own)
 	add("a restart needs %s, which only this host has: for a restart on another host, use a shared file system", local)
 	add("a restart breaks the pipes to outside processes (descriptors: %s): if the job needs them, use files instead", pipes)
+	add("the file system of %s cannot store its pending writes: the job has no output open there, but check any that it has closed", m.risks.broken)
 	return strings.Join(parts, "; ")
 }
 

@@ -40,31 +40,16 @@ read -r never <&3
 rm -rf /proc/self/fd/6/*
 exec rmdir -- "$dir"`
 
-// hookScript is CRIU's action script. It keeps the processes frozen until the requester (see
-// criuScript) has decided what becomes of them. It talks to the requester through files, because
-// CRIU closes all descriptors that it does not know.
-//
-// When the images are complete, the hook writes to the FIFO "held". It then waits until the
-// requester unlocks the file "verdict", or dies. If the requester has created the file "go" by
-// then, CRIU finishes its work. Otherwise the hook fails, and CRIU lets the processes run on.
-const hookScript = `#!/bin/sh
-cd "${0%/*}" || exit 1
-[ "$CRTOOLS_SCRIPT_ACTION" = post-dump ] || exit 0
-echo held 1<>held
-exec flock verdict test -e go
-`
-
 // dumpLog is the name of CRIU's log in the private directory.
 const dumpLog = "dump.log"
 
 // criuProcess is a running "criu dump". Its parent is a shell (criuScript) that can outlive us.
 type criuProcess struct {
+	hook      // zero without keepFrozen
 	cmd       *exec.Cmd
 	private   *privateDir
 	keepAlive *os.File // the shell ends after this is closed
 	status    *os.File // the shell writes CRIU's exit status here
-	frozen    *os.File // hookScript reports here that the images are complete; nil without the hook
-	verdict   *os.File // locked until we decide what happens to the processes
 	finished  chan error
 	patience  time.Duration // how long abort waits for CRIU to end, before it kills CRIU
 	exited    bool          // CRIU is known to have ended by itself, so it need not be aborted
@@ -88,10 +73,10 @@ func startCRIU(private *privateDir, criu string, args []string, keepFrozen bool)
 		return nil, err
 	}
 	if keepFrozen {
-		if err := c.prepareHook(); err != nil {
+		if err := c.prepare(private); err != nil {
 			return nil, err
 		}
-		args = append(args, "--action-script", private.path("hook"))
+		args = append(args, c.arguments()...)
 	}
 	c.cmd = exec.Command("/bin/sh", append([]string{"-c", criuScript, "checkpoint-shell", private.dir, criu}, args...)...)
 	c.cmd.ExtraFiles = []*os.File{keepAliveEnd, statusEnd, private.lock, private.handle}
@@ -118,25 +103,6 @@ func closeAll(files ...*os.File) {
 	}
 }
 
-func (c *criuProcess) prepareHook() (err error) {
-	if err := os.WriteFile(c.private.path("hook"), []byte(hookScript), 0o700); err != nil {
-		return err
-	}
-	if err := unix.Mkfifo(c.private.path("held"), 0o600); err != nil {
-		return fmt.Errorf("make a pipe: %w", err)
-	}
-	if c.frozen, err = os.OpenFile(c.private.path("held"), os.O_RDWR|unix.O_NONBLOCK, 0); err != nil {
-		return err
-	}
-	if c.verdict, err = os.OpenFile(c.private.path("verdict"), os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600); err != nil {
-		return err
-	}
-	if err := unix.Flock(int(c.verdict.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		return fmt.Errorf("lock %s: %w", c.verdict.Name(), err)
-	}
-	return nil
-}
-
 // errCRIU says that CRIU failed, and that its log may say why.
 var errCRIU = errors.New("CRIU failed")
 
@@ -161,10 +127,7 @@ func (c *criuProcess) result() error {
 // waitFrozen returns when the images are complete, and the processes are still frozen.
 func (c *criuProcess) waitFrozen(ctx context.Context) error {
 	said := make(chan error, 1)
-	go func() {
-		_, err := c.frozen.Read(make([]byte, 16))
-		said <- err
-	}()
+	go func() { said <- c.await() }()
 	select {
 	case err := <-said:
 		return err
@@ -186,17 +149,6 @@ func (c *criuProcess) wait(ctx context.Context) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-}
-
-// release lets CRIU finish. CRIU then kills, stops or continues the frozen processes, as its
-// command line says.
-func (c *criuProcess) release() error {
-	f, err := os.OpenFile(c.private.path("go"), os.O_WRONLY|os.O_CREATE, 0o600)
-	if err != nil {
-		return err
-	}
-	_ = f.Close()
-	return c.verdict.Close()
 }
 
 // finish calls release, and waits for CRIU's end even if ctx ends.

@@ -36,7 +36,7 @@ type Fingerprint struct {
 const maxSummed = 64 << 20
 
 // fileUse says how the job uses one path.
-type fileUse struct{ locked, mapped, appended, overwritten bool }
+type fileUse struct{ locked, mapped, read, appended, overwritten bool }
 
 // guarded reports whether the job relies on the contents. A log that it only appends to may grow.
 func (u fileUse) guarded() bool {
@@ -64,7 +64,7 @@ func readFileUses(images string) (map[string]fileUse, error) {
 		path := f.GetName()
 		writes, appends := f.GetFlags()&unix.O_ACCMODE != unix.O_RDONLY, f.GetFlags()&unix.O_APPEND != 0
 		uses[path] = fileUse{
-			locked: locked[path], mapped: mapped[path],
+			locked: locked[path], mapped: mapped[path], read: uses[path].read || f.GetFlags()&unix.O_ACCMODE != unix.O_WRONLY,
 			appended: uses[path].appended || writes && appends, overwritten: uses[path].overwritten || writes && !appends,
 		}
 	}

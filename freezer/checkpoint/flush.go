@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -23,18 +24,24 @@ func flushWrites(ctx context.Context, m *Manifest, pipes []*outerPipe) error {
 		return err
 	}
 	done := make(chan error, 1)
-	dirs := dirsToFlush(m, pipes, mounts)
-	go func() { done <- flushFileSystems(ctx, dirs) }() // it ends after ctx, as soon as the kernel returns
+	used := usedDirs(m, pipes)
+	var broken []string
+	go func() { // it ends after ctx, as soon as the kernel returns
+		var err error
+		broken, err = flushFileSystems(ctx, used, cachingMounts(mounts), unix.Syncfs)
+		done <- err
+	}()
 	select {
 	case err = <-done:
+		m.risks.broken = broken
 		return err
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
 }
 
-// dirsToFlush returns a directory of each file system that may have unwritten data of the job.
-func dirsToFlush(m *Manifest, pipes []*outerPipe, mounts []procfs.Mount) []string {
+// usedDirs returns the directories in which the job is known to work.
+func usedDirs(m *Manifest, pipes []*outerPipe) []string {
 	dirs := slices.Clone(m.risks.tmpdirs)
 	for _, f := range m.Files {
 		switch {
@@ -49,13 +56,18 @@ func dirsToFlush(m *Manifest, pipes []*outerPipe, mounts []procfs.Mount) []strin
 			dirs = append(dirs, filepath.Dir(p.log))
 		}
 	}
+	slices.Sort(dirs)
+	return slices.Compact(dirs)
+}
+
+// cachingMounts returns the mount points that may have unwritten data of the job's closed files.
+func cachingMounts(mounts []procfs.Mount) (dirs []string) {
 	for _, mount := range mounts {
 		if cachesClosedFiles(mount.Type) && !mount.HasOption("ro") {
 			dirs = append(dirs, mount.Point)
 		}
 	}
-	slices.Sort(dirs)
-	return slices.Compact(dirs)
+	return dirs
 }
 
 // cachesClosedFiles reports whether a type of file system may keep the data of a closed file only in memory.
@@ -70,12 +82,13 @@ func cachesClosedFiles(kind string) bool {
 	return true
 }
 
-// flushFileSystems skips the paths that are no directories, or that we cannot open.
-func flushFileSystems(ctx context.Context, dirs []string) error {
+// flushFileSystems skips the paths that are no directories, or that we cannot open. Only a failure of a used
+// file system is an error. The others that fail are returned.
+func flushFileSystems(ctx context.Context, used, others []string, syncfs func(fd int) error) (broken []string, err error) {
 	flushed := map[uint64]bool{}
-	for _, path := range dirs {
+	for i, path := range slices.Concat(used, others) {
 		if ctx.Err() != nil {
-			return context.Cause(ctx)
+			return nil, context.Cause(ctx)
 		}
 		dir, err := os.OpenFile(path, os.O_RDONLY|unix.O_DIRECTORY, 0)
 		if err != nil {
@@ -84,12 +97,14 @@ func flushFileSystems(ctx context.Context, dirs []string) error {
 		info, err := dir.Stat()
 		if err == nil && !flushed[idOf(info).device] {
 			flushed[idOf(info).device] = true
-			err = unix.Syncfs(int(dir.Fd()))
+			err = syncfs(int(dir.Fd()))
 		}
 		closeAll(dir)
-		if err != nil {
-			return fail(Env, unix.EIO, "the file system of %q could not store its pending writes, which may include the job's: %w; check that file system and the job's output", path, err)
+		if err != nil && i >= len(used) {
+			broken = append(broken, strconv.Quote(path))
+		} else if err != nil {
+			return nil, fail(Env, unix.EIO, "the file system of %q could not store its pending writes, which may include the job's: %w; check that file system and the job's output", path, err)
 		}
 	}
-	return nil
+	return broken, nil
 }

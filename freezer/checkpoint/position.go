@@ -27,8 +27,7 @@ type Position struct {
 	Size   int64  `json:"size"`
 	Offset int64  `json:"offset"`        // at most Size
 	Sum    string `json:"sum,omitempty"` // of the bytes just before Offset; "" if the file was not readable
-	// Inodes are those of the file and of its directory. They are set only for output, which may begin like that of
-	// a later step. Inodes may differ among hosts, so the first counts only if the second is unchanged.
+	// Inodes is set only in the files of earlier releases, and has no effect.
 	Inodes [2]uint64 `json:"inodes,omitzero"`
 }
 
@@ -78,7 +77,7 @@ func takePositions(images string, saved []RuntimeFile) (all []Position, err erro
 		if f == nil || f.GetFlags()&(unix.O_APPEND|unix.O_PATH) != 0 || ofKernel || isRecreated(path, saved) {
 			continue
 		}
-		p, err := positionIn(path, int64(f.GetPos()), f.GetFlags()&unix.O_ACCMODE != unix.O_RDONLY)
+		p, err := positionIn(path, int64(f.GetPos()))
 		if err == nil {
 			all = append(all, p)
 		} else if !errors.Is(err, errNotRegular) {
@@ -96,7 +95,7 @@ func isRecreated(path string, saved []RuntimeFile) bool {
 var errNotRegular = errors.New("not a regular file")
 
 // positionIn describes a file as it is now.
-func positionIn(path string, offset int64, written bool) (Position, error) {
+func positionIn(path string, offset int64) (Position, error) {
 	info, err := os.Stat(path)
 	if err != nil {
 		return Position{}, err
@@ -107,13 +106,6 @@ func positionIn(path string, offset int64, written bool) (Position, error) {
 	p := Position{Path: Path(path), Size: info.Size(), Offset: max(0, min(offset, info.Size()))}
 	if p.Offset > 0 {
 		p.Sum, err = sumBefore(path, p.Offset)
-	}
-	if written && err == nil {
-		var dir fs.FileInfo
-		dir, err = os.Stat(filepath.Dir(path))
-		if err == nil {
-			p.Inodes = [2]uint64{idOf(info).inode, idOf(dir).inode}
-		}
 	}
 	return p, err
 }
@@ -142,8 +134,6 @@ func (p Position) change(now Position) string {
 		return fmt.Sprintf("has shrunk from %d to %d bytes", p.Size, now.Size)
 	case p.Sum != "" && now.Sum != p.Sum:
 		return fmt.Sprintf("has got other contents before byte %d", p.Offset)
-	case now.Size > p.Size && now.Inodes[1] == p.Inodes[1] && now.Inodes[0] != p.Inodes[0]:
-		return "was replaced by another file"
 	}
 	return ""
 }
@@ -155,7 +145,7 @@ func (p *Plan) checkPositions(all []Position, relocations []Relocation) error {
 		if p.accepts(path) {
 			continue
 		}
-		now, err := positionIn(path, then.Offset, then.Inodes != [2]uint64{})
+		now, err := positionIn(path, then.Offset)
 		how := then.change(now)
 		switch {
 		case errors.Is(err, fs.ErrNotExist):

@@ -30,7 +30,7 @@ func TestOpenFileMustBeTheOneThatTheJobKnew(t *testing.T) {
 	}{
 		{"echo abc >f", 4, "echo more >>f", ""},
 		{"echo abc >f", 4, "cp f g; mv g f", ""},
-		{"echo heading >f", 8, "mv f done; (echo heading; echo next) >f", "replaced"},
+		{"echo heading >f", 8, "mv f done; (echo heading; echo next) >f", ""},
 		{"echo abc >f", 4, "echo more >>f; cd ..; mv dir old; cp -r old dir", ""},
 		{"echo abc >f", 2, "echo abX >f", ""},
 		{"echo abc >f", 9, "echo more than nine >>f", ""},
@@ -40,13 +40,12 @@ func TestOpenFileMustBeTheOneThatTheJobKnew(t *testing.T) {
 		{"truncate -s 1T f", 1 << 40, "echo more >>f", ""},
 		{"truncate -s 1T f", 1 << 40, "truncate -s -1 f; echo >>f", "other contents"},
 		{">f", 0, "echo more >>f", ""},
-		{">f", 0, "mv f done; echo next >f", "replaced"},
-		{">f", 0, "echo more >>f; cd ..; mv dir old; cp -r old dir", ""}, // as on a host with other inodes
+		{">f", 0, "mv f done; echo next >f", ""},
 	} {
 		top := t.TempDir()
 		path := filepath.Join(top, "dir/f")
 		runIn(t, top, "mkdir dir; cd dir; "+c.before)
-		then, err := positionIn(path, c.offset, true)
+		then, err := positionIn(path, c.offset)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -79,4 +78,32 @@ func TestRestartNamesEachChangedFileUntilItIsAccepted(t *testing.T) {
 	}
 	restart(t, plan)
 	j.awaitProgress(t)
+}
+
+func TestOnlyASuccessfulRepetitionCutsOutputBack(t *testing.T) {
+	t.Parallel()
+	needCRIU(t)
+	j := startScript(t, "exec 3>cut 4>>appended 5<>both 6>accepted 7>needed; for fd in 3 4 5 6; do echo old >&$fd; done; trap 'touch noticed' CONT; "+counting)
+	file, _ := j.save(t, func(o *Order) { o.Fingerprint = true })
+	j.kill()
+	runIn(t, j.dir, "echo tail | tee -a cut appended both accepted; mv needed away")
+	commits, undone, refusal := 0, 0, errors.New("refused")
+	plan := Plan{File: file, Repeats: true, Accept: []string{j.path("accepted")}, Commit: func() (func(), error) {
+		commits++
+		return func() { undone++ }, refusal
+	}}
+	_, err := Restart(t.Context(), plan)
+	if err == nil || commits != 0 {
+		t.Fatalf("without a file: got %v and %d commits, want an error and none", err, commits)
+	}
+	runIn(t, j.dir, "mv away needed")
+	_, err = Restart(t.Context(), plan)
+	if !errors.Is(err, refusal) || undone != 1 {
+		t.Fatalf("got %v and %d calls of undo, want the commit's error and one", err, undone)
+	}
+	runIn(t, j.dir, "grep tail cut")
+	refusal = nil
+	restart(t, plan)
+	j.awaitProgress(t)
+	runIn(t, j.dir, `echo old | cmp - cut; for f in appended both accepted; do grep tail $f; done; test ! -e noticed`)
 }

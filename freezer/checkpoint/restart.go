@@ -35,6 +35,12 @@ type Plan struct {
 	// Accept names open files in which the job goes on even if they have changed: see [ChangedError].
 	// It does not apply to a [Fingerprint].
 	Accept []string
+	// Repeats says that the job has run since the checkpoint, even without Manifest.RanOn. In both cases, each file with a [Position]
+	// that the job has open only for writing is cut back to its saved size, unless Accept names it.
+	Repeats bool
+	// Commit, if not nil, is called when the processes are restored, and before their first step. Its error fails the
+	// restart. If the restart fails, and the job has certainly not run, undo is called unless it is nil.
+	Commit func() (undo func(), err error)
 	// NewPIDs restarts the processes in a new pid namespace. They have their old pids inside,
 	// and new pids outside. It needs root.
 	NewPIDs bool
@@ -233,6 +239,10 @@ func (p *Plan) start(ctx context.Context, private *privateDir, j *Job) (err erro
 	if err != nil {
 		return err
 	}
+	outputs, err := p.outputsToCut(private.images(), m, relocations)
+	if err != nil {
+		return err
+	}
 	var restored runtimeRestore
 	defer func() { restored.finish(err == nil && !p.NewPIDs) }()
 	if relocations, err = restored.create(m.Runtime, private.images(), relocations); err != nil {
@@ -269,6 +279,10 @@ func (p *Plan) start(ctx context.Context, private *privateDir, j *Job) (err erro
 		return err
 	}
 	defer closeStreams(o.streams)
+	finish, err := p.awaitCommit(o, private, outputs)
+	if err != nil {
+		return err
+	}
 	limit := cmp.Or(p.Timeout, restoreTime+time.Duration(m.size()/restoreRate)*time.Second)
 	ctx, stop := limitRestore(ctx, limit, o.Log)
 	defer stop()
@@ -279,6 +293,7 @@ func (p *Plan) start(ctx context.Context, private *privateDir, j *Job) (err erro
 		j.root, err = os.FindProcess(m.Root)
 		j.wait = sync.OnceValues(j.waitForRoot)
 	}
+	err = finish(err)
 	log := readLog(o.Log)
 	j.Warnings = log.warnings
 	if errors.Is(err, errCRIU) {

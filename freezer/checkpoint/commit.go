@@ -1,0 +1,93 @@
+package checkpoint
+
+import (
+	"errors"
+	"fmt"
+	"os"
+)
+
+// A restart changes the job's files only at its commit: when CRIU has restored the processes, and before their first step.
+// CRIU waits in its hook meanwhile. The job would notice SIGSTOP and SIGCONT, and anybody could end such a stop too early.
+
+// awaitCommit adds the hook to the order, if the commit has anything to do. The caller must pass the result of the
+// restore through finish.
+func (p *Plan) awaitCommit(o *restoreOrder, private *privateDir, outputs []Position) (finish func(error) error, err error) {
+	if p.Commit == nil && len(outputs) == 0 {
+		return func(err error) error { return err }, nil
+	}
+	var h hook
+	err = h.prepare(private)
+	if err != nil {
+		closeAll(h.frozen, h.verdict)
+		return nil, err
+	}
+	o.Args = append(o.Args, h.arguments()...)
+	var undo func()
+	var failure error
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		defer closeAll(h.verdict)
+		err := h.await()
+		if err != nil { // the restore has failed earlier
+			return
+		}
+		if p.Commit != nil {
+			undo, failure = p.Commit()
+		}
+		if failure == nil {
+			failure = cutBack(outputs)
+		}
+		if failure == nil {
+			failure = h.release()
+		}
+	}()
+	return func(err error) error {
+		closeAll(h.frozen)
+		<-done
+		if err == nil {
+			return nil
+		}
+		neverRan := failure != nil || errors.Is(err, errCRIU)
+		if neverRan && undo != nil {
+			undo()
+		}
+		if failure != nil {
+			return failure
+		}
+		return err
+	}, nil
+}
+
+// outputsToCut returns the positions, with their present paths, in the files that a job which repeats work only overwrites.
+// If the job has not run since its checkpoint, further bytes are those of another program, and stay.
+func (p *Plan) outputsToCut(images string, m *Manifest, relocations []Relocation) (outputs []Position, err error) {
+	repeats := m.RanOn || p.Repeats
+	if !repeats || len(m.Positions) == 0 {
+		return nil, nil
+	}
+	uses, err := readFileUses(images)
+	for _, then := range m.Positions {
+		use, path := uses[string(then.Path)], relocate(string(then.Path), relocations)
+		onlyOverwritten := use.overwritten && !use.appended && !use.read
+		if onlyOverwritten && !p.accepts(path) {
+			then.Path = Path(path)
+			outputs = append(outputs, then)
+		}
+	}
+	return outputs, err
+}
+
+// cutBack gives the files their saved sizes. The job may write less this time, and would leave a tail of its earlier run.
+func cutBack(outputs []Position) error {
+	for _, then := range outputs {
+		info, err := os.Stat(string(then.Path))
+		if err == nil && info.Size() > then.Size {
+			err = os.Truncate(string(then.Path), then.Size)
+		}
+		if err != nil {
+			return fmt.Errorf("cut the job's output back to its saved size: %w", err)
+		}
+	}
+	return nil
+}
