@@ -19,10 +19,12 @@ type departures struct {
 	keepUnsaved bool
 	saving      []api.Hold      // as they were last seen
 	named       map[uint64]bool // the fences whose loss was announced
+	arrivals    []*arrival      // the saved jobs whose fate is open
+	stranded    int             // how many saved jobs have failed to continue
 }
 
 // moveJobs asks the jobs of a drained host to give way, and names those that lose work. With wait, it also
-// names those that stay, and waits for the end of all.
+// names those that stay, waits for the end of all, and tells what has become of the saved ones.
 func (p *program) moveJobs(ctx context.Context, drain api.Pause, keepUnsaved, wait bool) error {
 	t, err := ask(ctx, p, with((*admin.Client).VacateWith, api.VacateRequest{Scope: drain.Scope, Name: drain.Name, KeepUnsaved: keepUnsaved}))
 	if err != nil {
@@ -31,7 +33,7 @@ func (p *program) moveJobs(ctx context.Context, drain api.Pause, keepUnsaved, wa
 	d := &departures{program: p, keepUnsaved: keepUnsaved, named: map[uint64]bool{}}
 	d.begin(t.Holds, wait)
 	if wait {
-		return p.awaitHolds(ctx, drain, d.update)
+		return d.awaitArrivals(ctx, drain)
 	}
 	for since := time.Now(); err == nil && len(d.saving) > 0 && time.Since(since) < longWait; {
 		_ = ctxtime.Sleep(ctx, waitEvery) // update fails if ctx has ended
@@ -116,7 +118,11 @@ func (d *departures) judgeEnded(ctx context.Context, h api.Hold) {
 	if i := slices.IndexFunc(page.Records, func(r api.Record) bool { return r.Kind == api.RecordHold && r.Fence == h.Fence }); i >= 0 {
 		r = page.Records[i]
 	}
-	switch saved := explain.Saved(r.Cause, r.Status); {
+	saved := explain.Saved(r.Cause, r.Status)
+	if saved {
+		d.arrivals = append(d.arrivals, &arrival{from: h, run: r, since: time.Now()})
+	}
+	switch {
 	case saved && d.named[h.Fence]:
 		h.Warning = ""
 		d.name(h, "Was saved after all")

@@ -47,6 +47,12 @@ func prepareBatch(s *runState) (code int, err error) {
 			return exitUsage, err
 		}
 	}
+	if s.batch.restores() {
+		err = appendOnly(outputs[len(outputs)-1])
+	}
+	if err != nil {
+		return exitInternal, fmt.Errorf("cannot append to the log: %w", err)
+	}
 	path, err := batch.Find()
 	if err != nil {
 		return exitUnavailable, err
@@ -78,6 +84,11 @@ func (b *batchCommand) check(path string) (text string, code int, err error) {
 	if err != nil {
 		return "", exitInternal, fmt.Errorf("cannot run %s to test whether checkpoints work: %w", batch.Program, err)
 	}
+	var understood batch.Job
+	err = json.Unmarshal(out, &understood)
+	if b.MovesOnly && (err != nil || !understood.MovesOnly) {
+		return "", exitUnavailable, fmt.Errorf("%s is too old for --checkpoint-every 0: install the one of this release", path)
+	}
 	return strings.TrimSpace(string(out)), 0, nil
 }
 
@@ -98,6 +109,16 @@ func restorable(f *os.File) error {
 		return nil
 	}
 	return fmt.Errorf("%s is not a file, so a restart could not open it again: redirect the output of the command to a file, for example with >>LOG 2>&1", f.Name())
+}
+
+// appendOnly makes all writes to the log go to its end. A restored job no longer shares its offset with lockersh,
+// so each would overwrite the other's lines.
+func appendOnly(log *os.File) error {
+	flags, err := unix.FcntlInt(log.Fd(), unix.F_GETFL, 0)
+	if err == nil {
+		_, err = unix.FcntlInt(log.Fd(), unix.F_SETFL, flags|unix.O_APPEND)
+	}
+	return err
 }
 
 // notify catches the signals. With --checkpoint, SIGTERM is passed on as batch.Drain, which makes

@@ -63,6 +63,8 @@ type Job struct {
 	Facts    bool          `json:"facts,omitempty"`  // lockersh reads the Facts of a Report
 	Verbose  bool          `json:"verbose,omitempty"`
 	Apart    bool          `json:"apart,omitempty"` // lockersh-checkpoint is the first process of a new pid namespace
+
+	MovesOnly bool `json:"moves_only,omitempty"` // --checkpoint-every 0: only a checkpoint that ends the command is kept, for one restore
 }
 
 // maxName is how many bytes the lock's name may take in a file name. A whole file name can have

@@ -1,7 +1,6 @@
 package runner
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -73,6 +72,9 @@ func (r *runner) begin() (code int, err error) {
 	if err != nil || begun {
 		return code, err
 	}
+	if r.MovesOnly {
+		return r.startAnew(len(contexts) > 0)
+	}
 	if len(contexts) > 0 {
 		r.say("no usable checkpoint is left; the command starts from the beginning")
 	}
@@ -106,11 +108,9 @@ func (r *runner) removeHoldFiles() {
 	_ = os.Remove(outer.File(batch.FencePath(r.Lock)))
 }
 
-// restore restores the newest context that can be restored. It renames damaged contexts, so
-// that they are not used again. If all are damaged, or there are none, it restores nothing and
-// returns no error.
+// restore restores the newest undamaged context. A refusal is final: an older context fits the job's files no better.
+// Damaged contexts are renamed, so that they are not used again. If none is left, restore returns no error.
 func (r *runner) restore(contexts []contextID) (code int, err error) {
-	var first error // why the newest undamaged context cannot be restored
 	for _, id := range contexts {
 		path := r.series.path(id, contextSuffix)
 		err := r.claim(path)
@@ -118,32 +118,20 @@ func (r *runner) restore(contexts []contextID) (code int, err error) {
 			return batch.ExitOS, err
 		}
 		err = r.restart(path)
-		switch e := (*checkpoint.Error)(nil); {
-		case err == nil:
-			if first != nil {
-				r.say("the newest checkpoint cannot be restored: %v", first)
-			}
+		switch {
+		case err == nil, errors.Is(err, errUsedUp):
 			return 0, nil
 		case errors.Is(err, checkpoint.ErrDamaged):
 			r.say("%v; the damaged checkpoint is kept as %s", err, r.series.setAside(id))
-		case errors.As(err, &e) && e.Class == checkpoint.Temp:
+		case canPass(err):
 			return r.waitStatus(), fmt.Errorf("the checkpoint cannot be restored now, and is kept: %w", err)
+		case errors.Is(err, checkpoint.ErrUntrusted):
+			return batch.ExitOS, fmt.Errorf("the checkpoint cannot be restored on this host, and is kept: %w, or use --checkpoint-trust", err)
 		default:
-			// Try the older checkpoint (takeOver keeps at most two). It may still work, for example if
-			// this one failed because a file that the job was reading has changed.
-			first = cmp.Or(first, err)
+			return batch.ExitOS, fmt.Errorf("the checkpoint cannot be restored on this host, and is kept: %w; to start the job anew, first run: %s", err, r.series.removeCommand())
 		}
 	}
-	if changed, ok := errors.AsType[*checkpoint.ChangedError](first); ok {
-		first = fmt.Errorf("%w; to continue anyway, as for a file that only shows progress, add --checkpoint-accept %s", first, quote(changed.Path))
-	}
-	switch {
-	case first == nil:
-		return 0, nil
-	case errors.Is(first, checkpoint.ErrUntrusted):
-		return batch.ExitOS, fmt.Errorf("the checkpoint cannot be restored on this host, and is kept: %w, or use --checkpoint-trust", first)
-	}
-	return batch.ExitOS, fmt.Errorf("the checkpoint cannot be restored on this host, and is kept: %w; to start the job anew, first run: %s", first, r.series.removeCommand())
+	return 0, nil
 }
 
 // waitStatus returns the exit status for an obstacle that can pass. A lockersh that reads no facts waits
@@ -188,15 +176,19 @@ func firstFence(m *checkpoint.Manifest) uint64 {
 	return m.FirstFence
 }
 
-// continueWith takes a restored job for the command, and says so. ahead is from [filesAhead].
-func (r *runner) continueWith(m *checkpoint.Manifest, ahead []string) {
-	r.lastFiles = withLocalTimes(m.Files)
-	r.root, r.lastSaved, r.firstFence = m.Root, m.Created, firstFence(m)
-	r.warnings.facts.Continues, r.warnings.facts.Saved = true, m.Created.UnixMilli()
-	_, warning := r.databases.update(m.Fingerprints)
-	r.warnings.set(topicDatabases, warning)
+// continueWith takes a restored job for the command, and says so.
+func (r *runner) continueWith(m *checkpoint.Manifest, repeats bool) {
+	r.root, r.firstFence, r.foretold = m.Root, firstFence(m), true
+	r.warnings.facts.Continues, r.warnings.facts.Repeats = true, repeats
+	if r.MovesOnly {
+		r.dropContexts()
+	} else {
+		r.lastFiles, r.lastSaved, r.warnings.facts.Saved = withLocalTimes(m.Files), m.Created, m.Created.UnixMilli()
+		_, warning := r.databases.update(m.Fingerprints)
+		r.warnings.set(topicDatabases, warning)
+	}
 	r.say("the command continues from its checkpoint of %s, which was made on %s", m.Created.Format(time.RFC3339), m.Host)
-	r.tellDifferences(m, ahead)
+	r.tellDifferences(m)
 	old, _ := procfs.Of(r.root).Getenv(slotsVariable) // empty if the command has ended already
 	if now := os.Getenv(slotsVariable); old != "" && old != now {
 		r.say("the command now has the slots %q, and finds them in $%s; its %s is still %q", now, batch.SlotsVariable, slotsVariable, old)

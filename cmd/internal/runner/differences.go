@@ -1,7 +1,6 @@
 package runner
 
 import (
-	"fmt"
 	"os"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
@@ -22,9 +21,9 @@ func (r *runner) foretell(m *checkpoint.Manifest) {
 }
 
 // tellDifferences says what a job that has just been restored has lost.
-func (r *runner) tellDifferences(m *checkpoint.Manifest, ahead []string) {
-	if m.RanOn {
-		r.say("the job repeats its work since then, but its files do not go back in time%s", nameAhead(ahead))
+func (r *runner) tellDifferences(m *checkpoint.Manifest) {
+	if r.warnings.facts.Repeats {
+		r.say("the job repeats its work since then, but its files do not go back in time; check its result if it appends, renames or removes files")
 	}
 	host, _ := os.Hostname()
 	boot, _ := checkpoint.Boot()
@@ -34,19 +33,4 @@ func (r *runner) tellDifferences(m *checkpoint.Manifest, ahead []string) {
 	if m.Affinity {
 		r.say("the job had chosen its processors, as with taskset, and now runs on those of this lockersh")
 	}
-}
-
-// nameAhead returns the end of a message, for the result of [filesAhead].
-func nameAhead(ahead []string) string {
-	if len(ahead) == 0 {
-		return ""
-	}
-	text := "; check its result if it uses one name for several steps, because these were written later:"
-	for _, path := range ahead[:min(len(ahead), maxNamedFiles)] {
-		text += fmt.Sprintf(" %q", path)
-	}
-	if more := len(ahead) - maxNamedFiles; more > 0 {
-		text += fmt.Sprintf(" and %d more", more)
-	}
-	return text
 }

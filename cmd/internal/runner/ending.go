@@ -168,17 +168,17 @@ func (s *series) finish(status int) error {
 	}
 	full := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 	if err == nil || full { // the next try needs the room
-		s.removeContexts()
+		s.remove(s.fence, contextSuffix, damagedSuffix, trialSuffix, markSuffix)
 	}
 	return err
 }
 
-// removeContexts removes the files of our hold and of earlier ones. If one stays, the next takeOver removes it.
-func (s *series) removeContexts() {
-	for _, suffix := range []string{contextSuffix, damagedSuffix} {
+// remove removes files of a hold and of earlier ones. If a context stays, NAME.done or a mark shows that it is outdated.
+func (s *series) remove(fence uint64, suffixes ...string) {
+	for _, suffix := range suffixes {
 		all, _ := s.list(suffix)
 		for _, id := range all {
-			if id.fence <= s.fence {
+			if id.fence <= fence {
 				_ = os.Remove(s.path(id, suffix))
 			}
 		}

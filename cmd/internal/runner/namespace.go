@@ -18,6 +18,7 @@ import (
 	"github.com/lockerd/lockerd/internal/apart"
 	"github.com/lockerd/lockerd/internal/batch"
 	"github.com/lockerd/lockerd/internal/jsonname"
+	"github.com/lockerd/lockerd/internal/procfs"
 	"github.com/lockerd/lockerd/internal/threads"
 	"github.com/lockerd/lockerd/job"
 )
@@ -98,7 +99,7 @@ func (r *runner) restart(path string) error {
 
 var errSetuid = errors.New("--checkpoint-setuid rules out namespaces")
 
-// canPass reports whether a later restore in namespaces may work, so that the command need not give up its clock.
+// canPass reports whether a later restore of the same kind may work.
 func canPass(err error) bool {
 	e, ok := errors.AsType[*checkpoint.Error](err)
 	return ok && e.Class == checkpoint.Temp
@@ -106,20 +107,27 @@ func canPass(err error) bool {
 
 // restartHere restores the command as our child.
 func (r *runner) restartHere(path string) (*checkpoint.Job, error) {
-	var accept []string
+	accept := []string{procfs.Self.FDPath(unix.Stderr)} // our lines are no change, also if an earlier release has not appended them
 	for _, path := range r.Accept {
 		accept = append(accept, jsonname.Decode(path))
 	}
-	var ahead []string
-	m, err := r.readManifest(path) // Restart reports a failure
-	if err == nil && m.RanOn {
-		ahead = filesAhead(m)
+	m, err := r.readManifest(path)
+	if err != nil {
+		return nil, err
+	}
+	repeats, err := r.series.ranAfter(m)
+	if err != nil {
+		return nil, err
+	}
+	if repeats && r.MovesOnly {
+		return nil, errUsedUp
 	}
 	restored, err := checkpoint.Restart(context.Background(), checkpoint.Plan{
 		File: path, Trusted: r.Trust, KeepGroups: true, KeepSessions: true, LockTimeout: fileLockTimeout, CRIU: r.criu, Accept: accept,
+		Repeats: repeats, Commit: r.series.markRun,
 	})
 	if err == nil {
-		r.continueWith(restored.Manifest, ahead)
+		r.continueWith(restored.Manifest, repeats)
 	}
 	return restored, err
 }

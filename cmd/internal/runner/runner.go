@@ -21,6 +21,7 @@ package runner
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -75,6 +76,7 @@ type runner struct {
 	hint      hint              // its last signal that may or may not end it
 	lastSaved time.Time         // the time of the last good checkpoint, or zero
 	lastFiles []checkpoint.File // the files that it needs
+	foretold  bool              // the log has said what a move changes
 	advice    string            // the last Manifest.Advice that was printed, to avoid repeating it
 	warnings  warnings
 	databases databases
@@ -196,6 +198,12 @@ func (r *runner) attend() (code int, sig syscall.Signal) {
 func (r *runner) end() (code int, sig syscall.Signal) {
 	killed := r.state == saved || job.BySignal(r.status)
 	if r.series != nil {
+		if r.state == saved {
+			err := r.series.markSave()
+			if err != nil && !errors.Is(err, os.ErrNotExist) { // a first run with regular checkpoints has no mark
+				r.say("the next holder may take the last checkpoint for an outdated one: %v", err)
+			}
+		}
 		r.removeHoldFiles()
 		hinted := r.hint.counts(r.Wait)
 		r.warnings.facts.Survived = r.hint.signal != 0 && !hinted && !r.toldToEnd

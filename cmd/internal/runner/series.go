@@ -17,12 +17,14 @@ import (
 //	NAME.FENCE.NUMBER.ckpt     a context (the file of a checkpoint); a higher fence is newer,
 //	                           and with the same fence, a higher number is newer
 //	NAME.FENCE.NUMBER.damaged  a context that could not be read, kept for the administrator
+//	NAME.FENCE.NUMBER.trial    a context that is removed at once: see moves.go
+//	NAME.FENCE.NUMBER.ran      a mark: see marks.go
 //	NAME.done                  how the job has ended, if it did so by itself
 //	NAME.earlier               how other commands with the same lock have ended before that
 //
 // A runner that has been granted the lock first renames the contexts to its own fence. An
 // earlier runner that has not noticed the end of its hold writes files with a lower fence.
-// Such a file counts as older than ours, so it is used only if no newer one can be restored.
+// Such a file counts as older than ours, so it is used only if the newer ones are damaged.
 type series struct {
 	dir, name string
 	command   string // the digest of our command
@@ -34,9 +36,15 @@ type series struct {
 // contextID identifies a context of a job.
 type contextID struct{ fence, number uint64 }
 
+func (a contextID) compare(b contextID) int {
+	return cmp.Or(cmp.Compare(a.fence, b.fence), cmp.Compare(a.number, b.number))
+}
+
 const (
 	contextSuffix = ".ckpt"
 	damagedSuffix = ".damaged"
+	trialSuffix   = ".trial"
+	markSuffix    = ".ran"
 	doneSuffix    = ".done"
 	earlierSuffix = ".earlier"
 
@@ -49,8 +57,7 @@ func (s *series) path(id contextID, suffix string) string {
 	return filepath.Join(s.dir, fmt.Sprintf("%s.%d.%d%s", s.name, id.fence, id.number, suffix))
 }
 
-// list returns the contexts whose file names end in suffix, newest first. suffix is contextSuffix
-// or damagedSuffix.
+// list returns the numbered files whose names end in suffix, newest first.
 func (s *series) list(suffix string) (ids []contextID, err error) {
 	var entries []os.DirEntry
 	err = netfs.Refresh(s.dir)
@@ -65,9 +72,7 @@ func (s *series) list(suffix string) (ids []contextID, err error) {
 			ids = append(ids, id)
 		}
 	}
-	slices.SortFunc(ids, func(a, b contextID) int {
-		return -cmp.Or(cmp.Compare(a.fence, b.fence), cmp.Compare(a.number, b.number))
-	})
+	slices.SortFunc(ids, func(a, b contextID) int { return b.compare(a) })
 	return ids, nil
 }
 

@@ -79,7 +79,11 @@ func (w *warnings) send() {
 // noteSaved tells lockersh of a good checkpoint.
 func (r *runner) noteSaved(m *checkpoint.Manifest) {
 	r.warnings.texts[topicSaving], r.warnings.facts.Saved = "", m.Created.UnixMilli()
-	r.lastFiles = m.Files
+	r.lastSaved, r.lastFiles = m.Created, m.Files
+	if r.MovesOnly { // no database can be newer than this checkpoint
+		r.warnings.send()
+		return
+	}
 	news, text := r.databases.update(m.Fingerprints)
 	if news != "" {
 		r.say("%s", news)

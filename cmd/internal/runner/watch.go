@@ -64,9 +64,12 @@ const restoreTimeout = 10 * time.Second
 
 // watch makes checkpoints until the command has ended.
 func (r *runner) watch() {
-	if !r.lastSaved.IsZero() {
+	switch {
+	case r.MovesOnly:
+		r.schedule(firstCheckpoint)
+	case !r.lastSaved.IsZero():
 		r.schedule(r.Every)
-	} else {
+	default:
 		r.schedule(min(r.Every, firstCheckpoint))
 	}
 	for r.state != saved && r.state != ended {
@@ -251,6 +254,8 @@ func (r *runner) save(why syscall.Signal, from *commandRequest) {
 	}
 	if why >= batch.SaveAndEnd {
 		o.Signal = syscall.SIGKILL
+	} else if r.MovesOnly {
+		o.File = r.series.path(contextID{r.series.fence, r.series.number}, trialSuffix)
 	}
 	r.state, r.why = saving, why
 	ctx, r.cancel = context.WithCancel(ctx)
@@ -302,12 +307,17 @@ func (r *runner) finished(a attempt) {
 	default:
 	}
 	if a.err == nil {
-		if r.series != nil && r.lastSaved.IsZero() {
+		if r.series != nil && !r.foretold {
 			r.foretell(a.report.Manifest)
 		}
-		r.lastSaved, r.overdue = a.report.Manifest.Created, false
-		r.hint.saves++
-		r.noteSaved(a.report.Manifest)
+		r.foretold, r.overdue = true, false
+		if r.MovesOnly && !a.kills {
+			r.dropContexts()
+			r.say("a trial shows that the job can be saved; with --checkpoint-every 0, only the checkpoint of a move is kept")
+		} else {
+			r.hint.saves++
+			r.noteSaved(a.report.Manifest)
+		}
 		if text := a.report.Manifest.Advice(); text != "" && text != r.advice {
 			r.advice = text
 			r.say("%s", text)
@@ -348,6 +358,7 @@ func (r *runner) backToRunning() {
 	}
 	r.state, r.why = running, 0
 	r.schedule(r.Every)
+	r.retryTrial()
 	if q := r.waitingRequest; q != nil {
 		r.waitingRequest = nil
 		r.saveOnRequest(q)

@@ -51,8 +51,9 @@ func (s *Options) readBatch(r *raw) error {
 		return errors.New("--checkpoint takes exactly one --lock as a whole, which names the job and its files; add slots as in --lock JOB --take POOL=4")
 	}
 	s.Batch.Lock = whole[0]
-	if time.Duration(r.every) < minEvery {
-		return fmt.Errorf("--checkpoint-every %v: the time must be at least %v", time.Duration(r.every), minEvery)
+	s.Batch.MovesOnly = r.every == 0
+	if !s.Batch.MovesOnly && time.Duration(r.every) < minEvery {
+		return fmt.Errorf("--checkpoint-every %v: the time must be at least %v, or 0 to save only for moves", time.Duration(r.every), minEvery)
 	}
 	var err error
 	if s.Batch.Name, err = batch.FileName(s.Batch.Lock); err != nil {

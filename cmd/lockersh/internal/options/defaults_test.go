@@ -49,13 +49,13 @@ func TestDefaultsYieldToTheCommandLine(t *testing.T) {
 
 func TestWrongDefaultIsNamedWithItsLine(t *testing.T) {
 	for line, want := range map[string]string{
-		"timout = 5":           "did you mean timeout?",
-		"shared = true":        "cannot have a default",
-		"timeout = 'soon'":     "a time such as",
-		"lease = 0.1":          "too short",
-		"on-lost = 'TREM'":     "TREM",
-		"priority = 99999":     "-10000 to 10000",
-		"checkpoint-every = 0": "at least",
+		"timout = 5":              "did you mean timeout?",
+		"shared = true":           "cannot have a default",
+		"timeout = 'soon'":        "a time such as",
+		"lease = 0.1":             "too short",
+		"on-lost = 'TREM'":        "TREM",
+		"priority = 99999":        "-10000 to 10000",
+		"checkpoint-every = 0.01": "at least",
 	} {
 		for _, args := range []string{"c", "--for 1", "--locklist"} {
 			_, err := parseWithFile(t, "[lockersh]\n"+line, args)

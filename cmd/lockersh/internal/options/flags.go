@@ -122,7 +122,7 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.Var(&r.grace, "grace", "time from the signal of --on-lost or --kill-rest to SIGKILL; with --lease at most a tenth of the lease")
 	fs.StringVar(&r.checkpoint, "checkpoint", "", "save the command regularly to the directory `DIR`, which all hosts share. If DIR has a checkpoint of the command, continue from there")
 	r.every = getopt.Seconds(everyDefault)
-	fs.Var(&r.every, "checkpoint-every", "time between two checkpoints")
+	fs.Var(&r.every, "checkpoint-every", "time between two checkpoints. With 0, the command is saved only for a move, and starts anew if its host dies; choose that if it writes files as it goes")
 	fs.BoolVar(&r.zstd, "checkpoint-zstd", false, "compress the checkpoints")
 	fs.BoolVar(&r.trust, "checkpoint-trust", false, "use DIR even if other users can write there. They can then run any code with your rights")
 	fs.StringArrayVar(&r.accept, "checkpoint-accept", nil, "continue the command even if this open `FILE` has changed since the checkpoint, such as one that only shows progress. It can be repeated")

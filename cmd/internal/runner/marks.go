@@ -1,0 +1,42 @@
+package runner
+
+import (
+	"cmp"
+	"os"
+	"slices"
+
+	"github.com/lockerd/lockerd/freezer/checkpoint"
+	"github.com/lockerd/lockerd/internal/atomicfile"
+)
+
+// A mark is an empty file that says that the job has run under a hold. Its number is one of these.
+const (
+	markSaved = 0 // the last context of that hold has ended the job
+	markRuns  = 1 // the job may have run after each context of that hold
+)
+
+func (s *series) mark(number uint64) string { return s.path(contextID{s.fence, number}, markSuffix) }
+
+// markRun must succeed before the job's first step.
+func (s *series) markRun() (undo func(), err error) {
+	err = os.WriteFile(s.mark(markRuns), nil, 0o644)
+	return func() { _ = os.Remove(s.mark(markRuns)) }, cmp.Or(err, atomicfile.SyncDir(s.dir))
+}
+
+// markSave records that our last context has ended the job.
+func (s *series) markSave() error {
+	err := os.Rename(s.mark(markRuns), s.mark(markSaved))
+	if err == nil {
+		s.remove(s.fence-1, markSuffix)
+	}
+	return cmp.Or(err, atomicfile.SyncDir(s.dir))
+}
+
+// ranAfter reports whether the job's files may be newer than its memory in a context.
+func (s *series) ranAfter(m *checkpoint.Manifest) (bool, error) {
+	marks, err := s.list(markSuffix)
+	isLater := func(mark contextID) bool {
+		return mark.fence <= s.fence && mark.compare(contextID{m.Locks[0].Fence, markSaved}) > 0
+	}
+	return m.RanOn || len(m.Locks) > 0 && slices.ContainsFunc(marks, isLater), err
+}

@@ -1,0 +1,50 @@
+package runner
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/lockerd/lockerd/internal/batch"
+)
+
+// With Job.MovesOnly, the job never meets files that are newer than its memory. The marks ensure that, also against the
+// late context of a lost hold. A checkpoint after which the job runs on is only a trial, which shows whether it can be saved.
+
+var errUsedUp = errors.New("the job has run after its checkpoint")
+
+// trialInterval is the time from a failed checkpoint to the next trial, which may end the warning.
+const trialInterval = 5 * time.Minute
+
+// startAnew starts a command that no context can continue.
+func (r *runner) startAnew(hadContexts bool) (code int, err error) {
+	marks, _ := r.series.list(markSuffix) // only for the message
+	undo, err := r.series.markRun()
+	if err != nil {
+		return batch.ExitOS, fmt.Errorf("note that the job runs: %w", err)
+	}
+	if hadContexts || len(marks) > 0 {
+		r.say("the job's last run has left no checkpoint of its end, so with --checkpoint-every 0 the command starts from the beginning")
+	}
+	code, err = r.start()
+	if err != nil {
+		undo()
+		return code, err
+	}
+	r.warnings.facts.Anew = true
+	r.dropContexts()
+	return 0, nil
+}
+
+// dropContexts removes the contexts of a job that runs, and tells lockersh that nothing is wrong with it.
+func (r *runner) dropContexts() {
+	r.series.remove(r.series.fence, contextSuffix, trialSuffix)
+	r.warnings.set(topicSaving, "")
+}
+
+// retryTrial plans a trial if the last checkpoint has failed.
+func (r *runner) retryTrial() {
+	if r.MovesOnly && !r.toldToEnd && r.warnings.texts[topicSaving] != "" {
+		r.schedule(trialInterval)
+	}
+}
