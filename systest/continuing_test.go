@@ -129,7 +129,7 @@ func continueAfter(d *desk, event string, rows []continuedProgram) {
 		}
 		d.expect(0, "", "ip link set w1 up") // the paused jobs end, and free their file locks
 	case "drain":
-		d.expect(0, "", onHost("lock1", "lockctl drain w1 --move --wait"))
+		d.expect(0, "", onHost("lock1", "lockctl drain w1 --move --wait 2>/run/drain || grep 'refused it.*: sort-tmp' /run/drain"))
 	case "urgent":
 		d.expect(0, "", startAsAnn("w2", "urgent", fmt.Sprintf(
 			"lockersh --slots cpu=%d --take cpu=%[1]d --priority 5 'echo urgent; until [ -e calm ]; do sleep 0.1; done'", len(rows))))

@@ -41,7 +41,7 @@ func TestDatabaseJobInAPoolContinuesOrSaysWhyNot(t *testing.T) {
 	// A move keeps the database and the memory together.
 	d.expect(0, "", startAsAnn("w2", "w2", job))
 	d.eventually(`"ticket"`, onHost("lock1", "lockctl locks --json load"))
-	d.expect(0, `Giving way: 1\. Staying: 0\.\n$`, onHost("lock1", "lockctl drain w1 --move --wait"))
+	d.expect(0, `Giving way: 1\. Staying: 0\.\nHas continued on w2: .*\n$`, onHost("lock1", "lockctl drain w1 --move --wait"))
 	d.eventually("drained by .*continued on w2", asAnn("w2", "lockctl history load"))
 	d.expect(0, "", onHost("lock1", "lockctl resume --node w1; touch /run/ann/gate50"))
 	d.eventually("at 150", "cat /run/ann/w1.log") // the job keeps its first log

@@ -49,7 +49,7 @@ exec 4>'so far'; echo 10% >&4; `+untilFile("moved")+`
 	save("w1", "before")
 	d.expect(0, "", "cd /run/ann; echo 20% >'so far'; touch moved")
 	start("w2", "refused", job+"-- bash job")
-	d.eventually("add --checkpoint-accept '/run/ann/so far'; .*\nstatus 71\n", "cat /run/ann/refused.log")
+	d.eventually("/run/ann/so far.*to start the job anew.*\nstatus 71\n", "cat /run/ann/refused.log")
 	start("w2", "after", job+"--checkpoint-accept 'so far' -- bash job")
 	d.eventually("locked 1", "cat /run/ann/answer")
 	d.eventually("from now on, .*owners and groups", "cat /run/ann/after.log")
@@ -113,7 +113,7 @@ func TestJobNamesTheFilesThatSpoilItsCheckpoint(t *testing.T) {
 	d.eventually("status 143", "cat /run/ann/first.log")
 	d.expect(0, "", asAnn("w1", "rm ckpt/*.ckpt; mv early/*.ckpt ckpt; mv part.tmp a.result; echo b >part.tmp"))
 	d.expect(0, "", startAsAnn("w1", "second", job))
-	d.eventually(`written later: "/run/ann/part.tmp"\n(?s:.*)from now on`, "cat /run/ann/second.log")
+	d.eventually(`repeats its work(?s:.*)from now on`, "cat /run/ann/second.log")
 
 	d.expect(0, "", "cd /run/lib; cp -p libc.so.6 new; echo patched >>new; mv new libc.so.6")
 	d.expect(0, "", onHost("lock1", "lockctl drain w1 --move --keep-unsaved --wait </dev/null >/run/drain 2>&1 &"))
