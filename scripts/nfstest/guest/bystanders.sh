@@ -60,7 +60,7 @@ step_status() {
 	for version in "${versions[@]}"; do
 		ends_with 0 "another program's output has met it" 'lockersh --lock status true >>log'
 		ends_with 0 "another program's file has" 'lockersh --lock status --files . true'
-		local remove="echo 1; rm /export/status$version/gone; for k in 2 3 4; do sleep 3; echo \$k; sync; done"
+		local remove="echo 1; rm /export/status$version/gone; for k in 2 3 4; do sleep 3; echo \$k; sync; done; :"
 		ends_with 0 "its output is removed" "lockersh --lock status '$remove' >>gone"
 		ends_with 0 "its log is removed" "lockersh --lock status --log gone '$remove'"
 	done
