@@ -30,6 +30,7 @@ start_new() {
 	urgent) options+=(--priority 10) ;;
 	reservation) job "$cell.end" s1 / lockctl unreserve --ticket "@/common/home/$cell.ticket" ;;
 	break) on s1 lockctl break "$cell" >"$cell.end.out" 2>&1 & ;;
+	forget) (sleep 30 && on s1 lockctl forget w1 --now) >"$cell.end.out" 2>&1 & ;;
 	esac
 	start_appender new w2 "${options[@]}"
 }
@@ -63,6 +64,12 @@ step_endings() {
 	each has_moved
 	ways=("${by_jobs[@]}")
 	each has_waited
+}
+
+step_endings-forget() {
+	ways=(forget)
+	end_holds isolate
+	each has_moved
 }
 
 # The old job hears that it must stop, but cannot flush.
