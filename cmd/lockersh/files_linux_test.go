@@ -66,6 +66,7 @@ func TestLockProtectsSharedFiles(t *testing.T) {
 			await says pinned; >close; await test -e in; kill -9 $!; await says 'kept by'; ` + pins + `>end`, "1"},
 		{"streams", `lockersh --lock $A "$WORK" >nfs/out 2>nfs/err` + begun + looked + pins + finish, "0 0"},
 		{"slots", `lockersh --lock $A --slots 2 ` + writer + begun + looked + pins + finish, "0 0"},
+		{"whole pool", `lockctl slots $A 2 >&2; lockersh --lock $A ` + writer + begun + `await says pinned; ` + pins + finish, "1 0"},
 		{"shared", `lockersh --lock $A --shared ` + writer + begun + looked + pins + finish, "0 0"},
 		{"failover", `lockersh --lock $A --failover 1h ` + writer + begun + risks + `lockctl jobs $A | grep -ci warn; ` + finish, "0 0 0"},
 		{"lease", `lockersh --lock $A --lease 1h --files nfs "$WORK"` + begun + risks + finish, "0 0"},
@@ -80,11 +81,13 @@ func TestLockProtectsSharedFiles(t *testing.T) {
 		{"refresh and break", `hang; lockersh --lock $A --files nfs echo ran ` + waiting + `lockctl break $A >&2; wait $job; echo $?; holds`, "76 0"},
 		{"flush waits", flushes + `await says 'kept by writes'; holds; resume; wait $job; echo $?; holds`, "1 0 0"},
 		{"flush and signal", flushes + `kill $job; wait $job; echo $?; lockersh --lock $A --timeout 1 true; echo $?; resume; lockersh --lock $A echo free`, "143 75 free"},
-		{"flush and break", flushes + `lockctl break $A >&2; wait $job; echo $?; grep -c 'may still arrive' said; holds`, "76 1 0"},
+		{"flush and break", flushes + `lockctl break --now $A >&2; wait $job; echo $?; grep -c 'may still arrive' said; holds`, "76 1 0"},
+		{"flush and replace", `lockersh --lock $A --replace --files nfs "$WORK"` + begun +
+			`hang; lockersh --lock $A --replace --timeout 7 true; echo $?; resume; wait $job; echo $?; holds`, "75 76 0"},
 		{"log and break", `lockersh --lock $A --grace 1h --log nfs/log "$WORK; echo last"` + begun +
-			`hang; >end; lockctl break $A >&2; lockersh --lock $A echo free; resume; wait $job; echo $?`, "free 76"},
+			`hang; >end; lockctl break --now $A >&2; lockersh --lock $A echo free; resume; wait $job; echo $?`, "free 76"},
 		{"log and shepherd", `lockersh --lock $A --grace 1h --log nfs/log "($WORK); :"` + begun +
-			`hang; kill -9 $job; await says 'kept by'; lockctl break $A >&2; lockersh --lock $A echo free; resume`, "free"},
+			`hang; kill -9 $job; await says 'kept by'; lockctl break --now $A >&2; lockersh --lock $A echo free; resume`, "free"},
 		{"start and break", `echo "#!$PWD/nfs/sh" >tool; chmod +x tool; hang; lockersh --lock $A --grace 1h -- ./tool & job=$!
 			await says 'held by'; lockctl break $A >&2; wait $job; echo $?; holds`, "76 0"},
 		{"home", `unset LOCKERD_CLIENT_CONFIG; export HOME=$PWD/nfs/ann; hang; lockersh --lock $A --timeout 1 echo ran 2>said; echo $?

@@ -23,7 +23,8 @@ type (
 
 	// PollContainers forbids new containers, and asks which ones still run. The answer is [Containers].
 	PollContainers struct {
-		Signal syscall.Signal // if it is not 0, the containers get it, and SIGKILL after the grace
+		Signal    syscall.Signal // if it is not 0, the containers get it, and SIGKILL after the grace
+		Survivors bool           // the answer also lists the processes that have survived SIGKILL
 	}
 
 	// SaveJob asks the runner to save the job, and to end it.

@@ -13,12 +13,6 @@ func (s *step) lostForCaller(ending bool) {
 	}
 }
 
-func (NoticeOver) apply(s *step) {
-	if s.role == stdio && s.phase == working {
-		s.do(Tell{News: LockLost, Loss: s.loss})
-	}
-}
-
 func (e InputEnded) apply(s *step) {
 	s.flush.input = e
 	s.endWork()

@@ -7,7 +7,7 @@ import (
 )
 
 // This file has the rules for a job whose processes have ended. Its containers keep the lock until the
-// engine has confirmed their end.
+// engine has confirmed their end. So may processes that have survived SIGKILL.
 
 const (
 	// Containers usually end with their clients, so the polls begin at firstPoll, and then slow down.
@@ -44,7 +44,16 @@ func (s *step) drain(e JobEnded) {
 
 func (s *step) poll() {
 	s.containers.pollAt = 0
-	s.do(PollContainers{Signal: s.ending.signal})
+	s.do(PollContainers{Signal: s.ending.signal, Survivors: s.result.Survivors > 0 && s.awaitsSurvivors()})
+}
+
+// awaitsSurvivors reports whether work that cannot be ended keeps the lock after a loss.
+func (s *step) awaitsSurvivors() bool {
+	// A process whose file has pending writes survives SIGKILL until the server answers.
+	mayWrite := s.terms.Flushes || s.terms.Writes.Path != ""
+	// A person or the job's own limit may risk an overlap. Another job may not.
+	overlapAccepted := s.loss.Cause == CauseBroken || s.loss.Cause == CauseLimit || s.result.Expired
+	return !s.holdOver && (mayWrite || !overlapAccepted)
 }
 
 func (s *step) pollWhenDue() {
@@ -55,6 +64,9 @@ func (s *step) pollWhenDue() {
 
 func (e Containers) apply(s *step) {
 	if len(e.Running) == 0 {
+		if s.awaitsSurvivors() {
+			s.result.Survivors = 0
+		}
 		s.endWork()
 		return
 	}
@@ -64,12 +76,13 @@ func (e Containers) apply(s *step) {
 	}
 	c := &s.containers
 	waited := s.now - c.since
+	survive := s.result.Lost && waited > s.terms.Grace+KillTime/2
 	switch {
-	case s.result.Lost && waited > s.terms.Grace+KillTime/2: // the cluster is about to end the hold anyway
+	case survive && !s.awaitsSurvivors():
 		s.result.Survivors += len(e.Running)
 		s.endWork()
 		return
-	case s.result.Lost: // the user has heard of the loss, and the wait is short
+	case s.result.Lost && !survive: // the user has heard of the loss, and the wait is short
 	case (e.Stay || waited > quietTime) && !e.equal(c.told):
 		c.told = e
 		s.do(Tell{News: ContainersKeepLock, Containers: e})

@@ -135,6 +135,8 @@ type Loss struct {
 
 // These are the causes that the rules know. They have the values of package client.
 const (
+	CauseBroken    = "broken"
+	CauseLimit     = "limit"
 	CauseLease     = "lease"
 	CauseProcess   = "process"
 	CauseSuspended = "suspended"

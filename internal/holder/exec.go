@@ -37,14 +37,21 @@ func (s *step) endCommand() {
 }
 
 func (s *step) endExec(survivors int) {
-	switch {
-	case s.doubtUntil != 0: // the cluster was right, and has ended the hold
+	if s.doubtUntil != 0 { // the cluster was right, and has ended the hold
 		s.exit(0)
-	case survivors > 0: // they have the anchor, and keep the lock as long as the cluster allows
-		s.exit(StatusLost)
-	default:
-		s.endWork()
+		return
 	}
+	s.result.Survivors = survivors
+	s.endWork()
+}
+
+func (s *step) releaseExec() {
+	if s.result.Survivors > 0 { // they have the anchor, and keep the lock as long as the cluster allows
+		s.exit(StatusLost)
+		return
+	}
+	s.beginRelease()
+	s.release(Release{As: NoResult, Patience: ReleaseTime})
 }
 
 func (s *step) releasedForExec(outcome Outcome) {

@@ -9,7 +9,7 @@ import (
 // server yet. Such writes are the last part of the work, so they keep the lock.
 
 const (
-	// lostFlushTime is how long a flush may go on after a loss. The cluster is about to end the hold anyway.
+	// lostFlushTime is how long a flush may go on when the hold is over. Until then it has no limit.
 	lostFlushTime = KillTime / 2
 	// cancelledFlushTime is how long lockersh stays after a signal, before it leaves the flush to the shepherd.
 	cancelledFlushTime = 2 * time.Second
@@ -42,10 +42,16 @@ func (s *step) endWork() {
 		return
 	}
 	s.phase, s.flush.pending = flushing, true
-	if s.result.Lost || s.loss.Cause != "" {
-		s.flush.giveUpAt = s.now + lostFlushTime
-	}
+	s.limitFlush()
 	s.do(Flush{})
+}
+
+// limitFlush sets no limit for a hold that is only ending. Its release would let the next job start, and so
+// would the exit of this process.
+func (s *step) limitFlush() {
+	if s.holdOver && s.phase == flushing {
+		s.flush.giveUpAt = cmp.Or(s.flush.giveUpAt, s.now+lostFlushTime)
+	}
 }
 
 func (s *step) releaseWork() {
@@ -53,8 +59,7 @@ func (s *step) releaseWork() {
 	case stdio:
 		s.releaseForCaller(s.flush.input)
 	case keeper:
-		s.beginRelease()
-		s.release(Release{As: NoResult, Patience: ReleaseTime})
+		s.releaseExec()
 	default:
 		s.releaseJob()
 	}
@@ -73,7 +78,7 @@ func (e Flushed) apply(s *step) {
 }
 
 func (s *step) lostWhileFlushing(ending bool) {
-	s.flush.giveUpAt = cmp.Or(s.flush.giveUpAt, s.now+lostFlushTime)
+	s.limitFlush()
 	switch s.role {
 	case stdio:
 		s.lostForCaller(ending)

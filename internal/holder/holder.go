@@ -17,6 +17,7 @@ type Holder struct {
 	unfinished bool   // see JobEnded.Unfinished
 	loss       Loss   // the cause of Lost
 	lossKnown  bool   // this process, or lockersh before it, has dealt with a loss
+	holdOver   bool   // the cluster no longer keeps the lock for this work
 
 	ending     ending
 	givingWay  givingWay
@@ -152,7 +153,7 @@ func (e Lost) apply(s *step) {
 	if s.phase >= releasing {
 		return
 	}
-	s.loss = e.Loss
+	s.loss, s.holdOver = e.Loss, !e.Ending
 	switch {
 	case s.phase == flushing:
 		s.lostWhileFlushing(e.Ending)
@@ -164,6 +165,14 @@ func (e Lost) apply(s *step) {
 		s.lostWhileDraining()
 	default:
 		s.lostWhileWorking()
+	}
+}
+
+func (NoticeOver) apply(s *step) {
+	s.holdOver = true
+	s.limitFlush()
+	if s.role == stdio && s.phase == working {
+		s.do(Tell{News: LockLost, Loss: s.loss})
 	}
 }
 

@@ -18,6 +18,7 @@ type randomJob struct {
 	lost, askedToGiveWay bool
 	told, ended          bool // the job has got EndJob, or has ended
 	expired, suspended   bool
+	broken, over         bool // the hold
 	flushing, flushed    bool
 	released, exited     bool
 	losses, hooks        int
@@ -65,9 +66,13 @@ func (j *randomJob) require(ok bool, what string) {
 func (j *randomJob) choose(canBeSaved bool) string {
 	switch n := j.random.IntN(100); {
 	case n < 8 && !j.lost:
-		cause := j.oneOf("broken", CauseSuspended, CausePreempted)
+		cause := j.oneOf(CauseBroken, "replaced", CauseSuspended, CausePreempted)
 		j.lost, j.suspended = true, cause == CauseSuspended
-		return "lost " + cause
+		j.broken, j.over = cause == CauseBroken, j.suspended || j.random.IntN(3) == 0
+		return "lost " + cause + flags(!j.over, "ending")
+	case n < 4 && !j.over:
+		j.over = true
+		return "notice-over"
 	case n < 16 && canBeSaved:
 		j.askedToGiveWay = true
 		return j.oneOf("give-way", "drain", "not-saved")
@@ -92,9 +97,9 @@ func (j *randomJob) check(action Action) {
 		j.require(j.ended && !j.flushing, "the flush comes early, or twice")
 		j.flushing = true
 	case Release:
-		mustGiveUp := j.lost || j.told || j.expired
+		mustGiveUp := j.over || (j.broken || j.expired) && !j.holder.terms.Flushes
 		j.require(j.ended && (len(j.containers.Running) == 0 || mustGiveUp), "the lock is released while its work runs")
-		j.require(j.flushed || !j.holder.terms.Flushes || mustGiveUp, "the lock is released while writes are pending")
+		j.require(j.flushed || !j.holder.terms.Flushes || j.over, "the lock is released while writes are pending")
 		j.require(!j.released, "the lock is released twice")
 		j.released = true
 	case Tell:

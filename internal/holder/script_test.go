@@ -18,6 +18,7 @@ import (
 // happens to my job". Each case names a start state. The grace is 2 s, and the signal for a loss is HUP.
 //
 //	command|moved|shepherd|exec|stdio [nonode] [failover] [lease] [retry] [waitall] [anyend] [checkpoint] [lossknown] [flushes]
+//	                                  [whole] [files] [accepts]
 //
 // The failover time and the lease are 100 s. The input has one event on each line.
 //
@@ -27,7 +28,7 @@ import (
 //	lingers STATUS [busy] [survivors]              a busy job has used much processor time
 //	ended STATUS [lost] [expired] [paused] [interrupted] [signalled] [norun] [survivors] [diskfull]
 //	input-ended [STATUS]
-//	flushed [failed]
+//	writes-seen, flushed [failed]
 //	wait TIME
 //	granted TIME, renewed TIME, report pinned|unpinned   calls of the Deadline; TIME is the start of a term
 //
@@ -36,6 +37,7 @@ import (
 //	containers [NAME]...       these containers run
 //	stay                       the engine confirms that they outlast the job's processes
 //	trouble [TEXT]             the engine has trouble
+//	survivors-end              no process is left
 //	client                     the job has an ssh
 //	node up|down
 //	cluster up|down|lost|suspended   the last two say how the hold has ended
@@ -68,6 +70,7 @@ type player struct {
 	acted    func(Action)
 
 	containers Containers
+	survivors  []string
 	client     bool
 	node       bool
 	shepherd   bool // Leave is accepted
@@ -79,7 +82,7 @@ const savedStatus = 128 + 63
 func newPlayer(t *testing.T, start string, has func(string) bool) *player {
 	p := &player{t: t, now: time.Hour, node: !has("nonode"), shepherd: true, acted: func(Action) {}}
 	terms := Terms{Grace: 2 * time.Second, LostSignal: syscall.SIGHUP, WaitAll: has("waitall"), AnyEnd: has("anyend")}
-	terms.Flushes = has("flushes")
+	terms.Flushes, terms.AcceptsLateWrites = has("flushes"), has("accepts")
 	if has("failover") {
 		terms.Failover = 100 * time.Second
 	}
@@ -88,6 +91,10 @@ func newPlayer(t *testing.T, start string, has func(string) bool) *player {
 	}
 	if has("checkpoint") {
 		terms.Checkpoints = Checkpoints{Restores: true, Wait: time.Minute, SavedStatus: savedStatus}
+	}
+	terms.Writes = Writes{Watched: terms.WatchesWrites(has("whole")), NoNode: !p.node}
+	if has("files") {
+		terms.Writes.Path, terms.Writes.Named = "/nfs", true
 	}
 	terms.MustRelease = terms.NeedRelease(p.node, has("retry"))
 	switch start {
@@ -120,7 +127,7 @@ func (p *player) play(words []string) {
 	result := Result{Status: status, Lost: has("lost") || has("expired"), Expired: has("expired"), Interrupted: has("interrupted")}
 	result.OutputLost = has("diskfull")
 	if has("survivors") {
-		result.Survivors = 1
+		result.Survivors, p.survivors = 1, []string{"sudo"}
 	}
 	switch words[0] {
 	case "started":
@@ -154,6 +161,10 @@ func (p *player) play(words []string) {
 		p.step(InputEnded{Status: status, HasStatus: arg != ""})
 	case "flushed":
 		p.step(Flushed{Err: map[bool]error{true: syscall.EDQUOT}[has("failed")]})
+	case "writes-seen":
+		p.step(WritesSeen{Path: "/nfs/data"})
+	case "survivors-end":
+		p.survivors = nil
 	case "wait":
 	case "granted", "renewed", "report":
 		p.callDeadline(words[0], span, has("pinned"))
@@ -218,13 +229,17 @@ func (p *player) step(e Event) {
 		p.actions = append(p.actions, describe(action))
 		p.acted(action)
 		reply := map[Outcome]Reply{Unconfirmed: Failed, AlreadyLost: Impossible, Suspended: Impossible}[p.outcome]
-		switch action.(type) {
+		switch a := action.(type) {
 		case CutShort:
 			if p.client {
 				p.step(ClientSeen{})
 			}
 		case PollContainers:
-			p.step(p.containers)
+			answer := p.containers
+			if a.Survivors {
+				answer.Running = slices.Concat(answer.Running, p.survivors)
+			}
+			p.step(answer)
 		case Leave:
 			p.step(Left{Accepted: p.shepherd})
 		case Release:
@@ -264,6 +279,8 @@ func describe(action Action) string {
 		details = flags(a.NewDecoy, "to a new decoy")
 	case Tell:
 		details = fmt.Sprintln(newsNames[a.News], a.Loss.Cause, strings.Join(a.Containers.Running, " "), a.Containers.Trouble)
+	case Bequeath:
+		details = a.Terms.Writes.Path
 	case RunHook:
 		details = a.Cause
 	case Release:

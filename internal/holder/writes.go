@@ -7,6 +7,8 @@ package holder
 // because most of its later files would be open too briefly to be seen.
 type Writes struct {
 	Path    string // a place that the job writes to, or ""
+	Named   bool   // Path comes from --files
+	NoNode  bool   // the cluster knows of no node on this host
 	Watched bool   // the job's open files can set Path: see [Terms.WatchesWrites]
 }
 
@@ -45,7 +47,11 @@ func (t Terms) WatchesWrites(whole bool) bool { return whole && t.movesInSilence
 func (t Terms) AwaitsWrites() bool { return t.Writes.Watched && t.Writes.Path == "" }
 
 // WritesPin reports whether the job's known writes pin the hold.
-func (t Terms) WritesPin() bool { return t.Writes.Path != "" && t.Failover > 0 && !t.AcceptsLateWrites }
+func (t Terms) WritesPin() bool {
+	// Without a node, only a person could end the pinned hold of a killed job. A job must ask for that.
+	mayPin := t.Writes.Named || t.Writes.Path != "" && !t.Writes.NoNode
+	return mayPin && t.Failover > 0 && !t.AcceptsLateWrites
+}
 
 // RisksLateWrites reports whether the lock can move in spite of the job's known writes.
 func (t Terms) RisksLateWrites() bool {

@@ -171,6 +171,7 @@ func (s *attempts) useGrant(ctx context.Context, a Attempt, j Job, l *client.Loc
 		terms.Writes.Path, failure = a.Ready()
 	}
 	if terms.Writes.Path != "" {
+		terms.Writes.Named = true
 		j.setTerms(terms)
 	}
 	if failure == nil && terms.WritesPin() {
@@ -182,8 +183,8 @@ func (s *attempts) useGrant(ctx context.Context, a Attempt, j Job, l *client.Loc
 		return facts, failure
 	}
 	hold := NewHold(ctx, l, j.Anchor)
-	if terms.NeedRelease(hold.anchored, s.Request.Retry) {
-		terms.MustRelease = true
+	terms.MustRelease, terms.Writes.NoNode = terms.NeedRelease(hold.anchored, s.Request.Retry), hold.noNode
+	if terms != j.terms.get() {
 		j.setTerms(terms)
 	}
 	failure = a.Start(giveBack)

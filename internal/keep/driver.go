@@ -195,7 +195,7 @@ func (d *driver) perform(action holder.Action) (answer holder.Event) {
 			return holder.ClientSeen{}
 		}
 	case holder.PollContainers:
-		return d.job.order(Order{End: a.Signal, Close: true}).Containers
+		return d.job.poll(a)
 	case holder.SaveJob:
 		d.front.SaveJob()
 	case holder.TrySaving:

@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/internal/seek"
 )
 
 // AnchorTime is how long a holder waits for the node of its host to give it an anchor.
@@ -19,6 +20,8 @@ type Hold struct {
 	// anchored is false if no node has watched the job at its start. The lock then ends with the process
 	// that the hold names.
 	anchored bool
+	// noNode says that a server has answered so. A node that only fails to answer still counts.
+	noNode bool
 
 	named string // the rest of the job, as the cluster knows it
 }
@@ -26,20 +29,22 @@ type Hold struct {
 // NewHold takes an anchor for a lock that has been granted, if the host has a node.
 func NewHold(ctx context.Context, l *client.Locker, anchor Anchor) *Hold {
 	h := &Hold{lock: l, anchor: anchor}
-	h.anchored = h.takeAnchor(ctx)
+	err := h.takeAnchor(ctx)
+	nodeIsAway := errors.Is(err, client.ErrNodeDown) || errors.Is(err, seek.ErrWatcherAway)
+	h.anchored, h.noNode = err == nil, errors.Is(err, client.ErrElsewhere) && !nodeIsAway
 	return h
 }
 
-func (h *Hold) takeAnchor(ctx context.Context) (taken bool) {
+func (h *Hold) takeAnchor(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, AnchorTime)
 	defer cancel()
-	return h.anchor.Take(ctx, h.lock) == nil
+	return h.anchor.Take(ctx, h.lock)
 }
 
 // renewAnchor carries holder.TakeAnchor out.
 func (h *Hold) renewAnchor(ctx context.Context) holder.Event {
-	taken := h.takeAnchor(ctx)
-	if !taken {
+	err := h.takeAnchor(ctx)
+	if err != nil {
 		return holder.AnchorRefused{}
 	}
 	return h.watchAnchor(ctx)

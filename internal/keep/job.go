@@ -96,6 +96,15 @@ func (j Job) order(o Order) holder.RelayReport {
 	return report
 }
 
+// poll carries holder.PollContainers out.
+func (j Job) poll(a holder.PollContainers) holder.Containers {
+	answer := j.order(Order{End: a.Signal, Close: true}).Containers
+	if a.Survivors {
+		answer.Running = append(answer.Running, j.Processes.Running()...)
+	}
+	return answer
+}
+
 // AskRelay returns the state of the job's containers.
 func (j Job) AskRelay() holder.RelayReport { return j.order(Order{}) }
 

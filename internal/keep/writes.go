@@ -31,7 +31,14 @@ func (p *presentTerms) get() holder.Terms { return *p.latest.Load() }
 
 // isWhole reports whether a hold excludes all other jobs from one of its locks.
 func isWhole(o *client.Options, g client.Grant) bool {
-	return !o.Shared && o.Slots == 0 && slices.ContainsFunc(g.Locks, func(name string) bool { return len(g.SlotsOf(name)) == 0 })
+	takesSlots := func(name string) bool {
+		_, hasAmount := o.Amounts[name]
+		// Take counts names if the locks are no pools. The holder of a whole pool gets numbers too.
+		// A guest cannot tell whether the numbers of its parent are all.
+		mayBePart := o.Take > 0 || o.Ticket != ""
+		return hasAmount || o.Slots > 0 || mayBePart && len(g.SlotsOf(name)) > 0
+	}
+	return !o.Shared && slices.ContainsFunc(g.Locks, func(name string) bool { return !takesSlots(name) })
 }
 
 // watchWrites carries holder.WatchWrites out.
