@@ -59,9 +59,11 @@ type Hold struct {
 
 	Failover int64  `json:"failover_ms,omitempty"` // after this long a silence of its host, another request may take the locks
 	Overdue  bool   `json:"overdue,omitempty"`     // its host has been silent for longer than that
-	Pinned   bool   `json:"pinned,omitempty"`      // its job has a process that cannot be paused, so the hold does not fail over
-	PinnedBy string `json:"pinned_by,omitempty"`   // names that process
+	Pinned   bool   `json:"pinned,omitempty"`      // its job has a process that cannot be paused, or writes to a network file system, so the hold does not fail over
+	PinnedBy string `json:"pinned_by,omitempty"`   // names that process, or the file after "writes to "
 	Vouched  bool   `json:"vouched,omitempty"`     // its holder has stopped renewing it; it stays because its host's node sees the process
+
+	RebootFrees bool `json:"reboot_frees,omitempty"` // only of a pinned hold: its host has a node, so a reboot ends the hold
 
 	Used     uint32   `json:"used,omitempty"`    // how many slots of Lock all holders have together
 	Numbers  []uint32 `json:"numbers,omitempty"` // this hold's slots, from 0, in the order of Locks

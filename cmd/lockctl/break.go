@@ -253,7 +253,7 @@ func nowHint(h api.Hold) string {
 	if stopsItself || h.Reserved {
 		return hint
 	}
-	if explain.MountOfPin(h.PinnedBy) != "" {
+	if explain.PathOfPin(h.PinnedBy) != "" {
 		return "; its pending writes may then damage the next holder's files, even if its job has ended: switch the host off" + hint
 	}
 	return "; waiting does not end its job, which may then run beside the next holder: end it on its host" + hint

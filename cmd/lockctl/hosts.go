@@ -226,9 +226,9 @@ func (p *program) printForgotten(t api.Locks, req api.ForgetRequest) {
 // lateWrites warns of the holds whose host can do harm even after their jobs have ended.
 func lateWrites(holds []api.Hold) (lines []string) {
 	for _, h := range holds {
-		if mount := explain.MountOfPin(h.PinnedBy); mount != "" {
+		if path := explain.PathOfPin(h.PinnedBy); path != "" {
 			lines = append(lines, fmt.Sprintf("%s: if %s returns, its pending writes to %s can damage the next holder's files: make sure that it is switched off",
-				names(h.Locks), plain(h.Host), plain(mount)))
+				names(h.Locks), plain(h.Host), plain(path)))
 		}
 	}
 	return lines

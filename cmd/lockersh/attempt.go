@@ -154,7 +154,7 @@ func (a *attempt) Await(request client.Options) (*client.Locker, *keep.Failure) 
 func (a *attempt) Frontend(l *client.Locker) keep.Frontend {
 	a.hook = &lostHook{command: a.onLostRun(), commonFence: a.commonFence}
 	front := jobFrontend(l, &a.work, a.hook, a.files)
-	front.Signals = notifyCancels()
+	front.Signals, front.Outlook = notifyCancels(), a.outlookTeller(l)
 	if a.log != nil {
 		front.Errands = append(front.Errands, func(ctx context.Context) { a.log.announce(ctx, l) })
 	}

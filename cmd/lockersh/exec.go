@@ -64,6 +64,7 @@ func runInPlace(s *runState) (code int, err error) {
 		giveBack(l, f.RunStatus())
 		return f.Status, f.Err
 	}
+	s.tellOutlook(l, "")
 	// From here on, we return only if the command cannot run.
 	code, err = executeUnder(l, s, signals, keeper, id)
 	if errors.As(err, new(signalled)) { // release first, because the function failed may not return after SIGINT

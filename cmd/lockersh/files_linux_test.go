@@ -73,6 +73,17 @@ func TestLockProtectsSharedFiles(t *testing.T) {
 		{"site", `echo 'accept-late-writes = true' >>client.toml; lockersh --lock $A ` + writer + begun + risks + finish, "0 0"},
 		{"risk refused", `lockersh --lock $A --failover 1h --no-accept-late-writes --files nfs "$WORK"` + begun + pins + finish, "1 0"},
 
+		{"verbose", `lockersh -v --lock $A ` + writer + ` >out 2>said` + begun + `await says 'reboot it'; await grep -q "pinned by writes to $PWD/nfs/data:" said
+			why | grep -cF -e "$(sed -n '2s/^[^ ]* [^ ]* //p' said)"; ` + finish + `grep -c 'silent for 1h0m0s; --failover' said; wc -l <said`, "1 0 1 2"},
+		{"verbose and a process", `cp /bin/sh docker; echo 'until test -e close; do sleep 0.05; done' >run
+			lockersh -v --lock $A --failover 8 "./docker run; $WORK" >out 2>said & job=$!
+			await grep -qs 'pinned by docker' said; >close; moves() { grep 'fail.* over' said | tail -n 1 | grep -q 'silent for 8s'; }; await moves; ` + finish, "0"},
+		{
+			"verbose advice", `for terms in --failover=off --failover=1h --lease=1h --exec --hold=1h; do
+			lockersh -v --lock $A --files nfs $terms true 2>&1 | grep -o -e '--[a-z0 -]* would' | sed 's/ would//'; done`,
+			"--failover --no-accept-late-writes --lease 0 --hold --accept-late-writes",
+		},
+
 		{"refresh waits", `hang; lockersh --lock $A --files nfs "$WORK" ` + waiting + `await says "waits for the file server of $PWD/nfs"
 			resume; await test -e in; why | grep -c 'not begun'; ` + finish, "0 0"},
 		{"automatic refresh gives up", `take; (cd nfs; exec lockersh --lock $A -- /bin/echo ran 2>&1) & await queued; hang; drop; wait $!; echo $?; holds`, "ran 0 0"},

@@ -24,7 +24,7 @@ func (s *runState) warnOfOuterFailover(g *client.Grant, mount string) {
 	defer cancel()
 	holds, _ := holders(ctx, l, g.Locks) // a warning is not worth a failure of the command
 	for _, h := range holds {
-		knowsOfWrites := explain.MountOfPin(h.PinnedBy) != "" || strings.Contains(h.Warning, warning.LateWritesText)
+		knowsOfWrites := explain.PathOfPin(h.PinnedBy) != "" || strings.Contains(h.Warning, warning.LateWritesText)
 		if h.Fence == g.Fence && h.Failover > 0 && !knowsOfWrites {
 			s.notice("the outer hold can fail over while writes to %s are pending; give --files to the outer lockersh too", transport.Printable(mount))
 			return

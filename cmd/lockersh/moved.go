@@ -90,8 +90,8 @@ func adoptMoved(j *work.Job, socket string, notice time.Duration) (holder.Exit, 
 	for _, name := range h.Locks {
 		w.Locks = append(w.Locks, transport.ToUTF8(jsonname.Decode(name)))
 	}
-	w.Writes.Path = explain.MountOfPin(jsonname.Decode(h.PinnedBy)) // a pin by writes lasts as long as the job
-	adoption := w.Open()                                            // this ignores the files of this host, which may name another cluster
+	w.Writes.Path = explain.PathOfPin(jsonname.Decode(h.PinnedBy)) // a pin by writes lasts as long as the job
+	adoption := w.Open()                                           // this ignores the files of this host, which may name another cluster
 	bequeath := func() { j.Bequeath(w.encode()) }
 	return adoption.RunMoved(context.Background(), j.ForDriver(), bequeath, func(l *client.Locker) keep.Frontend {
 		front := jobFrontend(l, j, &lostHook{}, jobFiles{})

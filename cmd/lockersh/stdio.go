@@ -66,6 +66,7 @@ func holdForCaller(s *runState) (code int, err error) {
 		release(l)
 		return exitLost, fmt.Errorf("process %d, which has started lockersh, has ended", caller.PID)
 	}
+	s.tellOutlook(l, mount)
 	emit(s.granted(l.Grant(), l.Ticket()))
 	return keep.RunForCaller(context.Background(), hold, in.ended, in.result, s.callerFrontend(l, signals, mount)).Status, nil
 }

@@ -33,10 +33,8 @@ func States(h api.Hold) (list []State) {
 	}
 	switch {
 	case h.Stranded:
-	case h.Pinned && MountOfPin(h.PinnedBy) != "":
-		add("pinned", "the hold is %s: %s", Pin(h.PinnedBy), pendingWrites(h.Host))
 	case h.Pinned:
-		add("pinned", "the hold is %s: its job has a process that cannot be paused, so the lock does not fail over", Pin(h.PinnedBy))
+		add("pinned", "%s", pinAdvice(h))
 	case h.Vouched:
 		add("vouched", "only its node vouches for the hold: its job is stopped, or paused because it cannot reach the cluster, as with a refused key")
 	case h.Overdue && h.Under != 0:
@@ -44,7 +42,8 @@ func States(h api.Hold) (list []State) {
 	case h.Overdue:
 		add("overdue", "the failover time has passed: its host has been silent for over %s, so the next job can take the lock", Duration(h.Failover))
 	case h.Failover > 0:
-		add("", "the lock fails over if its host is silent for %s", Duration(h.Failover))
+		fate, _ := ifSilent(h)
+		add("", "%s", fate)
 	}
 	switch {
 	case h.ReturnIn > 0:

@@ -187,6 +187,7 @@ func (s *attempts) useGrant(ctx context.Context, a Attempt, j Job, l *client.Loc
 	if terms != j.terms.get() {
 		j.setTerms(terms)
 	}
+	j.terms.showTo(front.Outlook)
 	failure = a.Start(giveBack)
 	if failure != nil {
 		return facts, failure

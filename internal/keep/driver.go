@@ -24,6 +24,10 @@ type Frontend struct {
 	TrySaving    func()
 	WarnRunner   func()
 
+	// Outlook, if not nil, gets the terms and the cause of a pin, at the start and whenever they may have changed.
+	// The renewals call it too, so it must return soon. The calls never overlap.
+	Outlook func(terms holder.Terms, pinnedBy string)
+
 	// NoRun, if not nil, gives holder.JobEnded.NoRun for the status of the runner.
 	NoRun func(status int) bool
 	// Unfinished is like NoRun, for holder.JobEnded.Unfinished.

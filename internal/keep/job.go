@@ -114,11 +114,12 @@ func (j Job) pinnedBy() string {
 	if terms.WritesPin() {
 		return explain.WritesTo(terms.Writes.Path)
 	}
-	process := j.Processes.PinnedBy()
-	if process != "" {
-		return process
+	part := j.Processes.PinnedBy()
+	if part == "" {
+		part = j.AskRelay().Pin
 	}
-	return j.AskRelay().Pin
+	j.terms.noteUnpausable(part)
+	return part
 }
 
 // Running names the job's containers and processes for a message, or returns "".

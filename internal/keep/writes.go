@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/lockerd/lockerd/client"
@@ -15,19 +14,6 @@ import (
 
 // pinPause is the time between two tries to pin a hold before its job starts.
 const pinPause = 500 * time.Millisecond
-
-// presentTerms pass the terms of a job to its renewals, which must never wait for the driver.
-type presentTerms struct{ latest atomic.Pointer[holder.Terms] }
-
-func newPresentTerms(t holder.Terms) *presentTerms {
-	p := new(presentTerms)
-	p.set(t)
-	return p
-}
-
-func (p *presentTerms) set(t holder.Terms) { p.latest.Store(&t) }
-
-func (p *presentTerms) get() holder.Terms { return *p.latest.Load() }
 
 // isWhole reports whether a hold excludes all other jobs from one of its locks.
 func isWhole(o *client.Options, g client.Grant) bool {

@@ -1,9 +1,12 @@
 package keep
 
 import (
+	"context"
+	"errors"
 	"testing"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/seek"
 )
 
 func TestOnlyWholeHoldsAreWatched(t *testing.T) {
@@ -28,6 +31,28 @@ func TestOnlyWholeHoldsAreWatched(t *testing.T) {
 	} {
 		if got := isWhole(&c.request, c.grant); got != c.whole {
 			t.Errorf("%s: got %v", name, got)
+		}
+	}
+}
+
+type refusedAnchor struct {
+	Anchor
+	err error
+}
+
+func (a refusedAnchor) Take(context.Context, *client.Locker) error { return a.err }
+
+// A job gives up its automatic pin only on evidence that its host has no node.
+func TestNodeThatDoesNotAnswerStillCounts(t *testing.T) {
+	for err, noNode := range map[error]bool{
+		client.ErrElsewhere: true,
+		errors.Join(client.ErrElsewhere, client.ErrNodeDown):  false,
+		errors.Join(client.ErrElsewhere, seek.ErrWatcherAway): false,
+		client.ErrUnsupported:    false,
+		context.DeadlineExceeded: false,
+	} {
+		if got := NewHold(t.Context(), nil, refusedAnchor{err: err}).noNode; got != noNode {
+			t.Errorf("%v: got %v", err, got)
 		}
 	}
 }

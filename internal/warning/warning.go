@@ -35,6 +35,6 @@ func KindOf(stated, text string) string {
 	return Other
 }
 
-// WritesPinText begins the cause of a pin if that is a job's writes to a network file system. A mount point
+// WritesPinText begins the cause of a pin if that is a job's writes to a network file system. A path
 // follows. The lock table stores the cause, and programs decide by these words, so they must never change.
 const WritesPinText = "writes to "

@@ -117,6 +117,7 @@ func (v *View) Hold(i int) api.Hold {
 	if by := h.ReturnBy(); by != 0 {
 		d.ReturnIn = max(1, int64(by)-int64(now))
 	}
+	d.RebootFrees = h.Pin.Pinned && v.rebootFrees(h)
 	if r := v.table.Hosts.Doubt(h); r != nil {
 		d.Doubt = &api.Doubt{State: r.State.String(), Heard: int64(r.Heard), Left: int64(h.SilenceLeft(now))}
 	}
@@ -215,4 +216,11 @@ func countHold(p *api.Pause, h *fsm.Hold, format uint64) {
 	if h.Contact >= fsm.ContactUnwanted && format >= fsm.FormatOutages {
 		p.Overdue++
 	}
+}
+
+// rebootFrees reports whether a node would tell the cluster that the hold's process has ended with its boot.
+func (v *View) rebootFrees(h *fsm.Hold) bool {
+	r := v.table.Hosts.Find(h.Process.Origin())
+	hasNode := r != nil && r.Node && !r.Cloned || v.hostAround(h.Process) != ""
+	return hasNode && h.Autounlock
 }

@@ -150,7 +150,7 @@ func flags(r *raw) *pflag.FlagSet {
 	fs.BoolVar(&r.ignoreDefaults, "ignore-defaults", false, "ignore the table [lockersh] of client.toml, and the servers' failover time")
 	fs.BoolVar(&r.list, "locklist", false, "print the held locks and their owners, and run no command")
 	fs.BoolVar(&r.json, "json", false, "with --locklist: print the whole table as JSON, with fences and queues")
-	fs.BoolVarP(&r.verbose, "verbose", "v", false, "say who holds the lock, your place in the queue, and when you get the lock")
+	fs.BoolVarP(&r.verbose, "verbose", "v", false, "say who holds the lock, your place in the queue, when you get the lock, and whether it fails over")
 	fs.BoolVar(&r.debug, "debug", false, "no effect; accepted for old command lines")
 	addFlockOptions(fs, r)
 	fs.BoolVarP(&r.Help, "help", "h", false, "print this text; -h prints a summary")

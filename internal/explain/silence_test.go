@@ -1,0 +1,32 @@
+package explain
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/lockerd/lockerd/cluster/api"
+)
+
+func TestWhyExplainsAPinAsLockershDoes(t *testing.T) {
+	for _, cause := range []string{WritesTo("/nfs/db"), "sudo (4711)", "container db", ""} {
+		for _, hasNode := range []bool{true, false} {
+			h := api.Hold{Lock: "x", Fence: 7, Host: "w1", Failover: 1000, Pinned: true, PinnedBy: cause, RebootFrees: hasNode}
+			why, own := States(h)[0].Text, Outlook{Hold: h}.String()
+			if !strings.HasPrefix(why, own) || !strings.Contains(own, cause) {
+				t.Errorf("why says %q, and lockersh %q", why, own)
+			}
+			if strings.Contains(why, "reboot") != hasNode || strings.Contains(why, "--fence 7 x") == hasNode {
+				t.Errorf("with a node: %v; the advice is %q", hasNode, why)
+			}
+		}
+	}
+}
+
+func TestOutlookKeepsAFileNameOnOneLine(t *testing.T) {
+	const path = "/nfs/a\nb\x1b[2J"
+	for _, o := range []Outlook{{Risk: path}, {Hold: api.Hold{Pinned: true, PinnedBy: WritesTo(path)}}} {
+		if strings.ContainsAny(o.String(), "\n\x1b") {
+			t.Errorf("got %q", o.String())
+		}
+	}
+}
