@@ -8,6 +8,10 @@ import (
 // FormatCalls is the first format with [Call], [Accepted] and Selection.Job.
 const FormatCalls = 10
 
+// formatSameJob is the first format with Acquire.ImpliedName, in which guests count for the alternatives of their
+// parents, and in which results withstand a step of the leader's clock.
+const formatSameJob = 11
+
 // Call says which work a request is for. It is dropped below [FormatCalls]. A client that states no Call gets the
 // rules of [FormatResults]. Every running job has its own Call, so the size of this type counts.
 type Call struct {
@@ -51,20 +55,49 @@ func (c *Call) validate() error {
 	return checkText("job name", c.Name, MaxName)
 }
 
-// atGrant returns the Call for a hold that begins at a Unix time. w is its waiter, or nil.
-func (c Call) atGrant(w *Wait, now Millis) Call {
-	if c.stated() && w != nil {
-		c.Age = uint32(min(Millis(c.Age)+now-min(now, w.Asked.Unix), math.MaxUint32))
+// callAtGrant returns the Call for a hold that begins now. w is its waiter, or nil.
+func (m *Machine) callAtGrant(c Call, w *Wait) Call {
+	if !c.stated() || w == nil {
+		return c
 	}
+	waited := m.unix - min(m.unix, w.Asked.Unix)
+	if m.format >= formatSameJob {
+		waited = m.clock.Between(w.Since, m.now)
+	}
+	c.Age = uint32(min(Millis(c.Age)+waited, math.MaxUint32))
 	return c
 }
 
-// calledAt returns the Unix time at which the call of a hold began, or 0 if that is too long ago.
-func (h *Hold) calledAt() Millis {
-	if h.Call.Age == math.MaxUint32 {
+// steadyTime adds to one of the table's times all that the table had missed until then. Unlike the Unix time, the
+// result never goes back. It is 0 below formatSameJob.
+func (m *Machine) steadyTime(at Millis) Millis {
+	if m.format < formatSameJob {
 		return 0
 	}
-	return h.Began.Unix - min(h.Began.Unix, Millis(h.Call.Age))
+	return at + m.clock.missedBy(at)
+}
+
+// began returns the time at which the call of a hold began, on the clock of granted. It is 0 if that is too long ago.
+func (c *Call) began(granted Millis) Millis {
+	if c.Age == math.MaxUint32 {
+		return 0
+	}
+	return granted - min(granted, Millis(c.Age))
+}
+
+// withoutImpliedName makes an implied name count like a given one, as it does below formatSameJob.
+func withoutImpliedName(c Command) Command {
+	switch v := c.(type) {
+	case Acquire:
+		if v.ImpliedName {
+			v.ImpliedName = false
+			return v
+		}
+	case GiveUp:
+		v.ImpliedName = false
+		return v
+	}
+	return c
 }
 
 // withoutCalls drops the fields that need FormatCalls, if the command can do without them.

@@ -134,8 +134,10 @@ func fullCommands() []Command {
 		Renew{Owner: "ann", Fence: 5, Pin: Pin{1, true}, PinnedBy: warning.WritesPinText + "/nfs"},
 		Acquire{Locks: []string{"a"}, Call: Call{"night", 300, 301, 302}},
 		Release{Fence: 300, Exit: Accepted(24)},
-		GiveUp{Locks: []string{"a"}, FailedCall: FailedCall{Call{"night", 300, 301, 302}, RequestID{1}, 2, Unstarted(73), "no log", true, 303, true}},
+		GiveUp{Locks: []string{"a"}, FailedCall: FailedCall{Call{"night", 300, 301, 302}, RequestID{1}, 2, Unstarted(73), "no log", true, 303, true, false}},
 		Dismiss{Selection: Selection{Lock: "db", Job: "night"}},
+		Acquire{Locks: []string{"a"}, Call: Call{Name: "a", Digest: 300}, ImpliedName: true},
+		GiveUp{Locks: []string{"a"}, FailedCall: FailedCall{Call: Call{Name: "a", Digest: 300}, ImpliedName: true}},
 	}
 }
 

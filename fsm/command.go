@@ -89,7 +89,12 @@ type Acquire struct {
 	Autounlock bool // the hold or the waiter ends when Process ends
 	Returned   bool `json:",omitempty"` // the client has been out of contact until now; dropped below [FormatOutages]
 	HadTies    bool `json:",omitempty"` // see [Hold.HadTies]; dropped below [FormatHadTies]
-	Awaited    bool `json:",omitempty"` // the hold is awaited even without a pin; dropped below format 11
+
+	// ImpliedName says that the user has not given Call.Name, so only runs with the same Command are the same job.
+	// It is dropped below format 11.
+	ImpliedName bool `json:",omitempty"`
+
+	Awaited bool `json:",omitempty"` // the hold is awaited even without a pin; dropped below format 11
 
 	// With Guests and a Seal, the hold has a ticket, but does not become a reservation. It needs format 7.
 	Guests bool `json:",omitempty"`

@@ -60,9 +60,16 @@ func TestEveryStepThatClosesACycleIsNoticed(t *testing.T) {
 	for seed := range randomSeeds(150) {
 		rng, m, simple := rand.New(rand.NewSource(seed)), New(), newTwin()
 		m.format, simple.format = FormatQueues, FormatQueues
+		stops := seed%2 == 1
+		if stops {
+			m.format, simple.format = formatStopCycles, formatStopCycles
+		}
 		find := Entry{Proposals: []Proposal{{Command: FindDeadlocks{}}}}
 		for i := range 80 {
 			c := nestedCommand(rng, m)
+			if stops && i%8 == 7 {
+				c = PauseSlots{PoolSlots: PoolSlots{string(rune('a' + rng.Intn(5))), []uint32{uint32(rng.Intn(4))}}}
+			}
 			e := Entry{Proposals: []Proposal{{Command: c}}}
 			if got, want := m.Apply(e).Results[0], simple.apply(e).Results[0]; got.Code != want.Code {
 				t.Fatalf("seed %d, step %d: %+v: got %+v, want %+v", seed, i, c, got, want)

@@ -12,21 +12,31 @@ import (
 // false one.
 const maxSearch = 8192
 
+// formatStopCycles is the first format in which the search for a deadlock counts stopped slots.
+const formatStopCycles = 11
+
 // step is a node in the graph of a search for a deadlock. Each step stands for a statement, such as
 // "this hold cannot end"; the stepKind constants list the statements. A step is called stuck if its
 // statement is true, and free otherwise. A step is stuck if enough of the steps that it depends on
 // are stuck.
 type step struct {
 	stepKey
-	need     int     // the weight of stuck dependencies at which this step is stuck
-	on       []*step // its dependencies: the steps that it depends on
-	users    []*step // the steps that depend on it
-	stuck    int     // the weight of its dependencies that are not yet known to be free
-	limits   []*step // holders with a smaller count than the demand's, from the smallest that may be stuck
-	expanded bool    // explore has set step.on and step.need
-	from     *step   // the previous step on the shortest path from the waiter whose cycle is described
-	visited  bool    // by knots
-	knot     *step   // after knots: the same for all steps that are in cycles with each other
+	need     int        // the weight of stuck dependencies at which this step is stuck
+	on       []*step    // its dependencies: the steps that it depends on
+	users    []*step    // the steps that depend on it
+	stuck    int        // the weight of its dependencies that are not yet known to be free
+	limits   []*step    // holders with a smaller count than the demand's, from the smallest that may be stuck
+	stops    *stopCount // for a stepHolders whose demand has stopped slots
+	expanded bool       // explore has set step.on and step.need
+	from     *step      // the previous step on the shortest path from the waiter whose cycle is described
+	visited  bool       // by knots
+	knot     *step      // after knots: the same for all steps that are in cycles with each other
+}
+
+// stopCount counts the stopped slots that take room beside the holders that may be stuck.
+type stopCount struct {
+	held slotSet // the numbers of these holders
+	idle uint32  // see demand.idleStops
 }
 
 type stepKey struct {
@@ -49,10 +59,42 @@ const (
 )
 
 func (s *step) isStuck() bool {
-	if len(s.limits) > 0 {
-		return !s.demand.fits(uint32(min(s.stuck, MaxSlots)), s.shareOf(s.limits[0]).Count)
+	used := s.stuck
+	if s.stops != nil {
+		used += int(s.stops.idle)
 	}
-	return s.expanded && s.stuck >= s.need
+	if len(s.limits) > 0 {
+		return !s.demand.fits(uint32(min(used, MaxSlots)), s.smallest())
+	}
+	return s.expanded && used >= s.need
+}
+
+// smallest returns the count of the first of step.limits, or 0.
+func (s *step) smallest() uint32 {
+	if len(s.limits) == 0 {
+		return 0
+	}
+	return s.shareOf(s.limits[0]).Count
+}
+
+// numbersOf returns the slots that a dependency holds of the lock of a stepHolders.
+func (s *step) numbersOf(dep *step) []uint32 {
+	if dep.claim.hold == nil {
+		return nil
+	}
+	return dep.claim.hold.slotsIn(s.lock.name)
+}
+
+// countStops sets step.stops. A demand that would not fit even into the empty pool waits for a resume, not for the holders.
+func (s *step) countStops() {
+	if s.demand.stops == nil || !s.demand.fitsBeside(0, 0, new(slotSet)) {
+		return
+	}
+	s.stops = new(stopCount)
+	for _, dep := range s.on {
+		s.stops.held.putAll(s.numbersOf(dep), true)
+	}
+	s.stops.idle = s.demand.idleStops(s.smallest(), &s.stops.held)
 }
 
 // weight returns how much a dependency counts. That is 1, but the holder of a pool counts by its slots.
@@ -81,9 +123,20 @@ func (s *step) findLimits() {
 
 // discount takes note that a dependency is free.
 func (s *step) discount(dep *step) {
+	before := s.smallest()
 	s.stuck -= s.weight(dep)
 	for len(s.limits) > 0 && !s.limits[0].isStuck() {
 		s.limits = s.limits[1:]
+	}
+	if s.stops == nil {
+		return
+	}
+	freed := slotList(s.numbersOf(dep))
+	s.stops.held.putAll(freed, false)
+	if s.smallest() == before {
+		s.stops.idle += uint32(len(freed.only(s.demand.stops.below(s.demand.limit(before)).has)))
+	} else {
+		s.stops.idle = s.demand.idleStops(s.smallest(), &s.stops.held)
 	}
 }
 
@@ -169,6 +222,9 @@ func (m *Machine) explore(waiters []*claim, left int) (steps []*step, complete b
 			return left > 0
 		})
 		s.findLimits()
+		if m.format >= formatStopCycles {
+			s.countStops()
+		}
 		s.expanded = true
 	}
 	markFree(steps)
@@ -294,7 +350,11 @@ func describeCycle(root *step) Cycle {
 		if len(links) < maxLinks {
 			links = append(links, link)
 		}
-		parts = append(parts, who+" and waits for "+brief(s.seat.lock.name))
+		part := who + " and waits for " + brief(s.seat.lock.name)
+		if slices.ContainsFunc(s.on, func(dep *step) bool { return dep.stops != nil && dep.stops.idle > 0 }) {
+			part += ", which has stopped slots"
+		}
+		parts = append(parts, part)
 	}
 	for n := min(len(parts), MaxReason/len(`"" holds "a" and waits for "b"`)); ; n-- {
 		text := strings.Join(parts[:n], "; ")

@@ -194,20 +194,20 @@ func (m *Machine) excuseSchedules(d *dismissal) {
 		if d.Job != "" && !slices.ContainsFunc(m.Results(old.name), func(j *JobResult) bool { return j.once && j.Name == d.Job }) {
 			continue
 		}
-		h, s := *old, m.scheduleOf(old)
+		h, s := *old, m.scheduleOf(old, m.unix)
 		overdue := s.IsOverdue(m.unix)
 		if !d.selects(h.name, s.User, overdue) {
 			continue
 		}
 		if h.excused != untilNextRun {
-			h.excused = max(min(h.excused, m.unix), s.Ended)
+			h.excused = max(min(h.excused, m.unix), min(s.Ended, m.horizon(m.unix)))
 		}
 		switch {
 		case d.Retired:
 			h.excused = untilNextRun
 		case d.For != 0 && h.excused != untilNextRun:
 			h.excused = m.unix + d.For
-		case m.scheduleOf(&h).IsOverdue(m.unix):
+		case m.scheduleOf(&h, m.unix).IsOverdue(m.unix):
 			h.excused = untilNextRun
 		}
 		m.histories.put(h)

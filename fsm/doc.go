@@ -182,6 +182,10 @@
 // the failures without a Call that it would have closed without its own. A waiter that is lost has failed, until its
 // client is heard again: see [FailedCall].
 //
+// From format 11 on, rule 1 also needs the same program if one of the two names is implied: see Acquire.ImpliedName.
+// A guest has also asked for the locks that its parents would have taken instead. And the order in rule 2 holds when
+// the leader's clock is set back.
+//
 // # Shares
 //
 // After a [SetMemory], the holds, the waiters and the schedules each have a bound, and each user has a share of it:
@@ -198,7 +202,7 @@
 // ([Extras].Inside). The table assumes that these outer holds cannot end before the request is
 // granted. When the request is queued, the table looks for a deadlock that includes the request. A
 // deadlock is a cycle of holds and waiters in which no hold can end and no waiter can be granted.
-// The search considers modes, slots, choices and the order of the queues, but no time limits. The
+// The search considers modes, slots and their stops, choices and the order of the queues, but no time limits. The
 // result describes the cycle. With NoDeadlock, a new request that closes a cycle is not queued.
 //
 // Other steps can close a cycle too: a waiter overtakes another or returns to its queues, or a lock gets

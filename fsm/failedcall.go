@@ -25,6 +25,8 @@ type FailedCall struct {
 	// A reported call has not failed if these values of Acquire.Once and Acquire.Retry would have skipped it.
 	Window Millis
 	Retry  bool
+
+	ImpliedName bool `json:",omitempty"` // as in [Acquire]
 }
 
 func (c *GiveUp) callFields(f *fields) {
@@ -40,6 +42,11 @@ func (c *GiveUp) callFields(f *fields) {
 	if f.reads && !c.Call.stated() {
 		f.r.fail("a failed call without its digest")
 	}
+}
+
+func (c *GiveUp) impliedFields(f *fields) {
+	c.callFields(f)
+	c.ImpliedName = true
 }
 
 func (c GiveUp) validateCall() error {
@@ -62,10 +69,11 @@ func (id RequestID) number() uint64 {
 	return max(binary.BigEndian.Uint64(id[:])*31+binary.BigEndian.Uint64(id[8:]), 1)
 }
 
-func (c *GiveUp) run(now Millis, cause Cause) *JobRun {
+func (m *Machine) failedRun(c *GiveUp, cause Cause) *JobRun {
 	return &JobRun{
-		Owner: c.Owner, Host: c.Host, Ended: now, Waited: c.Waited, Cause: cause, Exit: c.Exit, Job: c.Job,
+		Owner: c.Owner, Host: c.Host, Ended: m.unix, Waited: c.Waited, Cause: cause, Exit: c.Exit, Job: c.Job,
 		Call: c.Call, Program: c.Program, Reason: c.Reason, request: c.ID.number(),
+		implied: c.ImpliedName, steadyEnd: m.steadyTime(m.now),
 	}
 }
 
@@ -101,7 +109,7 @@ func (m *Machine) failCall(c GiveUp) Result {
 	}
 	e := &m.events[len(m.events)-1]
 	e.Cause, e.Exit, e.GaveUp = CauseUndelivered, c.Exit, true
-	run := c.run(m.unix, CauseUndelivered)
+	run := m.failedRun(&c, CauseUndelivered)
 	for _, lock := range c.Locks {
 		m.results.noteCall(lock, c.User, run, c.Once)
 	}
@@ -112,7 +120,7 @@ func (m *Machine) failCall(c GiveUp) Result {
 
 // needsNoReport reports whether the table has the failure already, or would have skipped the call.
 func (m *Machine) needsNoReport(c *GiveUp) bool {
-	run := c.run(m.unix, CauseUndelivered)
+	run := m.failedRun(c, CauseUndelivered)
 	job := run.jobOf(c.Locks[0], c.User)
 	failure := m.results.get(job).Failure
 	job.Call = 0
@@ -147,7 +155,7 @@ func (m *Machine) loseWaiter(cl *claim, cause Cause) {
 }
 
 func (m *Machine) noteLost(c *GiveUp, cause Cause) {
-	run := c.run(m.unix, cause)
+	run := m.failedRun(c, cause)
 	run.Reason = "the waiting call was killed or cut off"
 	if run.request == 0 || !run.opens() {
 		return

@@ -50,6 +50,8 @@ import (
 // Format 11 adds the tagged fields from tag 224 to tag 254.
 // It also awaits pinned holds, and adds Acquire.Awaited. A hold without a ticket can linger.
 // And it adds NoteCheckpoint.Repeats.
+// And it adds Acquire.ImpliedName, the alternatives of reservations, and results that withstand steps of the clock.
+// And its search for deadlocks counts stopped slots.
 const LatestFormat = 11
 
 // formatEndTags is the first format with the tags from firstEndTag to lastEndTag.
@@ -146,6 +148,9 @@ func formatOfAcquire(a Acquire) uint64 {
 // ForFormat converts c for a cluster that uses the given format. It drops the fields that such a
 // cluster can do without, and returns an error if c needs more than that.
 func ForFormat(c Command, format uint64) (Command, error) {
+	if format < formatSameJob {
+		c = withoutImpliedName(c)
+	}
 	if format < FormatCalls {
 		c = withoutCalls(c)
 	}

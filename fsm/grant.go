@@ -155,7 +155,7 @@ func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, from *Hold)
 		Notice:     a.Notice,
 		Failover:   a.Failover,
 		Command:    a.Command,
-		Call:       a.Call.atGrant(w, m.unix),
+		Call:       m.callAtGrant(a.Call, w),
 	}
 	if a.Record || a.Once != 0 {
 		h.Run = m.start(&a, w)
@@ -164,7 +164,9 @@ func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, from *Hold)
 	d := Detail{Reason: t.Reason, Pass: t.Pass, OwnSeal: t.OwnSeal, Replace: t.Replace, Amounts: a.Amounts, Guests: a.Guests, Part: a.divides(), User: a.User}
 	d.setYield(&a)
 	d.Job, d.HadTies = a.Job, a.HadTies
-	if (a.Job.Reports || a.Call.stated()) && len(locks) < len(a.Locks) {
+	d.ImpliedName = a.ImpliedName
+	hasJobs := a.Job.Reports || a.Call.stated() || t.Pass.Reserves() && m.format >= formatSameJob
+	if hasJobs && len(locks) < len(a.Locks) {
 		d.Alternatives = slices.DeleteFunc(slices.Clone(a.Locks), func(name string) bool { return slices.Contains(locks, name) })
 	}
 	showsTicket := a.parent() != 0 && !t.Pass.inner()

@@ -71,7 +71,7 @@ type JobID struct {
 	Lock, User, Program string
 	Digest              uint64 // Job.Digest, for the failures of a run without a [Call] that had only slots or shared locks
 
-	Name    string // Call.Name; Program is then empty
+	Name    string // Call.Name; Program is then empty, unless the name is implied
 	Call    uint64 // Call.Digest, for the failures of a job without a name
 	Request uint64 // beside Name or Call, for the failure of one lost waiter: see FailedCall.Lost
 }
@@ -136,7 +136,7 @@ type GiveUp struct {
 func (a *Acquire) GiveUp(ask Ask, waited Millis) GiveUp {
 	c := GiveUp{Ask: ask, Owner: a.Owner, User: a.UserName(), Host: a.Process.Host, Program: a.Command, Job: a.Job, Waited: waited, Once: a.Once != 0}
 	if a.Call.stated() {
-		c.FailedCall = FailedCall{Call: a.Call, ID: a.ID, Turn: a.Turn, Window: a.Once, Retry: a.Retry}
+		c.FailedCall = FailedCall{Call: a.Call, ID: a.ID, Turn: a.Turn, Window: a.Once, Retry: a.Retry, ImpliedName: a.ImpliedName}
 	}
 	for _, id := range a.Jobs() {
 		c.Locks, c.Job.Digest = append(c.Locks, id.Lock), id.Digest
@@ -145,6 +145,9 @@ func (a *Acquire) GiveUp(ask Ask, waited Millis) GiveUp {
 }
 
 func (c GiveUp) kind() byte {
+	if c.ImpliedName {
+		return kindGiveUpImplied
+	}
 	if c.FailedCall != (FailedCall{}) {
 		return kindGiveUpCall
 	}

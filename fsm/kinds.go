@@ -74,6 +74,7 @@ const (
 	kindVacateKeeping        byte = 230
 	kindStay                 byte = 231
 	kindNoteWarningKind      byte = 232
+	kindGiveUpImplied        byte = 244
 	kindNoteChild            byte = 220
 )
 
@@ -153,6 +154,7 @@ var commands = [256]spec{
 	kindDismiss:              describe(FormatResults, (*Dismiss).fields, Dismiss.validate, anyAsk((*Machine).dismissJobs)),
 	kindReopen:               describe(FormatResults, (*Reopen).fields, Reopen.validate, anyAsk((*Machine).reopen)),
 	kindGiveUpCall:           describe(FormatCalls, (*GiveUp).callFields, GiveUp.validateCall, anyAsk((*Machine).failCall)),
+	kindGiveUpImplied:        describe(formatSameJob, (*GiveUp).impliedFields, GiveUp.validateCall, anyAsk((*Machine).failCall)),
 	kindDismissJob:           describe(FormatCalls, (*Dismiss).jobFields, Dismiss.validate, anyAsk((*Machine).dismissJobs)),
 	kindOutputUser:           describe(FormatResults, (*Output).userFields, Output.validate, anyAsk((*Machine).output)),
 }

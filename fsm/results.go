@@ -37,6 +37,10 @@ type JobRun struct {
 	Reason  string `json:",omitempty"` // why the call has ended without a run
 	called  Millis // the Unix time at which the call of a run began
 	request uint64 // see RequestID.number
+
+	// These fields are also zero below formatSameJob.
+	implied               bool   // see Acquire.ImpliedName
+	steadyCall, steadyEnd Millis // called and Ended, by Machine.steadyTime
 }
 
 // Verdict is [Job.Judge] for the run. A wait that has given up has failed.
@@ -311,7 +315,7 @@ func (m *Machine) noteResult(id JobID, run *JobRun, once bool) {
 		j.close()
 		rs.remove(JobID{Lock: id.Lock, User: id.User, Digest: anyProgram})
 		if once {
-			rs.shareSchedule(id.Lock, id.User, run)
+			rs.shareSchedule(id, run)
 		}
 	}
 	rs.put(j)

@@ -77,6 +77,18 @@ func (j *JobResult) callFields(f *fields) {
 	}
 }
 
+// sameJobFields is fields from formatSameJob on.
+func (j *JobResult) sameJobFields(f *fields) {
+	j.callFields(f)
+	for _, r := range [...]*JobRun{j.Last, j.Success, j.Failure, j.previous} {
+		if r != nil {
+			f.flag(&r.implied)
+			numberField(f, &r.steadyCall)
+			numberField(f, &r.steadyEnd)
+		}
+	}
+}
+
 // callListFields is listFields from FormatCalls on.
 func (rs *results) callListFields(f *fields) {
 	rs.listFields(f)
@@ -90,7 +102,10 @@ func resultFields(format uint64) (lists func(*results, *fields), result func(*Jo
 	if format < FormatCalls {
 		return (*results).listFields, (*JobResult).fields
 	}
-	return (*results).callListFields, (*JobResult).callFields
+	if format < formatSameJob {
+		return (*results).callListFields, (*JobResult).callFields
+	}
+	return (*results).callListFields, (*JobResult).sameJobFields
 }
 
 // listFields has the time of the handover, and the two short lists. The results of the jobs follow them.

@@ -19,10 +19,12 @@ type jobBench struct {
 	m   *Machine
 	now Millis
 	seq uint64
+
+	wall Millis // the Unix time minus now
 }
 
 func newJobBench(t *testing.T, format uint64) *jobBench {
-	b := &jobBench{T: t, m: New()}
+	b := &jobBench{T: t, m: New(), wall: 1000 * aDay}
 	b.do(UseFormat{format})
 	b.do(NodeJoin{Name: "n", Nonce: [16]byte{1}})
 	return b
@@ -36,7 +38,7 @@ func (b *jobBench) do(c Command) Result {
 		p.Ask, p.Floor = Ask{1, b.seq}, b.seq
 	}
 	b.now++
-	return b.m.Apply(Entry{Now: b.now, Unix: 1000*aDay + b.now, Proposals: []Proposal{p}}).Results[0]
+	return b.m.Apply(Entry{Now: b.now, Unix: b.wall + b.now, Proposals: []Proposal{p}}).Results[0]
 }
 
 func jobRequest(user, program string, locks ...string) Acquire {

@@ -12,6 +12,7 @@ import (
 type link struct {
 	kind             linkKind
 	lock, user, name string
+	program          string // only beside an implied name
 	number           uint64
 }
 
@@ -25,7 +26,13 @@ const (
 	byFormer                      // results without a Call, by Call.Former
 )
 
-func lostOf(job JobID) link { return link{lostByJob, job.Lock, job.User, job.Name, job.Call} }
+func lostOf(job JobID) link {
+	l := link{kind: lostByJob, lock: job.Lock, user: job.User, name: job.Name, number: job.Call}
+	if job.Name != "" {
+		l.program = job.Program
+	}
+	return l
+}
 
 func (j *JobResult) links() (list []link) {
 	if j.Request != 0 {
@@ -68,23 +75,43 @@ func (rs *results) unlink(j *JobResult) {
 
 // jobOf returns the id of the result that has the open failures of a run's job.
 func (r *JobRun) jobOf(lock, user string) JobID {
-	if r.Call.Name != "" {
-		return JobID{Lock: lock, User: user, Name: r.Call.Name}
+	switch {
+	case r.Call.Name == "":
+		return JobID{Lock: lock, User: user, Program: r.Program, Call: r.Call.Digest}
+	case r.implied:
+		return JobID{Lock: lock, User: user, Program: r.Program, Name: r.Call.Name}
 	}
-	return JobID{Lock: lock, User: user, Program: r.Program, Call: r.Call.Digest}
+	return JobID{Lock: lock, User: user, Name: r.Call.Name}
 }
+
+// namesake returns the other id under which the results may know a run of a named job: that of the given name for an
+// implied name, and the reverse. A repetition by hand gives the name, and so did all runs below formatSameJob.
+func (r *JobRun) namesake(job JobID) (other JobID, exists bool) {
+	other = JobID{Lock: job.Lock, User: job.User, Name: job.Name}
+	if job.Program == "" {
+		other.Program = r.Program
+	}
+	return other, job.Name != "" && other != job
+}
+
+func (r *JobRun) hasProgramOf(other *JobRun) bool { return r.Program == other.Program }
 
 // repeats reports whether the run is the same call as an earlier one, and began after it.
 func (r *JobRun) repeats(earlier *JobRun) bool {
-	return r.Call.Digest == earlier.Call.Digest && r.called >= earlier.Ended
+	called, ended := r.steadyCall, earlier.steadyEnd
+	if ended == 0 {
+		called, ended = r.called, earlier.Ended
+	}
+	return r.Call.Digest == earlier.Call.Digest && called >= ended
 }
 
 // judgeCall is judge for a hold with a Call. The run counts for the locks of ids.
 func (m *Machine) judgeCall(h *Hold, ids []JobID, run *JobRun) {
 	rs, d, user := &m.results, h.Details(), h.UserName()
-	run.Call, run.Program, run.called, run.request = h.Call, h.Command, h.calledAt(), h.ID.number()
+	run.Call, run.Program, run.called, run.request = h.Call, h.Command, h.Call.began(h.Began.Unix), h.ID.number()
+	run.implied, run.steadyCall, run.steadyEnd = d.ImpliedName, h.Call.began(m.steadyTime(h.Began.Table)), m.steadyTime(m.now)
 	for _, id := range ids {
-		for _, job := range append(rs.formerJobs(id.Lock, user, run), run.jobOf(id.Lock, user)) {
+		for _, job := range rs.continuedJobs(id.Lock, user, run) {
 			earlier := rs.get(job).Failure
 			if earlier != nil && run.takesOver(earlier, d.Continues) {
 				rs.takeBack(job)
@@ -96,11 +123,35 @@ func (m *Machine) judgeCall(h *Hold, ids []JobID, run *JobRun) {
 		return
 	}
 	// The same request may have failed under any lock that it asks for.
-	for _, lock := range slices.Concat(h.Locks, d.Alternatives) {
+	for _, lock := range m.possibleLocks(h) {
 		if !slices.ContainsFunc(ids, func(id JobID) bool { return id.Lock == lock }) {
 			rs.closeBy(lock, user, run)
 		}
 	}
+}
+
+// continuedJobs returns the jobs whose interrupted runs a run may take over.
+func (rs *results) continuedJobs(lock, user string, run *JobRun) []JobID {
+	job := run.jobOf(lock, user)
+	ids := append(rs.formerJobs(lock, user, run), job)
+	other, exists := run.namesake(job)
+	failure := rs.get(other).Failure
+	if exists && failure != nil && run.hasProgramOf(failure) {
+		ids = append(ids, other)
+	}
+	return ids
+}
+
+// possibleLocks returns the locks of a hold, and those that its request or its parents would have taken instead.
+func (m *Machine) possibleLocks(h *Hold) []string {
+	locks := slices.Concat(h.Locks, h.Details().Alternatives)
+	if m.format < formatSameJob {
+		return locks
+	}
+	for _, parent := range m.lineage(m.parentOf(h)) {
+		locks = append(locks, parent.Details().Alternatives...)
+	}
+	return locks
 }
 
 // noteCall adds a run to the results of a lock. The caller must call trimResults.
@@ -110,11 +161,13 @@ func (rs *results) noteCall(lock, user string, run *JobRun, once bool) {
 	summary.Call = 0
 	expected := false
 	if succeeded {
-		name := rs.closeBy(lock, user, run)
-		if name != "" {
-			summary = JobID{Lock: lock, User: user, Name: name}
+		named := rs.closeBy(lock, user, run)
+		if named.Name != "" {
+			summary = named
 		}
-		expected = rs.dropPredecessors(summary, run)
+		replaced := rs.dropNamesake(summary, run)
+		expected = rs.dropPredecessors(summary, run) || replaced.Expected
+		once = once || replaced.once
 	}
 	j := rs.get(summary)
 	j.note(run, once)
@@ -136,14 +189,19 @@ func (rs *results) open(id JobID, run *JobRun) {
 	rs.put(j)
 }
 
-// closeBy closes the failures under a lock that a success mends. It returns the name of the success's job, or "".
-func (rs *results) closeBy(lock, user string, success *JobRun) (name string) {
-	name = success.Call.Name
-	if name == "" {
-		name = rs.repeatedJob(lock, user, success)
+// closeBy closes the failures under a lock that a success mends. It returns the success's job if that has a name, or
+// else the zero value.
+func (rs *results) closeBy(lock, user string, success *JobRun) (named JobID) {
+	named = success.jobOf(lock, user)
+	isSameWork := success.hasProgramOf
+	if named.Name == "" {
+		named, isSameWork = rs.repeatedJob(lock, user, success), success.repeats
 	}
-	if name != "" {
-		rs.closeIf(JobID{Lock: lock, User: user, Name: name}, anyFailure)
+	if named.Name != "" {
+		rs.closeIf(named, func(failure *JobRun) bool { return !success.implied || isSameWork(failure) })
+	}
+	if other, exists := success.namesake(named); exists {
+		rs.closeIf(other, isSameWork)
 	}
 	rs.closeIf(JobID{Lock: lock, User: user, Program: success.Program, Call: success.Call.Digest}, success.repeats)
 	for _, job := range rs.formerJobs(lock, user, success) {
@@ -152,7 +210,7 @@ func (rs *results) closeBy(lock, user string, success *JobRun) (name string) {
 	if !success.Pooled {
 		rs.remove(JobID{Lock: lock, User: user, Digest: anyProgram})
 	}
-	return name
+	return named
 }
 
 func anyFailure(*JobRun) bool { return true }
@@ -171,21 +229,33 @@ func (rs *results) closeIf(job JobID, mended func(failure *JobRun) bool) {
 	}
 }
 
-// repeatedJob returns the named job that a run without a name repeats, or "". Jobs that have failed come first.
+// repeatedJob returns the named job that a run without a name repeats, or the zero value. Jobs that have failed come first.
 // If several names have the same call, as in a sweep, the run stands for none of them.
-func (rs *results) repeatedJob(lock, user string, run *JobRun) (name string) {
+func (rs *results) repeatedJob(lock, user string, run *JobRun) (job JobID) {
 	for _, kind := range [...]linkKind{failedByCall, soundByCall} {
 		for j := range rs.linked[link{kind: kind, lock: lock, user: user, number: run.Call.Digest}] {
-			if name != "" && name != j.Name || j.Failure != nil && !run.repeats(j.Failure) {
-				return ""
+			if job.Name != "" && job.Name != j.Name || j.Failure != nil && !run.repeats(j.Failure) {
+				return JobID{}
 			}
-			name = j.Name
+			job = JobID{Lock: lock, User: user, Name: j.Name, Program: max(job.Program, j.Program)} // max, because the map has no order
 		}
-		if name != "" {
+		if job.Name != "" {
 			break
 		}
 	}
-	return name
+	return job
+}
+
+// dropNamesake removes and returns the result that the same program has left under the other id of a job, or else
+// returns the zero value. So a monitor expects the job's successes only once.
+func (rs *results) dropNamesake(job JobID, success *JobRun) JobResult {
+	other, exists := success.namesake(job)
+	j := rs.get(other)
+	if !exists || j.Last == nil || j.Failure != nil || !success.hasProgramOf(j.Last) {
+		return JobResult{}
+	}
+	rs.remove(other)
+	return j
 }
 
 // formerPrograms returns the programs under which the results may know the work of a run, in no order.
@@ -226,12 +296,22 @@ func (rs *results) dropPredecessors(job JobID, success *JobRun) (expected bool) 
 
 // shareSchedule lets a success with Once and without a Call count for the job that has the name of its lock. So hosts
 // with both kinds of clients can take turns.
-func (rs *results) shareSchedule(lock, user string, success *JobRun) {
-	job := JobID{Lock: lock, User: user, Name: lock}
-	rs.closeIf(job, anyFailure)
-	j := rs.get(job)
-	if j.Last != nil {
-		j.Success = success
-		rs.put(j)
+func (rs *results) shareSchedule(id JobID, success *JobRun) {
+	jobs, former := []JobID{{Lock: id.Lock, User: id.User, Name: id.Lock}}, crc32.ChecksumIEEE([]byte(id.Program))
+	for job, j := range rs.byLock[id.Lock] {
+		isImplied := job.Name == id.Lock && job.Program != ""
+		sameProgram := job.Program == id.Program || id.Program != "" && j.Last.Call.Former == former
+		if isImplied && sameProgram && job.User == id.User {
+			job.Request = 0
+			jobs = append(jobs, job)
+		}
+	}
+	for _, job := range jobs {
+		rs.closeIf(job, anyFailure)
+		j := rs.get(job)
+		if j.Last != nil {
+			j.Success = success
+			rs.put(j)
+		}
 	}
 }

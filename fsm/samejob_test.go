@@ -16,15 +16,19 @@ import (
 // modelCall is a call as its user sees it. line stands for its locks, host, directory and words.
 type modelCall struct {
 	user, name   string
+	program      string
+	implied      bool
 	line         uint64
 	asked        []string
-	began, ended Millis
+	began, ended Millis // true times
+	stamp        Millis // ended, by the leader's clock
+	reservation  Pass
 }
 
-// modelJob has a name or a line.
+// modelJob has a given name, or a program and either an implied name or a line.
 type modelJob struct {
-	lock, user, name string
-	line             uint64
+	lock, user, name, program string
+	line                      uint64
 }
 
 // failureModel has the last open failure of each job.
@@ -32,27 +36,37 @@ type failureModel map[modelJob]modelCall
 
 func (m failureModel) fail(c modelCall, locks []string) {
 	for _, lock := range locks {
-		if c.name != "" {
-			m[modelJob{lock, c.user, c.name, 0}] = c
-		} else {
-			m[modelJob{lock, c.user, "", c.line}] = c
+		switch {
+		case c.name == "":
+			m[modelJob{lock, c.user, "", c.program, c.line}] = c
+		case c.implied:
+			m[modelJob{lock, c.user, c.name, c.program, 0}] = c
+		default:
+			m[modelJob{lock, c.user, c.name, "", 0}] = c
 		}
 	}
 }
 
 func (m failureModel) succeed(c modelCall) {
-	names := map[string]int{} // by lock: the named failures with the line of c
+	for _, lock := range c.asked {
+		byHand := c.name == "" && m.repeatsOneName(c, lock)
+		maps.DeleteFunc(m, func(job modelJob, f modelCall) bool {
+			sameName := f.name != "" && f.name == c.name && (f.program == c.program || !f.implied && !c.implied)
+			repeats := f.line == c.line && c.began >= f.ended
+			return f.user == c.user && job.lock == lock && (sameName || repeats && (f.name == "" || byHand))
+		})
+	}
+}
+
+// repeatsOneName reports whether the named failures with the line of a call have one name, and came before the call.
+func (m failureModel) repeatsOneName(c modelCall, lock string) bool {
+	names, early := map[string]bool{}, false
 	for job, f := range m {
-		if f.user == c.user && f.line == c.line && f.name != "" {
-			names[job.lock]++
+		if job.lock == lock && f.user == c.user && f.line == c.line && f.name != "" {
+			names[f.name], early = true, early || c.began < f.ended
 		}
 	}
-	maps.DeleteFunc(m, func(job modelJob, f modelCall) bool {
-		sameName := f.name != "" && f.name == c.name
-		repeats := f.line == c.line && c.began >= f.ended
-		byHand := c.name == "" && names[job.lock] == 1
-		return f.user == c.user && slices.Contains(c.asked, job.lock) && (sameName || repeats && (f.name == "" || byHand))
-	})
+	return len(names) == 1 && !early
 }
 
 func randomCall(rng *rand.Rand, n int) Acquire {
@@ -66,27 +80,60 @@ func randomCall(rng *rand.Rand, n int) Acquire {
 	shape := rng.IntN(len(shapes))
 	a := shapes[shape]
 	a.Owner, a.ID, a.Block = []string{"h_1_ann", "h_1_bob"}[rng.IntN(5)/4], RequestID{1, byte(n), byte(n >> 8)}, true
-	a.Job.Reports, a.Command = true, "nice"
-	a.Call = Call{Name: []string{"", "", "x", "y"}[rng.IntN(4)], Digest: uint64(1 + 2*shape + rng.IntN(2)), Age: rng.Uint32N(4)}
+	words := rng.IntN(3)
+	a.Job.Reports, a.Command = true, []string{"backup", "backup", "report"}[words]
+	a.Call = Call{Name: []string{"", "", "x", "y"}[rng.IntN(4)], Digest: uint64(1 + 3*shape + words), Age: rng.Uint32N(4)}
+	a.ImpliedName = a.Call.Name == "x" && rng.IntN(3) > 0
 	return a
+}
+
+// underReservation reserves one of the request's locks, if one is free, and makes the request its guest.
+func (b *jobBench) underReservation(a Acquire) (Acquire, Pass) {
+	r := b.do(Acquire{Owner: "pipeline", ID: a.ID, Locks: a.Locks, Limit: 100 * aDay, Extras: Extras{Terms: &Terms{Reason: "test", Pass: Pass{Seal: Seal{1}}}}})
+	if r.Code == Refused {
+		b.Fatal(r.Reason)
+	}
+	if r.Code != Granted {
+		return a, Pass{}
+	}
+	a.Locks, a.Terms = r.Locks, &Terms{Pass: Pass{r.Fence, Seal{1}}}
+	return a, a.Terms.Pass
+}
+
+// stepClock sets the leader's clock forward or back. No call is on its way meanwhile.
+func (b *jobBench) stepClock(rng *rand.Rand) {
+	b.wall = 1000*aDay + []Millis{0, 50, 20_000, anHour, aDay}[rng.IntN(5)]
+	b.do(Tick{})
+	b.now += 4
 }
 
 func TestRandomHistoriesCloseOnlyTheSameJob(t *testing.T) {
 	for seed := range uint64(60) {
-		rng, b, model := rand.New(rand.NewPCG(seed, 0)), newJobBench(t, FormatCalls), failureModel{}
+		format := min(FormatCalls+seed%4, formatSameJob)
+		rng, b, model := rand.New(rand.NewPCG(seed, 0)), newJobBench(t, format), failureModel{}
 		calls, live := map[Ask]modelCall{}, []Ask{}
 		for step := range 400 {
+			if format >= formatSameJob && rng.IntN(10) == 0 {
+				b.stepClock(rng)
+			}
 			if len(live) <= rng.IntN(6) {
 				a := randomCall(rng, step)
+				c := modelCall{user: a.UserName(), name: a.Call.Name, program: a.Command, line: a.Call.Digest, asked: a.Locks}
+				c.implied = a.ImpliedName && format >= formatSameJob
+				hasChoice := len(a.Locks) > 1 && a.Choice == Any
+				if format >= formatSameJob && hasChoice && rng.IntN(2) == 0 {
+					a, c.reservation = b.underReservation(a)
+				}
 				b.do(a)
+				c.began = b.now - min(b.now, Millis(a.Call.Age))
 				live = append(live, Ask{1, b.seq})
-				calls[Ask{1, b.seq}] = modelCall{a.UserName(), a.Call.Name, a.Call.Digest, a.Locks, b.m.unix - Millis(a.Call.Age), 0}
+				calls[Ask{1, b.seq}] = c
 				continue
 			}
 			i := rng.IntN(len(live))
 			c := calls[live[i]]
 			h, w := b.m.Claim(live[i])
-			live, c.ended = slices.Delete(live, i, i+1), 1000*aDay+b.now+1
+			live, c.ended, c.stamp = slices.Delete(live, i, i+1), b.now+1, b.wall+b.now+1
 			switch ending := rng.IntN(6); {
 			case w != nil && ending < 3:
 				b.do(Withdraw{w.Ask})
@@ -104,16 +151,19 @@ func TestRandomHistoriesCloseOnlyTheSameJob(t *testing.T) {
 				b.do(Release{Fence: h.Fence, Exit: []Exit{Exited(0), Accepted(24)}[ending%2]})
 				model.succeed(c)
 			}
+			if c.reservation != (Pass{}) {
+				b.do(Unreserve{Pass: c.reservation})
+			}
 			if step%16 == 0 {
 				b.m = restored(t, b.m)
 			}
 			got := map[modelJob]Millis{}
 			for _, j := range b.m.AllResults() {
 				if j.Failure != nil {
-					got[modelJob{j.Lock, j.User, j.Name, j.Call}] = j.Failure.Ended
+					got[modelJob{j.Lock, j.User, j.Name, j.Program, j.Call}] = j.Failure.Ended
 				}
 			}
-			if !maps.EqualFunc(got, model, func(ended Millis, f modelCall) bool { return ended == f.ended }) {
+			if !maps.EqualFunc(got, model, func(ended Millis, f modelCall) bool { return ended == f.stamp }) {
 				t.Fatalf("seed %d, step %d, after %+v:\n got %v\nwant %v", seed, step, c, got, model)
 			}
 		}
@@ -169,6 +219,56 @@ func TestFailuresWithoutACallCloseAsBefore(t *testing.T) {
 		b.wantOpen("")
 		b.wantExpected("db:night:true")
 	}
+}
+
+func impliedRequest(program string) Acquire {
+	a := callRequest(program, "db", "db")
+	a.Once, a.ImpliedName, a.Call.Digest = 1, true, uint64(crc32.ChecksumIEEE([]byte(program)))
+	return a
+}
+
+func TestFailureUnderAnImpliedNameClosesOnlyByItsProgram(t *testing.T) {
+	byHand, oldClient := impliedRequest("backup"), jobRequest("ann", "backup", "db")
+	byHand.Once, byHand.ImpliedName, byHand.Call.Name, oldClient.Once = 0, false, "", 1
+	for format, open := range map[uint64]string{FormatResults: "db:ann:backup:1", FormatCalls: "db:ann::1", formatSameJob: "db:ann:backup:1"} {
+		for _, repair := range []Acquire{impliedRequest("backup"), callRequest("backup", "db", "db"), byHand, oldClient} {
+			b := newJobBench(t, format)
+			b.run(impliedRequest("backup"), 5, Exited(3))
+			b.do(UseFormat{formatSameJob})
+			b.run(impliedRequest("report"), 5, Exited(0))
+			b.wantOpen(open)
+			b.run(repair, 5, Exited(0))
+			b.wantOpen("")
+			b.run(impliedRequest("backup"), 5, Exited(0))
+			b.wantExpected("db:backupdb:true", "db:reportdb:true")
+		}
+	}
+}
+
+func TestRunInTheFutureServesNoSchedule(t *testing.T) {
+	b := newJobBench(t, formatSameJob)
+	after := func(span Millis, c Command, overdue bool) {
+		t.Helper()
+		b.now += span
+		b.do(c)
+		if s := b.m.Schedules()[0]; s.IsOverdue(b.m.unix) != overdue {
+			t.Errorf("at %d: got %+v, want overdue: %v", b.m.unix, s, overdue)
+		}
+	}
+	dismiss := Dismiss{Selection: Selection{Lock: "db"}}
+	for range 2 {
+		b.run(impliedRequest("backup"), anHour, Exited(0))
+	}
+	after(0, dismiss, false)
+	b.wall -= 365 * aDay
+	after(3*anHour, Tick{}, true)
+	after(0, dismiss, false)
+	b.run(impliedRequest("backup"), 5, Exited(0))
+	after(anHour, Tick{}, false)
+	after(aDay, Tick{}, true)
+	dismiss.For = 2 * aDay
+	after(0, dismiss, false)
+	after(aDay, Tick{}, false)
 }
 
 func TestLostWaiterHasFailedUntilItsClientIsHeard(t *testing.T) {

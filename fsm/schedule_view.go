@@ -1,5 +1,10 @@
 package fsm
 
+import (
+	"math"
+	"slices"
+)
+
 // Schedule sums up the remembered runs with Once of a lock.
 type Schedule struct {
 	Lock             string
@@ -16,6 +21,17 @@ type Schedule struct {
 // change needs a new format.
 const overdueSlack = Millis(30 * 60_000)
 
+// ClockSlack is how far the end of a run may lie in the future, because clocks differ. A later time proves nothing.
+const ClockSlack = Millis(60_000)
+
+// horizon returns the latest time that proves something at a Unix time.
+func (m *Machine) horizon(unix Millis) Millis {
+	if m.format < formatSameJob || unix == 0 {
+		return math.MaxUint64
+	}
+	return unix + ClockSlack
+}
+
 // IsOverdue reports whether the schedule has missed its time at a Unix time.
 func (s Schedule) IsOverdue(unix Millis) bool { return s.Due != 0 && unix > s.Due }
 
@@ -25,17 +41,20 @@ func (s *Start) asked() Moment {
 }
 
 // Schedules returns the locks that have run with Once, in no order.
-func (m *Machine) Schedules() (list []Schedule) {
+func (m *Machine) Schedules() []Schedule { return m.SchedulesAt(m.unix) }
+
+// SchedulesAt is [Machine.Schedules] at a Unix time. Runs that seem to end after that time do not count for Due.
+func (m *Machine) SchedulesAt(unix Millis) (list []Schedule) {
 	for _, h := range m.histories.unsorted() {
 		if h.last != nil {
-			list = append(list, m.scheduleOf(h))
+			list = append(list, m.scheduleOf(h, unix))
 		}
 	}
 	return list
 }
 
 // scheduleOf needs a history whose last is set.
-func (m *Machine) scheduleOf(h *history) Schedule {
+func (m *Machine) scheduleOf(h *history, unix Millis) Schedule {
 	s := Schedule{Lock: h.name, Ended: h.last.At.Unix + h.last.Took, Recent: h.window, User: h.last.UserName()}
 	if h.good != nil {
 		s.Succeeded = h.good.At.Unix + h.good.Took
@@ -58,22 +77,34 @@ func (m *Machine) scheduleOf(h *history) Schedule {
 	}
 	s.Period = max(s.Recent, h.periods.present, h.periods.previous)
 	if s.Runs > 1 && h.excused != untilNextRun {
-		s.Due = max(s.Succeeded, m.served(h), h.excused) + s.Period + s.Period/10 + overdueSlack
+		s.Due = m.served(h, m.horizon(unix)) + s.Period + s.Period/10 + overdueSlack
 	}
 	return s
 }
 
-// served returns the Unix time of a schedule's last run that has not failed. A run of the same job without Once counts too.
-func (m *Machine) served(h *history) (at Millis) {
+// served returns the Unix time from which a schedule's period counts: that of its last run that has not failed, or of
+// its excuse. A run of the same job without Once counts too. Only the end of a mute may lie beyond the horizon.
+func (m *Machine) served(h *history, horizon Millis) (at Millis) {
+	count := func(unix Millis) {
+		if unix <= horizon {
+			at = max(at, unix)
+		}
+	}
+	if h.good != nil {
+		count(h.good.At.Unix + h.good.Took)
+	}
 	for _, r := range h.runs {
 		if r.Once && r.Job.Judge(r.Cause, r.Exit) != VerdictFailed {
-			at = max(at, r.At.Unix+r.Took)
+			count(r.At.Unix + r.Took)
 		}
 	}
 	for _, j := range m.Results(h.name) {
 		if j.once {
-			at = max(at, j.served)
+			count(j.served)
 		}
+	}
+	if h.excused <= horizon || slices.ContainsFunc(m.results.mutes, func(v Mute) bool { return v.Until == h.excused }) {
+		at = max(at, h.excused)
 	}
 	return at
 }

@@ -49,3 +49,30 @@ func TestStoppedSlotCoversNoLockAndNoHost(t *testing.T) {
 		t.Errorf("got %v of %v", found, m.Pauses())
 	}
 }
+
+// A job has the slots 0 and 1 of three, and waits inside that hold for one more. Another job has slot 2.
+func TestWaitForOwnSlotsBesideAStoppedOneIsADeadlock(t *testing.T) {
+	for _, stored := range []uint32{0, 3} {
+		for slot, deadlocks := range []int{0, 0, 1, 0} {
+			take := func(owner string, n uint32, inside ...Outer) Acquire {
+				return Acquire{Owner: owner, Locks: []string{"gpu"}, Mode: Slots, Slots: 3, Block: true, Extras: Extras{Terms: &Terms{Take: n}, Inside: inside}}
+			}
+			b, stop := newJobBench(t, formatStopCycles), PoolSlots{"gpu", []uint32{uint32(slot)}}
+			want := func(c Command, want int) {
+				t.Helper()
+				b.do(c)
+				b.do(FindDeadlocks{})
+				got := b.m.Deadlocks()
+				if len(got) != want || want > 0 && !strings.HasSuffix(got[0].Text, "which has stopped slots") {
+					t.Errorf("stored count %d, slot %d, after %T: got %+v, want %d deadlocks", stored, slot, c, got, want)
+				}
+			}
+			b.do(SetSlots{Lock: "gpu", Count: stored})
+			job, other := b.do(take("job", 2)), b.do(take("other", 1))
+			want(take("step", 1, Outer{Fence: job.Fence}), 0)
+			want(PauseSlots{PoolSlots: stop}, deadlocks)
+			want(Release{Fence: other.Fence}, deadlocks)
+			want(UnpauseSlots(stop), 0)
+		}
+	}
+}

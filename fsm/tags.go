@@ -47,6 +47,7 @@ func (a *Acquire) tagged(t *tags) {
 	t.flag(102, &a.HadTies)
 	a.Call.tagged(t)
 	t.flag(224, &a.Awaited)
+	t.flag(238, &a.ImpliedName)
 }
 
 // A waiter continues the list of its request, so no field of Acquire can have a higher tag than these.
@@ -96,6 +97,7 @@ func (d *Detail) tagged(t *tags) {
 	t.text(211, &d.WarningKind, maxWarningKind)
 	t.flag(220, &d.Child)
 	t.flag(233, &d.Repeats)
+	t.flag(238, &d.ImpliedName)
 }
 
 func (r *Result) tagged(t *tags) {

@@ -53,6 +53,8 @@ type Detail struct {
 	HadTies  bool   `json:",omitempty"` // see [Hold.HadTies]; needs format 9
 	Child    bool   `json:",omitempty"` // see [NoteChild]; needs format 10
 
+	ImpliedName bool `json:",omitempty"` // as in [Acquire]; needs format 11
+
 	// These fields need format 8: see [NoteOutside].
 	Stranded    bool   `json:",omitempty"`
 	Outside     string `json:",omitempty"`
@@ -77,7 +79,7 @@ type Detail struct {
 
 	// These fields need [FormatResults].
 	Job          Job      `json:",omitzero"`  // as in the request
-	Alternatives []string `json:",omitempty"` // with Job.Reports or a Call: the locks that the request would have taken instead
+	Alternatives []string `json:",omitempty"` // of a job or a reservation: the locks that the request would have taken instead
 	Continues    bool     `json:",omitempty"` // the holder has said that its work goes on from a checkpoint
 
 	// These fields need format 9: see [NoteCheckpoint].
@@ -112,8 +114,8 @@ func (d *Detail) isZero() bool {
 
 // detailFlags has the fields of a Detail that ordinary jobs set. Job.Digest is 0.
 type detailFlags struct {
-	job           Job
-	tied, hadTies bool
+	job                        Job
+	tied, hadTies, impliedName bool
 }
 
 // shareDetail gives all holds the same Detail if it has only the same flags, because a Detail is larger than
@@ -122,13 +124,13 @@ func (m *Machine) shareDetail(h *Hold) {
 	if h.Detail == nil || h.Detail.Job.Digest != 0 {
 		return
 	}
-	flags := detailFlags{h.Detail.Job, h.Detail.Tied, h.Detail.HadTies}
+	flags := detailFlags{h.Detail.Job, h.Detail.Tied, h.Detail.HadTies, h.Detail.ImpliedName}
 	known := m.flagDetails[flags]
 	if known == h.Detail {
 		return
 	}
 	rest := *h.Detail
-	rest.Job, rest.Tied, rest.HadTies = Job{}, false, false
+	rest.Job, rest.Tied, rest.HadTies, rest.ImpliedName = Job{}, false, false, false
 	switch {
 	case !rest.isZero():
 	case known == nil:

@@ -161,6 +161,9 @@ func (t *twin) mayFit(a Acquire, name string, holders []twinClaim) bool {
 			all = append(all, *t.hold(c.fence))
 		}
 	}
+	if t.format >= 11 && t.fits(a, name) {
+		return t.fits(a, name, all...)
+	}
 	return t.withoutStops().fits(a, name, all...)
 }
 
@@ -205,6 +208,11 @@ func (t *twin) addDetail(h *Hold, w Wait, waited bool, from Detail) {
 	d := h.Details()
 	d.setYield(&w.Request)
 	d.User, d.Awaited = w.Request.User, w.Request.Awaited
+	for _, name := range w.Request.Locks {
+		if t.format >= 11 && terms.Pass.Reserves() && !slices.Contains(h.Locks, name) {
+			d.Alternatives = append(d.Alternatives, name)
+		}
+	}
 	h.Detail = d.orNil()
 	if terms.Pass != (Pass{}) {
 		h.Detail.Guests, h.Detail.Part, h.Detail.OwnSeal = w.Request.Guests, w.Request.divides(), terms.OwnSeal

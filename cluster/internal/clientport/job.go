@@ -82,19 +82,19 @@ func (s *session) noteGiveUp(ctx context.Context, h *sessionHold, answer error) 
 }
 
 // callOf returns the Call of a request whose other terms are in a. Some terms already say that one run stands for
-// another, so the lock names such a job.
-func callOf(q *transport.Request, a *fsm.Acquire) fsm.Call {
-	c := fsm.Call(q.Call)
+// another, so they imply the lock as the name of the job.
+func callOf(q *transport.Request, a *fsm.Acquire) (c fsm.Call, implied bool) {
+	c = fsm.Call(q.Call)
 	standsForOthers := q.Once != 0 || q.Newest || q.Replace || q.Movable || q.Job.Resumes
 	switch {
 	case c.Digest == 0 && c.Name == "":
-		return fsm.Call{}
+		return fsm.Call{}, false
 	case c.Digest == 0: // the client only names its job
 		c.Digest = 1<<32 | uint64(crc32.ChecksumIEEE([]byte(c.Name)))
 	case c.Name == "" && standsForOthers && len(a.Locks) > 0:
-		c.Name = slices.MinFunc(a.Jobs(), fsm.JobID.Compare).Lock
+		c.Name, implied = slices.MinFunc(a.Jobs(), fsm.JobID.Compare).Lock, true
 	}
-	return c
+	return c, implied
 }
 
 // noteLost tells the cluster that the connection of a waiting job has ended without a word.

@@ -517,7 +517,7 @@ func acquireCommand(q *transport.Request) fsm.Acquire {
 	case transport.ModeSlots:
 		a.Mode = fsm.Slots
 	}
-	a.Call = callOf(q, &a)
+	a.Call, a.ImpliedName = callOf(q, &a)
 	return a
 }
 
