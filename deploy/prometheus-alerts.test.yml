@@ -105,16 +105,20 @@ tests:
       - {series: 'lockerd_is_leader{job="lockerd",instance="b"}', values: '0x60'}
       - {series: 'lockerd_job_open_failures{job="lockerd",instance="a",lock="failing",user="ann"}', values: '1x30 stale'}
       - {series: 'lockerd_job_open_failures{job="lockerd",instance="b",lock="mended",user="ann"}', values: '1x60'}
+      - {series: 'lockerd_job_open_failures{job="lockerd",instance="a",lock="gpu",user="ann",named="true"}', values: '1x30 stale'}
+      - {series: 'lockerd_job_open_failures{job="lockerd",instance="a",lock="gpu",user="ann",named="false"}', values: '1x30 stale'}
       - {series: 'lockerd_job_overdue{job="lockerd",instance="a",lock="missed"}', values: '1x30 stale'}
       - {series: 'lockerd_job_overdue{job="lockerd",instance="b",lock="fine"}', values: '1x60'}
       - {series: 'lockerd_job_host_overdue{job="lockerd",instance="a",lock="lost"}', values: '1x30 stale'}
       - {series: 'lockerd_job_stuck{job="lockerd",instance="a",lock="stuck"}', values: '1x30 stale'}
       - {series: 'lockerd_jobs_omitted{job="lockerd",instance="a"}', values: '3x30 0x30'}
     promql_expr_test:
-      - expr: group by (alertname, lock) (ALERTS{alertname=~"LockerdJob.*",alertstate="firing"})
+      - expr: group by (alertname, lock, named) (ALERTS{alertname=~"LockerdJob.*",alertstate="firing"})
         eval_time: 20m
         exp_samples:
           - {labels: '{alertname="LockerdJobFailed",lock="failing"}', value: 1}
+          - {labels: '{alertname="LockerdJobFailed",lock="gpu",named="true"}', value: 1}
+          - {labels: '{alertname="LockerdJobFailed",lock="gpu",named="false"}', value: 1}
           - {labels: '{alertname="LockerdJobMissed",lock="missed"}', value: 1}
           - {labels: '{alertname="LockerdJobInDoubt",lock="lost"}', value: 1}
           - {labels: '{alertname="LockerdJobInDoubt",lock="stuck"}', value: 1}

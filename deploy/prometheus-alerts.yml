@@ -127,9 +127,10 @@ groups:
           description: "The log of that node names the sender."
       # These rules follow lockctl jobs --check, and end with lockctl dismiss. Only the leader counts, because another
       # server may be behind.
+      # Jobs without a name, such as experiments that nobody repeats, have named="false". Route them by that label.
       - alert: LockerdJobFailed
         expr: |
-          sum by (job, lock, user) (lockerd_job_open_failures and on (job, instance) lockerd_is_leader == 1) > 0
+          sum by (job, lock, user, named) (lockerd_job_open_failures and on (job, instance) lockerd_is_leader == 1) > 0
         for: 2m
         labels:
           severity: warning

@@ -45,7 +45,8 @@ func TestOnlyARepetitionOrTheNameClosesAFailure(t *testing.T) {
 	d.expect(1, "no such job", "lockctl dismiss b --job typo")
 	d.expect(64, "empty", "lockctl dismiss b --job ''")
 
-	d.expect(0, "^OK", "lockersh --lock c --newest false || lockersh --lock c --newest true; lockctl jobs --check --job c")
+	d.expect(1, "work has failed.*another job", ">fail; lockersh --lock c --newest ./work || lockersh --lock c --newest true; lockctl jobs c --check --named")
+	d.expect(0, "^OK", "rm fail; cd other; lockersh --lock c --newest ./work again; lockctl jobs --check --job c --within 1h")
 	d.expect(0, "^$", "for n in 1 2; do lockersh --lock d --once 1h --once-retry --success-status 3 'exit 3' || test $n = 1; done")
 
 	testenv.NeedProgram(t, "python3")
@@ -53,6 +54,34 @@ func TestOnlyARepetitionOrTheNameClosesAFailure(t *testing.T) {
 	const python = "python3 -B -c 'import lockerd\nwith lockerd.Lock(\"b\", job=%s): exit(%d)' || :; "
 	d.expect(0, "^OK", fmt.Sprintf(python, `"part 5"`, 0)+"lockctl jobs b --check")
 	d.expect(1, "no repetition", fmt.Sprintf(python+"cd other; "+python, "None", 3, "None", 0)+"lockctl jobs b --check")
+	d.expect(0, "^OK", "lockctl jobs --check --named")
+}
+
+func TestOtherNameInPlaceOfALockIsPointedOut(t *testing.T) {
+	d := newResultsDesk(t)
+	d.expect(1, "", "lockersh --lock db/main --job backup false")
+	for _, c := range []struct {
+		call   string
+		status int
+		advice string
+	}{
+		{"logs backup", 1, "logs --job backup db/main"},
+		{"logs backup --failed", 1, "logs --failed --job backup db/main"},
+		{"runs backup", 0, "runs db/main"},
+		{"usage backup", 0, "usage db/main"},
+		{"jobs backup --check", 1, "jobs --job backup db/main"},
+		{"dismiss backup", 1, "dismiss --job backup db/main"},
+		{"dismiss backup --for 1h", 1, "dismiss --job backup db/main"},
+		{"pause backup --wait", 1, "pause db/main"},
+		{"pause db/ --wait", 1, `pause 'db/\*'`},
+		{"pause x:db/main --wait", 1, "pause db/main"},
+		{`pause "$(lockctl members | awk 'NR == 2 { print $1 }')" --wait`, 1, `drain \S+`},
+	} {
+		d.expect(c.status, "lockctl "+c.advice+"\n", "lockctl "+c.call)
+	}
+	d.expect(0, "^No grants are held back", "lockctl pauses")
+	d.expect(0, "^Paused: lock backup.*\n.*use lockctl pause db/main\n$", "lockctl pause backup")
+	d.expect(0, "^(Paused: .*\n){2}$", "lockctl pause db/main --wait; lockctl pause unused --wait")
 }
 
 func TestGoProgramNamesItsJobs(t *testing.T) {

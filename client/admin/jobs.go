@@ -14,6 +14,7 @@ type JobQuery struct {
 	Prefix string // only the locks whose names begin with this
 	User   string // count only the runs and waiters of this user
 	Job    string // count only those with this name
+	Named  bool   // count only those with any name, given or implied
 	Failed bool   // only the jobs that need attention, or have a failure among their recent runs
 	Recent bool   // list the recent runs too
 	After  string // Next of the previous page
@@ -23,14 +24,15 @@ type JobQuery struct {
 // query with the page's Next as its After, until Next is empty.
 func (c *Client) Jobs(ctx context.Context, q JobQuery) (api.Jobs, error) {
 	page, err := call[api.Jobs](ctx, c, get("/v1/jobs", "lock", q.Lock, "prefix", q.Prefix, "user", q.User,
-		"failed", flag(q.Failed), "recent", flag(q.Recent), "after", q.After, "job", q.Job))
-	if err == nil && q.Job != "" && page.Job == "" {
+		"failed", flag(q.Failed), "recent", flag(q.Recent), "after", q.After, "job", q.Job, "named", flag(q.Named)))
+	ignored := q.Job != "" && page.Job == "" || q.Named && !page.Named
+	if err == nil && ignored {
 		return api.Jobs{}, errNoJobNames
 	}
 	return page, err
 }
 
-// errNoJobNames stands for the answer of a node that has ignored the parameter job.
+// errNoJobNames stands for the answer of a node that has ignored the parameter job or named.
 var errNoJobNames = &StatusError{Code: http.StatusNotImplemented, Message: "this node or its server is too old to select jobs by name: upgrade it"}
 
 // JobOutput is like [Client.Output] for the last run of the job with this name.

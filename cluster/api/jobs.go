@@ -8,6 +8,7 @@ type Jobs struct {
 	Gaps  bool   `json:"gaps,omitempty"`  // no reachable server has some later runs
 	Stale bool   `json:"stale,omitempty"` // as in History
 	Job   string `json:"job,omitempty"`   // the parameter job; a node that is too old for it lists all jobs, and leaves this out
+	Named bool   `json:"named,omitempty"` // the same for the parameter named
 
 	Forgotten []Forgotten `json:"forgotten,omitempty"` // open failures that may belong to the query, and that no job shows
 
@@ -38,7 +39,7 @@ type Job struct {
 	// OpenFailures counts the jobs that have failed, and have neither succeeded nor been dismissed since. Without
 	// a name, each command line counts by itself, for each host and directory.
 	OpenFailures int           `json:"open_failures,omitempty"`
-	Open         []OpenFailure `json:"open,omitempty"` // the latest 50 of them
+	Open         []OpenFailure `json:"open,omitempty"` // 50 of them: those with a name first, and then the latest
 
 	Last        *Record  `json:"last,omitempty"` // the run that ended last
 	LastSuccess *Record  `json:"last_success,omitempty"`

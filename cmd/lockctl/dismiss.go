@@ -109,9 +109,16 @@ func (p *program) explainDismissal(cmd *cobra.Command, name pattern, job string,
 	q := admin.JobQuery{Job: job}
 	q.Lock, q.Prefix = name.query()
 	known, err := ask(cmd.Context(), p, with((*admin.Client).Jobs, q))
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
+	}
+	hint := ""
+	if len(known.Jobs) == 0 {
+		hint = p.jobNameHint(cmd.Context(), q.Lock, "dismiss")
+	}
+	switch {
+	case hint != "":
+		return fmt.Errorf("%w: %s", errRefused, hint)
 	case len(known.Jobs) == 0 && silence > 0:
 		fmt.Fprintln(p.errs, "lockctl: no such job has run so far; lockctl jobs lists the names")
 	case len(known.Jobs) == 0:

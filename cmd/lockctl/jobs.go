@@ -14,6 +14,7 @@ import (
 
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -50,10 +51,10 @@ if its host has been silent for too long or its hold is stuck, and has a WARNING
 
 With --check, jobs lists only the jobs in these states. With --within, it also lists as LATE those that have
 not succeeded in that time. The exit status is 0 if there are none, 1 if there are some or no job matches,
-and 69 if the cluster cannot tell.`,
+and 69 if the cluster cannot tell. Add --named, so that experiments that nobody repeats raise no alarm.`,
 		Example: `  lockctl jobs
   lockctl jobs ci/ --user alice --failed
-  lockctl jobs nightly/ --check --quiet
+  lockctl jobs --named --check --quiet
   lockctl jobs --lock db --job backup --check --within 24h`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -79,6 +80,7 @@ and 69 if the cluster cannot tell.`,
 			}
 			if len(all.Jobs) == 0 {
 				p.noteInnerStar(pattern{text: q.Prefix})
+				p.noteJobName(cmd.Context(), q.Lock+q.Prefix, "jobs")
 			}
 			if check {
 				return p.checkJobs(all, span, quiet)
@@ -95,6 +97,7 @@ and 69 if the cluster cannot tell.`,
 	f.StringVar(&q.Lock, "lock", "", "list only the lock with exactly this `name`")
 	f.StringVar(&q.User, "user", "", "count only the runs and waiters of the user with this `name`")
 	f.Var((*jobName)(&q.Job), "job", "count only the runs and waiters with this `name` of lockersh --job")
+	f.BoolVar(&q.Named, "named", false, "count only the jobs with a name, from lockersh --job, --once, --checkpoint, --newest or --replace")
 	f.BoolVar(&q.Failed, "failed", false, "list only the jobs that are overdue, or have a warning or a failure among their recent runs")
 	f.BoolVar(&check, "check", false, "for monitors: end with status 1 if a job is FAILED, OVERDUE or IN DOUBT, or has a WARNING")
 	f.StringVar(&within, "within", "", "with --check: each job must also have succeeded in this `time`, such as 26h or 7d")
@@ -195,8 +198,11 @@ func lacksStatus(j api.Job) bool {
 
 // isLate reports whether a program of the job has not succeeded within a time, where 0 is no limit.
 func isLate(j api.Job, within time.Duration) bool {
-	return within != 0 && time.Since(time.UnixMilli(laggardOf(j).Succeeded)) > within
+	succeeded := laggardOf(j).Succeeded
+	return within != 0 && (time.Since(time.UnixMilli(succeeded)) > within || isInFuture(succeeded))
 }
+
+func isInFuture(unixMS int64) bool { return unixMS > time.Now().UnixMilli()+int64(fsm.ClockSlack) }
 
 // laggardOf takes the lock's last success if the cluster expects no particular program.
 func laggardOf(j api.Job) api.Laggard {
@@ -274,6 +280,9 @@ func jobOption(job, lock string) string {
 }
 
 func ago(unixMS int64) string {
+	if isInFuture(unixMS) {
+		return "in the future"
+	}
 	return max(time.Since(time.UnixMilli(unixMS)), 0).Round(time.Second).String() + " ago"
 }
 
@@ -292,7 +301,7 @@ func (p *program) printTrouble(j api.Job, within time.Duration) {
 		case !r.Failed:
 			what = "was left unfinished"
 		}
-		say("%s %s at %s on %s: %s%s", programOf(r.User, explain.WithJob(r.Command, r.Job, j.Lock)), what, explain.Time(r.Ended), orDash(r.Host), explain.Failure(r), whyStillOpen(f))
+		say("%s %s at %s on %s: %s%s", programOf(r.User, explain.WithJob(r.Command, r.Job, j.Lock)), what, explain.Time(r.Ended), orDash(r.Host), explain.Failure(r), whyStillOpen(f, j.Lock))
 	}
 	if len(shown) > 0 && j.OpenFailures > len(shown) {
 		say("%d more failures are open: see lockctl history --failed %s", j.OpenFailures-len(shown), explain.Argument(j.Lock))
@@ -310,6 +319,9 @@ func (p *program) printTrouble(j api.Job, within time.Duration) {
 	case !isLate(j, within):
 	case l.Succeeded == 0:
 		say("no success of %s is known", programOf(l.User, explain.WithJob(l.Command, l.Job)))
+	case isInFuture(l.Succeeded):
+		say("the last success of %s is dated %s, in the future: check the clocks of this host and the servers, and run the job again",
+			programOf(l.User, explain.WithJob(l.Command, l.Job)), explain.Time(l.Succeeded))
 	default:
 		say("%s has last succeeded %s", programOf(l.User, explain.WithJob(l.Command, l.Job)), ago(l.Succeeded))
 	}
@@ -319,10 +331,12 @@ func (p *program) printTrouble(j api.Job, within time.Duration) {
 }
 
 // whyStillOpen ends the line of a failure that has outlasted a success.
-func whyStillOpen(f api.OpenFailure) string {
+func whyStillOpen(f api.OpenFailure, lock string) string {
 	switch {
 	case !f.OtherSuccess:
 		return ""
+	case f.Last.Job == lock:
+		return "; a later run has succeeded, but was another job: run this program again as this user with --job " + plain(lock) + ", or use lockctl dismiss"
 	case f.Last.Job != "":
 		return "; a later run has succeeded, but not with this user and --job " + plain(f.Last.Job) + ": run the job again with that option, or use lockctl dismiss"
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -72,7 +73,8 @@ func (p *program) printFailedOutputs(ctx context.Context, name pattern, job stri
 	}
 	p.noteGaps(all)
 	if !slices.ContainsFunc(all.Jobs, func(j api.Job) bool { return j.LastFailure != nil }) {
-		fmt.Fprintln(p.errs, "lockctl: no recent run of such a job has failed; lockctl jobs lists the names")
+		hint := p.jobNameHint(ctx, q.Lock, "logs --failed")
+		fmt.Fprintln(p.errs, "lockctl:", cmp.Or(hint, "no recent run of such a job has failed; lockctl jobs lists the names"))
 		return exitStatus(exitRefused)
 	}
 	for _, j := range all.Jobs {
@@ -107,7 +109,8 @@ func (p *program) printOutput(ctx context.Context, lock, job string, fence uint6
 		return c.Output(ctx, lock, fence)
 	})
 	if e, ok := errors.AsType[*admin.StatusError](err); ok && e.Code == http.StatusNotFound {
-		fmt.Fprintf(p.errs, "lockctl: %s\n", transport.Printable(e.Message))
+		hint := p.jobNameHint(ctx, lock, "logs")
+		fmt.Fprintln(p.errs, "lockctl:", cmp.Or(hint, transport.Printable(e.Message)))
 		return exitStatus(exitRefused)
 	}
 	if err != nil {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -13,7 +12,6 @@ import (
 
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -27,7 +25,7 @@ func (p *program) pauseCommand() *cobra.Command {
 		Short: "Stop new grants of locks, while running jobs finish",
 		Long: `pause stops new grants of one lock. 'PREFIX*' means all locks whose names begin with PREFIX, and
 '*' means all locks. Running jobs go on. Requests wait as for a busy lock, and keep their
-places. This grant stop survives restarts, and lasts until lockctl resume.
+places. This grant stop survives restarts, and lasts until lockctl resume. For a host, use lockctl drain.
 
 With --slot, only these slots of a pool are stopped, and the others work on. lockctl usage shows
 on which slots jobs fail.`,
@@ -89,7 +87,7 @@ func (p *program) addPauseAction(host bool, c *cobra.Command) *cobra.Command {
 				return err
 			}
 		}
-		note, err := p.checkPoolName(cmd.Context(), req)
+		note, err := p.checkPauseName(cmd.Context(), req, wait)
 		if err != nil {
 			return err
 		}
@@ -149,13 +147,7 @@ func (p *program) checkLive(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	drained := fsm.Pauses{{Pause: fsm.Pause{Scope: fsm.ScopeHost, Name: fsm.LowerHost(strings.TrimSuffix(name, "."))}}}
-	if slices.ContainsFunc(members, func(m api.Member) bool {
-		// Covering tests whether a drain of name would affect m.Host. But a host without a domain, such as
-		// "n7", matches that name with any domain, even "n7.mistyped.example". So name must also be no
-		// longer than m.Host.
-		return m.Name == name || drained.Covering(nil, m.Host) != nil && len(drained[0].Name) <= len(m.Host)
-	}) {
+	if slices.ContainsFunc(members, func(m api.Member) bool { return m.Name == name || namesHost(name, m.Host) }) {
 		return nil
 	}
 	return fmt.Errorf("%w: %s is neither a live node nor the host of one (for a host without a node, add --host)%s", errRefused, plain(name), suggest(name, memberNames(members)))

@@ -51,6 +51,9 @@ func (p *program) printRecentRuns(ctx context.Context, lock string, onlyFailed b
 	for _, j := range all.Jobs {
 		list = append(list, slices.DeleteFunc(j.Recent, func(r api.Record) bool { return onlyFailed && !r.Failed })...)
 	}
+	if len(all.Jobs) == 0 {
+		defer p.noteJobName(ctx, name, "runs")
+	}
 	complaint := noPrefix("runs", lock)
 	switch {
 	case len(all.Jobs) == 0 && complaint != "":

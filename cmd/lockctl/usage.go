@@ -63,6 +63,8 @@ jobs fail. With a prefix, it prints a line for each used lock and each pool.
 				fmt.Fprintln(p.errs, staleNote)
 			}
 			if err == nil && !slices.ContainsFunc(list, explain.WasUsed) {
+				lock, _ := name.query()
+				p.noteJobName(cmd.Context(), lock, "usage")
 				p.noteInnerStar(name)
 				p.noteEmptyPeriod(since, until)
 			}

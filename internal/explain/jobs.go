@@ -14,8 +14,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// SortJobs puts first the jobs that need attention, and then those with an earlier failure. In both
-// groups, the latest failure comes first. The other jobs follow by name.
+// SortJobs puts first the jobs that have a name and have failed or are overdue, then the others that need attention, and
+// then those with an earlier failure. In these groups, the latest failure comes first. The other jobs follow by name.
 func SortJobs(list []api.Job) {
 	rank := func(j api.Job) (group int, failed int64) {
 		if j.LastFailure != nil {
@@ -23,6 +23,9 @@ func SortJobs(list []api.Job) {
 		}
 		if j.NeedsAttention() {
 			group = 2
+		}
+		if j.Overdue || slices.ContainsFunc(j.Open, func(f api.OpenFailure) bool { return f.Last.Job != "" }) {
+			group = 3
 		}
 		return group, failed
 	}

@@ -36,6 +36,7 @@ type historyRead struct {
 	request *http.Request
 	who     access.Caller
 	recent  bool
+	named   bool
 	source  history.Source
 	sequels *history.Sequels
 	query   history.Query
@@ -52,7 +53,8 @@ func (p *webPort) readHistory(wait time.Duration, f func(context.Context, histor
 		}
 		q, err := historyQuery(r)
 		recent, badFlag := flag(r, "recent")
-		err = cmp.Or(err, badFlag)
+		named, badNamed := flag(r, "named")
+		err = cmp.Or(err, badFlag, badNamed)
 		node, ok := p.node.(console.Historian)
 		switch {
 		case err != nil:
@@ -79,7 +81,7 @@ func (p *webPort) readHistory(wait time.Duration, f func(context.Context, histor
 			failNode(w, context.Cause(ctx))
 			return
 		}
-		v, err := f(ctx, historyRead{request: r, who: who, recent: recent, source: node.History, sequels: p.sequels(), query: q, admin: who.IsAdmin(), sees: sees})
+		v, err := f(ctx, historyRead{request: r, who: who, recent: recent, named: named, source: node.History, sequels: p.sequels(), query: q, admin: who.IsAdmin(), sees: sees})
 		if errors.Is(err, history.ErrNoRun) {
 			fail(w, http.StatusNotFound, err)
 			return

@@ -18,7 +18,7 @@ func (p *webPort) jobs(ctx context.Context, h historyRead) (any, error) {
 	}
 	q := history.JobQuery{
 		Lock: h.query.Lock, Prefix: h.query.Prefix, User: h.query.User, Failed: h.query.Failed,
-		After: []byte(transport.FromUTF8(h.request.URL.Query().Get("after"))), Recent: h.recent, Job: h.job(),
+		After: []byte(transport.FromUTF8(h.request.URL.Query().Get("after"))), Recent: h.recent, Job: h.job(), Named: h.named,
 	}
 	return history.JobSource(node.Jobs).Visible(ctx, q, h.sees, h.admin)
 }

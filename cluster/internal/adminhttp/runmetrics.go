@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/http"
 	"slices"
+	"strconv"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -29,7 +30,7 @@ var (
 	onceRecent  = runSeries("once_recent_period_seconds", "The longest time between the starts of two of the last runs of lockersh --once; absent until the second run.", "lock")
 	onceOmitted = runSeries("once_omitted", "Locks of lockersh --once that have no series, because there are too many or this scraper may not list them.")
 
-	jobFailures    = runSeries("job_open_failures", "A user's jobs under a lock that have failed, and have neither succeeded nor been dismissed since; absent if there are none.", "lock", "user")
+	jobFailures    = runSeries("job_open_failures", "A user's jobs under a lock that have failed, and have neither succeeded nor been dismissed since; absent if there are none. named is true for jobs with a name, given or implied.", "lock", "user", "named")
 	jobOverdue     = runSeries("job_overdue", "1 if a job of lockersh --once has not run in its usual time; absent otherwise.", "lock")
 	jobHostOverdue = runSeries("job_host_overdue", "1 if the host of a running job has been silent for too long; absent otherwise.", "lock")
 	jobStuck       = runSeries("job_stuck", "1 if only a person can end a hold whose job may be over; absent otherwise.", "lock")
@@ -115,6 +116,11 @@ func (c runCollector) collectPools(ch chan<- prometheus.Metric) {
 	}
 }
 
+type failureLabels struct {
+	user  string
+	named bool
+}
+
 func (c runCollector) collectJobs(ch chan<- prometheus.Metric) {
 	gauge := func(desc *prometheus.Desc, value int, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(value), labels...)
@@ -128,12 +134,12 @@ func (c runCollector) collectJobs(ch chan<- prometheus.Metric) {
 	}
 	gauge(jobsOmitted, omitted)
 	for _, j := range c.namedJobs {
-		byUser := make(map[string]int)
+		counts := make(map[failureLabels]int)
 		for _, open := range j.Open {
-			byUser[open.Last.User]++
+			counts[failureLabels{open.Last.User, open.Last.Job != ""}]++
 		}
-		for user, n := range byUser {
-			gauge(jobFailures, n, j.Lock, user)
+		for labels, n := range counts {
+			gauge(jobFailures, n, j.Lock, labels.user, strconv.FormatBool(labels.named))
 		}
 		if j.Overdue {
 			gauge(jobOverdue, 1, j.Lock)

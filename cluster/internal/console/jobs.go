@@ -45,14 +45,19 @@ type jobRow struct {
 	Name                   string
 	Result, Success, Fault *runRow
 	Strip                  []runRow      // the oldest first
-	Faults                 some[*runRow] // the open ones
+	Faults                 some[*runRow] // the open ones of named jobs
+	Unnamed                some[*runRow] // the latest open one of the other jobs
+}
+
+// OtherSuccess reports whether one of the open failures has outlasted a success.
+func (r jobRow) OtherSuccess() bool {
+	return slices.ContainsFunc(r.Open, func(f api.OpenFailure) bool { return f.OtherSuccess })
 }
 
 type runRow struct {
 	api.Record
 	Outcome, Class, Time, URL string
 	Ago, Held                 span
-	OtherSuccess              bool // see api.OpenFailure
 }
 
 // jobPage is the body of the page of one job, with the output of one run.
@@ -201,12 +206,18 @@ func (c *Console) job(ctx context.Context, p *page) any {
 func (p *page) job(j api.Job) jobRow {
 	name := transport.FromUTF8(j.Lock)
 	r := jobRow{Job: j, Name: name, Result: p.run(name, j.Last), Success: p.run(name, j.LastSuccess), Fault: p.run(name, j.LastFailure)}
-	r.Faults = describe(j.Open, topHolders, func(f api.OpenFailure) *runRow {
+	fault := func(f api.OpenFailure) *runRow {
 		row := p.run(name, &f.Last)
-		row.Outcome, row.OtherSuccess = explain.Failure(f.Last), f.OtherSuccess
+		row.Outcome = explain.Failure(f.Last)
 		return row
-	})
-	r.Faults.More = max(j.OpenFailures-len(r.Faults.Rows), 0)
+	}
+	r.Faults = describe(keep(j.Open, func(f api.OpenFailure) bool { return f.Last.Job != "" }), topHolders, fault)
+	r.Unnamed = describe(keep(j.Open, func(f api.OpenFailure) bool { return f.Last.Job == "" }), 1, fault)
+	if unlisted := j.OpenFailures - len(j.Open); len(r.Unnamed.Rows) > 0 {
+		r.Unnamed.More += unlisted
+	} else {
+		r.Faults.More += unlisted
+	}
 	for _, v := range slices.Backward(j.Recent) {
 		r.Strip = append(r.Strip, *p.run(name, &v))
 	}

@@ -72,7 +72,7 @@ func TestPagesAndRoutesAgreeOnPoolsAndMovedJobs(t *testing.T) {
 	for range 30 {
 		s.Advance(10 * time.Second)
 	}
-	s.check("/", "", "3 jobs need attention", ">render<", ">gpu<", "ann, work", "ann, work")
+	s.check("/", "", "3 jobs need attention", ">render<", ">gpu<", "ann, work", "and 1 more without a name")
 	s.Apply(fsm.NoteCheckpoint{Owner: "h2_1_ann", Fence: fence + 1, Turn: 1, Continues: true})
 	s.check("/", "", "2 jobs need attention", ">left<", ">gpu<", "!job?name=render")
 	s.check("/console/jobs", "", ">render<", "1 running", "failed over, continued on h2")
@@ -82,6 +82,31 @@ func TestPagesAndRoutesAgreeOnPoolsAndMovedJobs(t *testing.T) {
 	s.check("/v1/output?lock=render", s.Token(keys.Reader), `"failed"`, "moved_to")
 	s.Apply(fsm.Dismiss{Selection: fsm.Selection{Prefix: true}})
 	s.check("/", "", "verdict green")
+}
+
+func TestNamedJobsStandBeforeExperiments(t *testing.T) {
+	s := serve(t)
+	s.Backdate(time.Hour)
+	run := func(lock, name string, digest uint64, status uint8) {
+		a := fsm.Acquire{Owner: "h_1_ann", Locks: []string{lock}, Extras: fsm.Extras{Record: true, Command: "work"}, Call: fsm.Call{Name: name, Digest: digest}}
+		s.Apply(fsm.Release{Fence: s.Apply(a).Fence, Exit: fsm.Exited(status)})
+		s.Advance(time.Second)
+	}
+	run("gpu", "ci", 9, 1)
+	for _, lock := range []string{"gpu", "cpu"} {
+		for i, status := range []uint8{1, 1, 1, 0} {
+			run(lock, "", uint64(1+i), status)
+		}
+	}
+	for _, path := range []string{"/", "/console/jobs"} {
+		s.check(path, "", ">gpu<", "job ci", "and 2 more without a name", ">cpu<", "and 2 more without a name")
+		_, body := s.get(path, "")
+		if strings.Count(body, "ann, work") != 3 || strings.Count(body, "not the same job") != 1 {
+			t.Errorf("%s should have three failures and one hint: %s", path, body)
+		}
+	}
+	s.check("/v1/jobs?named=1", "", `"gpu"`, "!cpu")
+	s.check("/metrics", "", `failures{lock="gpu",named="false",user="ann"} 3`, `failures{lock="gpu",named="true",user="ann"} 1`)
 }
 
 func TestAnotherUserReadsNoOutputThroughAnyRoute(t *testing.T) {

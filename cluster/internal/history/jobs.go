@@ -25,6 +25,7 @@ type JobQuery struct {
 	After  []byte // only later names
 	User   []byte // only this user's runs and waiters count
 	Job    []byte // only those with this name
+	Named  bool   // only those with any name
 	Failed bool   // only the jobs that are overdue, or have a warning or a recent failure
 	Recent bool   // set Job.Recent
 	Stale  bool   // as in Query
@@ -43,7 +44,7 @@ func (q *JobQuery) wantsName(name string) bool {
 func (q *JobQuery) wantsUser(user string) bool { return len(q.User) == 0 || user == string(q.User) }
 
 func (q *JobQuery) wantsJob(user, name string) bool {
-	return q.wantsUser(user) && (len(q.Job) == 0 || name == string(q.Job))
+	return q.wantsUser(user) && (len(q.Job) == 0 || name == string(q.Job)) && (!q.Named || name != "")
 }
 
 func (q *JobQuery) pageSize() int {
@@ -61,9 +62,10 @@ func (q *JobQuery) endPage(m *fsm.Machine) (locks []string) {
 		slices.Sort(locks)
 		locks, q.last = locks[:size], locks[size-1]
 	}
+	wantsAll := len(q.User)+len(q.Job) == 0 && !q.Named
 	wanted := func(j *fsm.JobResult) bool { return q.wantsJob(j.User, j.Name) }
 	for _, lock := range m.LocksWithResults() {
-		if q.wantsName(lock) && (len(q.User)+len(q.Job) == 0 || slices.ContainsFunc(m.Results(lock), wanted)) {
+		if q.wantsName(lock) && (wantsAll || slices.ContainsFunc(m.Results(lock), wanted)) {
 			locks = append(locks, lock)
 		}
 		if len(locks) == 2*size {
@@ -141,12 +143,12 @@ func (r Reader) Jobs(ctx context.Context, q JobQuery) (api.Jobs, error) {
 	defer x.mu.Unlock()
 	since := r.indexSince()
 	p := api.Jobs{Jobs: []api.Job{}, Since: max(since, x.born), Stale: q.Stale, Forgotten: table.forgotten, Recorded: table.judges && unjudged == 0}
-	p.Job = transport.ToUTF8(string(q.Job))
+	p.Job, p.Named = transport.ToUTF8(string(q.Job)), q.Named
 	p.Gaps = slices.ContainsFunc(x.gaps, func(g stretch) bool { return g.ended >= since })
 	add := func(name string) bool {
 		j, _ := x.all.Get(&job{name: name})
 		d := table.describe(name, j, &q, since, unjudged)
-		wanted := d.Last != nil || table.of(name).hasCommand || d.Stuck != ""
+		wanted := d.Last != nil || table.of(name).hasCommand || d.Stuck != "" || d.Overdue
 		if q.Failed {
 			wanted = d.LastFailure != nil && !q.Trouble || d.NeedsAttention()
 		}
@@ -192,7 +194,7 @@ func (t *presentJobs) describe(name string, j *job, q *JobQuery, since, unjudged
 	d := api.Job{Lock: transport.ToUTF8(name), Running: len(p.holds), Waiters: p.waiters}
 	j.addRuns(&d, name, p, q, since)
 	t.addTrouble(&d, name, q)
-	p.addSuccesses(&d, name)
+	t.addSuccesses(&d, name)
 	if len(p.results) > 0 && (d.Last == nil || p.results[0].Request != 0 && int64(p.results[0].Last.Ended) > d.Last.Ended) { // the index has no lost waiters
 		d.Last = new(describeRun(p.results[0], p.results[0].Last))
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/lockerd/lockerd/fsm"
 )
@@ -32,6 +33,35 @@ func TestNameSelectsAJobAlsoAfterARestart(t *testing.T) {
 				t.Errorf("the failed call is %+v", last)
 			}
 			s.restart(len(s.log))
+		}
+	})
+}
+
+func TestExperimentsNeitherCountAsNamedJobsNorHideThem(t *testing.T) {
+	simulate(t, func(t *testing.T, s *server) {
+		s.finish(namedJob("gpu", "ci", 1), 1)
+		for i := range uint64(2 * maxRecent) {
+			time.Sleep(time.Second)
+			s.finish(namedJob("gpu", "", 2+i), 1)
+		}
+		s.finish(namedJob("lab", "", 1), 1)
+		if first := s.wantJobs(JobQuery{}, "gpu 50/50!, lab 1/1!").Jobs[0].Open[0]; first.Last.Job != "ci" {
+			t.Errorf("the first open failure is %+v", first)
+		}
+		s.wantJobs(JobQuery{Named: true}, "gpu 0/0!")
+		s.finish(namedJob("gpu", "ci", 1), 0)
+		s.wantJobs(JobQuery{Named: true}, "gpu 0/1")
+	})
+}
+
+func TestSuccessInTheFutureMakesItsJobTheLaggard(t *testing.T) {
+	simulate(t, func(t *testing.T, s *server) {
+		e := s.entry(fsm.Release{Fence: s.do(namedJob("db", "backup", 1)).Fence, Exit: fsm.Exited(0)})
+		e.Unix += 3_600_000
+		s.apply(e)
+		s.finish(namedJob("db", "report", 2), 0)
+		if j := s.wantJobs(JobQuery{}, "db 0/2").Jobs[0]; j.Laggard.Job != "backup" || j.LastSuccess.Job != "report" {
+			t.Errorf("the laggard is %+v, and the last success %+v", j.Laggard, j.LastSuccess)
 		}
 	})
 }

@@ -67,7 +67,7 @@ func (r Reader) readTable(q *JobQuery, onlySuspects bool) *presentJobs {
 	var tableTime fsm.Millis
 	r.Table(func(m *fsm.Machine) {
 		forgotten, hosts, tableTime = m.Forgotten(), m.Hosts(), m.NowAt(fsm.Millis(t.now))
-		schedules := m.Schedules()
+		schedules := m.SchedulesAt(fsm.Millis(t.now))
 		for _, h := range view.Stuck(m, tableTime) {
 			stuck = append(stuck, stuckHold{m.Hold(fsm.Fence(h.Fence)), explain.Doubt(h)})
 		}
@@ -190,10 +190,17 @@ func (t *presentJobs) addTrouble(d *api.Job, lock string, q *JobQuery) {
 		}
 		return a.Compare(b.JobID)
 	})
+	var named, others []*fsm.JobResult
 	for _, j := range p.results {
-		if !heard(j.User, j.Name) || j.Failure == nil || p.goesOn(j) {
-			continue
+		isOpen := heard(j.User, j.Name) && j.Failure != nil && !p.goesOn(j)
+		switch {
+		case isOpen && j.Name != "":
+			named = append(named, j)
+		case isOpen:
+			others = append(others, j)
 		}
+	}
+	for _, j := range append(named, others...) { // so the experiments of a pool push no named job out of the list
 		d.OpenFailures++
 		if len(d.Open) < maxRecent {
 			d.Open = append(d.Open, api.OpenFailure{Runs: int(j.Failures), Since: int64(j.Since), Last: describeRun(j, j.Failure)})
@@ -218,7 +225,7 @@ func (t *presentJobs) addTrouble(d *api.Job, lock string, q *JobQuery) {
 	if i := slices.IndexFunc(p.results, (*fsm.JobResult).Scheduled); i >= 0 {
 		scheduled = p.results[i].Name
 	}
-	if s.Runs > 1 && q.wantsJob(s.User, scheduled) {
+	if s.Runs > 1 && q.wantsJob(s.User, cmp.Or(scheduled, lock)) {
 		d.Period, d.Overdue = int64(s.Period), heard(s.User, scheduled) && s.IsOverdue(fsm.Millis(t.now))
 	}
 }
@@ -233,8 +240,28 @@ func (t *presentJobs) mutedUntil(lock, user, job string) (until int64) {
 	return until
 }
 
+// credible returns a Unix time, or 0 if it is in the future.
+func (t *presentJobs) credible(unix int64) int64 {
+	if unix > t.now+int64(fsm.ClockSlack) {
+		return 0
+	}
+	return unix
+}
+
+// runningJob returns the id, without its lock, under which the successes of a running job are known.
+func runningJob(h *fsm.Hold, expected map[fsm.JobID]bool) fsm.JobID {
+	byProgram := fsm.JobID{User: h.UserName(), Program: h.Command, Name: h.Call.Name}
+	byName := fsm.JobID{User: h.UserName(), Name: h.Call.Name}
+	isNewProgram := h.Details().ImpliedName && !expected[byName]
+	if h.Call.Name == "" || expected[byProgram] || isNewProgram {
+		return byProgram
+	}
+	return byName
+}
+
 // addSuccesses sets Job.Laggard and Job.Retired, and corrects Job.LastSuccess by the table, which forgets less than the index.
-func (p *present) addSuccesses(d *api.Job, lock string) {
+func (t *presentJobs) addSuccesses(d *api.Job, lock string) {
+	p := t.of(lock)
 	succeeded := make(map[fsm.JobID]int64) // of the expected programs, whatever their digests
 	expected := make(map[fsm.JobID]bool)
 	d.Retired = len(p.results) > 0 && len(p.holds)+p.waiters == 0
@@ -246,23 +273,19 @@ func (p *present) addSuccesses(d *api.Job, lock string) {
 			continue
 		}
 		succeeded[id] = int64(j.Success.Ended)
-		if d.LastSuccess == nil || d.LastSuccess.Ended < succeeded[id] {
+		if d.LastSuccess == nil || t.credible(d.LastSuccess.Ended) < t.credible(succeeded[id]) {
 			d.LastSuccess = new(describeRun(j, j.Success))
 		}
 	}
 	for _, h := range p.holds {
 		job := h.Details().Job
 		if job.Reports && !job.Attended && slices.ContainsFunc(h.Jobs(), func(id fsm.JobID) bool { return id.Lock == lock }) {
-			id := fsm.JobID{User: h.UserName(), Program: h.Command}
-			if h.Call.Name != "" {
-				id.Program, id.Name = "", h.Call.Name
-			}
-			expected[id] = true
+			expected[runningJob(h, expected)] = true
 		}
 	}
 	var laggard *fsm.JobID
 	for id, isExpected := range expected {
-		if isExpected && (laggard == nil || cmp.Or(cmp.Compare(succeeded[id], succeeded[*laggard]), id.Compare(*laggard)) < 0) {
+		if isExpected && (laggard == nil || cmp.Or(cmp.Compare(t.credible(succeeded[id]), t.credible(succeeded[*laggard])), id.Compare(*laggard)) < 0) {
 			laggard = &id
 		}
 	}

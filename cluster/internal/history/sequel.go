@@ -68,6 +68,9 @@ func (p *present) goesOn(j *fsm.JobResult) bool {
 	id := j.JobID
 	if j.Failure.Call.Digest != 0 {
 		id = fsm.JobID{Lock: j.Lock, User: j.User, Name: j.Name}
+		if j.Name != "" {
+			id.Program = j.Failure.Program
+		}
 	}
 	return p.sequel(id, j.Failure.Saved()).moved
 }
@@ -80,7 +83,7 @@ func (p *present) noteSequel(ids []fsm.JobID, name, host string) {
 	for _, id := range ids {
 		p.sequels[id] = sequel{true, max(host, p.sequels[id].to)}
 		if name != "" {
-			id = fsm.JobID{Lock: id.Lock, User: id.User, Name: name}
+			id = fsm.JobID{Lock: id.Lock, User: id.User, Program: id.Program, Name: name}
 			p.sequels[id] = sequel{true, max(host, p.sequels[id].to)}
 		}
 	}

@@ -24,11 +24,19 @@ func (t slotTally) add(r *Record, lock string) {
 	for _, n := range r.SlotsOf(lock) {
 		u := t[n]
 		u.Slot, u.Runs = n, u.Runs+1
-		if r.Failed() {
+		if r.failedByItself() {
 			u.Failed++
 		}
 		t[n] = u
 	}
+}
+
+// failedByItself reports whether the command of a run has started, and has failed without being ended by the cluster.
+// Only such a failure may be the fault of a device.
+func (r *Record) failedByItself() bool {
+	status, _ := r.Exit.Status()
+	endedByItself := r.Cause == fsm.CauseOwner || r.Cause == fsm.CauseProcessGone
+	return r.Failed() && endedByItself && r.Exit != fsm.Unstarted(status)
 }
 
 // finish returns BySlot and MoreSlots of an api.Usage. For stopped, see Present.

@@ -25,3 +25,22 @@ func TestUsageOfALargePoolKeepsItsFailingAndStoppedSlots(t *testing.T) {
 		t.Errorf("got %v and %d more, want %v at the end", list, more, want)
 	}
 }
+
+func TestOnlyACommandsOwnFailureCountsAgainstItsSlot(t *testing.T) {
+	failures := func(cause fsm.Cause, exit fsm.Exit) int {
+		slots := slotTally{}
+		slots.add(&Record{Kind: Hold, Cause: cause, Exit: exit, Job: fsm.Job{Reports: true}, Locks: []string{"gpu"}, Slots: []uint32{0}, Takes: []uint32{1}}, "gpu")
+		return slots[0].Failed
+	}
+	for _, cause := range []fsm.Cause{
+		fsm.CausePreempted, fsm.CauseDrained, fsm.CauseReplaced, fsm.CauseBroken, fsm.CauseLimit, fsm.CauseLease, fsm.CauseFailover, fsm.CauseUnreserved,
+	} {
+		if failures(cause, fsm.Exited(143)) != 0 {
+			t.Errorf("a run that has ended by %v counts", cause)
+		}
+	}
+	got := []int{failures(fsm.CauseOwner, fsm.Unstarted(127)), failures(fsm.CauseOwner, fsm.Exited(1)), failures(fsm.CauseProcessGone, fsm.ExitUnknown)}
+	if !slices.Equal(got, []int{0, 1, 1}) {
+		t.Errorf("a missing program, a status and a crash count as %v", got)
+	}
+}
