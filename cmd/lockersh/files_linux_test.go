@@ -95,6 +95,8 @@ func TestLockProtectsSharedFiles(t *testing.T) {
 		{"flush and break", flushes + `lockctl break --now $A >&2; wait $job; echo $?; grep -c 'may still arrive' said; holds`, "76 1 0"},
 		{"flush and replace", `lockersh --lock $A --replace --files nfs "$WORK"` + begun +
 			`hang; lockersh --lock $A --replace --timeout 7 true; echo $?; resume; wait $job; echo $?; holds`, "75 76 0"},
+		{"close and replace", `lockersh --lock $A --replace --grace 0 "exec sleep 600 3>nfs/data" 2>said & job=$!; await says pinned
+			hang; lockersh --lock $A --replace touch ran & await grep -q 'lasts until the end of sleep' said; ls ran; resume; wait $job; echo $?; wait; ls ran`, "76 ran"},
 		{"log and break", `lockersh --lock $A --grace 1h --log nfs/log "$WORK; echo last"` + begun +
 			`hang; >end; lockctl break --now $A >&2; lockersh --lock $A echo free; resume; wait $job; echo $?`, "free 76"},
 		{"log and shepherd", `lockersh --lock $A --grace 1h --log nfs/log "($WORK); :"` + begun +
