@@ -107,7 +107,7 @@ func (s *step) cancelWhileDraining() {
 	s.ending.cancelled = true
 	userKnows := len(s.containers.told.Running) > 0
 	if userKnows && s.ending.signal != 0 {
-		s.do(Leave{})
+		s.leave()
 	} else {
 		s.endContainers(syscall.SIGTERM)
 	}

@@ -18,7 +18,7 @@ import (
 // happens to my job". Each case names a start state. The grace is 2 s, and the signal for a loss is HUP.
 //
 //	command|moved|shepherd|exec|stdio [nonode] [failover] [lease] [retry] [waitall] [anyend] [checkpoint] [lossknown] [flushes]
-//	                                  [whole] [files] [accepts]
+//	                                  [whole] [files] [accepts] [pid1]
 //
 // The failover time and the lease are 100 s. The input has one event on each line.
 //
@@ -83,6 +83,7 @@ func newPlayer(t *testing.T, start string, has func(string) bool) *player {
 	p := &player{t: t, now: time.Hour, node: !has("nonode"), shepherd: true, acted: func(Action) {}}
 	terms := Terms{Grace: 2 * time.Second, LostSignal: syscall.SIGHUP, WaitAll: has("waitall"), AnyEnd: has("anyend")}
 	terms.Flushes, terms.AcceptsLateWrites = has("flushes"), has("accepts")
+	terms.FirstProcess = has("pid1")
 	if has("failover") {
 		terms.Failover = 100 * time.Second
 	}

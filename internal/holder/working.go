@@ -109,6 +109,14 @@ func (s *step) stayTime(used time.Duration) time.Duration {
 func (s *step) leaveWhenDue() {
 	if s.due(s.leaving.at) {
 		s.leaving.at = 0
+		s.leave()
+	}
+}
+
+// leave does nothing if the exit would free the lock before the flush.
+func (s *step) leave() {
+	losesFlush := s.terms.FirstProcess && s.terms.Flushes
+	if !losesFlush {
 		s.do(Leave{})
 	}
 }
