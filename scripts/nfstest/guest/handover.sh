@@ -87,6 +87,9 @@ server_calls() { awk '$1 == "rpc" { print $2 }' /proc/net/rpc/nfsd; }
 # The first job finds an empty cache, and the second a full one. The calls are judged, and the times only shown.
 step_cost() {
 	local -A calls
+	# The calls for 100 files and their folder. Version 3 needs GETATTR, ACCESS, and a GETATTR for each open. Version 4 needs
+	# GETATTR, OPEN and CLOSE. In a large tree, the client also returns its delegations, and must then open the files again.
+	local -A most=([3:1000]=420 [3:10000]=420 [4.2:1000]=320 [4.2:10000]=620)
 	for files in 0 1000 10000; do
 		folder cost$files
 		perl -e 'for (0 .. $ARGV[1] - 1) { $dir = "$ARGV[0]/" . int($_ / 100); mkdir $dir; open F, ">$dir/$_" or die }' /export/cost$files $files
@@ -103,7 +106,9 @@ step_cost() {
 		done
 		((calls[warm10000] >= 10000)) || wrong "the refresh has not asked about every file"
 		for cache in cold warm; do
-			((calls[${cache}10000] <= 11 * calls[${cache}1000])) || wrong "the calls grow faster than the files"
+			for files in 1000 10000; do
+				((calls[$cache$files] <= ${most[$version:$files]} * files / 100)) || wrong "$files files take too many calls"
+			done
 		done
 	done
 }
