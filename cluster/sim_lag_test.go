@@ -192,16 +192,18 @@ func TestSimulatedStatusShowsTheLagDuringASnapshot(t *testing.T) {
 
 func TestSimulatedGuardsCountOnlyServersThatGetEntries(t *testing.T) {
 	inLagSim(t, func(t *testing.T, s *lagSim) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
 		s.delay(s.far, forEver) // it lacks no entry yet
-		_, ofOther := s.other.Remove(t.Context(), s.other.Name(), false)
-		_, ofLeader := s.lead.Remove(t.Context(), s.lead.Name(), false)
-		_, transfer := s.nodes["a"].Transfer(t.Context(), s.far.Name())
+		_, ofOther := s.other.Remove(ctx, s.other.Name(), false)
+		_, ofLeader := s.lead.Remove(ctx, s.lead.Name(), false)
+		_, transfer := s.nodes["a"].Transfer(ctx, s.far.Name())
 		for i, err := range []error{ofOther, ofLeader, transfer} {
 			if !errors.As(err, new(Refusal)) || !strings.Contains(err.Error(), "has not caught up") {
 				t.Errorf("command %d: got %v, want a refusal", i, err)
 			}
 		}
-		_, err := s.lead.Remove(t.Context(), s.far.Name(), false)
+		_, err := s.lead.Remove(ctx, s.far.Name(), false)
 		nodetest.Must(t, err)
 		nodetest.Must(t, s.grant())
 	})
