@@ -137,6 +137,7 @@ var orderFree = map[string]string{
 	"LocksWithResults": "its caller sorts the result",
 	"Doubted":          "it sorts the result",
 	"closeIf":          "it treats each element by itself",
+	"shareSchedule":    "it changes each job that it finds by itself",
 	"takeBackLost":     "it treats each element by itself",
 	"formerPrograms":   "its callers treat each element by itself",
 	"repeatedJob":      "it returns a name only if all elements agree",

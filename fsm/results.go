@@ -122,6 +122,7 @@ func (j *JobResult) close() { j.Failure, j.previous, j.Failures, j.Since = nil, 
 type Forgotten struct {
 	User, Prefix string
 	Failures     uint64
+	Unnamed      uint64 `json:",omitempty"` // those of Failures whose jobs are known to have no name; 0 below format 11
 }
 
 // results are the results of all jobs.
@@ -323,7 +324,7 @@ func (m *Machine) noteResult(id JobID, run *JobRun, once bool) {
 
 // trimResults frees an eighth of the room for results if it is full, so that it rarely has to sort. The users
 // with the most results lose some, so nobody can push out the results of a user who has fewer. A user keeps open
-// failures longest, and then the jobs that have run more than once.
+// failures longest, above all those of named jobs, and then the jobs that have run more than once.
 func (m *Machine) trimResults() {
 	rs, bound := &m.results, share.ResultBytes(m.memory)
 	if m.format >= FormatCalls {
@@ -334,6 +335,8 @@ func (m *Machine) trimResults() {
 	}
 	worth := func(j *JobResult) int {
 		switch {
+		case j.Failure != nil && j.Name != "" && m.format >= formatSameJob:
+			return 3
 		case j.Failure != nil:
 			return 2
 		case j.Repeated && !j.Retired:
@@ -364,13 +367,13 @@ func (m *Machine) trimResults() {
 		j := all[ranks[i].place]
 		rs.remove(j.JobID)
 		if j.Failure != nil {
-			rs.countForgotten(j.JobID)
+			rs.countForgotten(j.JobID, j.Name == "" && m.format >= formatSameJob)
 		}
 	}
 }
 
 // countForgotten changes rs.forgotten in place.
-func (rs *results) countForgotten(id JobID) {
+func (rs *results) countForgotten(id JobID, unnamed bool) {
 	ofUser := func(f Forgotten) bool { return f.User == id.User }
 	if len(rs.forgotten) >= maxForgotten && !slices.ContainsFunc(rs.forgotten, ofUser) {
 		id.User = ""
@@ -384,4 +387,7 @@ func (rs *results) countForgotten(id JobID) {
 		common++
 	}
 	f.Prefix, f.Failures = f.Prefix[:common], f.Failures+1
+	if unnamed {
+		f.Unnamed++
+	}
 }

@@ -97,6 +97,14 @@ func (rs *results) callListFields(f *fields) {
 	}
 }
 
+// sameJobListFields is listFields from formatSameJob on.
+func (rs *results) sameJobListFields(f *fields) {
+	rs.callListFields(f)
+	for i := range rs.forgotten {
+		numberField(f, &rs.forgotten[i].Unnamed)
+	}
+}
+
 // resultFields returns the two lists of fields that a format has.
 func resultFields(format uint64) (lists func(*results, *fields), result func(*JobResult, *fields)) {
 	if format < FormatCalls {
@@ -105,7 +113,7 @@ func resultFields(format uint64) (lists func(*results, *fields), result func(*Jo
 	if format < formatSameJob {
 		return (*results).callListFields, (*JobResult).callFields
 	}
-	return (*results).callListFields, (*JobResult).sameJobFields
+	return (*results).sameJobListFields, (*JobResult).sameJobFields
 }
 
 // listFields has the time of the handover, and the two short lists. The results of the jobs follow them.

@@ -54,6 +54,21 @@ func TestExperimentsNeitherCountAsNamedJobsNorHideThem(t *testing.T) {
 	})
 }
 
+func TestForgottenExperimentsDoNotCountAsNamedJobs(t *testing.T) {
+	simulate(t, func(t *testing.T, s *server) {
+		s.do(fsm.SetMemory{Bytes: 1 << 20})
+		s.finish(namedJob("db", "backup", 1), 1)
+		time.Sleep(time.Second)
+		for i := uint64(2); len(s.m.Forgotten()) == 0; i++ {
+			s.finish(namedJob("gpu", "", i), 1)
+		}
+		all, named := s.wantJobs(JobQuery{}, "db 1/1!, gpu 50/50!"), s.wantJobs(JobQuery{Named: true}, "db 1/1!")
+		if len(all.Forgotten) != 1 || len(named.Forgotten) != 0 {
+			t.Errorf("forgotten: %v of all jobs, and %v of the named ones", all.Forgotten, named.Forgotten)
+		}
+	})
+}
+
 func TestSuccessInTheFutureMakesItsJobTheLaggard(t *testing.T) {
 	simulate(t, func(t *testing.T, s *server) {
 		e := s.entry(fsm.Release{Fence: s.do(namedJob("db", "backup", 1)).Fence, Exit: fsm.Exited(0)})

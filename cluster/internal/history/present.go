@@ -117,7 +117,10 @@ func (r Reader) readTable(q *JobQuery, onlySuspects bool) *presentJobs {
 	}
 	for _, f := range forgotten {
 		overlaps := strings.HasPrefix(string(q.Lock), f.Prefix) || q.Prefix && strings.HasPrefix(f.Prefix, string(q.Lock))
-		if overlaps && (f.User == "" || q.wantsUser(f.User)) {
+		if q.Named || len(q.Job) > 0 {
+			f.Failures -= min(f.Failures, f.Unnamed)
+		}
+		if overlaps && f.Failures > 0 && (f.User == "" || q.wantsUser(f.User)) {
 			t.forgotten = append(t.forgotten, api.Forgotten{User: transport.ToUTF8(f.User), Prefix: transport.ToUTF8(f.Prefix), Failures: int(f.Failures)})
 		}
 	}
