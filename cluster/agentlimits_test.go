@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/testenv"
@@ -63,5 +64,20 @@ func TestSimulatedServersLimitAgents(t *testing.T) {
 		}
 		want(true, agent("w2", "198.18.0.3"), order("w2"))
 		want(true, agent("s1", "198.18.0.4"), order("s1"))
+	})
+}
+
+func TestSimulatedRefusedThawSaysWhatItHasEnded(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		s := newOrderSimWith(t, 1, 1, func(c *Config) { c.Access.LimitAgents = !c.Agent })
+		defer s.close()
+		n := s.leader()
+		for _, name := range []string{"agent1", n.Name()} {
+			s.reach(n, s.open(n, api.OrderRequest{Action: "freeze", Nodes: []string{name}}), fsm.OrderFrozen)
+		}
+		_, err := s.nodes["agent1"].Thaw(t.Context(), api.ThawRequest{All: true}, "ann")
+		if err == nil || !strings.Contains(err.Error(), "has ended 1 of the orders") {
+			t.Errorf("got %v, want a refusal that counts the agent's own order", err)
+		}
 	})
 }

@@ -132,6 +132,7 @@ func TestPythonWithTLS(t *testing.T) {
 	d.expect(0, "", "lockctl keygen --cert client.key >client.pem; lockctl keygen >both; cat server.key >>both; mv both server.key")
 	d.use(d.start(farm.Options{}).Nodes[0])
 	d.expect(0, "Ran 5 tests", useCertificate+unittest+"-k killed_holder -k loss_is_raised test_lock")
+	d.expect(0, "Ran 3 tests", useCertificate+unittest+"test_shortage.Descriptors")
 
 	d.use(d.start(farm.Options{Args: []string{"--plaintext", "off"}}).Nodes[0])
 	const lock = `"$PYTHON" -c 'import lockerd; print(lockerd.Lock("a").acquire())'`

@@ -26,6 +26,12 @@ class Descriptors(Case):
         """)
         self.assertEqual((program.stdout.readline(), self.table()), ("released\n", []))
 
+    def test_release_is_confirmed_over_a_unix_socket(self) -> None:
+        with tempfile.TemporaryDirectory(dir="/tmp") as folder:
+            relay = self.relay(path=folder + "/node")
+            with mock.patch.dict(os.environ, IPCLOCKER_HOST=relay.address):
+                self.test_release_is_confirmed_at_the_limit()
+
     def test_lock_comes_free_although_no_descriptor_does(self) -> None:
         program = self.program("""
             import contextlib, resource

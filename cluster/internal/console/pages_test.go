@@ -181,6 +181,16 @@ func TestOrdersPausesAndNodesAreListed(t *testing.T) {
 	s.check("/", "", "fsfreeze 7", "root@db1", "/srv", "42 s", "host farm9", "ops", "new disk", "dead", "silent", "odd", "is being removed", "lock1", "fine")
 }
 
+func TestServerThatLagsIsMarked(t *testing.T) {
+	s := serve(t)
+	s.With(func(f *consoletest.Facts) {
+		f.Status.Servers = append(f.Status.Servers,
+			api.ServerStatus{Name: "far", ID: "2", Reachable: true, Lag: &api.Lag{MS: 7000, Entries: 3, Behind: true}},
+			api.ServerStatus{Name: "busy", ID: "3", Reachable: true, Lag: &api.Lag{MS: 1000}})
+	})
+	s.check("/", "", "has not caught up with the log (lag: 7s, 3 entries)", "!lag: 1s")
+}
+
 func TestPageIsUsefulWithoutLeader(t *testing.T) {
 	s := serve(t)
 	s.Take("alice", "h", 1, "a")
