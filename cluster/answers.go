@@ -96,6 +96,7 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 		peerwire.AskRemove: inJSON(func(ctx context.Context, q removeQuery) (adminReply, error) {
 			return srv.asLeader(ctx, func(lead *leaderTerm) adminReply { return lead.removeServer(ctx, q) }), nil
 		}),
+		peerwire.AskConfirm: inJSON(srv.answerConfirm),
 		peerwire.AskGoodbye: inJSON(srv.peers.heardGoodbye),
 		peerwire.AskMembers: inJSON(func(ctx context.Context, _ nothing) ([]api.Member, error) { return n.Members(ctx) }),
 

@@ -39,8 +39,9 @@ type leaderTerm struct {
 	hosts  *hostwatch.Watch
 	polls  atomic.Pointer[polls.Polls] // set while poll runs
 
-	began  time.Time
-	growth health.Growth
+	began    time.Time
+	growth   health.Growth
+	extended atomic.Pointer[time.Time] // when extendLog last proposed an entry
 
 	evidenceMu sync.Mutex
 	evidence   *evidence.Leader

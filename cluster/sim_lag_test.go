@@ -3,9 +3,11 @@ package cluster
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync"
@@ -94,16 +96,32 @@ func (s *lagSim) starve() {
 	time.Sleep(health.MaxLag + noteGrowthEvery)
 }
 
-// passes counts the nodes at which lockctl status --check passes.
+// passes counts the nodes at which lockctl status says "Healthy.".
 func (s *lagSim) passes() (n int) {
 	for _, node := range s.nodes {
 		status, err := node.Report(s.t.Context(), false)
 		nodetest.Must(s.t, err)
-		if !slices.ContainsFunc(status.Problems, func(p api.Problem) bool { return p.Severity != api.Notice }) {
+		if !hasWarning(status) {
 			n++
 		}
 	}
 	return n
+}
+
+func hasWarning(s api.Status) bool {
+	return slices.ContainsFunc(s.Problems, func(p api.Problem) bool { return p.Severity != api.Notice })
+}
+
+// check returns the status that lockctl status --check gets from a node.
+func (s *lagSim) check(n *Node) (status api.Status) {
+	server, w := NewHTTPServer(n, n.log), httptest.NewRecorder()
+	defer server.Close()
+	server.Handler.ServeHTTP(w, httptest.NewRequest("GET", "http://127.0.0.1/v1/status?confirm=1", nil))
+	err := json.Unmarshal(w.Body.Bytes(), &status)
+	if err != nil || status.Name != n.Name() {
+		s.t.Errorf("%s answers %s: %v", n.Name(), w.Body, err)
+	}
+	return status
 }
 
 func (s *lagSim) wantPasses(want int, when string) {
@@ -144,6 +162,50 @@ func TestSimulatedHealthyClusterSurvivesTheLossOfAnyServer(t *testing.T) {
 	}
 }
 
+func TestSimulatedCheckSeesAFaultAtOnceInAnIdleCluster(t *testing.T) {
+	inLagSim(t, func(t *testing.T, s *lagSim) {
+		for _, n := range []*Node{s.lead, s.far, s.other, s.nodes["a"]} {
+			if status := s.check(n); hasWarning(status) {
+				t.Errorf("without a fault, %s finds %+v", n.Name(), status.Problems)
+			}
+			s.delay(s.far, forEver)
+			status := s.check(n)
+			if !hasWarning(status) || !strings.Contains(fmt.Sprint(status.Problems), s.far.Name()+" has not caught up") {
+				t.Errorf("with the fault, %s finds %+v", n.Name(), status.Problems)
+			}
+			s.delays.Clear()
+			time.Sleep(6 * time.Second)
+		}
+	})
+}
+
+func TestSimulatedChecksShareTheirEntries(t *testing.T) {
+	inLagSim(t, func(t *testing.T, s *lagSim) {
+		before := s.lead.server.raft.LastIndex()
+		var checks sync.WaitGroup
+		for range 20 {
+			checks.Go(func() { s.check(s.lead) })
+			time.Sleep(10 * time.Millisecond)
+		}
+		checks.Wait()
+		if n := s.lead.server.raft.LastIndex() - before; n > 4 {
+			t.Errorf("20 checks have written %d entries", n)
+		}
+	})
+}
+
+func TestSimulatedFullLeaderWaitsForNoServerThatLags(t *testing.T) {
+	inLagSim(t, func(t *testing.T, s *lagSim) {
+		s.starve()
+		s.other.server.space.Set(0, true)
+		time.Sleep(3 * time.Second)
+		s.lead.server.space.Set(0, true)
+		s.lead.server.tryHandOver()
+		time.Sleep(10 * time.Millisecond)
+		nodetest.Must(t, s.lead.server.raft.Barrier(0).Error()) // Raft refuses every entry during a transfer
+	})
+}
+
 func TestSimulatedLeaderThatCommitsNothingIsNotHealthy(t *testing.T) {
 	inLagSim(t, func(t *testing.T, s *lagSim) {
 		s.delay(s.far, forEver)
@@ -164,6 +226,9 @@ func TestSimulatedBusyFollowerRaisesNoAlarm(t *testing.T) {
 			nodetest.Must(t, s.grant())
 			s.wantPasses(len(s.nodes), "while a follower always lacks entries")
 			time.Sleep(time.Second / 4)
+		}
+		if status := s.check(s.other); hasWarning(status) {
+			t.Errorf("the check finds %+v", status.Problems)
 		}
 		s.delays.Clear()
 		time.Sleep(2 * time.Second)

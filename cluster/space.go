@@ -51,14 +51,17 @@ func (srv *server) measureSpace() {
 // periodically while the disk is nearly full, because this node may be elected later, or another server
 // may get disk space later.
 func (srv *server) tryHandOver() {
-	candidates := srv.possibleLeaders()
-	if !srv.space.BeginHandOver(srv.router.leading.Load() != nil, len(candidates) > 0) {
+	lead, candidates := srv.router.leading.Load(), srv.possibleLeaders()
+	if !srv.space.BeginHandOver(lead != nil, len(candidates) > 0) {
 		return
 	}
 	// Use a new goroutine, so that watchDisk goes on measuring.
 	srv.life.run(func() {
 		defer srv.space.EndHandOver()
 		for _, s := range candidates {
+			if lead.lagOf(s.ID).Behind {
+				continue // Raft would refuse even releases while it waits for that server
+			}
 			err := srv.raft.LeadershipTransferToServer(s.ID, s.Address).Error()
 			if err == nil {
 				return

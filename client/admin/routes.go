@@ -58,6 +58,12 @@ func (c *Client) Status(ctx context.Context) (api.Status, error) {
 	return call[api.Status](ctx, c, get(statusPath))
 }
 
+// ConfirmedStatus is like [Client.Status], but the leader first tests whether each voter gets a new log entry.
+// That takes some seconds if one does not. Older releases skip the test.
+func (c *Client) ConfirmedStatus(ctx context.Context) (api.Status, error) {
+	return call[api.Status](ctx, c, get(statusPath, "confirm", "1"))
+}
+
 // StatusWithDigest is like [Client.Status], and also hashes the node's whole table.
 func (c *Client) StatusWithDigest(ctx context.Context) (api.Status, error) {
 	return call[api.Status](ctx, c, get(statusPath, "digest", "1"))

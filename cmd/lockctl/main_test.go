@@ -91,6 +91,7 @@ func TestAnswersAreShownAsText(t *testing.T) {
 			"NOT HEALTHY: this node serves, but something needs your attention.\n  warning: n2 is down\n    do: start it\n\nNode ",
 		}, ""},
 		{"status", `{"ready":true,"problems":[{"severity":"notice","text":"paused","do":"resume"}]}`, "/v1/status", []string{"Healthy.\n  notice: paused\n"}, "NOT"},
+		{"status --check", `{"ready":true}`, "/v1/status?confirm=1", []string{"Healthy.\n"}, "NOT"},
 		{"runs a", `{"lock":"a","holders":[{"fence":7,"suspended":{"context":"/c/a.7"}}]}`, "/v1/why?lock=a", []string{" suspended "}, "running"},
 		{"locks a", holdsJSON, "/v1/locks?lock=a", []string{"alice"}, ""},
 		{"locks --lock a --stale", `{"holds":[],"waiters":[]}`, "/v1/locks?lock=a&stale=1", []string{"Nothing is held.\n"}, ""},

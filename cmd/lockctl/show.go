@@ -27,8 +27,11 @@ func (p *program) statusCommand() *cobra.Command {
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			q := (*admin.Client).Status
-			if digest {
+			switch {
+			case digest:
 				q = (*admin.Client).StatusWithDigest
+			case check:
+				q = (*admin.Client).ConfirmedStatus
 			}
 			s, err := show(cmd, p, q, p.printStatus)
 			if err == nil {

@@ -3,6 +3,7 @@ package adminhttp
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -24,6 +25,8 @@ import (
 // status answers GET /v1/status[?digest=1] and GET /v1/status?node=NAME.
 func (p *webPort) status(w http.ResponseWriter, r *http.Request) {
 	digest, err := flag(r, "digest")
+	confirm, badConfirm := flag(r, "confirm")
+	err = cmp.Or(err, badConfirm)
 	if err != nil {
 		fail(w, http.StatusBadRequest, err)
 		return
@@ -34,13 +37,26 @@ func (p *webPort) status(w http.ResponseWriter, r *http.Request) {
 		p.statusOf(ctx, w, r, name)
 		return
 	}
-	s, err := p.node.Report(ctx, digest)
+	s, err := p.report(ctx, digest, confirm)
 	if err != nil {
 		failNode(w, err)
 		return
 	}
 	s.AdminSocket = p.socketPath()
 	answer(w, http.StatusOK, p.forViewer(r, s))
+}
+
+// confirmer is a Node that can test whether the voters get the log.
+type confirmer interface {
+	ConfirmedReport(context.Context) (api.Status, error)
+}
+
+// report writes no entry for a digest, because digests can only be compared at the same index.
+func (p *webPort) report(ctx context.Context, digest, confirm bool) (api.Status, error) {
+	if node, ok := p.node.(confirmer); ok && confirm && !digest {
+		return node.ConfirmedReport(ctx)
+	}
+	return p.node.Report(ctx, digest)
 }
 
 // statusOf answers with the status of another node.

@@ -132,6 +132,7 @@ const (
 
 	AskTransfer = 'f' // transferQuery -> adminReply; answered by the leader
 	AskRemove   = 'r' // removeQuery -> adminReply; answered by the leader
+	AskConfirm  = 'C' // -> adminReply, once the voters have a new entry or count as behind; answered by the leader
 	AskForget   = 'F' // forgetQuery -> forgetReply; answered by the leader
 	AskSigns    = 'S' // []hosts.Sought -> []hosts.Sign
 	AskSpared   = 'D' // sparedQuery -> sparedReply; answered by the leader
