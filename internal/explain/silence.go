@@ -2,6 +2,7 @@ package explain
 
 import (
 	"cmp"
+	"strings"
 
 	"github.com/lockerd/lockerd/cluster/api"
 )
@@ -12,7 +13,11 @@ func ifSilent(h api.Hold) (fate, option string) {
 	pinned := func(reason string) string {
 		return "the hold is " + Pin(h.PinnedBy) + ": " + reason + ", so the lock does not fail over"
 	}
+	program, _, _ := strings.Cut(h.PinnedBy, " (")
+	isDockerClient := program == "docker" || program == "docker-compose"
 	switch {
+	case h.Pinned && isDockerClient:
+		return pinned("no pause stops its containers"), "lockersh --docker would let it move, if the job calls docker without sudo, -H or --context"
 	case h.Pinned && PathOfPin(h.PinnedBy) != "":
 		return pinned("no pause stops pending writes"), "lockersh --accept-late-writes would let it move, at the risk of damaged files"
 	case h.Pinned:

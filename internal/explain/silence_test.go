@@ -30,3 +30,12 @@ func TestOutlookKeepsAFileNameOnOneLine(t *testing.T) {
 		}
 	}
 }
+
+func TestAPinByDockerNamesTheSafeOption(t *testing.T) {
+	for cause, option := range map[string]string{"docker (7)": "--docker", "docker-compose (7)": "--docker", "container docker": "--lease", "sudo (7)": "--lease"} {
+		got := Outlook{Hold: api.Hold{Pinned: true, PinnedBy: cause}}.String()
+		if !strings.Contains(got, "lockersh "+option+" would") {
+			t.Errorf("got %q, want %s", got, option)
+		}
+	}
+}
