@@ -203,7 +203,7 @@ func (b *breaker) watchNotices(ctx context.Context) (stop func() []string) {
 	}
 	var watching sync.WaitGroup
 	watching.Go(func() {
-		began, told := time.Now(), make(map[uint64]bool) // by fence: whether the host was silent
+		began, told := time.Now(), make(map[uint64]bool) // by fence: whether the hold was stalled
 		for {
 			select {
 			case <-ctx.Done():
@@ -220,10 +220,10 @@ func (b *breaker) watchNotices(ctx context.Context) (stop func() []string) {
 				if h.Ending == nil {
 					continue
 				}
-				silent := explain.Silent(h)
-				wasSilent, known := told[h.Fence]
-				if known && silent && !wasSilent || !known && len(told) < maxAdvice && (silent || asked.Sub(began) > patience) {
-					told[h.Fence] = silent
+				stalled := explain.Silent(h) || h.KeptBy == explain.KeptByWrites
+				wasStalled, known := told[h.Fence]
+				if known && stalled && !wasStalled || !known && len(told) < maxAdvice && (stalled || asked.Sub(began) > patience) {
+					told[h.Fence] = stalled
 					fmt.Fprintf(b.errs, "lockctl: %s%s\n", waitingFor(h), nowHint(h))
 				}
 				if !h.Reserved && h.Ending.Awaits == "" {
@@ -245,6 +245,9 @@ func (b *breaker) watchNotices(ctx context.Context) (stop func() []string) {
 }
 
 func nowHint(h api.Hold) string {
+	if h.KeptBy == explain.KeptByWrites && !explain.Silent(h) {
+		return "; it waits for a file server: --now frees the lock at once, but late writes may then damage the next holder's files"
+	}
 	if !explain.Silent(h) || explain.Stuck(h) {
 		return ""
 	}

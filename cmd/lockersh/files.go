@@ -14,6 +14,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
+	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/internal/holder"
 	"github.com/lockerd/lockerd/internal/keep"
 	"github.com/lockerd/lockerd/internal/netfs"
@@ -111,7 +112,7 @@ func (f jobFiles) flush(ctx context.Context) holder.Flushed {
 func (f jobFiles) flushUnder(l *client.Locker) func(context.Context) holder.Flushed {
 	return func(ctx context.Context) holder.Flushed {
 		note := time.AfterFunc(netfs.SlowTime, func() {
-			_ = l.KeptBy(ctx, "writes that a file server has not confirmed") // it is only for people
+			_ = l.KeptBy(ctx, explain.KeptByWrites) // it is only for people
 		})
 		defer note.Stop()
 		return f.flush(ctx)

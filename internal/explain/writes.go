@@ -11,6 +11,9 @@ const (
 	lateWrites = warning.LateWritesText
 )
 
+// KeptByWrites is the KeptBy of a hold whose flush takes long.
+const KeptByWrites = "writes that a file server has not confirmed"
+
 // WritesTo names the cause of a pin, for a job that writes to this path on a network file system.
 func WritesTo(path string) string { return writesTo + path }
 
