@@ -57,6 +57,9 @@ func TestLockProtectsSharedFiles(t *testing.T) {
 		{"an error before the job", `truncate -s 1G export/err; ulimit -f 10000; lockersh --lock $A --files 'warns*' true 2>>nfs/err; echo $?`, "0"},
 		{"an error of the outer job", `truncate -s 1G export/err; ulimit -f 10000
 			lockersh --lock $B -- lockersh --lock $A --files 'warns*' true 2>>nfs/err; echo $?`, "74"},
+		{"a refused write before an inner refresh", `mkdir export/d; mount -t tmpfs -o size=4k full export/d; echo >export/d/all; truncate -s 1M export/d/f
+			echo 'import mmap, os; mmap.mmap(os.open("nfs/d/f", os.O_RDWR), 0)[-1] = 1' >write
+			lockersh --lock $A --files nfs "python3 write; lockersh --lock $A --reentrant --files nfs true"; echo $?; umount -l export/d`, "74"},
 		{"removed by the job", `mkdir nfs/d; cd nfs/d; lockersh --lock $A --files . rmdir ../d; echo $?`, "0"},
 
 		{"pin from the start", `lockersh --lock $A --slots 2 --files nfs/new/file "$WORK"` + begun + pins + finish, "1 0"},
@@ -93,6 +96,7 @@ func TestLockProtectsSharedFiles(t *testing.T) {
 		{"flush waits", flushes + `await says 'kept by writes'; holds; resume; wait $job; echo $?; holds`, "1 0 0"},
 		{"flush and signal", flushes + `kill $job; wait $job; echo $?; lockersh --lock $A --timeout 1 true; echo $?; resume; lockersh --lock $A echo free`, "143 75 free"},
 		{"flush and break", flushes + `lockctl break --now $A >&2; wait $job; echo $?; grep -c 'may still arrive' said; holds`, "76 1 0"},
+		{"flush and a plain break", flushes + `lockctl break $A >broke 2>&1 & await grep -qse '--now frees' broke; holds; resume; wait; holds`, "1 0"},
 		{"flush and replace", `lockersh --lock $A --replace --files nfs "$WORK"` + begun +
 			`hang; lockersh --lock $A --replace --timeout 7 true; echo $?; resume; wait $job; echo $?; holds`, "75 76 0"},
 		{"close and replace", `lockersh --lock $A --replace --grace 0 "exec sleep 600 3>nfs/data" 2>said & job=$!; await says pinned

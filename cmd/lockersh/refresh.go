@@ -75,10 +75,10 @@ func (s *runState) refreshFully(ctx context.Context, l *client.Locker) (shared s
 
 func (s *runState) runRefresh(ctx context.Context, slow func(netfs.Progress) error) (string, error) {
 	files := s.files.withHelpers()
-	isInner := len(s.outer) > 0 // an earlier error then belongs to the outer job, and must not vanish
+	files.KeepErrors = len(s.outer) > 0 // an earlier error then belongs to the outer job, and must not vanish
 	var shared string
 	err := netfs.Run(ctx, func(t *netfs.Task) (err error) {
-		if !isInner {
+		if !files.KeepErrors {
 			forgetEarlierFailures(ctx, files.Streams, t)
 		}
 		shared, err = files.Refresh(t)
@@ -92,7 +92,7 @@ func (s *runState) runRefresh(ctx context.Context, slow func(netfs.Progress) err
 
 func checkStillHeld(l *client.Locker) error {
 	if l != nil && !l.Locked() {
-		return fmt.Errorf("%w while lockersh waited for a file server", client.ErrLost)
+		return fmt.Errorf("%w before the work had begun", client.ErrLost)
 	}
 	return nil
 }

@@ -17,6 +17,8 @@ type Files struct {
 	Streams []Stream
 	// Helpers is how many further calls may wait for the server beside the first. Each takes a thread.
 	Helpers int
+	// KeepErrors makes Refresh leave the errors of earlier writes to the next Flush.
+	KeepErrors bool
 }
 
 // Refresh makes this host's view of the files, and of the working directory, current. It returns the
@@ -31,6 +33,9 @@ func (f Files) Refresh(t *Task) (shared string, err error) {
 	}
 	t.Visit(".")
 	_, _ = look(".", current)
+	if f.KeepErrors {
+		return f.visitPaths(t, &treatment{current, dropPages})
+	}
 	return f.visitPaths(t, refreshing)
 }
 
