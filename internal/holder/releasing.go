@@ -25,7 +25,8 @@ func (s *step) releaseJob() {
 	if r.OutputLost && r.Status == 0 { // without the pipe of the log, a write of the job would have failed
 		r.Status = StatusOutputLost
 	}
-	if s.flush.pending && s.IsSuccess(r.Status) { // the job has ended just before the loss, but its writes have not
+	flushedLate := s.terms.Flushes && s.holdOver && s.lossKnown
+	if (s.flush.pending || flushedLate) && s.IsSuccess(r.Status) { // the job has ended just before the loss, but its writes have not
 		r.Lost = true
 	}
 	if r.Lost {
