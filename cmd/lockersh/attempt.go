@@ -155,6 +155,7 @@ func (a *attempt) Frontend(l *client.Locker) keep.Frontend {
 	a.hook = &lostHook{command: a.onLostRun(), commonFence: a.commonFence}
 	front := jobFrontend(l, &a.work, a.hook, a.files)
 	front.Signals, front.Outlook = notifyCancels(), a.outlookTeller(l)
+	front.Errands = append(front.Errands, func(ctx context.Context) { a.will.releaseKilledParts(ctx, l, &a.work) })
 	if a.log != nil {
 		front.Errands = append(front.Errands, func(ctx context.Context) { a.log.announce(ctx, l) })
 	}

@@ -52,7 +52,11 @@ func inherit(processes *job.Job, text []byte) {
 	if err == nil {
 		j, log := w.Job(processes), w.Log.inherited()
 		hook := &lostHook{command: transport.FromUTF8(w.OnLostRun), commonFence: w.Common}
-		frontend := func(l *client.Locker) keep.Frontend { return jobFrontend(l, j, hook, w.files(log)) }
+		frontend := func(l *client.Locker) keep.Frontend {
+			front := jobFrontend(l, j, hook, w.files(log))
+			front.Errands = append(front.Errands, func(ctx context.Context) { w.releaseKilledParts(ctx, l, j) })
+			return front
+		}
 		err = w.Open().RunShepherd(context.Background(), j.ForDriver(), frontend)
 		hook.wait(nil)
 	}

@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"os"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/lockerd/lockerd/cmd/internal/handoff"
 	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/internal/netfs"
+	"github.com/lockerd/lockerd/internal/procfs"
 )
 
 // A signal that cuts a job short may kill its ssh before the driver can look. So an errand looks from time
@@ -25,6 +27,7 @@ const (
 type clients struct {
 	latest    atomic.Pointer[handoff.Client] // one that ran at the last look
 	abandoned *handoff.Client                // one that ran when the job was cut short
+	shepherds []int                          // those of inner calls at that time
 }
 
 func (j *Job) findClients() []handoff.Client { return handoff.Find(j.root(), j.Containers.host()) }
@@ -60,6 +63,11 @@ func (j *Job) Watch(ctx context.Context) {
 // NoteAbandoned is called when the job is cut short. It reports whether the job has or just had a client.
 func (j *Job) NoteAbandoned() bool {
 	c := &j.clients
+	for pid := range procfs.Below(j.root()) {
+		if isShepherd(pid) && !slices.Contains(c.shepherds, pid) {
+			c.shepherds = append(c.shepherds, pid)
+		}
+	}
 	c.abandoned = cmp.Or(c.abandoned, c.latest.Load())
 	found := j.findClients()
 	if len(found) > 0 {
@@ -70,3 +78,14 @@ func (j *Job) NoteAbandoned() bool {
 
 // Abandoned returns the client that the news holder.WorkAbandoned is about.
 func (j *Job) Abandoned() *handoff.Client { return j.clients.abandoned }
+
+func isShepherd(pid int) bool { return procfs.Of(pid).Name() == procfs.ShepherdName }
+
+// EndedShepherds returns the shepherds of inner calls that have ended since the job was cut short. It returns none
+// while a process of the job is left, which may be their work. Call it after holder.EndErrands.
+func (j *Job) EndedShepherds() []int {
+	if len(j.clients.shepherds) == 0 || len(j.Running()) > 0 {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(j.clients.shepherds), isShepherd)
+}

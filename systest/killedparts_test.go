@@ -1,0 +1,25 @@
+package systest
+
+import (
+	"syscall"
+	"testing"
+
+	"github.com/lockerd/lockerd/internal/testfs"
+	"github.com/lockerd/lockerd/systest/farm"
+)
+
+// The outer lockersh kills the inner one, and no node can report that.
+func TestAPinnedPartEndsWithTheJobThatKillsIt(t *testing.T) {
+	if !inside(t, syscall.CLONE_NEWNET) {
+		return
+	}
+	files := testfs.New(t, t.TempDir(), t.TempDir()).Point
+	s := hostScene{t, start(t, farm.Options{Machines: true, Bare: 1}), t.TempDir()}
+	awaitLatestFormat(t, s.Farm)
+	s.now("lockctl slots gpu 2", "exit 0")
+	part := "lockersh --lock gpu --reentrant --take 1 --failover 1h --no-accept-late-writes --files " + files + " -- "
+	s.job(s.Bare[0], "old", "--lock gpu --replace --grace 0.2 -- "+part+part+`sh -c 'trap "" HUP TERM; echo runs; sleep 170'`)
+	s.soon("cat old; lockctl why gpu", "runs\n.*pinned by writes.*pinned by writes")
+	s.now("lockersh --lock gpu --replace --timeout 30 true", "exit 0")
+	s.soon("cat old", "status 76")
+}
