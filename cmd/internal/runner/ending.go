@@ -145,18 +145,18 @@ var errSuperseded = errors.New("another host has already continued the job")
 
 // finish records that the job has ended, and removes its contexts.
 func (s *series) finish(status int) error {
-	all, err := s.list(contextSuffix)
+	later, err := s.laterFile()
 	if err != nil {
 		return err
 	}
 	// Detect whether another host has continued the job. That host may be in finish too, where it
-	// writes NAME.done and then removes its contexts. We read in the opposite order: first the
-	// contexts, then NAME.done. So if its contexts were already gone, we see its NAME.done.
+	// writes NAME.done and then removes its files. We read in the opposite order: first those
+	// files, then NAME.done. So if its files were already gone, we see its NAME.done.
 	done, err := s.lastEnding()
 	if err != nil {
 		return err
 	}
-	if done.Fence > s.fence || len(all) > 0 && all[0].fence > s.fence {
+	if done.Fence > s.fence || later != "" {
 		return errSuperseded
 	}
 	if !done.isOf(s.command) {

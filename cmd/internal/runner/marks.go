@@ -32,11 +32,24 @@ func (s *series) markSave() error {
 	return cmp.Or(err, atomicfile.SyncDir(s.dir))
 }
 
+// laterFile returns a file of a later hold than ours, or "". A job that is saved only for moves has only its mark
+// while it runs. The mark is written before the contexts are removed, so we look in the opposite order.
+func (s *series) laterFile() (string, error) {
+	for _, suffix := range []string{contextSuffix, markSuffix} {
+		all, err := s.list(suffix)
+		if err != nil {
+			return "", err
+		}
+		if len(all) > 0 && all[0].fence > s.fence {
+			return s.path(all[0], suffix), nil
+		}
+	}
+	return "", nil
+}
+
 // ranAfter reports whether the job's files may be newer than its memory in a context.
 func (s *series) ranAfter(m *checkpoint.Manifest) (bool, error) {
 	marks, err := s.list(markSuffix)
-	isLater := func(mark contextID) bool {
-		return mark.fence <= s.fence && mark.compare(contextID{m.Locks[0].Fence, markSaved}) > 0
-	}
+	isLater := func(mark contextID) bool { return mark.compare(contextID{m.Locks[0].Fence, markSaved}) > 0 }
 	return m.RanOn || len(m.Locks) > 0 && slices.ContainsFunc(marks, isLater), err
 }

@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"errors"
 	"testing"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
@@ -25,4 +26,21 @@ func TestOnlyTheContextThatEndedTheLastRunIsExact(t *testing.T) {
 	expect("a complete context has not ended the job", nil, 5, true)
 	expect("it has ended the job", s.markSave(), 5, false)
 	expect("a lost host has published late", nil, 4, true)
+}
+
+// The waiters would take the lost host's status for the job's, and would drop the successor's unfinished work.
+func TestLostHostSeesASuccessorWithoutContexts(t *testing.T) {
+	lost := &series{dir: t.TempDir(), name: "job", fence: 5}
+	_, err := (&series{dir: lost.dir, name: lost.name, fence: 6}).markRun()
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = lost.finish(0)
+	if !errors.Is(err, errSuperseded) {
+		t.Errorf("the lost host records its end: got %v, want %v", err, errSuperseded)
+	}
+	_, err = lost.takeOver(ending{})
+	if err == nil {
+		t.Error("the lost host may start the job beside its successor")
+	}
 }

@@ -86,13 +86,20 @@ func (s *series) parse(file, suffix string) (id contextID, ok bool) {
 // most keptContexts, and removes the rest. It also removes all contexts of the job's last finished
 // run, which done describes.
 func (s *series) takeOver(done ending) (ours []contextID, err error) {
+	later, err := s.laterFile()
+	if err != nil {
+		return nil, err
+	}
 	all, err := s.list(contextSuffix)
 	if err != nil {
 		return nil, err
 	}
 	if len(all) > 0 && all[0].fence >= s.fence {
+		later = s.path(all[0], contextSuffix)
+	}
+	if later != "" {
 		return nil, fmt.Errorf("the fence of %s is not below ours, which is %d: does the file come from another cluster? Remove it, or use another directory",
-			s.path(all[0], contextSuffix), s.fence)
+			later, s.fence)
 	}
 	kept := all[:min(len(all), keptContexts)]
 	if i := slices.IndexFunc(kept, func(id contextID) bool { return id.fence <= done.Fence }); i >= 0 {
