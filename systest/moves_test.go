@@ -73,7 +73,9 @@ func TestRefusalFailsTheDrainAndARepetitionIsSaid(t *testing.T) {
 	d.expect(0, "", onHost("w2", "cd /run/ann; install -o 4711 /dev/null other; mount --bind other out"))
 	d.expect(0, "", startAsAnn("w2", "refused", line("0")))
 	d.eventually(`"ticket"`, onHost("lock1", "lockctl locks --json job"))
-	d.expect(1, "w2 has refused it with status 71: job", onHost("lock1", "lockctl drain w1 --move --wait"))
+	for range 2 { // a script may try again
+		d.expect(1, "w2 has refused it with status 71: job", onHost("lock1", "lockctl drain w1 --move --wait"))
+	}
 	d.expect(0, "", startAsAnn("w2", "final", line("1h"))) // the older checkpoint has no such file
 	d.eventually("has shrunk[^;]*; to start the job anew.*\nstatus 71\n", "cat /run/ann/final.log")
 

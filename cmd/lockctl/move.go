@@ -17,20 +17,21 @@ import (
 type departures struct {
 	*program
 	keepUnsaved bool
+	asked       time.Time       // when the command began
 	saving      []api.Hold      // as they were last seen
 	named       map[uint64]bool // the fences whose loss was announced
 	arrivals    []*arrival      // the saved jobs whose fate is open
-	stranded    int             // how many saved jobs have failed to continue
+	stranded    int             // how many jobs have failed to continue, or have an unknown fate
 }
 
 // moveJobs asks the jobs of a drained host to give way, and names those that lose work. With wait, it also
 // names those that stay, waits for the end of all, and tells what has become of the saved ones.
 func (p *program) moveJobs(ctx context.Context, drain api.Pause, keepUnsaved, wait bool) error {
+	d := &departures{program: p, keepUnsaved: keepUnsaved, asked: time.Now(), named: map[uint64]bool{}}
 	t, err := ask(ctx, p, with((*admin.Client).VacateWith, api.VacateRequest{Scope: drain.Scope, Name: drain.Name, KeepUnsaved: keepUnsaved}))
 	if err != nil {
 		return fmt.Errorf("the host is drained, but its jobs were not asked to give way: %w", err)
 	}
-	d := &departures{program: p, keepUnsaved: keepUnsaved, named: map[uint64]bool{}}
 	d.begin(t.Holds, wait)
 	if wait {
 		return d.awaitArrivals(ctx, drain)
@@ -114,13 +115,15 @@ func (d *departures) update(ctx context.Context) error {
 // judgeEnded stays silent only if the history shows that the job has lost nothing.
 func (d *departures) judgeEnded(ctx context.Context, h api.Hold) {
 	var r api.Record
-	page, _ := ask(ctx, d.program, with((*admin.Client).History, admin.HistoryQuery{Lock: h.Lock, Host: h.Host})) // after an error, the result is unknown
+	page, _ := ask(ctx, d.program, with((*admin.Client).History, admin.HistoryQuery{Lock: jobLock(h), Host: h.Host})) // after an error, the result is unknown
 	if i := slices.IndexFunc(page.Records, func(r api.Record) bool { return r.Kind == api.RecordHold && r.Fence == h.Fence }); i >= 0 {
 		r = page.Records[i]
 	}
 	saved := explain.Saved(r.Cause, r.Status)
 	if saved {
-		d.arrivals = append(d.arrivals, &arrival{from: h, run: r, since: time.Now()})
+		d.expect(h, r)
+	} else if r.Ended == 0 { // it may have been saved, and then refused
+		d.stranded++
 	}
 	switch {
 	case saved && d.named[h.Fence]:
