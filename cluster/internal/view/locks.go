@@ -221,6 +221,6 @@ func countHold(p *api.Pause, h *fsm.Hold, format uint64) {
 // rebootFrees reports whether a node would tell the cluster that the hold's process has ended with its boot.
 func (v *View) rebootFrees(h *fsm.Hold) bool {
 	r := v.table.Hosts.Find(h.Process.Origin())
-	hasNode := r != nil && r.Node && !r.Cloned || v.hostAround(h.Process) != ""
-	return hasNode && h.Autounlock
+	knowsComputer := r != nil && r.Node && !r.Cloned && r.Computer.System != "" // a node in a container does not
+	return h.Autounlock && (knowsComputer || v.hostAround(h.Process) != "")
 }
