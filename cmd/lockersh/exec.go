@@ -59,12 +59,12 @@ func runInPlace(s *runState) (code int, err error) {
 	if err != nil {
 		return code, err
 	}
-	_, f := s.refreshFiles(context.Background(), l, signals)
+	mount, f := s.refreshFiles(context.Background(), l, signals)
 	if f != nil {
 		giveBack(l, f.RunStatus())
 		return f.Status, f.Err
 	}
-	s.tellOutlook(l, "")
+	s.tellOutlook(l, mount)
 	// From here on, we return only if the command cannot run.
 	code, err = executeUnder(l, s, signals, keeper, id)
 	if errors.As(err, new(signalled)) { // release first, because the function failed may not return after SIGINT
@@ -194,5 +194,5 @@ func keeperMain(socket string) int {
 			})
 		}
 	}
-	return keep.RunKeeper(context.Background(), w.Terms, l, command, keep.Frontend{Tell: func(holder.Tell) {}, RunHook: runHook, Flush: w.files(nil).flush}).Status
+	return keep.RunKeeper(context.Background(), w.Terms, l, command, keep.Frontend{Tell: func(holder.Tell) {}, RunHook: runHook, Flush: w.files(nil).flushUnder(l)}).Status
 }

@@ -188,7 +188,7 @@ func (s *runState) refreshForCaller(l *client.Locker, signals <-chan os.Signal, 
 func (s *runState) callerFrontend(l *client.Locker, signals <-chan os.Signal, mount string) keep.Frontend {
 	front := keep.Frontend{Tell: s.tellCaller, Signals: signals}
 	if s.files.needFlush() {
-		front.Flush = s.files.flush
+		front.Flush = s.files.flushUnder(l)
 	}
 	if mount != "" && s.locker.Lease > 0 {
 		front.Errands = append(front.Errands, func(ctx context.Context) { new(work.Warnings).NoteRisk(ctx, l, mount) })

@@ -76,7 +76,7 @@ func TestLockProtectsSharedFiles(t *testing.T) {
 		{"site", `echo 'accept-late-writes = true' >>client.toml; lockersh --lock $A ` + writer + begun + risks + finish, "0 0"},
 		{"risk refused", `lockersh --lock $A --failover 1h --no-accept-late-writes --files nfs "$WORK"` + begun + pins + finish, "1 0"},
 
-		{"verbose", `lockersh -v --lock $A ` + writer + ` >out 2>said` + begun + `await says 'reboot it'; await grep -q "pinned by writes to $PWD/nfs/data:" said
+		{"verbose", `lockersh -v --lock $A ` + writer + ` >out 2>said` + begun + `await says 'if the host fails'; await grep -q "pinned by writes to $PWD/nfs/data:" said
 			why | grep -cF -e "$(sed -n '2s/^[^ ]* [^ ]* //p' said)"; ` + finish + `grep -c 'silent for 1h0m0s; --failover' said; wc -l <said`, "1 0 1 2"},
 		{"verbose and a process", `cp /bin/sh docker; echo 'until test -e close; do sleep 0.05; done' >run
 			lockersh -v --lock $A --failover 8 "./docker run; $WORK" >out 2>said & job=$!
@@ -86,6 +86,12 @@ func TestLockProtectsSharedFiles(t *testing.T) {
 			lockersh -v --lock $A --files nfs $terms true 2>&1 | grep -o -e '--[a-z0 -]* would' | sed 's/ would//'; done`,
 			"--failover --no-accept-late-writes --lease 0 --hold --accept-late-writes",
 		},
+		{"verbose names the risk of its advice", `for files in nfs export; do for terms in '--failover=off true' '--exec true' "--for $$"; do
+			lockersh -v --lock $A$files --files $files $terms 2>said; grep -c 'risk of damaged' said; done; done; :`, "1 1 1 0 0 0"},
+		{"verbose part", `for files in '' --files=export --files=nfs; do lockersh --lock $A --slots 2 --take 2 -- \
+			lockersh -v --lock $A --reentrant --slots 2 --take 1 $files true 2>&1 | grep -o 'outer hold\|pinned'; done`, "outer hold outer hold pinned"},
+		{"verbose stdio and replace", `for files in '' --files=nfs; do rm -f events
+			await grep -qs granted events | lockersh -v --lock $A --stdio --replace $files >events 2>said; grep -c 'a newer job' said; done; :`, "1 0"},
 
 		{"refresh waits", `hang; lockersh --lock $A --files nfs "$WORK" ` + waiting + `await says "waits for the file server of $PWD/nfs"
 			resume; await test -e in; why | grep -c 'not begun'; ` + finish, "0 0"},
@@ -94,6 +100,10 @@ func TestLockProtectsSharedFiles(t *testing.T) {
 		{"refresh and signal", `hang; lockersh --lock $A --files nfs echo ran ` + waiting + `kill $job; wait $job; echo $?; holds`, "143 0"},
 		{"refresh and break", `hang; lockersh --lock $A --files nfs echo ran ` + waiting + `lockctl break $A >&2; wait $job; echo $?; holds`, "76 0"},
 		{"flush waits", flushes + `await says 'kept by writes'; holds; resume; wait $job; echo $?; holds`, "1 0 0"},
+		{"flush of stdio waits", `(await grep -qs granted events; hang) | lockersh --lock $A --stdio --files nfs >events &
+			await says 'kept by writes'; holds; resume; wait $!; echo $?; holds`, "1 0 0"},
+		{"flush of exec waits", `lockersh --lock $A --exec --files nfs "$WORK"` + begun +
+			`hang; >end; await says 'kept by writes'; holds; resume; lockersh --lock $A echo free`, "1 free"},
 		{"flush and signal", flushes + `kill $job; wait $job; echo $?; lockersh --lock $A --timeout 1 true; echo $?; resume; lockersh --lock $A echo free`, "143 75 free"},
 		{"flush and break", flushes + `lockctl break --now $A >&2; wait $job; echo $?; grep -c 'may still arrive' said; holds`, "76 1 0"},
 		{"flush and a plain break", flushes + `lockctl break $A >broke 2>&1 & await grep -qse '--now frees' broke; holds; resume; wait; holds`, "1 0"},

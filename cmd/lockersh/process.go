@@ -112,14 +112,14 @@ func lockForProcess(s *runState) (code int, err error) {
 	default:
 		return exitUnavailable, unwatched(s.opt.Process, anchorErr)
 	}
-	_, f := s.refreshFiles(context.Background(), l, signals)
+	mount, f := s.refreshFiles(context.Background(), l, signals)
 	if f != nil {
 		return f.Status, f.Err
 	}
 	if pidprobe.Check(p) == pidprobe.Dead {
 		return exitLost, fmt.Errorf("process %d has ended", s.opt.Process)
 	}
-	s.tellOutlook(l, "")
+	s.tellOutlook(l, mount)
 	if s.job.LostSignal != 0 && !slices.Contains(earlier, l.Fence()) {
 		err := s.startTeller(l, p)
 		if err != nil {

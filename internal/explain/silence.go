@@ -51,11 +51,21 @@ type Outlook struct {
 	Risk   string   // the path for [LateWrites], or ""
 	ToMove string   // the option that lets a lock move in this mode of lockersh
 	ToPin  string   // the options that avoid the Risk
+
+	Writes      bool // the job is known to write to a network file system
+	Inner       bool // the hold is a part of an outer job's hold, and ends with it unless it is pinned
+	Replaceable bool // a newer request ends the hold without an answer of its holder
 }
 
 // String says in one line what happens if the host falls silent.
 func (o Outlook) String() string {
 	fate, option := ifSilent(o.Hold)
+	if o.Inner && !o.Hold.Pinned {
+		fate, option = "if its host falls silent, this part moves or stays with the outer hold", "the options of the outer lockersh decide that"
+	}
+	if o.Replaceable {
+		fate += "; a newer job with --replace ends it after --notice in any case"
+	}
 	if o.Limit > 0 {
 		fate += "; --hold ends it after " + Duration(o.Limit) + " in any case"
 		if option == "" {
@@ -65,5 +75,9 @@ func (o Outlook) String() string {
 	if o.Risk != "" && !o.Hold.Pinned {
 		return fate + "; " + LateWrites(Name(o.Risk)) + "; " + o.ToPin + " would keep the lock instead"
 	}
-	return fate + "; " + cmp.Or(option, o.ToMove+" would let it move")
+	toMove := o.ToMove + " would let it move"
+	if o.Writes {
+		toMove += ", at the risk of damaged files"
+	}
+	return fate + "; " + cmp.Or(option, toMove)
 }
