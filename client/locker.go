@@ -227,7 +227,10 @@ func (l *Locker) unlock(ctx context.Context) error {
 	h.stopMonitor()
 	if h.hasLost() {
 		if h.ending.Load() {
-			h.releaseEnding(ctx)
+			err := h.releaseEnding(ctx)
+			if err != nil {
+				return err
+			}
 		} else if h.exit.Known && h.loss.Load().Cause == CauseProcess {
 			// The cluster ended the hold when the process exited, but does not know the exit
 			// status. So send the UNLOCK anyway, to report the status.

@@ -73,13 +73,19 @@ func (h *hold) awaitConfirmation(ctx context.Context) {
 	}
 }
 
-// releaseEnding releases an ending hold. At the latest, the hold ends when its notice has passed.
-func (h *hold) releaseEnding(ctx context.Context) {
+// releaseEnding releases an ending hold. It reports a failure only for a hold that Options.Awaited keeps beyond its notice.
+func (h *hold) releaseEnding(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, answerTime)
 	defer cancel()
 	// A job that was told to stop may exit with 0. That must not count as a success for Options.Retry.
 	h.exit = transport.Exit{NotRun: h.exit.NotRun}
-	if !isOver(h.l.release(ctx, h)) {
-		h.releaseLater()
+	err := h.l.release(ctx, h)
+	if isOver(err) {
+		return nil
 	}
+	h.releaseLater()
+	if h.l.opts.Awaited && h.loss.Load().Cause == CauseReplaced {
+		return err
+	}
+	return nil
 }

@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
@@ -50,5 +51,28 @@ func TestProgramThatWorksOnLosesTheLockAfterItsNotice(t *testing.T) {
 		wantError(t, "the next holder", c.Do(wait, "x", nothing), nil)
 		cancel()
 		wantError(t, "Unlock", h.Unlock(), client.ErrLost)
+	}
+}
+
+// No notice ends an awaited hold, so its program must learn that it still has to release it.
+func TestFailedReleaseOfAnAwaitedHoldIsReported(t *testing.T) {
+	t.Parallel()
+	for _, awaited := range []bool{true, false} {
+		s := lockertest.Start(t)
+		o := client.Options{Locks: []string{"x"}, User: "old", Dial: s.Dial, Replace: true, Awaited: awaited, Notice: time.Minute}
+		old, err := client.Acquire(t.Context(), o)
+		wantError(t, "Acquire", err, nil)
+		waiting, giveUp := context.WithCancel(t.Context())
+		go func() { <-old.Lost(); giveUp() }()
+		o.User = "new"
+		_, err = client.Acquire(waiting, o)
+		wantError(t, "the newer request", err, context.Canceled)
+		wantError(t, "Close", s.Close(), nil)
+		brief, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+		err = old.Unlock(brief)
+		cancel()
+		if err == nil || errors.Is(err, client.ErrLost) == awaited {
+			t.Errorf("awaited: %v; Unlock returned %v", awaited, err)
+		}
 	}
 }

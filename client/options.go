@@ -98,6 +98,7 @@ type Options struct {
 	Newest, Replace bool
 	// With Awaited, a hold that is replaced outlasts its Notice, as a pinned one does. The newer request
 	// then waits until the hold ends in another way. Servers that are too old for Awaited ignore it.
+	// If Unlock cannot release such a hold, it returns that failure in place of ErrLost.
 	Awaited bool
 	// If PreemptAfter is not 0, the hold gives way to a waiter with a higher Priority once it has lasted
 	// this long. Such a hold, and a Movable one, also gives way to lockctl drain --move. Lost then fires,
