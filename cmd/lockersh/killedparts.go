@@ -1,53 +1,66 @@
 package main
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"slices"
+	"time"
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
+	"github.com/lockerd/lockerd/internal/birth"
+	"github.com/lockerd/lockerd/internal/explain"
 	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/internal/netfs"
+	"github.com/lockerd/lockerd/pidprobe"
+	"github.com/lockerd/lockerd/transport"
 )
 
-// releaseKilledParts releases the pinned parts of the hold whose lockersh has been killed together with the job j.
-// On a host without a node, nobody else has seen their end, and they would keep the lock for good.
-// It is an errand that acts just before the release. If it fails, lockctl why names the part and the remedy.
+// releaseKilledParts releases the holds of inner calls with --files that have been killed together with the job j.
+// On a host without a node, nobody else has seen their end, and their pins would last for good.
+// It is an errand that acts just before the release. If it fails, lockctl why names the hold and the remedy.
 func (w *will) releaseKilledParts(working context.Context, l *client.Locker, j *work.Job) {
 	<-working.Done()
 	ended := j.EndedShepherds()
 	if len(ended) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), holder.ReleaseTime)
+	ctx, cancel := context.WithTimeout(context.Background(), holder.ReleaseTime/2)
 	defer cancel()
-	holds, _ := holders(ctx, l, w.Options().Locks)
-	own := slices.IndexFunc(holds, func(h client.HoldInfo) bool { return h.Fence == w.Fence })
-	if own < 0 {
-		return
-	}
-	family := []uint64{w.Fence}
-	host := holds[own].Host
-	slices.SortFunc(holds, func(a, b client.HoldInfo) int { return cmp.Compare(a.Fence, b.Fence) })
-	for _, h := range holds {
-		if !slices.Contains(family, h.Under) {
-			continue
+	table, _ := l.HostTable(ctx)
+	for _, h := range table.Holds {
+		wasInJob := slices.Contains(ended, int(h.PID)) && birth.Parse(h.Birth).In(pidprobe.Here())
+		var files netfs.Files
+		if path := explain.PathOfPin(transport.FromUTF8(h.PinnedBy)); path != "" {
+			files.Paths = []string{path}
 		}
-		family = append(family, h.Fence)
-		hasEnded := h.Host == host && slices.Contains(ended, int(h.PID)) && h.KeptFor != api.KeptForOutside
-		wouldStay := h.Pinned && !h.RebootFrees
-		if hasEnded && wouldStay {
-			w.releasePart(ctx, h)
+		onlyPinKeepsIt := h.Pinned && !h.RebootFrees && h.KeptFor != api.KeptForOutside
+		concernsUs := files.Paths != nil || h.Under != 0 // any other pin may stand for work outside the job
+		if wasInJob && onlyPinKeepsIt && concernsUs {
+			w.flushAndRelease(h, files)
 		}
 	}
 }
 
-func (w *will) releasePart(ctx context.Context, h client.HoldInfo) {
-	o := w.Options()
-	o.User, o.HoldLimit = h.Owner, client.NoLimit
-	part, err := client.Adopt(o, client.Grant{Locks: h.Locks, Fence: h.Fence, Since: client.Clock()})
-	if err == nil {
-		_ = part.Finish(ctx, exitLost)
+// flushAndRelease leaves the hold as it is if the file server hangs.
+func (w *will) flushAndRelease(h client.HoldInfo, files netfs.Files) {
+	err := netfs.Run(context.Background(), files.Flush, func(p netfs.Progress) error {
+		if time.Since(p.Since) >= holder.ReleaseTime {
+			return serverHangs(p.Path)
+		}
+		return nil
+	})
+	if errors.As(err, new(serverHangs)) { // a refused write is no longer pending
+		return
 	}
+	o := w.Options()
+	o.Locks, o.All, o.User, o.HoldLimit = h.Locks, len(h.Locks) > 1, h.Owner, client.NoLimit
+	inner, err := client.Adopt(o, client.Grant{Locks: h.Locks, Fence: h.Fence, Since: client.Clock()})
+	if err != nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), holder.ReleaseTime)
+	defer cancel()
+	_ = inner.Finish(ctx, exitLost)
 }
