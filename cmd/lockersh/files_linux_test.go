@@ -87,7 +87,7 @@ func TestLockProtectsSharedFiles(t *testing.T) {
 			"--failover --no-accept-late-writes --lease 0 --hold --accept-late-writes",
 		},
 		{"verbose names the risk of its advice", `for files in nfs export; do for terms in '--failover=off true' '--exec true' "--for $$"; do
-			lockersh -v --lock $A$files --files $files $terms 2>said; grep -c 'risk of damaged' said; done; done; :`, "1 1 1 0 0 0"},
+			lockersh -v --lock $A$files --files $files $terms >out 2>said; grep -c 'risk of damaged' said; done; done; :`, "1 1 1 0 0 0"},
 		{"verbose part", `for files in '' --files=export --files=nfs; do lockersh --lock $A --slots 2 --take 2 -- \
 			lockersh -v --lock $A --reentrant --slots 2 --take 1 $files true 2>&1 | grep -o 'outer hold\|pinned'; done`, "outer hold outer hold pinned"},
 		{"verbose stdio and replace", `for files in '' --files=nfs; do rm -f events
