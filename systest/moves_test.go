@@ -82,6 +82,7 @@ func TestRefusalFailsTheDrainAndARepetitionIsSaid(t *testing.T) {
 	d.expect(0, "", onHost("w2", "cd /run/ann; umount out; echo a long tail >rest; chmod 644 rest; touch go"))
 	d.expect(0, "", startAsAnn("w2", "moved", line("1h")+" & echo $! >pid; wait $!"))
 	d.eventually("long tail", "cat /run/ann/out")
+	d.expect(0, "(?s)begun\n.*checkpoint is kept.*\nfurther\n", "cat /run/ann/shared.log")
 	d.expect(0, "", asAnn("w2", "kill -KILL $(cat pid)"))
 	d.eventually(`"holds": \[\]`, onHost("lock1", "lockctl locks --json job"))
 	d.expect(1, "^$", asAnn("w2", "lockctl runs job | cat - moved.log | grep repeat"))
@@ -91,5 +92,5 @@ func TestRefusalFailsTheDrainAndARepetitionIsSaid(t *testing.T) {
 	d.expect(0, "", "touch /run/ann/end")
 	d.eventually("^status 0\nhead\nshort\n$", "cd /run/ann; cat first.log out")
 	d.eventually("(?s) 0, repeated work.*exit 0, repeated work", asAnn("w2", "lockctl runs job; lockctl history job"))
-	d.expect(0, "(?s)begun\n.*checkpoint is kept.*\nfurther\n.*repeats its work", "cat /run/ann/shared.log")
+	d.expect(0, "^begun\nfurther\n$", "cd /run/ann; grep -q 'repeats its work' shared.log && grep -v ^lockersh: shared.log")
 }

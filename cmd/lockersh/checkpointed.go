@@ -48,7 +48,7 @@ func prepareBatch(s *runState) (code int, err error) {
 		}
 	}
 	if s.batch.restores() {
-		err = appendOnly(outputs[len(outputs)-1])
+		s.batch.OwnLog, err = appendOnly(outputs[len(outputs)-1])
 	}
 	if err != nil {
 		return exitInternal, fmt.Errorf("cannot append to the log: %w", err)
@@ -113,12 +113,12 @@ func restorable(f *os.File) error {
 
 // appendOnly makes all writes to the log go to its end. A restored job no longer shares its offset with lockersh,
 // so each would overwrite the other's lines.
-func appendOnly(log *os.File) error {
+func appendOnly(log *os.File) (changed bool, err error) {
 	flags, err := unix.FcntlInt(log.Fd(), unix.F_GETFL, 0)
 	if err == nil {
 		_, err = unix.FcntlInt(log.Fd(), unix.F_SETFL, flags|unix.O_APPEND)
 	}
-	return err
+	return flags&unix.O_APPEND == 0, err
 }
 
 // notify catches the signals. With --checkpoint, SIGTERM is passed on as batch.Drain, which makes

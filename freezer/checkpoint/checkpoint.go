@@ -60,6 +60,8 @@ type Order struct {
 	// [Restart] then refuses the checkpoint if such a file has changed. The job stays frozen while they are read.
 	// It also records the job's [Position] in its other open files.
 	Fingerprint bool
+	// Log is the real path of a file that the job appends to only because the caller writes there too. It gets a Position at its end.
+	Log Path
 	// Whole says that the caller is the job's subreaper (prctl(2)), and has no other children. The checkpoint then
 	// fails if the job has a process outside of Target, which must be a [Tree].
 	Whole bool
@@ -354,7 +356,7 @@ func (o *Order) readFrozen(ctx context.Context, dump *criuProcess, mapped mapped
 		files.fingerprints, err = takeFingerprints(ctx, images, files.runtime)
 	}
 	if err == nil && o.Fingerprint {
-		files.positions, err = takePositions(images, files.runtime)
+		files.positions, err = takePositions(images, files.runtime, o.Log)
 	}
 	if err == nil && dump.frozen != nil && !o.keepsFrozen() {
 		err = dump.finish(ctx)

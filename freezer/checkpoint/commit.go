@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
+	"slices"
 )
 
 // A restart changes the job's files only at its commit: when CRIU has restored the processes, and before their first step.
@@ -15,10 +17,15 @@ func (p *Plan) awaitCommit(o *restoreOrder, private *privateDir, outputs []Posit
 	if p.Commit == nil && len(outputs) == 0 {
 		return func(err error) error { return err }, nil
 	}
+	dir, removeDir, err := hookDir(private, p.File)
+	if err != nil {
+		return nil, err
+	}
 	var h hook
-	err = h.prepare(private)
+	err = h.prepare(dir)
 	if err != nil {
 		closeAll(h.frozen, h.verdict)
+		removeDir()
 		return nil, err
 	}
 	o.Args = append(o.Args, h.arguments()...)
@@ -45,6 +52,7 @@ func (p *Plan) awaitCommit(o *restoreOrder, private *privateDir, outputs []Posit
 	return func(err error) error {
 		closeAll(h.frozen)
 		<-done
+		removeDir()
 		if err == nil {
 			return nil
 		}
@@ -59,6 +67,24 @@ func (p *Plan) awaitCommit(o *restoreOrder, private *privateDir, outputs []Posit
 	}, nil
 }
 
+// hookDir returns a directory from which CRIU can run the hook. The images may be on a file system with noexec.
+func hookDir(private *privateDir, file string) (dir *privateDir, remove func(), err error) {
+	if allowsPrograms(private.dir) {
+		return private, func() {}, nil
+	}
+	places := append(slices.Clone(tempDirs), os.TempDir(), filepath.Dir(file))
+	i := slices.IndexFunc(places, allowsPrograms)
+	if i < 0 {
+		return nil, nil, errors.New("there is no place for a script that CRIU must run: set TMPDIR to a directory that allows programs")
+	}
+	dir, err = newPrivateDir(places[i])
+	if err != nil {
+		return nil, nil, err
+	}
+	dir.prefix = dir.dir // as in Restart
+	return dir, dir.remove, nil
+}
+
 // outputsToCut returns the positions, with their present paths, in the files that a job which repeats work only overwrites.
 // If the job has not run since its checkpoint, further bytes are those of another program, and stay.
 func (p *Plan) outputsToCut(images string, m *Manifest, relocations []Relocation) (outputs []Position, err error) {
@@ -69,8 +95,8 @@ func (p *Plan) outputsToCut(images string, m *Manifest, relocations []Relocation
 	uses, err := readFileUses(images)
 	for _, then := range m.Positions {
 		use, path := uses[string(then.Path)], relocate(string(then.Path), relocations)
-		onlyOverwritten := use.overwritten && !use.appended && !use.read
-		if onlyOverwritten && !p.accepts(path) {
+		isOutput := then.Log || use.overwritten && !use.appended
+		if isOutput && !use.read && !p.accepts(path) {
 			then.Path = Path(path)
 			outputs = append(outputs, then)
 		}

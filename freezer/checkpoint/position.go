@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"maps"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -27,6 +28,7 @@ type Position struct {
 	Size   int64  `json:"size"`
 	Offset int64  `json:"offset"`        // at most Size
 	Sum    string `json:"sum,omitempty"` // of the bytes just before Offset; "" if the file was not readable
+	Log    bool   `json:"log,omitempty"` // see Order.Log
 	// Inodes is set only in the files of earlier releases, and has no effect.
 	Inodes [2]uint64 `json:"inodes,omitzero"`
 }
@@ -62,8 +64,8 @@ func openFileIDs(images string) ([]uint32, error) {
 	return slices.Compact(ids), nil
 }
 
-// takePositions describes the regular files that the frozen job has open, except for appending.
-func takePositions(images string, saved []RuntimeFile) (all []Position, err error) {
+// takePositions describes the regular files that the frozen job has open, except for appending, and its log.
+func takePositions(images string, saved []RuntimeFile, log Path) (all []Position, err error) {
 	files, errFiles := namedFiles(images)
 	ids, errIDs := openFileIDs(images)
 	err = cmp.Or(errFiles, errIDs)
@@ -74,10 +76,17 @@ func takePositions(images string, saved []RuntimeFile) (all []Position, err erro
 		f := files[id]
 		path := f.GetName()
 		ofKernel := strings.HasPrefix(path, "/proc/") || strings.HasPrefix(path, "/sys/")
-		if f == nil || f.GetFlags()&(unix.O_APPEND|unix.O_PATH) != 0 || ofKernel || isRecreated(path, saved) {
+		appends := f.GetFlags()&unix.O_APPEND != 0
+		hasPosition := f.GetFlags()&unix.O_PATH == 0 && (!appends || Path(path) == log)
+		if f == nil || !hasPosition || ofKernel || isRecreated(path, saved) {
 			continue
 		}
-		p, err := positionIn(path, int64(f.GetPos()))
+		offset := int64(f.GetPos())
+		if appends {
+			offset = math.MaxInt64
+		}
+		p, err := positionIn(path, offset)
+		p.Log = appends
 		if err == nil {
 			all = append(all, p)
 		} else if !errors.Is(err, errNotRegular) {

@@ -107,3 +107,27 @@ func TestOnlyASuccessfulRepetitionCutsOutputBack(t *testing.T) {
 	j.awaitProgress(t)
 	runIn(t, j.dir, `echo old | cmp - cut; for f in appended both accepted; do grep tail $f; done; test ! -e noticed`)
 }
+
+func TestRestartCommitsWithItsImagesUnderNoexec(t *testing.T) {
+	t.Parallel()
+	needCRIU(t)
+	dir := t.TempDir()
+	err := syscall.Mount("tmpfs", dir, "tmpfs", syscall.MS_NOEXEC, "mode=700")
+	if err != nil {
+		t.Skip("this test needs to mount a file system: ", err)
+	}
+	t.Cleanup(func() { _ = syscall.Unmount(dir, syscall.MNT_DETACH) })
+	j := startScript(t, "exec 3>>log; echo old >&3; "+counting)
+	file, _ := j.save(t, func(o *Order) { o.Fingerprint, o.Log = true, Path(j.path("log")) })
+	j.kill()
+	runIn(t, j.dir, ">log; cp "+file+" "+dir+"/context")
+	plan := Plan{File: dir + "/context", Repeats: true}
+	_, err = Restart(t.Context(), plan)
+	if !errors.Is(err, syscall.ESTALE) {
+		t.Fatalf("with an emptied log: got %v, want a refusal", err)
+	}
+	runIn(t, j.dir, "(echo old; echo tail) >log")
+	restart(t, plan)
+	j.awaitProgress(t)
+	runIn(t, j.dir, "echo old | cmp - log")
+}

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"syscall"
 	"time"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
@@ -201,6 +202,10 @@ func (r *runner) start() (code int, err error) {
 		return batch.ExitInternal, err
 	}
 	defer null.Close()
+	if r.OwnLog {
+		path, _ := os.Readlink(procfs.Self.FDPath(syscall.Stderr)) // without /proc, no checkpoint works
+		r.log = checkpoint.Path(path)
+	}
 	_ = os.Unsetenv(batch.WarningsVariable)
 	if r.root, err = job.Spawn(r.argv, [3]*os.File{null, os.Stdout, os.Stderr}); err != nil {
 		return job.StartCode(err), err

@@ -107,7 +107,7 @@ func canPass(err error) bool {
 
 // restartHere restores the command as our child.
 func (r *runner) restartHere(path string) (*checkpoint.Job, error) {
-	accept := []string{procfs.Self.FDPath(unix.Stderr)} // our lines are no change, also if an earlier release has not appended them
+	var accept []string
 	for _, path := range r.Accept {
 		accept = append(accept, jsonname.Decode(path))
 	}
@@ -122,11 +122,18 @@ func (r *runner) restartHere(path string) (*checkpoint.Job, error) {
 	if repeats && r.MovesOnly {
 		return nil, errUsedUp
 	}
+	var log checkpoint.Path
+	if i := slices.IndexFunc(m.Positions, func(p checkpoint.Position) bool { return p.Log }); i >= 0 {
+		log = m.Positions[i].Path
+	} else { // our lines are no change, also if an earlier release has not appended them
+		accept = append(accept, procfs.Self.FDPath(unix.Stderr))
+	}
 	restored, err := checkpoint.Restart(context.Background(), checkpoint.Plan{
 		File: path, Trusted: r.Trust, KeepGroups: true, KeepSessions: true, LockTimeout: fileLockTimeout, CRIU: r.criu, Accept: accept,
 		Repeats: repeats, Commit: r.series.markRun,
 	})
 	if err == nil {
+		r.log = log
 		r.continueWith(restored.Manifest, repeats)
 	}
 	return restored, err

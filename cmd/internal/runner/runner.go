@@ -44,8 +44,9 @@ import (
 type runner struct {
 	batch.Job
 	argv       []string
-	directory  string // the working directory, without symbolic links; "" if it was removed
-	firstFence uint64 // the fence in the command's environment
+	directory  string          // the working directory, without symbolic links; "" if it was removed
+	firstFence uint64          // the fence in the command's environment
+	log        checkpoint.Path // see checkpoint.Order.Log
 	criu       *checkpoint.CRIU
 	series     *series // nil without Dir
 	signals    chan os.Signal
