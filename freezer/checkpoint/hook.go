@@ -3,6 +3,7 @@ package checkpoint
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 
 	"golang.org/x/sys/unix"
 )
@@ -27,7 +28,17 @@ type hook struct {
 	verdict *os.File // locked until we decide what happens to the processes
 }
 
+// isNoexec reports whether dir is known to be on a file system that forbids programs.
+func isNoexec(dir string) bool {
+	var st unix.Statfs_t
+	err := unix.Statfs(dir, &st)
+	return err == nil && st.Flags&unix.ST_NOEXEC != 0
+}
+
 func (h *hook) prepare(dir *privateDir) error {
+	if isNoexec(dir.dir) {
+		return fail(Env, unix.EIO, "CRIU must run a script in %q, which is mounted with noexec: use a directory that allows programs", filepath.Dir(dir.dir))
+	}
 	h.dir = dir
 	err := os.WriteFile(dir.path("hook"), []byte(hookScript), 0o700)
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -29,7 +30,12 @@ func (c *CRIU) Preflight(ctx context.Context) (err error) {
 	if err := checkRight(c.Path); err != nil {
 		return err
 	}
-	private, err := newPrivateDir(os.TempDir()) // if we are killed, the next Preflight removes it
+	places := append([]string{os.TempDir()}, tempDirs...)
+	i := slices.IndexFunc(places, func(dir string) bool { return !isNoexec(dir) })
+	if i < 0 {
+		return fail(Env, syscall.ENOEXEC, "CRIU must run a script, but all temporary directories are mounted with noexec: set TMPDIR to a directory that allows programs")
+	}
+	private, err := newPrivateDir(places[i]) // if we are killed, the next Preflight removes it
 	if err != nil {
 		return classify(err, "try CRIU")
 	}

@@ -220,6 +220,8 @@ func Preflight(ctx context.Context) Result {
 		return Missing("install CRIU first", "not tried")
 	case errors.Is(err, checkpoint.ErrNoRight):
 		return Missing(getRight, "not tried")
+	case errors.Is(err, unix.ENOEXEC):
+		return Missing("set TMPDIR to a directory that allows programs", "the temporary directories are mounted with noexec")
 	case err != nil:
 		return Missing("see `criu check` for what the kernel lacks", "%v", err)
 	default:
