@@ -47,11 +47,16 @@ dismiss ends the silence early.`,
 			req.Lock, req.Prefix, req.For = name.text, name.isPrefix, span.Milliseconds()
 			req.User, req.By = transport.ToUTF8(req.User), transport.ToUTF8(userName())
 			p.findAdminSocket(cmd, sameCluster)
+			lock, _ := name.query()
+			hint := p.jobNameHint(cmd.Context(), lock, dismissWords(req, silence)) // first, because any name can be silenced
+			if hint != "" && span > 0 {
+				return fmt.Errorf("%w: %s", errRefused, hint)
+			}
 			a, err := show(cmd, p, with((*admin.Client).Dismiss, req), func(a api.DismissAnswer) { p.printDismissed(a, args[0], req.Job, span) })
 			if err != nil {
 				return err
 			}
-			return p.explainDismissal(cmd, name, req.Job, a, span)
+			return p.explainDismissal(cmd, name, req.Job, hint, a, span)
 		},
 	}
 	f := c.Flags()
@@ -60,6 +65,21 @@ dismiss ends the silence early.`,
 	f.Var((*jobName)(&req.Job), "job", "choose only the job with this `name` of lockersh --job")
 	f.StringVar(&req.User, "user", "", "choose only the jobs of the user with this `name`")
 	return c
+}
+
+// dismissWords returns the verb with the options that advice must keep.
+func dismissWords(req api.DismissRequest, silence string) string {
+	words := "dismiss"
+	if silence != "" {
+		words += " --for " + explain.Argument(silence)
+	}
+	if req.Retired {
+		words += " --retired"
+	}
+	if req.User != "" {
+		words += " --user " + explain.Argument(req.User)
+	}
+	return words
 }
 
 // spanFlag returns the time in an option, or 0 without the option.
@@ -99,7 +119,7 @@ func (p *program) printDismissed(a api.DismissAnswer, arg, job string, silence t
 }
 
 // explainDismissal says what has stayed open, and why nothing has changed.
-func (p *program) explainDismissal(cmd *cobra.Command, name pattern, job string, a api.DismissAnswer, silence time.Duration) error {
+func (p *program) explainDismissal(cmd *cobra.Command, name pattern, job, hint string, a api.DismissAnswer, silence time.Duration) error {
 	if a.OtherUser != "" && !cmd.Flags().Changed("user") {
 		return fmt.Errorf("%w: a job of %s stays in trouble, because only that user and administrators may dismiss it", errRefused, plain(a.OtherUser))
 	}
@@ -111,10 +131,6 @@ func (p *program) explainDismissal(cmd *cobra.Command, name pattern, job string,
 	known, err := ask(cmd.Context(), p, with((*admin.Client).Jobs, q))
 	if err != nil {
 		return err
-	}
-	hint := ""
-	if len(known.Jobs) == 0 {
-		hint = p.jobNameHint(cmd.Context(), q.Lock, "dismiss")
 	}
 	switch {
 	case hint != "":
