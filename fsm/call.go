@@ -18,7 +18,7 @@ type Call struct {
 	Name   string `json:",omitempty"` // of the job, at most MaxName bytes; may be empty
 	Digest uint64 `json:",omitempty"` // of the locks, the host, the directory and the words; 0 only in the zero value
 
-	// Former is the CRC-32 of another Command that a client without a Call may have stated for the same words.
+	// Former is the CRC-32 of another Command that an earlier client may have stated for the same words.
 	Former uint32 `json:",omitempty"`
 
 	// Age is the time in milliseconds from the beginning of the call to its request. In a hold, it reaches to the

@@ -167,7 +167,8 @@ func (rs *results) noteCall(lock, user string, run *JobRun, once bool) {
 		}
 		replaced := rs.dropNamesake(summary, run)
 		expected = rs.dropPredecessors(summary, run) || replaced.Expected
-		once = once || replaced.once
+		wasExpected := rs.dropWrapper(summary, run)
+		expected, once = expected || wasExpected, once || replaced.once
 	}
 	j := rs.get(summary)
 	j.note(run, once)
@@ -192,6 +193,9 @@ func (rs *results) open(id JobID, run *JobRun) {
 // closeBy closes the failures under a lock that a success mends. It returns the success's job if that has a name, or
 // else the zero value.
 func (rs *results) closeBy(lock, user string, success *JobRun) (named JobID) {
+	if former := success.asWrapper(); former != nil {
+		rs.closeBy(lock, user, former)
+	}
 	named = success.jobOf(lock, user)
 	isSameWork := success.hasProgramOf
 	if named.Name == "" {
@@ -256,6 +260,40 @@ func (rs *results) dropNamesake(job JobID, success *JobRun) JobResult {
 	}
 	rs.remove(other)
 	return j
+}
+
+// asWrapper returns the run as a client of FormatCalls has stated it, if that client took a wrapper for the program.
+// Otherwise, and below formatSameJob, it returns nil.
+func (r *JobRun) asWrapper() *JobRun {
+	if r.steadyEnd == 0 || r.Call.Former == 0 {
+		return nil
+	}
+	for _, wrapper := range [...]string{"export", "ionice", "nice", "timeout"} {
+		if r.Call.Former == crc32.ChecksumIEEE([]byte(wrapper)) {
+			former := *r
+			former.Program, former.Call.Former = wrapper, 0
+			return &former
+		}
+	}
+	return nil
+}
+
+// dropWrapper ends the expectation of successes under the name of a job's wrapper, and reports whether there was one.
+func (rs *results) dropWrapper(job JobID, success *JobRun) (expected bool) {
+	former := success.asWrapper()
+	if former == nil {
+		return false
+	}
+	expected = rs.dropPredecessors(job, former)
+	for _, program := range [...]string{former.Program, ""} {
+		id := JobID{Lock: job.Lock, User: job.User, Name: job.Name, Program: program}
+		j := rs.get(id)
+		if id != job && j.Expected && (program != "" || former.hasProgramOf(j.Last)) {
+			expected, j.Expected = true, false
+			rs.put(j)
+		}
+	}
+	return expected
 }
 
 // formerPrograms returns the programs under which the results may know the work of a run, in no order.

@@ -348,3 +348,22 @@ func TestCallCostsAHoldNoDetail(t *testing.T) {
 		t.Errorf("two jobs have details of their own, or a Call has grown to %d bytes", unsafe.Sizeof(Call{}))
 	}
 }
+
+func TestJobTakesOverTheResultsUnderItsWrapper(t *testing.T) {
+	for format := uint64(FormatResults); format <= formatSameJob; format++ {
+		for _, a := range []Acquire{impliedRequest("timeout"), callRequest("timeout", "", "db"), callRequest("timeout", "night", "db")} {
+			b := newJobBench(t, format)
+			b.run(a, 5, Exited(0))
+			b.run(a, 5, Exited(3))
+			b.do(UseFormat{formatSameJob})
+			a.Command, a.Call.Former = "backup", crc32.ChecksumIEEE([]byte("timeout"))
+			b.run(a, 5, Exited(0))
+			b.wantOpen("")
+			for _, j := range restored(t, b.m).AllResults() {
+				if j.Expected != (j.Last.Program == "backup") {
+					t.Errorf("format %d: got Expected = %v for %+v", format, j.Expected, j.JobID)
+				}
+			}
+		}
+	}
+}

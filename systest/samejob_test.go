@@ -166,3 +166,11 @@ func TestEachRecipeIsRedUntilItsRepair(t *testing.T) {
 		t.Errorf("only %d recipes were found", tried)
 	}
 }
+
+func TestNeitherAWrapperNorARefusedDismissalHidesAFailure(t *testing.T) {
+	d := newResultsDesk(t)
+	d.expect(1, "use lockctl dismiss --for 2h --job night db", "lockersh --lock db --job night true; lockctl dismiss night --for 2h 2>&1")
+	d.expect(1, "", ">fail; lockersh --lock night --newest timeout 1h ./work")
+	d.expect(1, "work has failed", "lockersh --lock night --newest timeout 1h true; lockctl jobs --check")
+	d.expect(0, "^OK", "rm fail; lockersh --lock night --newest timeout 2h ./work; lockctl jobs --check")
+}

@@ -29,7 +29,7 @@ func runsScripts(program string) bool {
 // programNames returns the label of a command, which everybody may read. Arguments and variables may be secrets,
 // so it adds only the script of an interpreter, as in "python3 train.py". It looks at no file.
 //
-// Earlier releases added any first argument that was a file. former is that name, which must not be shown.
+// Earlier releases added any first argument that was a file, or named a wrapper. former is that name, which must not be shown.
 func programNames(words []string, literal bool) (label, former string) {
 	var parameters []string // of sh -c, from $0 on
 	if _, isScript := shellText(words, literal); isScript && literal {
@@ -46,6 +46,14 @@ func programNames(words []string, literal bool) (label, former string) {
 		if wrapped := wrappedCommand(command[0], parameters); len(wrapped) > 0 {
 			inner, _ := programNames(wrapped, true)
 			return inner, label
+		}
+		if limited := limitedCommand(command); len(limited) > 0 {
+			if wrapped := wrappedCommand(limited[0], parameters); len(wrapped) > 0 {
+				limited = wrapped
+			}
+			inner, _ := programNames(limited, true)
+			wrapper := filepath.Base(command[0])
+			return cmp.Or(inner, wrapper), wrapper
 		}
 		if strings.ContainsAny(command[0], "=@<>") {
 			break
@@ -110,6 +118,46 @@ func wrappedCommand(word string, parameters []string) []string {
 	return nil
 }
 
+// limitedCommand returns the command after timeout, nice or ionice. It returns nil at a word that it does not know,
+// because the next word could be an argument.
+func limitedCommand(command []string) []string {
+	name, words := filepath.Base(command[0]), command[1:]
+	var switches, valued string
+	switch name {
+	case "timeout":
+		switches, valued = "-v --verbose --foreground --preserve-status", "-k --kill-after -s --signal"
+	case "nice":
+		valued = "-n --adjustment"
+	case "ionice":
+		switches, valued = "-t --ignore", "-c --class -n --classdata"
+	default:
+		return nil
+	}
+	isNumber := func(word string) bool { return word != "" && strings.Trim(word, "-.0123456789") == "" }
+	for len(words) > 1 && len(words[0]) > 1 && words[0][0] == '-' {
+		word := words[0]
+		long, _, _ := strings.Cut(word, "=")
+		switch {
+		case lists(valued, word):
+			words = words[2:]
+		case word == "--", isNumber(word), lists(switches, word), lists(valued, long), lists(valued, word[:2]):
+			words = words[1:]
+		default:
+			return nil
+		}
+	}
+	if name == "timeout" {
+		if len(words) == 0 || !isNumber(strings.TrimRight(words[0], "smhd")) {
+			return nil
+		}
+		words = words[1:]
+	}
+	if len(words) == 0 || strings.HasPrefix(words[0], "-") {
+		return nil
+	}
+	return words
+}
+
 // firstProgram returns the first word of a command that is a program, as seen from the directory of lockersh.
 func firstProgram(words []string, literal bool) string {
 	dir := "."
@@ -121,6 +169,9 @@ func firstProgram(words []string, literal bool) string {
 	}
 	for _, command := range commandsOf(words, literal) {
 		command = withoutPrefixes(command)
+		for len(command) > 0 && limitedCommand(command) != nil {
+			command = withoutPrefixes(limitedCommand(command))
+		}
 		switch {
 		case len(command) == 2 && command[0] == "cd":
 			dir = resolve(command[1])

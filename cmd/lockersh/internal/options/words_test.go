@@ -204,3 +204,20 @@ func FuzzProgramNameIgnoresValues(f *testing.F) {
 		}
 	})
 }
+
+func TestProgramNameSkipsLimits(t *testing.T) {
+	for line, want := range map[string][2]string{
+		"timeout 1h ./backup secret":                        {"backup", "timeout"},
+		"/bin/timeout -k 5 --signal=INT -v 1.5 sh backup":   {"sh backup", "timeout"},
+		"cd x && nice -n 19 ionice -c2 -n 7 backup secret":  {"backup", "nice"},
+		"nice -19 env A=secret backup":                      {"backup", "nice"},
+		"nice ionice -c idle sh -c 'cd x && backup secret'": {"backup", "ionice"},
+		"timeout $WORDS secret":                             {"timeout", "timeout $WORDS"},
+		"ionice -u secret":                                  {"ionice", "ionice -u"},
+		"timeout -k 5":                                      {"timeout", "timeout -k"},
+	} {
+		if label, former := programNames([]string{line}, false); [2]string{label, former} != want {
+			t.Errorf("%s: got %q and %q, want %q", line, label, former, want)
+		}
+	}
+}
