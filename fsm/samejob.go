@@ -268,7 +268,7 @@ func (r *JobRun) asWrapper() *JobRun {
 	if r.steadyEnd == 0 || r.Call.Former == 0 {
 		return nil
 	}
-	for _, wrapper := range [...]string{"export", "ionice", "nice", "timeout"} {
+	for _, wrapper := range [...]string{"export", "ionice", "nice", "timeout", "bash", "perl", "python", "python3", "sh"} {
 		if r.Call.Former == crc32.ChecksumIEEE([]byte(wrapper)) {
 			former := *r
 			former.Program, former.Call.Former = wrapper, 0

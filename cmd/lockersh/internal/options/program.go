@@ -70,10 +70,11 @@ func programNames(words []string, literal bool) (label, former string) {
 			argument = command[1]
 			long = name + " " + filepath.Base(argument)
 		}
-		isPath := argument != "" && !strings.ContainsAny(argument[:1], "-+~") && !strings.ContainsAny(argument, "$=@:<>*?")
-		switch {
-		case runsScripts(name) && isPath:
+		switch script := afterSwitches(name, command[1:]); {
+		case runsScripts(name) && isPlainPath(argument):
 			return long, ""
+		case isPlainPath(script):
+			return name + " " + filepath.Base(script), name
 		case !slices.Contains(preparations, command[0]) && (name != "conda" || argument != "activate"):
 			return name, long
 		case label == "":
@@ -81,6 +82,34 @@ func programNames(words []string, literal bool) (label, former string) {
 		}
 	}
 	return label, former
+}
+
+func isPlainPath(word string) bool {
+	return word != "" && !strings.ContainsAny(word[:1], "-+~") && !strings.ContainsAny(word, "$=@:<>*?")
+}
+
+// afterSwitches returns the first argument after the usual switches of an interpreter, as in python3 -u, or "".
+// The lock table lists the same interpreters, so that a job keeps the results that it had under their names.
+func afterSwitches(interpreter string, args []string) string {
+	var letters string
+	switch interpreter {
+	case "sh", "bash":
+		letters = "eluvx"
+	case "python", "python3":
+		letters = "BEIOmsu" // the module after -m stands for a script
+	case "perl":
+		letters = "Tw"
+	default:
+		return ""
+	}
+	for _, word := range args {
+		isSwitch := len(word) > 1 && word[0] == '-' && strings.Trim(word[1:], letters) == ""
+		includesModule := isSwitch && strings.Contains(word[:len(word)-1], "m")
+		if !isSwitch || includesModule {
+			return word
+		}
+	}
+	return ""
 }
 
 // shellText returns the text that a shell reads, if the command has one.

@@ -214,6 +214,12 @@ func TestProgramNameSkipsLimits(t *testing.T) {
 		"nice ionice -c idle sh -c 'cd x && backup secret'": {"backup", "ionice"},
 		"timeout $WORDS secret":                             {"timeout", "timeout $WORDS"},
 		"ionice -u secret":                                  {"ionice", "ionice -u"},
+		"python3 -u backup.py secret":                       {"python3 backup.py", "python3"},
+		"python3 -um backup secret":                         {"python3 backup", "python3"},
+		"python3 -msu secret":                               {"python3", "python3 -msu"},
+		"python3 -u -c secret":                              {"python3", "python3 -u"},
+		"bash -eu -x /srv/backup secret":                    {"bash backup", "bash"},
+		"bash -s secret":                                    {"bash", "bash -s"},
 		"timeout -k 5":                                      {"timeout", "timeout -k"},
 	} {
 		if label, former := programNames([]string{line}, false); [2]string{label, former} != want {
