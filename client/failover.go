@@ -18,15 +18,22 @@ func (o *Options) times() holdtime.Terms {
 	return holdtime.Terms{Limit: o.HoldLimit, Lease: o.Lease, Failover: o.Failover}
 }
 
-// pinTurn is the time, because several processes of a host may renew one hold.
-func (o *Options) pinTurn() uint64 { return uint64(o.now().Microseconds()) }
+// pinReport numbers a report by its time, because several processes of a host may renew one hold. A coarse clock
+// gives two reports the same time, and the pin must then prevail.
+func pinReport(at time.Duration, pinned bool) transport.Pin {
+	p := transport.Pin{Turn: uint64(at.Microseconds()), Pinned: pinned}
+	if pinned {
+		p.Turn++
+	}
+	return p
+}
 
 // pin asks Hooks.Pinned. It takes its turn first, so that an old result cannot undo [Locker.ConfirmPin].
 func (o *Options) pin() transport.Pin {
 	if o.Failover == 0 {
 		return transport.Pin{}
 	}
-	return transport.Pin{Turn: o.pinTurn(), Pinned: o.Hooks.Pinned != nil && o.Hooks.Pinned()}
+	return pinReport(o.now(), o.Hooks.Pinned != nil && o.Hooks.Pinned())
 }
 
 // pinnedBy asks Hooks.PinnedBy.

@@ -22,7 +22,7 @@ func (l *Locker) ConfirmPin(ctx context.Context) error {
 	}
 	// Only the monitor may ask Hooks.Pinned, because the next Hooks.Renewed confirms the hook's latest result.
 	// A renewal without the pin may be under way, and this request may never arrive.
-	pin := transport.Pin{Turn: l.opts.pinTurn(), Pinned: true}
+	pin := pinReport(l.opts.now(), true)
 	// As a stand-in, the request leaves the news of the hold to the monitor's connection.
 	q := l.newRequest(transport.VerbRenew)
 	q.ID, q.Pin, q.Processes, q.StandIn = h.ID, pin, l.opts.pinnedBy(pin), true
