@@ -40,9 +40,9 @@ func (j *Job) Decoy() (pid int, killed <-chan struct{}, err error) {
 		_, _ = io.Copy(io.Discard, ours)
 		select {
 		case j.orders <- herd.Order{Signal: syscall.SIGKILL}:
-			close(gone)
 		case <-j.done:
 		}
+		close(gone)
 	}()
 	return pid, gone, nil
 }

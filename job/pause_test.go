@@ -110,6 +110,30 @@ func TestPausedJobNeverRunsAgainIfItIsLostOrItsShepherdDies(t *testing.T) {
 	}
 }
 
+// Containers and pending writes keep a lock after the last process, so its holder must still hear of these kills.
+func TestKillsOfShepherdAndDecoyAreReportedAfterDone(t *testing.T) {
+	p := startPausable(t, `echo >>"$STEPS"`)
+	p.Wait()
+	kill := func(pid int, reported <-chan struct{}) {
+		_ = syscall.Kill(pid, syscall.SIGKILL)
+		testwait.Until(t, "the report of the kill", func() bool {
+			select {
+			case <-reported:
+				return true
+			default:
+				return false
+			}
+		})
+	}
+	kill(p.PID(), p.Alone())
+	pid, killed, err := p.Decoy()
+	if err != nil {
+		t.Fatal(err)
+	}
+	kill(pid, killed)
+	_, _ = syscall.Wait4(pid, nil, 0, nil)
+}
+
 func TestWrapperPausesTheJobOfAKilledShepherd(t *testing.T) {
 	p := startPausable(t, `(`+steps+`) & wait`)
 	_ = syscall.Kill(p.PID(), syscall.SIGKILL)

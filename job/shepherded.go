@@ -87,8 +87,8 @@ func (j *Job) ExtendPinned(until time.Duration) { j.deadline.extend(until, true)
 // Unpin takes the promise of [Job.ExtendPinned] back. Call it before the cluster is told that the pin has ended.
 func (j *Job) Unpin() { j.deadline.unpin() }
 
-// Alone is closed if the shepherd is killed before the job is over. The command is then killed too,
-// and this process takes the shepherd's place.
+// Alone is closed if the shepherd is killed before [Job.Close]. A command that still runs is then killed too,
+// and this process takes the shepherd's place. A lock may outlast the job's processes, so this can follow Done.
 func (j *Job) Alone() <-chan struct{} { return j.alone }
 
 // Losing reports whether the job is being ended after [Job.Lost]. An heir uses it to learn whether the
@@ -201,6 +201,7 @@ func (s *supervisor) replaceShepherd(status syscall.WaitStatus) {
 		}
 	}
 	s.forgetShepherd()
+	defer close(s.alone)
 	if s.herd.Over() {
 		return
 	}
@@ -215,7 +216,6 @@ func (s *supervisor) replaceShepherd(status syscall.WaitStatus) {
 		s.herd.watchDeadline()
 	}
 	s.herd.handle(herd.Survived{})
-	close(s.alone)
 }
 
 func (s *supervisor) leaveShepherd() {

@@ -38,6 +38,7 @@ type supervisor struct {
 	holding    bool          // we have stopped the command, because the shepherd was stopped
 
 	// See coverDeadline.
+	dismissed       bool // Close has killed the shepherd
 	shepherdStopped bool
 	covering        bool // its next call is scheduled
 	woken           bool // it has continued the shepherd, but not the command
@@ -138,12 +139,16 @@ func (s *supervisor) stepAfterDone() {
 		}
 		if s.shepherded && c.pid == s.pid && c.ended() {
 			s.reaping = false
+			if !s.dismissed {
+				close(s.alone)
+			}
 			s.forgetShepherd()
 		}
 		s.resume <- s.reaping
 	case <-when(s.shepherded, s.leave):
 		s.leaveShepherd()
 	case <-when(s.shepherded, s.dismiss):
+		s.dismissed = true
 		_ = syscall.Kill(s.pid, syscall.SIGKILL)
 	}
 }
