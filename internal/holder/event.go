@@ -40,8 +40,10 @@ type (
 	// AnchorClosed reports that the node has closed the anchor, as it does when it restarts.
 	AnchorClosed struct{}
 
-	// AnchorRefused reports that [TakeAnchor] has failed.
-	AnchorRefused struct{}
+	// AnchorRefused reports that [TakeAnchor] has failed, or that the work has begun without an anchor.
+	AnchorRefused struct {
+		ForNow bool // this host may have a node that is away
+	}
 
 	// Moved is the result of [MoveHold].
 	Moved struct{ Reply Reply }

@@ -120,6 +120,9 @@ func (d *driver) run() holder.Exit {
 	d.errands.results = make(chan holder.Event)
 	defer d.errands.end()
 	d.step(holder.Started{})
+	if d.hold.anchorMayCome {
+		d.step(holder.AnchorRefused{ForNow: true})
+	}
 	for _, errand := range d.front.Errands {
 		d.errands.running.Go(func() { errand(d.errands.ctx) })
 	}

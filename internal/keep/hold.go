@@ -22,6 +22,8 @@ type Hold struct {
 	anchored bool
 	// noNode says that a server has answered so. A node that only fails to answer still counts.
 	noNode bool
+	// anchorMayCome says that the first request for an anchor is worth repeating.
+	anchorMayCome bool
 
 	named string // the rest of the job, as the cluster knows it
 }
@@ -32,7 +34,19 @@ func NewHold(ctx context.Context, l *client.Locker, anchor Anchor) *Hold {
 	err := h.takeAnchor(ctx)
 	nodeIsAway := errors.Is(err, client.ErrNodeDown) || errors.Is(err, seek.ErrWatcherAway)
 	h.anchored, h.noNode = err == nil, errors.Is(err, client.ErrElsewhere) && !nodeIsAway
+	h.anchorMayCome = isRefusedForNow(err)
 	return h
+}
+
+// isRefusedForNow reports whether a request for an anchor has failed without a final answer.
+func isRefusedForNow(err error) bool {
+	switch {
+	case errors.Is(err, client.ErrNodeDown):
+		return true
+	case err == nil, errors.Is(err, client.ErrElsewhere), errors.Is(err, client.ErrRefused):
+		return false
+	}
+	return replyOf(err) == holder.Failed
 }
 
 func (h *Hold) takeAnchor(ctx context.Context) error {
@@ -45,7 +59,7 @@ func (h *Hold) takeAnchor(ctx context.Context) error {
 func (h *Hold) renewAnchor(ctx context.Context) holder.Event {
 	err := h.takeAnchor(ctx)
 	if err != nil {
-		return holder.AnchorRefused{}
+		return holder.AnchorRefused{ForNow: isRefusedForNow(err)}
 	}
 	return h.watchAnchor(ctx)
 }
