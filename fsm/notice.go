@@ -16,6 +16,9 @@ const (
 
 	// MaxKeptBy is the largest size of [KeptBy].Text, in bytes.
 	MaxKeptBy = 512
+
+	// formatRepeatedMoves is the first format in which a late copy of a [Move] leaves the hold's KeptBy alone.
+	formatRepeatedMoves = 11
 )
 
 // Ending says why a hold must end. The hold lasts until its holder has ended the job, but at most
@@ -134,6 +137,9 @@ func (m *Machine) move(c Move) Result {
 	}
 	h.Process, h.Autounlock = m.intern(c.Process), h.Autounlock || h.Stranded()
 	h.forgetDeath()
+	if m.format >= formatRepeatedMoves && h.Process == cl.hold.Process && !cl.hold.Stranded() {
+		h.setKeptBy(cl.hold.KeptBy())
+	}
 	m.replaceHold(cl, &h)
 	m.events = append(m.events, m.holdEvent(EventRenewed, &h))
 	return Result{Fence: h.Fence, Locks: h.Locks}

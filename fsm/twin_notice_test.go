@@ -93,8 +93,12 @@ func (t *twin) move(c Move) Result {
 	case h.Process.Host != c.Process.Host || h.Process.Boot != c.Process.Boot:
 		return Result{Code: Refused}
 	}
+	rest, repeated := h.KeptBy(), t.format >= 11 && h.Process == c.Process && !h.Stranded()
 	h.Process, h.Autounlock = c.Process, h.Autounlock || h.Stranded()
 	h.forgetDeath()
+	if repeated {
+		h.setKeptBy(rest)
+	}
 	t.event(EventRenewed, holdEvent(*h))
 	return Result{Fence: h.Fence, Locks: h.Locks}
 }
