@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
@@ -16,6 +17,7 @@ type Processes = liveness.Processes
 func (n *Node) newLiveness() *liveness.Watch {
 	return liveness.New(liveness.Config{
 		Log: n.log, Node: n.cfg.Name, Context: n.life.ctx, Run: n.life.run, Boot: n.cfg.SimulatedBoot,
+		AnchorWait: 1500 * time.Millisecond, // lockersh asks once a second
 		Unanchored: n.unanchored,
 		Kept:       func(ctx context.Context, c fsm.KeptBy) { _, _ = n.Submit(ctx, c) }, // only an explanation is lost
 		Unsure: func(ctx context.Context, c fsm.Unsure) error {

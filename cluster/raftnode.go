@@ -76,6 +76,7 @@ func (srv *server) openRaft(mux *transport.Mux) error {
 	if err := srv.bootstrapAlone(conf, stores, log); err != nil {
 		return errors.Join(err, srv.trans.Close())
 	}
+	srv.lastAtStart, _ = stores.Log.LastIndex() // NewRaft reports an error
 	r, err := raft.NewRaft(conf, srv.replica, srv.trans.SendEarly(log), srv.disk, stores.Snapshot, srv.trans)
 	if err != nil {
 		return errors.Join(fmt.Errorf("start raft in %s: %w", srv.cfg.DataDir, err), srv.trans.Close())
@@ -183,6 +184,9 @@ func (srv *server) entryApplied(o fsm.Outcome) {
 	if len(o.Events) > 0 {
 		srv.pending.Deliver(o.Events)
 		srv.events.Publish(o.Events)
+		if srv.replica.AppliedIndex() <= srv.lastAtStart {
+			srv.liveness.Replaying(o.Events)
+		}
 		srv.liveness.Note(o.Events)
 		srv.orders.Note(o.Events)
 		if lead != nil {

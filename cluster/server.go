@@ -54,6 +54,7 @@ type server struct {
 	history       *history.Store
 	raft          *raft.Raft
 	entries       raft.LogStore // Raft's log
+	lastAtStart   uint64        // the index of its last entry when this node started
 	trans         *raftnet.Transport
 	elections     raftnet.Elections
 	bootstrapWait atomic.Value // a string: why this server has no cluster yet

@@ -63,6 +63,7 @@ func (l *Watch) removeAnchor(f fsm.Fence, a *anchor) {
 
 // endFence forgets a hold that has ended. The callbacks of its anchors run later, in l.unlock.
 func (l *Watch) endFence(f fsm.Fence) {
+	delete(l.anchorDue, f)
 	l.dropFence(f)
 	for a := range l.anchors[f] {
 		l.endedAnchors = append(l.endedAnchors, a)

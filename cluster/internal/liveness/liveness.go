@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -78,6 +79,7 @@ type Watch struct {
 	unidentified int                                // counts failed identifications, to give each a unique key
 	anchors      map[fsm.Fence]map[*anchor]struct{} // no inner map is empty
 	endedAnchors []*anchor                          // anchors whose holds have ended; unlock calls their over functions
+	anchorDue    map[fsm.Fence]time.Time            // see Config.AnchorWait
 }
 
 // Config is what a Watch needs from its node.
@@ -87,6 +89,10 @@ type Config struct {
 	Context context.Context // reports are retried until it ends
 	Run     func(func())    // starts a goroutine, which ends soon after Context
 	Boot    string          // replaces Place.Boot, if it is not empty
+
+	// AnchorWait delays the report for a hold that this node has only just learned of, long after its grant. Its anchor
+	// may have closed with an earlier node, and the rest of its job needs time to bring a new one.
+	AnchorWait time.Duration
 
 	// Unanchored returns those of the fences that have no anchor at any node of this host.
 	Unanchored func(context.Context, []fsm.Fence) ([]fsm.Fence, error)
@@ -105,15 +111,16 @@ func New(c Config, hosts ...string) *Watch {
 	place := ThisPlace(hosts...)
 	place.Boot = cmp.Or(c.Boot, place.Boot)
 	return &Watch{
-		Config:  c,
-		place:   place,
-		watched: make(map[pidprobe.Process]*watchedProcess),
-		dead:    make(map[*watchedProcess]struct{}),
-		fences:  make(map[fsm.Fence]*watchedProcess),
-		tickets: make(map[fsm.Ticket]*watchedProcess),
-		told:    make(map[fsm.Fence]string),
-		renewed: make(map[fsm.Fence]bool),
-		anchors: make(map[fsm.Fence]map[*anchor]struct{}),
+		Config:    c,
+		place:     place,
+		watched:   make(map[pidprobe.Process]*watchedProcess),
+		dead:      make(map[*watchedProcess]struct{}),
+		fences:    make(map[fsm.Fence]*watchedProcess),
+		tickets:   make(map[fsm.Ticket]*watchedProcess),
+		told:      make(map[fsm.Fence]string),
+		anchorDue: make(map[fsm.Fence]time.Time),
+		renewed:   make(map[fsm.Fence]bool),
+		anchors:   make(map[fsm.Fence]map[*anchor]struct{}),
 	}
 }
 
@@ -250,6 +257,7 @@ func (l *Watch) Adopt(list []Hold, fences []fsm.Fence, tickets []fsm.Ticket) {
 		if c.Fence != 0 {
 			held[c.Fence] = true
 			if !l.renewed[c.Fence] { // otherwise list may name the former process
+				l.expectAnchor(c.Fence)
 				l.addFence(c.Process, c.Fence, true)
 				l.noteTold(c.Fence, c.Unsure)
 				l.tellDoubt(l.fences[c.Fence])

@@ -243,3 +243,45 @@ func TestMovedHoldKeepsItsWatchAndItsAnchor(t *testing.T) {
 		}
 	})
 }
+
+// The shepherds of two jobs were killed while the node was down. One lockersh still lives, and brings a new anchor.
+func TestRestartedNodeWaitsForAnchors(t *testing.T) {
+	p := fsm.Process{Host: "here", PID: 7, Start: 3}
+	var grants []fsm.Event
+	for _, f := range []fsm.Fence{1, 2} {
+		grants = append(grants, fsm.Event{Kind: fsm.EventGranted, Fence: f, Process: p, Autounlock: true})
+	}
+	for from, learn := range map[string]func(*Watch){
+		"table": func(w *Watch) { w.Adopt([]Hold{{Process: p, Fence: 1}, {Process: p, Fence: 2}}, nil, nil) },
+		"log":   func(w *Watch) { w.Replaying(grants); w.Note(grants) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var reported []fsm.Fence
+			w := New(Config{
+				Log: hclog.NewNullLogger(), Context: t.Context(), Run: func(f func()) { go f() }, AnchorWait: 2 * time.Second,
+				Unanchored: func(_ context.Context, fences []fsm.Fence) ([]fsm.Fence, error) { return fences, nil },
+				Report: func(_ context.Context, gone fsm.ProcessGone) error {
+					reported = append(reported, gone.Fences...)
+					return nil
+				},
+			}, "here")
+			var died func(pidprobe.Process)
+			err := w.Start(nil, func(dead func(pidprobe.Process), _ func(error)) (Processes, error) {
+				died = dead
+				return noWatcher{}, nil
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			learn(w)
+			died(Probed(p))
+			time.Sleep(time.Second)
+			w.Anchor(2, func() {})
+			time.Sleep(time.Minute)
+			synctest.Wait()
+			if !slices.Equal(reported, []fsm.Fence{1}) {
+				t.Errorf("holds from the %s: the node has reported %v, want only fence 1", from, reported)
+			}
+		})
+	}
+}

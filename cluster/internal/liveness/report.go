@@ -32,6 +32,10 @@ func (l *Watch) report(w *watchedProcess) {
 	w.reporting = true
 	l.Run(func() {
 		for told := false; l.Context.Err() == nil; {
+			if l.awaitsAnchor(w) {
+				_ = ctxtime.Sleep(l.Context, reportPause)
+				continue
+			}
 			gone, more := l.nextReport(w)
 			if !more {
 				return
@@ -60,6 +64,34 @@ func (l *Watch) report(w *watchedProcess) {
 			l.dropReported(w, gone)
 		}
 	})
+}
+
+// Replaying is called before [Watch.Note] if the events are older than this node.
+func (l *Watch) Replaying(events []fsm.Event) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, e := range events {
+		if e.Kind == fsm.EventGranted && l.Watching() && l.place.Has(e.Process) {
+			l.expectAnchor(e.Fence)
+		}
+	}
+}
+
+func (l *Watch) expectAnchor(f fsm.Fence) {
+	if l.fences[f] == nil {
+		l.anchorDue[f] = time.Now().Add(l.AnchorWait)
+	}
+}
+
+func (l *Watch) awaitsAnchor(w *watchedProcess) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for f := range w.fences {
+		if time.Now().Before(l.anchorDue[f]) {
+			return true
+		}
+	}
+	return false
 }
 
 // nextReport returns the next report about a dead process; false means that there is nothing
