@@ -73,9 +73,13 @@ func (h *hold) awaitConfirmation(ctx context.Context) {
 	}
 }
 
-// releaseEnding releases an ending hold. It reports a failure only for a hold that Options.Awaited keeps beyond its notice.
+// releaseEnding releases an ending hold. It reports a failure only for a hold that outlasts its notice.
 func (h *hold) releaseEnding(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, answerTime)
+	patience := answerTime
+	if deadline, given := ctx.Deadline(); given && h.outlastsNotice() {
+		patience = time.Until(deadline)
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	// A job that was told to stop may exit with 0. That must not count as a success for Options.Retry.
 	h.exit = transport.Exit{NotRun: h.exit.NotRun}
@@ -84,8 +88,14 @@ func (h *hold) releaseEnding(ctx context.Context) error {
 		return nil
 	}
 	h.releaseLater()
-	if h.l.opts.Awaited && h.loss.Load().Cause == CauseReplaced {
+	if h.outlastsNotice() {
 		return err
 	}
 	return nil
+}
+
+// outlastsNotice reports whether the next holder waits for the release of this ending hold, however long that takes.
+func (h *hold) outlastsNotice() bool {
+	o, loss := &h.l.opts, h.loss.Load()
+	return loss.GivesWay() || o.Ticket != "" || o.Awaited && loss.Cause == CauseReplaced
 }

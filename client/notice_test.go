@@ -57,14 +57,15 @@ func TestProgramThatWorksOnLosesTheLockAfterItsNotice(t *testing.T) {
 // No notice ends an awaited hold, so its program must learn that it still has to release it.
 func TestFailedReleaseOfAnAwaitedHoldIsReported(t *testing.T) {
 	t.Parallel()
-	for _, awaited := range []bool{true, false} {
+	for _, o := range []client.Options{{Replace: true, Awaited: true}, {Replace: true}, {PreemptAfter: time.Millisecond}} {
 		s := lockertest.Start(t)
-		o := client.Options{Locks: []string{"x"}, User: "old", Dial: s.Dial, Replace: true, Awaited: awaited, Notice: time.Minute}
+		awaited := o.Awaited || o.PreemptAfter > 0
+		o.Locks, o.User, o.Dial, o.Notice = []string{"x"}, "old", s.Dial, time.Minute
 		old, err := client.Acquire(t.Context(), o)
 		wantError(t, "Acquire", err, nil)
 		waiting, giveUp := context.WithCancel(t.Context())
 		go func() { <-old.Lost(); giveUp() }()
-		o.User = "new"
+		o.User, o.Priority = "new", 1
 		_, err = client.Acquire(waiting, o)
 		wantError(t, "the newer request", err, context.Canceled)
 		wantError(t, "Close", s.Close(), nil)
