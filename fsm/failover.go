@@ -147,12 +147,27 @@ func (m *Machine) markLate(c *claim) {
 	m.events = append(m.events, m.holdEvent(EventLate, c.hold))
 	for _, contest := range m.contestsOf(c.hold) {
 		if !contest.has(ContactLate) {
-			for _, waiter := range contest.waiters() {
+			for _, waiter := range slices.Concat(contest.waiters(), m.drainedWaiters(contest)) {
 				m.call(waiter, c.hold)
 			}
 		}
 	}
 	m.setContact(c, ContactLate, c.hold.lateTime())
+}
+
+// formatDrainedCalls is the first format in which a roll call includes the waiters of drained hosts.
+const formatDrainedCalls = 11
+
+// drainedWaiters must answer a roll call too. Otherwise the end of a drain during an outage would give the
+// lock to a waiter that is as silent as the holder.
+func (m *Machine) drainedWaiters(c contest) []*claim {
+	whole, isLock := c.(lockContest)
+	if !isLock || m.format < formatDrainedCalls || len(m.pauses) == 0 {
+		return nil
+	}
+	return slices.DeleteFunc(whole.lock.aside.tree.appendClaims(nil), func(c *claim) bool {
+		return c.wait.Request.parent() != 0 || !m.drained(c.wait.Request.Process)
+	})
 }
 
 // call asks a waiter for a sign of life, unless it has just been asked because of another hold. That call

@@ -52,7 +52,7 @@ import (
 // And it adds NoteCheckpoint.Repeats.
 // And it adds Acquire.ImpliedName, the alternatives of reservations, and results that withstand steps of the clock.
 // And its search for deadlocks counts stopped slots.
-// And a repeated Move keeps the KeptBy of its hold.
+// And a repeated Move keeps the KeptBy of its hold, and a roll call includes the waiters of drained hosts.
 const LatestFormat = 11
 
 // formatEndTags is the first format with the tags from firstEndTag to lastEndTag.

@@ -90,8 +90,15 @@ func (t *twin) markLate(h *Hold) {
 	t.event(EventLate, holdEvent(*h))
 	for _, name := range t.holdsIn(*h) {
 		called := slices.ContainsFunc(t.holds, func(o Hold) bool { return o.Contact == ContactLate && slices.Contains(t.holdsIn(o), name) })
+		roll := slices.DeleteFunc(t.queue(), func(w Wait) bool { return !slices.Contains(t.waitsIn(w), name) })
 		for _, w := range t.queue() {
-			if !called && slices.Contains(t.waitsIn(w), name) {
+			drained := t.format >= 11 && w.Request.parent() == 0 && t.drained(w.Request.Process)
+			if drained && slices.Contains(t.contestNames(0, w.Request.Locks), name) {
+				roll = append(roll, w)
+			}
+		}
+		for _, w := range roll {
+			if !called {
 				if w.Called != 0 && t.now+t.missed-w.Called <= min(h.Failover/10, 2000+twinHeadStart(*h)) {
 					continue
 				}
