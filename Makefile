@@ -29,6 +29,9 @@ APIDIFF     := golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5
 RELEASE     := a74ae548
 GOTEST      ?= go test
 FUZZTIME    ?= 3s
+# For make soak. Without the question mark, because GNU time reads its format from the variable TIME.
+TIME        = 10m
+SEARCHES    ?= $(shell getconf _NPROCESSORS_ONLN)
 # Tests often wait, so a package runs one more at a time than there are processors.
 RACE_TESTS  ?= $(shell n=$$(getconf _NPROCESSORS_ONLN); echo $$((n + 1)))
 BROWSERTEST := cluster/internal/console/browsertest
@@ -43,7 +46,7 @@ export CGO_ENABLED := 0
 TEST := $(GOTEST) -trimpath -vet=off -count=1
 
 # The targets run ordinary commands, such as go build and go test. You can also type them by hand.
-.PHONY: build try test test-all lint apidiff python ruff mypy race system norace sim browser fuzz jepsen demo bench versus vulncheck sbom clean
+.PHONY: build try test test-all lint apidiff python ruff mypy race system norace sim soak browser fuzz jepsen demo bench versus vulncheck sbom clean
 
 build: programs
 	go build -trimpath -o bin/tools/ ./scripts/manpages
@@ -106,6 +109,12 @@ norace:
 sim:
 	$(TEST) -timeout 80m -run 'Simulated|Costs|AllOrders|SimpleModel|ClosesACycle|OldLogsReplay|IsReadBack|DoesNotGrowWithQueues|MistakesAreNoticed' \
 		./cluster ./jepsen/mistakes ./fsm ./cluster/internal/evidence ./cluster/internal/view
+
+# The simulation of fates with fresh seeds. Each search uses one processor, and prints its failures and its summary.
+soak:
+	go test -trimpath -vet=off -c -o bin/soak/cluster.test ./cluster
+	cd cluster && seq $(SEARCHES) | LOCKERD_SIM_TIME=$(TIME) xargs -P $(SEARCHES) -I {} sh -c \
+		'../bin/soak/cluster.test -test.v -test.run TestSimulatedFates >$$0 2>&1; status=$$?; grep -Ev "=== |--- PASS|WARN lockerd" $$0; exit $$status' ../bin/soak/{}.log
 
 # The console in a real Chromium. With -v, the test says so if it is skipped.
 browser:

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"errors"
 	"time"
 
@@ -13,24 +14,18 @@ import (
 // runLockersh is the main function of lockersh with a command.
 func (j *fateJob) runLockersh() error {
 	f, p := j.host.fates, j.wrapper
-	o := j.holdOptions(p)
-	o.Record, o.Guests, o.Slots, o.Take, o.Priority = j.parent == nil, j.guest != nil, j.slots, j.take, j.priority
-	o.Newest, o.Retry, o.WaitLimit, o.ConnectTries = j.newest, j.retries, j.timeout, j.connectTries
-	if j.parent != nil {
-		o.Ticket = j.parent.ticket
-	}
-	if j.preemptible {
-		o.PreemptAfter = fateMinRun
-	}
+	o := j.askOptions(p)
 	call := keep.Call{
-		Terms: j.holderTerms(), Request: o, Clock: o.Simulated.Clock, Prepare: p.prepareAttempt,
-		Announce: func(v holder.Verdict) { f.note(j.lock, "%s asks again after %v", j, v.Pause) },
-		Sleep:    func(d time.Duration) *keep.Failure { return failureOf(ctxtime.Sleep(f.ctx, d)) },
+		Terms: j.terms, Request: o, Clock: o.Simulated.Clock, Prepare: p.prepareAttempt,
+		Announce: func(v holder.Verdict) { p.do(func() { f.note(j.lock, "%s asks again after %v", p.job, v.Pause) }) },
+		Sleep:    func(d time.Duration) *keep.Failure { return failureOf(ctxtime.Sleep(j.task.waiting, d)) },
 	}
 	status, err := call.Run(f.ctx)
-	if err == nil && f.ctx.Err() == nil {
-		p.do(func() { f.judgeExit(p.job, status) })
-	}
+	p.do(func() {
+		if f.ctx.Err() == nil && (err == nil || status == 0) {
+			f.judgeExit(p.job, status)
+		}
+	})
 	return err
 }
 
@@ -39,6 +34,17 @@ func failureOf(err error) *keep.Failure {
 		return nil
 	}
 	return &keep.Failure{Status: holder.StatusUnavailable, Err: err}
+}
+
+var errNoTasks = errors.New("the limit of tasks is reached")
+
+// findTasks needs f.mu.
+func (j *fateJob) findTasks() *keep.Failure {
+	if j.host.lacksTasks == 0 {
+		return nil
+	}
+	j.task.lackedTasks, j.task.lastLack = true, time.Now()
+	return &keep.Failure{Status: holder.StatusNoTasks, Err: errNoTasks, ShortOfTasks: true}
 }
 
 // fateAttempt implements keep.Attempt.
@@ -56,8 +62,8 @@ func (p *fateProcess) prepareAttempt(o *client.Options) (_ keep.Attempt, failure
 			p.job.passOn()
 		}
 		j := p.job
-		if j.host.shortage != noShortage {
-			failure = shortOfTasks()
+		j.granted, failure = false, j.findTasks()
+		if failure != nil {
 			return
 		}
 		if !j.shepherd.lives() {
@@ -73,9 +79,9 @@ func (p *fateProcess) prepareAttempt(o *client.Options) (_ keep.Attempt, failure
 
 // passOn gives the lockersh of a job that has run to a new job, because the judge knows one run for each. It needs f.mu.
 func (j *fateJob) passOn() {
-	next := j.host.newJob(j.holderKind, j.lock, j.host, j.parent, j.rng)
+	next := j.host.newJob(j.holderKind, j.plan, j.host, j.parent)
 	j.wrapper, next.wrapper = next.wrapper, j.wrapper
-	next.task = j.task
+	next.task, next.rng, next.cutShort = j.task, j.rng, j.task.cancelled
 	j.wrapper.job, next.wrapper.job = j, next
 	j.exit(j.wrapper)
 }
@@ -83,20 +89,8 @@ func (j *fateJob) passOn() {
 func (a *fateAttempt) Abandon() { a.Close() }
 
 func (a *fateAttempt) Await(o client.Options) (*client.Locker, *keep.Failure) {
-	f, w, pinned := a.job.host, &a.job.work, o.Hooks.Pinned
-	o.Hooks.Pinned = func() bool {
-		pins, delay := pinned(), time.Duration(0)
-		a.process.do(func() {
-			if atUnpin := w.atUnpin; atUnpin != nil && !pins {
-				w.atUnpin, delay = nil, w.unpinDelay
-				atUnpin()
-			}
-		})
-		time.Sleep(delay)
-		return pins
-	}
 	var err error
-	a.lock, err = client.Acquire(f.ctx, o)
+	a.lock, err = client.Acquire(a.job.task.waiting, o)
 	return a.lock, failureOf(err)
 }
 
@@ -104,7 +98,11 @@ func (a *fateAttempt) Frontend(l *client.Locker) keep.Frontend {
 	front := a.frontend(l)
 	front.GiveWay = a.giveWay
 	front.SaveJob = func() { a.process.do(a.job.save) }
-	front.TrySaving = front.SaveJob
+	notSaved := make(chan struct{}, 1)
+	front.NotSaved, front.TrySaving = notSaved, front.SaveJob
+	if a.job.plan.dice%3 > 0 {
+		front.TrySaving = func() { offer(notSaved, struct{}{}) }
+	}
 	front.WarnRunner = func() {}
 	front.NoRun = func(int) bool { return a.job.noRun }
 	return front
@@ -112,8 +110,8 @@ func (a *fateAttempt) Frontend(l *client.Locker) keep.Frontend {
 
 func (a *fateAttempt) Wake() (failure *keep.Failure) {
 	a.process.do(func() {
-		if a.job.host.shortage == shortAtWake {
-			failure = shortOfTasks()
+		if a.job.plan.dice%4 < 2 { // the other jobs find out at their start
+			failure = a.job.findTasks()
 		}
 	})
 	return failure
@@ -123,29 +121,37 @@ func (a *fateAttempt) Bequeath(terms holder.Terms) {
 	a.process.do(func() { a.job.grant, a.job.work.will = a.lock.Grant(), &terms })
 }
 
-func (a *fateAttempt) Ready() (writesTo string, _ *keep.Failure) { return a.refresh(), nil }
+func (a *fateAttempt) Ready() (writesTo string, _ *keep.Failure) {
+	j := a.job
+	if !j.has("files") {
+		return "", nil
+	}
+	a.process.await(j.task.waiting, func() bool { return j.host.filerHangs == 0 })
+	return fateFile, nil
+}
 
-var errExpired = errors.New("the deadline has passed before the start")
+var errNoStart = errors.New("the job is late or cancelled, or has lost its shepherd")
 
 func (a *fateAttempt) Start(giveBack func(status int)) (failure *keep.Failure) {
-	j := a.job
-	a.process.do(func() {
-		if j.host.shortage == shortAtStart {
-			failure = shortOfTasks()
-			return
+	j, ticket := a.job, a.lock.Ticket()
+	a.process.await(j.host.ctx, func() bool {
+		if j.shepherd.stands() {
+			return false
 		}
-		if j.late() {
-			failure = failureOf(errExpired)
-			return
+		failure = j.findTasks()
+		if j.late() || j.task.cancelled || !j.shepherd.lives() {
+			failure = failureOf(errNoStart)
 		}
-		if a.anchor.open != nil {
-			a.anchor.open.inherited = !j.saves
+		if failure == nil {
+			j.work.handle, j.ticket, j.anchored = a.fateHandle, ticket, a.anchor.open != nil
+			if j.anchored {
+				a.anchor.open.inherited = !j.saves
+			}
+			j.startCommand()
 		}
-		j.work.handle, j.ticket = a.fateHandle, a.lock.Ticket()
-		j.host.judgeDeadline(j)
-		j.startCommand()
-		j.startGuests()
+		return true
 	})
+	failure = cmp.Or(failure, failureOf(j.host.ctx.Err()))
 	if failure != nil {
 		giveBack(0)
 		a.Abandon()
@@ -157,7 +163,7 @@ func (a *fateAttempt) Start(giveBack func(status int)) (failure *keep.Failure) {
 func (a *fateAttempt) End(holder.Exit) (facts holder.Runner) {
 	j := a.job
 	a.process.do(func() {
-		facts = holder.Runner{CannotRestore: j.noRun, Finished: j.saves && j.finished && j.rng.IntN(2) == 0}
+		facts = holder.Runner{CannotRestore: j.noRun, Terminated: j.saves && j.task.cancelled, Finished: j.saves && j.finished && j.rng.IntN(2) == 0}
 	})
 	return facts
 }

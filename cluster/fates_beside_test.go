@@ -5,18 +5,13 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/internal/holder"
 	"github.com/lockerd/lockerd/internal/keep"
 )
 
 // With --exec and --stdio, the hold names the process that works, and the holder runs beside it. To the judge,
 // such a job is a program. Its field shepherd is the keeper of --exec, or the lockersh of --stdio.
-
-var (
-	execJob    = &holderKind{name: "exec", library: true, beside: true, exec: true}
-	execAllJob = &holderKind{name: "execall", library: true, beside: true, exec: true, waitAll: true}
-	stdioJob   = &holderKind{name: "stdio", library: true, beside: true}
-)
 
 // fateCommand is the process that works. It implements keep.Command.
 type fateCommand struct {
@@ -27,20 +22,24 @@ type fateCommand struct {
 // runBeside is the main function of the holder's process.
 func (j *fateJob) runBeside() error {
 	f, p := j.host.fates, j.shepherd
-	l, err := client.Acquire(f.ctx, j.holdOptions(p))
+	l, err := client.Acquire(f.ctx, j.askOptions(p))
 	if err != nil {
-		p.do(func() { j.exit(j.wrapper) })
+		p.do(j.wrapper.exit)
 		return err
 	}
 	c := fateCommand{j.newHandle(p), make(latch)}
 	front, hold := c.frontend(l), keep.NewHold(f.ctx, l, &c.anchor)
+	if !j.terms.Flushes {
+		front.Flush = nil
+	}
+	grant, ticket := l.Grant(), l.Ticket()
 	p.do(func() {
-		j.grant = l.Grant()
+		j.grant, j.ticket, j.work.handle = grant, ticket, c.fateHandle
 		j.begin()
 		j.runIn(j.wrapper, func() error { c.work(); return nil })
 	})
-	if j.exec {
-		keep.RunKeeper(f.ctx, j.holderTerms(), l, c, front)
+	if j.has("exec") {
+		keep.RunKeeper(f.ctx, j.terms, l, c, front)
 		return nil
 	}
 	tell := front.Tell
@@ -50,31 +49,48 @@ func (j *fateJob) runBeside() error {
 			c.tellToStop()
 		}
 	}
-	keep.RunForCaller(f.ctx, hold, c.done, func() holder.InputEnded { return holder.InputEnded{HasStatus: true, Status: c.result.Status} }, front)
+	keep.RunForCaller(f.ctx, hold, c.done, func() holder.InputEnded {
+		result, _ := c.Result()
+		return holder.InputEnded{HasStatus: true, Status: result.Status}
+	}, front)
 	return nil
 }
 
 // work is the main function of the process. The caller of --stdio lives until its lock is released.
 func (c fateCommand) work() {
-	j := c.job
-	if j.waitAll { // the command leaves its work to a daemon
+	j, status := c.job, 0
+	if j.terms.WaitAll { // the command leaves its work to a daemon
 		j.wrapper.do(c.ended.set)
 	}
 	select {
 	case <-c.told:
-		c.result.Status = 128 + int(syscall.SIGTERM)
-		time.Sleep(between(j.rng, 0, j.grace()))
-	case <-time.After(j.length()):
+		status = 128 + int(syscall.SIGTERM)
+		time.Sleep(between(j.rng, 0, j.terms.Grace))
+	case <-time.After(j.plan.length):
+	case <-j.finishes:
 	case <-j.host.ctx.Done():
 	}
 	j.wrapper.do(func() {
-		j.ended, j.finished = true, c.result.Status == 0
+		j.ended, j.finished, c.result.Status = true, status == 0, status
 		c.ended.set()
 		c.done.set()
 	})
-	if j.holderKind == stdioJob {
-		time.Sleep(holder.ReleaseTime)
+	if j.has("stdio") {
+		j.wrapper.await(j.host.ctx, func() bool { return j.shepherd.dead })
 	}
+}
+
+// endBeside follows the end of the process that works. It needs f.mu.
+func (j *fateJob) endBeside() {
+	switch h := j.work.handle; {
+	case h == nil:
+		j.shepherd.exit()
+	case !j.ended:
+		h.result.Status = 128 + int(syscall.SIGKILL)
+		h.ended.set()
+		h.done.set()
+	}
+	j.ended = true
 }
 
 // tellToStop passes a loss on to the process that works.
@@ -85,7 +101,17 @@ func (c fateCommand) tellToStop() {
 	})
 }
 
-func (c fateCommand) Over() <-chan struct{}     { return c.ended }
+// Over comes a moment after the command's end, so the cluster may hear of that end first.
+func (c fateCommand) Over() <-chan struct{} {
+	f, over := c.job.host, make(latch)
+	f.tasks.Go(func() {
+		<-c.ended
+		_ = ctxtime.Sleep(f.ctx, time.Duration(c.job.plan.dice)*8*time.Millisecond)
+		close(over)
+	})
+	return over
+}
+
 func (c fateCommand) AllEnded() <-chan struct{} { return c.done }
 
 func (c fateCommand) End(syscall.Signal, time.Duration) (survivors int) {

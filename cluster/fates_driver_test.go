@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"reflect"
 	"time"
 
 	"github.com/lockerd/lockerd/client"
@@ -67,7 +68,7 @@ func (j *fateJob) newHandle(p *fateProcess) *fateHandle {
 
 func (h *fateHandle) Job() keep.Job {
 	parts := keep.Job{Processes: h, Anchor: &h.anchor}
-	if h.job.shape == dockerShape {
+	if h.job.has("docker") {
 		parts.Containers = fateRelay{h.process, h.job}
 	}
 	return parts
@@ -80,11 +81,24 @@ func (h *fateHandle) frontend(l *client.Locker) keep.Frontend {
 	return keep.Frontend{
 		Signals:      h.signals,
 		Tell:         func(t holder.Tell) { do(func() { j.host.judgeNews(h, t) }) },
-		Flush:        h.job.filer.flusher(),
+		Flush:        h.flush,
+		Trace:        h.trace,
 		NoteRisk:     func(context.Context, string) {},
 		RunHook:      func(string) { do(func() { h.hooks++ }) },
 		ReportOutput: func(time.Duration) { do(func() { j.reported = true }) },
 	}
+}
+
+func (h *fateHandle) trace(step any) {
+	j, name := h.job, reflect.TypeOf(step).Name()
+	h.process.do(func() {
+		if j.host.ctx.Err() == nil {
+			j.host.reached["step "+name] = true
+		}
+		j.work.writes.seen = j.work.writes.seen || name == "ConfirmPin" && h.process == j.wrapper
+		j.pass("step", name)
+	})
+	h.process.awaitTurn()
 }
 
 // closeAtEnd closes a Locker when the simulation is over. A real process leaves that to its kernel.
@@ -98,7 +112,7 @@ func (f *fates) closeAtEnd(l *client.Locker) {
 func (h *fateHandle) Ended() <-chan struct{} { return h.ended }
 func (h *fateHandle) Alone() <-chan struct{} { return h.alone }
 func (h *fateHandle) Done() <-chan struct{}  { return h.done }
-func (h *fateHandle) NoteAbandoned() bool    { return false }
+func (h *fateHandle) NoteAbandoned() bool    { return h.job.request.Guests } // it runs ssh
 
 func (h *fateHandle) Running() (names []string) {
 	h.process.do(func() {
@@ -159,7 +173,7 @@ func (h *fateHandle) PinnedBy() (name string) {
 	w := &h.job.work
 	h.process.do(func() {
 		if w.pins() {
-			name, w.pinAsked = "a process", true
+			name = "a process"
 		}
 	})
 	return name
@@ -204,7 +218,6 @@ func (r fateRelay) Order(o keep.Order) (report holder.RelayReport, err error) {
 		} else {
 			report = r.job.answerOrder(o)
 		}
-		w.pinAsked = w.pinAsked || r.job.engineTrouble()
 	})
 	if err != nil {
 		time.Sleep(orderTime)

@@ -4,11 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"slices"
 	"syscall"
 	"time"
+
+	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
@@ -17,10 +20,15 @@ import (
 	"github.com/lockerd/lockerd/internal/ident"
 )
 
-const fateSocket = "/run/lockerd.sock"
+const (
+	fateSocket  = "/run/lockerd.sock"
+	fateServers = 3
+)
+
+var fateHostNames = []string{"server1", "server2", "server3", "agent1", "agent2", "agent3", "desk1", "desk2"}
 
 // powerOffAfter is longer than most faults.
-func (f *fates) powerOffAfter() time.Duration { return f.term * 9 / 2 }
+func (f *fates) powerOffAfter() time.Duration { return 3 * f.term }
 
 type hostKind int
 
@@ -42,78 +50,99 @@ type fateHost struct {
 	// A clone has the host name of its original, and may have its network cards too.
 	hostname, cards string
 
-	engineHangs   bool // its container engine answers no request
-	cannotRestore bool // its runners refuse all checkpoints
-	shortage      shortage
+	clone *fateHost
 
-	boots    int
-	kernel   *fateKernel // nil while the power is off
-	node     *simNode    // nil unless it runs
-	nodeGone chan struct{}
+	// These count the faults that last.
+	engineHangs, filerHangs, diskHangs, cannotRestore, lacksTasks, nodeKills int
+
+	contact
+	drained bool // at some time
+
+	boots      int
+	booted     time.Time
+	kernel     *fateKernel // nil while the power is off
+	node       *simNode    // nil unless it runs
+	nodeKilled time.Time
+	portsTaken bool // from the start of a node until it has closed
 }
 
 func (f *fates) startHosts() {
-	for i, name := range []string{"server1", "server2", "server3", "agent1", "agent2", "agent3", "desk1", "desk2"} {
+	rng := rand.New(rand.NewPCG(f.seed, 1))
+	for i, name := range fateHostNames {
 		h := &fateHost{fates: f, name: name, hostname: name, cards: name, kind: hostKind(i / 3)}
-		h.rate = pickOne(f.rng, []float64{0.95, 1, 1, 1.05})
+		h.rate = pickOne(rng, []float64{0.95, 1, 1, 1.05})
 		if h.kind == serverHost {
 			h.address, h.disk = fmt.Sprintf("192.0.2.%d:1751", i+1), newSimStores(name)
+			h.disk.Log = hangingLog{h.disk.Log, h}
 			f.peers = append(f.peers, Server{ID: name, Addr: name + ":1"})
 		}
 		f.hosts = append(f.hosts, h)
 	}
-	f.jobHosts = f.hostsOf(agentHost, deskHost)
-	if f.chance(3) {
-		f.jobHosts = f.hosts
+	for _, h := range f.hosts {
+		f.locked(h.powerOn)
 	}
-	f.repair()
+}
+
+// hangingLog is a disk whose writes wait while a fault lasts.
+type hangingLog struct {
+	raft.LogStore
+	host *fateHost
+}
+
+func (l hangingLog) StoreLogs(logs []*raft.Log) error {
+	for {
+		hangs := false
+		l.host.locked(func() { hangs = l.host.diskHangs > 0 && l.host.node != nil && l.host.ctx.Err() == nil })
+		if !hangs {
+			return l.LogStore.StoreLogs(logs)
+		}
+		time.Sleep(tick)
+	}
 }
 
 func (f *fates) hostsOf(kinds ...hostKind) []*fateHost {
 	return slices.DeleteFunc(slices.Clone(f.hosts), func(h *fateHost) bool { return !slices.Contains(kinds, h.kind) })
 }
 
-// repair ends all faults: every host runs, with its node and its network.
-func (f *fates) repair() {
-	f.net.Heal()
-	for _, h := range f.hosts {
-		h.powerOn()
-		h.startNode()
-	}
-	f.locked(func() {
-		f.excuses.mustNotStart = nil
-		for _, h := range f.hosts {
-			h.engineHangs, h.cannotRestore, h.shortage = false, false, noShortage
-		}
-		for _, j := range f.jobs {
-			j.resume()
-		}
-	})
-	f.note("", "all is repaired")
-}
-
 // endHosts lets all clients finish, the dead ones too, and then stops the nodes.
 func (f *fates) endHosts() {
-	f.repair()
+	f.net.Heal()
+	for _, h := range f.hostsOf(serverHost) {
+		f.locked(func() {
+			h.nodeKills = 0
+			h.powerOn()
+		})
+	}
 	f.tasks.Wait()
 	_ = client.Settle(context.Background())
 	for _, h := range f.hosts {
-		h.killNode()
+		f.locked(h.killNode)
+		if h.clone != nil {
+			f.locked(h.clone.killNode)
+		}
 	}
 	f.tasks.Wait()
 	time.Sleep(time.Minute) // the ties of a late release end only now
 }
 
-// leading returns a host whose node leads, or nil.
-func (f *fates) leading() (leader *fateHost, n *simNode) {
+// leader returns a host whose node leads, or nil. It needs f.mu.
+func (f *fates) leader() (leader *fateHost) {
+	term := uint64(0)
+	for _, h := range f.hosts[:fateServers] {
+		if n := h.node; n != nil && n.router.leading.Load() != nil && n.server.raft.CurrentTerm() > term {
+			leader, term = h, n.server.raft.CurrentTerm()
+		}
+	}
+	return leader
+}
+
+func (f *fates) leadingNode() (n *simNode) {
 	f.locked(func() {
-		for _, h := range f.hosts {
-			if h.node != nil && h.node.router.leading.Load() != nil && (n == nil || h.node.server.raft.CurrentTerm() > n.server.raft.CurrentTerm()) {
-				leader, n = h, h.node
-			}
+		if h := f.leader(); h != nil {
+			n = h.node
 		}
 	})
-	return leader, n
+	return n
 }
 
 func (h *fateHost) String() string { return h.name }
@@ -122,51 +151,59 @@ func (h *fateHost) lastBoot() ident.Boot {
 	return ident.ParseBoot(fmt.Sprintf("%d-%s", h.boots, h.name)).In(ident.HostNamespace)
 }
 
+// powerOn needs f.mu, like powerOff and killNode.
 func (h *fateHost) powerOn() {
-	h.locked(func() {
-		if h.kernel == nil {
-			h.boots++
-			h.kernel = &fateKernel{host: h, boot: h.lastBoot(), booted: time.Now(), processes: map[int32]*fateProcess{}}
-			h.kernels[h.kernel.boot.String()] = h.kernel
-		}
-	})
+	if h.kernel == nil {
+		h.boots, h.booted = h.boots+1, time.Now()
+		h.kernel = &fateKernel{host: h, boot: h.lastBoot(), booted: h.booted, processes: map[int32]*fateProcess{}}
+		h.kernels[h.kernel.boot.String()] = h.kernel
+	}
+	h.inBackground(h.startNode)
 }
 
-// powerOff ends all that runs on the host. Other hosts learn of that only after the repair.
-func (h *fateHost) powerOff() {
+// powerOff ends all that runs on the host. Other hosts learn of that only after its next boot.
+func (h *fateHost) powerOff() (boot func()) {
+	if h.kernel == nil {
+		return func() {}
+	}
 	h.note("", "%s loses its power", h)
-	h.net.Isolate(h.name)
+	heal := h.cutHosts([]*fateHost{h}, h.hosts, true)
 	h.killNode()
-	h.locked(func() {
-		if h.kernel != nil {
-			h.kernel.halt()
+	h.kernel.halt()
+	h.kernel = nil
+	for _, j := range h.jobs {
+		if j.host == h {
+			j.cutShort = true
+			j.vanish()
 		}
-		h.kernel = nil
-		for _, j := range h.jobs {
-			if j.host == h {
-				j.vanish()
-			}
-		}
-	})
+	}
+	return func() {
+		h.note("", "%s boots", h)
+		heal()
+		h.powerOn()
+	}
 }
 
-// startNode starts the host's node, unless that runs or the host has none.
+// startNode starts the host's node when the last one has closed, unless a fault keeps it away.
 func (h *fateHost) startNode() {
 	var k *fateKernel
-	var gone chan struct{}
-	h.locked(func() {
-		if h.node == nil && h.kind != deskHost {
-			k, gone = h.kernel, h.nodeGone
+	for k == nil {
+		wanted := false
+		h.locked(func() {
+			wanted = h.node == nil && h.kind != deskHost && h.kernel != nil && h.nodeKills == 0
+			if wanted && !h.portsTaken {
+				k, h.portsTaken = h.kernel, true
+			}
+		})
+		if !wanted {
+			return
 		}
-	})
-	if k == nil {
-		return
+		if k == nil {
+			time.Sleep(10 * time.Millisecond)
+		}
 	}
-	if gone != nil {
-		<-gone
-	}
-	n := &simNode{dead: make(chan struct{})}
-	h.configure = func(cfg *Config) {
+	n, own := &simNode{dead: make(chan struct{})}, &sim{t: h.t, net: h.net, peers: h.peers}
+	own.configure = func(cfg *Config) {
 		dial := cfg.Dial
 		cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 			select {
@@ -185,7 +222,9 @@ func (h *fateHost) startNode() {
 		cfg.Host, cfg.SimulatedBoot, cfg.Processes = h.hostname, k.boot.String(), k.open
 		cfg.machine = &datadir.Machine{Name: h.hostname, Boot: k.boot.ID(), Cards: h.cards}
 		cfg.wallClock = func() time.Time { return time.Now().Add(clockError(h.name)) }
-		cfg.PowerOff = PowerOff{After: h.powerOffAfter(), Run: h.switchOff}
+		if h.powerSwitch {
+			cfg.PowerOff = PowerOff{After: h.powerOffAfter(), Run: h.switchOff}
+		}
 		if h.pidstat {
 			cfg.PidstatPort, cfg.Remote = 1752, h.openPidstat
 		}
@@ -194,45 +233,49 @@ func (h *fateHost) startNode() {
 			cfg.Agent, cfg.PeerListener = true, nil
 		}
 	}
-	n.Node = h.launch(h.name)
-	h.locked(func() { h.node = n })
+	n.Node = own.launch(h.name)
 	if n.server != nil {
 		r := n.server.replica
 		r.Exclusive(func(*fsm.Machine) { r.History = judgedHistory{r.History, h.fates} })
 	}
+	h.locked(func() {
+		h.node = n
+		if h.kernel != k || h.nodeKills > 0 {
+			h.killNode()
+		}
+	})
 }
 
 // killNode is SIGKILL for the host's node.
 func (h *fateHost) killNode() {
-	var n *simNode
-	gone := make(chan struct{})
-	h.locked(func() {
-		if n, h.node = h.node, nil; n != nil {
-			h.nodeGone = gone
-			h.noteLocked("", "the node of %s is killed", h)
-		}
-	})
+	n := h.node
 	if n == nil {
 		return
 	}
+	h.node, h.nodeKilled = nil, time.Now()
 	close(n.dead)
 	h.net.Kill(h.addr(h.name))
 	h.net.Kill(simPort(h.name))
 	h.tasks.Go(func() {
-		defer close(gone)
 		_ = n.Close(context.Background()) // it can say goodbye to nobody
+		h.locked(func() { h.portsTaken = false })
 	})
 }
 
-// switchOff is the leader's power switch.
+// switchOff is the leader's power switch. An operator switches the host on again.
 func (f *fates) switchOff(_ context.Context, name string) error {
-	h := f.hosts[slices.IndexFunc(f.hosts, func(h *fateHost) bool { return h.name == name })]
+	h := f.hosts[slices.Index(fateHostNames, name)]
 	f.locked(func() {
-		if f.excuses.switchOff != h {
-			f.failLocked("", "KILLED: %s is switched off without need", h)
+		if f.ctx.Err() != nil {
+			return
 		}
+		f.reached["cause power-switch"] = true
+		f.note("", "the leader switches %s off", h)
+		if h.silent.inLast(f.powerOffAfter()) < f.powerOffAfter()/2 {
+			f.fail("", "KILLED: %s is switched off without need", h)
+		}
+		f.after(settleTime, h.powerOff())
 	})
-	h.powerOff()
 	return nil
 }
 

@@ -4,82 +4,33 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"net"
+	"os"
 	"slices"
+	"strings"
+	"syscall"
 	"time"
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/ctxtime"
+	"github.com/lockerd/lockerd/internal/herd"
+	"github.com/lockerd/lockerd/internal/herd/herdtest"
 )
 
-// holderKind says how a job asks for its lock, and what it does with it.
-type holderKind struct {
-	name            string
-	failover, lease bool
-	limited         bool        // it has a time limit of two terms
-	library         bool        // its work is one process, which the hold names
-	beside          bool        // that process leaves the hold to lockersh, instead of client.Client; it runs only on hosts with a node
-	endless         bool        // it works until it is ended
-	shape           shape       // of its command; by default, each job draws one of commonShapes
-	slots, take     uint32      // of a pool
-	guest           *holderKind // of the jobs that it starts with its ticket
-	filer           *fateFiler  // nil without --files
+// A fateTask is what the attempts of one lockersh have in common.
+type fateTask struct {
+	contact
+	asked  time.Time
+	runs   []*fateJob
+	delays int // how many faults hold its messages back
 
-	priority    int32
-	preemptible bool
-	saves       bool // it has --checkpoint
+	waiting     context.Context // ends when lockersh gets SIGTERM
+	stopWaiting context.CancelFunc
+	cancelled   bool
 
-	brief                 bool // it works for a moment
-	exec, waitAll, newest bool // it has these options
-	once, retries         bool // it has --once, with fateWindow, and --once-retry
-	timeout               time.Duration
-	ownTerm               time.Duration // if it is not 0, it replaces the failover time of the seed
-	connectTries          int
+	lackedTasks, stoodAside bool // it has left the queue for a while
+	lastLack                time.Time
 }
-
-const fateSlots = 2
-
-var (
-	failoverJob = &holderKind{name: "failover", failover: true}
-	limitedJob  = &holderKind{name: "limited", failover: true, limited: true}
-	plainJob    = &holderKind{name: "plain"}
-	pinnedJob   = &holderKind{name: "pinned", failover: true, shape: sudoShape}
-	dockerJob   = &holderKind{name: "docker", failover: true, shape: dockerShape}
-	waitAllJob  = &holderKind{name: "waitall", failover: true, waitAll: true, shape: daemonShape}
-	leasedJob   = &holderKind{name: "leased", lease: true}
-	libraryJob  = &holderKind{name: "library", library: true}
-	serviceJob  = &holderKind{name: "service", library: true, lease: true}
-	parentJob   = &holderKind{name: "parent", failover: true, guest: &holderKind{name: "guest", failover: true}}
-	dividedJob  = &holderKind{
-		name: "divided", failover: true, slots: fateSlots, take: fateSlots, guest: &holderKind{name: "part", failover: true, take: 1},
-	}
-)
-
-// fateUsers has the locks, and the users of each. A user starts one job after the other, on any host.
-var fateUsers = []struct {
-	lock  string
-	kinds []*holderKind
-}{
-	{"a", []*holderKind{failoverJob, failoverJob, failoverJob}},
-	{"b", []*holderKind{failoverJob, waitAllJob}},
-	{"c", []*holderKind{failoverJob, limitedJob}},
-	{loneLock, []*holderKind{failoverJob}},
-	{"sudo", []*holderKind{pinnedJob, pinnedJob, plainJob}},
-	{"docker", []*holderKind{dockerJob, dockerJob}},
-	{"lease", []*holderKind{leasedJob, leasedJob}},
-	{"service", []*holderKind{serviceJob, serviceJob}},
-	{"program", []*holderKind{libraryJob, libraryJob, libraryJob}},
-	{"script", []*holderKind{execJob, execAllJob, stdioJob}},
-	{"ssh", []*holderKind{parentJob, parentJob}},
-	{"gpu", []*holderKind{dividedJob, dividedJob}},
-}
-
-const (
-	// loneLock usually has no waiter.
-	loneLock = "lone"
-	// trialLock has only the jobs that a fault starts: see endTrial.
-	trialLock = "trial"
-)
 
 // fateJob is one run of lockersh, or of a program with a library.
 type fateJob struct {
@@ -87,7 +38,8 @@ type fateJob struct {
 	id     string
 	lock   string
 	host   *fateHost
-	parent *fateJob
+	plan   plannedJob
+	parent *fateJob // it has given its ticket, or its command has started this job
 	task   *fateTask
 	rng    *rand.Rand
 	over   chan struct{} // closed when nothing is left of the job
@@ -98,96 +50,35 @@ type fateJob struct {
 	anchors  []*fateAnchor
 	work     fateWork // a program has none
 
-	ticket     string       // for its guests
-	grant      client.Grant // zero while it waits
-	granted    time.Time    // when the table has last granted its request
-	began      time.Time    // zero until its work starts
-	ended      bool         // its work is over
-	finished   bool         // its command has done all its work
-	toldOfLoss bool         // lockersh has said that the lock is lost
-	givesWay   bool         // its runner was asked to save it
-	noRun      bool         // its runner has not restored it
-	reported   bool         // the end of its log has gone to the cluster
-	cutShort   bool         // a fault has killed or signalled one of its processes
-	writtenOff bool         // the manual says that it may work beside the next job
-	gone       bool         // over is closed
+	inner      []*innerCall
+	stops      int      // how many faults have stopped all its processes
+	lastConn   net.Conn // of its latest message
+	fileOpened latch
+	finishes   latch                // a program ends its work early
+	wrongSince map[string]time.Time // see judgeProgress
+
+	ticket         string       // for its guests
+	grant          client.Grant // zero while it waits
+	granted        bool         // the table has granted its request
+	anchored       bool         // its node has given it an anchor before its start
+	began          time.Time    // zero until its work starts
+	ended          bool         // its work is over
+	finished       bool         // its command has done all its work
+	toldOfLoss     bool         // lockersh has said that the lock is lost
+	givesWay       bool         // its runner was asked to save it
+	noRun          bool         // its runner has not restored it
+	reported       bool         // the end of its log has gone to the cluster
+	cutShort       bool         // a fault has killed or signalled one of its processes
+	writtenOff     bool         // the manual says that it may work beside the next job
+	reaperKilled   bool         // a fault has killed the last of lockersh and the shepherd
+	shepherdKilled bool         // so no process can go on with a release after lockersh
+	releases       bool         // it has sent its release
+	saved, moved   bool         // by lockctl checkpoint, and by lockctl restart
+	vanished       time.Time
+	gone           bool // over is closed
 }
 
 func (j *fateJob) String() string { return j.id }
-
-func (f *fates) startUsers() {
-	for _, users := range fateUsers {
-		for _, kind := range users.kinds {
-			rng := rand.New(rand.NewPCG(f.rng.Uint64(), 0))
-			hosts := f.jobHosts
-			if kind.beside {
-				hosts = f.hostsOf(agentHost)
-			}
-			f.tasks.Go(func() {
-				for ; f.ctx.Err() == nil; _ = ctxtime.Sleep(f.ctx, between(rng, 0, f.term/5)) {
-					f.startJob(kind, users.lock, pickOne(rng, hosts), nil, rng).await()
-				}
-			})
-		}
-	}
-}
-
-// startJob returns nil if the host cannot start a job now.
-func (f *fates) startJob(kind *holderKind, lock string, h *fateHost, parent *fateJob, rng *rand.Rand) (j *fateJob) {
-	f.locked(func() {
-		if h.mayStartJobs() {
-			j = f.newJob(kind, lock, h, parent, rng)
-			j.launch()
-		}
-	})
-	return j
-}
-
-// startTrial starts a job for a fault.
-func (f *fates) startTrial(kind *holderKind, h *fateHost) (j *fateJob) {
-	f.locked(func() {
-		j = f.newJob(kind, trialLock, h, nil, f.rng)
-		j.launch()
-	})
-	return j
-}
-
-// startHolder is startTrial for a job that must get the lock.
-func (f *fates) startHolder(kind *holderKind, h *fateHost) *fateJob {
-	j := f.startTrial(kind, h)
-	f.awaitJobs(settleTime, fmt.Sprintf("%s does not begin", j), j.holds)
-	return j
-}
-
-// endTrial leaves trialLock free for the next fault.
-func (f *fates) endTrial() {
-	f.repair()
-	f.locked(func() {
-		for _, j := range f.jobs {
-			if j.lock == trialLock {
-				j.kill()
-			}
-		}
-	})
-	for { // a waiter that was killed may get the lock after a break
-		time.Sleep(time.Second)
-		left := f.holdsWhere(func(j *fateJob, _ *fsm.Hold) bool { return j.lock == trialLock })
-		if len(left) == 0 {
-			return
-		}
-		f.breakNow(left)
-	}
-}
-
-// await accepts a nil job.
-func (j *fateJob) await() {
-	if j != nil {
-		select {
-		case <-j.over:
-		case <-j.host.ctx.Done():
-		}
-	}
-}
 
 // runProgram is a program with a library. After a loss, it stops within its notice, or within the grace of its lease.
 func (j *fateJob) runProgram() error {
@@ -198,65 +89,108 @@ func (j *fateJob) runProgram() error {
 	}
 	defer c.Close()
 	var options []client.Option
-	stopping := between(j.rng, 0, 15*time.Second)
-	if j.lease {
-		options, stopping = append(options, client.Lease(f.term)), between(j.rng, 0, f.term/10)
+	for _, name := range j.options {
+		options = append(options, j.programOptions(j.askOptions(j.wrapper).Ticket)[name]...)
 	}
 	h, err := c.Lock(f.ctx, j.lock, options...)
 	if err != nil {
 		return err
 	}
-	j.wrapper.awaitTurn()
-	f.locked(func() {
-		j.grant.Fence = h.Fence()
+	j.wrapper.do(func() {
+		j.grant = client.Grant{Fence: h.Fence(), Slots: h.SlotsOf(j.lock), Since: j.wrapper.kernel.uptime()}
 		j.begin()
 	})
 	select {
 	case <-h.Context().Done():
-		j.wrapper.awaitTurn()
-		f.locked(func() { f.judgeEnding(j, fmt.Sprint("is told to stop: ", context.Cause(h.Context()))) })
-		time.Sleep(stopping)
-	case <-time.After(j.length()):
+		j.wrapper.do(func() { f.judgeEnding(j, fmt.Sprint("is told to stop: ", context.Cause(h.Context()))) })
+		time.Sleep(between(j.rng, 0, j.terms.Grace))
+	case <-time.After(j.plan.length):
+	case <-j.finishes:
 	case <-f.ctx.Done():
 	}
-	j.wrapper.awaitTurn()
-	f.locked(func() { j.ended = true })
+	j.wrapper.do(func() { j.ended, j.wrapper.child = true, nil })
 	return h.Unlock()
 }
 
 // forever is longer than any run of the simulation.
 const forever = 1000 * time.Hour
 
-// length draws how long the job works.
-func (j *fateJob) length() time.Duration {
-	switch {
-	case j.endless:
-		return forever
-	case j.brief:
-		return between(j.rng, time.Millisecond, 100*time.Millisecond)
-	}
-	return between(j.rng, j.host.longest/12, j.host.longest)
-}
-
 func (j *fateJob) fence() fsm.Fence { return fsm.Fence(j.grant.Fence) }
 
 // The functions below need f.mu.
 
-func (h *fateHost) mayStartJobs() bool {
-	return h.kernel != nil && !slices.Contains(h.excuses.mustNotStart, h) && h.ctx.Err() == nil
+// startPlanned tries again while the job's host is off, or while it has no parent.
+func (f *fates) startPlanned(plan plannedJob, tries int) {
+	kind, _ := newHolderKind(f.fateSettings, strings.Split(plan.options, ","))
+	h := f.hosts[slices.Index(fateHostNames, plan.host)]
+	if kind.has("stdio") && h.kind == deskHost { // the model lacks its ties
+		h = f.hostsOf(agentHost)[0]
+	}
+	var parent *fateJob
+	for _, p := range f.jobs {
+		switch {
+		case p.lock != plan.lock, !p.works():
+		case kind.has("ticket") && p.ticket != "" && p.request.Guests:
+			parent = p
+		case kind.isInner() && commandRuns(p) && !p.saves && !p.saved && !p.moved:
+			parent, h = p, p.host
+		}
+	}
+	needsParent := kind.has("ticket") || kind.isInner()
+	switch {
+	case h.kernel != nil && needsParent == (parent != nil):
+		f.newJob(kind, plan, h, parent).launch()
+	case tries > 1:
+		f.after(f.term/10, func() { f.startPlanned(plan, tries-1) })
+	}
 }
 
-func (f *fates) newJob(kind *holderKind, lock string, h *fateHost, parent *fateJob, rng *rand.Rand) *fateJob {
-	f.started++
-	j := &fateJob{
-		holderKind: kind, id: fmt.Sprintf("%s%d@%s", kind.name, f.started, h), lock: lock, host: h, parent: parent, task: new(fateTask),
-		rng: rand.New(rand.NewPCG(rng.Uint64(), 0)), over: make(chan struct{}),
+func (k *holderKind) isInner() bool { return k.has("reentrant") }
+
+// An innerCall is a lockersh below the command of another job. One process of the outer job stands for all of it.
+type innerCall struct {
+	job    *fateJob
+	pid    int
+	resume func() // nil unless it is stopped
+}
+
+// settleInnerCalls passes the fate of that process on.
+func (j *fateJob) settleInnerCalls() {
+	for _, c := range j.inner {
+		switch p := j.work.tree.Find(c.pid); {
+		case c.job.gone:
+		case p == nil || j.work.habits[c.pid].excused:
+			c.job.kill()
+		case !p.Runs() && c.resume == nil:
+			c.resume = c.job.stop()
+		case p.Runs() && c.resume != nil:
+			c.resume()
+			c.resume = nil
+		}
 	}
+}
+
+func (f *fates) newJob(kind *holderKind, plan plannedJob, h *fateHost, parent *fateJob) *fateJob {
+	j := &fateJob{
+		holderKind: kind, id: fmt.Sprintf("%s%d@%s", plan.lock, len(f.allJobs)+1, h), plan: plan, lock: plan.lock, host: h, parent: parent,
+		task: &fateTask{asked: time.Now()}, rng: rand.New(rand.NewPCG(plan.dice, 0)),
+		over: make(chan struct{}), fileOpened: make(latch), finishes: make(latch), wrongSince: make(map[string]time.Time),
+	}
+	j.task.waiting, j.task.stopWaiting = context.WithCancel(f.ctx)
+	if kind.isInner() { // it takes a part of the outer job's slots, or another lock
+		if len(parent.grant.Slots) == 0 {
+			j.lock += "-inner"
+		}
+		parent.work.fork(herdtest.Process{Stubborn: true}, habit{endAt: time.Now().Add(plan.length + f.term)})
+		parent.inner = append(parent.inner, &innerCall{job: j, pid: parent.work.tree.LastPID})
+		parent.setTimer()
+	}
+	f.note(j.lock, "%s asks with %s; its parent: %v", j, plan.options, parent)
 	j.wrapper = h.kernel.spawn(j)
 	if !kind.library || kind.beside {
 		j.shepherd = h.kernel.spawn(j)
 	}
-	f.jobs = append(f.jobs, j)
+	f.jobs, f.allJobs = append(f.jobs, j), append(f.allJobs, j)
 	return j
 }
 
@@ -276,10 +210,12 @@ func (j *fateJob) runIn(p *fateProcess, main func() error) {
 	f := j.host.fates
 	f.tasks.Go(func() {
 		err := main()
-		p.awaitTurn()
-		f.locked(func() {
+		p.do(func() {
 			if err != nil {
-				f.noteLocked(j.lock, "%s fails: %v", j, err)
+				f.note(j.lock, "%s fails: %v", p.job, err)
+			}
+			if err != nil && p.job.began.IsZero() {
+				f.judgeRefusal(p.job, err)
 			}
 			p.job.exit(p)
 		})
@@ -288,7 +224,7 @@ func (j *fateJob) runIn(p *fateProcess, main func() error) {
 
 func (j *fateJob) begin() {
 	j.began = time.Now()
-	j.host.noteLocked(j.lock, "%s begins, fence %d, slots %v %s", j, j.grant.Fence, j.grant.Slots, j.work.shape)
+	j.host.note(j.lock, "%s begins, fence %d, slots %v %s", j, j.grant.Fence, j.grant.Slots, j.work.shape)
 	j.host.judgeBeginning(j)
 	j.task.runs = append(j.task.runs, j)
 	j.host.judgeWork(j)
@@ -300,19 +236,32 @@ func (j *fateJob) update() {
 		return
 	}
 	if !j.library {
+		j.settleStandIn()
 		j.settle()
 	}
+	if j.library && j.wrapper.dead && j.wrapper.child == nil {
+		j.endBeside()
+	}
+	j.host.judgeWork(j)
 	j.closeAnchors()
 	if !j.wrapper.lives() && !j.shepherd.lives() && !j.hasWorkLeft() {
 		j.vanish()
 	}
 }
 
+func (f *fates) updateJobs() {
+	for _, j := range f.jobs {
+		j.update()
+	}
+}
+
+func (j *fateJob) endedBefore(t time.Time) bool { return j.gone && j.vanished.Before(t) }
+
 func (j *fateJob) hasWorkLeft() bool {
 	if j.library {
 		return j.wrapper.child != nil
 	}
-	return j.work.remains()
+	return j.work.remains() || j.work.writes.pending
 }
 
 // vanish forgets a job of which nothing runs any more.
@@ -320,7 +269,7 @@ func (j *fateJob) vanish() {
 	if j.gone {
 		return
 	}
-	j.ended, j.gone = true, true
+	j.ended, j.gone, j.vanished, j.work.writes.pending = true, true, time.Now(), false
 	close(j.over)
 	j.work.discard()
 	j.closeAnchors()
@@ -347,12 +296,9 @@ func (j *fateJob) works() bool {
 // paused reports whether some of the job's work is stopped.
 func (j *fateJob) paused() bool { return j.holds() && j.work.standsInPart() }
 
-// endsBySilence reports whether the job has agreed that its lock may move while it is silent.
-func (j *fateJob) endsBySilence() bool { return j.lease || j.failover && !j.work.deadline.Pinned }
-
 // kill is SIGKILL for all processes of the job, as from a service manager. The relay of its containers is spared.
 func (j *fateJob) kill() {
-	j.cutShort = true
+	j.cutShort, j.reaperKilled = true, j.reaperKilled || j.reaper() != nil
 	j.work.killAll()
 	j.wrapper.child = nil
 	for _, p := range []*fateProcess{j.wrapper, j.shepherd, j.decoy} {
@@ -362,30 +308,52 @@ func (j *fateJob) kill() {
 	j.update()
 }
 
-// stop is SIGSTOP for all processes of the job.
-func (j *fateJob) stop() {
-	j.wrapper.stop()
-	if j.shepherd != nil {
-		j.shepherd.stop()
+// killProcess is SIGKILL for one process. It accepts one that has ended.
+func (j *fateJob) killProcess(p *fateProcess) {
+	if !p.lives() {
+		return
 	}
-	j.work.stopAll()
-	if j.library && j.lease { // when it continues, it works until it has read its clock
-		j.writtenOff = true
+	hasHeir := j.wrapper.lives() && j.shepherd.lives() && (p == j.shepherd || j.work.will != nil)
+	j.cutShort, j.reaperKilled = true, p != j.decoy && !hasHeir
+	j.shepherdKilled = j.shepherdKilled || p == j.shepherd
+	j.exit(p)
+}
+
+// terminate is SIGTERM for lockersh.
+func (j *fateJob) terminate() {
+	j.cutShort, j.task.cancelled = true, true
+	j.task.stopWaiting()
+	if k := j.work.handle; k != nil {
+		offer[os.Signal](k.signals, syscall.SIGTERM)
+		k.hasLingered = false
+		j.order(herd.Order{Cancel: syscall.SIGTERM, Signal: syscall.SIGTERM})
 	}
 }
 
-// resume is SIGCONT for all processes of the job. The shepherd comes first, because the manual allows an overlap otherwise.
-func (j *fateJob) resume() {
-	j.wrapper.resume()
-	if c := j.work.container; c != nil {
-		c.relay.resume()
+// endWith lets all work end by itself. The command has this status, unless it was told to end.
+func (j *fateJob) endWith(status int) {
+	j.finishes.set()
+	for _, h := range j.work.habits {
+		h.endAt = time.Now()
+		if !h.told && h.status == 0 {
+			h.status = status
+		}
 	}
-	if j.shepherd != nil {
-		j.endStandIn()
-		j.shepherd.resume()
-		j.update()
-		j.work.continueAll()
+	if c := j.work.container; c != nil {
+		c.endAt, c.paused = time.Now(), c.paused && c.relay.lives()
 	}
 	j.update()
-	j.host.judgeWork(j)
+}
+
+// stop is SIGSTOP for all processes of the job. The shepherd continues first, because the manual allows an overlap otherwise.
+func (j *fateJob) stop() (resume func()) {
+	resumeWrapper, resumeShepherd := j.wrapper.stop(), j.shepherd.stop()
+	j.stops++
+	j.work.stopAll()
+	return func() {
+		j.stops--
+		resumeWrapper()
+		resumeShepherd()
+		j.update()
+	}
 }

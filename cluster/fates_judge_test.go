@@ -2,37 +2,48 @@ package cluster
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/internal/replica"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/holder"
 )
 
-// settleTime is enough for a client to reconnect, and for its request to be answered.
-const settleTime = 15 * time.Second
+// holdFate is what the table has done with a hold.
+type holdFate struct {
+	fsm.Hold // its latest state
+	job      *fateJob
 
-// notice is the longest time that a job may take to end.
-func (f *fates) notice() time.Duration { return max(f.grace, shippedGrace) + 10*time.Second }
+	granted, renewed time.Time
+	lost             time.Time   // when the table has first ended the hold, or told it to end
+	cause            fsm.Cause   // of the latest such event
+	causes           []fsm.Cause // of them all
+	over             bool
+	released         bool // by its holder
+	reportedDead     bool // that has caused its latest event
 
-// excuses says what the present fault may cost. It lasts until all is calm again.
-type excuses struct {
-	silent    []*fateHost // their jobs may lose locks that end by silence
-	leases    bool        // all leases may run out
-	broken    *fateJob
-	allBroken bool
-	switchOff *fateHost
-	urgent    *holderKind // preemptible jobs of a lower priority may give way
-	vacated   *fateHost
-
-	// A request that begins near the end of an outage cannot know of that outage. It leaves holders
-	// only a few seconds. So a fault that keeps them away for longer lets some hosts start no jobs.
-	mustNotStart []*fateHost
+	pinnedByWrites    bool // at some time
+	broken, forgotten bool // by an operator
 }
 
-func (f *fates) excuse(e excuses) { f.locked(func() { f.excuses = e }) }
+func (h *holdFate) stands() bool { return h.job != nil && !h.over }
+
+func (h *holdFate) endedBy(causes ...fsm.Cause) bool {
+	return slices.ContainsFunc(h.causes, func(c fsm.Cause) bool { return slices.Contains(causes, c) })
+}
+
+// endedInSilence reports whether the table has relied on the holder's clock.
+func (h *holdFate) endedInSilence() bool { return !h.released && !h.reportedDead }
+
+// hold returns the zero value while the job knows of no grant.
+func (j *fateJob) hold() *holdFate { return cmp.Or(j.host.holds[j.fence()], &noHold) }
+
+var noHold holdFate
 
 // judgedHistory shows the judge each entry, when the first server applies it.
 type judgedHistory struct {
@@ -50,47 +61,103 @@ func (h judgedHistory) Apply(m *fsm.Machine, index uint64, appended time.Time, e
 		f.judged = index
 		err := m.Check()
 		if err != nil {
-			f.failLocked("", "INCONSISTENT: the table is wrong after entry %d: %v", index, err)
+			f.fail("", "INCONSISTENT: the table is wrong after entry %d: %v", index, err)
 		}
 		for _, event := range o.Events {
+			if h := f.holds[event.Fence]; h != nil {
+				h.findCause(e)
+			}
 			if len(event.Locks) > 0 && event.Kind != fsm.EventRenewed {
 				f.judgeEvent(event)
 			}
+		}
+		for fence, h := range f.holds {
+			if h.stands() {
+				h.follow(m.Hold(fence))
+			}
+		}
+		for _, event := range o.Events {
+			if p := f.processOf(event.Process); p != nil && event.Kind != fsm.EventRenewed {
+				p.job.pass("entry", event.Kind.String())
+			}
+		}
+		for _, j := range f.jobs {
+			f.judgeWork(j)
 		}
 	})
 }
 
 // The functions whose names begin with judge need f.mu.
 
-// judgeEvent checks that a hold ends only with an excuse, and only when its work has stopped.
-func (f *fates) judgeEvent(e fsm.Event) {
-	j := f.processOf(e.Process).job
-	f.noteLocked(e.Locks[0], "  table: %s %v, fence %d, %v", j, e.Kind, e.Fence, e.Cause)
-	if e.Kind == fsm.EventGranted && j != nil {
-		j.granted = time.Now()
+// findCause looks at the commands, because the event of a hold that was ending repeats the cause of its notice.
+func (h *holdFate) findCause(e fsm.Entry) {
+	h.reportedDead = h.Orphaned() != nil || h.ReturnBy() != 0
+	for _, p := range e.Proposals {
+		gone, _ := p.Command.(fsm.ProcessGone)
+		h.reportedDead = h.reportedDead || slices.Contains(gone.Fences, h.Fence)
+		h.forgotten = h.forgotten || strings.Contains(fmt.Sprint(p.Command), forgetter)
 	}
+}
+
+func (h *holdFate) follow(now *fsm.Hold) {
+	if now.Renewed != h.Renewed {
+		h.renewed = time.Now()
+	}
+	if now.Pin.Pinned != h.Pin.Pinned {
+		h.job.host.note(h.job.lock, "  table: %s pinned: %v", h.job, now.Pin.Pinned)
+	}
+	h.Hold, h.pinnedByWrites = *now, h.pinnedByWrites || strings.Contains(now.PinnedBy(), fateFile)
+}
+
+// judgeEvent checks that a job loses its lock only with an excuse.
+func (f *fates) judgeEvent(e fsm.Event) {
+	if e.Kind == fsm.EventGranted {
+		j := f.processOf(e.Process).job
+		f.holds[e.Fence], j.granted = &holdFate{Hold: *e.Hold, job: j, granted: time.Now(), renewed: time.Now()}, true
+	}
+	h := f.holds[e.Fence]
+	if h == nil {
+		if p := f.processOf(e.Process); p != nil {
+			f.note(e.Locks[0], "  table: %s %v, %v", p.job, e.Kind, e.Cause)
+		}
+		return
+	}
+	j := h.job
+	f.note(j.lock, "  table: %s %v, fence %d, %v %s", j, e.Kind, e.Fence, e.Cause, e.By)
 	if !slices.Contains([]fsm.EventKind{fsm.EventEnding, fsm.EventSuspended, fsm.EventReleased}, e.Kind) {
 		return
 	}
-	isFirst := !f.losses[e.Fence]
-	if e.Cause != fsm.CauseOwner {
-		f.losses[e.Fence] = true
+	f.reached[fmt.Sprint("cause ", e.Cause)] = true
+	isFirst := h.lost.IsZero()
+	status, hasStatus := e.Exit.Status()
+	h.cause, h.causes, h.over = e.Cause, append(h.causes, e.Cause), e.Kind == fsm.EventReleased
+	h.released, h.reportedDead = j.releases && h.over, h.reportedDead || e.Cause == fsm.CauseProcessGone
+	if isFirst && e.Cause != fsm.CauseOwner {
+		h.lost = time.Now()
 	}
-	if e.Kind == fsm.EventReleased && e.Cause == fsm.CauseOwner && e.Fence == j.fence() && !j.library {
-		f.judgeRelease(j, e.Exit)
-	}
-	if e.Fence != j.fence() {
+	if h != j.hold() {
 		return
 	}
-	if e.Kind == fsm.EventReleased && j.works() && !j.writtenOff {
-		f.failLocked(j.lock, "UNPROTECTED: %s works, and its hold has ended: %v", j, e.Cause)
+	if h.over && e.Cause == fsm.CauseOwner && !j.library && !j.request.Guests {
+		f.judgeRelease(j, e.Exit)
 	}
-	if isFirst && j.holds() && !f.mayLose(j) && !f.hasAgreedTo(j, e.Cause) {
-		f.failLocked(j.lock, "KILLED: %s has lost its lock without need: %v", j, e.Cause)
-	}
-	status, known := e.Exit.Status()
-	if known && (!j.library || j.beside) {
+	if hasStatus && !j.has("program") {
 		f.judgeStatus(j, int(status))
+	}
+	f.judgeWork(j)
+	if isFirst && j.holds() && !j.writtenOff && !j.saved {
+		f.judgeLoss(j, h)
+	}
+}
+
+func (f *fates) judgeLoss(j *fateJob, h *holdFate) {
+	excuses := lossExcuses
+	if h.cause == fsm.CauseProcessGone {
+		excuses = slices.Concat(overlapExcuses, lossExcuses)
+	}
+	excused := f.useExcuse(excuses, j, h)
+	if !excused {
+		f.fail(j.lock, "KILLED: %s has lost its lock without need: %v", j, h.cause)
 	}
 }
 
@@ -100,71 +167,91 @@ func (f *fates) judgeRelease(j *fateJob, exit fsm.Exit) {
 	hasRun := !j.began.IsZero() && !j.noRun
 	switch {
 	case known && !hasRun:
-		f.failLocked(j.lock, "WRONG STATUS: %s has not run, but reports %d", j, status)
-	case status == savedStatus && !j.givesWay:
-		f.failLocked(j.lock, "WRONG STATUS: %s is saved for later, but reports a failure", j)
-	case !known && hasRun && !j.saves && !j.limited && !f.losses[j.fence()]: // the client sends no status after a notice
-		f.failLocked(j.lock, "WRONG STATUS: %s has run, but reports no result", j)
+		f.fail(j.lock, "WRONG STATUS: %s has not run, but reports %d", j, status)
+	case status == savedStatus && !j.givesWay && j.wrapper.lives():
+		f.fail(j.lock, "WRONG STATUS: %s is saved for later, but reports a failure", j)
+	case !known && hasRun && !j.saves && !j.has("hold") && !j.toldOfLoss && j.hold().lost.IsZero(): // the client sends no status after a notice
+		f.fail(j.lock, "WRONG STATUS: %s has run, but reports no result", j)
 	case hasRun && !j.reported:
-		f.failLocked(j.lock, "WRONG NEWS: %s has released its lock before it has sent its output", j)
+		f.fail(j.lock, "WRONG NEWS: %s has released its lock before it has sent its output", j)
 	}
 }
 
-// judgeBeginning checks that the work of a job is still wanted.
+// judgeBeginning checks that the work of a job is still wanted, and that its turn has come.
 func (f *fates) judgeBeginning(j *fateJob) {
 	switch {
-	case j.task.isFinished():
-		f.failLocked(j.lock, "RAN AGAIN: %s begins, although one of %v has finished its work", j, j.task.runs)
+	case slices.ContainsFunc(j.task.runs, func(run *fateJob) bool { return run.finished }):
+		f.fail(j.lock, "RAN AGAIN: %s begins, although one of %v has finished its work", j, j.task.runs)
 	case j.task.cancelled:
-		f.failLocked(j.lock, "RAN AGAIN: %s begins, although its user has cancelled it", j)
+		f.fail(j.lock, "RAN AGAIN: %s begins, although its user has cancelled it", j)
+	case j.moved, j.hold().over:
+	case j.hasRival(j.isDoneBy):
+		f.fail(j.lock, "RAN AGAIN: %s begins, although another job has done its work", j)
+	case j.hasRival(j.mustWaitFor):
+		f.fail(j.lock, "OVERTAKEN: %s begins before an earlier waiter", j)
 	}
 }
 
-// judgeDeadline checks a command at its start. lockersh may be stopped at once, and could then set no deadline.
-func (f *fates) judgeDeadline(j *fateJob) {
-	if (j.lease || j.failover) && j.work.deadline.Until == 0 {
-		f.failLocked(j.lock, "UNPROTECTED: %s starts without a deadline", j)
+// hasRival looks at all other jobs that the lock has had.
+func (j *fateJob) hasRival(condition func(*fateJob) bool) bool {
+	return slices.ContainsFunc(j.host.allJobs, func(r *fateJob) bool { return r.lock == j.lock && r.task != j.task && condition(r) })
+}
+
+// isOlderThan is true only if neither a fault nor the drift of clocks can hide the order from the cluster.
+func (j *fateJob) isOlderThan(other *fateJob) bool {
+	asked := j.task.asked
+	margin := 50*time.Millisecond + time.Since(asked)/9
+	if j.task.lackedTasks && other.task.lackedTasks && j.host == other.host { // one clock has measured both ages
+		margin = min(margin, time.Second/2)
 	}
+	return other.task.asked.Sub(asked) > margin && !j.hinderedSince(asked)
 }
 
-// judgeFinished checks a job that is over, and had no reason to fail.
-func (f *fates) judgeFinished(j *fateJob) {
-	if !j.task.isFinished() {
-		f.failLocked(j.lock, "NOT RUN: %s has ended, and its work is not done", j)
+// isDoneBy has the rules of --once and --newest.
+func (j *fateJob) isDoneBy(r *fateJob) bool {
+	o := &j.request
+	if r.began.IsZero() || r.fence() > j.fence() {
+		return false
 	}
+	couldReport := !r.cutShort && !r.library && !r.lease && r.host.kernel == r.wrapper.kernel && !r.toldOfLoss &&
+		(r.hold().lost.IsZero() || r.hold().cause == fsm.CauseProcessGone)
+	counts := r.finished && couldReport && r.request.Retry || !o.Retry && !r.request.Retry && r.undisturbed()
+	superseded := o.Newest && r.request.Newest && len(j.task.runs) == 0 && j.isOlderThan(r)
+	return o.Once > 0 && r.request.Once > 0 && counts || superseded
 }
 
-func (f *fates) mayLose(j *fateJob) bool {
-	e := &f.excuses
-	broken := j == e.broken || e.allBroken || j.writtenOff
-	silent := j.endsBySilence() && slices.Contains(e.silent, j.host)
-	return broken || silent || j.lease && e.leases || f.hasLostParent(j)
-}
-
-func (f *fates) hasLostParent(j *fateJob) bool {
-	return j.parent != nil && (j.parent.ended || f.losses[j.parent.fence()] || f.mayLose(j.parent))
-}
-
-// hasAgreedTo reports whether the job's own options allow the end of its hold.
-func (f *fates) hasAgreedTo(j *fateJob, cause fsm.Cause) bool {
-	switch e := &f.excuses; cause {
-	case fsm.CauseLimit:
-		return j.limited && j.hasHeldFor(j.limit())
-	case fsm.CausePreempted:
-		return j.preemptible && e.urgent != nil && j.priority < e.urgent.priority && j.hasHeldFor(fateMinRun)
-	case fsm.CauseDrained:
-		return j.preemptible && j.host == e.vacated
+// mustWaitFor has the rule of first come, first served, for requests of a whole lock.
+func (j *fateJob) mustWaitFor(r *fateJob) bool {
+	whole := func(j *fateJob) bool { return j.parent == nil && j.request.Slots == 0 && !j.request.Shared }
+	inQueue := r.waits() && !r.granted && !r.task.stoodAside && !r.host.drained && !r.moved && r.undisturbed()
+	if r.task.lackedTasks { // it has its place again when all such jobs have had time to return
+		othersWereGone := !j.hasRival(func(o *fateJob) bool { return !o.task.lackedTasks && !o.endedBefore(r.task.lastLack) })
+		inQueue = inQueue && j.task.lackedTasks && j.host == r.host && othersWereGone && j.request.WaitLimit == 0
 	}
-	return false
+	isBack := len(r.task.runs) == 0 || time.Since(r.task.runs[len(r.task.runs)-1].vanished) > time.Second
+	mayPass := j.request.Priority > r.request.Priority || j.request.Newest || !j.undisturbed()
+	return whole(j) && whole(r) && inQueue && isBack && !mayPass && r.isOlderThan(j)
 }
 
-// hasHeldFor allows for the drift of clocks. The table counts from its grant, of which a job that is cut off hears late.
-func (j *fateJob) hasHeldFor(d time.Duration) bool {
-	held := j.wrapper.kernel.uptime() - j.grant.Since
-	if !j.granted.IsZero() {
-		held = max(held, time.Since(j.granted))
+// judgeRefusal checks that a job which gives up before its start has a reason.
+func (f *fates) judgeRefusal(j *fateJob, err error) {
+	o, hasReason := &j.request, false
+	switch {
+	case !j.undisturbed(), j.parent != nil, errors.Is(err, errNoTasks), j.hold().broken:
+		hasReason = true
+	case errors.Is(err, client.ErrSkipped):
+		hasReason = j.hasRival(func(r *fateJob) bool {
+			hasRun := r.finished || !r.began.IsZero() && !o.Retry
+			return r.request.Once > 0 && (hasRun || r.granted && !o.Retry || !r.undisturbed())
+		})
+	case errors.Is(err, client.ErrReplaced), errors.Is(err, client.ErrLost):
+		hasReason = o.Newest && j.hasRival(func(r *fateJob) bool { return r.request.Newest && !r.isOlderThan(j) })
+	case errors.Is(err, client.ErrBusy), errors.Is(err, client.ErrTimeout):
+		hasReason = o.Try || o.WaitLimit > 0
 	}
-	return held >= d*9/10
+	if !hasReason {
+		f.fail(j.lock, "NOT RUN: %s has given up without a reason: %v", j, err)
+	}
 }
 
 // judgeEnding checks that the holder ends its work only for a reason.
@@ -172,12 +259,14 @@ func (f *fates) judgeEnding(j *fateJob, what string) {
 	if !j.holds() {
 		return
 	}
-	byOwnClock := j.lease && f.mayLose(j) || f.hasAgreedTo(j, fsm.CauseLimit)
-	if !f.losses[j.fence()] && !j.cutShort && !byOwnClock {
-		f.failLocked(j.lock, "KILLED: %s still has its lock, and %s", j, what)
-	}
-	if j.saves && !f.mayLose(j) {
-		f.failLocked(j.lock, "KILLED: %s should be saved to give way, but %s", j, what)
+	h := j.hold()
+	byItself := j.cutShort || j.mayLoseLease() || j.hasReachedLimit() || j.work.endedByItself || j.saves && !commandLives(j)
+	switch {
+	case byItself:
+	case h.lost.IsZero():
+		f.fail(j.lock, "KILLED: %s still has its lock, and %s", j, what)
+	case j.saves && h.stands() && h.cause.GivesWay():
+		f.fail(j.lock, "KILLED: %s should be saved to give way, but %s", j, what)
 	}
 }
 
@@ -187,28 +276,31 @@ func (f *fates) judgeNews(h *fateHandle, t holder.Tell) {
 	if !slices.Contains([]holder.News{holder.LockLost, holder.LeaseKilled, holder.LeaseOver}, t.News) {
 		return
 	}
-	f.noteLocked(j.lock, "%s has lost its lock: %s", j, cmp.Or(t.Loss.Cause, holder.CauseLease))
+	f.note(j.lock, "%s has lost its lock: %s", j, cmp.Or(t.Loss.Cause, holder.CauseLease))
 	j.toldOfLoss = true
+	if hold := j.hold(); hold.stands() && slices.Contains([]string{"", holder.CauseLimit, holder.CauseLease}, t.Loss.Cause) {
+		hold.causes = append(hold.causes, fsm.CauseLimit) // by the job's own clock
+	}
 	h.losses++
 	if t.Loss.Cause == holder.CauseSuspended {
-		f.failLocked(j.lock, "WRONG NEWS: %s is saved to disk, and has not lost its lock", j)
+		f.fail(j.lock, "WRONG NEWS: %s is saved to disk, and has not lost its lock", j)
 	}
 }
 
 // judgeExit checks the end of a lockersh with a command.
 func (f *fates) judgeExit(j *fateJob, status int) {
-	f.noteLocked(j.lock, "%s exits with %d", j, status)
+	f.note(j.lock, "%s exits with %d", j, status)
 	f.judgeStatus(j, status)
 	saysLost := status == holder.StatusLost || status == holder.StatusGaveWay
 	switch h := j.work.handle; {
 	case saysLost && !j.toldOfLoss && !j.began.IsZero():
-		f.failLocked(j.lock, "WRONG NEWS: %s has not told its user of the loss", j)
+		f.fail(j.lock, "WRONG NEWS: %s has not told its user of the loss", j)
 	case h.losses > 1 || h.hooks != h.losses:
-		f.failLocked(j.lock, "WRONG NEWS: %s has told of %d losses, and has run its hook %d times", j, h.losses, h.hooks)
+		f.fail(j.lock, "WRONG NEWS: %s has told of %d losses, and has run its hook %d times", j, h.losses, h.hooks)
 	case h.result.Lost && !saysLost && status != holder.StatusSuspended && !j.work.left:
-		f.failLocked(j.lock, "WRONG STATUS: %s was ended after a loss, but exits with %d", j, status)
+		f.fail(j.lock, "WRONG STATUS: %s was ended after a loss, but exits with %d", j, status)
 	case status == savedStatus && j.givesWay && !j.toldOfLoss && !j.task.cancelled:
-		f.failLocked(j.lock, "KILLED: %s was saved to give way, and does not wait again", j)
+		f.fail(j.lock, "KILLED: %s was saved to give way, and does not wait again", j)
 	}
 }
 
@@ -216,201 +308,86 @@ func (f *fates) judgeExit(j *fateJob, status int) {
 // status itself, and a loss may overtake the end of the work.
 func (f *fates) judgeStatus(j *fateJob, status int) {
 	switch {
-	case j.cutShort:
+	case status == 0 && j.began.IsZero():
+		f.fail(j.lock, "WRONG STATUS: %s reports success, but has not started", j)
+	case status == 0 && j.work.writes.pending && !j.holds():
+		f.fail(j.lock, "WRONG STATUS: %s reports success, but its writes are pending", j)
+	case j.cutShort, j.saved:
 	case status == 0 && !j.finished:
-		f.failLocked(j.lock, "WRONG STATUS: %s reports success, but has not finished its work", j)
+		f.fail(j.lock, "WRONG STATUS: %s reports success, but has not finished its work", j)
 	case status != 0 && j.finished && !j.toldOfLoss:
-		f.failLocked(j.lock, "WRONG STATUS: %s has finished its work, but reports %d", j, status)
+		f.fail(j.lock, "WRONG STATUS: %s has finished its work, but reports %d", j, status)
 	}
 }
 
-// judgePins ends the time in which a process that pins its job may be unknown to the cluster. All hosts must have been
-// in contact for pinTime.
-func (f *fates) judgePins() {
-	for _, j := range f.jobs {
-		for _, h := range j.work.habits {
-			h.unknown = h.unknown && time.Since(h.born) < pinTime
-		}
-	}
-}
-
-// judgeWork checks that no two jobs work under one lock. It is called whenever a job may begin to work.
+// judgeWork checks that all work has the protection of a hold. It is called after each change of a job or of the table.
 func (f *fates) judgeWork(j *fateJob) {
-	if !j.works() || j.writtenOff {
+	h := j.hold()
+	if j.writtenOff || j.began.IsZero() {
 		return
 	}
-	for _, other := range f.jobs {
-		rival := other != j && other.lock == j.lock && !other.writtenOff
-		if rival && other.works() && j.excludes(other) {
-			f.failLocked(j.lock, "TWO JOBS: %s works beside %s", j, other)
+	switch {
+	case h.over && j.works():
+		j.writtenOff = f.useExcuse(overlapExcuses, j, h) || j.isInner() && j.parent.writtenOff
+		if !j.writtenOff {
+			f.fail(j.lock, "UNPROTECTED: %s works, and its hold has ended: %v", j, h.cause)
+		}
+	case h.over && j.work.writes.pending:
+		excused := f.useExcuse(writeExcuses, j, h)
+		if !excused {
+			f.fail(j.lock, "LATE WRITE: %s has a pending write, and its hold has ended: %v", j, h.cause)
+		}
+	case j.works():
+		for _, other := range f.jobs {
+			if other != j && other.lock == j.lock && other.works() && hasHold(other) && j.excludes(other) {
+				f.fail(j.lock, "TWO JOBS: %s works beside %s", j, other)
+			}
 		}
 	}
-}
-
-func (j *fateJob) root() *fateJob {
-	if j.parent != nil {
-		return j.parent
+	if h.stands() && !j.library && j.holds() {
+		f.judgeReadiness(j, h)
 	}
-	return j
 }
 
-func (j *fateJob) isPart() bool { return j.parent != nil && j.take > 0 }
+// judgeReadiness checks that a cut at this moment would do no harm. So a seed need not draw that cut too.
+func (f *fates) judgeReadiness(j *fateJob, h *holdFate) {
+	workTime, deadline := time.Duration(h.Lease*9/10+h.Failover*3/4)*time.Millisecond, j.work.deadline
+	switch {
+	case workTime == 0, h.Pin.Pinned:
+	case deadline.Until == 0:
+		f.fail(j.lock, "UNPROTECTED: %s works without a deadline", j)
+	case j.wrapper.kernel.timeOf(deadline.Until - workTime).After(h.renewed.Add(3 * clockStep)):
+		f.fail(j.lock, "UNPROTECTED: the deadline of %s is too late for its last renewal", j)
+	case j.writesMustPin() && (j.has("files") || h.pinnedByWrites):
+		f.fail(j.lock, "LATE WRITE: %s writes, and its hold has no pin", j)
+	case deadline.Pinned && j.failover:
+		f.fail(j.lock, "UNPROTECTED: %s relies on a pin that its hold does not have", j)
+	}
+}
+
+// line returns the outermost job of the same lock, and its guests down to j.
+func (j *fateJob) line() []*fateJob {
+	if j.parent == nil || j.parent.lock != j.lock {
+		return []*fateJob{j}
+	}
+	return append(j.parent.line(), j)
+}
 
 func (j *fateJob) excludes(other *fateJob) bool {
-	if j.root() != other.root() {
-		return j.root().slots == 0 || j.root().sharesSlot(other.root())
-	}
-	return j.isPart() && other.isPart() && j.sharesSlot(other)
-}
-
-func (j *fateJob) sharesSlot(other *fateJob) bool {
-	return slices.ContainsFunc(j.grant.Slots, func(slot uint32) bool { return slices.Contains(other.grant.Slots, slot) })
-}
-
-// A complaint says what is wrong with a lock. The zero value means that all is well.
-type complaint struct{ lock, text string }
-
-// await fails if complaints go on for longer than limit. The function look gets the holds in the leader's
-// table, and runs with f.mu. After any failure, await ends the run.
-func (f *fates) await(limit time.Duration, look func(held map[*fateJob]*fsm.Hold) complaint) {
-	for begun := time.Now(); ; time.Sleep(max(time.Second, time.Since(begun)/20)) {
-		c, held := complaint{text: "no server leads"}, f.holdsInTable()
-		records := f.hostsInTable()
-		f.locked(func() {
-			if held != nil {
-				c = look(held)
-			}
-			if c.text != "" && time.Since(begun) > limit {
-				for j, h := range held {
-					if j.lock == c.lock {
-						f.noteLocked(c.lock, "%s holds fence %d: over %v, %v, pinned %v", j, h.Fence, j.gone, h.Contact, h.Pin.Pinned)
-					}
-				}
-				for _, r := range records {
-					f.noteLocked(c.lock, "the table says of %s: %v %s", r.Host, r.State, r.Note)
-				}
-				f.failLocked(c.lock, "STUCK for %v: %s", limit, c.text)
-			}
-		})
-		if f.t.Failed() {
-			f.t.FailNow()
-		}
-		if c.text == "" {
-			return
+	ours, theirs := j.line(), other.line()
+	for i := range min(len(ours), len(theirs)) {
+		a, b := ours[i], theirs[i]
+		switch {
+		case a == b:
+		case a.takesSlots() && b.takesSlots():
+			return slices.ContainsFunc(a.grant.Slots, func(slot uint32) bool { return slices.Contains(b.grant.Slots, slot) })
+		default:
+			return i == 0 && !(a.request.Shared && b.request.Shared)
 		}
 	}
+	return false
 }
 
-// awaitJobs waits until done is true. That function runs with f.mu.
-func (f *fates) awaitJobs(limit time.Duration, what string, done func() bool) {
-	f.await(limit, func(map[*fateJob]*fsm.Hold) complaint {
-		if done() {
-			return complaint{}
-		}
-		return complaint{trialLock, what}
-	})
+func (j *fateJob) takesSlots() bool {
+	return j.request.Take > 0 || j.isInner() && j.lock == j.parent.lock
 }
-
-func (f *fates) hostsInTable() (records fsm.Hosts) {
-	_, leader := f.leading()
-	if leader != nil {
-		leader.server.replica.View(func(m *fsm.Machine) { records = m.Hosts() })
-	}
-	return records
-}
-
-// holdsInTable returns nil if no server leads.
-func (f *fates) holdsInTable() map[*fateJob]*fsm.Hold {
-	_, leader := f.leading()
-	if leader == nil {
-		return nil
-	}
-	_, table := leader.server.replica.Capture()
-	held := make(map[*fateJob]*fsm.Hold)
-	f.locked(func() {
-		for _, h := range table.Holds() {
-			held[f.processOf(h.Process).job] = h
-		}
-	})
-	return held
-}
-
-// holdsWhere waits for a leader, and returns its holds that meet a condition. That function runs with f.mu.
-func (f *fates) holdsWhere(condition func(*fateJob, *fsm.Hold) bool) (holds []*fsm.Hold) {
-	f.await(time.Minute, func(held map[*fateJob]*fsm.Hold) complaint {
-		for j, h := range held {
-			if condition(j, h) {
-				holds = append(holds, h)
-			}
-		}
-		return complaint{}
-	})
-	slices.SortFunc(holds, func(a, b *fsm.Hold) int { return int(a.Fence) - int(b.Fence) })
-	return holds
-}
-
-// stuckWaiter complains of a job that waits although no job has a right to its lock. It leaves out the
-// waiters on a silent host.
-func (f *fates) stuckWaiter(held map[*fateJob]*fsm.Hold, silent *fateHost, hasRight func(*fateJob) bool) complaint {
-	for _, w := range f.jobs {
-		if !w.waits() || w.host == silent || w.root().host == silent {
-			continue
-		}
-		obstacles, enough := 0, 1
-		if w.isPart() {
-			enough = fateSlots
-		}
-		for j := range held {
-			competes := j != w && j.lock == w.lock && (w.parent == nil || j.parent == w.parent)
-			if competes && hasRight(j) {
-				obstacles++
-			}
-		}
-		if obstacles < enough {
-			return complaint{w.lock, fmt.Sprintf("%s waits, but no job has a right to its lock", w)}
-		}
-	}
-	return complaint{}
-}
-
-// awaitMoves waits until the locks of a silent host have moved to their waiters, unless stays excuses that.
-func (f *fates) awaitMoves(limit time.Duration, silent *fateHost, stays func(*fateJob) bool) {
-	f.await(limit, func(held map[*fateJob]*fsm.Hold) complaint {
-		return f.stuckWaiter(held, silent, func(j *fateJob) bool {
-			if j.host == silent {
-				return stays(j)
-			}
-			return j.holds()
-		})
-	})
-}
-
-// awaitCalm waits until the last fault has no effects left. Each job then works, or waits for one that works.
-func (f *fates) awaitCalm() {
-	repaired := time.Now()
-	time.Sleep(5 * time.Second)
-	f.breakUnwitnessed()
-	f.await(6*f.term+2*f.notice(), func(held map[*fateJob]*fsm.Hold) complaint {
-		for _, h := range f.hosts {
-			if h.node != nil && h.node.pending.Leaderless() > 0 {
-				return complaint{text: fmt.Sprintf("%s has no leader", h)}
-			}
-		}
-		for _, j := range f.jobs {
-			switch h := held[j]; {
-			case !j.holds():
-			case h == nil:
-				return complaint{j.lock, fmt.Sprintf("%s has not noticed the loss of its lock", j)}
-			case h.Ending != nil && !j.endsInOrder(repaired):
-				return complaint{j.lock, fmt.Sprintf("%s has not followed the notice for its lock", j)}
-			case j.paused() || h.Contact != fsm.ContactFresh:
-				return complaint{j.lock, fmt.Sprintf("%s stays paused or late", j)}
-			}
-		}
-		return f.stuckWaiter(held, nil, (*fateJob).holds)
-	})
-}
-
-// endsInOrder reports whether a job has begun after a repair. If such a job is ending, the cause is its time limit
-// or its parent. With short jobs, some job nearly always is.
-func (j *fateJob) endsInOrder(repaired time.Time) bool { return j.began.After(repaired) }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"regexp"
 	"slices"
 	"syscall"
 	"time"
@@ -50,7 +51,7 @@ func (k *fateKernel) hasEnded(pid int32) bool {
 func (k *fateKernel) halt() {
 	for _, p := range k.processes {
 		if !p.dead || p.child != nil {
-			k.host.net.Kill(p.address())
+			p.resetConns()
 			for _, t := range p.ties {
 				t.reset()
 			}
@@ -60,8 +61,13 @@ func (k *fateKernel) halt() {
 	}
 }
 
-// processOf returns the process that the table names.
-func (f *fates) processOf(p fsm.Process) *fateProcess { return f.kernels[p.Boot].processes[p.PID] }
+// processOf returns the process that the table names, or nil.
+func (f *fates) processOf(p fsm.Process) *fateProcess {
+	if k := f.kernels[p.Boot]; k != nil {
+		return k.processes[p.PID]
+	}
+	return nil
+}
 
 func (k *fateKernel) open(dead func(pidprobe.Process), _ func(error)) (Processes, error) {
 	k.host.locked(func() { k.report, k.watched = dead, map[int32]pidprobe.Process{} })
@@ -101,11 +107,13 @@ type fateProcess struct {
 	stopped   chan struct{} // nil while it runs; closed when it continues
 	dead      bool
 	conns     []net.Conn
-	noSockets bool // it can open no further connection
+	dials     int
+	stops     int // how many faults have stopped it
+	resumed   time.Time
+	noSockets int // how many faults keep it from opening a connection
 
 	ties          []*fateTie
 	estate, child *fateGeneration // what a new child would inherit, and what its living child has; either may be nil
-	atTurn        func()          // if not nil, it runs with f.mu whenever the process uses the kernel
 }
 
 // spawn needs f.mu. Its pids are above those of real processes, which a node would find in /proc.
@@ -123,8 +131,12 @@ func (p *fateProcess) address() string {
 func (p *fateProcess) awaitTurn() {
 	var stopped chan struct{}
 	p.kernel.host.locked(func() {
-		if p.atTurn != nil {
-			p.atTurn()
+		switch j := p.job; {
+		case !p.runs():
+		case j.granted && j.began.IsZero():
+			j.pass("call", "starting")
+		default:
+			j.pass("call")
 		}
 		stopped = p.stopped
 	})
@@ -136,17 +148,33 @@ func (p *fateProcess) awaitTurn() {
 	}
 }
 
-// stop is SIGSTOP. Like resume and exit, it needs f.mu.
-func (p *fateProcess) stop() {
-	if p.stopped == nil {
+// stop is SIGSTOP. Like exit, it needs f.mu, and accepts a nil process.
+func (p *fateProcess) stop() (resume func()) {
+	if !p.lives() {
+		return func() {}
+	}
+	p.stops++
+	if p.stops == 1 {
 		p.stopped = make(chan struct{})
+	}
+	return func() {
+		p.stops--
+		if p.stops == 0 {
+			close(p.stopped)
+			p.stopped, p.resumed = nil, time.Now()
+		}
 	}
 }
 
-func (p *fateProcess) resume() {
-	if p.stopped != nil && !p.dead {
-		close(p.stopped)
-		p.stopped = nil
+func (p *fateProcess) stands() bool { return p.lives() && !p.runs() }
+
+func (p *fateProcess) stoodSince(t time.Time) bool {
+	return p.stands() || p != nil && p.resumed.After(t)
+}
+
+func (p *fateProcess) resetConns() {
+	for _, c := range p.conns {
+		p.kernel.host.net.Kill(c.LocalAddr().String())
 	}
 }
 
@@ -163,8 +191,8 @@ func (p *fateProcess) exit() {
 	}
 	p.stop()
 	p.dead = true
-	if p.pid%2 == 0 { // as with unread input
-		p.kernel.host.net.Kill(p.address())
+	if p.job.plan.dice%2 == 0 { // as with unread input
+		p.resetConns()
 	}
 	for _, c := range p.conns {
 		_ = c.Close()
@@ -214,27 +242,30 @@ func (h *fateHost) serverAt(server string) *fateHost {
 }
 
 func (p *fateProcess) dial(ctx context.Context, server string) (net.Conn, error) {
-	refused := false
-	p.do(func() { refused = p.noSockets })
+	h, from, refused := p.kernel.host, "", false
+	anchor, _ := ctx.Value(anchorKey{}).(*fateAnchor)
+	p.do(func() {
+		if anchor != nil && h.node != nil { // a real server would name the ports of that node
+			server = fateSocket
+		}
+		p.dials++
+		from, refused = fmt.Sprint(p.address(), "-", p.dials), p.noSockets > 0 && h.ctx.Err() == nil
+	})
 	if refused {
 		return nil, syscall.EMFILE
-	}
-	h, from := p.kernel.host, p.address()
-	anchor, _ := ctx.Value(anchorKey{}).(*fateAnchor)
-	if anchor != nil {
-		from += "-anchor" // the end of the process must not reset it
 	}
 	c, err := h.net.Dial(ctx, from, simPort(h.serverAt(server).name))
 	if err != nil {
 		return nil, err
 	}
+	var node *simNode
 	h.locked(func() {
-		p.conns = append(p.conns, c)
+		p.conns, node = append(p.conns, c), h.node
 		if p.dead && h.ctx.Err() == nil {
 			_ = c.Close()
 		}
 	})
-	return &fateConn{Conn: c, process: p, anchor: anchor}, nil
+	return &fateConn{Conn: c, process: p, anchor: anchor, node: node}, nil
 }
 
 // fateConn is a connection that blocks while its process is stopped.
@@ -242,6 +273,7 @@ type fateConn struct {
 	net.Conn
 	process *fateProcess
 	anchor  *fateAnchor // nil unless the connection may become one
+	node    *simNode    // of its own host, when it was opened
 	copied  bool        // it has become the anchor, so Close leaves it open
 }
 
@@ -252,8 +284,20 @@ func (c *fateConn) Read(b []byte) (int, error) {
 	return c.Conn.Read(b)
 }
 
+var verbOfMessage = regexp.MustCompile(`(?m)^[A-Z_]+`)
+
 func (c *fateConn) Write(b []byte) (int, error) {
-	c.process.awaitTurn()
+	p, verb := c.process, string(verbOfMessage.Find(b))
+	p.do(func() {
+		p.job.lastConn = c.Conn
+		p.job.pass("before-message", "before-"+verb)
+	})
+	p.awaitTurn()
+	defer p.kernel.host.locked(func() {
+		j := p.job
+		j.releases = j.releases || verb == "UNLOCK" && !j.began.IsZero()
+		j.pass("after-message", "after-"+verb)
+	})
 	return c.Conn.Write(b)
 }
 
@@ -269,8 +313,11 @@ func (c *fateConn) Close() error {
 type fateAnchor struct {
 	net.Conn
 	owner     *fateProcess // nil when that process has closed its copy
-	inherited bool         // the processes of the command have copies
+	node      *simNode
+	inherited bool // the processes of the command have copies
 }
+
+func (a *fateAnchor) isWatched() bool { return a.node != nil && !latch(a.node.dead).isSet() }
 
 // anchorKey marks the context of a request for an anchor. Its value is the *fateAnchor.
 type anchorKey struct{}
@@ -278,9 +325,8 @@ type anchorKey struct{}
 // File is the client's dup(2) for an anchor.
 func (c *fateConn) File() (*os.File, error) {
 	p := c.process
-	p.awaitTurn()
-	p.kernel.host.locked(func() {
-		c.copied, c.anchor.Conn, c.anchor.owner = true, c.Conn, p
+	p.do(func() {
+		c.copied, c.anchor.Conn, c.anchor.owner, c.anchor.node = true, c.Conn, p, c.node
 		p.conns = slices.DeleteFunc(p.conns, func(other net.Conn) bool { return other == c.Conn })
 		p.job.anchors = append(p.job.anchors, c.anchor)
 	})

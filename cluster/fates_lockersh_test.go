@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"syscall"
 	"time"
@@ -10,47 +9,41 @@ import (
 	"github.com/lockerd/lockerd/internal/ctxtime"
 	"github.com/lockerd/lockerd/internal/herd"
 	"github.com/lockerd/lockerd/internal/herd/herdtest"
-	"github.com/lockerd/lockerd/internal/holder"
 	"github.com/lockerd/lockerd/internal/keep"
+	"github.com/lockerd/lockerd/transport"
 )
 
 // This file has the two processes that run package keep for a command: lockersh and its shepherd.
 
-func (j *fateJob) holderTerms() holder.Terms {
-	t := holder.Terms{Grace: j.grace(), LostSignal: syscall.SIGTERM, WaitAll: j.waitAll}
-	t.Flushes = j.filer != nil
-	if j.lease {
-		t.Lease = j.host.term
-	}
-	if j.failover {
-		t.Failover = cmp.Or(j.ownTerm, j.host.term)
-	}
-	if j.saves {
-		t.Checkpoints = holder.Checkpoints{Restores: true, SavedStatus: savedStatus}
-	}
-	return t
-}
-
 // holdOptions returns the options with which one of the job's processes renews the hold.
 func (j *fateJob) holdOptions(p *fateProcess) client.Options {
 	named := j.shepherd
-	if j.beside {
+	if j.library {
 		named = j.wrapper
 	}
-	t, o := j.holderTerms(), client.Options{Simulated: p.client(named)}
-	o.Hosts, o.Locks, o.User = j.host.servers(), []string{j.lock}, j.id
-	o.Autounlock, o.HoldLimit = true, client.NoLimit
-	o.Lease, o.Failover, o.Notice = t.Lease, t.Failover, holder.Notice(t.Grace)
-	if j.once {
-		o.Once = fateWindow
+	r := &j.request
+	return client.Options{
+		Simulated: p.client(named), Hosts: j.host.servers(), Locks: []string{j.lock}, User: j.id,
+		Autounlock: true, HoldLimit: r.HoldLimit, Lease: r.Lease, Failover: r.Failover, Notice: r.Notice, Once: r.Once,
 	}
-	if j.limited {
-		o.HoldLimit = j.limit()
+}
+
+// askOptions returns the options of the job's request.
+func (j *fateJob) askOptions(p *fateProcess) client.Options {
+	o, own := j.request, j.holdOptions(p)
+	o.Simulated, o.Hosts, o.Locks, o.User, o.Record = own.Simulated, own.Hosts, own.Locks, own.User, j.parent == nil
+	switch parent := j.parent; {
+	case parent == nil:
+	case !j.isInner():
+		o.Ticket = parent.ticket
+	case j.takesSlots():
+		o.Divide, o.Take = parent.grant.Fence, 1
+		fallthrough
+	default:
+		o.Inside = []transport.Outer{{Fence: parent.grant.Fence, ID: parent.grant.ID}}
 	}
 	return o
 }
-
-func (j *fateJob) limit() time.Duration { return 2 * j.host.term }
 
 // do is a system call of the process. The function g runs with f.mu.
 func (p *fateProcess) do(g func()) {
@@ -65,12 +58,12 @@ func (p *fateProcess) do(g func()) {
 	}
 }
 
-// startGuests needs f.mu.
-func (j *fateJob) startGuests() {
-	f := j.host.fates
-	for i := 0; j.guest != nil && i <= int(j.take); i++ {
-		if h := pickOne(j.rng, f.jobHosts); h.mayStartJobs() {
-			f.newJob(j.guest, j.lock, h, j, j.rng).launch()
+// await is a system call that blocks until done is true, or until ctx ends.
+func (p *fateProcess) await(ctx context.Context, done func() bool) {
+	for isDone := false; ctx.Err() == nil; _ = ctxtime.Sleep(ctx, tick) {
+		p.do(func() { isDone = done() })
+		if isDone {
+			return
 		}
 	}
 }
@@ -92,9 +85,7 @@ func (j *fateJob) exit(p *fateProcess) {
 		w.events = append(w.events, herd.Order{Signal: syscall.SIGKILL})
 	case p == j.shepherd && w.tree != nil && !w.done():
 		w.tree.KillShepherd()
-		w.handle.alone.set()
 	case p == j.wrapper && w.will != nil:
-		j.endStandIn()
 		if !w.left {
 			w.events = append(w.events, herd.Survived{})
 		}
@@ -125,7 +116,7 @@ func (j *fateJob) runShepherd() error {
 	parts := h.Job()
 	var adoption keep.Adoption
 	h.process.do(func() {
-		j.host.noteLocked(j.lock, "the shepherd of %s adopts the hold", j)
+		j.host.note(j.lock, "the shepherd of %s adopts the hold", j)
 		adoption, j.work.handle = j.adoption(j.shepherd), h
 		if j.work.tree == nil {
 			parts.Processes = nil
@@ -135,12 +126,15 @@ func (j *fateJob) runShepherd() error {
 	return adoption.RunShepherd(j.host.ctx, parts, h.frontend)
 }
 
-// stopWrapper is SIGSTOP for lockersh alone. The shepherd then stands in for it. Like endStandIn, it needs f.mu.
-func (j *fateJob) stopWrapper() {
-	j.wrapper.stop()
+// settleStandIn lets the shepherd stand in while lockersh alone is stopped. It needs f.mu.
+func (j *fateJob) settleStandIn() {
 	w, f := &j.work, j.host.fates
-	bothLive := j.wrapper.lives() && j.shepherd.lives()
-	if !j.failover || !bothLive || w.tree == nil || w.will == nil {
+	needed := j.failover && j.wrapper.stands() && w.tree != nil && w.will != nil
+	if !needed && w.stopStandIn != nil {
+		w.stopStandIn()
+		w.stopStandIn = nil
+	}
+	if !needed || w.stopStandIn != nil || !j.shepherd.runs() || f.ctx.Err() != nil {
 		return
 	}
 	ctx, cancel := context.WithCancel(f.ctx)
@@ -150,11 +144,4 @@ func (j *fateJob) stopWrapper() {
 		_ = ctxtime.Sleep(ctx, 500*time.Millisecond) // the shepherd has to notice the stop
 		adoption.StandIn(ctx, parts)
 	})
-}
-
-func (j *fateJob) endStandIn() {
-	if w := &j.work; w.stopStandIn != nil {
-		w.stopStandIn()
-		w.stopStandIn = nil
-	}
 }

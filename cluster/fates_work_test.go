@@ -9,38 +9,36 @@ import (
 	"github.com/lockerd/lockerd/internal/herd"
 	"github.com/lockerd/lockerd/internal/herd/herdtest"
 	"github.com/lockerd/lockerd/internal/holder"
-	"github.com/lockerd/lockerd/internal/holdtime"
 )
 
 // This file is the model of package job. It gives the events of a process tree to the real herd, and the herd's
 // progress to the holder. Everything here needs f.mu.
 
 // A shape says which processes a command has.
-type shape string
-
 const (
-	singleShape shape = "single" // one process, which dies of SIGTERM
-	makeShape   shape = "make"   // the command has a child that needs some time to clean up
-	trapShape   shape = "trap"   // the command exits with 0 at SIGTERM, and leaves a child that ignores that signal
-	daemonShape shape = "daemon" // the command starts a daemon that ignores SIGTERM
-	sudoShape   shape = "sudo"   // the command passes SIGTERM on to a child that nobody else may signal
-	dockerShape shape = "docker" // the command waits for a container
+	singleShape = "single" // one process, which dies of SIGTERM
+	makeShape   = "make"   // the command has a child that needs some time to clean up
+	trapShape   = "trap"   // the command exits with 0 at SIGTERM, and leaves a child that ignores that signal
+	daemonShape = "daemon" // the command starts a daemon that ignores SIGTERM
+	sudoShape   = "sudo"   // the command passes SIGTERM on to a child that nobody else may signal
+	dockerShape = "docker" // the command waits for a container
 )
 
-var commonShapes = []shape{singleShape, makeShape, trapShape, daemonShape}
+// fateShapes lacks dockerShape, which follows from an option.
+var fateShapes = []string{singleShape, makeShape, trapShape, daemonShape, sudoShape}
 
 // fateWork is the command of a lockersh, with all that it starts.
 type fateWork struct {
-	shape      shape
+	shape      string
 	tree       *herdtest.Host // nil before the start
 	habits     map[int]*habit // by pid
 	container  *fateContainer // nil without a relay
 	deadline   holder.Extension
 	relayUntil time.Duration // the deadline of the container
-	extended   time.Time     // when the deadline last moved
-	pinAsked   bool          // a renewal has asked for a pin
-	atUnpin    func()        // if not nil, it runs once, before a renewal without a pin is sent
-	unpinDelay time.Duration // that renewal is sent so much later
+	writes     fateWrites
+
+	endedByItself  bool // the command has
+	pausedUnpinned bool // the present pause has begun without a confirmed pin of a process
 
 	events    []herd.Event // for a reaper that is stopped
 	timer     *time.Timer
@@ -62,37 +60,41 @@ type habit struct {
 	stopped bool          // by the user
 
 	excused bool // the manual says that it may outlast the lock
-	// unknown is set for a process that pins the job, until the cluster must have heard of it. If the
-	// contact is lost earlier, the manual allows an overlap.
-	unknown bool
 }
 
 // herdTerms are those that lockersh chooses by default.
 func (j *fateJob) herdTerms() herd.Terms {
-	t := herd.Terms{LostSignal: syscall.SIGTERM, Grace: j.grace(), Rest: herd.AwaitRest, Pause: j.failover, WaitAll: j.waitAll}
-	if j.lease || j.saves {
+	t := herd.Terms{LostSignal: syscall.SIGTERM, Grace: j.terms.Grace, Rest: herd.AwaitRest, Pause: j.failover, WaitAll: j.terms.WaitAll}
+	switch {
+	case j.saves, j.lease && !j.has("kill-rest"):
 		t.Rest = herd.KillRest
+	case j.has("kill-rest"):
+		t.Rest = herd.EndRest
 	}
 	return t
-}
-
-func (j *fateJob) grace() time.Duration {
-	if j.lease {
-		return min(j.host.grace, holdtime.Terms{Lease: j.host.term}.LeaseGrace())
-	}
-	return j.host.grace
 }
 
 // startCommand lets the job begin.
 func (j *fateJob) startCommand() {
 	w, now := &j.work, time.Now()
-	w.shape = j.shape
-	if w.shape == "" {
-		w.shape = pickOne(j.rng, commonShapes)
+	switch {
+	case j.has("docker"):
+		w.shape = dockerShape
+	case j.saves, j.isInner():
+		w.shape = singleShape
+	default:
+		w.shape = j.plan.shape
 	}
-	end, cleanup := now.Add(j.length()), between(j.rng, time.Millisecond, j.grace())
+	switch {
+	case j.has("files"):
+		w.writes.from = now
+	case j.has("writes"):
+		w.writes.from = now.Add(between(j.rng, 0, j.host.term))
+	}
+	end, cleanup := now.Add(j.plan.length), between(j.rng, time.Millisecond, j.terms.Grace)
 	command := &habit{born: now, endAt: end}
-	if j.saves && j.host.cannotRestore {
+	if j.saves && j.host.cannotRestore > 0 {
+		j.task.stoodAside = true
 		j.noRun, command.endAt, command.status = true, now, holder.StatusTempFail
 	}
 	w.habits = map[int]*habit{herdtest.Command: command}
@@ -109,7 +111,7 @@ func (j *fateJob) startCommand() {
 		w.habits[w.tree.LastPID] = &habit{born: now, endAt: end.Add(time.Second)}
 	case sudoShape:
 		command.cleanup = cleanup
-		w.fork(herdtest.Process{Process: herd.Process{Barred: true}}, habit{endAt: end, unknown: true})
+		w.fork(herdtest.Process{Process: herd.Process{Barred: true}}, habit{endAt: end})
 	case dockerShape:
 		command.endAt = now.Add(forever)
 		j.startRelay(end)
@@ -135,9 +137,7 @@ func (j *fateJob) noteAction(a herd.Action) {
 	}
 	j.host.judgeEnding(j, fmt.Sprint("gets ", herdtest.Describe(a)))
 	switch {
-	case a.Signal == syscall.SIGKILL:
-		h.excused = p.Barred && w.tree.Herd.Lost // it survives, and the lock moves anyway
-	case h.cleanup == 0 || h.told:
+	case a.Signal == syscall.SIGKILL, h.cleanup == 0, h.told:
 	case w.shape == sudoShape:
 		for _, each := range w.habits {
 			each.told, each.endAt = true, time.Now().Add(h.cleanup)
@@ -169,10 +169,7 @@ func (j *fateJob) extend(e holder.Extension) {
 	if e.Until < w.deadline.Until {
 		return
 	}
-	w.deadline, w.extended = e, time.Now()
-	for _, h := range w.habits {
-		h.unknown = h.unknown && !e.Pinned
-	}
+	w.deadline = e
 	j.update()
 }
 
@@ -188,6 +185,11 @@ func (w *fateWork) pins() bool {
 	return w.tree != nil && slices.ContainsFunc(w.tree.Tree(), herd.Process.Pins)
 }
 
+// isSpared reports whether a pause would harm the job, and its lock cannot move.
+func (w *fateWork) isSpared() bool {
+	return w.deadline.Pinned && w.hasProcess(func(p *herdtest.Process, _ *habit) bool { return p.Observed })
+}
+
 // settle does all that is due in the job, and sets the timer for the next step.
 func (j *fateJob) settle() {
 	w := &j.work
@@ -199,12 +201,19 @@ func (j *fateJob) settle() {
 	j.endProcessesWhenDue()
 	if j.reaper().runs() {
 		j.runHerd()
-		j.endProcessesWhenDue() // the end of a pause may have let them run
+	}
+	if j.stops == 0 {
+		w.continueAll()
+	}
+	j.endProcessesWhenDue() // the end of a pause may have let them run
+	if j.reaper().runs() {
 		w.tree.Wait(0)
 		j.reportProgress()
 	}
+	j.excuseLeftovers()
+	j.settleInnerCalls()
+	j.settleWrites()
 	j.ended = j.ended || !w.remains()
-	j.host.judgeWork(j)
 	j.setTimer()
 }
 
@@ -219,15 +228,26 @@ func (j *fateJob) endProcessesWhenDue() {
 			continue
 		}
 		w.tree.Exit(p, syscall.WaitStatus(h.status<<8))
-		if p.PID == herdtest.Command && w.shape != dockerShape {
-			j.finished = !h.told && h.status == 0
+		if p.PID == herdtest.Command {
+			j.finished, w.endedByItself = !h.told && h.status == 0, !h.told && h.status < 128 && !w.tree.Herd.Lost
+		}
+		if h.status == savedStatus {
+			w.killAll()
 		}
 	}
-	// A daemon keeps no lock after the command, unless the job has --wait-all, or the lock was lost before.
-	if w.shape == daemonShape && !j.waitAll && w.tree.Find(herdtest.Command) == nil && !w.tree.Herd.Lost {
-		daemon := w.habits[herdtest.Command+1]
-		if !daemon.excused {
-			daemon.excused, daemon.endAt = true, time.Now().Add(time.Second)
+}
+
+// excuseLeftovers finds the processes that keep no lock. They end a second later.
+func (j *fateJob) excuseLeftovers() {
+	w := &j.work
+	for _, p := range w.tree.All {
+		h, excuses := w.habits[p.PID], leftoverExcuses
+		if w.shape == daemonShape && p.PID == herdtest.Command+1 {
+			excuses = daemonExcuses
+		}
+		isNew := !h.excused && j.host.useExcuse(excuses, j, j.hold())
+		if isNew {
+			h.excused, h.endAt = true, time.Now().Add(time.Second)
 		}
 	}
 }
@@ -251,7 +271,8 @@ func (j *fateJob) runHerd() {
 		}
 	}
 	if paused := w.tree.Herd.Paused; paused != wasPaused {
-		j.host.noteLocked(j.lock, "%s is paused: %v", j, paused)
+		w.pausedUnpinned = !w.isSpared()
+		j.host.note(j.lock, "%s is paused: %v", j, paused)
 	}
 }
 
@@ -280,6 +301,9 @@ func (j *fateJob) reportProgress() {
 	awaitsRest := h.Rest == herd.AwaitRest && !h.Aborted || h.Stuck
 	if w.lingersAt.IsZero() && h.CutShort() && awaitsRest {
 		w.lingersAt = time.Now().Add(100 * time.Millisecond)
+	}
+	if k != nil && j.shepherd.dead {
+		k.alone.set()
 	}
 	if k == nil || k.done.isSet() {
 		return
@@ -319,6 +343,7 @@ func (j *fateJob) setTimer() {
 		consider(j.wrapper.kernel.timeOf(w.relayUntil))
 	}
 	consider(w.lingersAt)
+	consider(w.writes.from)
 	consider(j.wrapper.kernel.timeOf(w.deadline.Until))
 	switch {
 	case j.host.ctx.Err() != nil:
@@ -355,7 +380,7 @@ func (w *fateWork) remains() bool {
 }
 
 func (w *fateWork) runsInPart() bool {
-	return w.container.exists() && !w.container.paused || w.hasProcess(func(p *herdtest.Process, h *habit) bool { return p.Runs() && !h.unknown })
+	return w.container.exists() && !w.container.paused || w.hasProcess(func(p *herdtest.Process, _ *habit) bool { return p.Runs() })
 }
 
 func (w *fateWork) standsInPart() bool {

@@ -11,12 +11,12 @@ var mistakes = []mistake{
 	{
 		"clone-is-reboot", "a clone counts as a reboot",
 		"cluster/internal/evidence/reboot.go", ` || r.Cloned || c.running[r.BootID()]`, ` || c.running[r.BootID()]`,
-		simulation("clone", 1, "UNPROTECTED"),
+		simulation("lock agent clone cut time", 5, "UNPROTECTED"),
 	},
 	{
 		"silence-is-reboot", "a boot that stays away counts as ended without a successor",
 		"cluster/internal/evidence/reboot.go", "own || len(next) > 0 && stayedAway", "own || stayedAway",
-		simulation("cut", 1, "UNPROTECTED"),
+		simulation("lock agent cut", 1, "UNPROTECTED"),
 	},
 	{
 		"only-node-answers", "after the power switch, only an answer of the node counts",
@@ -26,19 +26,19 @@ var mistakes = []mistake{
 	{
 		"close-is-end", "a living program that has closed its ties counts as ended",
 		"internal/tie/verdict.go", "hasSpoken, mayYetSpeak := h.Quiet < s.ClosedAgo,", "hasSpoken, mayYetSpeak := false,",
-		simulation("closed-ties", 1, "KILLED"),
+		simulation("program desk close-ties stop-job time", 2, "KILLED|UNPROTECTED"),
 	},
 
 	// The table.
 	{
 		"short-failover", "a hold with a long failover time becomes late too early",
 		"fsm/failover.go", "h.Failover-min(h.Failover/2, h.lateTime())", "h.Failover-max(h.Failover/2, h.lateTime())",
-		simulation("cut", 8, "INCONSISTENT"),
+		simulation("failover desk cut 1m", 1, "INCONSISTENT"),
 	},
 	{
 		"break-without-pause", "a break waits for the notice, but not for the pause",
 		"fsm/notice.go", "min(max(paused, h.Notice), h.Notice+h.Failover)", "min(max(paused, h.Notice), h.Notice)",
-		simulation("operator", 10, "UNPROTECTED"),
+		simulation("failover desk break cut time 1m", 1, "UNPROTECTED"),
 	},
 	{
 		"request-shortens", "a request shortens the time of a late hold",
@@ -48,149 +48,154 @@ var mistakes = []mistake{
 	{
 		"equal-displaces", "a waiter displaces a holder of its own priority",
 		"fsm/displace.go", "h.Detail.Priority < a.Priority", "h.Detail.Priority <= a.Priority",
-		simulation("pool", 3, "KILLED"),
+		simulation("slots preemptible priority finish", 11, "KILLED"),
 	},
 	{
 		"restart-without-pin", "a restarted job can fail over before its lockersh has the hold",
 		"fsm/suspend.go", "updated.setPin(Pin{Turn: 1, Pinned: true}, pinnedByRestart)", "",
-		simulation("moved-job", 1, "UNPROTECTED"),
+		simulation("failover agent move", 1, "UNPROTECTED"),
 	},
 	{
 		"moved-stays-orphaned", "a moved hold stays orphaned",
 		"fsm/notice.go", "h.forgetDeath()", "",
-		simulation("late-move", 1, "UNPROTECTED"),
+		simulation("lock desk trap kill-shepherd", 19, "UNPROTECTED"),
 	},
 	{
 		"hang-up-stays", "a renewal does not cancel a hang-up",
 		"fsm/renew.go", "updated.setReturnBy(0)", "",
-		simulation("hang-up", 1, "UNPROTECTED"),
+		simulation("program desk hang-up", 1, "UNPROTECTED"),
 	},
 
 	// The holder.
 	{
 		"silent-relay-is-empty", "a silent relay counts as having no containers",
 		"internal/holder/relay.go", "report.Running = []string{all}", "",
-		simulation("silent-relay", 1, "UNPROTECTED"),
+		simulation("docker stop-relay kill-command", 3, "UNPROTECTED"),
 	},
 	{
 		"one-try-to-move", "a failed move to the decoy is not repeated",
 		"internal/holder/rest.go", "r.needsDecoy || r.moving", "r.needsDecoy",
-		simulation("failed-move", 1, "STUCK"),
+		simulation("connect-tries agent sudo no-sockets kill-shepherd time", 5, "STUCK"),
 	},
 	{
 		"pin-waits", "a new pin waits for the next renewal",
 		"client/watch.go", "!h.pinned.Load() && h.l.opts.pin().Pinned", "false",
-		simulation("new-pin", 1, "UNPROTECTED"),
+		simulation("long-failover call-sudo", 1, "UNPROTECTED"),
 	},
 	{
 		"term-from-answer", "a waiter counts its first term from the answer, and not from a renewal",
 		"internal/holdtime/holdtime.go", "(queued || answeredAfter > t.Term()/2)", "answeredAfter > t.Term()/2",
-		simulation("late-grant", 1, "UNPROTECTED"),
+		simulation("failover replace single stop-job starting entry", 4, "UNPROTECTED"),
 	},
 	{
 		"late-lease", "a program hears of the loss of its lease after its end",
 		"internal/holdtime/holdtime.go", "renewed + t.Lease - t.Lease/4", "renewed + t.Lease + t.Lease/4",
-		simulation("early-cut", 1, "UNPROTECTED"),
+		simulation("program lease cut", 1, "UNPROTECTED"),
 	},
 	{
 		"no-margin", "a job pauses only at the end of its failover time",
 		"internal/holder/deadline.go", "d.times.Deadline(termEnd - d.times.Term())", "termEnd",
-		simulation("early-cut", 1, "UNPROTECTED"),
+		simulation("failover cut", 1, "UNPROTECTED"),
 	},
 	{
 		"start-before-pin", "a job writes to its files before the cluster knows of the pin",
 		"internal/keep/writes.go", "err := l.ConfirmPin(asking)", "err := asking.Err()",
-		simulation("late-write", 1, "LATE WRITE"),
+		simulation("failover files cut", 1, "LATE WRITE"),
 	},
 	{
 		"start-after-pin-timeout", "a job starts after its pin has timed out",
 		"internal/keep/writes.go", "case err == nil:", "case err == nil, errors.Is(err, context.DeadlineExceeded):",
-		simulation("late-write", 1, "LATE WRITE"),
+		simulation("failover files cut starting", 1, "LATE WRITE"),
 	},
 	{
 		"renewal-forgets-writes", "a renewal forgets the writes",
 		"internal/keep/job.go", "if terms.WritesPin() {", "if false {",
-		simulation("late-write", 1, "LATE WRITE"),
+		simulation("failover files cut", 1, "LATE WRITE"),
 	},
 	{
 		"overtaken-renewal-unpins", "an overtaken renewal removes a pin",
 		"fsm/renew.go", "c.Pin.Turn > updated.Pin.Turn", "c.Pin.Turn > 0",
-		simulation("late-write", 1, "LATE WRITE"),
+		simulation("failover writes agent delay before-RENEW", 1, "LATE WRITE"),
 	},
 	{
 		"cancel-ends-flush", "a cancelled job gives up its flush",
 		"internal/holder/flushing.go", "s.leaving.at = cmp.Or(s.leaving.at, s.now+cancelledFlushTime)", "Flushed{}.apply(s)",
-		simulation("late-write", 4, "LATE WRITE"),
+		simulation("files hang-filer cancel time", 4, "LATE WRITE|writes are pending"),
 	},
 	{
 		"writes-not-bequeathed", "the shepherd is not told of the writes",
 		"internal/keep/driver.go", "d.job.setTerms(a.Terms)", "d.job.terms.set(a.Terms)",
-		simulation("late-write", 17, "LATE WRITE"),
+		simulation("failover writes agent trap kill-lockersh time", 1, "LATE WRITE"),
 	},
 	{
 		"pin-stays", "a job relies on a pin that it has taken back",
 		"internal/holder/deadline.go", "return !pinned", "return false",
-		simulation("debugger", 1, "UNPROTECTED"),
+		simulation("failover debugger", 1, "UNPROTECTED"),
 	},
 	{
 		"one-try-for-anchor", "lockersh asks a restarting node only once for a new anchor",
-		"internal/holder/anchor.go", "if s.anchor.closed {", "if false {",
-		simulation("killed-shepherd", 4, "UNPROTECTED"),
+		"internal/holder/anchor.go", "s.anchor.takeAt = s.now + anchorInterval", "",
+		simulation("lock agent restart-node", 1, "UNPROTECTED"),
+	},
+	{
+		"no-late-anchor", "a job that has started while its node was away never takes an anchor",
+		"internal/holder/anchor.go", "case e.ForNow:", "case false:",
+		simulation("lock agent restart-node", 1, "UNPROTECTED"),
 	},
 	{
 		"short-release", "the shepherd gives up a release that nothing can replace",
 		"internal/holder/releasing.go", "patience = LongReleaseTime", "patience = ReleaseTime",
-		simulation("end-during-cut", 1, "STUCK"),
+		simulation("lock desk cut before-UNLOCK", 3, "STUCK"),
 	},
 	{
 		"trouble-is-end", "a container counts as ended if its engine hangs",
 		"internal/holder/draining.go", "if len(e.Running) == 0 {", `if len(e.Running) == 0 || e.Trouble != "" {`,
-		simulation("hanging-engine", 1, "UNPROTECTED"),
+		simulation("docker hang-engine kill-command", 1, "UNPROTECTED"),
 	},
 	{
 		"loss-spares-containers", "a loss does not end a container that has outlasted its command",
 		"internal/holder/draining.go", "s.endContainers(s.terms.LostSignal)", "s.poll()",
-		simulation("lasting-container", 1, "UNPROTECTED"),
+		simulation("docker end-command break time", 1, "UNPROTECTED"),
 	},
 	{
 		"containers-given-up", "lockersh stops waiting for a container although its lock is not lost",
-		"internal/holder/draining.go", "s.result.Lost && waited >", "waited >",
-		simulation("hanging-engine", 1, "UNPROTECTED"),
+		"internal/holder/draining.go", "case survive && !s.awaitsSurvivors():", "case waited > s.terms.Grace+KillTime/2:",
+		simulation("docker end-command time", 1, "UNPROTECTED"),
 	},
 	{
 		"loss-spares-job", "a loss does not end the job",
 		"internal/holder/working.go", "true)\n\ts.do(EndJob{})", "true)",
-		simulation("break", 1, "UNPROTECTED"),
+		simulation("lock break", 1, "UNPROTECTED"),
 	},
 	{
 		"heir-without-anchor", "the shepherd takes no anchor after the end of lockersh",
 		"internal/holder/holder.go", "s.do(TakeAnchor{})", "",
-		simulation("killed-decoy", 1, "UNPROTECTED"),
+		simulation("lock agent trap kill-lockersh", 1, "UNPROTECTED"),
 	},
 	{
 		"no-decoy", "the hold goes on naming a process that was killed",
 		"internal/holder/rest.go", "r.needsDecoy, r.interval = true, 0", "r.interval = 0",
-		simulation("killed-shepherd", 1, "STUCK"),
+		simulation("lock agent trap kill-shepherd", 1, "STUCK"),
 	},
 	{
 		"release-not-left", "lockersh does not leave a failed release to the shepherd",
 		"internal/holder/releasing.go", "outcome == Unconfirmed && shepherdMustRetry", "outcome == AlreadyLost && shepherdMustRetry",
-		simulation("end-during-cut", 1, "STUCK"),
+		simulation("lock desk cut before-UNLOCK", 3, "STUCK"),
 	},
 	{
 		"pause-kills", "a late job with failover is killed, and not paused",
 		"internal/herd/pause.go", "wanted && s.late && !s.Pause", "wanted && s.late",
-		simulation("servers-down", 1, "KILLED"),
+		simulation("failover servers-down", 1, "KILLED"),
 	},
 	{
 		"spared-without-pin", "a late job is spared without a confirmed pin",
 		"internal/herd/pause.go", "s.view.PinConfirmed() && ", "",
-		simulation("debugger", 1, "UNPROTECTED"),
+		simulation("failover single debugger cut time", 13, "UNPROTECTED"),
 	},
 	{
 		"lost-job-is-over", "a job that has lost its lock is over with its command",
 		"internal/herd/herd.go", "h.doomed() || h.WaitAll", "h.WaitAll",
-		simulation("break", 1, "UNPROTECTED"),
+		simulation("lock trap break", 1, "UNPROTECTED"),
 	},
 	{
 		"grace-in-pause", "a paused job is continued to hear of its loss",
@@ -202,37 +207,37 @@ var mistakes = []mistake{
 	{
 		"start-before-deadline", "a command starts before it has a deadline",
 		"internal/keep/call.go", "granted(l.Grant().Since)", "",
-		simulation("early-cut", 1, "UNPROTECTED"),
+		simulation("failover cut", 3, "UNPROTECTED"),
 	},
 	{
 		"finished-goes-on", "a job that has finished while it gave way asks again",
 		"internal/holder/again.go", " && !f.Runner.Finished", "",
-		simulation("end-giving-way", 1, "RAN AGAIN"),
+		simulation("checkpoint failover drain", 3, "RAN AGAIN"),
 	},
 	{
 		"success-not-left", "the success of a job with --once-retry is lost in an outage",
 		"internal/holder/terms.go", "!anchored || retries", "!anchored",
-		simulation("once-retry", 1, "RAN AGAIN"),
+		simulation("once-retry agent servers-down restart-node before-UNLOCK", 1, "RAN AGAIN"),
 	},
 	{
 		"repeat-is-new", "a repeated request counts as the newest",
 		"internal/keep/call.go", "o.Continue(s.last)", "",
-		simulation("no-tasks-rival", 1, "RAN AGAIN"),
+		simulation("newest no-tasks starting", 3, "RAN AGAIN|NOT RUN"),
 	},
 	{
 		"replaced-by-itself", "a job takes its own earlier request for a newer one",
 		"client/continue.go", "!own || ", "own || ",
-		simulation("no-tasks-rival", 1, "NOT RUN"),
+		simulation("newest no-tasks starting", 2, "NOT RUN"),
 	},
 	{
 		"unused-grant-counts", "a grant that was given back counts as the run of --once",
 		"internal/keep/hold.go", "err = l.Undo(ctx)", "err = l.Unlock(ctx)",
-		simulation("no-tasks-rival", 1, "NOT RUN"),
+		simulation("once no-tasks starting", 1, "NOT RUN"),
 	},
 	{
 		"no-gathering", "jobs return from a shortage of tasks in any order",
 		"internal/holder/again.go", "next.Gather = gatherTime", "",
-		simulation("no-tasks", 1, "OVERTAKEN"),
+		simulation("lock desk no-tasks before-UNLOCK", 4, "OVERTAKEN"),
 	},
 
 	// The replacement of servers.

@@ -19,7 +19,7 @@ type mistake struct {
 	noticedBy      check
 }
 
-// A check is a test that must fail, with the verdict in its output. Any other failure does not count.
+// A check is a test that must fail, with a match of the verdict in its output. Any other failure does not count.
 type check struct {
 	pkg, test, verdict string
 	env                []string
@@ -27,11 +27,14 @@ type check struct {
 
 // spareSeeds is how many seeds may follow a remembered one. A seed does not fix the order of goroutines, and a change
 // of the simulation gives it another story.
-const spareSeeds = 40
+const spareSeeds = 100
 
-// simulation is the simulation of fates with one kind of fault. It has failed at this seed.
-func simulation(fault string, seed int, verdict string) check {
-	env := []string{"LOCKERD_SIM_FAULT=" + fault, fmt.Sprint("LOCKERD_SIM_SEED=", seed), fmt.Sprint("LOCKERD_SIM_SEEDS=", 1+spareSeeds)}
+// simulation is the simulation of fates, which has failed at this seed. The focus names the options, faults and other
+// words that the generator may draw, so that few seeds are needed.
+func simulation(focus string, seed int, verdict string) check {
+	env := []string{
+		"LOCKERD_SIM_FOCUS=" + focus, "LOCKERD_SIM_SHORTEN=no", fmt.Sprint("LOCKERD_SIM_SEED=", seed), fmt.Sprint("LOCKERD_SIM_SEEDS=", 1+spareSeeds),
+	}
 	return check{"./cluster", "TestSimulatedFates", verdict, env}
 }
 
@@ -60,7 +63,7 @@ func TestMistakesAreNoticed(t *testing.T) {
 		t.Run(m.name, func(t *testing.T) {
 			t.Parallel()
 			out := tests.run(t, m, m.noticedBy)
-			if !strings.Contains(out, m.noticedBy.verdict) {
+			if !regexp.MustCompile(m.noticedBy.verdict).MatchString(out) {
 				t.Errorf("%s, but %s %v does not say %q:\n%s", m.about, m.noticedBy.test, m.noticedBy.env, m.noticedBy.verdict, out)
 			}
 			t.Log(cmp.Or(failureLine.FindString(out), m.noticedBy.test))
@@ -68,14 +71,15 @@ func TestMistakesAreNoticed(t *testing.T) {
 	}
 }
 
-// failureLine matches the first line of a failed simulation. Its groups are the seed, the fault and the verdict.
-var failureLine = regexp.MustCompile(`LOCKERD_SIM_SEED=(\d+), fault ([\w-]+): ([A-Z]+(?: [A-Z]+\b)*).*`)
+// failureLine matches the first line of a failed simulation. Its groups are the seed and the verdict.
+var failureLine = regexp.MustCompile(`LOCKERD_SIM_SEED=(\d+): ([A-Z]+(?: [A-Z]+\b)*).*`)
 
 var (
 	tryFile  = flag.String("file", "", "for TestTry: the file of a new mistake, relative to the module")
 	tryOld   = flag.String("old", "", "for TestTry: the text to replace")
 	tryNew   = flag.String("new", "", "for TestTry: its replacement")
-	trySeeds = flag.Int("seeds", 60, "for TestTry: the number of seeds")
+	tryFocus = flag.String("focus", "", "for TestTry: the value of LOCKERD_SIM_FOCUS")
+	trySeeds = flag.Int("seeds", 600, "for TestTry: the number of seeds")
 )
 
 // TestTry passes if the simulation or the search notices the mistake of the flags. It prints the check for the list.
@@ -85,16 +89,13 @@ func TestTry(t *testing.T) {
 	}
 	m := mistake{name: "new", about: "from the flags", file: *tryFile, old: *tryOld, new: *tryNew}
 	allFaults, allOrders := simulation("", 1, ""), search("")
-	allFaults.env = []string{fmt.Sprint("LOCKERD_SIM_SEEDS=", *trySeeds)}
+	allFaults.env = []string{"LOCKERD_SIM_FOCUS=" + *tryFocus, fmt.Sprint("LOCKERD_SIM_SEEDS=", *trySeeds)}
 	tests := build(t, []mistake{m}, allFaults.pkg, allOrders.pkg)
 
 	out := tests.run(t, m, allFaults)
 	if failure := failureLine.FindStringSubmatch(out); failure != nil {
 		t.Logf("the simulation notices it:\n%s", out)
-		alone := failureLine.FindStringSubmatch(tests.run(t, m, simulation(failure[2], 1, "")))
-		if alone != nil {
-			t.Logf("for the list: simulation(%q, %s, %q)", alone[2], alone[1], alone[3])
-		}
+		t.Logf("for the list: simulation(%q, %s, %q)", *tryFocus, failure[1], failure[2])
 		return
 	}
 	if !strings.HasPrefix(out, "PASS") {

@@ -1,0 +1,221 @@
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/herd/herdtest"
+)
+
+// An excuse is a sentence of the manual that makes an exception from a promise. Everything here needs f.mu.
+type excuse struct {
+	page, words string
+	applies     func(*fateJob, *holdFate) bool
+}
+
+func (e excuse) String() string { return fmt.Sprintf("%s: %q", e.page, e.words) }
+
+const guarantees = "reference/guarantees.md"
+
+// overlapExcuses let work go on after the end of its hold.
+var overlapExcuses = []excuse{
+	{guarantees, "a process may survive KILL", func(j *fateJob, h *holdFate) bool {
+		return h.endedBy(fsm.CauseBroken, fsm.CauseLimit, fsm.CauseLease) && j.onlySurvivorsRun()
+	}},
+	{guarantees, "The job calls sudo after it has lost contact, or up to 3 s before", func(j *fateJob, h *holdFate) bool {
+		untold := j.work.hasProcess(func(p *herdtest.Process, habit *habit) bool {
+			return p.Barred && j.task.hindered.between(habit.born.Add(-reconnectTime), habit.born.Add(pinTime)) > 0
+		})
+		return j.failover && !h.Pin.Pinned && untold && j.onlySurvivorsRun() && h.endedInSilence()
+	}},
+	{guarantees, "lockersh cannot run at the deadline of a failover or a lease", func(j *fateJob, h *holdFate) bool {
+		return (j.lease || j.failover && !h.Pin.Pinned) && h.endedInSilence() && (j.reaper().stands() || j.work.container.isSilent())
+	}},
+	{guarantees, "or is cut off and misses the notice", func(j *fateJob, h *holdFate) bool {
+		hasNotice := h.endedBy(fsm.CauseBroken, fsm.CauseLimit, fsm.CauseLease) || h.endedBy(fsm.CauseReplaced) && !j.request.Awaited
+		missed := j.hinderedSince(h.lost)
+		if h.endedBy(fsm.CauseLease) { // its own clock tells it
+			missed = j.wrapper.stoodSince(h.renewed) || j.shepherd.stoodSince(h.renewed) || j.wrapper.dead
+		}
+		return j.library && hasNotice && missed
+	}},
+	{guarantees, "A job without failover is broken or reaches its time limit, while lockersh is stopped or cut off", func(j *fateJob, h *holdFate) bool {
+		cannotPause := !j.failover || h.Pin.Pinned
+		return !j.library && cannotPause && h.endedBy(fsm.CauseBroken, fsm.CauseLimit) && j.hinderedSince(h.lost)
+	}},
+	{guarantees, "of a program with a client library keep its lock after its death", func(j *fateJob, h *holdFate) bool {
+		return j.library && j.wrapper.dead && (!j.wrapper.childIsTied() && hasNode(j) || j.wrapper.tiesStolen())
+	}},
+	{"design/jobs.md", "a close counts only if no ping has followed it for 14 seconds", func(j *fateJob, h *holdFate) bool {
+		return h.reportedDead && j.wrapper.tiesStolen() && j.task.hindered.inLast(settleTime) > fateGrace
+	}},
+	{"guides/hosts.md", "If it is only cut off, its jobs without a failover time run beside the next ones", func(j *fateJob, h *holdFate) bool {
+		return h.forgotten && (!j.failover || h.Pin.Pinned)
+	}},
+	bothKilled, lateMove, cloneIsReboot,
+}
+
+var (
+	bothKilled = excuse{guarantees, "are both gone, and the last of them was killed", func(j *fateJob, h *holdFate) bool {
+		anchored := slices.ContainsFunc(j.anchors, (*fateAnchor).isWatched) && h.reportedDead
+		stranded := j.work.container.exists() && (h.Stranded() || h.Details().Outside != "" && h.reportedDead) && !h.endedBy(fsm.CauseBroken, fsm.CauseLimit, fsm.CauseLease)
+		return !j.library && j.reaper() == nil && j.reaperKilled && !anchored && !stranded
+	}}
+	lateMove = excuse{"design/lock-table.md", "so there the table waits two seconds after the report of the death", func(j *fateJob, h *holdFate) bool {
+		namesDead := h.reportedDead && j.host.processOf(h.Process).dead
+		return !j.library && namesDead && h.Orphaned() != nil && j.hinderedSince(h.lost.Add(-2*time.Second))
+	}}
+	cloneIsReboot = excuse{"design/hosts.md", "A clone counts as a reboot if it starts while its original is silent", func(j *fateJob, h *holdFate) bool {
+		c := j.host.clone
+		if c == nil || c.cards != j.host.cards || !h.reportedDead {
+			return false
+		}
+		met := slices.MaxFunc([]time.Time{c.booted, j.host.booted}, time.Time.Compare)
+		return j.host.hindered.between(met.Add(-reconnectTime), met.Add(3*time.Second)) > 0
+	}}
+)
+
+// writeExcuses let a write be pending after the end of its hold.
+var writeExcuses = []excuse{
+	{guarantees, "The job or its site has [accepted that risk]", func(j *fateJob, h *holdFate) bool {
+		return (j.lease || j.failover && j.terms.AcceptsLateWrites) && h.endedInSilence()
+	}},
+	{guarantees, "lockersh has not seen its file before the contact was lost", func(j *fateJob, h *holdFate) bool {
+		return !j.has("files") && !h.pinnedByWrites && j.failover && h.endedInSilence()
+	}},
+	{guarantees, "The hold is broken or reaches its time limit, or the host is forgotten", func(_ *fateJob, h *holdFate) bool {
+		return (h.forgotten || h.endedBy(fsm.CauseBroken, fsm.CauseLimit)) && !h.released
+	}},
+	bothKilled, lateMove, cloneIsReboot,
+}
+
+// lossExcuses let the cluster take the lock from a job that has work left.
+var lossExcuses = []excuse{
+	{guarantees, "The holder is silent, and another job wants the lock", func(j *fateJob, h *holdFate) bool {
+		return h.cause == fsm.CauseFailover && j.failover && j.wasSilentForTerm() && !j.deservesMoreTime()
+	}},
+	{guarantees, "The lease or the [time limit](#time-limits) runs out", func(j *fateJob, h *holdFate) bool {
+		return h.cause == fsm.CauseLease && j.mayLoseLease() || h.cause == fsm.CauseLimit && j.hasReachedLimit()
+	}},
+	{guarantees, "A user [breaks the lock]", func(_ *fateJob, h *holdFate) bool { return h.cause == fsm.CauseBroken && h.broken }},
+	{guarantees, "[newer job replaces]", func(j *fateJob, h *holdFate) bool {
+		return h.cause == fsm.CauseReplaced && j.request.Replace && j.hasRival(func(r *fateJob) bool { return r.request.Replace && !r.isOlderThan(j) })
+	}},
+	{guarantees, "The job or reservation of a ticket ends", func(j *fateJob, _ *holdFate) bool { return j.hasLostParent() }},
+	{guarantees, "The host is [forgotten or switched off]", func(j *fateJob, h *holdFate) bool {
+		return h.forgotten && j.host.silent.inLast(settleTime) > time.Second
+	}},
+	{"reference/lockersh.md", "to a higher priority after this time", func(j *fateJob, h *holdFate) bool {
+		isUrgent := func(r *fateJob) bool { return r.request.Priority > j.request.Priority }
+		return h.cause == fsm.CausePreempted && j.has("preemptible") && j.hasHeldFor(fateMinRun) && j.hasRival(isUrgent)
+	}},
+	{"reference/lockersh.md", "and to `lockctl drain --move`", func(j *fateJob, h *holdFate) bool {
+		return h.cause == fsm.CauseDrained && (j.has("preemptible") || j.saves) && j.host.drained
+	}},
+}
+
+// leftoverExcuses let a process outlast its job.
+var leftoverExcuses = []excuse{
+	{guarantees, "A command that ends by itself releases the lock", func(j *fateJob, _ *holdFate) bool {
+		return j.work.endedByItself && !j.terms.WaitAll && j.work.done()
+	}},
+}
+
+var daemonExcuses = []excuse{
+	{guarantees, "A daemon, such as ssh-agent, does not keep the lock", func(j *fateJob, _ *holdFate) bool {
+		return !j.terms.WaitAll && !commandLives(j) && !j.work.tree.Herd.Lost
+	}},
+}
+
+// stayExcuses let a hold outlast its job, if lockctl why gives the reason.
+var stayExcuses = []excuse{
+	{"guides/hosts.md", "tells the cluster that a host is down", func(j *fateJob, _ *holdFate) bool {
+		rebootUnseen := j.host.kernel != j.wrapper.kernel && (!hasNode(j) || j.host.clone != nil)
+		return j.host.kernel == nil || rebootUnseen
+	}},
+	{guarantees, "On a host without a node, the lock stays held instead", func(j *fateJob, h *holdFate) bool {
+		couldRelease := !j.reaperKilled && !j.shepherdKilled && !j.beside && !j.began.IsZero() && h == j.hold() || j.undisturbed()
+		return !hasNode(j) && !j.host.hasPidstatd() && !j.has("program") && !couldRelease
+	}},
+	{"reference/libraries.md", "In these cases, the lock of an ended program stays held", func(j *fateJob, _ *holdFate) bool {
+		return j.has("program") && !hasNode(j) && !j.wrapper.endWasSeen()
+	}},
+	{"design/containers.md", "If the relay was killed too, the hold is *stranded*", func(j *fateJob, h *holdFate) bool {
+		return h.Stranded() && j.cutShort
+	}},
+}
+
+func allExcuses() []excuse {
+	all := slices.Concat(overlapExcuses, writeExcuses, lossExcuses, leftoverExcuses, daemonExcuses, stayExcuses)
+	slices.SortFunc(all, func(a, b excuse) int { return cmp.Compare(a.String(), b.String()) })
+	return slices.CompactFunc(all, func(a, b excuse) bool { return a.words == b.words })
+}
+
+// useExcuse counts the first excuse that applies, and reports whether there is one.
+func (f *fates) useExcuse(list []excuse, j *fateJob, h *holdFate) bool {
+	i := slices.IndexFunc(list, func(e excuse) bool { return e.applies(j, h) })
+	if i >= 0 {
+		f.reached[list[i].String()] = true
+	}
+	return i >= 0
+}
+
+// onlySurvivorsRun reports whether no signal of lockersh can stop the work that still runs.
+func (j *fateJob) onlySurvivorsRun() bool {
+	c := j.work.container
+	stoppable := j.work.hasProcess(func(p *herdtest.Process, _ *habit) bool { return p.Runs() && !p.Barred })
+	return !j.library && !stoppable && (!c.exists() || c.paused || j.engineTrouble())
+}
+
+// wasSilentForTerm allows for the age of the last renewal, and for the time to reconnect.
+func (j *fateJob) wasSilentForTerm() bool {
+	term := j.terms.Failover
+	return j.task.silent.inLast(reconnectTime) > 0 && j.task.silent.inLast(2*term) >= term*3/4-reconnectTime
+}
+
+// deservesMoreTime reports whether each waiter has only just come, or has just returned from the same outage.
+func (j *fateJob) deservesMoreTime() bool {
+	renewed, term := j.hold().renewed, j.terms.Failover
+	return j.parent == nil && !j.hasRival(func(r *fateJob) bool {
+		isNew := time.Since(r.task.asked) < 2500*time.Millisecond
+		wasAway := r.task.asked.Before(renewed) && r.task.cutOff.since(renewed) >= term && r.task.cutOff.inLast(term*7/10) > 0
+		return !r.endedBefore(renewed) && !isNew && !wasAway
+	})
+}
+
+func (j *fateJob) mayLoseLease() bool {
+	abandoned := !j.wrapper.lives() // the shepherd gives a lease no more time
+	return j.lease && (abandoned || j.task.hindered.inLast(2*j.terms.Lease) >= j.terms.Lease/5)
+}
+
+func (j *fateJob) hasReachedLimit() bool {
+	return j.has("hold") && j.hasHeldFor(j.request.HoldLimit)
+}
+
+// hasHeldFor allows for the drift of clocks. The table counts from its grant, of which a job that is cut off hears late.
+func (j *fateJob) hasHeldFor(d time.Duration) bool {
+	return max(j.wrapper.kernel.uptime()-j.grant.Since, time.Since(j.hold().granted)) >= d*9/10
+}
+
+func (j *fateJob) hasLostParent() bool {
+	p := j.parent
+	return p != nil && (p.ended || !p.hold().lost.IsZero() || p.hasLostParent())
+}
+
+func TestExcusesOfFatesAreInTheManual(t *testing.T) {
+	for _, e := range allExcuses() {
+		text, err := os.ReadFile("../docs/" + e.page)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !strings.Contains(strings.Join(strings.Fields(string(text)), " "), e.words) {
+			t.Errorf("the manual no longer has %v; change or delete that excuse", e)
+		}
+	}
+}

@@ -1,0 +1,137 @@
+package cluster
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/conflicts"
+	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/internal/holdtime"
+)
+
+const (
+	fateSlots  = 3
+	fateMinRun = 3 * time.Second
+	// savedStatus is the runner's exit status after a checkpoint.
+	savedStatus = 128 + 41
+	// lockOption is the one that every job has.
+	lockOption = "lock"
+)
+
+// holderKind says how a job asks for its lock, and what it does with it.
+type holderKind struct {
+	site    fateSettings
+	options []string
+	request client.Options
+	terms   holder.Terms
+
+	failover, lease bool
+	library         bool // its work is one process, which the hold names
+	beside          bool // that process leaves the hold to lockersh, instead of client.Client
+	saves           bool // it has --checkpoint
+}
+
+func (k *holderKind) has(option string) bool { return slices.Contains(k.options, option) }
+
+// A fateOption has the name of lockersh's flag, if there is one. The generator crosses it with all others, as far as
+// packages conflicts and request allow. The function set is nil if the models ask for the option by its name.
+type fateOption struct {
+	name string
+	set  func(*holderKind)
+}
+
+var fateOptions = []fateOption{
+	{lockOption, nil},
+	{"program", func(k *holderKind) { k.library = true }},
+	{"exec", func(k *holderKind) { k.library, k.beside = true, true }},
+	{"stdio", func(k *holderKind) { k.library, k.beside = true, true }},
+	{"failover", func(k *holderKind) { k.request.Failover = k.site.term }},
+	{"long-failover", func(k *holderKind) { k.request.Failover = shippedTerm }},
+	{"lease", func(k *holderKind) { k.request.Lease = k.site.term }},
+	{"hold", func(k *holderKind) { k.request.HoldLimit = 2 * k.site.term }},
+	{"timeout", func(k *holderKind) { k.request.WaitLimit = k.site.term }},
+	{"try", func(k *holderKind) { k.request.Try = true }},
+	{"connect-tries", func(k *holderKind) { k.request.ConnectTries = 1 }},
+	{"once", func(k *holderKind) { k.request.Once = forever }},
+	{"once-retry", func(k *holderKind) { k.request.Once, k.request.Retry = forever, true }},
+	{"newest", func(k *holderKind) { k.request.Newest = true }},
+	{"replace", func(k *holderKind) { k.request.Newest, k.request.Replace = true, true }},
+	{"priority", func(k *holderKind) { k.request.Priority = 1 }},
+	{"preemptible", func(k *holderKind) { k.request.PreemptAfter = fateMinRun }},
+	{"checkpoint", func(k *holderKind) {
+		k.saves, k.request.Movable, k.terms.Checkpoints = true, true, holder.Checkpoints{Restores: true, SavedStatus: savedStatus}
+	}},
+	{"shared", func(k *holderKind) { k.request.Shared = true }},
+	{"slots", func(k *holderKind) { k.request.Slots, k.request.Take = fateSlots, 1 }},
+	{"take", func(k *holderKind) { k.request.Slots, k.request.Take = fateSlots, 2 }},
+	{"guests", func(k *holderKind) { k.request.Guests = true }},
+	{"ticket", func(k *holderKind) { k.request.Ticket = "of the parent" }},
+	{"reentrant", nil}, // the command of another job starts it
+	{"wait-all", func(k *holderKind) { k.terms.WaitAll = true }},
+	{"kill-rest", nil},
+	{"docker", nil},
+	{"files", func(k *holderKind) { k.terms.Flushes = true }},
+	{"writes", func(k *holderKind) { k.terms.Flushes = true }}, // they begin in mid-run
+	{"accept-late-writes", func(k *holderKind) { k.terms.AcceptsLateWrites = true }},
+}
+
+// impliedFlags has the flags of lockersh whose conflicts an option has too.
+var impliedFlags = map[string]string{"program": "stdio", "long-failover": "failover", "once-retry": "once"}
+
+// newHolderKind fails if the options do not go together.
+func newHolderKind(site fateSettings, options []string) (*holderKind, error) {
+	k := &holderKind{site: site, options: options, request: client.Options{Autounlock: true, HoldLimit: client.NoLimit}}
+	for _, name := range options {
+		i := slices.IndexFunc(fateOptions, func(o fateOption) bool { return o.name == name })
+		if i < 0 {
+			return nil, fmt.Errorf("there is no option %q", name)
+		}
+		if set := fateOptions[i].set; set != nil {
+			set(k)
+		}
+	}
+	o, t := &k.request, &k.terms
+	if k.saves && o.Failover == 0 {
+		o.Lease = site.term
+	}
+	k.failover, k.lease = o.Failover > 0, o.Lease > 0
+	t.Lease, t.Failover, t.Grace, t.LostSignal = o.Lease, o.Failover, site.grace, syscall.SIGTERM
+	if k.lease {
+		t.Grace = min(t.Grace, holdtime.Terms{Lease: t.Lease}.LeaseGrace())
+	}
+	o.Notice, o.Awaited = holder.Notice(t.Grace), o.Replace && !k.has("program") && (!k.has("stdio") || k.has("files"))
+	conflict := conflicts.Check(func(flag string) bool {
+		return slices.ContainsFunc(options, func(name string) bool { return name == flag || impliedFlags[name] == flag })
+	})
+	return k, cmp.Or(conflict, o.CheckTerms(), k.checkModel())
+}
+
+// checkModel has the limits that neither table of conflicts knows.
+func (k *holderKind) checkModel() error {
+	switch {
+	case k.has("program"):
+		return allAmong(slices.Collect(maps.Keys(k.programOptions(""))), k.options...)
+	case k.has("reentrant"): // the times of the outer job cover it
+		return allAmong([]string{lockOption, "reentrant", "try", "timeout", "priority", "wait-all", "kill-rest"}, k.options...)
+	case k.saves && k.request.Slots > 0:
+		return errors.New("--checkpoint takes a whole lock")
+	}
+	return nil
+}
+
+// programOptions has all the options of a program with client.Client.
+func (k *holderKind) programOptions(ticket string) map[string][]client.Option {
+	o := &k.request
+	pool := []client.Option{client.Slots(o.Slots), client.Take(o.Take)}
+	return map[string][]client.Option{
+		lockOption: nil, "program": {client.Notice(o.Notice)}, "lease": {client.Lease(o.Lease)}, "hold": {client.HoldLimit(o.HoldLimit)},
+		"try": {client.Try()}, "newest": {client.Newest()}, "replace": {client.Replace(o.Notice)}, "priority": {client.Priority(o.Priority)},
+		"shared": {client.Shared()}, "slots": pool, "take": pool, "ticket": {client.Ticket(ticket)},
+	}
+}

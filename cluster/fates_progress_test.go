@@ -1,0 +1,161 @@
+package cluster
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/internal/holdtime"
+)
+
+const (
+	// settleTime is enough for a client to reconnect, and for its request to be answered.
+	settleTime = 15 * time.Second
+	// pinTime is how long lockersh may need to tell the cluster of a pin.
+	pinTime = holdtime.PingInterval + time.Second
+)
+
+// notice is the longest time that a job may take to end.
+func (f *fates) notice() time.Duration { return holder.Notice(max(f.grace, shippedGrace)) }
+
+// judgeProgress checks the states that must not last while a job is in contact. It needs f.mu.
+func (f *fates) judgeProgress(j *fateJob) {
+	h, w, inContact := j.hold(), &j.work, !j.hinderedSince(time.Now())
+	limit := func(most time.Duration, isSo bool, complaint string) {
+		switch since, was := j.wrongSince[complaint]; {
+		case !isSo:
+			delete(j.wrongSince, complaint)
+		case !was:
+			j.wrongSince[complaint] = time.Now()
+		case time.Since(since) > most:
+			f.fail(j.lock, complaint+" for %v", j, most)
+		}
+	}
+	keeps := (j.holds() || w.writes.pending) && h.stands() && h.lost.IsZero()
+	steady, couldFailOver := keeps && inContact, j.failover && !h.Pin.Pinned
+	alone := !j.library && j.wrapper.lives() != j.shepherd.lives()
+	limit(pinTime, steady && couldFailOver && j.pins(), "UNPROTECTED: %s cannot be paused, and its hold could fail over")
+	limit(pinTime, steady && couldFailOver && j.writesMustPin(), "LATE WRITE: %s is seen writing, and its hold could fail over")
+	limit(settleTime, steady && (j.paused() || h.Contact != fsm.ContactFresh), "STUCK: %s stays paused or late")
+	limit(settleTime, steady && alone && f.processOf(h.Process) != j.decoy, "STUCK: the hold of %s does not move to a decoy")
+	limit(settleTime, steady && alone && j.holds() && h.KeptBy() == "", "STUCK: the hold of %s does not name the rest of its job")
+	limit(settleTime, steady && j.lacksAnchor(), "UNPROTECTED: %s has no anchor beside its node")
+
+	hostInContact := j.host.hindered.inLast(reconnectTime) == 0
+	standsIn := w.stopStandIn != nil && !j.isMute() && j.stops == 0
+	limit(settleTime, keeps && hostInContact && standsIn && j.paused(), "STUCK: %s is paused, although its shepherd reaches the cluster")
+	spared := w.isSpared() && j.reaper().runs()
+	limit(settleTime, keeps && spared && w.tree.Herd.Paused && !w.pausedUnpinned, "KILLED: %s is paused in spite of a confirmed pin")
+
+	mustEnd := !h.lost.IsZero() && !(j.saves && h.cause.GivesWay())
+	limit(f.notice()+settleTime, inContact && mustEnd && j.works() && !j.onlySurvivorsRun(), "STUCK: %s has not followed the loss of its lock")
+	limit(settleTime, inContact && j.waits() && j.hasFreeWay(), "STUCK: %s waits for a free lock")
+	limit(2*f.term+f.notice(), inContact && j.waits() && j.waitsOnlyForSilence(), "STUCK: %s waits for a silent holder that should fail over")
+}
+
+// lacksAnchor reports whether a kill of the process that the hold names would free the lock at once.
+func (j *fateJob) lacksAnchor() bool {
+	nodeRuns := j.host.node != nil
+	return !j.library && nodeRuns && !slices.ContainsFunc(j.anchors, func(a *fateAnchor) bool { return a.isWatched() && a.owner.lives() })
+}
+
+// obstacles returns the holds of the job's lock. It returns false if something else may keep the job waiting.
+func (j *fateJob) obstacles() (holds []*holdFate, complete bool) {
+	f := j.host.fates
+	for _, h := range f.holds {
+		if h.stands() && h.job.lock == j.lock {
+			holds = append(holds, h)
+		}
+	}
+	mayPause := j.host.lacksTasks > 0 || j.task.stoodAside
+	return holds, !mayPause && (f.unpauses == nil || f.closing)
+}
+
+func (j *fateJob) hasFreeWay() bool {
+	holds, complete := j.obstacles()
+	return complete && len(holds) == 0
+}
+
+func (j *fateJob) waitsOnlyForSilence() bool {
+	holds, complete := j.obstacles()
+	return complete && j.parent == nil && !slices.ContainsFunc(holds, func(h *holdFate) bool {
+		k := h.job
+		failsOver := k.terms.Failover == k.site.term && !h.Pin.Pinned && !h.Stranded() && h.Suspended == nil
+		return !(failsOver || k.lease && h.Suspended == nil) || k.host.brokenLinks() < fateServers
+	})
+}
+
+// close follows the faults. Each job must now get its turn, and each lock must come free. An operator helps only where
+// the manual and lockctl why both ask for that.
+func (f *fates) close() {
+	calm := time.Now().Add(reconnectTime + settleTime + time.Second)
+	f.watchUntil(func() bool { return time.Now().After(calm) || len(f.jobs) == 0 })
+	for _, c := range f.unpauses { // a stop without an answer may have taken effect late
+		f.tasks.Go(func() { f.submit(c) })
+	}
+	patience, lines, moved := f.powerOffAfter()+f.notice()+2*time.Minute, 0, time.Now()
+	for over := false; !over; {
+		var left []*holdFate
+		f.locked(func() {
+			f.closing = true
+			for _, fence := range slices.Sorted(maps.Keys(f.holds)) {
+				if h := f.holds[fence]; h.stands() && h.job.gone {
+					left = append(left, h)
+				}
+			}
+			if count := len(f.jobs) + len(left); count != lines {
+				lines, moved = count, time.Now()
+			}
+			switch {
+			case time.Since(moved) < patience:
+			case len(left) > 0:
+				f.fail(left[0].job.lock, "STUCK: the hold of %s does not end", left[0].job)
+			default:
+				f.fail(f.jobs[0].lock, "STUCK: these jobs do not end: %v", f.jobs)
+			}
+			over = f.failure != nil || lines == 0
+		})
+		if time.Now().After(calm) {
+			for _, h := range left {
+				f.askWhy(h)
+			}
+		}
+		next := time.Now().Add(time.Second)
+		f.watchUntil(func() bool { return time.Now().After(next) })
+	}
+}
+
+// askWhy judges a hold that has outlasted its job.
+func (f *fates) askWhy(h *holdFate) {
+	n, j := f.leadingNode(), h.job
+	if n == nil {
+		return
+	}
+	why, err := n.Why(f.ctx, j.lock, "")
+	f.locked(func() {
+		i := slices.IndexFunc(why.Holders, func(o api.Holder) bool { return o.Fence == uint64(h.Fence) })
+		hasGuests := slices.ContainsFunc(why.Holders, func(o api.Holder) bool { return o.Under == uint64(h.Fence) })
+		isRecent := min(time.Since(j.vanished), time.Since(h.granted), time.Since(j.host.booted)) < settleTime+reconnectTime
+		endsInTime := j.lease || j.has("hold") || h.Ending != nil && h.EndingTime() > 0 && j.terms.Failover <= f.term
+		if err != nil || i < 0 || hasGuests || isRecent || endsInTime {
+			return
+		}
+		told := why.Holders[i].Hold
+		mayStay := told.Suspended != nil || !hasNode(j) && h.broken || f.useExcuse(stayExcuses, j, h)
+		switchMayAct := f.powerSwitch && hasNode(j) && why.Queue > 0 && time.Since(j.vanished) < f.powerOffAfter()+settleTime
+		switch {
+		case !mayStay:
+			f.fail(j.lock, "STUCK: %s has ended, and keeps its lock: %v", j, explain.States(told))
+		case explain.Wait(told) == "" && told.Suspended == nil && told.Unsure == "" && !told.Overdue:
+			f.fail(j.lock, "STUCK: %s has ended, and why gives no reason for its hold: %v", j, explain.States(told))
+		case switchMayAct:
+		case explain.Stuck(told), told.Suspended != nil, why.Queue == 0, j.terms.Failover > f.term, j.parent != nil:
+			f.note(j.lock, "an operator frees the lock of %s", j)
+			f.breakHold(h, true)
+		}
+	})
+}
