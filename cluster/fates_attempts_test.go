@@ -118,7 +118,13 @@ func (a *fateAttempt) Wake() (failure *keep.Failure) {
 }
 
 func (a *fateAttempt) Bequeath(terms holder.Terms) {
-	a.process.do(func() { a.job.grant, a.job.work.will = a.lock.Grant(), &terms })
+	j, grant := a.job, a.lock.Grant()
+	a.process.do(func() {
+		if j.began.IsZero() { // later, the relay and inner calls read it without f.mu
+			j.grant = grant
+		}
+		j.work.will = &terms
+	})
 }
 
 func (a *fateAttempt) Ready() (writesTo string, _ *keep.Failure) {

@@ -127,6 +127,7 @@ var leftoverExcuses = []excuse{
 	}},
 }
 
+// daemonExcuses do the same for a daemon.
 var daemonExcuses = []excuse{
 	{guarantees, "A daemon, such as ssh-agent, does not keep the lock", func(j *fateJob, _ *holdFate) bool {
 		return !j.terms.WaitAll && !commandLives(j) && !j.work.tree.Herd.Lost

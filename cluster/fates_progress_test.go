@@ -71,7 +71,7 @@ func (j *fateJob) obstacles() (holds []*holdFate, complete bool) {
 			holds = append(holds, h)
 		}
 	}
-	mayPause := j.host.lacksTasks > 0 || j.task.stoodAside
+	mayPause := j.host.lacksTasks > 0 || j.task.stoodAside || j.granted && j.host.filerHangs > 0
 	return holds, !mayPause && (f.unpauses == nil || f.closing)
 }
 
@@ -146,11 +146,13 @@ func (f *fates) askWhy(h *holdFate) {
 		}
 		told := why.Holders[i].Hold
 		mayStay := told.Suspended != nil || !hasNode(j) && h.broken || f.useExcuse(stayExcuses, j, h)
+		failsOver := told.Failover > 0 && !told.Pinned
+		hasReason := explain.Wait(told) != "" || told.Suspended != nil || told.Unsure != "" || failsOver
 		switchMayAct := f.powerSwitch && hasNode(j) && why.Queue > 0 && time.Since(j.vanished) < f.powerOffAfter()+settleTime
 		switch {
 		case !mayStay:
 			f.fail(j.lock, "STUCK: %s has ended, and keeps its lock: %v", j, explain.States(told))
-		case explain.Wait(told) == "" && told.Suspended == nil && told.Unsure == "" && !told.Overdue:
+		case !hasReason:
 			f.fail(j.lock, "STUCK: %s has ended, and why gives no reason for its hold: %v", j, explain.States(told))
 		case switchMayAct:
 		case explain.Stuck(told), told.Suspended != nil, why.Queue == 0, j.terms.Failover > f.term, j.parent != nil:
