@@ -32,13 +32,13 @@ func (l *Watch) report(w *watchedProcess) {
 	w.reporting = true
 	l.Run(func() {
 		for told := false; l.Context.Err() == nil; {
-			if l.awaitsAnchor(w) {
-				_ = ctxtime.Sleep(l.Context, reportPause)
-				continue
-			}
 			gone, more := l.nextReport(w)
 			if !more {
 				return
+			}
+			if l.awaitsAnchor(gone.Fences) {
+				_ = ctxtime.Sleep(l.Context, reportPause)
+				continue
 			}
 			var err error
 			gone.Fences, err = l.Unanchored(l.Context, gone.Fences)
@@ -83,10 +83,10 @@ func (l *Watch) expectAnchor(f fsm.Fence) {
 	}
 }
 
-func (l *Watch) awaitsAnchor(w *watchedProcess) bool {
+func (l *Watch) awaitsAnchor(fences []fsm.Fence) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for f := range w.fences {
+	for _, f := range fences {
 		if time.Now().Before(l.anchorDue[f]) {
 			return true
 		}
