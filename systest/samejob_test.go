@@ -71,7 +71,7 @@ func TestOtherNameInPlaceOfALockIsPointedOut(t *testing.T) {
 		{"usage backup", 0, "usage db/main"},
 		{"jobs backup --check", 1, "jobs --job backup db/main"},
 		{"dismiss backup", 1, "dismiss --job backup db/main"},
-		{"dismiss backup --for 1h", 1, "dismiss --job backup db/main"},
+		{"dismiss backup --for 1h", 1, "dismiss --for 1h --job backup db/main"},
 		{"pause backup --wait", 1, "pause db/main"},
 		{"pause db/ --wait", 1, `pause 'db/\*'`},
 		{"pause x:db/main --wait", 1, "pause db/main"},
