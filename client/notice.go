@@ -97,5 +97,7 @@ func (h *hold) releaseEnding(ctx context.Context) error {
 // outlastsNotice reports whether the next holder waits for the release of this ending hold, however long that takes.
 func (h *hold) outlastsNotice() bool {
 	o, loss := &h.l.opts, h.loss.Load()
-	return loss.GivesWay() || o.Ticket != "" || o.Awaited && loss.Cause == CauseReplaced
+	mayKeepOuterHold := o.Divide != 0 && o.Failover > 0 // it does if it has ever been pinned
+	awaitedByNewer := o.Awaited && loss.Cause == CauseReplaced
+	return loss.GivesWay() || o.Ticket != "" || mayKeepOuterHold || awaitedByNewer
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/client/lockertest"
+	"github.com/lockerd/lockerd/transport"
 )
 
 func TestNextHolderWaitsForAProgramThatWasTold(t *testing.T) {
@@ -75,5 +76,28 @@ func TestFailedReleaseOfAnAwaitedHoldIsReported(t *testing.T) {
 		if err == nil || errors.Is(err, client.ErrLost) == awaited {
 			t.Errorf("awaited: %v; Unlock returned %v", awaited, err)
 		}
+	}
+}
+
+func TestFailedReleaseOfAPinnedPartIsReported(t *testing.T) {
+	t.Parallel()
+	s := lockertest.Start(t)
+	o := client.Options{Locks: []string{"x"}, User: "outer", Dial: s.Dial, Slots: 2, Take: 2, Notice: time.Minute}
+	outer, err := client.Acquire(t.Context(), o)
+	wantError(t, "the outer request", err, nil)
+	o.User, o.Take, o.Failover = "inner", 1, time.Minute
+	o.Divide, o.Inside = outer.Fence(), []transport.Outer{{Fence: outer.Fence(), ID: outer.Grant().ID}}
+	o.Hooks.Pinned = func() bool { return true }
+	inner, err := client.Acquire(t.Context(), o)
+	wantError(t, "the inner request", err, nil)
+	wantError(t, "ConfirmPin", inner.ConfirmPin(t.Context()), nil)
+	wantError(t, "the outer release", outer.Unlock(t.Context()), nil)
+	<-inner.Lost()
+	wantError(t, "Close", s.Close(), nil)
+	brief, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer cancel()
+	err = inner.Unlock(brief)
+	if err == nil || errors.Is(err, client.ErrLost) {
+		t.Errorf("Unlock returned %v, although the part still keeps the slots", err)
 	}
 }
