@@ -48,6 +48,7 @@ func TestNodeThatDoesNotAnswerStillCounts(t *testing.T) {
 		client.ErrElsewhere: true,
 		errors.Join(client.ErrElsewhere, client.ErrNodeDown):  false,
 		errors.Join(client.ErrElsewhere, seek.ErrWatcherAway): false,
+
 		client.ErrUnsupported:    false,
 		context.DeadlineExceeded: false,
 	} {
