@@ -139,7 +139,8 @@ type Withdraw struct{ Ask Ask }
 // is NotHeld if that hold has ended, or if Locks are named too and the hold has none of them.
 //
 // A hold with a Notice only begins to end, unless Now is set. Result.Fence is then the highest fence
-// of such a hold.
+// of such a hold. Without Now, the whole Break is refused while a suspended hold is within the notice and the
+// failover time that it had, and its job is not known to have ended.
 type Break struct {
 	Locks []string
 	By    string

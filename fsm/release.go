@@ -108,6 +108,12 @@ func (m *Machine) breakLocks(c Break) Result {
 			}
 		}
 	}
+	for _, cl := range broken {
+		left := m.timeToEndSavedJob(cl.hold)
+		if left > 0 && !c.Now {
+			return refused(cl.hold.stillEndingText(left))
+		}
+	}
 	var r Result
 	var ended, owners names
 	for _, cl := range broken {

@@ -65,6 +65,8 @@ func (Resume) kind() byte  { return kindResume }
 const (
 	// formatMoves is the first format in which a suspended hold keeps its failover time and its notice.
 	formatMoves = 8
+	// formatEndingSaves is the first format in which a [Break] respects the notice of a saved job that may still run.
+	formatEndingSaves = 11
 	// resumedNotice is the notice of a restarted job that had none. It is the default of lockersh.
 	resumedNotice = Millis(20_000)
 	// pinnedByRestart names the cause of a new hold's pin.
@@ -216,6 +218,21 @@ func (h *Hold) suspendedText() string {
 		text += ": its job is in " + brief(s.Context)
 	}
 	return text
+}
+
+// timeToEndSavedJob returns how much longer the job of a suspended hold may take to end or pause, if the program that
+// has saved it was interrupted. Its holder learns of the suspension as it would of a break.
+func (m *Machine) timeToEndSavedJob(h *Hold) Millis {
+	if m.format < formatEndingSaves || h.Suspended == nil || h.Suspended.Ended {
+		return 0
+	}
+	end := h.Suspended.At + h.Details().SavedNotice + h.Details().SavedFailover
+	return end - min(end, m.now)
+}
+
+func (h *Hold) stillEndingText(left Millis) string {
+	return fmt.Sprintf("%s, and it may still run on %s: break the lock again in %d s, or add --now",
+		h.suspendedText(), brief(h.Process.Host), (left+999)/1000)
 }
 
 func (m *Machine) checkSuspended(h *Hold) error {

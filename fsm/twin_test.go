@@ -227,6 +227,13 @@ func (t *twin) run(ask Ask, c Command) Result {
 		for _, h := range t.holds {
 			family[h.Fence] = family[h.Fence] || h.Under() != 0 && family[h.Under()] && (!h.Detail.Pass.inner() || h.Detail.Awaited || t.outlasted(h.Fence))
 		}
+		for _, h := range t.holds {
+			named := family[h.Fence] || c.Fence == 0 && meet(h.Locks, c.Locks)
+			mayRun := h.Suspended != nil && !h.Suspended.Ended && t.now < h.Suspended.At+h.Details().SavedNotice+h.Details().SavedFailover
+			if named && mayRun && !c.Now && t.format >= 11 {
+				return Result{Code: Refused}
+			}
+		}
 		for _, name := range append(slices.Clone(c.Locks), "") {
 			for _, h := range slices.Clone(t.holds) {
 				if t.hold(h.Fence) == nil || c.Fence != 0 && !family[h.Fence] ||
