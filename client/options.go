@@ -100,6 +100,10 @@ type Options struct {
 	// then waits until the hold ends in another way. Servers that are too old for Awaited ignore it.
 	// If Unlock cannot release such a hold, it returns that failure in place of ErrLost.
 	Awaited bool
+	// Anchors says that the holder will call [Locker.Anchor], and [Locker.Move] if its process is killed. Until the
+	// node has an anchor, the hold then waits for that move, as on a host without a node. It needs a Notice.
+	// Servers that are too old for Anchors ignore it.
+	Anchors bool
 	// If PreemptAfter is not 0, the hold gives way to a waiter with a higher Priority once it has lasted
 	// this long. Such a hold, and a Movable one, also gives way to lockctl drain --move. Lost then fires,
 	// and the next holder waits for the release, however long that takes. Both need a Notice.

@@ -138,6 +138,7 @@ func fullCommands() []Command {
 		Dismiss{Selection: Selection{Lock: "db", Job: "night"}},
 		Acquire{Locks: []string{"a"}, Call: Call{Name: "a", Digest: 300}, ImpliedName: true},
 		GiveUp{Locks: []string{"a"}, FailedCall: FailedCall{Call: Call{Name: "a", Digest: 300}, ImpliedName: true}},
+		Acquire{Locks: []string{"a"}, Anchors: true},
 	}
 }
 

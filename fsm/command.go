@@ -96,6 +96,10 @@ type Acquire struct {
 
 	Awaited bool `json:",omitempty"` // the hold is awaited even without a pin; dropped below format 11
 
+	// Anchors says that the holder will take an anchor. A node that has had none reports the end of Process as
+	// ProcessGone.Unwatched. The table only passes the flag on to the nodes. It is dropped below format 11.
+	Anchors bool `json:",omitempty"`
+
 	// With Guests and a Seal, the hold has a ticket, but does not become a reservation. It needs format 7.
 	Guests bool `json:",omitempty"`
 
@@ -157,9 +161,9 @@ type ProcessGone struct {
 	Fences  []Fence
 	Tickets []Ticket
 
-	// Unwatched says that no node watches the process, so no anchor can keep its holds for the rest of
-	// the job. A hold with a Notice is then orphaned: it ends after [MoveTime], unless a [Move] comes
-	// first. Unwatched needs [FormatNotice].
+	// Unwatched says that no anchor can keep the holds for the rest of the job: no node watches the process,
+	// or the node still lacks the anchor. A hold with a Notice is then orphaned: it ends after [MoveTime],
+	// unless a [Move] comes first. Unwatched needs [FormatNotice].
 	Unwatched bool `json:",omitempty"`
 }
 

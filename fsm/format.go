@@ -53,6 +53,7 @@ import (
 // And it adds Acquire.ImpliedName, the alternatives of reservations, and results that withstand steps of the clock.
 // And its search for deadlocks counts stopped slots.
 // And a repeated Move keeps the KeptBy of its hold, and a roll call includes the waiters of drained hosts.
+// And it adds Acquire.Anchors, and refuses a plain Break of a saved job that may still run.
 const LatestFormat = 11
 
 // formatEndTags is the first format with the tags from firstEndTag to lastEndTag.
@@ -190,6 +191,10 @@ func ForFormat(c Command, format uint64) (Command, error) {
 	}
 	if a, ok := c.(Acquire); ok && a.Awaited && format < formatAwaited {
 		a.Awaited = false
+		c = a
+	}
+	if a, ok := c.(Acquire); ok && a.Anchors && format < formatEndTags {
+		a.Anchors = false
 		c = a
 	}
 	needed := FormatOf(c)

@@ -164,7 +164,7 @@ func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, from *Hold)
 	d := Detail{Reason: t.Reason, Pass: t.Pass, OwnSeal: t.OwnSeal, Replace: t.Replace, Amounts: a.Amounts, Guests: a.Guests, Part: a.divides(), User: a.User}
 	d.setYield(&a)
 	d.Job, d.HadTies = a.Job, a.HadTies
-	d.ImpliedName = a.ImpliedName
+	d.ImpliedName, d.Anchors = a.ImpliedName, a.Anchors
 	hasJobs := a.Job.Reports || a.Call.stated() || t.Pass.Reserves() && m.format >= formatSameJob
 	if hasJobs && len(locks) < len(a.Locks) {
 		d.Alternatives = slices.DeleteFunc(slices.Clone(a.Locks), func(name string) bool { return slices.Contains(locks, name) })
@@ -188,6 +188,7 @@ func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, from *Hold)
 		m.markAllDirty(c) // waiters may have become its standbys
 	}
 	e := m.holdEvent(EventGranted, h)
+	e.Anchors = a.Anchors
 	if w != nil {
 		e.Waited, e.Ticket, e.Wait = true, w.Ticket, w
 	}

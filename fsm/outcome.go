@@ -173,6 +173,7 @@ type Event struct {
 	Mode       Mode
 	Process    Process
 	Autounlock bool // the claim ends with Process
+	Anchors    bool `json:",omitempty"` // EventGranted: see Acquire.Anchors
 	Cause      Cause
 	By         string
 	At         Millis

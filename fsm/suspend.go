@@ -194,7 +194,8 @@ func (m *Machine) resume(ask Ask, c Resume) Result {
 	// The new hold begins before grantWaiters runs, so no waiter can get the locks in between.
 	resumed := m.grant(ask, Acquire{
 		Owner: c.Owner, User: user, Job: Job{Digest: h.Details().Job.Digest}, ID: c.ID, Mode: h.Mode, Slots: h.Slots, Limit: limit, Lease: c.Lease,
-		Process: m.intern(c.Process), Autounlock: c.Autounlock, Extras: Extras{Command: h.Command}, Call: h.Call, ImpliedName: h.Details().ImpliedName,
+		Process: m.intern(c.Process), Autounlock: c.Autounlock, Extras: Extras{Command: h.Command}, Call: h.Call,
+		ImpliedName: h.Details().ImpliedName, Anchors: h.Details().Anchors,
 	}, h.Locks, nil, h)
 	resumed.Run = h.Run // the run goes on; no snapshot shares the new hold yet, so changing it is safe
 	if m.format >= formatMoves && c.Autounlock && c.Lease == 0 {

@@ -47,6 +47,7 @@ func (a *Acquire) tagged(t *tags) {
 	t.flag(102, &a.HadTies)
 	a.Call.tagged(t)
 	t.flag(224, &a.Awaited)
+	t.flag(225, &a.Anchors)
 	t.flag(238, &a.ImpliedName)
 }
 
@@ -96,6 +97,7 @@ func (d *Detail) tagged(t *tags) {
 	t.flag(210, &d.MayStay)
 	t.text(211, &d.WarningKind, maxWarningKind)
 	t.flag(220, &d.Child)
+	t.flag(225, &d.Anchors)
 	t.flag(233, &d.Repeats)
 	t.flag(238, &d.ImpliedName)
 }
@@ -108,6 +110,7 @@ func (r *Result) tagged(t *tags) {
 
 func (e *Event) tagged(t *tags) {
 	t.numbers(1, &e.Takes)
+	t.flag(225, &e.Anchors)
 }
 
 func (v *turn) tagged(t *tags) {

@@ -53,7 +53,9 @@ type Detail struct {
 	HadTies  bool   `json:",omitempty"` // see [Hold.HadTies]; needs format 9
 	Child    bool   `json:",omitempty"` // see [NoteChild]; needs format 10
 
-	ImpliedName bool `json:",omitempty"` // as in [Acquire]; needs format 11
+	// These fields are as in [Acquire], and need format 11.
+	ImpliedName bool `json:",omitempty"`
+	Anchors     bool `json:",omitempty"`
 
 	// These fields need format 8: see [NoteOutside].
 	Stranded    bool   `json:",omitempty"`
@@ -114,8 +116,8 @@ func (d *Detail) isZero() bool {
 
 // detailFlags has the fields of a Detail that ordinary jobs set. Job.Digest is 0.
 type detailFlags struct {
-	job                        Job
-	tied, hadTies, impliedName bool
+	job                                 Job
+	tied, hadTies, impliedName, anchors bool
 }
 
 // shareDetail gives all holds the same Detail if it has only the same flags, because a Detail is larger than
@@ -124,13 +126,13 @@ func (m *Machine) shareDetail(h *Hold) {
 	if h.Detail == nil || h.Detail.Job.Digest != 0 {
 		return
 	}
-	flags := detailFlags{h.Detail.Job, h.Detail.Tied, h.Detail.HadTies, h.Detail.ImpliedName}
+	flags := detailFlags{h.Detail.Job, h.Detail.Tied, h.Detail.HadTies, h.Detail.ImpliedName, h.Detail.Anchors}
 	known := m.flagDetails[flags]
 	if known == h.Detail {
 		return
 	}
 	rest := *h.Detail
-	rest.Job, rest.Tied, rest.HadTies, rest.ImpliedName = Job{}, false, false, false
+	rest.Job, rest.Tied, rest.HadTies, rest.ImpliedName, rest.Anchors = Job{}, false, false, false, false
 	switch {
 	case !rest.isZero():
 	case known == nil:

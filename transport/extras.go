@@ -93,6 +93,7 @@ type Extras struct {
 	Amounts []Amount // for a LOCK: at most one for each lock
 
 	Awaited bool // for a LOCK: if the hold is replaced, it outlasts its notice
+	Anchors bool // for a LOCK: the holder will take an anchor, and moves the hold if its process is killed
 
 	PreemptAfter time.Duration // for a LOCK: after this time, the hold gives way to a waiter with a higher priority
 	Movable      bool          // for a LOCK: the hold gives way when its host is vacated
@@ -263,6 +264,9 @@ func (x *Extras) appendPools(dst []byte) []byte {
 	if x.Awaited {
 		dst = appendBool(dst, "awaited", true)
 	}
+	if x.Anchors {
+		dst = appendBool(dst, "anchors", true)
+	}
 	if x.Movable {
 		dst = appendBool(dst, "movable", true)
 	}
@@ -400,6 +404,8 @@ func (x *Extras) takePools(key string, rest []byte) (fault *Fault) {
 		x.PreemptAfter, fault = seconds("preempt_after", rest)
 	case "awaited":
 		x.Awaited = isTrue(rest)
+	case "anchors":
+		x.Anchors = isTrue(rest)
 	case "movable":
 		x.Movable = isTrue(rest)
 	case "seniority":

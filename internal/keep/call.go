@@ -118,6 +118,7 @@ func (c *Call) Run(ctx context.Context) (status int, err error) {
 func (s *attempts) attempt(ctx context.Context, r holder.Request) (facts holder.Facts, failure *Failure) {
 	o := s.Request
 	o.WaitLimit, o.Newest, o.Replace = r.WaitLimit, r.Newest, r.Replace
+	o.Anchors = true
 	a, failure := s.Prepare(&o)
 	if failure != nil {
 		return facts, failure

@@ -486,6 +486,7 @@ func acquireCommand(q *transport.Request) fsm.Acquire {
 		Returned:   q.Returned,
 		Guests:     q.Guests,
 		Awaited:    q.Awaited && q.Replace,
+		Anchors:    q.Anchors,
 		Job:        fsm.Job(q.Job),
 		Yield:      fsm.Yield{PreemptAfter: millis(q.PreemptAfter), Movable: q.Movable, Seniority: millis(q.Seniority)},
 		Extras: fsm.Extras{

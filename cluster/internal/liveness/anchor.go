@@ -2,6 +2,7 @@ package liveness
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
@@ -14,8 +15,8 @@ import (
 // the anchor.
 //
 // Only the node that accepted the connection knows of the anchor. When that lockerd ends, the
-// connection ends too. After the node's restart, the hold therefore has no anchor, and the node ends
-// the hold if its process is dead.
+// connection ends too. After the node's restart, the hold therefore has no anchor until its holder
+// brings a new one.
 type anchor struct {
 	over func() // called when the hold has ended; must not block
 }
@@ -31,7 +32,20 @@ func (l *Watch) Anchor(fence fsm.Fence, over func()) (lift func()) {
 		l.anchors[fence] = make(map[*anchor]struct{})
 	}
 	l.anchors[fence][a] = struct{}{}
+	delete(l.anchorless, fence)
 	return func() { l.removeAnchor(fence, a) }
+}
+
+// noteAnchorless is for a hold whose holder takes anchors. Until this node has had one, the end of the hold's
+// process says nothing about the rest of its job. The report of that end then leaves the holder time to move the hold.
+func (l *Watch) noteAnchorless(f fsm.Fence) {
+	if l.fences[f] == nil && l.anchors[f] == nil {
+		l.anchorless[f] = true
+	}
+}
+
+func (l *Watch) lacksAnchor(fences []fsm.Fence) bool {
+	return slices.ContainsFunc(fences, func(f fsm.Fence) bool { return l.anchorless[f] })
 }
 
 // Over tells the Watch that a hold has ended.
@@ -64,6 +78,7 @@ func (l *Watch) removeAnchor(f fsm.Fence, a *anchor) {
 // endFence forgets a hold that has ended. The callbacks of its anchors run later, in l.unlock.
 func (l *Watch) endFence(f fsm.Fence) {
 	delete(l.anchorDue, f)
+	delete(l.anchorless, f)
 	l.dropFence(f)
 	for a := range l.anchors[f] {
 		l.endedAnchors = append(l.endedAnchors, a)

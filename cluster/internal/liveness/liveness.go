@@ -7,6 +7,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -80,6 +82,7 @@ type Watch struct {
 	anchors      map[fsm.Fence]map[*anchor]struct{} // no inner map is empty
 	endedAnchors []*anchor                          // anchors whose holds have ended; unlock calls their over functions
 	anchorDue    map[fsm.Fence]time.Time            // see Config.AnchorWait
+	anchorless   map[fsm.Fence]bool                 // see Watch.noteAnchorless
 }
 
 // Config is what a Watch needs from its node.
@@ -111,16 +114,17 @@ func New(c Config, hosts ...string) *Watch {
 	place := ThisPlace(hosts...)
 	place.Boot = cmp.Or(c.Boot, place.Boot)
 	return &Watch{
-		Config:    c,
-		place:     place,
-		watched:   make(map[pidprobe.Process]*watchedProcess),
-		dead:      make(map[*watchedProcess]struct{}),
-		fences:    make(map[fsm.Fence]*watchedProcess),
-		tickets:   make(map[fsm.Ticket]*watchedProcess),
-		told:      make(map[fsm.Fence]string),
-		anchorDue: make(map[fsm.Fence]time.Time),
-		renewed:   make(map[fsm.Fence]bool),
-		anchors:   make(map[fsm.Fence]map[*anchor]struct{}),
+		Config:     c,
+		place:      place,
+		watched:    make(map[pidprobe.Process]*watchedProcess),
+		dead:       make(map[*watchedProcess]struct{}),
+		fences:     make(map[fsm.Fence]*watchedProcess),
+		tickets:    make(map[fsm.Ticket]*watchedProcess),
+		told:       make(map[fsm.Fence]string),
+		anchorDue:  make(map[fsm.Fence]time.Time),
+		anchorless: make(map[fsm.Fence]bool),
+		renewed:    make(map[fsm.Fence]bool),
+		anchors:    make(map[fsm.Fence]map[*anchor]struct{}),
 	}
 }
 
@@ -180,6 +184,10 @@ func (l *Watch) Note(events []fsm.Event) {
 				l.addTicket(e.Process, e.Ticket, false)
 			}
 		case fsm.EventGranted:
+			diedWaiting := l.tickets[e.Ticket] != nil && l.tickets[e.Ticket].dead // so it has started no job
+			if mine && e.Anchors && !diedWaiting {
+				l.noteAnchorless(e.Fence)
+			}
 			if w := l.tickets[e.Ticket]; mine && w != nil && w.matches(e.Process) && l.fences[e.Fence] == nil {
 				// The hold belongs to the process that waited. Do not look the pid up again:
 				// another process may have reused it.
@@ -230,8 +238,8 @@ func (l *Watch) Known() (fences []fsm.Fence, tickets []fsm.Ticket) {
 	for f := range l.fences {
 		fences = append(fences, f)
 	}
-	for f := range l.anchors {
-		if _, ok := l.fences[f]; !ok {
+	for _, f := range slices.AppendSeq(slices.Collect(maps.Keys(l.anchors)), maps.Keys(l.anchorless)) {
+		if l.fences[f] == nil {
 			fences = append(fences, f)
 		}
 	}
@@ -256,6 +264,9 @@ func (l *Watch) Adopt(list []Hold, fences []fsm.Fence, tickets []fsm.Ticket) {
 	for _, c := range list {
 		if c.Fence != 0 {
 			held[c.Fence] = true
+			if c.Anchors {
+				l.noteAnchorless(c.Fence)
+			}
 			if !l.renewed[c.Fence] { // otherwise list may name the former process
 				l.expectAnchor(c.Fence)
 				l.addFence(c.Process, c.Fence, true)

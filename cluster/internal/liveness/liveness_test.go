@@ -285,3 +285,54 @@ func TestRestartedNodeWaitsForAnchors(t *testing.T) {
 		})
 	}
 }
+
+// Without an anchor, the node cannot know whether the rest of a job has outlived the process of its hold.
+func TestDeathBeforeTheFirstAnchorLeavesTimeForAMove(t *testing.T) {
+	p := fsm.Process{Host: "here", PID: 7, Start: 3}
+	queued := []fsm.Event{{Kind: fsm.EventQueued, Ticket: 4, Process: p, Autounlock: true}}
+	grant := func(anchors bool) []fsm.Event {
+		return []fsm.Event{{Kind: fsm.EventGranted, Fence: 1, Ticket: 4, Process: p, Autounlock: true, Anchors: anchors}}
+	}
+	adopt := func(w *Watch) { w.Adopt([]Hold{{Process: p, Fence: 1, Anchors: true}}, nil, nil) }
+	for name, c := range map[string]struct {
+		story   func(w *Watch, die func())
+		mayMove bool
+	}{
+		"no anchor yet":           {func(w *Watch, die func()) { w.Note(grant(true)); die() }, true},
+		"a restarted node":        {func(w *Watch, die func()) { adopt(w); die() }, true},
+		"the anchor has closed":   {func(w *Watch, die func()) { w.Note(grant(true)); w.Anchor(1, func() {})(); adopt(w); die() }, false},
+		"the anchor came first":   {func(w *Watch, die func()) { lift := w.Anchor(1, func() {}); w.Note(grant(true)); lift(); die() }, false},
+		"a library":               {func(w *Watch, die func()) { w.Note(grant(false)); die() }, false},
+		"killed before its grant": {func(w *Watch, die func()) { w.Note(queued); die(); w.Note(grant(true)) }, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var w *Watch
+			var reports []fsm.ProcessGone
+			w = New(Config{
+				Log: hclog.NewNullLogger(), Context: t.Context(), Run: func(f func()) { go f() },
+				Unanchored: func(_ context.Context, fences []fsm.Fence) ([]fsm.Fence, error) { return fences, nil },
+				Report: func(_ context.Context, gone fsm.ProcessGone) error {
+					time.Sleep(time.Second)
+					if len(gone.Fences) > 0 {
+						reports = append(w.Pending(), gone) // gossip must say the same
+					}
+					return nil
+				},
+			}, "here")
+			var died func(pidprobe.Process)
+			err := w.Start(nil, func(dead func(pidprobe.Process), _ func(error)) (Processes, error) {
+				died = dead
+				return noWatcher{}, nil
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			c.story(w, func() { died(Probed(p)) })
+			time.Sleep(time.Minute)
+			synctest.Wait()
+			if len(reports) != 2 || reports[0].Unwatched != c.mayMove || reports[1].Unwatched != c.mayMove {
+				t.Errorf("%s: got the reports %+v; want two, with Unwatched = %v", name, reports, c.mayMove)
+			}
+		})
+	}
+}

@@ -109,6 +109,7 @@ type Hold struct {
 	Fence   fsm.Fence
 	Ticket  fsm.Ticket
 	Unsure  string `json:",omitempty"` // see fsm.Hold.Unsure
+	Anchors bool   `json:",omitempty"` // see fsm.Acquire.Anchors
 }
 
 // HeldBy lists the holds and waiters that have autounlock, and whose process is watched at the
@@ -117,7 +118,7 @@ func HeldBy(p Place, holds []*fsm.Hold, waits []*fsm.Wait) []Hold {
 	var list []Hold
 	for _, h := range holds {
 		if h.Autounlock && p.Has(h.Process) {
-			list = append(list, Hold{Process: h.Process, Fence: h.Fence, Unsure: h.Unsure()})
+			list = append(list, Hold{Process: h.Process, Fence: h.Fence, Unsure: h.Unsure(), Anchors: h.Details().Anchors})
 		}
 	}
 	for _, w := range waits {

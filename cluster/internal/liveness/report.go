@@ -110,6 +110,7 @@ func (l *Watch) nextReport(w *watchedProcess) (fsm.ProcessGone, bool) {
 			gone.Tickets = append(gone.Tickets, t)
 		}
 	}
+	gone.Unwatched = l.lacksAnchor(gone.Fences)
 	slices.Sort(gone.Fences)
 	slices.Sort(gone.Tickets)
 	if len(gone.Fences)+len(gone.Tickets) == 0 {
@@ -163,6 +164,7 @@ func (l *Watch) Pending() []fsm.ProcessGone {
 		for t := range w.tickets {
 			gone.Tickets = append(gone.Tickets, t)
 		}
+		gone.Unwatched = l.lacksAnchor(gone.Fences)
 		if len(gone.Fences)+len(gone.Tickets) > 0 {
 			list = append(list, gone)
 		}
