@@ -3,6 +3,7 @@ package keep
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"time"
 
@@ -178,12 +179,16 @@ func (s *attempts) useGrant(ctx context.Context, a Attempt, j Job, l *client.Loc
 	if failure == nil && terms.WritesPin() {
 		failure = s.awaitPin(ctx, l)
 	}
+	var hold *Hold
+	if failure == nil {
+		hold = NewHold(ctx, l, j.Anchor)
+		failure = lossBeforeStart(l)
+	}
 	if failure != nil {
 		giveBack(failure.RunStatus())
 		a.Abandon()
 		return facts, failure
 	}
-	hold := NewHold(ctx, l, j.Anchor)
 	terms.MustRelease, terms.Writes.NoNode = terms.NeedRelease(hold.anchored, s.Request.Retry), hold.noNode
 	if terms != j.terms.get() {
 		j.setTerms(terms)
@@ -200,4 +205,18 @@ func (s *attempts) useGrant(ctx context.Context, a Attempt, j Job, l *client.Loc
 		facts.Runner.Finished = a.HasFinished()
 	}
 	return facts, nil
+}
+
+// lossBeforeStart comes after all steps that may wait. The next job may already have the lock.
+func lossBeforeStart(l *client.Locker) *Failure {
+	select {
+	case loss := <-l.Lost():
+		status := holder.StatusLost
+		if loss.GivesWay() {
+			status = holder.StatusGaveWay
+		}
+		return &Failure{Status: status, Err: fmt.Errorf("%w before the work had begun: %v", client.ErrLost, loss)}
+	default:
+		return nil
+	}
 }
