@@ -196,6 +196,7 @@ type Config struct {
 	HistoryBytes int64
 
 	machine     *datadir.Machine       // where the node runs; tests set it
+	pastBoots   []string               // with Stores, these replace the earlier boots in the data directory
 	liveServers func() []gossip.Member // lists the live servers; set by simulations without gossip
 
 	gossipNetwork gossip.Network // set by simulations with gossip

@@ -58,6 +58,10 @@ type fateAttempt struct {
 func (p *fateProcess) prepareAttempt(o *client.Options) (_ keep.Attempt, failure *keep.Failure) {
 	a := &fateAttempt{giveWay: make(chan client.Loss, 1)}
 	p.do(func() {
+		failure = failureOf(p.job.host.ctx.Err())
+		if failure != nil {
+			return
+		}
 		if !p.job.began.IsZero() {
 			p.job.passOn()
 		}

@@ -80,6 +80,9 @@ func (j *fateJob) engineTrouble() bool {
 	return c != nil && !c.seenEnded && (j.host.engineHangs > 0 || c.isSilent())
 }
 
+// maySignalContainer is true for root, and with a rootless engine. The relay then keeps the deadline without the engine.
+func (j *fateJob) maySignalContainer() bool { return j.plan.dice%5 < 2 }
+
 // settleContainer does what is due in the container, and in its relay.
 func (j *fateJob) settleContainer() {
 	c, now := j.work.container, time.Now()
@@ -87,11 +90,10 @@ func (j *fateJob) settleContainer() {
 		return
 	}
 	inControl := c.relay.runs() && j.host.engineHangs == 0
-	if inControl {
+	if inControl || c.relay.runs() && j.maySignalContainer() {
 		c.paused = j.work.relayUntil != 0 && c.relay.kernel.uptime() >= j.work.relayUntil
-		told := !c.killAt.IsZero()
-		noGrace := c.paused || !now.Before(c.killAt)
-		if told && noGrace || j.reaper() == nil {
+		told, graceIsOver := !c.killAt.IsZero(), inControl && !now.Before(c.killAt)
+		if told && (c.paused || graceIsOver) || inControl && j.reaper() == nil {
 			c.running = false
 		}
 	}

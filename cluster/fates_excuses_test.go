@@ -21,11 +21,14 @@ type excuse struct {
 
 func (e excuse) String() string { return fmt.Sprintf("%s: %q", e.page, e.words) }
 
-const guarantees = "reference/guarantees.md"
+const (
+	guarantees   = "reference/guarantees.md"
+	lockershPage = "reference/lockersh.md"
+)
 
 // overlapExcuses let work go on after the end of its hold.
 var overlapExcuses = []excuse{
-	{guarantees, "a process may survive KILL", func(j *fateJob, h *holdFate) bool {
+	{guarantees, "After a break, a time limit or a lease, a process may survive KILL", func(j *fateJob, h *holdFate) bool {
 		return h.endedBy(fsm.CauseBroken, fsm.CauseLimit, fsm.CauseLease) && j.onlySurvivorsRun()
 	}},
 	{guarantees, "The job calls sudo after it has lost contact, or up to 3 s before", func(j *fateJob, h *holdFate) bool {
@@ -33,6 +36,10 @@ var overlapExcuses = []excuse{
 			return p.Barred && j.task.hindered.between(habit.born.Add(-reconnectTime), habit.born.Add(pinTime)) > 0
 		})
 		return j.failover && !h.Pin.Pinned && untold && j.onlySurvivorsRun() && h.endedInSilence()
+	}},
+	{guarantees, "Docker's engine hangs at the deadline, and the user may not signal the container", func(j *fateJob, h *holdFate) bool {
+		untold := j.task.hindered.between(j.host.engineHung.Add(-reconnectTime), j.host.engineHung.Add(pinTime)) > 0
+		return j.failover && !h.Pin.Pinned && j.host.engineHangs > 0 && !j.maySignalContainer() && untold && j.onlySurvivorsRun() && h.endedInSilence()
 	}},
 	{guarantees, "lockersh cannot run at the deadline of a failover or a lease", func(j *fateJob, h *holdFate) bool {
 		return (j.lease || j.failover && !h.Pin.Pinned) && h.endedInSilence() && (j.reaper().stands() || j.work.container.isSilent())
@@ -46,13 +53,15 @@ var overlapExcuses = []excuse{
 		return j.library && hasNotice && missed
 	}},
 	{guarantees, "A job without failover is broken or reaches its time limit, while lockersh is stopped or cut off", func(j *fateJob, h *holdFate) bool {
-		cannotPause := !j.failover || h.Pin.Pinned
-		return !j.library && cannotPause && h.endedBy(fsm.CauseBroken, fsm.CauseLimit) && j.hinderedSince(h.lost)
+		return !j.failover && j.missesNotice(h)
+	}},
+	{guarantees, "only a person, the power switch or the job's own limit ends the hold", func(j *fateJob, h *holdFate) bool {
+		return h.Pin.Pinned && j.missesNotice(h)
 	}},
 	{guarantees, "of a program with a client library keep its lock after its death", func(j *fateJob, h *holdFate) bool {
 		return j.library && j.wrapper.dead && (!j.wrapper.childIsTied() && hasNode(j) || j.wrapper.tiesStolen())
 	}},
-	{"design/jobs.md", "a close counts only if no ping has followed it for 14 seconds", func(j *fateJob, h *holdFate) bool {
+	{guarantees, "closes its library's connections, and then sends no ping for 14 s", func(j *fateJob, h *holdFate) bool {
 		return h.reportedDead && j.wrapper.tiesStolen() && j.task.hindered.inLast(settleTime) > fateGrace
 	}},
 	{"guides/hosts.md", "If it is only cut off, its jobs without a failover time run beside the next ones", func(j *fateJob, h *holdFate) bool {
@@ -67,11 +76,11 @@ var (
 		stranded := j.work.container.exists() && (h.Stranded() || h.Details().Outside != "" && h.reportedDead) && !h.endedBy(fsm.CauseBroken, fsm.CauseLimit, fsm.CauseLease)
 		return !j.library && j.reaper() == nil && j.reaperKilled && !anchored && !stranded
 	}}
-	lateMove = excuse{"design/lock-table.md", "so there the table waits two seconds after the report of the death", func(j *fateJob, h *holdFate) bool {
+	lateMove = excuse{guarantees, "the other one does not reach a server within two seconds of the report", func(j *fateJob, h *holdFate) bool {
 		namesDead := h.reportedDead && j.host.processOf(h.Process).dead
 		return !j.library && namesDead && h.Orphaned() != nil && j.hinderedSince(h.lost.Add(-2*time.Second))
 	}}
-	cloneIsReboot = excuse{"design/hosts.md", "A clone counts as a reboot if it starts while its original is silent", func(j *fateJob, h *holdFate) bool {
+	cloneIsReboot = excuse{guarantees, "A clone of the host starts while its original is silent", func(j *fateJob, h *holdFate) bool {
 		c := j.host.clone
 		if c == nil || c.cards != j.host.cards || !h.reportedDead {
 			return false
@@ -87,7 +96,12 @@ var writeExcuses = []excuse{
 		return (j.lease || j.failover && j.terms.AcceptsLateWrites) && h.endedInSilence()
 	}},
 	{guarantees, "lockersh has not seen its file before the contact was lost", func(j *fateJob, h *holdFate) bool {
-		return !j.has("files") && !h.pinnedByWrites && j.failover && h.endedInSilence()
+		opened := j.work.writes.opened
+		return j.failsOverUnpinned(h) && j.task.hindered.between(opened.Add(-reconnectTime), opened.Add(pinTime)) > 0
+	}},
+	{lockershPage, "pins the hold of a whole lock or pool, if the host has a node", func(j *fateJob, h *holdFate) bool {
+		isWhole := j.request.Slots == 0 && !j.request.Shared && (j.parent == nil || len(j.grant.Slots) == 0)
+		return j.failsOverUnpinned(h) && (!isWhole || !j.anchored)
 	}},
 	{guarantees, "The hold is broken or reaches its time limit, or the host is forgotten", func(_ *fateJob, h *holdFate) bool {
 		return (h.forgotten || h.endedBy(fsm.CauseBroken, fsm.CauseLimit)) && !h.released
@@ -107,18 +121,19 @@ var lossExcuses = []excuse{
 	{guarantees, "[newer job replaces]", func(j *fateJob, h *holdFate) bool {
 		return h.cause == fsm.CauseReplaced && j.request.Replace && j.hasRival(func(r *fateJob) bool { return r.request.Replace && !r.isOlderThan(j) })
 	}},
-	{guarantees, "The job or reservation of a ticket ends", func(j *fateJob, _ *holdFate) bool { return j.hasLostParent() }},
+	parentHasEnded,
 	{guarantees, "The host is [forgotten or switched off]", func(j *fateJob, h *holdFate) bool {
 		return h.forgotten && j.host.silent.inLast(settleTime) > time.Second
 	}},
-	{"reference/lockersh.md", "to a higher priority after this time", func(j *fateJob, h *holdFate) bool {
-		isUrgent := func(r *fateJob) bool { return r.request.Priority > j.request.Priority }
-		return h.cause == fsm.CausePreempted && j.has("preemptible") && j.hasHeldFor(fateMinRun) && j.hasRival(isUrgent)
+	{lockershPage, "to a higher priority after this time", func(j *fateJob, h *holdFate) bool {
+		return h.cause == fsm.CausePreempted && j.has("preemptible") && j.hasHeldFor(fateMinRun) && j.mustMakeRoom()
 	}},
-	{"reference/lockersh.md", "and to `lockctl drain --move`", func(j *fateJob, h *holdFate) bool {
+	{lockershPage, "and to `lockctl drain --move`", func(j *fateJob, h *holdFate) bool {
 		return h.cause == fsm.CauseDrained && (j.has("preemptible") || j.saves) && j.host.drained
 	}},
 }
+
+var parentHasEnded = excuse{guarantees, "The job or reservation of a ticket ends", func(j *fateJob, _ *holdFate) bool { return j.hasLostParent() }}
 
 // leftoverExcuses let a process outlast its job.
 var leftoverExcuses = []excuse{
@@ -137,23 +152,41 @@ var daemonExcuses = []excuse{
 // stayExcuses let a hold outlast its job, if lockctl why gives the reason.
 var stayExcuses = []excuse{
 	{"guides/hosts.md", "tells the cluster that a host is down", func(j *fateJob, _ *holdFate) bool {
-		rebootUnseen := j.host.kernel != j.wrapper.kernel && (!hasNode(j) || j.host.clone != nil)
+		hadNode := slices.Contains(j.host.nodeBoots, j.wrapper.kernel.boot.ID())
+		rebootUnseen := j.host.kernel != j.wrapper.kernel && (!hadNode || j.host.clone != nil)
 		return j.host.kernel == nil || rebootUnseen
 	}},
-	{guarantees, "On a host without a node, the lock stays held instead", func(j *fateJob, h *holdFate) bool {
+	{"reference/lockctl.md", "no node and no pidstatd tells the leader of the host's processes, so a killed job's lock may stay held", func(j *fateJob, h *holdFate) bool {
 		couldRelease := !j.reaperKilled && !j.shepherdKilled && !j.beside && !j.began.IsZero() && h == j.hold() || j.undisturbed()
 		return !hasNode(j) && !j.host.hasPidstatd() && !j.has("program") && !couldRelease
 	}},
 	{"reference/libraries.md", "In these cases, the lock of an ended program stays held", func(j *fateJob, _ *holdFate) bool {
 		return j.has("program") && !hasNode(j) && !j.wrapper.endWasSeen()
 	}},
-	{"design/containers.md", "If the relay was killed too, the hold is *stranded*", func(j *fateJob, h *holdFate) bool {
+	{"guides/containers.md", "The container is not in that unit, and runs on. The lock then stays held", func(j *fateJob, h *holdFate) bool {
 		return h.Stranded() && j.cutShort
+	}},
+	{"reference/checkpoint.md", "the cluster keeps it for the file, whatever happens to the hosts", func(_ *fateJob, h *holdFate) bool {
+		return h.Suspended != nil
+	}},
+	{"reference/lockctl.md", "A holder that has a failover time and does not answer keeps the lock until its job is paused", func(j *fateJob, h *holdFate) bool {
+		return h.broken && !hasNode(j) && j.failover
+	}},
+}
+
+// guestExcuses let the cluster refuse a guest or an inner call.
+var guestExcuses = []excuse{
+	parentHasEnded,
+	{lockershPage, "but not on a drained host. See also [stopped slots]", func(j *fateJob, _ *holdFate) bool {
+		return !j.isInner() && (j.host.drained || j.host.slotsStopped)
+	}},
+	{lockershPage, "A request that does not fit each lock that it names is refused", func(j *fateJob, _ *holdFate) bool {
+		return j.request.Take > 0 && int(j.request.Take) > len(j.parent.grant.Slots)
 	}},
 }
 
 func allExcuses() []excuse {
-	all := slices.Concat(overlapExcuses, writeExcuses, lossExcuses, leftoverExcuses, daemonExcuses, stayExcuses)
+	all := slices.Concat(overlapExcuses, writeExcuses, lossExcuses, leftoverExcuses, daemonExcuses, stayExcuses, guestExcuses)
 	slices.SortFunc(all, func(a, b excuse) int { return cmp.Compare(a.String(), b.String()) })
 	return slices.CompactFunc(all, func(a, b excuse) bool { return a.words == b.words })
 }
@@ -172,6 +205,37 @@ func (j *fateJob) onlySurvivorsRun() bool {
 	c := j.work.container
 	stoppable := j.work.hasProcess(func(p *herdtest.Process, _ *habit) bool { return p.Runs() && !p.Barred })
 	return !j.library && !stoppable && (!c.exists() || c.paused || j.engineTrouble())
+}
+
+func (j *fateJob) missesNotice(h *holdFate) bool {
+	return !j.library && h.endedBy(fsm.CauseBroken, fsm.CauseLimit) && j.hinderedSince(h.lost)
+}
+
+func (j *fateJob) failsOverUnpinned(h *holdFate) bool {
+	return !j.has("files") && !h.pinnedByWrites && j.failover && h.endedInSilence()
+}
+
+// mustMakeRoom reports whether the waiters with a higher priority need the job's slots, and no newer job could spare its own.
+func (j *fateJob) mustMakeRoom() bool {
+	size := func(r *fateJob) int { return int(cmp.Or(r.request.Take, fateSlots)) }
+	isRival := func(r *fateJob) bool { return r != j && r.lock == j.lock && r.parent == nil }
+	urgent, staying := 0, size(j)
+	for _, r := range j.host.allJobs {
+		if isRival(r) && r.request.Priority > j.request.Priority && (r.waits() || !r.granted) {
+			urgent += size(r)
+		}
+	}
+	for _, h := range j.host.holds {
+		if !h.stands() || !isRival(h.job) || h.Ending != nil || !h.lost.IsZero() {
+			continue
+		}
+		staying += size(h.job)
+		couldSpare := h.Details().Ripe && h.job.request.Priority <= j.request.Priority && size(h.job) == size(j)
+		if couldSpare && h.Fence > j.fence() && size(j) < fateSlots {
+			return false
+		}
+	}
+	return urgent > 0 && (urgent+staying > fateSlots || j.host.slotsStopped)
 }
 
 // wasSilentForTerm allows for the age of the last renewal, and for the time to reconnect.

@@ -89,7 +89,12 @@ func init() { // the faults start jobs, which refer to the list
 
 		// Hosts and their services.
 		{"hang-filer", anyJob, func(b blow) { b.trouble("its file server hangs", &b.host.filerHangs) }},
-		{"hang-engine", hasRelay, func(b blow) { b.trouble("its engine hangs", &b.host.engineHangs) }},
+		{"hang-engine", hasRelay, func(b blow) {
+			if b.host.engineHangs == 0 {
+				b.host.engineHung = time.Now()
+			}
+			b.trouble("its engine hangs", &b.host.engineHangs)
+		}},
 		{"hang-disk", anyJob, func(b blow) {
 			b.host = b.server()
 			b.trouble("its disk hangs", &b.host.diskHangs)
@@ -118,6 +123,7 @@ func init() { // the faults start jobs, which refer to the list
 				fsm.Pause{Scope: fsm.ScopeHost, Name: name, By: operator}, fsm.Vacate{Host: name, By: operator, KeepUnsaved: b.chance(2)})
 		}},
 		{"stop-slot", func(j *fateJob) bool { return j.request.Slots > 0 }, func(b blow) {
+			b.slotsStopped = true
 			slot := fsm.PoolSlots{Lock: b.job.lock, Slots: []uint32{b.rng.Uint32N(fateSlots)}}
 			b.stopGrants(fsm.UnpauseSlots(slot), fsm.PauseSlots{PoolSlots: slot, By: operator})
 		}},

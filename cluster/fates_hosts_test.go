@@ -56,10 +56,12 @@ type fateHost struct {
 	engineHangs, filerHangs, diskHangs, cannotRestore, lacksTasks, nodeKills int
 
 	contact
-	drained bool // at some time
+	drained    bool      // at some time
+	engineHung time.Time // since when
 
 	boots      int
 	booted     time.Time
+	nodeBoots  []string    // those in which its node has started
 	kernel     *fateKernel // nil while the power is off
 	node       *simNode    // nil unless it runs
 	nodeKilled time.Time
@@ -187,12 +189,15 @@ func (h *fateHost) powerOff() (boot func()) {
 // startNode starts the host's node when the last one has closed, unless a fault keeps it away.
 func (h *fateHost) startNode() {
 	var k *fateKernel
+	var past []string
 	for k == nil {
 		wanted := false
 		h.locked(func() {
 			wanted = h.node == nil && h.kind != deskHost && h.kernel != nil && h.nodeKills == 0
 			if wanted && !h.portsTaken {
 				k, h.portsTaken = h.kernel, true
+				past = slices.DeleteFunc(slices.Clone(h.nodeBoots), func(id string) bool { return id == k.boot.ID() })
+				h.nodeBoots = append(past, k.boot.ID())
 			}
 		})
 		if !wanted {
@@ -221,6 +226,7 @@ func (h *fateHost) startNode() {
 		cfg.HangupGrace = fateGrace
 		cfg.Host, cfg.SimulatedBoot, cfg.Processes = h.hostname, k.boot.String(), k.open
 		cfg.machine = &datadir.Machine{Name: h.hostname, Boot: k.boot.ID(), Cards: h.cards}
+		cfg.pastBoots = past
 		cfg.wallClock = func() time.Time { return time.Now().Add(clockError(h.name)) }
 		if h.powerSwitch {
 			cfg.PowerOff = PowerOff{After: h.powerOffAfter(), Run: h.switchOff}

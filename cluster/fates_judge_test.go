@@ -119,6 +119,7 @@ func (f *fates) judgeEvent(e fsm.Event) {
 	if h == nil {
 		if p := f.processOf(e.Process); p != nil {
 			f.note(e.Locks[0], "  table: %s %v, %v", p.job, e.Kind, e.Cause)
+			p.job.requested = 0
 		}
 		return
 	}
@@ -237,8 +238,10 @@ func (j *fateJob) mustWaitFor(r *fateJob) bool {
 func (f *fates) judgeRefusal(j *fateJob, err error) {
 	o, hasReason := &j.request, false
 	switch {
-	case !j.undisturbed(), j.parent != nil, errors.Is(err, errNoTasks), j.hold().broken:
+	case !j.undisturbed(), errors.Is(err, errNoTasks):
 		hasReason = true
+	case j.granted && errors.Is(err, client.ErrLost):
+		hasReason = !j.hold().lost.IsZero() || j.hasReachedLimit() || j.hasLostParent() || j.request.Newest
 	case errors.Is(err, client.ErrSkipped):
 		hasReason = j.hasRival(func(r *fateJob) bool {
 			hasRun := r.finished || !r.began.IsZero() && !o.Retry
@@ -249,6 +252,7 @@ func (f *fates) judgeRefusal(j *fateJob, err error) {
 	case errors.Is(err, client.ErrBusy), errors.Is(err, client.ErrTimeout):
 		hasReason = o.Try || o.WaitLimit > 0
 	}
+	hasReason = hasReason || j.parent != nil && f.useExcuse(guestExcuses, j, j.hold())
 	if !hasReason {
 		f.fail(j.lock, "NOT RUN: %s has given up without a reason: %v", j, err)
 	}

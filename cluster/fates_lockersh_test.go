@@ -32,6 +32,9 @@ func (j *fateJob) holdOptions(p *fateProcess) client.Options {
 func (j *fateJob) askOptions(p *fateProcess) client.Options {
 	o, own := j.request, j.holdOptions(p)
 	o.Simulated, o.Hosts, o.Locks, o.User, o.Record = own.Simulated, own.Hosts, own.Locks, own.User, j.parent == nil
+	if o.All {
+		o.Locks = append(o.Locks, j.plan.lock+"-second")
+	}
 	switch parent := j.parent; {
 	case parent == nil:
 	case !j.isInner():

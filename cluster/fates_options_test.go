@@ -5,8 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
+	"regexp"
 	"slices"
+	"strings"
 	"syscall"
+	"testing"
 	"time"
 
 	"github.com/lockerd/lockerd/client"
@@ -70,6 +74,7 @@ var fateOptions = []fateOption{
 	{"shared", func(k *holderKind) { k.request.Shared = true }},
 	{"slots", func(k *holderKind) { k.request.Slots, k.request.Take = fateSlots, 1 }},
 	{"take", func(k *holderKind) { k.request.Slots, k.request.Take = fateSlots, 2 }},
+	{"all", func(k *holderKind) { k.request.All = true }}, // it takes a second lock too
 	{"guests", func(k *holderKind) { k.request.Guests = true }},
 	{"ticket", func(k *holderKind) { k.request.Ticket = "of the parent" }},
 	{"reentrant", nil}, // the command of another job starts it
@@ -83,6 +88,31 @@ var fateOptions = []fateOption{
 
 // impliedFlags has the flags of lockersh whose conflicts an option has too.
 var impliedFlags = map[string]string{"program": "stdio", "long-failover": "failover", "once-retry": "once"}
+
+// undrawnFlags are the other flags of lockersh.
+const undrawnFlags = "" +
+	// These change only messages, statuses, names or the way to the servers.
+	"job success-status log log-direct reason local verbose quiet name busy-status on-lost on-lost-run fence-fd print-env " +
+	"dhost port path connect-delay nonblock wait conflict-exit-code exclusive command locklist json ignore-defaults debug help version " +
+	// The seed sets these times for all jobs.
+	"grace notice min-run " +
+	// The simulation has no model for these.
+	"for release fail-on-deadlock checkpointable checkpoint-every checkpoint-zstd checkpoint-trust checkpoint-setuid checkpoint-accept checkpoint-wait"
+
+func TestFatesKnowEachFlagOfLockersh(t *testing.T) {
+	text, err := os.ReadFile("../cmd/lockersh/internal/options/help.go")
+	groups := regexp.MustCompile(`(?m)^\t\{"[^"]*ptions[^"]*", "([^"]+)"\},$`).FindAllSubmatch(text, -1)
+	if len(groups) == 0 {
+		t.Fatal("cannot read the options of lockersh: ", err)
+	}
+	for _, group := range groups {
+		for flag := range strings.FieldsSeq(string(group[1])) {
+			if !slices.Contains(slices.Concat(fullDeck().options, strings.Fields(undrawnFlags)), flag) {
+				t.Errorf("add --%s to fateOptions, or to undrawnFlags if it cannot change the fate of a lock", flag)
+			}
+		}
+	}
+}
 
 // newHolderKind fails if the options do not go together.
 func newHolderKind(site fateSettings, options []string) (*holderKind, error) {
@@ -99,6 +129,9 @@ func newHolderKind(site fateSettings, options []string) (*holderKind, error) {
 	o, t := &k.request, &k.terms
 	if k.saves && o.Failover == 0 {
 		o.Lease = site.term
+	}
+	if k.isInner() && k.has("files") { // only a hold with a failover time can be pinned
+		o.Failover = site.term
 	}
 	k.failover, k.lease = o.Failover > 0, o.Lease > 0
 	t.Lease, t.Failover, t.Grace, t.LostSignal = o.Lease, o.Failover, site.grace, syscall.SIGTERM
@@ -118,8 +151,10 @@ func (k *holderKind) checkModel() error {
 	case k.has("program"):
 		return allAmong(slices.Collect(maps.Keys(k.programOptions(""))), k.options...)
 	case k.has("reentrant"): // the times of the outer job cover it
-		return allAmong([]string{lockOption, "reentrant", "try", "timeout", "priority", "wait-all", "kill-rest"}, k.options...)
-	case k.saves && k.request.Slots > 0:
+		return allAmong([]string{lockOption, "reentrant", "try", "timeout", "priority", "wait-all", "kill-rest", "files"}, k.options...)
+	case k.has("all") && (k.request.Slots > 0 || k.has("ticket") || k.request.Once > 0):
+		return errors.New("the judge knows the slots and the runs of only one lock")
+	case k.saves && (k.request.Slots > 0 || k.has("all")):
 		return errors.New("--checkpoint takes a whole lock")
 	}
 	return nil

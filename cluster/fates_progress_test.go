@@ -40,14 +40,14 @@ func (f *fates) judgeProgress(j *fateJob) {
 	alone := !j.library && j.wrapper.lives() != j.shepherd.lives()
 	limit(pinTime, steady && couldFailOver && j.pins(), "UNPROTECTED: %s cannot be paused, and its hold could fail over")
 	limit(pinTime, steady && couldFailOver && j.writesMustPin(), "LATE WRITE: %s is seen writing, and its hold could fail over")
-	limit(settleTime, steady && (j.paused() || h.Contact != fsm.ContactFresh), "STUCK: %s stays paused or late")
+	limit(settleTime, steady && (j.paused() && !j.engineTrouble() || h.Contact != fsm.ContactFresh), "STUCK: %s stays paused or late")
 	limit(settleTime, steady && alone && f.processOf(h.Process) != j.decoy, "STUCK: the hold of %s does not move to a decoy")
 	limit(settleTime, steady && alone && j.holds() && h.KeptBy() == "", "STUCK: the hold of %s does not name the rest of its job")
 	limit(settleTime, steady && j.lacksAnchor(), "UNPROTECTED: %s has no anchor beside its node")
 
 	hostInContact := j.host.hindered.inLast(reconnectTime) == 0
 	standsIn := w.stopStandIn != nil && !j.isMute() && j.stops == 0
-	limit(settleTime, keeps && hostInContact && standsIn && j.paused(), "STUCK: %s is paused, although its shepherd reaches the cluster")
+	limit(settleTime, keeps && hostInContact && standsIn && j.paused() && !j.engineTrouble(), "STUCK: %s is paused, although its shepherd reaches the cluster")
 	spared := w.isSpared() && j.reaper().runs()
 	limit(settleTime, keeps && spared && w.tree.Herd.Paused && !w.pausedUnpinned, "KILLED: %s is paused in spite of a confirmed pin")
 
@@ -140,12 +140,12 @@ func (f *fates) askWhy(h *holdFate) {
 		i := slices.IndexFunc(why.Holders, func(o api.Holder) bool { return o.Fence == uint64(h.Fence) })
 		hasGuests := slices.ContainsFunc(why.Holders, func(o api.Holder) bool { return o.Under == uint64(h.Fence) })
 		isRecent := min(time.Since(j.vanished), time.Since(h.granted), time.Since(j.host.booted)) < settleTime+reconnectTime
-		endsInTime := j.lease || j.has("hold") || h.Ending != nil && h.EndingTime() > 0 && j.terms.Failover <= f.term
+		endsInTime := (j.lease || j.has("hold") && h.Ending == nil || h.Ending != nil && h.EndingTime() > 0) && j.terms.Failover <= f.term
 		if err != nil || i < 0 || hasGuests || isRecent || endsInTime {
 			return
 		}
 		told := why.Holders[i].Hold
-		mayStay := told.Suspended != nil || !hasNode(j) && h.broken || f.useExcuse(stayExcuses, j, h)
+		mayStay := f.useExcuse(stayExcuses, j, h)
 		failsOver := told.Failover > 0 && !told.Pinned
 		hasReason := explain.Wait(told) != "" || told.Suspended != nil || told.Unsure != "" || failsOver
 		switchMayAct := f.powerSwitch && hasNode(j) && why.Queue > 0 && time.Since(j.vanished) < f.powerOffAfter()+settleTime

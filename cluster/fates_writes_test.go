@@ -11,7 +11,7 @@ import (
 // and no pause or kill takes them back.
 type fateWrites struct {
 	from    time.Time // the command opens its file then, or as soon as it runs after that time; zero means never
-	opened  bool
+	opened  time.Time
 	seen    bool // the file was open so briefly that only one process has seen it
 	pending bool
 }
@@ -21,13 +21,13 @@ const fateFile = "/nfs/data"
 // settleWrites needs f.mu, like writesMustPin.
 func (j *fateJob) settleWrites() {
 	w, h := &j.work.writes, j.host
-	if !w.opened && !w.from.IsZero() && !time.Now().Before(w.from) && j.works() {
+	if w.opened.IsZero() && !w.from.IsZero() && !time.Now().Before(w.from) && j.works() {
 		h.note(j.lock, "%s opens its file", j)
-		w.opened = true
+		w.opened = time.Now()
 		j.fileOpened.set()
 	}
 	outOfReach := h.filerHangs > 0 || h.brokenLinks() >= fateServers-1
-	w.pending = outOfReach && (w.pending || w.opened && j.works())
+	w.pending = outOfReach && (w.pending || !w.opened.IsZero() && j.works())
 }
 
 func (j *fateJob) writesMustPin() bool {

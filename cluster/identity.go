@@ -127,7 +127,7 @@ func (me *identity) pastBoots() ([]string, error) {
 	}
 	me.computer = m.Computer()
 	if me.stored == nil || !me.stored.Saved() {
-		return nil, nil // nothing is kept from one start to the next
+		return me.cfg.pastBoots, nil // nothing is kept from one start to the next
 	}
 	return me.stored.NoteBoot(m)
 }
