@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -77,6 +78,8 @@ type details struct {
 func (d *details) runs() bool {
 	return d.Running || d.State.Running || d.State.Paused || d.State.Restarting || d.State.Status == "stopping"
 }
+
+func (d *details) hasPolicy() bool { return cmp.Or(d.HostConfig.RestartPolicy.Name, "no") != "no" }
 
 func (e *engine) inspect(ctx context.Context, path string) (d details, err error) {
 	err = e.call(ctx, http.MethodGet, path+"/json", "", &d)

@@ -107,7 +107,7 @@ func (r *relay) followContainer(q *http.Request, object, verb string) (s stake, 
 	switch {
 	case interest == noInterest, unchanged:
 	case after.belongs(r.setup.All) && (after == attached || !r.Closed):
-		s.starts, err = r.admit(&work{Path: path, Name: "container " + strings.TrimPrefix(d.Name, "/"), Role: after, Container: d.ID})
+		s.starts, err = r.admit(&work{Path: path, Name: "container " + strings.TrimPrefix(d.Name, "/"), Role: after, Container: d.ID, Policy: d.hasPolicy()})
 	default:
 		if known != nil && after == detached { // an earlier run is over
 			r.drop(known)

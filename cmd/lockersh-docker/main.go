@@ -2,8 +2,9 @@
 //
 // It is a relay between the job and the Docker engine. It passes the job's requests on (home.go, proxy.go),
 // and follows the containers and execs that are part of the job (follow.go). It pauses and ends this work as
-// lockersh orders (relay.go, work.go), and keeps a note of it in the hold (note.go). lockersh releases its lock
-// only when the relay reports that no work is left. The decisions are pure functions, in rules.go.
+// lockersh orders (relay.go, work.go), and keeps a note of it in the hold (note.go). At the deadline, it does not
+// rely on the engine alone (kernel.go). lockersh releases its lock only when the relay reports that no work is
+// left. The decisions are pure functions, in rules.go.
 //
 // # Invariants
 //
@@ -12,6 +13,7 @@
 //   - Work counts as ended only when the engine says so, no start of it is under way, and the kernel does
 //     not contradict. For an exec that the engine has forgotten, the kernel's word counts.
 //   - The relay never stops or pauses a container that the job did not start.
+//   - The relay signals only processes in a container's cgroup. The work's file says so before they stop.
 //   - The job gets the engine's answers byte for byte.
 //   - A request reaches the engine that its client would use without the relay, or is refused (peer.go).
 package main
@@ -40,8 +42,8 @@ lockersh --docker starts it: see lockersh --help.
 const (
 	// relayName is the name of the running relay. It lacks "lockersh", so that a kill by that name spares it.
 	relayName = "job-docker"
-	// spareThreads serve system calls: the relay waits for two processes, and writes its files.
-	spareThreads = 5
+	// spareThreads serve system calls: the relay waits for two processes, writes its files, and reads /proc.
+	spareThreads = 6
 	// Descriptors from firstOfHolds on are the anchors and ties of outer holds, which must outlast the containers too.
 	// See firstInherited in package job.
 	firstOfHolds = 51
@@ -119,6 +121,7 @@ func serve(setup docker.Setup) error {
 	}
 	r.home = home{os.NewFile(5, setup.Dir), job}
 	go r.keepHome()
+	go r.keepDeadline()
 	go r.serveJob(job)
 	go r.serveOrders(orders)
 	r.outliveOwners()

@@ -136,7 +136,13 @@ func (r *relay) sleep(wake <-chan struct{}, most time.Duration) {
 	}
 }
 
-func (r *relay) late() bool { return r.Until != 0 && client.Clock() >= r.Until }
+func (r *relay) late() bool { return r.moment().late }
+
+func (r *relay) moment() moment {
+	now := client.Clock()
+	late := r.Until != 0 && now >= r.Until
+	return moment{now: now, grace: r.setup.Grace, late: late, overdue: late && now >= r.Until+pauseLag, pause: r.setup.Pause}
+}
 
 // admit makes work part of the job, and counts a start of it. It returns when the job may run, and the
 // cluster knows of the work.
@@ -256,7 +262,8 @@ func (r *relay) obey(o docker.Order) (report docker.Report) {
 		if isExec(path) || w.unpausable || w.trouble != "" {
 			report.Pin = w.Name
 		}
-		if !w.still {
+		halted := w.halted && w.starts == 0 // a start may add processes
+		if !w.still && !halted {
 			report.Unpaused = w.Name
 		}
 	}

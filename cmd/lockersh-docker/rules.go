@@ -1,6 +1,7 @@
 package main
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -24,6 +25,9 @@ const (
 	settleTime = 2 * time.Second
 	// removalTime limits the wait for the engine to remove an ended container.
 	removalTime = time.Minute
+	// pauseLag is how long after the deadline the engine may take to confirm a pause. The lock can fail over
+	// half a second after the deadline.
+	pauseLag = 150 * time.Millisecond
 )
 
 // An interest is what a request of the job says about a container.
@@ -153,6 +157,7 @@ type course struct {
 	KillAt   time.Duration  // the end of its grace, or 0 if it need not end
 	Signal   syscall.Signal // the first signal, until it is sent
 	Paused   bool           // the relay has paused it
+	Halted   bool           // the relay has sent its processes SIGSTOP or SIGKILL, and no SIGCONT since
 	HeldBack bool           // the relay has stopped it between two runs, and owes it a start
 	Disarmed bool           // the relay has tried to remove its restart policy
 }
@@ -161,8 +166,12 @@ type course struct {
 type moment struct {
 	now, grace time.Duration
 	late       bool // the deadline has passed
+	overdue    bool // pauseLag has passed too
 	pause      bool // see docker.Setup.Pause
 }
+
+// doomed reports whether the container must end.
+func (c course) doomed(m moment) bool { return c.KillAt != 0 || m.late && !m.pause }
 
 // A step is a request of the relay to the engine.
 type step int
@@ -181,11 +190,12 @@ const (
 
 // next returns the step that is due for a container.
 func (c course) next(s sight, m moment) step {
-	doomed := c.KillAt != 0 || m.late && !m.pause
+	doomed := c.doomed(m)
+	graceIsOver := m.late || c.Paused || c.Halted || m.now >= c.KillAt
 	switch {
 	case s.silent, s.missing, s.exec: // the engine can neither pause nor stop an exec
 		return rest
-	case doomed && s.running && !s.restarting && (m.late || c.Paused || m.now >= c.KillAt): // any other signal would unpause it
+	case doomed && s.running && !s.restarting && graceIsOver: // any other signal would unpause it
 		return kill
 	case doomed && s.policy && !c.Disarmed: // a stop alone lasts only until the engine's next start
 		return disarm
@@ -205,6 +215,61 @@ func (c course) next(s sight, m moment) step {
 		return unpause
 	}
 	return rest
+}
+
+// A standing is what the relay knows of a piece of work without a new answer of the engine.
+type standing struct {
+	exec   bool
+	policy bool // it has a restart policy
+	still  bool // the engine has confirmed since the deadline that it takes no step
+}
+
+// bypass returns the signal that the relay itself sends to all processes of a container, or 0.
+func (c course) bypass(s standing, m moment) syscall.Signal {
+	mustEndNow := c.doomed(m) && (m.late || c.Halted)
+	switch {
+	case s.exec: // its container need not be the job's
+		return 0
+	case mustEndNow && s.policy: // the engine would restart it after any kill but its own
+		return syscall.SIGSTOP
+	case mustEndNow:
+		return syscall.SIGKILL
+	case m.late && c.Halted, m.overdue && !s.still:
+		return syscall.SIGSTOP
+	case c.Halted:
+		return syscall.SIGCONT
+	}
+	return 0
+}
+
+// A catch is the result of one sweep for one container.
+type catch struct {
+	pids   []int // the processes that have got the signal
+	halted bool  // the sweep has found no others, and these have all stopped
+}
+
+// confirms reports whether the container takes no step. One sweep cannot tell, because a process may fork
+// between the listing and its signal.
+func (c catch) confirms(previous catch) bool {
+	return c.halted && previous.halted && len(c.pids) > 0 && slices.Equal(c.pids, previous.pids)
+}
+
+// containersIn returns the ids of the containers whose cgroups a text of /proc/PID/cgroup names. The id alone is
+// no proof: Podman's monitor is in libpod-conmon-ID.scope, and its health checks are in ID.service.
+func containersIn(cgroups string) (ids []string) {
+	const idLength = 64
+	for name := range strings.FieldsFuncSeq(cgroups, func(r rune) bool { return r == '/' || r == '\n' }) {
+		name = strings.TrimSuffix(name, ".scope")
+		if len(name) < idLength {
+			continue
+		}
+		prefix, id := name[:len(name)-idLength], name[len(name)-idLength:]
+		isContainer := slices.Contains([]string{"", "docker-", "libpod-", "libpod-payload-"}, prefix)
+		if isContainer && !slices.Contains(ids, id) {
+			ids = append(ids, id)
+		}
+	}
+	return ids
 }
 
 // firstSignal returns the signal that a container gets if its job gets sig, or "" if the job has

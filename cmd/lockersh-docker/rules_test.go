@@ -100,6 +100,7 @@ func TestTheNextStep(t *testing.T) {
 		"the client may pass a signal on": {course{KillAt: 12 * time.Second, Signal: syscall.SIGTERM}, runs, fine, rest},
 		"the end of the grace":            {course{KillAt: time.Second}, runs, fine, kill},
 		"the end during a pause":          {course{KillAt: time.Hour, Paused: true}, paused, fine, kill},
+		"the end of a halted container":   {course{KillAt: time.Hour, Signal: syscall.SIGTERM, Halted: true}, runs, fine, kill},
 		"the end with a policy":           {ending, always, fine, disarm},
 		"a policy after the exit":         {ending, sight{policy: true}, fine, disarm},
 		"the end between two runs":        {course{KillAt: time.Hour, Disarmed: true}, restarting, fine, stop},
@@ -107,6 +108,83 @@ func TestTheNextStep(t *testing.T) {
 	} {
 		if got := c.next(c.sight, c.moment); got != c.want {
 			t.Errorf("%s: got step %d, want %d", name, got, c.want)
+		}
+	}
+}
+
+func TestTheSignalThatBypassesTheEngine(t *testing.T) {
+	var (
+		fine    = moment{pause: true}
+		late    = moment{pause: true, late: true}
+		overdue = moment{pause: true, late: true, overdue: true}
+		expired = moment{late: true}
+		halted  = course{Halted: true}
+		ending  = course{KillAt: time.Hour}
+		lost    = course{KillAt: time.Hour, Halted: true}
+	)
+	for name, c := range map[string]struct {
+		course
+		standing
+		moment
+		want syscall.Signal
+	}{
+		"all is well":                     {course{}, standing{}, fine, 0},
+		"the engine may still pause it":   {course{}, standing{}, late, 0},
+		"the engine has paused it":        {course{Paused: true}, standing{still: true}, overdue, 0},
+		"the engine has not answered":     {course{Paused: true}, standing{}, overdue, syscall.SIGSTOP},
+		"the engine pauses it late":       {halted, standing{still: true}, overdue, syscall.SIGSTOP},
+		"contact":                         {halted, standing{}, fine, syscall.SIGCONT},
+		"contact after a late pause":      {course{Halted: true, Paused: true}, standing{still: true}, fine, syscall.SIGCONT},
+		"the next deadline has passed":    {halted, standing{}, late, syscall.SIGSTOP},
+		"the deadline of a lease":         {course{}, standing{}, expired, syscall.SIGKILL},
+		"a lease and a restart policy":    {course{}, standing{policy: true}, expired, syscall.SIGSTOP},
+		"an exec":                         {course{}, standing{exec: true}, expired, 0},
+		"the end before the deadline":     {ending, standing{}, fine, 0},
+		"the deadline during the grace":   {ending, standing{}, late, syscall.SIGKILL},
+		"the end of a paused container":   {ending, standing{still: true}, overdue, syscall.SIGKILL},
+		"the end and contact":             {lost, standing{}, fine, syscall.SIGKILL},
+		"the end, contact, and a restart": {lost, standing{policy: true}, fine, syscall.SIGSTOP},
+	} {
+		if got := c.bypass(c.standing, c.moment); got != c.want {
+			t.Errorf("%s: got signal %d, want %d", name, got, c.want)
+		}
+	}
+}
+
+func TestOnlyTwoEqualSweepsConfirmAStop(t *testing.T) {
+	stopped := catch{[]int{7, 8}, true}
+	for name, c := range map[string]struct {
+		previous, latest catch
+		want             bool
+	}{
+		"all have stayed stopped": {stopped, stopped, true},
+		"the first sweep":         {catch{}, stopped, false},
+		"one ran, and could fork": {catch{stopped.pids, false}, stopped, false},
+		"one runs again":          {stopped, catch{stopped.pids, false}, false},
+		"a new process":           {stopped, catch{[]int{7, 8, 9}, true}, false},
+		"no process is in sight":  {catch{nil, true}, catch{nil, true}, false},
+	} {
+		if got := c.latest.confirms(c.previous); got != c.want {
+			t.Errorf("%s: got %v", name, got)
+		}
+	}
+}
+
+func TestWhichCgroupsBelongToAContainer(t *testing.T) {
+	id := strings.Repeat("0a", 32)
+	for cgroups, want := range map[string]string{
+		"0::/docker/ID\n": "ID",
+		"2:cpu:/docker/ID\n1:pids:/docker/ID\n0::/\n":      "ID",
+		"0::/../system.slice/docker-ID.scope/init.scope\n": "ID",
+		"0::/user.slice/libpod-ID.scope/container\n":       "ID",
+		"0::/db.service/libpod-payload-ID\n":               "ID",
+		"0::/user.slice/libpod-conmon-ID.scope\n":          "",
+		"0::/system.slice/ID.service\n":                    "",
+		"0::/docker/db\n":                                  "",
+	} {
+		got := strings.Join(containersIn(strings.ReplaceAll(cgroups, "ID", id)), " ")
+		if got != strings.ReplaceAll(want, "ID", id) {
+			t.Errorf("%q: got %q", cgroups, got)
 		}
 	}
 }

@@ -29,6 +29,7 @@ type work struct {
 	Container  string // the id
 	Run        string // for an exec: when its container was started
 	Process    process
+	Policy     bool // it had a restart policy at the engine's last answer
 	course
 
 	wake       chan struct{}
@@ -40,6 +41,10 @@ type work struct {
 	sent       string // the job's last signal to it
 	sentAt     time.Time
 	stopped    bool // the job has asked for its stop, and for no start since
+
+	lookedAt time.Duration // when the look began that has set still
+	caught   catch         // by the last sweep
+	halted   bool          // the kernel has confirmed that its processes have stopped
 
 	still      bool // the engine has confirmed that it takes no step
 	outlasts   bool // the engine has confirmed that it runs after the end of the job's processes
@@ -75,7 +80,7 @@ func (r *relay) tend(w *work) {
 		if err != nil {
 			w.trouble = err.Error()
 		}
-		if w.course != saved.course || w.Process != saved.Process {
+		if w.course != saved.course || w.Process != saved.Process || w.Policy != saved.Policy {
 			_ = r.saveWork(w) // the step has been taken anyway
 		}
 		interval := lookInterval
@@ -119,7 +124,7 @@ func (r *relay) observe(w *work) (sight, error) {
 	s := sight{
 		exec: isExec(w.Path), missing: errors.Is(err, errMissing),
 		running: d.runs(), paused: d.State.Paused, restarting: d.State.Restarting,
-		policy:   cmp.Or(d.HostConfig.RestartPolicy.Name, "no") != "no",
+		policy:   d.hasPolicy(),
 		stopped:  w.stopped && !r.engine.isPodman.Load(), // Podman ignores a stop between two runs
 		removing: d.HostConfig.AutoRemove && d.State.Status != "created" && d.State.Status != "dead",
 	}
@@ -145,19 +150,21 @@ func (r *relay) observe(w *work) (sight, error) {
 		s.process = w.Process.fate()
 	}
 	w.outlasts = s.running && !r.closedAt.IsZero() && asked.Sub(r.closedAt) >= partingTime
-	w.stopSignal = d.Config.StopSignal
+	w.stopSignal, w.Policy = d.Config.StopSignal, s.policy
 	return s, nil
 }
 
 // look observes the work, and takes the step that is due.
 func (r *relay) look(w *work) error {
+	began := client.Clock()
 	s, err := r.observe(w)
 	if r.work[w.Path] != w {
 		return nil
 	}
 	f := s.fate()
+	w.lookedAt = began
 	w.still = f != unknown && !s.exec && !s.mayStart && (s.paused || !s.running && s.process != alive && (w.HeldBack || !s.policy))
-	switch next := w.next(s, moment{client.Clock(), r.setup.Grace, r.late(), r.setup.Pause}); {
+	switch next := w.next(s, r.moment()); {
 	case next != rest:
 		return r.take(next, w, s)
 	case f == unknown:
