@@ -69,11 +69,14 @@ func (j *Job) Unpaused() string {
 	return name
 }
 
-// unpausedContainer gives the engine a moment to pause the containers, and names one that it has not paused.
+// unpausedContainer gives the relay a moment to pause the containers, and names one that it has not paused.
 func (j *Job) unpausedContainer() string {
-	for until := time.Now().Add(docker.OrderTime); ; time.Sleep(pauseCheck) {
+	const kernelTime = 500 * time.Millisecond // for the relay to stop a container without its engine
+	for since := time.Now(); ; time.Sleep(pauseCheck) {
 		report := j.ForDriver().AskRelay()
-		if report.Unpaused == "" || report.Pin != "" || time.Now().After(until) {
+		waited := time.Since(since)
+		hopeless := report.Pin != "" && (report.Trouble == "" || waited > kernelTime)
+		if report.Unpaused == "" || hopeless || waited > docker.OrderTime {
 			return report.Unpaused
 		}
 	}
