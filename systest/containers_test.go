@@ -196,6 +196,60 @@ func (c engineTrouble) run(t *testing.T) {
 	f.wantNoOverlaps(locks...)
 }
 
+// TestAContainerKeepsItsDeadlineWhileTheEngineHangs has jobs of root, who may signal the containers' processes.
+func TestAContainerKeepsItsDeadlineWhileTheEngineHangs(t *testing.T) {
+	needEngines(t)
+	t.Parallel()
+	if !inside(t, syscall.CLONE_NEWNET) {
+		return
+	}
+	f := dockerEngine.newFarm(t, "lost", "lease", "kept")
+	start := func(lock string, options ...string) *testjob.Job {
+		shape := testjob.Shape{Workers: 1, Command: inDocker, Root: true}
+		j := f.startFirst(testjob.Spec{Lock: lock, Options: append(options, "--docker"), Shape: shape})
+		awaitWorkers(t, j)
+		return j
+	}
+	await := func(what string, condition func() bool) { testwait.Within(t, time.Minute, what, isTrue(condition)) }
+	isDead := func(j *testjob.Job) bool { _, alive := j.Workers(); return alive == 0 }
+
+	// Nothing waits for the lock "kept", so its job may go on after the cut.
+	kept, lost, lease := start("kept"), start("lost"), start("lease", "--lease", failoverTime.String())
+	next := []*testjob.Job{f.queueNext("lost", testjob.Probe), f.queueNext("lease", testjob.Probe)}
+	f.cutHost()
+	f.signalDocker("STOP")
+	for _, j := range next {
+		f.awaitTurn(j)
+	}
+	if !isDead(lease) {
+		t.Error("the container has outlived its lease")
+	}
+	before := kept.Steps()
+	if takesSteps(lost) || kept.Steps() > before {
+		t.Fatal("a container works on after its deadline")
+	}
+
+	await("the word that the job is paused", func() bool { return strings.Contains(kept.Output(), "the job is paused") })
+
+	// Only its file tells the new relay that the processes are stopped.
+	f.asRoot(f.host, `for pid in $(pgrep -f '^job-docker$'); do
+		if grep -qz "^LOCK=kept$" /proc/$pid/environ; then kill -KILL $pid; exit; fi
+	done; exit 1`)
+	f.healHost()
+	await("the next step of the job that has kept its lock", func() bool { return kept.Steps() > before })
+	await("the end of the container that has lost its lock", func() bool { return isDead(lost) })
+
+	f.signalDocker("CONT")
+	must(t, kept.Finish())
+	await("the end of the jobs", func() bool { return kept.Exit() != nil && lost.Exit() != nil && lease.Exit() != nil })
+	f.wantNoOverlaps("lease")
+	for _, overlap := range must1(f.site.Overlaps("lost"))(t) {
+		if overlap.Ran { // a paused worker keeps its kernel lock
+			t.Error(overlap)
+		}
+	}
+}
+
 // TestLockershInsideAContainer runs the recipe of the manual, and then kills the container.
 func TestLockershInsideAContainer(t *testing.T) {
 	needEngines(t)
