@@ -10,6 +10,7 @@ import (
 	"hash/crc32"
 	"os"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
@@ -139,6 +140,7 @@ func fullCommands() []Command {
 		Acquire{Locks: []string{"a"}, Call: Call{Name: "a", Digest: 300}, ImpliedName: true},
 		GiveUp{Locks: []string{"a"}, FailedCall: FailedCall{Call: Call{Name: "a", Digest: 300}, ImpliedName: true}},
 		Acquire{Locks: []string{"a"}, Anchors: true},
+		RenewHolds{[]Renewal{Renew{Owner: "ann", Fence: 300, Pin: Pin{301, true}, PinnedBy: "sudo"}.Short(), {Fence: 3}}},
 	}
 }
 
@@ -299,6 +301,7 @@ func TestDecodeRefuses(t *testing.T) {
 		{"long notice", encoded(Acquire{Extras: Extras{Notice: MaxNotice + 1}}), ErrCorrupt, "notice"},
 		{"long list of processes", encoded(KeptBy{Text: long}), ErrCorrupt, "list of processes"},
 		{"Unix time 0", []byte{2, 0, 0, 0}, ErrCorrupt, "Unix time"},
+		{"too many renewals", encoded(RenewHolds{make([]Renewal, MaxRenewals+1)}), ErrCorrupt, "renewals: 1025"},
 		{"too many fences", encoded(ProcessGone{Fences: make([]Fence, MaxNamed+1)}), ErrCorrupt, "list: 4097"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -389,6 +392,7 @@ func TestLargestCommandCanBeDecoded(t *testing.T) {
 		Release{Owner: owner, ID: RequestID{1}, Locks: locks, Fence: 1<<64 - 1},
 		Break{Locks: locks, By: owner, Fence: 1<<64 - 1},
 		ProcessGone{Process: process, Fences: fences, Tickets: tickets},
+		RenewHolds{slices.Repeat([]Renewal{{1<<64 - 1, Pin{1<<64 - 1, true}, 1<<32 - 1}}, MaxRenewals)},
 		OrderOpen{
 			Nonce: [16]byte{1}, By: owner, Action: big(1, MaxOrderAction), Spec: make([]byte, MaxOrderSpec),
 			Nodes: nodes, Timeout: MaxOrderTimeout, Within: MaxOrderTimeout, Fence: 1<<64 - 1,
@@ -406,7 +410,7 @@ func TestLargestCommandCanBeDecoded(t *testing.T) {
 		p := Proposal{Ask: Ask{1<<64 - 1, 1<<64 - 1}, Floor: 1<<64 - 1, Command: c}
 		recode(t, Entry{Now: 1<<64 - 1, Proposals: []Proposal{p}})
 	}
-	r := Result{Locks: locks, Owner: owner, Broken: owners, Checks: checks, Reason: big(4, MaxReason)}
+	r := Result{Locks: locks, Owner: owner, Broken: owners, Checks: checks, Reason: big(4, MaxReason), Left: slices.Repeat([]uint32{MaxRenewals - 1}, MaxRenewals)}
 	if _, _, err := DecodeResult(AppendResult(nil, r)); err != nil {
 		t.Error(err)
 	}

@@ -247,7 +247,8 @@
 //
 // A hold with a Failover ([Extras]) is renewed like a lease, and never ends by silence before that
 // time has passed. After it, the hold ends only in the step that grants its place to another request.
-// Until then a [Renew] makes it fresh again. Its [Contact] goes through these states:
+// Until then a [Renew] makes it fresh again. [RenewHolds] does that for many holds at once. The hold's
+// [Contact] goes through these states:
 //
 //	fresh ──► late ──── a queue has a waiter ────► forfeit
 //	           │ └─── a first waiter ───┐             ▲

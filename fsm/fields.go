@@ -1,5 +1,7 @@
 package fsm
 
+import "math"
+
 // The methods named fields list the fields of a command in their stored order. One line both writes and reads a
 // field. A released list never changes.
 
@@ -177,6 +179,15 @@ func (c *NoteTies) fields(f *fields) {
 }
 
 func (c *NoteHadTies) fields(f *fields) { numbersField(f, &c.Fences) }
+
+func (c *RenewHolds) fields(f *fields) {
+	const leastRenewal = 4 // bytes
+	listField(f, &c.Renewals, MaxRenewals, leastRenewal, "renewals", func(v *Renewal) {
+		numberField(f, &v.Fence)
+		field(f, &v.Pin, appendPin, (*reader).pin)
+		boundedField(f, &v.Digest, math.MaxUint32, "digest")
+	})
+}
 
 func (c *NoteChild) fields(f *fields) { numberField(f, &c.Fence) }
 

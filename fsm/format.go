@@ -54,6 +54,7 @@ import (
 // And its search for deadlocks counts stopped slots.
 // And a repeated Move keeps the KeptBy of its hold, and a roll call includes the waiters of drained hosts.
 // And it adds Acquire.Anchors, and refuses a plain Break of a saved job that may still run.
+// And it adds [RenewHolds], with Result.Left.
 const LatestFormat = 11
 
 // formatEndTags is the first format with the tags from firstEndTag to lastEndTag.

@@ -55,6 +55,7 @@ func (s *script) proposal() Proposal {
 	p := Proposal{Command: s.addYield(s.addParts(s.addGuests(s.addAmounts(s.addTerms(s.addOutages(s.addFailover(s.command())))))))}
 	p.Command = s.addPins(p.Command)
 	p.Command = s.addStops(p.Command)
+	p.Command = s.addRenewHolds(p.Command)
 	if s.next(3) == 0 {
 		return p
 	}

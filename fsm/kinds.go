@@ -76,6 +76,7 @@ const (
 	kindNoteWarningKind      byte = 232
 	kindGiveUpImplied        byte = 244
 	kindNoteChild            byte = 220
+	kindRenewHolds           byte = 248
 )
 
 // commands is the table of commands. It never changes. A row has these columns:
@@ -129,6 +130,7 @@ var commands = [256]spec{
 	kindAcquireTagged:        describe(formatTags, nil, Acquire.Validate, (*Machine).acquire),
 	kindNodeReturned:         describe(FormatOutages, nil, nil, applyNodeReturned),
 	kindRenewPinnedBy:        describe(FormatOutages, nil, Renew.validate, (*Machine).renew),
+	kindRenewHolds:           describe(formatRenewHolds, (*RenewHolds).fields, RenewHolds.validate, anyAsk((*Machine).renewHolds)),
 	kindForgetWait:           describe(FormatOutages, (*Forget).fields, Forget.validate, anyAsk((*Machine).forget)),
 	kindReclaim:              describe(FormatOutages, (*Reclaim).fields, Reclaim.validate, anyAsk((*Machine).reclaim)),
 	kindCancel:               describe(formatAmounts, (*Cancel).fields, Cancel.validate, anyAsk((*Machine).cancel)),

@@ -55,6 +55,8 @@ type Result struct {
 	Behind  bool     `json:",omitempty"` // Busy: Owner is a waiter
 	Tickets []Ticket `json:",omitempty"` // Cancel: the waiters that have ended
 
+	Left []uint32 `json:",omitempty"` // RenewHolds: the positions of the skipped renewals, from 0 and rising
+
 	// Unsupported marks the refusal of a node that got [ErrFormat] for the command. It is not encoded.
 	Unsupported bool `json:"-"`
 }

@@ -10,6 +10,12 @@ func (m *Machine) renew(ask Ask, c Renew) Result {
 	if cl == nil {
 		return notHeld
 	}
+	m.renewed = m.renewHold(cl, ask, c)
+	return m.renewed.renewalResult()
+}
+
+// renewHold returns the renewed hold. The caller has checked c.Owner and c.Fence.
+func (m *Machine) renewHold(cl *claim, ask Ask, c Renew) *Hold {
 	updated := *cl.hold
 	updated.refresh(m.now)
 	updated.setReturnBy(0)
@@ -19,21 +25,20 @@ func (m *Machine) renew(ask Ask, c Renew) Result {
 	updated.Resumed, updated.Run = nil, m.confirm(updated.Run)
 	if !c.Attach && isPlainRenewal(cl.hold, &updated) {
 		m.renewInPlace(cl, updated.Pin.Turn)
-		m.renewed = cl.hold
-		return m.renewed.renewalResult()
+		return cl.hold
 	}
 	confirmed := updated.Run != cl.hold.Run
 	if c.Attach {
 		m.supersede(cl, ask)
 		updated.Ask, updated.Attached = ask, true
 	}
-	m.renewed = new(updated)
-	m.replaceHold(cl, m.renewed)
+	renewed := new(updated)
+	m.replaceHold(cl, renewed)
 	if confirmed {
 		m.skipWaiters(updated.Locks[0])
 		m.grantWaiters()
 	}
-	return m.renewed.renewalResult()
+	return renewed
 }
 
 // isPlainRenewal compares all other fields that renew sets. An ending hold needs replaceHold for its parts.

@@ -32,7 +32,8 @@ import (
 //	warning [TEXT] owner=O fence=N turn=N
 //	checkpoint [continues] owner=O fence=N turn=N saved=N
 //	outside [TEXT] owner=O fence=N turn=N
-//	renew owner=O fence=N [attach] [turn=N] [pinned]
+//	renew owner=O fence=N [attach] [turn=N] [pinned] [why=TEXT]
+//	renewholds OWNER/FENCE/TURN[/pinned[/WHY]]...
 //	vouch fences=N,... [lost]
 //	unsure fence=N host=H pid=N [why]
 //	reprieve
@@ -298,7 +299,16 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 	case "keptby":
 		p.Command = KeptBy{Owner: owner, Fence: fence, Text: a.word(0)}
 	case "renew":
-		p.Command = Renew{Owner: owner, Fence: fence, Attach: a.has("attach"), Pin: Pin{a.number("turn"), a.has("pinned")}}
+		p.Command = Renew{Owner: owner, Fence: fence, Attach: a.has("attach"), Pin: Pin{a.number("turn"), a.has("pinned")}, PinnedBy: a.values["why"]}
+	case "renewholds":
+		var c RenewHolds
+		for _, word := range a.words {
+			part := strings.Split(word+"//", "/")
+			f, _ := strconv.ParseUint(part[1], 10, 64)
+			turn, _ := strconv.ParseUint(part[2], 10, 64)
+			c.Renewals = append(c.Renewals, Renew{Owner: part[0], Fence: Fence(f), Pin: Pin{turn, part[3] == "pinned"}, PinnedBy: part[4]}.Short())
+		}
+		p.Command = c
 	case "returned":
 		p.Command = NodeReturned{}
 	case "reclaim":
@@ -571,6 +581,9 @@ func printResult(b *strings.Builder, r Result) {
 	}
 	if r.Tickets != nil {
 		fmt.Fprintf(b, " tickets=%v", r.Tickets)
+	}
+	if r.Left != nil {
+		fmt.Fprintf(b, " left=%v", r.Left)
 	}
 	if r.Behind {
 		fmt.Fprint(b, " behind")

@@ -106,6 +106,7 @@ func (r *Result) tagged(t *tags) {
 	t.numbers(1, &r.Takes)
 	t.flag(2, &r.Behind)
 	t.tickets(3, &r.Tickets)
+	t.numbers(248, &r.Left)
 }
 
 func (e *Event) tagged(t *tags) {

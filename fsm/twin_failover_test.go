@@ -32,6 +32,39 @@ func (s *script) addFailover(c Command) Command {
 	return c
 }
 
+// addRenewHolds puts some renewals into a RenewHolds, together with those of other holds.
+func (s *script) addRenewHolds(c Command) Command {
+	first, ok := c.(Renew)
+	if !ok || s.table == nil || s.table.format < formatRenewHolds || len(s.b)%2 == 0 {
+		return c
+	}
+	all := RenewHolds{[]Renewal{first.Short()}}
+	for range s.next(4) {
+		if h := s.hold(); h != nil {
+			pin := Pin{Turn: h.Pin.Turn + uint64(s.next(2)), Pinned: h.Pin.Pinned != (s.next(4) == 0)}
+			all.Renewals = append(all.Renewals, Renew{Owner: h.Owner, Fence: h.Fence, Pin: pin, PinnedBy: h.PinnedBy()}.Short())
+		}
+	}
+	return all
+}
+
+func (t *twin) renewHolds(c RenewHolds) (r Result) {
+	if t.format < 11 {
+		return Result{Code: Refused}
+	}
+	for i, v := range c.Renewals {
+		renewed := false
+		if h := t.hold(v.Fence); h != nil && h.Ending == nil {
+			long := Renew{Owner: h.Owner, Fence: h.Fence, Pin: v.Pin, PinnedBy: h.PinnedBy()}
+			renewed = long.Short() == v && t.run(Ask{}, long).Code == Done
+		}
+		if !renewed {
+			r.Left = append(r.Left, uint32(i))
+		}
+	}
+	return r
+}
+
 func twinHeadStart(h Hold) Millis { return min(max(h.Failover, 10_000), 20_000) * 3 / 10 }
 
 // queuedLocks returns the contests whose queues are not empty.

@@ -311,6 +311,8 @@ func (t *twin) run(ask Ask, c Command) Result {
 			}
 		}
 		return Result{Code: NotHeld, Fence: c.Fence}
+	case RenewHolds:
+		return t.renewHolds(c)
 	case Suspend:
 		for i, h := range t.holds {
 			if h.Fence != c.Fence || h.Ending != nil {

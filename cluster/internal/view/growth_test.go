@@ -89,6 +89,9 @@ var works = []work{
 		c.do(fsm.NoteWarning{Owner: "me", Fence: c.dir, Turn: 1, Text: "disk full"})
 		c.do(fsm.NoteCheckpoint{Owner: "me", Fence: c.dir, Turn: 1, Saved: 1000})
 	}},
+	{"RenewHolds", "crowd", flat, func(c *crowd) {
+		c.do(fsm.RenewHolds{Renewals: []fsm.Renewal{fsm.Renew{Owner: "me", Fence: c.dir}.Short()}})
+	}},
 	{"Suspend Resume", "crowd", flat, func(c *crowd) {
 		for _, ended := range []bool{false, true} {
 			c.do(fsm.Suspend{Fence: c.dir, By: "root", Context: "file", ContextID: "1", Ended: ended})
