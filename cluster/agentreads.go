@@ -152,7 +152,9 @@ func (a *agent) usedFormat(ctx context.Context) (uint64, error) {
 		}
 	}
 	f, err := decoded[uint64](a.router.askServer(ctx, peerwire.AskFormat, nil))
-	a.heardFormat.Store(f)
+	if err == nil { // after an error, the commands of the known format still need no question
+		a.heardFormat.Store(f)
+	}
 	switch {
 	case !errors.As(err, new(remoteError)):
 		return f, err

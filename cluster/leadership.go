@@ -56,7 +56,7 @@ func newLeaderTerm(srv *server) *leaderTerm {
 	lead.growth.Note(srv.raft.LastIndex(), lead.began)
 	lead.wallClock = srv.cfg.wallClock
 	lead.writeUnixTime.Store(srv.format() >= fsm.FormatRuns)
-	lead.refuse, lead.routine, lead.answered = lead.refuseOnFullDisk, lead.isRoutine, srv.replica.Recycle
+	lead.refuse, lead.answered = lead.refuseOnFullDisk, srv.replica.Recycle
 	lead.prepare = srv.replica.Prepare
 	lead.reads = &readChecker{committed: lead.committed, verify: lead.verifyLeader, run: srv.life.run}
 	lead.evidence, lead.hosts = lead.newEvidence(), lead.newHostWatch()

@@ -451,12 +451,7 @@ func (l *link) Send(p fsm.Proposal) {
 	if out == nil {
 		return
 	}
-	b := fsm.AppendProposal(make([]byte, 0, usualProposal), p)
-	if _, ok := failoverRenewal(p.Command); ok {
-		out.SendRoutine(peerwire.FramePropose, b)
-	} else {
-		out.Send(peerwire.FramePropose, b)
-	}
+	out.Send(peerwire.FramePropose, fsm.AppendProposal(make([]byte, 0, usualProposal), p))
 }
 
 // ask sends a question to the server and waits for the answer.

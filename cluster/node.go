@@ -77,6 +77,7 @@ type Node struct {
 	policy       atomic.Value // a string: the access.Policy in use
 	mux          *transport.Mux
 	clients      *clientport.Server
+	renewals     renewals
 	holders      clientport.Holders
 	ties         clientport.Ties
 	backups      autobackup.Schedule

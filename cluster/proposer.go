@@ -64,8 +64,6 @@ type proposer struct {
 	answered func([]fsm.Result)       // gets the results of an entry after their last use
 	commits  health.Mean
 
-	routine func(fsm.Command) bool // see renewals.go; may be nil
-
 	mu     sync.Mutex
 	queue  pace.Queue[proposal]
 	away   int         // the NodesAway in queue
@@ -135,8 +133,7 @@ func (pr *proposer) enqueueEncoded(p fsm.Proposal, encoded []byte, done func(fsm
 	}
 	pr.add(queued, p.Command)
 	pr.mu.Unlock()
-	// If the next entry is due anyway, do not wait for the table: the caller has pings to answer.
-	if len(pr.wake) == 0 && pr.routine != nil && pr.routine(p.Command) {
+	if _, routine := p.Command.(fsm.RenewHolds); routine {
 		pr.wakeSoon()
 	} else {
 		signal(pr.wake)

@@ -1,38 +1,95 @@
 package cluster
 
 import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/ctxtime"
 )
 
-// Most commands of a farm renew holds with a failover time. No job waits for these, so they travel
-// together: all jobs of a host renew in the same moment, their node sends the burst in a few writes
-// (link.Send), and the leader lets it wait for the next log entry.
+// Most requests of a farm renew holds with a failover time. No job waits for these, so they travel
+// together: all jobs of a host renew in the same moment, their node makes one fsm.RenewHolds of them,
+// and the leader lets that command wait for the next log entry.
 
-const (
-	// routineWait is how long a routine command waits for an entry, before it causes one.
-	routineWait = 50 * time.Millisecond
+// routineWait is how long a renewal waits for others at its node, and then for an entry at the leader.
+const routineWait = 50 * time.Millisecond
 
-	// An earlier renewal is no routine: a client that has waited for its lock renews before it starts its job.
-	routineAfter = fsm.Millis(2000)
-)
-
-// failoverRenewal returns c, if it renews a hold with a failover time. Only these report a pin.
-func failoverRenewal(c fsm.Command) (r fsm.Renew, ok bool) {
-	r, ok = c.(fsm.Renew)
-	return r, ok && r.Pin.Turn != 0
+// renewals gathers a node's renewals.
+type renewals struct {
+	mu   sync.Mutex
+	open *bundle // takes further renewals; may be nil
 }
 
-// isRoutine reports whether c renews a hold whose job runs, and has time to spare.
-func (lead *leaderTerm) isRoutine(c fsm.Command) (routine bool) {
-	if r, ok := failoverRenewal(c); ok {
-		lead.replica.View(func(m *fsm.Machine) {
-			h, now := m.Timing(r.Fence), lead.now()
-			routine = now > h.Granted+routineAfter && now < h.Renewed+h.Failover/2
-		})
+// bundle is one fsm.RenewHolds, with its outcome.
+type bundle struct {
+	command fsm.RenewHolds
+	done    chan struct{} // closed when the fields below are set
+	applied bool
+	left    []uint32 // see fsm.Result.Left
+}
+
+// Renew is like [Node.Submit], for a renewal without Attach that can wait for a tenth of a second. Renewals
+// of the same moment share one command, which costs the servers far less. A result Done without Locks
+// means that the hold has the locks and slots of its grant, and is not ending.
+func (n *Node) Renew(ctx context.Context, c fsm.Renew) (fsm.Result, error) {
+	if c.Attach {
+		return n.Submit(ctx, c)
 	}
-	return routine
+	b, place := n.joinBundle(c.Short())
+	select {
+	case <-b.done:
+	case <-n.life.ctx.Done():
+		return fsm.Result{}, ErrClosed
+	case <-ctx.Done():
+		return fsm.Result{}, fmt.Errorf("wait for the cluster's answer: %w", context.Cause(ctx))
+	}
+	if !b.applied || slices.Contains(b.left, place) {
+		return n.Submit(ctx, c)
+	}
+	return fsm.Result{Fence: c.Fence}, nil
+}
+
+// joinBundle adds a renewal to a bundle that has not been sent yet. So the table applies each renewal
+// after its client has sent it, which is all that the holder's clock relies on.
+func (n *Node) joinBundle(v fsm.Renewal) (_ *bundle, place uint32) {
+	r := &n.renewals
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.open == nil || len(r.open.command.Renewals) == fsm.MaxRenewals {
+		b := &bundle{done: make(chan struct{})}
+		r.open = b
+		n.life.run(func() { n.sendBundle(b) })
+	}
+	c := &r.open.command
+	c.Renewals = append(c.Renewals, v)
+	return r.open, uint32(len(c.Renewals) - 1)
+}
+
+// sendBundle submits b after routineWait. While the cluster's format lacks the command, Submit asks the
+// leader for the format, and refuses b. So each bundle notices an upgrade, and until then its renewals
+// still leave in the same moment. After an error, too, each renewal gets a command and an answer of its own.
+func (n *Node) sendBundle(b *bundle) {
+	defer close(b.done)
+	err := ctxtime.Sleep(n.life.ctx, routineWait)
+	n.renewals.seal(b)
+	if err != nil {
+		return
+	}
+	res, err := n.Submit(n.life.ctx, b.command)
+	b.applied, b.left = err == nil && res.Code == fsm.Done, res.Left
+}
+
+// seal keeps further renewals out of b.
+func (r *renewals) seal(b *bundle) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.open == b {
+		r.open = nil
+	}
 }
 
 // wakeSoon makes the proposer look at its queue within routineWait.

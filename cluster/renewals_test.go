@@ -1,49 +1,219 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
+
+	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/fsm"
 )
 
-func TestOnlyRoutineRenewalsWaitToShareEntries(t *testing.T) {
+// loggedRenewals counts the commands in a leader's log.
+type loggedRenewals struct{ single, bundles, bundled int }
+
+// renewalsDuring returns the renewals that the leader writes while f runs.
+func (s *sim) renewalsDuring(f func()) (n loggedRenewals) {
+	lead := s.leader()
+	before := lead.server.raft.LastIndex()
+	f()
+	for i := before + 1; i <= lead.server.raft.LastIndex(); i++ {
+		var l raft.Log
+		err := s.disks[lead.Name()].Log.GetLog(i, &l)
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		e, _ := fsm.DecodeEntry(l.Data) // Raft's own entries have no proposals
+		for _, p := range e.Proposals {
+			switch c := p.Command.(type) {
+			case fsm.Renew:
+				n.single++
+			case fsm.RenewHolds:
+				n.bundles++
+				n.bundled += len(c.Renewals)
+			}
+		}
+	}
+	return n
+}
+
+// startRenewingJobs starts an agent with ten real clients, of which every second one is pinned. They renew at
+// multiples of 2 s on their own clocks, and the function returns between two such moments.
+func (s *sim) startRenewingJobs() (stop func()) {
+	s.serveClients()
+	serve := s.configure
+	s.configure = func(c *Config) { serve(c); simAgent(c) }
+	s.start("agent")
+	s.configure = func(*Config) {}
+	time.Sleep(time.Second)
+	var jobs []*overloadJob
+	for i := range 10 {
+		hooks := client.Hooks{Pinned: func() bool { return i%2 == 0 }, PinnedBy: func() string { return "writes to /nfs" }}
+		jobs = append(jobs, s.newOverloadJob("agent", fmt.Sprint("job", i), client.Options{Failover: 8 * time.Second, Hooks: hooks}))
+	}
+	for _, j := range jobs {
+		err := j.Lock(s.t.Context())
+		if err != nil {
+			s.t.Fatal(err)
+		}
+	}
+	time.Sleep(5 * time.Second)
+	return func() {
+		for _, j := range jobs {
+			err := errors.Join(j.Unlock(s.t.Context()), j.Close())
+			if err != nil {
+				s.t.Error(err)
+			}
+		}
+	}
+}
+
+func TestOneCommandRenewsTheJobsOfAHost(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		s := newSim(t, 3)
+		defer s.close()
+		s.leader()
+		stop := s.startRenewingJobs()
+		defer stop()
+		got := s.renewalsDuring(func() { time.Sleep(20 * time.Second) })
+		if want := (loggedRenewals{bundles: 10, bundled: 100}); got != want {
+			t.Errorf("ten rounds of ten jobs: got %+v, want %+v", got, want)
+		}
+		s.crashServer(s.leader())
+		time.Sleep(20 * time.Second) // the jobs report a pause
+		table, err := s.leader().Table(t.Context(), false)
+		if err != nil || len(table.Holds) != 10 {
+			t.Fatalf("got %d holds and %v, want 10", len(table.Holds), err)
+		}
+		for i, h := range table.Holds {
+			keepsPin := h.Pin.Pinned == (i%2 == 0) && h.Pin.Pinned == (h.PinnedBy() == "writes to /nfs")
+			if !keepsPin || h.Contact != fsm.ContactFresh {
+				t.Errorf("%s is %v, with the pin %+v by %q", h.Owner, h.Contact, h.Pin, h.PinnedBy())
+			}
+		}
+	})
+}
+
+// A server that is down may come back with any release, so the cluster keeps its format until then.
+func TestRunningAgentBundlesRenewalsOnceTheFormatAllowsIt(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		s := newSim(t, 3)
+		defer s.close()
+		s.crashServer(s.nodes["n3"])
+		_, err := s.leader().router.leading.Load().do(t.Context(), fsm.UseFormat{Format: 10})
+		if err != nil {
+			t.Fatal(err)
+		}
+		stop := s.startRenewingJobs()
+		defer stop()
+		fiveRounds := func() { time.Sleep(10 * time.Second) }
+		got := s.renewalsDuring(fiveRounds)
+		if want := (loggedRenewals{single: 50}); got != want {
+			t.Errorf("in format 10: got %+v, want %+v", got, want)
+		}
+
+		// The agent connects to the returning server while the format stays, so no new link makes it ask again.
+		agent := s.nodes["agent"]
+		s.net.Cut(s.addr("n3"), s.addr(s.leader().Name()))
+		s.start("n3")
+		fiveRounds()
+		if !agent.router.link("n3").up() || agent.role.format() != 10 {
+			t.Fatalf("the agent knows format %d, want 10 and a link to all servers", agent.role.format())
+		}
+		s.net.Heal()
+		fiveRounds()
+		got = s.renewalsDuring(fiveRounds)
+		if want := (loggedRenewals{bundles: 5, bundled: 50}); got != want {
+			t.Errorf("after the upgrade: got %+v, want %+v", got, want)
+		}
+	})
+}
+
+func TestEachRenewalOfABundleGetsItsOwnAnswer(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		s := newSim(t, 1)
 		defer s.close()
 		n := s.leader()
-		renew := func(f fsm.Fence, limit time.Duration) {
-			sent := time.Now()
-			res, err := n.Submit(t.Context(), fsm.Renew{Owner: "job", Fence: f, Pin: fsm.Pin{Turn: 1}})
-			if took := time.Since(sent); err != nil || res.Code != fsm.Done || took > limit {
-				t.Errorf("fence %d: got %v and %v after %v, want Done within %v", f, res.Code, err, took, limit)
+		const holds = fsm.MaxRenewals + 10
+		for i := range holds {
+			s.mustAcquire(n, fsm.Acquire{Owner: "job", Locks: []string{fmt.Sprint(i + 1)}, Extras: fsm.Extras{Failover: 60_000, Notice: 60_000}}, fsm.Granted, func(fsm.Event) {})
+		}
+		_, err := n.Submit(t.Context(), fsm.Break{Locks: []string{"7"}, By: "root"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		renew := func(owner string, f fsm.Fence, want fsm.Code) {
+			res, err := n.Renew(t.Context(), fsm.Renew{Owner: owner, Fence: f, Pin: fsm.Pin{Turn: 1}})
+			if err != nil || res.Code != want || (res.Ending != nil) != (f == 7) {
+				t.Errorf("%s renews fence %d: got %+v and %v, want %v", owner, f, res, err, want)
 			}
 		}
-		var fences []fsm.Fence
-		for i := range 100 {
-			res, err := n.Submit(t.Context(), fsm.Acquire{Owner: "job", Locks: []string{fmt.Sprint(i)}, Extras: fsm.Extras{Failover: 60_000}})
-			if err != nil || res.Code != fsm.Granted {
-				t.Fatal(res, err)
+		got := s.renewalsDuring(func() {
+			var jobs sync.WaitGroup
+			jobs.Go(func() { renew("other", 1, fsm.NotHeld) })
+			jobs.Go(func() { renew("job", holds+1, fsm.NotHeld) })
+			for f := range fsm.Fence(holds) {
+				jobs.Go(func() { renew("job", f+1, fsm.Done) })
 			}
-			fences = append(fences, res.Fence)
-		}
-		renew(fences[0], routineWait/2) // the job is about to start
-
-		time.Sleep(15 * time.Second)
-		before := n.server.raft.LastIndex()
-		var jobs sync.WaitGroup
-		for _, f := range fences {
-			jobs.Go(func() { renew(f, 2*routineWait) })
-			time.Sleep(time.Millisecond)
-		}
-		jobs.Wait()
-		if entries := n.server.raft.LastIndex() - before; entries > 10 {
-			t.Errorf("%d renewals took %d log entries, want at most 10", len(fences), entries)
+			jobs.Wait()
+		})
+		if want := (loggedRenewals{single: 3, bundles: 2, bundled: holds + 2}); got != want {
+			t.Errorf("got %+v, want %+v", got, want)
 		}
 
-		time.Sleep(44 * time.Second)
-		renew(fences[0], routineWait/2) // the job is about to pause
+		_ = n.Close(t.Context())
+		_, err = n.Renew(t.Context(), fsm.Renew{Owner: "job", Fence: 1})
+		if !errors.Is(err, ErrClosed) {
+			t.Errorf("a closed node: got %v, want ErrClosed", err)
+		}
+	})
+}
+
+func TestOnlyRoutineRenewalsWaitForOthers(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		s := newSim(t, 0)
+		defer s.close()
+		s.serveClients()
+		s.grow(1)
+		s.leader()
+		time.Sleep(5 * time.Second)
+		c := s.dial(t.Context(), "n1", "ann")
+		defer c.end()
+		answer := func(request string) (lines []string) {
+			c.send("%s\n", request)
+			for line := c.line(); line != ""; line = c.line() {
+				lines = append(lines, line)
+			}
+			c.want("")
+			return lines
+		}
+		grant := answer("failover 60\nmode slots 4\ntake 2\nLOCK")
+		for i, step := range []struct {
+			what    string
+			after   time.Duration
+			pinned  int
+			bundled int
+		}{
+			{"before the job starts", 0, 0, 0},
+			{"a routine renewal", 15 * time.Second, 0, 1},
+			{"a new pin", 15 * time.Second, 1, 0},
+			{"the same pin", 15 * time.Second, 1, 1},
+			{"a short failover time", 100 * time.Millisecond, 1, 0},
+		} {
+			time.Sleep(step.after)
+			var lines []string
+			got := s.renewalsDuring(func() { lines = answer(fmt.Sprintf("fence 1\npinned %d %d\nRENEW", step.pinned, i+1)) })
+			if got.bundled != step.bundled || got.single+got.bundled != 1 {
+				t.Errorf("%s: got %+v, want one command, and %d in a bundle", step.what, got, step.bundled)
+			}
+			if !slices.Equal(lines, grant) {
+				t.Errorf("%s: got %q, want %q as at the grant", step.what, lines, grant)
+			}
+		}
 	})
 }

@@ -14,7 +14,18 @@ const (
 
 	// headStartPause is the time between two tries of a LOCK without "block" during a holder's head start.
 	headStartPause = 500 * time.Millisecond
+
+	// routineAfter is the least time from a grant or a renewal to a routine renewal. An earlier one comes from a
+	// client that renews before it starts its job, or whose failover time is too short for a delay.
+	routineAfter = 400 * time.Millisecond
 )
+
+// isRoutine reports whether a renewal of h may wait for those of other jobs. Only a hold with a failover time
+// reports its pin, and the cluster must learn of a new pin at once.
+func (h *sessionHold) isRoutine(pin fsm.Pin, arrived time.Time) bool {
+	hasFailover, newPin := pin.Turn != 0, pin.Pinned && !h.pinned
+	return hasFailover && !newPin && arrived.Sub(h.renewed) >= routineAfter
+}
 
 // rollCall is a check whether a waiter can still be reached. A connection outlasts an outage of the
 // network, and a silent holder must not lose its lock to a waiter that is just as silent.

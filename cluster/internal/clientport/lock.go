@@ -436,6 +436,7 @@ func (s *session) holder(q *transport.Request) string {
 func (s *session) answerGranted(h *sessionHold, fence fsm.Fence, locks []string, slots, takes []uint32, waited bool) bool {
 	q := &h.request
 	h.fence, h.locks, h.tied = fence, locks, s.isTied(q)
+	h.slots, h.takes, h.renewed = slots, takes, time.Now()
 	if q.Choice == transport.ChoiceAny {
 		s.in.Narrow(q.LocksGen, locks)
 	}

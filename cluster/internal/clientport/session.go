@@ -25,6 +25,7 @@ import (
 type Node interface {
 	Acquire(ctx context.Context, a fsm.Acquire, notify func(fsm.Event)) (Claim, fsm.Result, error)
 	Attach(ctx context.Context, c fsm.Renew, notify func(fsm.Event)) (Claim, fsm.Result, error)
+	Renew(ctx context.Context, c fsm.Renew) (fsm.Result, error)
 	Submit(ctx context.Context, c fsm.Command) (fsm.Result, error)
 	Status(ctx context.Context, owner string, locks []string) (fsm.Result, error)
 	Ended(ctx context.Context, fence fsm.Fence) (fsm.Cause, error)
@@ -109,8 +110,12 @@ type sessionHold struct {
 	claim   Claim
 	fence   fsm.Fence
 	locks   []string
-	warned  bool // the client has got the line "deadlock"
-	tied    bool // isTied was true for the latest LOCK or RENEW
+	slots   []uint32
+	takes   []uint32
+	renewed time.Time // when the grant was answered, or the latest RENEW arrived
+	pinned  bool      // the latest RENEW has reported a pin
+	warned  bool      // the client has got the line "deadlock"
+	tied    bool      // isTied was true for the latest LOCK or RENEW
 }
 
 // watchState says which goroutine reads the connection.

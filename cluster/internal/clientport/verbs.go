@@ -340,13 +340,17 @@ func (s *session) renew(q *transport.Request) bool {
 	h := s.held[fsm.Fence(q.Fence)]
 	var res fsm.Result
 	var err error
-	if h != nil && h.request.User == q.User {
-		h.tied = s.isTied(q)
-		res, err = s.node.Submit(s.ctx, c)
-	} else {
-		h = &sessionHold{request: *q, fence: fsm.Fence(q.Fence), tied: s.isTied(q)}
+	arrived := time.Now()
+	switch {
+	case h == nil || h.request.User != q.User:
+		h = &sessionHold{request: *q, fence: fsm.Fence(q.Fence)}
 		h.claim, res, err = s.node.Attach(s.ctx, c, func(e fsm.Event) { s.notify(h, e) })
+	case h.isRoutine(c.Pin, arrived):
+		res, err = s.node.Renew(s.ctx, c)
+	default:
+		res, err = s.node.Submit(s.ctx, c)
 	}
+	h.renewed, h.pinned, h.tied = arrived, c.Pin.Pinned, s.isTied(q)
 	switch {
 	case err != nil:
 		return s.refuse(fault(err))
@@ -360,11 +364,11 @@ func (s *session) renew(q *transport.Request) bool {
 		return s.refuse(refusedFault(res))
 	}
 	if len(res.Locks) > 0 {
-		h.locks = res.Locks
+		h.locks, h.slots, h.takes = res.Locks, res.Slots, res.Takes
 	}
 	_ = s.joinShare(q) // a holder is never refused
 	s.addHold(h)
-	return s.answer(transport.Status{Owner: q.User, Locked: true, Locks: h.locks, Fence: q.Fence, Slots: res.Slots, Takes: res.Takes})
+	return s.answer(transport.Status{Owner: q.User, Locked: true, Locks: h.locks, Fence: q.Fence, Slots: h.slots, Takes: h.takes})
 }
 
 // reportUnknownHolder is called for a RENEW of a hold that the table lacks. The hold may be from a former

@@ -160,6 +160,8 @@ func (n *Node) Attach(_ context.Context, r fsm.Renew, notify func(fsm.Event)) (c
 	return c, res, n.Failure()
 }
 
+func (n *Node) Renew(ctx context.Context, c fsm.Renew) (fsm.Result, error) { return n.Submit(ctx, c) }
+
 func (n *Node) Submit(_ context.Context, c fsm.Command) (fsm.Result, error) {
 	if err := n.Failure(); err != nil {
 		return fsm.Result{}, err

@@ -21,9 +21,6 @@ const (
 	KeepBuffer = 256 << 10
 
 	writeTimeout = 10 * time.Second
-
-	// RoutinePause is the longest delay that SendRoutine adds.
-	RoutinePause = 25 * time.Millisecond
 )
 
 // buffers is shared by all outboxes. Otherwise a server would keep the memory of each agent's largest burst.
@@ -38,9 +35,6 @@ type Outbox struct {
 	buf    *[]byte // from buffers; nil while no frame waits
 	closed bool
 	wake   chan struct{}
-
-	pauseEnd time.Time // routine frames wait until then
-	timerSet bool      // a timer will call endPause
 }
 
 // New makes the Outbox of a connection.
@@ -50,11 +44,19 @@ func New(conn net.Conn) *Outbox {
 
 // Send adds a frame to the buffer. If the outbox is closed, Send drops the frame. The sender
 // notices that because no answer comes.
-func (o *Outbox) Send(kind byte, payload []byte) { o.send(kind, payload, false) }
-
-// SendRoutine is Send for frames that come in bursts, and are not urgent. The first frame of a burst
-// goes at once. The others go together, at most once in RoutinePause. A call of Send ends the burst.
-func (o *Outbox) SendRoutine(kind byte, payload []byte) { o.send(kind, payload, true) }
+func (o *Outbox) Send(kind byte, payload []byte) {
+	o.mu.Lock()
+	over := o.overflows()
+	if !o.closed && !over {
+		o.add(kind, payload)
+	}
+	o.mu.Unlock()
+	if over {
+		_ = o.conn.Close() // the goroutine that reads conn gets an error, and cleans up
+	} else {
+		o.wakeWriter()
+	}
+}
 
 // Add is Send for a frame that another one will follow at once. It waits for the next Send or Flush.
 func (o *Outbox) Add(kind byte, payload []byte) {
@@ -86,48 +88,6 @@ func (o *Outbox) Flush() {
 	} else {
 		o.wakeWriter()
 	}
-}
-
-func (o *Outbox) send(kind byte, payload []byte, routine bool) {
-	o.mu.Lock()
-	waits := o.delay(routine)
-	over := o.overflows()
-	if !o.closed && !over {
-		o.add(kind, payload)
-	}
-	o.mu.Unlock()
-	if over {
-		_ = o.conn.Close() // the goroutine that reads conn gets an error, and cleans up
-	} else if !waits {
-		o.wakeWriter()
-	}
-}
-
-// delay reports whether the next frame has to wait for endPause. The caller holds o.mu.
-func (o *Outbox) delay(routine bool) bool {
-	if !routine {
-		o.pauseEnd = time.Time{}
-		return false
-	}
-	now := time.Now()
-	if !now.Before(o.pauseEnd) {
-		o.pauseEnd = now.Add(RoutinePause)
-		return false
-	}
-	if !o.timerSet {
-		o.timerSet = true
-		time.AfterFunc(o.pauseEnd.Sub(now), o.endPause)
-	}
-	return true
-}
-
-func (o *Outbox) endPause() {
-	o.mu.Lock()
-	if o.timerSet = false; !o.pauseEnd.IsZero() {
-		o.pauseEnd = time.Now().Add(RoutinePause)
-	}
-	o.mu.Unlock()
-	o.wakeWriter()
 }
 
 func (o *Outbox) wakeWriter() {

@@ -133,33 +133,3 @@ func TestOneFrameMayBeLargerThanTheLimit(t *testing.T) {
 		t.Errorf("got %d bytes, %v; want the whole frame", n, err)
 	}
 }
-
-func TestRoutineFramesWaitOnlyWithinABurst(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		o, far, _ := outboxPair(t)
-		defer far.Close()
-		defer o.Close()
-		go o.Run()
-		r := bufio.NewReader(far)
-		arrive := func(kinds string, after time.Duration) {
-			t.Helper()
-			began := time.Now()
-			for _, want := range []byte(kinds) {
-				if kind, _, err := transport.ReadFrame(r, nil, 10); err != nil || kind != want || time.Since(began) != after {
-					t.Fatalf("got %c and %v after %v, want %c after %v", kind, err, time.Since(began), want, after)
-				}
-			}
-			synctest.Wait()
-		}
-		o.SendRoutine('a', nil)
-		arrive("a", 0)
-		o.SendRoutine('b', nil)
-		o.SendRoutine('c', nil)
-		arrive("bc", RoutinePause)
-		o.SendRoutine('d', nil)
-		o.Send('e', nil)
-		arrive("de", 0)
-		o.SendRoutine('f', nil)
-		arrive("f", 0)
-	})
-}
