@@ -33,7 +33,7 @@ const (
 
 	// commitTimeout is Raft's CommitTimeout. If no new entry follows, a follower learns of a commit
 	// only after one to two such timeouts. That rarely delays a grant, because the leader also sends
-	// the grant directly to the client's node.
+	// the grant directly to the client's node. The transport delays the repeats to a follower that knows all.
 	commitTimeout = 10 * time.Millisecond
 )
 

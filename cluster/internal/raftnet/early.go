@@ -119,8 +119,9 @@ func (e *earlyAppends) predict(id raft.ServerID, addr raft.ServerAddress, req ra
 	e.next[id] = &earlyAppend{id: id, addr: addr, req: req}
 }
 
-// SendEarly wraps Raft's log, so that a leader sends new commands while it writes them. If a write to
-// the log fails, the server must stop. The result is no raft.MonotonicLogStore.
+// SendEarly wraps Raft's log, so that a leader sends new commands while it writes them. It also tells
+// the transport when a lull is over. If a write to the log fails, the server must stop. The result is no
+// raft.MonotonicLogStore.
 func (t *Transport) SendEarly(log raft.LogStore) raft.LogStore { return sendingLog{log, t} }
 
 type sendingLog struct {
@@ -133,6 +134,9 @@ func (l sendingLog) StoreLogs(entries []*raft.Log) error {
 	onlyCommands := len(entries) > 0 && !slices.ContainsFunc(entries, func(e *raft.Log) bool { return e.Type != raft.LogCommand })
 	if r := l.trans.raft.Load(); onlyCommands && r != nil && r.State() == raft.Leader {
 		l.trans.early.begin(entries, r.CommitIndex())
+	}
+	if len(entries) > 0 {
+		l.trans.lulls.endAll(entries[len(entries)-1].Index)
 	}
 	return l.LogStore.StoreLogs(entries)
 }

@@ -2,7 +2,8 @@
 // it is for, and any other server closes it.
 //
 // The package also works around faults of hashicorp/raft: see Transport.SetHeartbeatHandler,
-// BeginTerm, and the type installed. The type earlyAppends shortens a commit.
+// BeginTerm, and the type installed. The type earlyAppends shortens a commit, and
+// the type lulls keeps an idle leader quiet.
 package raftnet
 
 import (
@@ -42,6 +43,7 @@ type Transport struct {
 	requests    chan raft.RPC             // read by Raft's main loop; buffered so that one heartbeat can wait
 	raft        atomic.Pointer[raft.Raft] // set by Serve
 	early       *earlyAppends
+	lulls       lulls
 	diskWorks   func() context.Context
 	followers   followers
 
@@ -60,7 +62,7 @@ const (
 
 // Config is what a Transport needs from its node.
 type Config struct {
-	Context   context.Context // when it ends, KeepSpares returns
+	Context   context.Context // when it ends, KeepSpares returns, and no request is delayed
 	Log       hclog.Logger
 	Listener  net.Listener
 	Dial      func(context.Context, string) (net.Conn, error)
@@ -94,6 +96,7 @@ func New(c Config) *Transport {
 	if t.diskWorks == nil {
 		t.diskWorks = context.Background
 	}
+	t.lulls.byID = make(map[raft.ServerID]chan struct{})
 	t.early = newEarlyAppends(t.sendAppend, l.ctx.Done())
 	return t
 }
@@ -112,7 +115,10 @@ func (t *Transport) target(id raft.ServerID, addr raft.ServerAddress) raft.Serve
 
 // AppendEntries implements raft.Transport.
 func (t *Transport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	return t.early.appendEntries(id, addr, req, resp)
+	t.lulls.await(id, req, t.ctx.Done())
+	err := t.early.appendEntries(id, addr, req, resp)
+	t.lulls.note(id, req, err == nil && resp.Success)
+	return err
 }
 
 // AppendEntriesPipeline implements raft.Transport. There are no pipelines: entries are batches already,
