@@ -1,10 +1,15 @@
 package client
 
 import (
+	"context"
 	"errors"
+	"io"
+	"net"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/clienthost"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -40,6 +45,74 @@ func TestFailoverRenewsAtEachQuarterOfItsTimeSinceBoot(t *testing.T) {
 		if err := p.ping(h.renewed + after); err != nil || c.unansweredRenewals != renewals {
 			t.Errorf("after %v: got %d renewals and %v, want %d", after, c.unansweredRenewals, err, renewals)
 		}
+	}
+}
+
+// The table counts the failover time from an unknown moment of the wait. So the holder must count it from a
+// request that it has sent: its LOCK, or a RENEW.
+func TestWaiterCountsItsTermFromARequest(t *testing.T) {
+	const asked = time.Hour
+	for name, c := range map[string]struct {
+		o        Options
+		wait     time.Duration
+		renewals int
+		since    time.Duration
+	}{
+		"a short wait": {Options{Failover: time.Minute, HoldLimit: NoLimit}, 14 * time.Second, 0, asked},
+		"a long wait":  {Options{Failover: time.Minute, HoldLimit: NoLimit}, 15 * time.Second, 1, asked + 15*time.Second},
+		"a time limit": {Options{Failover: time.Minute, HoldLimit: time.Hour}, time.Second, 1, asked + time.Second},
+		"a lease":      {Options{Lease: time.Minute, HoldLimit: NoLimit}, time.Second, 1, asked + time.Second},
+		"no term":      {Options{HoldLimit: time.Hour}, time.Second, 0, asked + time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var clock, renewals atomic.Int64
+			clock.Store(int64(asked))
+			f := newFake(t, 2, nil)
+			f.setIntercept(func(q transport.Request, w io.Writer) bool {
+				granted := transport.Status{Owner: q.User, Locked: true, Locks: q.Locks, Fence: 1}
+				switch q.Verb {
+				case transport.VerbFeatures:
+					_, _ = w.Write(transport.AppendFeatures(nil))
+				case transport.VerbLock:
+					clock.Add(int64(c.wait))
+					_, _ = w.Write(granted.Append([]byte("print_waiting bob\n"), 2))
+				case transport.VerbRenew:
+					renewals.Add(1)
+					_, _ = w.Write(granted.Append(nil, 2))
+				default:
+					return false
+				}
+				return true
+			})
+			c.o.Simulated = &clienthost.Process{
+				Host: "h", PID: 1000, Clock: func() time.Duration { return time.Duration(clock.Load()) },
+				Dial: func(ctx context.Context, _ string) (net.Conn, error) {
+					return new(net.Dialer).DialContext(ctx, "unix", f.ln.Addr().String())
+				},
+			}
+			beforeJob, termEnds := int64(-1), make(chan time.Duration, 1)
+			c.o.Hooks.Obtained = func() { beforeJob = renewals.Load() }
+			c.o.Hooks.Renewed = func(until time.Duration) {
+				select {
+				case termEnds <- until:
+				default:
+				}
+			}
+			l := newLocker(t, c.o, f)
+			err := l.Lock(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			if since := l.Grant().Since; since != c.since || beforeJob != int64(c.renewals) {
+				t.Errorf("the hold counts from %v after %d renewals, want %v and %d", since, beforeJob, c.since, c.renewals)
+			}
+			if term := c.o.times().Term(); term > 0 {
+				end := <-termEnds
+				if end != c.since+term {
+					t.Errorf("the first term ends at %v, want %v", end, c.since+term)
+				}
+			}
+		})
 	}
 }
 

@@ -59,9 +59,9 @@ func (l Loss) String() string {
 // stopMonitor, only the caller of stopMonitor uses them.
 type hold struct {
 	// Grant.Since depends on how the lock was granted:
-	//   - at once: the time when the request was sent;
-	//   - after a wait, without a lease: the time when the grant arrived;
-	//   - after a wait, with a lease: the time when the first renewal was sent, right after the grant.
+	//   - at once, or with failover after a short wait: the time when the request was sent;
+	//   - after a wait, without a lease or failover: the time when the grant arrived;
+	//   - after any other wait: the time when the first renewal was sent, right after the grant.
 	Grant
 	l       *Locker
 	proto   int

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -385,15 +384,20 @@ func (a *attempt) finish(ctx context.Context, c *conn, st transport.Status, aske
 		return err
 	}
 	h := &hold{Grant: Grant{st.Locks, st.Fence, a.id, asked, st.Slots, st.Takes}, l: a.Locker, proto: c.proto, at: c.at, conn: c, secret: a.secret}
-	if a.opts.times().RenewsAtGrant(a.queued, a.opts.now()-asked) {
-		// The lease began at an unknown time during the wait for the answer, so renew it now.
-		if err := h.renew(ctx); err != nil {
+	times := a.opts.times()
+	switch {
+	case times.RenewsAtGrant(a.queued, a.opts.now()-asked):
+		// The term began at an unknown time during the wait for the answer, so renew it now.
+		err := h.renew(ctx)
+		if err != nil {
 			a.noteUnanswered(c) // the hold may still exist
 			return err
 		}
-	}
-	if a.queued || a.opts.Failover > 0 && h.renewed != 0 {
-		h.Since = cmp.Or(h.renewed, a.opts.now())
+		if a.queued || times.Failover > 0 {
+			h.Since = h.renewed
+		}
+	case a.queued && times.Term() == 0:
+		h.Since = a.opts.now()
 	}
 	if a.waited {
 		a.opts.Hooks.Obtained()

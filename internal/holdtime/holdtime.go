@@ -107,9 +107,16 @@ func (t Terms) within(d, n time.Duration) time.Duration {
 }
 
 // RenewsAtGrant reports whether a new hold needs a renewal before its work begins. The term began at an
-// unknown moment between the request and its answer.
+// unknown moment between the request and its answer, so without that renewal the holder counts it from the request.
+//
+// A waiter with Failover does so if it has waited for less than the time between two renewals, which saves the hand-over a
+// commit. A waiter with a Limit does not, because the limit counts from the same moment, and would include the wait.
 func (t Terms) RenewsAtGrant(queued bool, answeredAfter time.Duration) bool {
-	return t.Term() > 0 && (queued || answeredAfter > t.Term()/2)
+	if queued {
+		shortWait := t.Limit == 0 && answeredAfter < t.Failover/4
+		return t.Term() > 0 && !shortWait
+	}
+	return t.Term() > 0 && answeredAfter > t.Term()/2
 }
 
 // RenewsAtTakeover returns how long a process that takes a hold over may try to renew it, before it relies
