@@ -83,9 +83,14 @@ var mistakes = []mistake{
 		simulation("long-failover call-sudo", 1, "UNPROTECTED"),
 	},
 	{
-		"term-from-answer", "a waiter counts its first term from the answer, and not from a renewal",
-		"internal/holdtime/holdtime.go", "(queued || answeredAfter > t.Term()/2)", "answeredAfter > t.Term()/2",
+		"term-from-answer", "a waiter counts its first term from the answer, and not from a request",
+		"client/lock.go", "a.finish(ctx, c, r.Status, asked)", "a.finish(ctx, c, r.Status, max(asked, a.opts.now()))",
 		simulation("failover replace single stop-job starting entry", 4, "UNPROTECTED"),
+	},
+	{
+		"short-wait-from-grant", "after a short wait, a job counts its failover time from its grant",
+		"client/lock.go", "a.queued && times.Term() == 0", "a.queued",
+		ownTest("./client", "TestWaiterCountsItsTermFromARequest"),
 	},
 	{
 		"late-lease", "a program hears of the loss of its lease after its end",
