@@ -41,6 +41,7 @@ var noPidstat = []string{"--pidstat-port", "0"}
 // farmLoad measures the servers under the load of a batch farm.
 type farmLoad struct {
 	hosts, jobs, burst, waiters, servers int
+	pinned                               int
 	time, failover, jobTime              time.Duration
 	until                                string
 }
@@ -89,6 +90,7 @@ steady phase needs under a third of a core on the leader. Beside the queues, 99 
 	f.IntVar(&m.jobs, "jobs", 100_000, "keep this `many` jobs running")
 	f.IntVar(&m.burst, "burst", 0, "start this `many` jobs in the burst (default: a tenth of --jobs)")
 	f.IntVar(&m.waiters, "waiters", 10_000, "let this `many` further jobs wait for pools")
+	f.IntVar(&m.pinned, "pinned", 0, "let this `percentage` of the jobs pin their holds, as writers to NFS do")
 	f.IntVar(&m.servers, "servers", 3, "start this `many` servers")
 	f.DurationVar(&m.time, "for", 30*time.Second, "stay in each of the phases steady, queues and snapshot for this `long`")
 	f.DurationVar(&m.failover, "failover", time.Minute, "the jobs' failover `time`")
@@ -103,7 +105,7 @@ func (m *farmLoad) validate() error {
 		return fmt.Errorf("--until %q names no phase: choose among %s", m.until, strings.Join(phaseNames[:], ", "))
 	}
 	return errors.Join(inRange("burst", m.burst, 0, maxHolds), inRange("hosts", m.hosts, 1, maxHosts), inRange("jobs", m.jobs, 1, maxHolds), inRange("waiters", m.waiters, 0, maxHolds),
-		inRange("servers", m.servers, 3, maxServers), inRange("for", m.time, time.Millisecond, maxTime),
+		inRange("pinned", m.pinned, 0, 100), inRange("servers", m.servers, 3, maxServers), inRange("for", m.time, time.Millisecond, maxTime),
 		inRange("failover", m.failover, 2*time.Second, maxTime), inRange("job-time", m.jobTime, time.Second, 1000*time.Hour))
 }
 
@@ -199,7 +201,7 @@ func (m *farmLoad) run(ctx context.Context, p *program) (_ result, err error) {
 	defer scraping.Wait()
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	cfg := simhost.Config{AgentKey: c.keyFile(keys.Agent), Hosts: m.hosts, Failover: m.failover, Fail: fail}
+	cfg := simhost.Config{AgentKey: c.keyFile(keys.Agent), Hosts: m.hosts, Failover: m.failover, Pinned: m.pinned, Fail: fail}
 	for _, n := range c.Nodes {
 		s, err := n.API().Status(ctx)
 		if err != nil {

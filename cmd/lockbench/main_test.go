@@ -57,6 +57,7 @@ func TestBadArgumentsAreExplained(t *testing.T) {
 		{"elections --busy -1", "--busy -1"},
 		{"farm --hosts 0", "--hosts 0"},
 		{"farm --failover 1s", "--failover 1s"},
+		{"farm --pinned 101", "--pinned 101"},
 		{"farm --waiters -1", "--waiters -1"},
 		{"command --idle -1s", "--idle -1s"},
 		{"memory --holds 0", "--holds 0"},
@@ -153,7 +154,7 @@ func TestEachMeasurementRuns(t *testing.T) {
 		{"failover --keys --runs 1 --clients 2 --no-goals", []string{"attached.p50_ms", "walking.worst_ms"}},
 		{"deaths --keys --runs 2 --no-goals", []string{"death.worst_ms"}},
 		{"elections --for 300ms --no-goals", []string{"pairs", "worst_pair_ms"}},
-		{"farm --hosts 3 --jobs 30 --waiters 60 --failover 2s --job-time 5s --for 0.1s --no-goals", []string{
+		{"farm --hosts 3 --jobs 30 --waiters 60 --pinned 50 --failover 2s --job-time 5s --for 0.1s --no-goals", []string{
 			"start.grant.count", "start.leader_cores", "start.agents_cores", "steady.peak_resident_bytes", "burst.grant.p50_ms", "election.entries_per_second",
 			"queues.waiting", "snapshot.peak_resident_bytes", "restart.entries_per_second", "election.waiting",
 		}},

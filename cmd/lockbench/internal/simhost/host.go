@@ -40,6 +40,7 @@ type Config struct {
 	AgentKey string // the path of the agents' key file
 	Hosts    int
 	Failover time.Duration
+	Pinned   int         // the percentage of the jobs that write to a file server, and so pin their holds
 	Fail     func(error) // is called when a job gets no lock, or loses it
 }
 
@@ -90,6 +91,15 @@ func (h *host) acquire(ctx context.Context, a fsm.Acquire, notify func(fsm.Event
 func (h *host) submit(ctx context.Context, c fsm.Command) (fsm.Result, error) {
 	h.up.RLock()
 	defer h.up.RUnlock()
+	return h.agent.Submit(ctx, c)
+}
+
+func (h *host) renew(ctx context.Context, c fsm.Renew, routine bool) (fsm.Result, error) {
+	h.up.RLock()
+	defer h.up.RUnlock()
+	if routine {
+		return h.agent.Renew(ctx, c)
+	}
 	return h.agent.Submit(ctx, c)
 }
 

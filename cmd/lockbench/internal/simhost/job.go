@@ -14,6 +14,7 @@ import (
 	"github.com/lockerd/lockerd/internal/holder"
 	"github.com/lockerd/lockerd/internal/holdtime"
 	"github.com/lockerd/lockerd/internal/loadgen"
+	"github.com/lockerd/lockerd/internal/warning"
 )
 
 const (
@@ -37,6 +38,7 @@ type job struct {
 	host    *host
 	request fsm.Acquire
 	length  time.Duration
+	pins    bool
 	ended   func()
 	done    atomic.Bool // the job ends early, after its next renewal
 
@@ -44,6 +46,7 @@ type job struct {
 	end       time.Time
 	confirmed time.Time // when it sent its latest confirmed request
 	paused    bool
+	routine   bool // its next renewal is neither awaited by the job, nor the first report of its pin
 }
 
 // Keep starts n jobs, and returns when all run. Their lengths are random, with the given mean. A new
@@ -95,6 +98,8 @@ func (f *Farm) newJob(place int, length time.Duration) *job {
 			Command: fmt.Sprintf("python3 simulate-the-model-%d.py", n),
 		},
 	}}
+	j.pins = rand.N(100) < f.Pinned
+	j.routine = !j.pins
 	binary.BigEndian.PutUint64(j.request.ID[:], uint64(n))
 	return j
 }
@@ -142,8 +147,12 @@ func (j *job) lockSince(ctx context.Context, sent time.Time) error {
 
 func (j *job) renew(ctx context.Context) error {
 	sent := time.Now()
-	pin := fsm.Pin{Turn: uint64(sent.Sub(j.host.booted).Microseconds())}
-	res, err := j.host.submit(ctx, fsm.Renew{Owner: j.request.Owner, Fence: j.fence, Pin: pin})
+	c := fsm.Renew{Owner: j.request.Owner, Fence: j.fence, Pin: fsm.Pin{Turn: uint64(sent.Sub(j.host.booted).Microseconds()), Pinned: j.pins}}
+	if j.pins {
+		c.PinnedBy = warning.WritesPinText + "/nfs/projects/results"
+	}
+	res, err := j.host.renew(ctx, c, j.routine)
+	j.routine = true
 	if err := expect(fsm.Done, res, err); err != nil {
 		return err
 	}

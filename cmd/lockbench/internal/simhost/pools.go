@@ -85,7 +85,7 @@ func (p *Pools) start(ctx context.Context, kind int) error {
 // queue asks for locks that may be busy. The job's next step comes with its grant, or with the restart of
 // its agent.
 func (j *job) queue(ctx context.Context) error {
-	events := make(chan fsm.Event, 1)
+	events, sent := make(chan fsm.Event, 1), time.Now()
 	res, restarted, err := j.host.acquire(ctx, j.request, func(e fsm.Event) {
 		select {
 		case events <- e:
@@ -93,17 +93,17 @@ func (j *job) queue(ctx context.Context) error {
 		}
 	})
 	if err == nil && res.Code == fsm.Granted {
-		j.obtain(res.Fence)
+		j.obtain(res.Fence, sent, false)
 		return nil
 	}
 	err = expect(fsm.Queued, res, err)
 	if err == nil {
-		j.waits.Go(func() { j.await(events, restarted) })
+		j.waits.Go(func() { j.await(sent, events, restarted) })
 	}
 	return err
 }
 
-func (j *job) await(events <-chan fsm.Event, restarted <-chan struct{}) {
+func (j *job) await(sent time.Time, events <-chan fsm.Event, restarted <-chan struct{}) {
 	j.waiting.Add(1)
 	defer j.waiting.Add(-1)
 	select {
@@ -112,7 +112,7 @@ func (j *job) await(events <-chan fsm.Event, restarted <-chan struct{}) {
 	case <-restarted:
 	case e := <-events:
 		if e.Kind == fsm.EventGranted {
-			j.obtain(e.Fence)
+			j.obtain(e.Fence, sent, true)
 			return
 		}
 	}
@@ -120,8 +120,13 @@ func (j *job) await(events <-chan fsm.Event, restarted <-chan struct{}) {
 	j.after(0, j.queue)
 }
 
-// obtain begins the job with a renewal, as a client does after a wait.
-func (j *job) obtain(fence fsm.Fence) {
-	j.fence, j.end, j.confirmed = fence, time.Now().Add(j.length), time.Now()
+// obtain begins the job. Like a client, it first renews the hold after a long wait.
+func (j *job) obtain(fence fsm.Fence, sent time.Time, queued bool) {
+	j.fence, j.end, j.confirmed = fence, time.Now().Add(j.length), sent
+	if !j.times().RenewsAtGrant(queued, time.Since(sent)) {
+		j.goOn()
+		return
+	}
+	j.confirmed, j.routine = time.Now(), false
 	j.after(0, j.renew)
 }
