@@ -237,7 +237,7 @@ func (m *farmLoad) run(ctx context.Context, p *program) (_ result, err error) {
 		{&r.Restart, func(*farm.Node) error { return hosts.Restart() }},
 		{&r.Election, func(lead *farm.Node) (err error) {
 			lead.Kill()
-			for killed := time.Now(); err == nil && hosts.Unconfirmed(killed) > 0; {
+			for killed := time.Now(); err == nil && !hosts.AllConfirmed(killed); {
 				err = ctxtime.Sleep(ctx, 250*time.Millisecond)
 			}
 			return err

@@ -204,14 +204,15 @@ func (f *Farm) TakeTally() (t Tally) {
 	return t
 }
 
-// Unconfirmed counts the jobs whose lock no request after the given time has granted or renewed.
-func (f *Farm) Unconfirmed(since time.Time) (n int) {
+// AllConfirmed reports whether a request after the given time has granted or renewed the lock of each job. It stops at
+// the first job that lacks one, because all jobs wait for f.mu, and that wait would count as a part of their grants.
+func (f *Farm) AllConfirmed(since time.Time) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, sent := range f.running {
 		if sent.Before(since) {
-			n++
+			return false
 		}
 	}
-	return n
+	return true
 }
