@@ -103,8 +103,9 @@ func TestReadersKeepTheirHolds(t *testing.T) {
 	}
 }
 
-// renewingFarm returns a table with 100 holds for each host, and a function that renews those of the next host.
-func renewingFarm(hosts int) (m *Machine, renewHost func()) {
+// renewingFarm returns a table with 100 holds for each host, and a function that renews those of the next host,
+// with one command for each or for all.
+func renewingFarm(hosts int, together bool) (m *Machine, renewHost func()) {
 	const each = 100
 	m = New()
 	m.format = LatestFormat
@@ -117,6 +118,13 @@ func renewingFarm(hosts int) (m *Machine, renewHost func()) {
 		owner := fmt.Sprintf("%s_%d_batch", p.Host, p.PID)
 		apply(m, Acquire{Owner: owner, Locks: []string{fmt.Sprint("job/", i)}, Process: p, Autounlock: true, Extras: Extras{Failover: 60_000}})
 		e.Proposals = append(e.Proposals, Proposal{Ask: Ask{Node: Incarnation(i%hosts + 1)}, Command: Renew{Owner: owner, Fence: Fence(i + 1), Pin: Pin{Turn: 1}}})
+	}
+	for i := 0; together && i < hosts; i++ {
+		var all RenewHolds
+		for _, p := range entries[i].Proposals {
+			all.Renewals = append(all.Renewals, p.Command.(Renew).Short())
+		}
+		entries[i].Proposals = []Proposal{{Ask: Ask{Node: Incarnation(i + 1)}, Command: all}}
 	}
 	turn := 0
 	renewHost = func() {
@@ -135,7 +143,7 @@ func renewingFarm(hosts int) (m *Machine, renewHost func()) {
 }
 
 func TestRenewalsMakeNoGarbage(t *testing.T) {
-	m, renewHost := renewingFarm(3)
+	m, renewHost := renewingFarm(3, false)
 	if n := testing.AllocsPerRun(9, renewHost); n > 1 {
 		t.Errorf("100 renewals make %v allocations, want only the list of results", n)
 	}
@@ -147,9 +155,13 @@ func TestRenewalsMakeNoGarbage(t *testing.T) {
 
 // BenchmarkRenew renews the 100 holds of one host among 1,000.
 func BenchmarkRenew(b *testing.B) {
-	_, renewHost := renewingFarm(1000)
-	b.ReportAllocs()
-	for b.Loop() {
-		renewHost()
+	for _, command := range []string{"Renew", "RenewHolds"} {
+		b.Run(command, func(b *testing.B) {
+			_, renewHost := renewingFarm(1000, command == "RenewHolds")
+			b.ReportAllocs()
+			for b.Loop() {
+				renewHost()
+			}
+		})
 	}
 }
