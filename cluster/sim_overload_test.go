@@ -34,7 +34,7 @@ func (l narrowLog) StoreLogs(entries []*raft.Log) error {
 	return l.LogStore.StoreLogs(entries)
 }
 
-// overloadJob is a real client at an agent.
+// overloadJob is a real client at an agent. Its servers need no lookup, because the resolver cannot serve two bubbles.
 type overloadJob struct {
 	*client.Locker
 	dials atomic.Int32
@@ -42,12 +42,12 @@ type overloadJob struct {
 
 func (s *sim) newOverloadJob(agent, name string, o client.Options) *overloadJob {
 	j, boot := new(overloadJob), time.Now().Add(-time.Hour)
-	o.Hosts, o.Locks, o.User, o.HoldLimit = []string{"127.0.0.1:1", "n1:1"}, []string{name}, name, client.NoLimit
+	o.Hosts, o.Locks, o.User, o.HoldLimit = []string{"/agent.sock", "192.0.2.1:1"}, []string{name}, name, client.NoLimit
 	o.Simulated = &clienthost.Process{
 		Host: agent, PID: 1000, Clock: func() time.Duration { return time.Since(boot) }, Ended: func(int) bool { return false },
 		Dial: func(ctx context.Context, server string) (net.Conn, error) {
 			j.dials.Add(1)
-			return s.net.Dial(ctx, name, simPort(map[string]string{"127.0.0.1:1": agent, "n1:1": "n1"}[server]))
+			return s.net.Dial(ctx, name, simPort(map[string]string{"/agent.sock": agent, "192.0.2.1:1": "n1"}[server]))
 		},
 	}
 	var deadline time.Duration

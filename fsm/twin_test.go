@@ -1072,7 +1072,7 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 				switch v.Kind {
 				case EventGranted:
 					granted++
-					if h := m.Hold(v.Fence); h != nil && h.awaited() && m.parentOf(h).isPart() {
+					if h := m.Hold(v.Fence); h != nil && h.awaited() && h.Under() != 0 && m.parentOf(h).isPart() {
 						extras["guest of a part"]++
 					}
 				case EventQueued:

@@ -21,7 +21,7 @@ const maxLull = 500 * time.Millisecond
 // commit index again, and a heartbeat is the first to find the broken connection.
 type lulls struct {
 	mu   sync.Mutex
-	last uint64 // the last index that was given to the log
+	last uint64                          // the last index that was given to the log
 	byID map[raft.ServerID]chan struct{} // closed at the end of the lull
 }
 
