@@ -203,7 +203,8 @@ func TestOnlyRoutineRenewalsWaitForOthers(t *testing.T) {
 			{"a routine renewal", 15 * time.Second, 0, 1},
 			{"a new pin", 15 * time.Second, 1, 0},
 			{"the same pin", 15 * time.Second, 1, 1},
-			{"a short failover time", 100 * time.Millisecond, 1, 0},
+			{"a repeat", 100 * time.Millisecond, 1, 0},
+			{"the job is about to pause", 40 * time.Second, 1, 0},
 		} {
 			time.Sleep(step.after)
 			var lines []string

@@ -16,15 +16,17 @@ const (
 	headStartPause = 500 * time.Millisecond
 
 	// routineAfter is the least time from a grant or a renewal to a routine renewal. An earlier one comes from a
-	// client that renews before it starts its job, or whose failover time is too short for a delay.
+	// client that renews before it starts its job.
 	routineAfter = 400 * time.Millisecond
 )
 
 // isRoutine reports whether a renewal of h may wait for those of other jobs. Only a hold with a failover time
-// reports its pin, and the cluster must learn of a new pin at once.
+// reports its pin, and the cluster must learn of a new pin at once. The session knows that time only from a LOCK.
 func (h *sessionHold) isRoutine(pin fsm.Pin, arrived time.Time) bool {
 	hasFailover, newPin := pin.Turn != 0, pin.Pinned && !h.pinned
-	return hasFailover && !newPin && arrived.Sub(h.renewed) >= routineAfter
+	age := arrived.Sub(h.renewed)
+	pausesSoon := h.request.Failover > 0 && age >= h.request.Failover/2
+	return hasFailover && !newPin && age >= routineAfter && !pausesSoon
 }
 
 // rollCall is a check whether a waiter can still be reached. A connection outlasts an outage of the
