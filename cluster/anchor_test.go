@@ -8,10 +8,13 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
@@ -190,6 +193,32 @@ func TestAChildKeepsItsParentsLock(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// A shepherd is killed before its job has an anchor. A waiter reports that death too, and lockersh then moves the hold.
+func TestNoReportEndsAHoldBeforeItsAnchor(t *testing.T) {
+	n := newFarm(t, 1).nodes[0]
+	must(t, waitUntil("the latest format", func() bool { return n.server.format() == fsm.LatestFormat }))
+	shepherd, p := sleeper(t)
+	p.Host = n.self.host
+	job := fsm.Acquire{Owner: "job", Locks: []string{"a"}, Process: p, Autounlock: true, Anchors: true, Extras: fsm.Extras{Notice: 20_000}}
+	fence := n.mustAcquire(t, job, func(fsm.Event) {}).Fence
+	must(t, shepherd.Process.Kill())
+	_ = shepherd.Wait()
+	must(t, n.Dead(t.Context(), p))
+
+	// The table ends an orphaned hold by its clock, and any other hold in the entry of a report.
+	for i := uint64(1); i <= n.server.raft.LastIndex(); i++ {
+		var l raft.Log
+		must(t, n.server.entries.GetLog(i, &l))
+		e, _ := fsm.DecodeEntry(l.Data) // Raft's own entries have no proposals
+		for _, proposal := range e.Proposals {
+			gone, _ := proposal.Command.(fsm.ProcessGone)
+			if slices.Contains(gone.Fences, fence) && !gone.Unwatched {
+				t.Errorf("this report leaves no time for a move: %+v", gone)
+			}
+		}
 	}
 }
 

@@ -75,7 +75,9 @@ func (n *Node) Dead(ctx context.Context, p fsm.Process) error {
 	if err != nil || len(gone.Fences)+len(gone.Tickets) == 0 {
 		return err
 	}
-	if _, err = n.Submit(ctx, gone); err == nil && gone.Unwatched {
+	gone.Unwatched = gone.Unwatched || n.liveness.LacksAnchor(gone.Fences)
+	_, err = n.Submit(ctx, gone)
+	if err == nil && gone.Unwatched {
 		n.server.awaitOrphans(ctx, gone.Fences)
 	}
 	return err

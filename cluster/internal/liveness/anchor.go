@@ -44,6 +44,13 @@ func (l *Watch) noteAnchorless(f fsm.Fence) {
 	}
 }
 
+// LacksAnchor reports whether this node has never had the announced anchor of one of the holds.
+func (l *Watch) LacksAnchor(fences []fsm.Fence) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.lacksAnchor(fences)
+}
+
 func (l *Watch) lacksAnchor(fences []fsm.Fence) bool {
 	return slices.ContainsFunc(fences, func(f fsm.Fence) bool { return l.anchorless[f] })
 }

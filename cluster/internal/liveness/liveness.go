@@ -184,8 +184,7 @@ func (l *Watch) Note(events []fsm.Event) {
 				l.addTicket(e.Process, e.Ticket, false)
 			}
 		case fsm.EventGranted:
-			diedWaiting := l.tickets[e.Ticket] != nil && l.tickets[e.Ticket].dead // so it has started no job
-			if mine && e.Anchors && !diedWaiting {
+			if mine && e.Anchors {
 				l.noteAnchorless(e.Fence)
 			}
 			if w := l.tickets[e.Ticket]; mine && w != nil && w.matches(e.Process) && l.fences[e.Fence] == nil {

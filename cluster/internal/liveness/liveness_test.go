@@ -298,12 +298,12 @@ func TestDeathBeforeTheFirstAnchorLeavesTimeForAMove(t *testing.T) {
 		story   func(w *Watch, die func())
 		mayMove bool
 	}{
-		"no anchor yet":           {func(w *Watch, die func()) { w.Note(grant(true)); die() }, true},
-		"a restarted node":        {func(w *Watch, die func()) { adopt(w); die() }, true},
-		"the anchor has closed":   {func(w *Watch, die func()) { w.Note(grant(true)); w.Anchor(1, func() {})(); adopt(w); die() }, false},
-		"the anchor came first":   {func(w *Watch, die func()) { lift := w.Anchor(1, func() {}); w.Note(grant(true)); lift(); die() }, false},
-		"a library":               {func(w *Watch, die func()) { w.Note(grant(false)); die() }, false},
-		"killed before its grant": {func(w *Watch, die func()) { w.Note(queued); die(); w.Note(grant(true)) }, false},
+		"no anchor yet":         {func(w *Watch, die func()) { w.Note(grant(true)); die() }, true},
+		"a restarted node":      {func(w *Watch, die func()) { adopt(w); die() }, true},
+		"the anchor has closed": {func(w *Watch, die func()) { w.Note(grant(true)); w.Anchor(1, func() {})(); adopt(w); die() }, false},
+		"the anchor came first": {func(w *Watch, die func()) { lift := w.Anchor(1, func() {}); w.Note(grant(true)); lift(); die() }, false},
+		"a library":             {func(w *Watch, die func()) { w.Note(grant(false)); die() }, false},
+		"a late grant":          {func(w *Watch, die func()) { w.Note(queued); die(); w.Note(grant(true)) }, true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var w *Watch
