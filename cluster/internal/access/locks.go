@@ -300,6 +300,10 @@ func (a *Control) breakEach(ctx context.Context, b fsm.Break, holds []Hold) (all
 	}
 	for _, h := range holds {
 		res, err := a.cluster.Submit(ctx, fsm.Break{Locks: b.Locks, By: b.By, Fence: h.Fence, Now: b.Now})
+		if res.Code == fsm.Refused && len(all.Locks) > 0 {
+			res.Locks, res.Broken = all.Locks, all.Broken
+			res.Reason += "; before that, holds were broken on " + transport.ExcerptList(all.Locks)
+		}
 		if err != nil || res.Code == fsm.Refused {
 			return res, err
 		}
