@@ -56,13 +56,18 @@ func (r *relay) enforce() time.Duration {
 	catches, err := sweep(due)
 	r.mu.Lock()
 
-	interval := max(hurriedInterval, client.Clock()-m.now) // a long sweep must not take a whole processor
+	interval, hurried := lookInterval, max(hurriedInterval, client.Clock()-m.now) // a long sweep must not take a whole processor
 	for _, w := range targets {
 		c := catches[w.Container]
-		if !slices.Equal(c.pids, w.caught.pids) { // a new process may have forked before its signal
-			interval = 0
-		}
+		hasNewProcess := !slices.Equal(c.pids, w.caught.pids) // it may have forked before its signal
 		w.caught, w.halted = c, c.confirms(w.caught)
+		unconfirmed := len(c.pids) > 0 && !w.halted && !w.standing(r.Until).still
+		switch {
+		case hasNewProcess:
+			interval = 0
+		case unconfirmed:
+			interval = min(interval, hurried)
+		}
 		if due[w.Container] == syscall.SIGCONT && err == nil {
 			w.Halted, w.caught = false, catch{}
 			_ = r.saveWork(w) // a new relay would only repeat the signal
