@@ -95,8 +95,10 @@ func (Survived) apply(s *step) {
 	case s.Held || s.late && s.Pause: // a killed shepherd may not have reported its pause
 		s.abort()
 		return
-	case s.Lost:
-		s.lose()
+	case s.Lost && s.ending.signal == 0: // only the shepherd knew the end of the grace, and a new one would outlast the notice
+		s.Daemons = nil
+		s.kill()
+		return
 	}
 	if !s.Ended {
 		s.send(syscall.SIGKILL, Process{PID: s.Command})
