@@ -140,6 +140,33 @@ func TestServersReturnWithTheirDisks(t *testing.T) {
 	}
 }
 
+// A server whose disk hangs could not give a grant back, nor withdraw a waiter that is out of reach.
+func TestWaitersOfAHangingServerArePassedOver(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		s := newSim(t, 0)
+		s.configure = func(c *Config) { c.Stores.Log, c.NodeGrace = &faultyLog{LogStore: c.Stores.Log}, time.Minute }
+		s.grow(3)
+		defer s.close()
+		hung, leader := s.follower(), s.leader()
+		wantNext := func(holder, next string) {
+			res, err := leader.Submit(t.Context(), fsm.Release{Owner: holder, Locks: []string{"x"}})
+			if err != nil || res.Owner != next {
+				t.Errorf("after %s: got %+v and %v, want a grant to %s", holder, res, err, next)
+			}
+		}
+		simAcquire(t.Context(), t, leader, "ann", fsm.Granted)
+		simAcquire(t.Context(), t, hung, "bob", fsm.Queued)
+		hang := make(chan struct{})
+		s.disks[hung.Name()].Log.(*faultyLog).set(nil, hang)
+		simAcquire(t.Context(), t, leader, "cat", fsm.Queued)
+		time.Sleep(raftstore.HangTime + 5*time.Second)
+		wantNext("ann", "cat")
+		close(hang)
+		time.Sleep(5 * time.Second)
+		wantNext("cat", "bob")
+	})
+}
+
 // TestTruncationDoesNotHideAHungAppend truncates the log while an append hangs. The truncation
 // succeeds, but the append still counts as hung.
 func TestTruncationDoesNotHideAHungAppend(t *testing.T) {

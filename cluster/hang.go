@@ -9,8 +9,8 @@ import (
 )
 
 // A server whose disk hangs acts as if it were cut off from the other servers. Its transport passes no
-// request of Raft, its term as leader ends, and it knows no leader. Raft itself cannot be asked to step
-// down, because its main loop waits for the disk.
+// request of Raft, its term as leader ends, it knows no leader, and the leader passes its waiters over.
+// Raft itself cannot be asked to step down, because its main loop waits for the disk.
 
 // watchHangs notices when the disk hangs. It makes no call that could wait for that disk.
 func (srv *server) watchHangs() {

@@ -62,6 +62,10 @@ func (n nodeForLinks) pingState() (inc fsm.Incarnation, flags byte) {
 	if n.isCrowded() {
 		flags |= pingCrowded
 	}
+	srv := n.router.withLog.Load()
+	if srv != nil && srv.diskHangs() {
+		flags |= pingHangs
+	}
 	return n.pending.Incarnation(), flags
 }
 

@@ -92,6 +92,14 @@ func (ps *peers) noteDisconnected(p *peer, inc fsm.Incarnation) {
 	}
 }
 
+// noteUnusable lets a node count as disconnected, although its connection stays. Otherwise its waiters would get
+// locks, and pass roll calls, although their node can withdraw none of them.
+func (ps *peers) noteUnusable(p *peer) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	ps.noteDisconnected(p, p.inc)
+}
+
 func (ps *peers) signalChange() { signal(ps.changed) }
 
 // noteConnected records that inc is connected through p.

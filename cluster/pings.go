@@ -33,6 +33,7 @@ const (
 	pingLowDisk = 1 << iota // the node's disk is nearly full
 	pingRests               // the next ping comes after restInterval
 	pingCrowded             // see health.IsCrowded
+	pingHangs               // the server's disk hangs, so it can send no command for its clients
 )
 
 // rest is shared by all links of a node, so that new work wakes them all.
@@ -150,7 +151,11 @@ func (p *peer) handlePing(b []byte) error {
 	p.lowDisk.Store(flags&pingLowDisk != 0)
 	p.crowded.Store(flags&pingCrowded != 0)
 	p.rests.Store(flags&pingRests != 0)
-	p.set.noteConnected(p, fsm.Incarnation(inc))
+	if flags&pingHangs != 0 {
+		p.set.noteUnusable(p)
+	} else {
+		p.set.noteConnected(p, fsm.Incarnation(inc))
+	}
 	now := time.Now()
 	p.notePing(now)
 	if p.hello.Agent && !p.pongs.due(now, inc, flags) {
