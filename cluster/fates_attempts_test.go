@@ -153,8 +153,8 @@ func (a *fateAttempt) Start(giveBack func(status int)) (failure *keep.Failure) {
 			failure = failureOf(errNoStart)
 		}
 		if failure == nil {
-			j.work.handle, j.ticket, j.anchored = a.fateHandle, ticket, a.anchor.open != nil
-			if j.anchored {
+			j.work.handle, j.ticket = a.fateHandle, ticket
+			if a.anchor.open != nil {
 				a.anchor.open.inherited = !j.saves
 			}
 			j.startCommand()

@@ -52,11 +52,9 @@ var overlapExcuses = []excuse{
 		}
 		return j.library && hasNotice && missed
 	}},
-	{guarantees, "A job without failover is broken or reaches its time limit, while lockersh is stopped or cut off", func(j *fateJob, h *holdFate) bool {
-		return !j.failover && j.missesNotice(h)
-	}},
-	{guarantees, "only a person, the power switch or the job's own limit ends the hold", func(j *fateJob, h *holdFate) bool {
-		return h.Pin.Pinned && j.missesNotice(h)
+	{guarantees, "A job that is pinned or has no failover is broken or reaches its time limit, while lockersh is stopped or cut off", func(j *fateJob, h *holdFate) bool {
+		cannotPause := !j.failover || h.Pin.Pinned
+		return !j.library && cannotPause && h.endedBy(fsm.CauseBroken, fsm.CauseLimit) && j.hinderedSince(h.lost)
 	}},
 	{guarantees, "of a program with a client library keep its lock after its death", func(j *fateJob, h *holdFate) bool {
 		return j.library && j.wrapper.dead && (!j.wrapper.childIsTied() && hasNode(j) || j.wrapper.tiesStolen())
@@ -101,7 +99,7 @@ var writeExcuses = []excuse{
 	}},
 	{lockershPage, "pins the hold of a whole lock or pool, if the host has a node", func(j *fateJob, h *holdFate) bool {
 		isWhole := j.request.Slots == 0 && !j.request.Shared && (j.parent == nil || len(j.grant.Slots) == 0)
-		return j.failsOverUnpinned(h) && (!isWhole || !j.anchored)
+		return j.failsOverUnpinned(h) && (!isWhole || !hasNode(j))
 	}},
 	{guarantees, "The hold is broken or reaches its time limit, or the host is forgotten", func(_ *fateJob, h *holdFate) bool {
 		return (h.forgotten || h.endedBy(fsm.CauseBroken, fsm.CauseLimit)) && !h.released
@@ -158,7 +156,8 @@ var stayExcuses = []excuse{
 	}},
 	{"reference/lockctl.md", "no node and no pidstatd tells the leader of the host's processes, so a killed job's lock may stay held", func(j *fateJob, h *holdFate) bool {
 		couldRelease := !j.reaperKilled && !j.shepherdKilled && !j.beside && !j.began.IsZero() && h == j.hold() || j.undisturbed()
-		return !hasNode(j) && !j.host.hasPidstatd() && !j.has("program") && !couldRelease
+		isPolled := j.host.hasPidstatd() && j.host.boots == 1 // a pidstatd cannot tell two boots apart
+		return !hasNode(j) && !isPolled && !j.has("program") && !couldRelease
 	}},
 	{"reference/libraries.md", "In these cases, the lock of an ended program stays held", func(j *fateJob, _ *holdFate) bool {
 		return j.has("program") && !hasNode(j) && !j.wrapper.endWasSeen()
@@ -178,7 +177,7 @@ var stayExcuses = []excuse{
 var guestExcuses = []excuse{
 	parentHasEnded,
 	{lockershPage, "but not on a drained host. See also [stopped slots]", func(j *fateJob, _ *holdFate) bool {
-		return !j.isInner() && (j.host.drained || j.host.slotsStopped)
+		return !j.isInner() && (j.host.drained || j.hasStoppedSlots())
 	}},
 	{lockershPage, "A request that does not fit each lock that it names is refused", func(j *fateJob, _ *holdFate) bool {
 		return j.request.Take > 0 && int(j.request.Take) > len(j.parent.grant.Slots)
@@ -207,13 +206,12 @@ func (j *fateJob) onlySurvivorsRun() bool {
 	return !j.library && !stoppable && (!c.exists() || c.paused || j.engineTrouble())
 }
 
-func (j *fateJob) missesNotice(h *holdFate) bool {
-	return !j.library && h.endedBy(fsm.CauseBroken, fsm.CauseLimit) && j.hinderedSince(h.lost)
-}
-
 func (j *fateJob) failsOverUnpinned(h *holdFate) bool {
 	return !j.has("files") && !h.pinnedByWrites && j.failover && h.endedInSilence()
 }
+
+// forgetTime is how long the table may keep the request of a job that has been killed.
+const forgetTime = 90 * time.Second
 
 // mustMakeRoom reports whether the waiters with a higher priority need the job's slots, and no newer job could spare its own.
 func (j *fateJob) mustMakeRoom() bool {
@@ -221,7 +219,8 @@ func (j *fateJob) mustMakeRoom() bool {
 	isRival := func(r *fateJob) bool { return r != j && r.lock == j.lock && r.parent == nil }
 	urgent, staying := 0, size(j)
 	for _, r := range j.host.allJobs {
-		if isRival(r) && r.request.Priority > j.request.Priority && (r.waits() || !r.granted) {
+		mayBeQueued := r.waits() || r.began.IsZero() && !r.undisturbed() && !r.endedBefore(time.Now().Add(-forgetTime))
+		if isRival(r) && r.request.Priority > j.request.Priority && mayBeQueued {
 			urgent += size(r)
 		}
 	}
@@ -235,7 +234,15 @@ func (j *fateJob) mustMakeRoom() bool {
 			return false
 		}
 	}
-	return urgent > 0 && (urgent+staying > fateSlots || j.host.slotsStopped)
+	return urgent > 0 && (urgent+staying > fateSlots || j.hasStoppedSlots())
+}
+
+// hasStoppedSlots reports whether an operator has ever stopped a slot of the job's pool.
+func (j *fateJob) hasStoppedSlots() bool {
+	return slices.ContainsFunc(j.host.unpauses, func(c fsm.Command) bool {
+		slots, _ := c.(fsm.UnpauseSlots)
+		return slots.Lock == j.lock
+	})
 }
 
 // wasSilentForTerm allows for the age of the last renewal, and for the time to reconnect.

@@ -123,7 +123,6 @@ func init() { // the faults start jobs, which refer to the list
 				fsm.Pause{Scope: fsm.ScopeHost, Name: name, By: operator}, fsm.Vacate{Host: name, By: operator, KeepUnsaved: b.chance(2)})
 		}},
 		{"stop-slot", func(j *fateJob) bool { return j.request.Slots > 0 }, func(b blow) {
-			b.slotsStopped = true
 			slot := fsm.PoolSlots{Lock: b.job.lock, Slots: []uint32{b.rng.Uint32N(fateSlots)}}
 			b.stopGrants(fsm.UnpauseSlots(slot), fsm.PauseSlots{PoolSlots: slot, By: operator})
 		}},

@@ -62,7 +62,6 @@ type fateJob struct {
 	ticket         string       // for its guests
 	grant          client.Grant // zero while it waits
 	granted        bool         // the table has granted its request
-	anchored       bool         // its node has given it an anchor before its start
 	began          time.Time    // zero until its work starts
 	ended          bool         // its work is over
 	finished       bool         // its command has done all its work

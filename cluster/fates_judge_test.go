@@ -63,13 +63,17 @@ func (h judgedHistory) Apply(m *fsm.Machine, index uint64, appended time.Time, e
 		if err != nil {
 			f.fail("", "INCONSISTENT: the table is wrong after entry %d: %v", index, err)
 		}
+		var losers []*holdFate // a later event of the entry may have the cause
 		for _, event := range o.Events {
 			if h := f.holds[event.Fence]; h != nil {
 				h.findCause(e)
 			}
 			if len(event.Locks) > 0 && event.Kind != fsm.EventRenewed {
-				f.judgeEvent(event)
+				losers = append(losers, f.judgeEvent(event)...)
 			}
+		}
+		for _, h := range losers {
+			f.judgeLoss(h.job, h)
 		}
 		for fence, h := range f.holds {
 			if h.stands() {
@@ -109,8 +113,8 @@ func (h *holdFate) follow(now *fsm.Hold) {
 	h.Hold, h.pinnedByWrites = *now, h.pinnedByWrites || strings.Contains(now.PinnedBy(), fateFile)
 }
 
-// judgeEvent checks that a job loses its lock only with an excuse.
-func (f *fates) judgeEvent(e fsm.Event) {
+// judgeEvent returns the event's hold if its loss needs an excuse.
+func (f *fates) judgeEvent(e fsm.Event) (losers []*holdFate) {
 	if e.Kind == fsm.EventGranted {
 		j := f.processOf(e.Process).job
 		f.holds[e.Fence], j.granted = &holdFate{Hold: *e.Hold, job: j, granted: time.Now(), renewed: time.Now()}, true
@@ -121,23 +125,26 @@ func (f *fates) judgeEvent(e fsm.Event) {
 			f.note(e.Locks[0], "  table: %s %v, %v", p.job, e.Kind, e.Cause)
 			p.job.requested = 0
 		}
-		return
+		return nil
 	}
 	j := h.job
 	f.note(j.lock, "  table: %s %v, fence %d, %v %s", j, e.Kind, e.Fence, e.Cause, e.By)
 	if !slices.Contains([]fsm.EventKind{fsm.EventEnding, fsm.EventSuspended, fsm.EventReleased}, e.Kind) {
-		return
+		return nil
 	}
 	f.reached[fmt.Sprint("cause ", e.Cause)] = true
 	isFirst := h.lost.IsZero()
 	status, hasStatus := e.Exit.Status()
 	h.cause, h.causes, h.over = e.Cause, append(h.causes, e.Cause), e.Kind == fsm.EventReleased
+	if h.over && j.lease && time.Since(h.renewed) >= j.terms.Lease { // the event repeats the cause of an earlier notice
+		h.causes = append(h.causes, fsm.CauseLease)
+	}
 	h.released, h.reportedDead = j.releases && h.over, h.reportedDead || e.Cause == fsm.CauseProcessGone
 	if isFirst && e.Cause != fsm.CauseOwner {
 		h.lost = time.Now()
 	}
 	if h != j.hold() {
-		return
+		return nil
 	}
 	if h.over && e.Cause == fsm.CauseOwner && !j.library && !j.request.Guests {
 		f.judgeRelease(j, e.Exit)
@@ -147,8 +154,9 @@ func (f *fates) judgeEvent(e fsm.Event) {
 	}
 	f.judgeWork(j)
 	if isFirst && j.holds() && !j.writtenOff && !j.saved {
-		f.judgeLoss(j, h)
+		return []*holdFate{h}
 	}
+	return nil
 }
 
 func (f *fates) judgeLoss(j *fateJob, h *holdFate) {
@@ -241,21 +249,25 @@ func (f *fates) judgeRefusal(j *fateJob, err error) {
 	case !j.undisturbed(), errors.Is(err, errNoTasks):
 		hasReason = true
 	case j.granted && errors.Is(err, client.ErrLost):
-		hasReason = !j.hold().lost.IsZero() || j.hasReachedLimit() || j.hasLostParent() || j.request.Newest
+		hasReason = !j.hold().lost.IsZero() || j.hasReachedLimit() || j.hasLostParent() || j.isSuperseded()
 	case errors.Is(err, client.ErrSkipped):
 		hasReason = j.hasRival(func(r *fateJob) bool {
 			hasRun := r.finished || !r.began.IsZero() && !o.Retry
 			return r.request.Once > 0 && (hasRun || r.granted && !o.Retry || !r.undisturbed())
 		})
 	case errors.Is(err, client.ErrReplaced), errors.Is(err, client.ErrLost):
-		hasReason = o.Newest && j.hasRival(func(r *fateJob) bool { return r.request.Newest && !r.isOlderThan(j) })
+		hasReason = j.isSuperseded()
 	case errors.Is(err, client.ErrBusy), errors.Is(err, client.ErrTimeout):
 		hasReason = o.Try || o.WaitLimit > 0
 	}
-	hasReason = hasReason || j.parent != nil && f.useExcuse(guestExcuses, j, j.hold())
+	hasReason = hasReason || j.parent != nil && !j.granted && f.useExcuse(guestExcuses, j, j.hold())
 	if !hasReason {
 		f.fail(j.lock, "NOT RUN: %s has given up without a reason: %v", j, err)
 	}
+}
+
+func (j *fateJob) isSuperseded() bool {
+	return j.request.Newest && j.hasRival(func(r *fateJob) bool { return r.request.Newest && !r.isOlderThan(j) })
 }
 
 // judgeEnding checks that the holder ends its work only for a reason.

@@ -34,9 +34,8 @@ type fates struct {
 	traps   map[string]*trap    // by lock
 	ahead   int                 // how many parts of the plan are not over
 
-	unpauses     []fsm.Command // for all grant stops so far
-	slotsStopped bool          // at some time
-	closing      bool          // all faults are over, and the jobs finish their work early
+	unpauses []fsm.Command // for all grant stops so far
+	closing  bool          // all faults are over, and the jobs finish their work early
 
 	judged  uint64 // the index of the last log entry that the judge has seen
 	holds   map[fsm.Fence]*holdFate

@@ -31,7 +31,7 @@ func (j *fateJob) settleWrites() {
 }
 
 func (j *fateJob) writesMustPin() bool {
-	known := j.has("files") || j.work.writes.seen && j.anchored
+	known := j.has("files") || j.work.writes.seen && hasNode(j)
 	return known && j.failover && !j.terms.AcceptsLateWrites
 }
 
