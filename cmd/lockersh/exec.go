@@ -87,6 +87,10 @@ func executeUnder(l *client.Locker, s *runState, signals chan os.Signal, keeper 
 	var anchor work.Anchor
 	keep.NewHold(context.Background(), l, &anchor)
 	keeperPID, err := readKeeperPID(keeper)
+	lost := keep.LossBeforeStart(l)
+	if lost != nil {
+		return lost.Status, lost.Err
+	}
 	if err == nil {
 		err = handOver(keeper, s, l, id, anchor.File)
 	}

@@ -62,6 +62,11 @@ func holdForCaller(s *runState) (code int, err error) {
 		return f.Status, f.Err
 	}
 	hold := keep.NewHold(context.Background(), l, new(work.Anchor))
+	f = keep.LossBeforeStart(l)
+	if f != nil {
+		giveBack(l, 0)
+		return f.Status, f.Err
+	}
 	if pidprobe.Check(caller) == pidprobe.Dead {
 		release(l)
 		return exitLost, fmt.Errorf("process %d, which has started lockersh, has ended", caller.PID)

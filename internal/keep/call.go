@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/transport"
 )
 
 // A Call is one lockersh with a command. It may need several attempts.
@@ -182,7 +183,7 @@ func (s *attempts) useGrant(ctx context.Context, a Attempt, j Job, l *client.Loc
 	var hold *Hold
 	if failure == nil {
 		hold = NewHold(ctx, l, j.Anchor)
-		failure = lossBeforeStart(l)
+		failure = LossBeforeStart(l)
 	}
 	if failure != nil {
 		giveBack(failure.RunStatus())
@@ -207,15 +208,17 @@ func (s *attempts) useGrant(ctx context.Context, a Attempt, j Job, l *client.Loc
 	return facts, nil
 }
 
-// lossBeforeStart comes after all steps that may wait. The next job may already have the lock.
-func lossBeforeStart(l *client.Locker) *Failure {
+// LossBeforeStart keeps work from starting when the next job may already have its lock. Call it after all
+// steps that may wait.
+func LossBeforeStart(l *client.Locker) *Failure {
 	select {
 	case loss := <-l.Lost():
 		status := holder.StatusLost
 		if loss.GivesWay() {
 			status = holder.StatusGaveWay
 		}
-		return &Failure{Status: status, Err: fmt.Errorf("%w before the work had begun: %v", client.ErrLost, loss)}
+		name := transport.Printable(l.LockName())
+		return &Failure{Status: status, Err: fmt.Errorf("%w before the work had begun (lock %s, cause: %v)", client.ErrLost, name, loss)}
 	default:
 		return nil
 	}
