@@ -57,7 +57,8 @@ var overlapExcuses = []excuse{
 		return !j.library && cannotPause && h.endedBy(fsm.CauseBroken, fsm.CauseLimit) && j.hinderedSince(h.lost)
 	}},
 	{guarantees, "of a program with a client library keep its lock after its death", func(j *fateJob, h *holdFate) bool {
-		return j.library && j.wrapper.dead && (!j.wrapper.childIsTied() && hasNode(j) || j.wrapper.tiesStolen())
+		tieCounts := j.wrapper.childIsTied() && h.HadTies()
+		return j.library && j.wrapper.dead && (hasNode(j) && !tieCounts || j.wrapper.tiesStolen())
 	}},
 	{guarantees, "closes its library's connections, and then sends no ping for 14 s", func(j *fateJob, h *holdFate) bool {
 		return h.reportedDead && j.wrapper.tiesStolen() && j.task.hindered.inLast(settleTime) > fateGrace

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -336,7 +337,7 @@ func (l planLine) String() string {
 
 func (l planLine) read(words []string) (err error) {
 	if len(words) != len(l) {
-		return fmt.Errorf("it needs %d words", len(l))
+		return errors.New("the number of words is wrong")
 	}
 	for i := 0; i < len(l) && err == nil; i++ {
 		switch into := l[i].(type) {
@@ -344,8 +345,13 @@ func (l planLine) read(words []string) (err error) {
 			err = allAmong([]string{into}, words[i])
 		case *time.Duration:
 			*into, err = time.ParseDuration(words[i])
+			if *into < 0 || *into > 2*time.Hour {
+				err = fmt.Errorf("%v is not between 0s and 2h", *into)
+			}
+		case *string:
+			*into = words[i]
 		default:
-			_, err = fmt.Sscan(words[i], into)
+			err = json.Unmarshal([]byte(words[i]), into)
 		}
 	}
 	return err
@@ -363,7 +369,7 @@ func (p fatePlan) String() string {
 }
 
 func parsePlan(text string) (p fatePlan, err error) {
-	d := fullDeck()
+	d, example := fullDeck(), drawPlan(1, nil)
 	for line := range strings.Lines(text) {
 		switch words := strings.Fields(line); {
 		case len(words) == 0:
@@ -380,7 +386,7 @@ func parsePlan(text string) (p fatePlan, err error) {
 			err = p.line().read(words)
 		}
 		if err != nil {
-			return p, fmt.Errorf("%q: %w", line, err)
+			return p, fmt.Errorf("%q: %w; a story looks like this:\n%v", line, err, fatePlan{example.fateSettings, example.jobs[:1], example.faults[:1]})
 		}
 	}
 	if p.term < 10*time.Second || p.grace < time.Second {

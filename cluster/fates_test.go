@@ -49,13 +49,20 @@ func TestSimulatedFates(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // the goroutines mostly wake each other
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	s := &fateSearch{steps: holderSteps(t), seedsWith: make(map[string]int), shortens: os.Getenv("LOCKERD_SIM_SHORTEN") != "no"}
-	defer func() { t.Log(s) }()
+	defer func() {
+		if s.seeds > 0 {
+			t.Log(s)
+		}
+	}()
 	if text := os.Getenv("LOCKERD_SIM_STORY"); text != "" {
 		plan, err := parsePlan(text)
 		if err != nil {
 			t.Fatal("LOCKERD_SIM_STORY: ", err)
 		}
 		s.try(t, plan)
+		if s.faults < len(plan.faults) {
+			t.Logf("only %d of %d faults have found a job that they fit", s.faults, len(plan.faults))
+		}
 		return
 	}
 	focus, err := parseFocus(os.Getenv("LOCKERD_SIM_FOCUS"))
@@ -177,7 +184,7 @@ func (s *fateSearch) missed() []string {
 }
 
 func (s *fateSearch) String() string {
-	text := fmt.Sprintf("%d seeds, %.2f simulated days, %d jobs, %d faults. The number of seeds with each", s.seeds, s.simulated.Hours()/24, s.jobs, s.faults)
+	text := fmt.Sprintf("%d seeds, %.3g simulated days, %d jobs, %d faults. The lists count the seeds that have reached each item.", s.seeds, s.simulated.Hours()/24, s.jobs, s.faults)
 	last := ""
 	for _, goal := range slices.Sorted(slices.Values(s.goals())) {
 		group, name, _ := strings.Cut(goal, " ")
@@ -186,7 +193,7 @@ func (s *fateSearch) String() string {
 		}
 		text += fmt.Sprintf(" %s=%d", name, s.seedsWith[goal])
 	}
-	text += "\nexcuse:"
+	text += "\nexcuse, by its words in the manual:"
 	for _, e := range allExcuses() {
 		text += fmt.Sprintf("\n%6d  %v", s.seedsWith[e.String()], e)
 	}
