@@ -84,12 +84,7 @@ func TestWaiterCountsItsTermFromARequest(t *testing.T) {
 				}
 				return true
 			})
-			c.o.Simulated = &clienthost.Process{
-				Host: "h", PID: 1000, Clock: func() time.Duration { return time.Duration(clock.Load()) },
-				Dial: func(ctx context.Context, _ string) (net.Conn, error) {
-					return new(net.Dialer).DialContext(ctx, "unix", f.ln.Addr().String())
-				},
-			}
+			c.o.Simulated = f.hostWithClock(&clock)
 			beforeJob, termEnds := int64(-1), make(chan time.Duration, 1)
 			c.o.Hooks.Obtained = func() { beforeJob = renewals.Load() }
 			c.o.Hooks.Renewed = func(until time.Duration) {
@@ -113,6 +108,47 @@ func TestWaiterCountsItsTermFromARequest(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// An outage keeps a request for 6 s. Without a notice, the holder must assume that only the answer was slow.
+func TestOutageBeforeTheGrantDoesNotUseUpTheLimit(t *testing.T) {
+	for notice, want := range map[time.Duration]time.Duration{time.Minute: 20 * time.Second, 0: 14 * time.Second} {
+		var clock atomic.Int64
+		clock.Store(int64(time.Hour))
+		f := newFake(t, 2, nil)
+		f.setIntercept(func(q transport.Request, w io.Writer) bool {
+			switch q.Verb {
+			case transport.VerbFeatures:
+				_, _ = w.Write(transport.AppendFeatures(nil))
+			case transport.VerbLock:
+				clock.Add(int64(6 * time.Second))
+				_, _ = w.Write(transport.Status{Owner: q.User, Locked: true, Locks: q.Locks, Fence: 1}.Append(nil, 2))
+			default:
+				return false
+			}
+			return true
+		})
+		l := newLocker(t, Options{HoldLimit: 20 * time.Second, Notice: notice, Simulated: f.hostWithClock(&clock)}, f)
+		err := l.Lock(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		h := l.current.Load()
+		h.stopMonitor()
+		_, left := h.left(l.opts.now())
+		if left != want {
+			t.Errorf("with a notice of %v, the work may take %v, want %v", notice, left, want)
+		}
+	}
+}
+
+func (f *fake) hostWithClock(clock *atomic.Int64) *clienthost.Process {
+	return &clienthost.Process{
+		Host: "h", PID: 1000, Clock: func() time.Duration { return time.Duration(clock.Load()) },
+		Dial: func(ctx context.Context, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "unix", f.ln.Addr().String())
+		},
 	}
 }
 

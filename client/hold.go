@@ -73,6 +73,10 @@ type hold struct {
 	refused bool          // Hooks.KeyRefused has been called since the latest connection
 	standIn bool          // another Locker has the hold: see StandIn
 
+	// limitFrom replaces Since as the start of the hold limit, if it is later. An outage may have kept the request
+	// for seconds, which the work must not lose. The notice covers an answer that was slow instead.
+	limitFrom time.Duration
+
 	lost chan Loss // closed after the first loss, or when the monitor has ended
 	loss atomic.Pointer[Loss]
 
@@ -290,14 +294,14 @@ func (h *hold) reportRefusal(err error) {
 // The client must then report the loss by itself, so left also returns the cause to report. The
 // parameter now is the time on CLOCK_BOOTTIME.
 //
-// If the request was queued, the servers may reach the hold limit a little before the client
+// If the request was queued or has a notice, the servers may reach the hold limit a little before the client
 // does. They count the limit from the grant, and the client counts it from the grant's arrival.
 func (h *hold) left(now time.Duration) (Loss, time.Duration) {
 	times := h.l.opts.times()
 	if h.ending.Load() {
 		times.Limit = 0
 	}
-	switch limit, lease := times.LimitEnd(h.Since), times.LeaseEnd(h.renewed); {
+	switch limit, lease := times.LimitEnd(max(h.Since, h.limitFrom)), times.LeaseEnd(h.renewed); {
 	case lease < limit:
 		return Loss{Cause: CauseLease}, lease - now
 	case limit < holdtime.Never:

@@ -384,9 +384,12 @@ func (a *attempt) finish(ctx context.Context, c *conn, st transport.Status, aske
 		return err
 	}
 	h := &hold{Grant: Grant{st.Locks, st.Fence, a.id, asked, st.Slots, st.Takes}, l: a.Locker, proto: c.proto, at: c.at, conn: c, secret: a.secret}
-	times := a.opts.times()
+	times, arrived := a.opts.times(), a.opts.now()
+	if a.opts.Notice > 0 && c.proto >= 2 {
+		h.limitFrom = arrived
+	}
 	switch {
-	case times.RenewsAtGrant(a.queued, a.opts.now()-asked):
+	case times.RenewsAtGrant(a.queued, arrived-asked):
 		// The term began at an unknown time during the wait for the answer, so renew it now.
 		err := h.renew(ctx)
 		if err != nil {
@@ -397,7 +400,7 @@ func (a *attempt) finish(ctx context.Context, c *conn, st transport.Status, aske
 			h.Since = h.renewed
 		}
 	case a.queued && times.Term() == 0:
-		h.Since = a.opts.now()
+		h.Since = arrived
 	}
 	if a.waited {
 		a.opts.Hooks.Obtained()

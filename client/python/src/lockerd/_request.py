@@ -331,7 +331,8 @@ class _Request:
         self.slots = dict(zip(reply.names, reply.slots))
         self.numbers = dict(zip(reply.names, reply.numbers))
         if self.terms.limit and not self.terms.secret:
-            self._expires = (_lease_clock() if conn.waits_for else conn.asked) + self.terms.limit
+            # An outage may have kept the request. A notice covers an answer that was slow instead.
+            self._expires = (_lease_clock() if conn.waits_for or self.terms.notice else conn.asked) + self.terms.limit
         if self.terms.once:
             self._confirm_at = _lease_clock() + _CONFIRM_TIME
         self.tie.hold("" if self.terms.lease or self.terms.limit else reply.names[0])
