@@ -94,10 +94,11 @@ func (h *hold) releaseEnding(ctx context.Context) error {
 	return nil
 }
 
-// outlastsNotice reports whether the next holder waits for the release of this ending hold, however long that takes.
+// outlastsNotice reports whether the next holder may wait for the release of this ending hold after its notice.
 func (h *hold) outlastsNotice() bool {
 	o, loss := &h.l.opts, h.loss.Load()
 	mayKeepOuterHold := o.Divide != 0 && o.Failover > 0 // it does if it has ever been pinned
 	awaitedByNewer := o.Awaited && loss.Cause == CauseReplaced
-	return loss.GivesWay() || o.Ticket != "" || mayKeepOuterHold || awaitedByNewer
+	awaitsPause := o.Failover > o.Notice
+	return loss.GivesWay() || o.Ticket != "" || mayKeepOuterHold || awaitedByNewer || awaitsPause
 }

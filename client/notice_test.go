@@ -58,9 +58,9 @@ func TestProgramThatWorksOnLosesTheLockAfterItsNotice(t *testing.T) {
 // No notice ends an awaited hold, so its program must learn that it still has to release it.
 func TestFailedReleaseOfAnAwaitedHoldIsReported(t *testing.T) {
 	t.Parallel()
-	for _, o := range []client.Options{{Replace: true, Awaited: true}, {Replace: true}, {PreemptAfter: time.Millisecond}} {
+	for _, o := range []client.Options{{Replace: true, Awaited: true}, {Replace: true}, {PreemptAfter: time.Millisecond}, {Replace: true, Failover: time.Hour}} {
 		s := lockertest.Start(t)
-		awaited := o.Awaited || o.PreemptAfter > 0
+		awaited := o.Awaited || o.PreemptAfter > 0 || o.Failover > 0
 		o.Locks, o.User, o.Dial, o.Notice = []string{"x"}, "old", s.Dial, time.Minute
 		old, err := client.Acquire(t.Context(), o)
 		wantError(t, "Acquire", err, nil)

@@ -153,7 +153,8 @@ type Options struct {
 	// the hold ends only if another request would get the lock, and only if no connected node watches the
 	// process (see Autounlock). Until then the Locker keeps trying, and Lost fires only when the cluster
 	// says that the hold has ended, or at HoldLimit. So the program must pause before the time that
-	// Hooks.Renewed has last given it, and may go on after a later call.
+	// Hooks.Renewed has last given it, and may go on after a later call. If Failover is longer than Notice,
+	// Unlock treats an ending hold as it does with Awaited.
 	//
 	// Failover is from 2 s to a week, excludes Lease, and implies Probe. Below 10 s, the lock moves on
 	// after Failover/2 + 5 s.
