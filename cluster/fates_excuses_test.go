@@ -114,7 +114,8 @@ var lossExcuses = []excuse{
 		return h.cause == fsm.CauseFailover && j.failover && j.wasSilentForTerm() && !j.deservesMoreTime()
 	}},
 	{guarantees, "The lease or the [time limit](#time-limits) runs out", func(j *fateJob, h *holdFate) bool {
-		return h.cause == fsm.CauseLease && j.mayLoseLease() || h.cause == fsm.CauseLimit && j.hasReachedLimit()
+		byOwnClock := h.released && h.endedBy(fsm.CauseLimit)
+		return (h.cause == fsm.CauseLease || byOwnClock) && j.mayLoseLease() || (h.cause == fsm.CauseLimit || byOwnClock) && j.hasReachedLimit()
 	}},
 	{guarantees, "A user [breaks the lock]", func(_ *fateJob, h *holdFate) bool { return h.cause == fsm.CauseBroken && h.broken }},
 	{guarantees, "[newer job replaces]", func(j *fateJob, h *holdFate) bool {

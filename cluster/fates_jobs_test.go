@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -52,9 +51,8 @@ type fateJob struct {
 	work     fateWork // a program has none
 
 	inner      []*innerCall
-	stops      int           // how many faults have stopped all its processes
-	lastConn   net.Conn      // of its latest message
-	requested  time.Duration // its latest request, on its own clock; 0 once that request has waited
+	stops      int      // how many faults have stopped all its processes
+	lastConn   net.Conn // of its latest message
 	fileOpened latch
 	finishes   latch                // a program ends its work early
 	wrongSince map[string]time.Time // see judgeProgress
@@ -98,7 +96,7 @@ func (j *fateJob) runProgram() error {
 		return err
 	}
 	j.wrapper.do(func() {
-		j.grant = client.Grant{Fence: h.Fence(), Slots: h.SlotsOf(j.lock), Since: cmp.Or(j.requested, j.wrapper.kernel.uptime())}
+		j.grant = client.Grant{Fence: h.Fence(), Slots: h.SlotsOf(j.lock), Since: j.wrapper.kernel.uptime()}
 		j.begin()
 	})
 	select {

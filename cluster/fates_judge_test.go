@@ -123,7 +123,6 @@ func (f *fates) judgeEvent(e fsm.Event) (losers []*holdFate) {
 	if h == nil {
 		if p := f.processOf(e.Process); p != nil {
 			f.note(e.Locks[0], "  table: %s %v, %v", p.job, e.Kind, e.Cause)
-			p.job.requested = 0
 		}
 		return nil
 	}
@@ -136,8 +135,11 @@ func (f *fates) judgeEvent(e fsm.Event) (losers []*holdFate) {
 	isFirst := h.lost.IsZero()
 	status, hasStatus := e.Exit.Status()
 	h.cause, h.causes, h.over = e.Cause, append(h.causes, e.Cause), e.Kind == fsm.EventReleased
-	if h.over && j.lease && time.Since(h.renewed) >= j.terms.Lease { // the event repeats the cause of an earlier notice
+	switch { // the event repeats the cause of an earlier notice
+	case h.over && j.lease && time.Since(h.renewed) >= j.terms.Lease:
 		h.causes = append(h.causes, fsm.CauseLease)
+	case h.over && j.has("hold") && time.Since(h.granted) >= j.request.HoldLimit+j.request.Notice:
+		h.causes = append(h.causes, fsm.CauseLimit)
 	}
 	h.released, h.reportedDead = j.releases && h.over, h.reportedDead || e.Cause == fsm.CauseProcessGone
 	if isFirst && e.Cause != fsm.CauseOwner {

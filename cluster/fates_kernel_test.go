@@ -290,9 +290,6 @@ func (c *fateConn) Write(b []byte) (int, error) {
 	p, verb := c.process, string(verbOfMessage.Find(b))
 	p.do(func() {
 		p.job.lastConn = c.Conn
-		if verb == "LOCK" {
-			p.job.requested = p.kernel.uptime()
-		}
 		p.job.pass("before-message", "before-"+verb)
 	})
 	p.awaitTurn()

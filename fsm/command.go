@@ -96,7 +96,7 @@ type Acquire struct {
 
 	Awaited bool `json:",omitempty"` // the hold is awaited even without a pin; dropped below format 11
 
-	// Anchors says that the holder will take an anchor. A node that has had none reports the end of Process as
+	// Anchors says that the holder will take an anchor. Until then, the node reports the end of Process as
 	// ProcessGone.Unwatched. The table only passes the flag on to the nodes. It is dropped below format 11.
 	Anchors bool `json:",omitempty"`
 

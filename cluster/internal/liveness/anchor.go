@@ -36,8 +36,8 @@ func (l *Watch) Anchor(fence fsm.Fence, over func()) (lift func()) {
 	return func() { l.removeAnchor(fence, a) }
 }
 
-// noteAnchorless is for a hold whose holder takes anchors. Until this node has had one, the end of the hold's
-// process says nothing about the rest of its job. The report of that end then leaves the holder time to move the hold.
+// noteAnchorless is for a hold whose holder takes anchors. Until an anchor has reached this node, the end of the
+// hold's process says nothing about the rest of its job. The report of that end then leaves time to move the hold.
 func (l *Watch) noteAnchorless(f fsm.Fence) {
 	if l.fences[f] == nil && l.anchors[f] == nil {
 		l.anchorless[f] = true
