@@ -67,7 +67,7 @@ func (j *Job) check() error {
 	return nil
 }
 
-// Succeed is [Locker.Finish] for work that is done, although its status is not 0, or its hold is giving way.
+// Succeed is [Locker.Finish] for work that is done, although its status is not 0, or its hold is ending.
 // Until all nodes are upgraded, it is the same as Finish.
 func (l *Locker) Succeed(ctx context.Context, status uint8) error {
 	return l.unlockWith(ctx, transport.Exit{Known: true, Status: status, Success: true})

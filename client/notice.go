@@ -81,8 +81,10 @@ func (h *hold) releaseEnding(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	// A job that was told to stop may exit with 0. That must not count as a success for Options.Retry.
-	h.exit = transport.Exit{NotRun: h.exit.NotRun}
+	// A job that was told to stop may exit with 0. Only Succeed says that its work is done, as Options.Retry needs to know.
+	if !h.exit.Success {
+		h.exit = transport.Exit{NotRun: h.exit.NotRun}
+	}
 	err := h.l.release(ctx, h)
 	if isOver(err) {
 		return nil

@@ -79,6 +79,28 @@ func TestFailedReleaseOfAnAwaitedHoldIsReported(t *testing.T) {
 	}
 }
 
+// An outage can delay the release of finished work until after its limit. That work must not run again.
+func TestOnlySucceedCountsAfterANotice(t *testing.T) {
+	t.Parallel()
+	for _, isDone := range []bool{false, true} {
+		s := lockertest.Start(t)
+		o := client.Options{Locks: []string{"x"}, Dial: s.Dial, Once: time.Hour, Retry: true, Notice: time.Minute, HoldLimit: time.Millisecond}
+		first, err := client.Acquire(t.Context(), o)
+		wantError(t, "Acquire", err, nil)
+		<-first.Lost()
+		report, want := first.Finish, error(nil)
+		if isDone {
+			report, want = first.Succeed, client.ErrSkipped
+		}
+		wantError(t, "the release", report(t.Context(), 0), client.ErrLost)
+		second, err := client.Acquire(t.Context(), o)
+		wantError(t, "the next run", err, want)
+		if err == nil {
+			_ = second.Close()
+		}
+	}
+}
+
 func TestFailedReleaseOfAPinnedPartIsReported(t *testing.T) {
 	t.Parallel()
 	s := lockertest.Start(t)

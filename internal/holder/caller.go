@@ -22,7 +22,8 @@ func (s *step) releaseForCaller(e InputEnded) {
 	r := Release{As: NoResult, Patience: ReleaseTime}
 	if e.HasStatus {
 		r.As, r.Status = Finished, e.Status
-		r.Succeeded = e.Accepted && !s.lossKnown && !s.flush.failed
+		toldToStop := s.loss != Loss{}
+		r.Succeeded = e.Accepted && !toldToStop && !s.flush.failed
 	}
 	if s.flush.failed && r.Status == 0 {
 		r.As, r.Status = Finished, StatusOutputLost
