@@ -170,9 +170,6 @@ var stayExcuses = []excuse{
 	{"reference/checkpoint.md", "the cluster keeps it for the file, whatever happens to the hosts", func(_ *fateJob, h *holdFate) bool {
 		return h.Suspended != nil
 	}},
-	{"reference/lockctl.md", "A holder that has a failover time and does not answer keeps the lock until its job is paused", func(j *fateJob, h *holdFate) bool {
-		return h.broken && !hasNode(j) && j.failover
-	}},
 }
 
 // guestExcuses let the cluster refuse a guest or an inner call.
@@ -259,7 +256,8 @@ func (j *fateJob) deservesMoreTime() bool {
 	return j.parent == nil && !j.hasRival(func(r *fateJob) bool {
 		isNew := time.Since(r.task.asked) < 2500*time.Millisecond
 		wasAway := r.task.asked.Before(renewed) && r.task.cutOff.since(renewed) >= term && r.task.cutOff.inLast(term*7/10) > 0
-		return !r.endedBefore(renewed) && !isNew && !wasAway
+		wasWitness := r.task.cutOff.between(renewed, renewed.Add(term)) < term/4 // a drain may have delayed its grant
+		return !r.endedBefore(renewed) && !isNew && (!wasAway || wasWitness)
 	})
 }
 

@@ -36,8 +36,8 @@ var fateFaults []fateFault
 
 // faultsOfOption has the faults that matter most to an option. The generator draws them more often for locks with such jobs.
 var faultsOfOption = map[string][]string{
-	"program": {"fork", "fork", "close-ties", "hang-up"}, "docker": {"stop-relay", "kill-with-relay", "hang-engine"},
-	"failover": {"cut", "cut", "move"}, "exec": {"stop-shepherd"}, "stdio": {"break"},
+	"program": {"fork", "fork", "kill-named", "close-ties", "hang-up"}, "docker": {"stop-relay", "kill-with-relay", "hang-engine"},
+	"failover": {"cut", "cut", "stop-job", "move"}, "exec": {"stop-shepherd"}, "stdio": {"break"},
 	"files": {"hang-filer", "hang-filer", "break"}, "writes": {"hang-filer", "open-file"}, "slots": {"stop-slot", "move"},
 	"checkpoint": {"drain", "drain", "no-restore"}, "preemptible": {"drain"},
 }

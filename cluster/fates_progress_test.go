@@ -45,6 +45,10 @@ func (f *fates) judgeProgress(j *fateJob) {
 	limit(settleTime, steady && alone && j.holds() && h.KeptBy() == "", "STUCK: the hold of %s does not name the rest of its job")
 	limit(settleTime, steady && j.lacksAnchor(), "UNPROTECTED: %s has no anchor beside its node")
 
+	leader, nodeIsAway := f.leader(), j.host.node == nil || j.host.brokenLinks() == fateServers
+	leaderWorks := leader != nil && leader.hindered.inLast(reconnectTime) == 0
+	limit(settleTime, keeps && h.Contact == fsm.ContactWatched && nodeIsAway && leaderWorks, "STUCK: the leader vouches for %s without its node")
+
 	hostInContact := j.host.hindered.inLast(reconnectTime) == 0
 	standsIn := w.stopStandIn != nil && !j.isMute() && j.stops == 0
 	limit(settleTime, keeps && hostInContact && standsIn && j.paused() && !j.engineTrouble(), "STUCK: %s is paused, although its shepherd reaches the cluster")
