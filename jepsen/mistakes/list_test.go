@@ -28,6 +28,16 @@ var mistakes = []mistake{
 		"internal/tie/verdict.go", "hasSpoken, mayYetSpeak := h.Quiet < s.ClosedAgo,", "hasSpoken, mayYetSpeak := false,",
 		simulation("program desk close-ties stop-job time", 2, "KILLED|UNPROTECTED"),
 	},
+	{
+		"deserted-is-ended", "a program counts as ended although its child lacks the tie that has closed",
+		"cluster/internal/evidence/ties.go", "if v == tie.Ended {", "if v >= tie.Deserted {",
+		simulation("program desk fork election kill-named time", 26, "UNPROTECTED"),
+	},
+	{
+		"vouch-never-lost", "the leader goes on vouching for a hold whose node has gone",
+		"cluster/internal/evidence/vouch.go", "fsm.Vouch{Fences: part, Lost: true}", "fsm.Vouch{Fences: part}",
+		simulation("failover agent stop-job cut time", 2, "STUCK"),
+	},
 
 	// The table.
 	{
@@ -90,7 +100,7 @@ var mistakes = []mistake{
 	{
 		"short-wait-from-grant", "after a short wait, a job counts its failover time from its grant",
 		"client/lock.go", "a.queued && times.Term() == 0", "a.queued",
-		ownTest("./client", "TestWaiterCountsItsTermFromARequest"),
+		simulation("failover replace single stop-job starting entry", 4, "UNPROTECTED"),
 	},
 	{
 		"late-lease", "a program hears of the loss of its lease after its end",
@@ -146,6 +156,16 @@ var mistakes = []mistake{
 		"no-late-anchor", "a job that has started while its node was away never takes an anchor",
 		"internal/holder/anchor.go", "case e.ForNow:", "case false:",
 		simulation("lock agent restart-node", 1, "UNPROTECTED"),
+	},
+	{
+		"anchor-unannounced", "a node frees the lock at once, although it has never had the job's anchor",
+		"internal/keep/call.go", "o.Anchors = true", "",
+		simulation("lock agent trap no-sockets kill-shepherd restart-node starting", 15, "UNPROTECTED"),
+	},
+	{
+		"start-after-loss", "a command starts although its lock was broken during the steps before",
+		"internal/keep/call.go", "failure = LossBeforeStart(l)", "",
+		simulation("files hang-filer break entry", 2, "UNPROTECTED"),
 	},
 	{
 		"short-release", "the shepherd gives up a release that nothing can replace",
