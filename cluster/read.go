@@ -22,7 +22,12 @@ func (n *Node) Status(ctx context.Context, owner string, locks []string) (fsm.Re
 
 func (srv *server) status(ctx context.Context, owner string, locks []string) (fsm.Result, error) {
 	var res fsm.Result
-	err := srv.view(ctx, func(m *fsm.Machine) { res = m.Status(owner, locks) })
+	err := srv.view(ctx, func(m *fsm.Machine) {
+		res = m.Status(owner, locks)
+		if res.Code == fsm.Granted {
+			res.Ending = m.Hold(res.Fence).Ending
+		}
+	})
 	return res, err
 }
 

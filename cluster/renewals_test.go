@@ -218,3 +218,31 @@ func TestOnlyRoutineRenewalsWaitForOthers(t *testing.T) {
 		}
 	})
 }
+
+// A node that has hung delivers an old RENEW, which takes the hold's events away from the living connection.
+func TestHolderHearsOfItsNoticeAfterAnOldRenewal(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		s := newSim(t, 0)
+		defer s.close()
+		s.serveClients()
+		s.grow(1)
+		n := s.leader()
+		time.Sleep(5 * time.Second)
+		j := s.newOverloadJob("n1", "job", client.Options{Notice: time.Minute})
+		defer j.Close()
+		must(t, j.Lock(t.Context()))
+		old, _, err := n.Attach(t.Context(), "job", fsm.Fence(j.Fence()), func(fsm.Event) {})
+		must(t, err)
+		old.Forget()
+		_, err = n.Submit(t.Context(), fsm.Break{Locks: []string{"job"}, By: "root"})
+		must(t, err)
+		select {
+		case loss := <-j.Lost():
+			if loss.Cause != client.CauseBroken || j.Ending() == nil {
+				t.Errorf("got the loss %v, want the notice of a break", loss)
+			}
+		case <-time.After(10 * time.Second):
+			t.Error("the holder has not heard of its notice")
+		}
+	})
+}

@@ -87,23 +87,40 @@ const (
 	detachedWait = 200 * time.Millisecond
 )
 
-// detach notes that another connection has taken over a hold, and now gets its events. This client may
+// A detachedHold is one that another connection has taken over, and whose events now go there. This client may
 // still rely on the hold: for example, a hung node may have delivered an old RENEW.
-func (s *session) detach(f fsm.Fence) {
-	s.detached = append(s.detached[max(0, len(s.detached)-maxDetached+1):], f)
+type detachedHold struct {
+	fence fsm.Fence
+	owner string
+	locks []string
+	told  fsm.Ending // the latest one that the client has got
 }
 
-// tellDetached tells the client which of its detached holds have ended.
+func (s *session) detach(h *sessionHold) {
+	d := &detachedHold{fence: h.fence, owner: h.request.User, locks: h.locks}
+	s.detached = append(s.detached[max(0, len(s.detached)-maxDetached+1):], d)
+}
+
+// tellDetached tells the client which of its detached holds are ending, or have ended. If the node cannot
+// tell, the next PING asks again.
 func (s *session) tellDetached() {
 	if len(s.detached) == 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(s.ctx, detachedWait)
 	defer cancel()
-	s.detached = slices.DeleteFunc(s.detached, func(f fsm.Fence) bool {
-		cause, _ := s.node.Ended(ctx, f) // the next PING asks again
+	s.detached = slices.DeleteFunc(s.detached, func(d *detachedHold) (ended bool) {
+		res, _ := s.node.Status(ctx, d.owner, d.locks)
+		if res.Fence == d.fence && res.Ending != nil && *res.Ending != d.told {
+			d.told = *res.Ending
+			s.out = transport.AppendEnding(s.out, uint64(d.fence), causeWord(d.told.Cause), d.told.By)
+		}
+		if res.Fence == d.fence {
+			return false
+		}
+		cause, _ := s.node.Ended(ctx, d.fence)
 		if cause != fsm.CauseNone {
-			s.out = transport.AppendLost(s.out, uint64(f), causeWord(cause), "")
+			s.out = transport.AppendLost(s.out, uint64(d.fence), causeWord(cause), "")
 		}
 		return cause != fsm.CauseNone
 	})

@@ -82,9 +82,9 @@ type session struct {
 	hangup    *hangupWatch               // nil until it is needed: see armWatch
 	client    *access.Caller             // nil until it is needed: see caller
 	standsIn  fsm.Fence                  // see Holders.noteStandIn
-	detached  []fsm.Fence                // see detach
-	shares    shares                     // those in which the session can count
-	countsFor string                     // the user for whom it counts there, or ""
+	detached  []*detachedHold
+	shares    shares // those in which the session can count
+	countsFor string // the user for whom it counts there, or ""
 
 	began time.Time
 	spoke atomic.Int64 // the time of the last request, in nanoseconds since began
@@ -270,7 +270,7 @@ func (s *session) tellLost(n notice) {
 	case fsm.EventSuspended:
 		s.out = transport.AppendLost(s.out, uint64(h.fence), wordSuspended, n.event.By)
 	case fsm.EventSuperseded:
-		s.detach(h.fence)
+		s.detach(h)
 	default:
 		return
 	}
