@@ -15,7 +15,7 @@ import (
 )
 
 // Status reports whether owner holds one of the locks. If not, the result names the owner of the first
-// busy lock. See [fsm.Machine.Status]. The read is linearizable.
+// busy lock. See [fsm.Machine.Status]. The result Granted also has the Ending of the hold. The read is linearizable.
 func (n *Node) Status(ctx context.Context, owner string, locks []string) (fsm.Result, error) {
 	return n.role.status(ctx, owner, locks)
 }
