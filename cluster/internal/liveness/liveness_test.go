@@ -24,6 +24,19 @@ func (noWatcher) Watch(pidprobe.Process) error                          { return
 func (noWatcher) Unwatch(pidprobe.Process)                              {}
 func (noWatcher) Close() error                                          { return nil }
 
+// startWithoutWatcher returns the function by which the test reports a death.
+func startWithoutWatcher(t *testing.T, w *Watch) (died func(pidprobe.Process)) {
+	t.Helper()
+	err := w.Start(nil, func(dead func(pidprobe.Process), _ func(error)) (Processes, error) {
+		died = dead
+		return noWatcher{}, nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return died
+}
+
 // TestADeathIsReportedUntilItIsAccepted has the cluster refuse the first reports of a death.
 // The report is repeated until the cluster accepts it. A hold with an anchor is reported only
 // after the anchor has closed.
@@ -42,14 +55,7 @@ func TestADeathIsReportedUntilItIsAccepted(t *testing.T) {
 				return nil
 			},
 		}, "here")
-		var died func(pidprobe.Process)
-		err := w.Start(nil, func(dead func(pidprobe.Process), _ func(error)) (Processes, error) {
-			died = dead
-			return noWatcher{}, nil
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		died := startWithoutWatcher(t, w)
 		p := fsm.Process{Host: "here", PID: 7, Start: 3}
 		granted := func(f fsm.Fence, p fsm.Process) fsm.Event {
 			return fsm.Event{Kind: fsm.EventGranted, Fence: f, Process: p, Autounlock: true}
@@ -265,14 +271,7 @@ func TestRestartedNodeWaitsForAnchors(t *testing.T) {
 					return nil
 				},
 			}, "here")
-			var died func(pidprobe.Process)
-			err := w.Start(nil, func(dead func(pidprobe.Process), _ func(error)) (Processes, error) {
-				died = dead
-				return noWatcher{}, nil
-			})
-			if err != nil {
-				t.Fatal(err)
-			}
+			died := startWithoutWatcher(t, w)
 			learn(w)
 			died(Probed(p))
 			time.Sleep(time.Second)
@@ -319,14 +318,7 @@ func TestDeathBeforeTheFirstAnchorLeavesTimeForAMove(t *testing.T) {
 					return nil
 				},
 			}, "here")
-			var died func(pidprobe.Process)
-			err := w.Start(nil, func(dead func(pidprobe.Process), _ func(error)) (Processes, error) {
-				died = dead
-				return noWatcher{}, nil
-			})
-			if err != nil {
-				t.Fatal(err)
-			}
+			died := startWithoutWatcher(t, w)
 			c.story(w, func() { died(Probed(p)) })
 			time.Sleep(time.Minute)
 			synctest.Wait()
