@@ -66,11 +66,11 @@ var bans = []ban{
 		"an order does not depend on the port at which it arrived",
 	},
 	{
-		"./internal/... -./internal/keep", server + " ./client/... ./freezer ./freezer/checkpoint ./job",
+		"./internal/... -./internal/holding/keep", server + " ./client/... ./freezer ./freezer/checkpoint ./job",
 		"every package may use these leaves; code that joins the main packages belongs in cmd/internal",
 	},
 	{
-		"./internal/keep", server + " ./cmd/... ./freezer/... ./job/...",
+		"./internal/holding/keep", server + " ./cmd/... ./freezer/... ./job/...",
 		"the simulation runs this driver, so it reaches its host only through interfaces",
 	},
 	{
@@ -86,7 +86,7 @@ var bans = []ban{
 		"it measures the programs from outside; it links a node only for the agents of its simulated hosts",
 	},
 	{
-		"./cmd/... -./cmd/internal/...", "./internal/keys/keystest ./internal/testenv ./internal/testns ./transport/pipenet",
+		"./cmd/... -./cmd/internal/...", "./internal/conn/keys/keystest ./internal/test/testenv ./internal/test/testns ./transport/pipenet",
 		"a program must not link the helpers of tests",
 	},
 }

@@ -13,14 +13,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // pure lists the packages that pure code may use freely. They bring no clock, I/O or random numbers into it.
 var pure = []string{
 	"bytes", "cmp", "container/heap", "encoding/binary", "errors", "fmt", "hash/crc32", "hash/fnv",
 	"iter", "maps", "math", "math/bits", "slices", "sort", "strconv", "strings", "unicode/utf8",
-	module + "/internal/ident", module + "/internal/request", module + "/internal/share", module + "/internal/warning",
+	module + "/internal/rules/ident", module + "/internal/rules/request", module + "/internal/rules/share", module + "/internal/rules/warning",
 }
 
 // pureFunctions lists what pure code may call in any other package. It may also use the types and
@@ -36,7 +36,7 @@ var pureFunctions = []string{
 // package variables could make the table depend on something else.
 func TestFSMIsDeterministic(t *testing.T) {
 	testenv.Sequential(t)
-	for _, dir := range []string{"fsm", "internal/ident", "internal/request", "internal/share", "internal/warning"} {
+	for _, dir := range []string{"fsm", "internal/rules/ident", "internal/rules/request", "internal/rules/share", "internal/rules/warning"} {
 		fset, files := checkDeterministic(t, dir)
 		for _, f := range files {
 			name := fset.File(f.Pos()).Name()
@@ -56,7 +56,7 @@ func TestFSMIsDeterministic(t *testing.T) {
 // the scripts and the simulation would test something else than what runs on a farm.
 func TestRulesOfLeaderAndHolderAreDeterministic(t *testing.T) {
 	testenv.Sequential(t)
-	for _, dir := range []string{"cluster/internal/evidence", "internal/herd", "internal/holder", "internal/holdtime"} {
+	for _, dir := range []string{"cluster/internal/evidence", "internal/holding/herd", "internal/holding/holder", "internal/rules/holdtime"} {
 		checkDeterministic(t, dir)
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/internal/keys"
-	"github.com/lockerd/lockerd/internal/loadgen"
+	"github.com/lockerd/lockerd/internal/conn/keys"
+	"github.com/lockerd/lockerd/internal/test/loadgen"
 	"github.com/lockerd/lockerd/systest/farm"
 	"github.com/lockerd/lockerd/transport"
 )

@@ -9,8 +9,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/lockerd/lockerd/internal/clientconfig"
-	"github.com/lockerd/lockerd/internal/services"
+	"github.com/lockerd/lockerd/internal/host/services"
+	"github.com/lockerd/lockerd/internal/settings/clientconfig"
 )
 
 // defaultPort is the port of the line protocol if neither the options, the environment nor

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/clientconfig"
+	"github.com/lockerd/lockerd/internal/settings/clientconfig"
 )
 
 func TestSplitHosts(t *testing.T) {

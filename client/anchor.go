@@ -8,7 +8,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/seek"
+	"github.com/lockerd/lockerd/internal/conn/seek"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -5,7 +5,7 @@ import (
 	"io"
 	"testing"
 
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/transport"
 )
 

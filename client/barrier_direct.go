@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/ctxtime"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 

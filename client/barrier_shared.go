@@ -4,8 +4,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/lockerd/lockerd/internal/clientconfig"
-	"github.com/lockerd/lockerd/internal/ident"
+	"github.com/lockerd/lockerd/internal/rules/ident"
+	"github.com/lockerd/lockerd/internal/settings/clientconfig"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 

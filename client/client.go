@@ -12,8 +12,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/clienthost"
-	"github.com/lockerd/lockerd/internal/outer"
+	"github.com/lockerd/lockerd/internal/conn/clienthost"
+	"github.com/lockerd/lockerd/internal/holding/outer"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/holdtime"
+	"github.com/lockerd/lockerd/internal/rules/holdtime"
 	"github.com/lockerd/lockerd/transport"
 )
 

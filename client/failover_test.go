@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/clienthost"
+	"github.com/lockerd/lockerd/internal/conn/clienthost"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/streams"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/conn/streams"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -48,7 +48,7 @@ func TestMain(m *testing.M) {
 
 // fake is a lock server with a table in memory. It has exclusive locks only, one queue for
 // each lock, and no hold limits or leases. It follows the protocol's description. It shares
-// only the packages transport and internal/streams with the real server.
+// only the packages transport and internal/conn/streams with the real server.
 type fake struct {
 	t     testing.TB
 	ln    net.Listener

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/seek"
+	"github.com/lockerd/lockerd/internal/conn/seek"
 )
 
 // The servers are not sized for a connection from every job. So a client whose list begins with

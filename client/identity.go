@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/account"
+	"github.com/lockerd/lockerd/internal/host/account"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 

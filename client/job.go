@@ -16,7 +16,7 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/lockerd/lockerd/internal/account"
+	"github.com/lockerd/lockerd/internal/host/account"
 	"github.com/lockerd/lockerd/transport"
 )
 

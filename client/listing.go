@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/clientconfig"
+	"github.com/lockerd/lockerd/internal/settings/clientconfig"
 )
 
 // readTime is how long a request waits for client.toml. Its file server may hang, and a lease must still end in time.

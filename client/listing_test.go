@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/clientconfig"
+	"github.com/lockerd/lockerd/internal/settings/clientconfig"
 	"github.com/lockerd/lockerd/transport"
 )
 

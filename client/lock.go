@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/request"
+	"github.com/lockerd/lockerd/internal/rules/request"
 	"github.com/lockerd/lockerd/transport"
 )
 

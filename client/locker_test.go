@@ -15,9 +15,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/holdtime"
-	"github.com/lockerd/lockerd/internal/testenv"
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/rules/holdtime"
+	"github.com/lockerd/lockerd/internal/test/testenv"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/client/lockertest"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 func TestManualExamplesRunInAnotherModule(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/lockerd/lockerd/internal/outer"
+	"github.com/lockerd/lockerd/internal/holding/outer"
 )
 
 // Reentrant uses a hold that the caller already has, instead of returning [ErrDeadlock]: the Hold from which

@@ -12,8 +12,8 @@ import (
 	"os"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/clienthost"
-	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/conn/clienthost"
+	"github.com/lockerd/lockerd/internal/conn/keys"
 	"github.com/lockerd/lockerd/transport"
 )
 

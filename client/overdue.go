@@ -9,10 +9,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/clienthost"
-	"github.com/lockerd/lockerd/internal/ctxtime"
-	"github.com/lockerd/lockerd/internal/keys"
-	"github.com/lockerd/lockerd/internal/seek"
+	"github.com/lockerd/lockerd/internal/conn/clienthost"
+	"github.com/lockerd/lockerd/internal/conn/keys"
+	"github.com/lockerd/lockerd/internal/conn/seek"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/transport"
 )
 

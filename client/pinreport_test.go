@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/clienthost"
+	"github.com/lockerd/lockerd/internal/conn/clienthost"
 )
 
 // The table ignores a report whose turn is not higher than the last one.

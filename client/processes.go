@@ -11,9 +11,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/account"
-	"github.com/lockerd/lockerd/internal/birth"
-	"github.com/lockerd/lockerd/internal/ctxtime"
+	"github.com/lockerd/lockerd/internal/host/account"
+	"github.com/lockerd/lockerd/internal/rules/birth"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
 )

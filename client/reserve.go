@@ -9,7 +9,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/outer"
+	"github.com/lockerd/lockerd/internal/holding/outer"
 	"github.com/lockerd/lockerd/transport"
 )
 

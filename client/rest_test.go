@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/holdtime"
+	"github.com/lockerd/lockerd/internal/rules/holdtime"
 )
 
 func TestHolderRestsOnlyAsLongAsItsServerAndItsTermsAllow(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/seek"
+	"github.com/lockerd/lockerd/internal/conn/seek"
 	"github.com/lockerd/lockerd/transport"
 )
 

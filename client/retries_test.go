@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/seek"
+	"github.com/lockerd/lockerd/internal/conn/seek"
 	"github.com/lockerd/lockerd/transport"
 )
 

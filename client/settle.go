@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/seek"
+	"github.com/lockerd/lockerd/internal/conn/seek"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/sitefailover"
+	"github.com/lockerd/lockerd/internal/settings/sitefailover"
 )
 
 // A prelude is the question for the site's failover time, which comes before a request. It can last for a

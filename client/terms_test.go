@@ -28,7 +28,7 @@ func (n *slotNumber) UnmarshalJSON(b []byte) error {
 }
 
 func TestRequestsGetTheSameAnswersAsInPython(t *testing.T) {
-	f, err := os.Open("../internal/request/testdata/cases.json")
+	f, err := os.Open("../internal/rules/request/testdata/cases.json")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/tie"
+	"github.com/lockerd/lockerd/internal/conn/tie"
 )
 
 // newKeeper returns the keeper of the ties for Lockers with these options, or nil if they get none. A hold

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/internal/tie"
+	"github.com/lockerd/lockerd/internal/conn/tie"
 )
 
 // tiedProgram obeys one order for each line of its input, and answers with a line.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/birth"
+	"github.com/lockerd/lockerd/internal/rules/birth"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/lockerd/lockerd/internal/warning"
+	"github.com/lockerd/lockerd/internal/rules/warning"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/holdtime"
+	"github.com/lockerd/lockerd/internal/rules/holdtime"
 	"github.com/lockerd/lockerd/transport"
 )
 

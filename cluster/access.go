@@ -11,7 +11,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/cluster/internal/resolve"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/conn/keys"
 	"github.com/lockerd/lockerd/transport"
 )
 

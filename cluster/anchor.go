@@ -11,7 +11,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/ident"
+	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // rounds returns how many of the n rounds of a simulation are run. make sim runs all. Under the race detector a

@@ -8,7 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
-	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/conn/keys"
 )
 
 // CheckFiles returns the errors that [Open] would find in Access, in its keys and certificates, and in

@@ -16,8 +16,8 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/replacing"
-	"github.com/lockerd/lockerd/internal/sitefailover"
+	"github.com/lockerd/lockerd/internal/settings/replacing"
+	"github.com/lockerd/lockerd/internal/settings/sitefailover"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
 )

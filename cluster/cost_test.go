@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // TestCostOfAPair limits what a lock and its release cost, in units that do not depend on the

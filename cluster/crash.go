@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/lockerd/lockerd/cluster/internal/replica"
-	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
 // crash ends the process after a panic in the table. An orderly stop would have to unlock the table, and

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/internal/ctxtime"
-	"github.com/lockerd/lockerd/internal/holder"
-	"github.com/lockerd/lockerd/internal/keep"
+	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
 // runLockersh is the main function of lockersh with a command.

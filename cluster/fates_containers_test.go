@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/internal/ctxtime"
-	"github.com/lockerd/lockerd/internal/herd/herdtest"
-	"github.com/lockerd/lockerd/internal/holder"
-	"github.com/lockerd/lockerd/internal/keep"
+	"github.com/lockerd/lockerd/internal/holding/herd/herdtest"
+	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
 // fateContainer is the one container of a job with --docker, with a model of the relay that follows it.

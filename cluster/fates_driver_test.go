@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/internal/herd"
-	"github.com/lockerd/lockerd/internal/holder"
-	"github.com/lockerd/lockerd/internal/keep"
+	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/keep"
 )
 
 // This file gives the real driver, package keep, the model of a host.

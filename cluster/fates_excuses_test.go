@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/herd/herdtest"
+	"github.com/lockerd/lockerd/internal/holding/herd/herdtest"
 )
 
 // An excuse is a sentence of the manual that makes an exception from a promise. Everything here needs f.mu.

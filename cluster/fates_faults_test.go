@@ -10,9 +10,9 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/ctxtime"
-	"github.com/lockerd/lockerd/internal/herd"
-	"github.com/lockerd/lockerd/internal/herd/herdtest"
+	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/holding/herd/herdtest"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
 // A fateFault does one thing to a job, to its host or to the servers. It knows neither its moment, nor the other

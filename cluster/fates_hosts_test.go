@@ -17,7 +17,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/ident"
+	"github.com/lockerd/lockerd/internal/rules/ident"
 )
 
 const (

@@ -13,8 +13,8 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/herd"
-	"github.com/lockerd/lockerd/internal/herd/herdtest"
+	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/holding/herd/herdtest"
 )
 
 // A fateTask is what the attempts of one lockersh have in common.

@@ -11,7 +11,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/internal/replica"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/internal/holding/holder"
 )
 
 // holdFate is what the table has done with a hold.

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/clienthost"
-	"github.com/lockerd/lockerd/internal/ident"
-	"github.com/lockerd/lockerd/internal/tie"
+	"github.com/lockerd/lockerd/internal/conn/clienthost"
+	"github.com/lockerd/lockerd/internal/conn/tie"
+	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 

@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/internal/conflicts"
-	"github.com/lockerd/lockerd/internal/holder"
-	"github.com/lockerd/lockerd/internal/holdtime"
+	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/rules/conflicts"
+	"github.com/lockerd/lockerd/internal/rules/holdtime"
 )
 
 const (

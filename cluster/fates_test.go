@@ -18,7 +18,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // The simulation of fates searches for a breach of the rule that a lock moves only on evidence. Real servers, agents
@@ -145,7 +145,7 @@ func (s *fateSearch) try(t *testing.T, plan fatePlan) {
 // holderSteps reads the names from the source, so that a new step is a goal at once.
 func holderSteps(t *testing.T) (names []string) {
 	method := regexp.MustCompile(`(?m)^func \((?:\w+ )?(\w+)\) (?:apply|action)\(`)
-	files, _ := filepath.Glob("../internal/holder/*.go")
+	files, _ := filepath.Glob("../internal/holding/holder/*.go")
 	for _, file := range files {
 		text, err := os.ReadFile(file)
 		if err != nil {

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/tie"
+	"github.com/lockerd/lockerd/internal/conn/tie"
 )
 
 // fateGrace is the nodes' HangupGrace.

@@ -6,9 +6,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/herd"
-	"github.com/lockerd/lockerd/internal/herd/herdtest"
-	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/holding/herd/herdtest"
+	"github.com/lockerd/lockerd/internal/holding/holder"
 )
 
 // This file is the model of package job. It gives the events of a process tree to the real herd, and the herd's

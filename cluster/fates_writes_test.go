@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/internal/holding/holder"
 )
 
 // fateWrites are the writes of a command to its file server. While that is out of reach, they wait in the kernel,

@@ -5,10 +5,10 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/ctxtime"
-	"github.com/lockerd/lockerd/internal/herd/herdtest"
-	"github.com/lockerd/lockerd/internal/holder"
-	"github.com/lockerd/lockerd/internal/keep"
+	"github.com/lockerd/lockerd/internal/holding/herd/herdtest"
+	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
 // This file is the model of the runner, and of lockctl checkpoint and lockctl restart.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
-	"github.com/lockerd/lockerd/internal/ctxtime"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
 // A server whose disk hangs acts as if it were cut off from the other servers. Its transport passes no

@@ -13,7 +13,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/ctxtime"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
 const (

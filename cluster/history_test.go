@@ -8,7 +8,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 func TestServerWithoutRecordsAsksTheOthers(t *testing.T) {

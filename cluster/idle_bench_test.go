@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 	programs "github.com/lockerd/lockerd/systest/farm"
 )
 

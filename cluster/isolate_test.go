@@ -4,7 +4,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 func TestMain(m *testing.M) { os.Exit(testenv.Isolated(m).Run()) }

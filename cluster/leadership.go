@@ -17,7 +17,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/raftnet"
 	"github.com/lockerd/lockerd/cluster/internal/replica"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/ctxtime"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
 // While some hold or order has a deadline, the leader writes its time to the log at least once

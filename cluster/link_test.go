@@ -18,8 +18,8 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/outbox"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
-	"github.com/lockerd/lockerd/internal/keys"
-	"github.com/lockerd/lockerd/internal/keys/keystest"
+	"github.com/lockerd/lockerd/internal/conn/keys"
+	"github.com/lockerd/lockerd/internal/conn/keys/keystest"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // TestRemoveByNameAfterARestart stops all three servers, and starts two of them again. The

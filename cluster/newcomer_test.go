@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 func TestSimulatedEmptyServerShowsTheFindingsOfItsCluster(t *testing.T) {

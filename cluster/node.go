@@ -23,7 +23,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/share"
+	"github.com/lockerd/lockerd/internal/rules/share"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/ctxtime"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
 // fakeExecutor freezes nothing. It notes the times of the calls. A gate is a channel that blocks a

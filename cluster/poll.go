@@ -6,7 +6,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/polls"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/ctxtime"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
 // pollGrace is how long a new leader waits before it begins to poll. It polls only processes that no

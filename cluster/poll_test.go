@@ -12,8 +12,8 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/polls"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/ident"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/rules/ident"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 

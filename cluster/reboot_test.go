@@ -8,10 +8,10 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/ident"
+	"github.com/lockerd/lockerd/internal/rules/ident"
 )
 
 // TestRebootEndsHoldsOfTheOldBoot restarts a node under other boot ids of its machine. The

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
-	"github.com/lockerd/lockerd/internal/ctxtime"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
 // retireDelay is how long a server continues to run after it has learned of its removal. The delay

@@ -5,7 +5,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/ledger"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/share"
+	"github.com/lockerd/lockerd/internal/rules/share"
 )
 
 // noteMemory tells the table how much memory the smallest server may use: see [fsm.SetMemory]. The number

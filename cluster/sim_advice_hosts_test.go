@@ -12,7 +12,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/health"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // busyLog is a log on a disk that other programs keep busy.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // TestSimulatedDeadWaiterBlocksNobody releases a lock after the node of the first waiter has

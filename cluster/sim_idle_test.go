@@ -8,7 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // TestSimulatedIdleNodeStays has a node join a leader that has led for a while. The node sends

@@ -17,7 +17,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/transport/pipenet"
 )
 

@@ -19,8 +19,8 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/pace"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/clienthost"
-	"github.com/lockerd/lockerd/internal/holdtime"
+	"github.com/lockerd/lockerd/internal/conn/clienthost"
+	"github.com/lockerd/lockerd/internal/rules/holdtime"
 	"github.com/lockerd/lockerd/transport"
 )
 

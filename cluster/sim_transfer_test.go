@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // transfer asks a node to make a server the leader, and checks the answer. The parameter "to" is

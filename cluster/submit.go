@@ -10,7 +10,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/ctxtime"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
 // Claim is a client's request for locks and the hold that may follow. Its method Cancel undoes the

@@ -8,7 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/ctxtime"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
 // successor returns the id of the restored or recovered cluster that has replaced this node's cluster,

@@ -10,7 +10,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/evidence"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/tie"
+	"github.com/lockerd/lockerd/internal/conn/tie"
 )
 
 // formatSights is the first format whose nodes all answer peerwire.FrameSightQuery.

@@ -15,7 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 // The actions of an [Executor].

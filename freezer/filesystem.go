@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/procfs"
-	"github.com/lockerd/lockerd/internal/timespan"
+	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/settings/timespan"
 	"golang.org/x/sys/unix"
 )
 

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/procfs"
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
 // killCount returns how often the tests kill a requester. Tests that kill a guard do so a fifth

@@ -23,7 +23,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/freezer/internal/trust"
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 	"golang.org/x/sys/unix"
 )
 

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/procfs"
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
 // newHooksDir makes a directory of shell scripts. Each script first writes its name and its

@@ -3,7 +3,7 @@ package freezer
 import (
 	"time"
 
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 // List returns the freezes of all living guards whose journals are in a directory; "" means

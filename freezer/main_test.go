@@ -18,10 +18,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/procfs"
-	"github.com/lockerd/lockerd/internal/testenv"
-	"github.com/lockerd/lockerd/internal/testsig"
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/test/testenv"
+	"github.com/lockerd/lockerd/internal/test/testsig"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 	"golang.org/x/sys/unix"
 )
 

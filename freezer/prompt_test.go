@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
 // These limits apply to each group of thaws with the same cause. At least half of the thaws must

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 	"golang.org/x/sys/unix"
 )
 

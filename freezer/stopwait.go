@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 // The pause between two checks grows from firstPause to longestPause.

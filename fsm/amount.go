@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/lockerd/lockerd/internal/request"
+	"github.com/lockerd/lockerd/internal/rules/request"
 )
 
 // Amount is the part of one lock that a request takes: Take slots of a pool with Count slots. With a Take

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 func TestAWaiterAtTheCapKeepsItsPlaceAndHoldsUpNobody(t *testing.T) {

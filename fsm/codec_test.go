@@ -14,7 +14,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lockerd/lockerd/internal/warning"
+	"github.com/lockerd/lockerd/internal/rules/warning"
 )
 
 var update = flag.Bool("update", false, "write testdata/golden.txt again")

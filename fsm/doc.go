@@ -189,7 +189,7 @@
 // # Shares
 //
 // After a [SetMemory], the holds, the waiters and the schedules each have a bound, and each user has a share of it:
-// see package internal/share. Holds and waiters count by an estimate of their bytes, and a schedule counts for the
+// see package internal/rules/share. Holds and waiters count by an estimate of their bytes, and a schedule counts for the
 // user who has created it. Only an Acquire that would add a claim or a schedule is refused. So a holder can always
 // renew, repeat and release, a waiter can always rejoin, and a grant or a Resume never fails for lack of room.
 // Guests, nested requests and waiters that have lost their place may use a reserve beyond the share.

@@ -3,7 +3,7 @@ package fsm
 import (
 	"slices"
 
-	"github.com/lockerd/lockerd/internal/share"
+	"github.com/lockerd/lockerd/internal/rules/share"
 )
 
 // Hold is one grant. Its fields never change once a method, an event or a snapshot has shown it: the

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
-	"github.com/lockerd/lockerd/internal/request"
+	"github.com/lockerd/lockerd/internal/rules/request"
 )
 
 const (

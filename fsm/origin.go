@@ -6,7 +6,7 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/lockerd/lockerd/internal/ident"
+	"github.com/lockerd/lockerd/internal/rules/ident"
 )
 
 // Origin says where a request comes from: the fields Host and Boot of its [Process].

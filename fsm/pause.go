@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/lockerd/lockerd/internal/ident"
+	"github.com/lockerd/lockerd/internal/rules/ident"
 )
 
 const (

@@ -3,7 +3,7 @@ package fsm
 import (
 	"slices"
 
-	"github.com/lockerd/lockerd/internal/ident"
+	"github.com/lockerd/lockerd/internal/rules/ident"
 )
 
 // intern makes p use the table's own copies of its host name and boot, if there are any. Without

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/lockerd/lockerd/internal/share"
+	"github.com/lockerd/lockerd/internal/rules/share"
 )
 
 const (

@@ -3,7 +3,7 @@ package fsm
 import (
 	"slices"
 
-	"github.com/lockerd/lockerd/internal/ident"
+	"github.com/lockerd/lockerd/internal/rules/ident"
 )
 
 // formatSites is the first format in which a node's name covers its containers.

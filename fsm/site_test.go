@@ -3,7 +3,7 @@ package fsm
 import (
 	"testing"
 
-	"github.com/lockerd/lockerd/internal/ident"
+	"github.com/lockerd/lockerd/internal/rules/ident"
 )
 
 func TestDrainCoversTheContainersOfItsHost(t *testing.T) {

@@ -1,7 +1,7 @@
 package fsm
 
 import (
-	"github.com/lockerd/lockerd/internal/warning"
+	"github.com/lockerd/lockerd/internal/rules/warning"
 )
 
 // formatStay is the first format with [Stay], Vacate.KeepUnsaved and NoteWarning.Kind.

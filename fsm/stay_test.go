@@ -3,7 +3,7 @@ package fsm
 import (
 	"testing"
 
-	"github.com/lockerd/lockerd/internal/warning"
+	"github.com/lockerd/lockerd/internal/rules/warning"
 )
 
 func TestOnlyAKeepingDrainLetsAHoldStay(t *testing.T) {

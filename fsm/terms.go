@@ -1,6 +1,6 @@
 package fsm
 
-import "github.com/lockerd/lockerd/internal/request"
+import "github.com/lockerd/lockerd/internal/rules/request"
 
 // MaxHoldReason is the largest size of [Terms].Reason, in bytes.
 const MaxHoldReason = request.MaxReason

@@ -1,6 +1,6 @@
 package fsm
 
-import "github.com/lockerd/lockerd/internal/ident"
+import "github.com/lockerd/lockerd/internal/rules/ident"
 
 // formatUsers is the first format with Acquire.User.
 const formatUsers = 8

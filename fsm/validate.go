@@ -7,7 +7,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/lockerd/lockerd/internal/request"
+	"github.com/lockerd/lockerd/internal/rules/request"
 )
 
 // Bounds of what a command, an entry and a result may carry.

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/lockerd/lockerd/internal/warning"
+	"github.com/lockerd/lockerd/internal/rules/warning"
 )
 
 // formatWarning is the first format with [NoteWarning].

@@ -19,7 +19,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/lockerd/lockerd/internal/suggest"
+	"github.com/lockerd/lockerd/internal/settings/suggest"
 )
 
 // Parse sets the flags in args, and returns the words that are not options. Unlike pflag, it

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/lockerd/lockerd/internal/suggest"
+	"github.com/lockerd/lockerd/internal/settings/suggest"
 )
 
 // These are the exit statuses of every Program, with the meanings of sysexits(3).

@@ -4,7 +4,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/timespan"
+	"github.com/lockerd/lockerd/internal/settings/timespan"
 )
 
 // Seconds is the value of an option that takes a time. A plain number means seconds. A value

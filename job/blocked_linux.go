@@ -4,8 +4,8 @@ import (
 	"slices"
 	"syscall"
 
-	"github.com/lockerd/lockerd/internal/pidfd"
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/pidfd"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 // signal does nothing if the process has left its parent, because its pid may then have been reused.

@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/herd"
-	"github.com/lockerd/lockerd/internal/procfs"
-	"github.com/lockerd/lockerd/internal/testfs"
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/test/testfs"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
 // hungProgram returns a script whose interpreter is on a server that hangs. Every kernel opens an

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/kernel"
+	"github.com/lockerd/lockerd/internal/host/kernel"
 )
 
 // A deadline is a timer of the kernel (timerfd_create(2)) that the wrapper sets, and the shepherd

@@ -8,8 +8,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/pidfd"
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/pidfd"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 // descendantFinder finds the descendants of a command that is not a child of this process. It

@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/herd"
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 // A desk is the socket at which a shepherd tells its descendants about their job. The environment

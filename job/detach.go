@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/reexec"
+	"github.com/lockerd/lockerd/internal/host/reexec"
 )
 
 // Detach starts this program again, with name as argv[0], in its own session. The new process is an

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/bsdproc"
+	"github.com/lockerd/lockerd/internal/host/bsdproc"
 )
 
 // Watch returns a Foreign for the process pid. The processes that it has started are found in

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/pidfd"
+	"github.com/lockerd/lockerd/internal/host/pidfd"
 )
 
 // Watch returns a Foreign for the process pid. The processes that it has started are found in

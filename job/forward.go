@@ -4,7 +4,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/herd"
+	"github.com/lockerd/lockerd/internal/holding/herd"
 )
 
 // groupSignalTime bounds how long a sender needs to signal all processes of our group, even if it

@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
 // prepareScript prepares a job that runs a script. It also returns a function that reads the

@@ -9,7 +9,7 @@ import (
 	"os"
 	"syscall"
 
-	"github.com/lockerd/lockerd/internal/bsdproc"
+	"github.com/lockerd/lockerd/internal/host/bsdproc"
 )
 
 // StartGuard fails with [errors.ErrUnsupported]: guards run only on Linux.

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/pidfd"
+	"github.com/lockerd/lockerd/internal/host/pidfd"
 )
 
 // StartGuard starts a guard for a Job that has not been prepared yet. That Job must use id as its

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 	"golang.org/x/sys/unix"
 )
 

@@ -12,8 +12,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/herd"
-	"github.com/lockerd/lockerd/internal/threads"
+	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/host/threads"
 )
 
 // Options says what to run and how to end it.

@@ -16,9 +16,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/pidfd"
-	"github.com/lockerd/lockerd/internal/testns"
-	"github.com/lockerd/lockerd/internal/testsig"
+	"github.com/lockerd/lockerd/internal/host/pidfd"
+	"github.com/lockerd/lockerd/internal/test/testns"
+	"github.com/lockerd/lockerd/internal/test/testsig"
 )
 
 // testTimeout is how long a test waits for one event before it fails.

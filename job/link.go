@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/herd"
+	"github.com/lockerd/lockerd/internal/holding/herd"
 )
 
 // The wrapper and its shepherd exchange lines of JSON over a socket. The wrapper sends requests,

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/herd"
+	"github.com/lockerd/lockerd/internal/holding/herd"
 )
 
 // unknownChild stands for processes that may exist, but that /proc does not show.

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/herd"
-	"github.com/lockerd/lockerd/internal/testenv"
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/test/testenv"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
 // steps appends to the file $STEPS until the file $STEPS.end exists. It forks all the time.

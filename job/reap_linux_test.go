@@ -4,7 +4,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
 // startClone starts a child that ends at once, and without SIGCHLD.

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/reexec"
+	"github.com/lockerd/lockerd/internal/host/reexec"
 )
 
 // A sentinel is a process in our group and session. It gets the signals that were sent to the

@@ -14,10 +14,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/herd"
-	"github.com/lockerd/lockerd/internal/procfs"
-	"github.com/lockerd/lockerd/internal/reexec"
-	"github.com/lockerd/lockerd/internal/threads"
+	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/host/reexec"
+	"github.com/lockerd/lockerd/internal/host/threads"
 )
 
 // forkShepherd starts a shepherd. Its arguments are the descriptors of its socket and its deadline,

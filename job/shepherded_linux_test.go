@@ -5,8 +5,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/lockerd/lockerd/internal/herd"
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 // A batch system stops and continues all processes of a job. The wrapper then learns of the shepherd's

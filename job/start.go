@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/badstart"
+	"github.com/lockerd/lockerd/internal/host/badstart"
 )
 
 // Exit statuses of a shell for a command that does not run (POSIX.1-2024, 2.8.2).

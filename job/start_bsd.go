@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/bsdproc"
-	"github.com/lockerd/lockerd/internal/reexec"
+	"github.com/lockerd/lockerd/internal/host/bsdproc"
+	"github.com/lockerd/lockerd/internal/host/reexec"
 )
 
 // receiveFlags is 0, because macOS has no MSG_CMSG_CLOEXEC. A received descriptor can therefore

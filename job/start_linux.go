@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/reexec"
+	"github.com/lockerd/lockerd/internal/host/reexec"
 )
 
 // wait forks the shepherd, or the child that will execute the command (see gate.go). Then it reaps

@@ -6,7 +6,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/herd"
+	"github.com/lockerd/lockerd/internal/holding/herd"
 )
 
 // phase says how far the command has got. It only moves forward.

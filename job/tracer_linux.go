@@ -13,9 +13,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/herd"
-	"github.com/lockerd/lockerd/internal/kernel"
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/host/kernel"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 // A tracer keeps the threads of a job from running. It uses ptrace(2), which is better than SIGSTOP,

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/bsdproc"
+	"github.com/lockerd/lockerd/internal/host/bsdproc"
 )
 
 // process is an entry of the process table.

@@ -5,7 +5,7 @@ package job
 import (
 	"syscall"
 
-	"github.com/lockerd/lockerd/internal/herd"
+	"github.com/lockerd/lockerd/internal/holding/herd"
 )
 
 // treeOf lists our descendants. These systems have no shepherd, so the root is always this process.

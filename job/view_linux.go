@@ -4,9 +4,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/herd"
-	"github.com/lockerd/lockerd/internal/kernel"
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/host/kernel"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 // treeOf lists the job below the subreaper root. If processes may be missing, the list ends with an

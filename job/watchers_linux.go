@@ -10,9 +10,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/herd"
-	"github.com/lockerd/lockerd/internal/kernel"
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/host/kernel"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 // A process that cannot be seized is paused by a signal. Two kinds of programs see a SIGSTOP of

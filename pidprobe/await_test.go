@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
 // relay passes datagrams between clients and a server. It may change or lose them, as a network

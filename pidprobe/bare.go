@@ -1,6 +1,6 @@
 package pidprobe
 
-import "github.com/lockerd/lockerd/internal/continued"
+import "github.com/lockerd/lockerd/internal/host/continued"
 
 // inContinuedJobs says whether a process of a continued job has a pid: see Process.Bare.
 func inContinuedJobs(pid int32) Verdict {

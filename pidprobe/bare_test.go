@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/continued"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/host/continued"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 const innerPIDVariable = "PIDPROBE_TEST_INNER_PID"

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"sync"
 
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 // A birth is a text that distinguishes a process from others with the same pid. A [Server] sends it

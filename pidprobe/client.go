@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/ident"
+	"github.com/lockerd/lockerd/internal/rules/ident"
 )
 
 var (

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
 // clientOf returns a client that asks servers at the given port.

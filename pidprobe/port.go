@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strconv"
 
-	"github.com/lockerd/lockerd/internal/services"
+	"github.com/lockerd/lockerd/internal/host/services"
 )
 
 // DefaultPort is the port of pidstatd if /etc/services has none.

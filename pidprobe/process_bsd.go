@@ -9,8 +9,8 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/lockerd/lockerd/internal/bsdproc"
-	"github.com/lockerd/lockerd/internal/ident"
+	"github.com/lockerd/lockerd/internal/host/bsdproc"
+	"github.com/lockerd/lockerd/internal/rules/ident"
 )
 
 // Check reports whether a process of this host is alive.

@@ -4,8 +4,8 @@ import (
 	"strconv"
 	"sync"
 
-	"github.com/lockerd/lockerd/internal/ident"
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/rules/ident"
 	"golang.org/x/sys/unix"
 )
 

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // A process that reuses the pid of an ended process does not count as the ended one. The test

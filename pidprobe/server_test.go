@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
 // serve runs a server on loopback until the test ends.

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/pidfd"
+	"github.com/lockerd/lockerd/internal/host/pidfd"
 )
 
 // Signal sends a signal to a process of this host. It returns [ErrDead] if the process has ended,

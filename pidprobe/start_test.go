@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/procfs"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // TestNamesItself is the process that inTimeNamespace starts.

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/continued"
+	"github.com/lockerd/lockerd/internal/host/continued"
 )
 
 // pollEvery is the time between two checks of the processes without a pidfd.

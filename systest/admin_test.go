@@ -14,9 +14,9 @@ import (
 
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/internal/keys"
-	"github.com/lockerd/lockerd/internal/keys/keystest"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/conn/keys"
+	"github.com/lockerd/lockerd/internal/conn/keys/keystest"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 

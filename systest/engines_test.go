@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/testenv"
-	"github.com/lockerd/lockerd/internal/testhost"
+	"github.com/lockerd/lockerd/internal/test/testenv"
+	"github.com/lockerd/lockerd/internal/test/testhost"
 )
 
 // These commands run one worker in a container. They need startDocker or setUpPodman.

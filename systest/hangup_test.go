@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/testenv"
-	"github.com/lockerd/lockerd/internal/testhost"
-	"github.com/lockerd/lockerd/internal/testjob"
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/test/testenv"
+	"github.com/lockerd/lockerd/internal/test/testhost"
+	"github.com/lockerd/lockerd/internal/test/testjob"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -21,7 +21,7 @@ var shortHangups = []string{"--hangup-grace", "1s"}
 
 // buildHolders builds the programs that jobFarm.installHolders needs.
 var buildHolders = sync.OnceValue(func() error {
-	return testenv.Build(filepath.Dir(lockerd), "../internal/refuse", "./testdata/holders/goholder")
+	return testenv.Build(filepath.Dir(lockerd), "../internal/test/refuse", "./testdata/holders/goholder")
 })
 
 func (f *jobFarm) installHolders() {

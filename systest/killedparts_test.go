@@ -4,7 +4,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/lockerd/lockerd/internal/testfs"
+	"github.com/lockerd/lockerd/internal/test/testfs"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 

@@ -6,8 +6,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/lockerd/lockerd/internal/testfs"
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/test/testfs"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
 func TestMovedJobStaysPinnedByItsWrites(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/testjob"
+	"github.com/lockerd/lockerd/internal/test/testjob"
 )
 
 // The holders of docs/reference/what-happens.md that need CRIU.

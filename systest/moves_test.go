@@ -3,7 +3,7 @@ package systest
 import (
 	"testing"
 
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // Five jobs meet three events each, in the directories KIND.EVENT. All are saved on w1 in their first step. Then they move to w3,

@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/internal/ident"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/rules/ident"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/systest/farm"
 )

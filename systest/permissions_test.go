@@ -16,10 +16,10 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/client/admin"
-	"github.com/lockerd/lockerd/internal/account"
-	"github.com/lockerd/lockerd/internal/keys"
-	"github.com/lockerd/lockerd/internal/keys/keystest"
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/conn/keys"
+	"github.com/lockerd/lockerd/internal/conn/keys/keystest"
+	"github.com/lockerd/lockerd/internal/host/account"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 	"github.com/lockerd/lockerd/transport"
 )

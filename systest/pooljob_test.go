@@ -3,7 +3,7 @@ package systest
 import (
 	"testing"
 
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // loadJob writes 300 transactions to a database in WAL mode. It waits in the middle of each hundredth one.

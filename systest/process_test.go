@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/systest/farm"
 )

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/testenv"
-	"github.com/lockerd/lockerd/internal/testjob"
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/test/testenv"
+	"github.com/lockerd/lockerd/internal/test/testjob"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
 const recipesPage = "../docs/guides/recipes.md"

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 

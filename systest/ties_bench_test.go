@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/keys"
-	"github.com/lockerd/lockerd/internal/keys/keystest"
-	"github.com/lockerd/lockerd/internal/tie"
+	"github.com/lockerd/lockerd/internal/conn/keys"
+	"github.com/lockerd/lockerd/internal/conn/keys/keystest"
+	"github.com/lockerd/lockerd/internal/conn/tie"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 

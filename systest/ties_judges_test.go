@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/testenv"
-	"github.com/lockerd/lockerd/internal/testhost"
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/test/testenv"
+	"github.com/lockerd/lockerd/internal/test/testhost"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
 // The link of the host has a small MTU, which lowers the usual mark of a tie.

@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/testhost"
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/test/testhost"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
 // The waiters run on the programs' host, so they report each death with DEAD_PID.

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/internal/testenv"
-	"github.com/lockerd/lockerd/internal/testjob"
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/test/testenv"
+	"github.com/lockerd/lockerd/internal/test/testjob"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -110,7 +110,7 @@ type hostKind struct {
 	clients  []clientKind // selects the rows
 	initArgs []string
 	proc     string // mount options of /proc
-	refused  string // rules of internal/refuse, for the jobs and the nodes
+	refused  string // rules of internal/test/refuse, for the jobs and the nodes
 }
 
 const (

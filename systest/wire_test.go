@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
 // wire is a connection on which the test writes the protocol itself, byte by byte.

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/lockerd/lockerd/internal/request"
+	"github.com/lockerd/lockerd/internal/rules/request"
 )
 
 // Amount asks for Take slots of one of the locks of a request. The pool has Count slots, unless the

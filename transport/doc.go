@@ -1,7 +1,7 @@
 // Package transport turns bytes and connections into the messages that nodes and clients exchange.
 // It implements the clients' line protocol, and the connections and frames between nodes. It
 // contains no locking logic. The only other package of this module that it imports is
-// internal/jsonname.
+// internal/rules/jsonname.
 //
 // This package is for those who write a client or a proxy. To take locks in a Go program, use
 // [github.com/lockerd/lockerd/client].
@@ -70,7 +70,7 @@
 //
 // With "streams", one connection carries the requests of many clients. The server answers the next
 // VERSION with the line "streams" only. From then on, both sides send frames with the number of
-// a stream: see package internal/streams. Each stream acts like a new connection, except that
+// a stream: see package internal/conn/streams. Each stream acts like a new connection, except that
 // it cannot be used for ANCHOR. A server that does not know "streams" answers VERSION as usual,
 // and the connection stays an ordinary one.
 //

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/request"
+	"github.com/lockerd/lockerd/internal/rules/request"
 )
 
 // Words in the answer to FEATURES. If a server lacks a feature, it ignores the settings and verbs

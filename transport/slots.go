@@ -4,7 +4,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/lockerd/lockerd/internal/request"
+	"github.com/lockerd/lockerd/internal/rules/request"
 )
 
 // JoinSlots formats the slot numbers of a hold that has so many locks: commas between the numbers of

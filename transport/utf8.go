@@ -3,7 +3,7 @@ package transport
 import (
 	"slices"
 
-	"github.com/lockerd/lockerd/internal/jsonname"
+	"github.com/lockerd/lockerd/internal/rules/jsonname"
 )
 
 // ToUTF8 returns a name of any bytes in a form that JSON can carry. Each byte that is not valid

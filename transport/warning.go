@@ -3,7 +3,7 @@ package transport
 import (
 	"strings"
 
-	"github.com/lockerd/lockerd/internal/warning"
+	"github.com/lockerd/lockerd/internal/rules/warning"
 )
 
 func warningKind(rest []byte) (string, *Fault) {

@@ -10,8 +10,8 @@ import (
 	"unicode"
 
 	"github.com/lockerd/lockerd/getopt"
-	"github.com/lockerd/lockerd/internal/clientconfig"
-	"github.com/lockerd/lockerd/internal/seek"
+	"github.com/lockerd/lockerd/internal/conn/seek"
+	"github.com/lockerd/lockerd/internal/settings/clientconfig"
 )
 
 // DefaultAddr is the usual HTTP port of the node on this host.

@@ -19,9 +19,9 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/freezer"
-	"github.com/lockerd/lockerd/internal/clientconfig"
-	"github.com/lockerd/lockerd/internal/seek"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/conn/seek"
+	"github.com/lockerd/lockerd/internal/settings/clientconfig"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 func TestMain(m *testing.M) { os.Exit(testenv.Isolated(m).Run()) }

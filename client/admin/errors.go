@@ -13,8 +13,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/keys"
-	"github.com/lockerd/lockerd/internal/seek"
+	"github.com/lockerd/lockerd/internal/conn/keys"
+	"github.com/lockerd/lockerd/internal/conn/seek"
 )
 
 // The errors of this package wrap these. Use errors.Is.

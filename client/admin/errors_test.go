@@ -6,7 +6,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/lockerd/lockerd/internal/seek"
+	"github.com/lockerd/lockerd/internal/conn/seek"
 )
 
 func TestErrorOfSeveralNodesBeginsWithItsCause(t *testing.T) {

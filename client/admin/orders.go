@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
 func (c *Client) orderList(ctx context.Context, r request) ([]api.OrderInfo, error) {

@@ -7,7 +7,7 @@ import (
 	"net/url"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/internal/account"
+	"github.com/lockerd/lockerd/internal/host/account"
 )
 
 const (

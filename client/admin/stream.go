@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/internal/seek"
+	"github.com/lockerd/lockerd/internal/conn/seek"
 )
 
 const (

@@ -17,8 +17,8 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/clientconfig"
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/settings/clientconfig"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 

@@ -300,7 +300,7 @@ def _in_container() -> bool:
 
 
 def _is_born_here(birth: str) -> bool:
-    """Reports whether a birth is that of a process in our pid namespace: see internal/birth."""
+    """Reports whether a birth is that of a process in our pid namespace: see internal/rules/birth."""
     import hashlib  # it is slow to load, and rarely needed
 
     boot, namespace = _boot()
@@ -637,7 +637,7 @@ class _Cluster(NamedTuple):
 
 
 def _find_cluster(option: str | Sequence[str] | None) -> _Cluster:
-    """Applies the files, the environment and the option servers, by the rules of internal/clientconfig."""
+    """Applies the files, the environment and the option servers, by the rules of internal/settings/clientconfig."""
     hosts, source = ["localhost"], "IPCLOCKER_HOST"
     credentials: dict[str, str] = {}
     credentials_source = ""
@@ -1578,7 +1578,7 @@ class _Terms(NamedTuple):
     job: str = ""
 
     def check(self, choice: Choice) -> None:
-        """Applies the rules of internal/request that concern several options."""
+        """Applies the rules of internal/rules/request that concern several options."""
         taken = self.take * self.names(choice, pooled=True) + sum(amount.take for amount in self.amounts)
         if taken > _MAX_TAKE:
             raise ValueError(f"{taken} slots are too many: a request can take at most {_MAX_TAKE} slots")

@@ -29,7 +29,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/replica"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/atomicfile"
+	"github.com/lockerd/lockerd/internal/host/atomicfile"
 )
 
 // A file has these parts:

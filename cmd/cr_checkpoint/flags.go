@@ -14,8 +14,8 @@ import (
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/getopt"
-	"github.com/lockerd/lockerd/internal/suggest"
-	"github.com/lockerd/lockerd/internal/timespan"
+	"github.com/lockerd/lockerd/internal/settings/suggest"
+	"github.com/lockerd/lockerd/internal/settings/timespan"
 )
 
 const usage = `cr_checkpoint - save running processes in a checkpoint file

@@ -15,7 +15,7 @@ import (
 	"github.com/lockerd/lockerd/cmd/internal/freezing"
 	"github.com/lockerd/lockerd/freezer"
 	"github.com/lockerd/lockerd/getopt"
-	"github.com/lockerd/lockerd/internal/timespan"
+	"github.com/lockerd/lockerd/internal/settings/timespan"
 )
 
 const usage = `freezefs - freeze file systems, so that their devices can be copied

@@ -16,7 +16,7 @@ import (
 	"github.com/lockerd/lockerd/freezer"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/product"
-	"github.com/lockerd/lockerd/internal/timespan"
+	"github.com/lockerd/lockerd/internal/settings/timespan"
 )
 
 var program = getopt.Program{

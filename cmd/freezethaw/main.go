@@ -14,7 +14,7 @@ import (
 	"github.com/lockerd/lockerd/freezer"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/product"
-	"github.com/lockerd/lockerd/internal/timespan"
+	"github.com/lockerd/lockerd/internal/settings/timespan"
 	"github.com/lockerd/lockerd/job"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/loadgen"
+	"github.com/lockerd/lockerd/internal/test/loadgen"
 	"github.com/lockerd/lockerd/transport"
 )
 

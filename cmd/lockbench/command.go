@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/lockerd/lockerd/internal/loadgen"
+	"github.com/lockerd/lockerd/internal/test/loadgen"
 )
 
 // command measures what a lock adds to a command that does nothing.

@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/ctxtime"
-	"github.com/lockerd/lockerd/internal/loadgen"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
+	"github.com/lockerd/lockerd/internal/test/loadgen"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/loadgen"
+	"github.com/lockerd/lockerd/internal/test/loadgen"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 

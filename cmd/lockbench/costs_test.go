@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"testing"
 
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 func TestCostsOfJobsAreMeasuredBesideABaseline(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cmd/lockbench/internal/simhost"
-	"github.com/lockerd/lockerd/internal/ctxtime"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 

@@ -11,8 +11,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/ctxtime"
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
 // settleTime is how long a job runs before it counts as idle.

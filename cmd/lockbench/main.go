@@ -20,8 +20,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lockerd/lockerd/getopt"
-	"github.com/lockerd/lockerd/internal/loadgen"
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/test/loadgen"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 

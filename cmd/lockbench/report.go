@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"text/tabwriter"
 
-	"github.com/lockerd/lockerd/internal/loadgen"
+	"github.com/lockerd/lockerd/internal/test/loadgen"
 )
 
 // cell formats a value for a table. A spread fills three columns.

@@ -8,8 +8,8 @@ import (
 	"regexp"
 
 	"github.com/lockerd/lockerd/cmd/internal/sitefiles"
-	"github.com/lockerd/lockerd/internal/clientconfig"
-	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/conn/keys"
+	"github.com/lockerd/lockerd/internal/settings/clientconfig"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 

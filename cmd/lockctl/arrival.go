@@ -9,9 +9,9 @@ import (
 
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/internal/batch"
-	"github.com/lockerd/lockerd/internal/ctxtime"
-	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/holding/batch"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
+	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
 // restoreWait is how long a drain waits for a host that restores a job.

@@ -15,8 +15,8 @@ import (
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/getopt"
-	"github.com/lockerd/lockerd/internal/account"
-	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/conn/keys"
+	"github.com/lockerd/lockerd/internal/host/account"
 )
 
 // maxSilence is [admin.Options].Silence. Only tests set it.

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/getopt"
-	"github.com/lockerd/lockerd/internal/clientconfig"
-	"github.com/lockerd/lockerd/internal/netfs"
+	"github.com/lockerd/lockerd/internal/host/netfs"
+	"github.com/lockerd/lockerd/internal/settings/clientconfig"
 )
 
 // superviseConfig applies --timeout and signals to the reading of client.toml, whose file server may hang.

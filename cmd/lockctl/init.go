@@ -10,9 +10,9 @@ import (
 
 	"github.com/lockerd/lockerd/cmd/internal/sitefiles"
 	"github.com/lockerd/lockerd/getopt"
-	"github.com/lockerd/lockerd/internal/account"
-	"github.com/lockerd/lockerd/internal/keys"
-	"github.com/lockerd/lockerd/internal/replacing"
+	"github.com/lockerd/lockerd/internal/conn/keys"
+	"github.com/lockerd/lockerd/internal/host/account"
+	"github.com/lockerd/lockerd/internal/settings/replacing"
 )
 
 func (p *program) initCommand() *cobra.Command {

@@ -18,11 +18,11 @@ import (
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/getopt"
-	"github.com/lockerd/lockerd/internal/account"
-	"github.com/lockerd/lockerd/internal/clientconfig"
-	"github.com/lockerd/lockerd/internal/local"
+	"github.com/lockerd/lockerd/internal/host/account"
 	"github.com/lockerd/lockerd/internal/product"
-	"github.com/lockerd/lockerd/internal/timespan"
+	"github.com/lockerd/lockerd/internal/settings/clientconfig"
+	"github.com/lockerd/lockerd/internal/settings/local"
+	"github.com/lockerd/lockerd/internal/settings/timespan"
 	"github.com/lockerd/lockerd/job"
 )
 

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/getopt"
-	"github.com/lockerd/lockerd/internal/keys"
-	"github.com/lockerd/lockerd/internal/keys/keystest"
+	"github.com/lockerd/lockerd/internal/conn/keys"
+	"github.com/lockerd/lockerd/internal/conn/keys/keystest"
 	"github.com/lockerd/lockerd/internal/product"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
 // This file recognizes the name of a job or a host where a command expects a lock. Any text can name a lock, so a

@@ -8,9 +8,9 @@ import (
 
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/internal/ctxtime"
-	"github.com/lockerd/lockerd/internal/explain"
-	"github.com/lockerd/lockerd/internal/warning"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
+	"github.com/lockerd/lockerd/internal/rules/warning"
+	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
 // departures follows the jobs of a drained host until their last checkpoints have succeeded or failed.

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // The other tests use fake nodes. This one checks that lockctl understands a real lockerd.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -16,8 +16,8 @@ import (
 	"github.com/lockerd/lockerd/cmd/internal/amounts"
 	"github.com/lockerd/lockerd/cmd/internal/ticket"
 	"github.com/lockerd/lockerd/getopt"
-	"github.com/lockerd/lockerd/internal/explain"
-	"github.com/lockerd/lockerd/internal/local"
+	"github.com/lockerd/lockerd/internal/settings/explain"
+	"github.com/lockerd/lockerd/internal/settings/local"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cmd/internal/columns"
-	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
 func (p *program) statusCommand() *cobra.Command {

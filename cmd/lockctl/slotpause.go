@@ -10,7 +10,7 @@ import (
 
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
 // withSlots narrows a request to the slots of the options --slot, if there are any.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	typos "github.com/lockerd/lockerd/internal/suggest"
+	typos "github.com/lockerd/lockerd/internal/settings/suggest"
 )
 
 const releaseHint = "did you mean break? It ends the holder's job. For a reservation, use unreserve; for a lock of your shell, lockersh --release"

@@ -12,8 +12,8 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/internal/account"
-	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/host/account"
+	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
 // oneLock checks the arguments of a command that takes the name of a lock.

@@ -15,8 +15,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/lockerd/lockerd/internal/procfs"
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
 func TestAdminSocketDefault(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/lockerd/lockerd/internal/ident"
+	"github.com/lockerd/lockerd/internal/rules/ident"
 )
 
 // chooseAdvertised sets --advertise for a node that listens on all addresses, so that all nodes can

@@ -23,10 +23,10 @@ import (
 
 	"github.com/lockerd/lockerd/cluster"
 	"github.com/lockerd/lockerd/getopt"
-	"github.com/lockerd/lockerd/internal/replacing"
-	"github.com/lockerd/lockerd/internal/services"
-	"github.com/lockerd/lockerd/internal/suggest"
-	"github.com/lockerd/lockerd/internal/tomlfile"
+	"github.com/lockerd/lockerd/internal/host/services"
+	"github.com/lockerd/lockerd/internal/settings/replacing"
+	"github.com/lockerd/lockerd/internal/settings/suggest"
+	"github.com/lockerd/lockerd/internal/settings/tomlfile"
 )
 
 const (

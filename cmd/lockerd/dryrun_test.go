@@ -10,7 +10,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster"
 	"github.com/lockerd/lockerd/freezer"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // A dry run goes through the same steps as a freeze, but the process runs on.

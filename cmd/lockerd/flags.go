@@ -13,10 +13,10 @@ import (
 	"github.com/lockerd/lockerd/cluster"
 	"github.com/lockerd/lockerd/freezer"
 	"github.com/lockerd/lockerd/getopt"
-	"github.com/lockerd/lockerd/internal/local"
-	"github.com/lockerd/lockerd/internal/replacing"
-	"github.com/lockerd/lockerd/internal/sitefailover"
-	"github.com/lockerd/lockerd/internal/suggest"
+	"github.com/lockerd/lockerd/internal/settings/local"
+	"github.com/lockerd/lockerd/internal/settings/replacing"
+	"github.com/lockerd/lockerd/internal/settings/sitefailover"
+	"github.com/lockerd/lockerd/internal/settings/suggest"
 )
 
 // options are the settings of a node, from the command line, the environment and the file.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster"
-	"github.com/lockerd/lockerd/internal/local"
+	"github.com/lockerd/lockerd/internal/settings/local"
 )
 
 // checkLocal checks the options that are given together with --local. It refuses those that a

@@ -28,9 +28,9 @@ import (
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/freezer/checkpoint/executor"
 	"github.com/lockerd/lockerd/getopt"
-	"github.com/lockerd/lockerd/internal/local"
 	"github.com/lockerd/lockerd/internal/product"
-	"github.com/lockerd/lockerd/internal/timespan"
+	"github.com/lockerd/lockerd/internal/settings/local"
+	"github.com/lockerd/lockerd/internal/settings/timespan"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // TestMain lets the test binary run as lockerd.

@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/account"
-	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/host/account"
+	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
 // checkOwner returns an error if dir has a file of another user that this process cannot use. That is what

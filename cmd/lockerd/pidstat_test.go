@@ -17,8 +17,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/lockerd/lockerd/internal/ident"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/rules/ident"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 

@@ -30,9 +30,9 @@ import (
 
 	"github.com/lockerd/lockerd/cmd/internal/docker"
 	"github.com/lockerd/lockerd/getopt"
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/host/threads"
 	"github.com/lockerd/lockerd/internal/product"
-	"github.com/lockerd/lockerd/internal/threads"
 )
 
 const usage = `lockersh-docker is a part of lockersh. Install it in the same directory as lockersh. Only

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/lockerd/lockerd/cmd/internal/docker"
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 // checkPeer returns an error if a client would use another engine without the relay. The job's

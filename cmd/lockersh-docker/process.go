@@ -5,7 +5,7 @@ import (
 	"os"
 	"syscall"
 
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 // process is the first process of a container or an exec. The kernel still knows it when the engine has

@@ -17,8 +17,8 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/docker"
-	"github.com/lockerd/lockerd/internal/pidfd"
-	"github.com/lockerd/lockerd/internal/tie"
+	"github.com/lockerd/lockerd/internal/conn/tie"
+	"github.com/lockerd/lockerd/internal/host/pidfd"
 )
 
 // lastTry is how long the relay goes on after lockersh, if work does not end, or the engine or the

@@ -20,7 +20,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/docker"
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
 // bench is a relay in front of a mock engine, whose containers ignore all signals but KILL. Package

@@ -9,7 +9,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
-	"github.com/lockerd/lockerd/internal/request"
+	"github.com/lockerd/lockerd/internal/rules/request"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -14,12 +14,12 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
-	"github.com/lockerd/lockerd/internal/explain"
-	"github.com/lockerd/lockerd/internal/holder"
-	"github.com/lockerd/lockerd/internal/keep"
-	"github.com/lockerd/lockerd/internal/netfs"
-	"github.com/lockerd/lockerd/internal/procfs"
-	"github.com/lockerd/lockerd/internal/threads"
+	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/host/netfs"
+	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/host/threads"
+	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lockerd/lockerd/internal/testenv"
-	"github.com/lockerd/lockerd/internal/testfs"
+	"github.com/lockerd/lockerd/internal/test/testenv"
+	"github.com/lockerd/lockerd/internal/test/testfs"
 )
 
 // fileTools add to scriptTools. The directory nfs is this host's view of the directory export, so a write

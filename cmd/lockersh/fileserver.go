@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
-	"github.com/lockerd/lockerd/internal/clientconfig"
-	"github.com/lockerd/lockerd/internal/netfs"
+	"github.com/lockerd/lockerd/internal/host/netfs"
+	"github.com/lockerd/lockerd/internal/settings/clientconfig"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
-	"github.com/lockerd/lockerd/internal/clientconfig"
+	"github.com/lockerd/lockerd/internal/settings/clientconfig"
 )
 
 func TestHeirKeepsItsClusterWhenTheConfigurationChanges(t *testing.T) {

@@ -17,9 +17,9 @@ import (
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
 	"github.com/lockerd/lockerd/freezer/checkpoint/fencefile"
-	"github.com/lockerd/lockerd/internal/batch"
-	"github.com/lockerd/lockerd/internal/holder"
-	"github.com/lockerd/lockerd/internal/keep"
+	"github.com/lockerd/lockerd/internal/holding/batch"
+	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/keep"
 	"github.com/lockerd/lockerd/job"
 )
 

@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/internal/explain"
-	"github.com/lockerd/lockerd/internal/warning"
+	"github.com/lockerd/lockerd/internal/rules/warning"
+	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
 

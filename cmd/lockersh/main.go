@@ -6,7 +6,7 @@
 // the program that has started it (stdio.go).
 //
 // This package has the messages and the exit statuses, and waits for the lock. From the first
-// request to the exit, the rules are in internal/holder, and internal/keep carries them out.
+// request to the exit, the rules are in internal/holding/holder, and internal/holding/keep carries them out.
 package main
 
 import (
@@ -26,13 +26,13 @@ import (
 	"github.com/lockerd/lockerd/cmd/internal/logpipe"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
 	"github.com/lockerd/lockerd/getopt"
-	"github.com/lockerd/lockerd/internal/batch"
-	"github.com/lockerd/lockerd/internal/clientconfig"
-	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/internal/holding/batch"
+	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/host/reexec"
+	"github.com/lockerd/lockerd/internal/host/threads"
 	"github.com/lockerd/lockerd/internal/product"
-	"github.com/lockerd/lockerd/internal/reexec"
-	"github.com/lockerd/lockerd/internal/threads"
-	"github.com/lockerd/lockerd/internal/timespan"
+	"github.com/lockerd/lockerd/internal/settings/clientconfig"
+	"github.com/lockerd/lockerd/internal/settings/timespan"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
 )

@@ -23,9 +23,9 @@ import (
 	"github.com/lockerd/lockerd/freezer"
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/freezer/checkpoint/self"
-	"github.com/lockerd/lockerd/internal/batch"
-	"github.com/lockerd/lockerd/internal/testenv"
-	"github.com/lockerd/lockerd/internal/testsig"
+	"github.com/lockerd/lockerd/internal/holding/batch"
+	"github.com/lockerd/lockerd/internal/test/testenv"
+	"github.com/lockerd/lockerd/internal/test/testsig"
 	"github.com/lockerd/lockerd/job"
 )
 
@@ -84,7 +84,7 @@ func aware() {
 //	breaklock NAME           breaks a lock
 func TestScripts(t *testing.T) {
 	testsig.Default()
-	server := filepath.Join(testenv.Programs(t, "lockerd", "cr_checkpoint", "cr_restart", "../../internal/refuse"), "lockerd")
+	server := filepath.Join(testenv.Programs(t, "lockerd", "cr_checkpoint", "cr_restart", "../../internal/test/refuse"), "lockerd")
 	example, err := filepath.Abs("../../docs/examples/checkpoint.c")
 	if err != nil {
 		t.Fatal(err)

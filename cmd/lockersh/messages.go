@@ -11,9 +11,9 @@ import (
 	"github.com/lockerd/lockerd/cmd/internal/handoff"
 	"github.com/lockerd/lockerd/cmd/internal/nothread"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
-	"github.com/lockerd/lockerd/internal/explain"
-	"github.com/lockerd/lockerd/internal/holder"
-	"github.com/lockerd/lockerd/internal/keep"
+	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
 

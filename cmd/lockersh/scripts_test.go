@@ -16,7 +16,7 @@ import (
 	"github.com/creack/pty"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // scriptTools precede each script. The variables A and B name two locks of that script alone.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/internal/holder"
-	"github.com/lockerd/lockerd/internal/reexec"
+	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/host/reexec"
 )
 
 // callerInterval is the time between two looks whether the caller of --stdio still runs.

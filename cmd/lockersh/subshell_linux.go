@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 

@@ -5,8 +5,8 @@ import (
 	"syscall"
 
 	"github.com/lockerd/lockerd/cmd/internal/nothread"
-	"github.com/lockerd/lockerd/internal/keep"
-	"github.com/lockerd/lockerd/internal/threads"
+	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/host/threads"
 )
 
 // errNoTasks is the error if the limit of tasks leaves no room for the job. Its command has not run.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/creack/pty"
 
-	"github.com/lockerd/lockerd/internal/testsig"
+	"github.com/lockerd/lockerd/internal/test/testsig"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -6,7 +6,7 @@ import (
 	"syscall"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/internal/badstart"
+	"github.com/lockerd/lockerd/internal/host/badstart"
 	"github.com/lockerd/lockerd/job"
 )
 

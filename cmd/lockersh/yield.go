@@ -6,9 +6,9 @@ import (
 	"fmt"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/internal/batch"
-	"github.com/lockerd/lockerd/internal/holder"
-	"github.com/lockerd/lockerd/internal/keep"
+	"github.com/lockerd/lockerd/internal/holding/batch"
+	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/keep"
 	"github.com/lockerd/lockerd/transport"
 )
 

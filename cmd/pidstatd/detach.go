@@ -15,7 +15,7 @@ import (
 	"syscall"
 
 	"github.com/lockerd/lockerd/getopt"
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 

@@ -20,7 +20,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/product"
-	"github.com/lockerd/lockerd/internal/suggest"
+	"github.com/lockerd/lockerd/internal/settings/suggest"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 

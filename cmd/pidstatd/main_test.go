@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/getopt"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // TestMain lets the test binary run as pidstatd.

@@ -18,9 +18,9 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/product"
-	"github.com/lockerd/lockerd/internal/testenv"
-	"github.com/lockerd/lockerd/internal/testns"
-	"github.com/lockerd/lockerd/internal/testsig"
+	"github.com/lockerd/lockerd/internal/test/testenv"
+	"github.com/lockerd/lockerd/internal/test/testns"
+	"github.com/lockerd/lockerd/internal/test/testsig"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 

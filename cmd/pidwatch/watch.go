@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/getopt"
-	"github.com/lockerd/lockerd/internal/clientconfig"
+	"github.com/lockerd/lockerd/internal/settings/clientconfig"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/pidprobe"
 )

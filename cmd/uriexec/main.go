@@ -12,7 +12,7 @@ import (
 	"syscall"
 
 	"github.com/lockerd/lockerd/internal/product"
-	"github.com/lockerd/lockerd/internal/suggest"
+	"github.com/lockerd/lockerd/internal/settings/suggest"
 )
 
 // Exit codes of uriexec itself. The first two are from sysexits(3). Shells use the others for a

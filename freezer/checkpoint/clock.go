@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/lockerd/lockerd/internal/apart"
+	"github.com/lockerd/lockerd/internal/host/apart"
 )
 
 // The monotonic clock counts from a host's boot, so two hosts may differ by months. Root keeps a job's clock

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/criugrant"
+	"github.com/lockerd/lockerd/internal/host/criugrant"
 )
 
 // CRIUVariable is the environment variable with the path of CRIU. If it is set, no other CRIU

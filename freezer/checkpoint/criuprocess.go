@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/pidfd"
+	"github.com/lockerd/lockerd/internal/host/pidfd"
 )
 
 // criuScript runs CRIU and reports its exit status to the requester, the process that called

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
 // fakeCRIU writes a script, and returns its path. No other test may fork meanwhile: the child

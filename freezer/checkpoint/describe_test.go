@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 // A job may have files open in directories that are cleaned up automatically, such as /tmp.

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 // A saved job believes that its earlier writes are done, and never repeats them. So they must survive a loss

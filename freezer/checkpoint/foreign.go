@@ -10,7 +10,7 @@ import (
 	"github.com/checkpoint-restore/go-criu/v8/crit/images/fdinfo"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 // A descriptor belongs to the mount on which it was opened. A job that is started by nsenter(1), unshare(1)

@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"slices"
 
-	"github.com/lockerd/lockerd/internal/jsonname"
+	"github.com/lockerd/lockerd/internal/rules/jsonname"
 )
 
 // MarshalJSON encodes Name and Owner with package jsonname, because they need not be UTF-8.

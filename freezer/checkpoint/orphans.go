@@ -9,8 +9,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/ctxtime"
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
 // An orphan is a process of the job whose parent has ended. It no longer descends from the eldest process, so

@@ -18,7 +18,7 @@ import (
 	"github.com/checkpoint-restore/go-criu/v8/crit/images/pstree"
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/holding/batch"
 )
 
 // Position is the place of a job in an open file. A job that has run on after its checkpoint may have given the

@@ -3,7 +3,7 @@ package checkpoint
 import (
 	"slices"
 
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 // process contains the fields of proc_pid_stat(5) that this package needs.

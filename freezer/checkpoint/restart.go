@@ -18,7 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/netfs"
+	"github.com/lockerd/lockerd/internal/host/netfs"
 )
 
 // Plan says how a context file is restarted.

@@ -12,8 +12,8 @@ import (
 	criucore "github.com/checkpoint-restore/go-criu/v8/crit/images/criu-core"
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/criugrant"
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/criugrant"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 // rootless reports whether we run as an ordinary user. CRIU then has only CAP_CHECKPOINT_RESTORE (see

@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/continued"
+	"github.com/lockerd/lockerd/internal/host/continued"
 )
 
 // StageName is argv[0] of a stage: a helper process between the caller of [Restart] and the job.

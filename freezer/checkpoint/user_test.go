@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // Several checkpoints to the same path begin at once, and find the unfinished file of a killed

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/testhost"
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/test/testhost"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/jepsen/disk"
 	"github.com/lockerd/lockerd/jepsen/netns"
 	"github.com/lockerd/lockerd/jepsen/proc"

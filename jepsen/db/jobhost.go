@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"sync/atomic"
 
-	"github.com/lockerd/lockerd/internal/testhost"
+	"github.com/lockerd/lockerd/internal/test/testhost"
 	"github.com/lockerd/lockerd/jepsen/netns"
 	"github.com/lockerd/lockerd/jepsen/proc"
 )

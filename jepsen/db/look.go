@@ -15,7 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/ctxtime"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/jepsen/history"
 	"github.com/lockerd/lockerd/jepsen/netns"
 )

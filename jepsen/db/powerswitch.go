@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/ctxtime"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
 // switchScript is the servers' --power-off-command. It leaves a file with the host's name, and waits

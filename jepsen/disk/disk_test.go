@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/atomicfile"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/host/atomicfile"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // Another mount namespace may keep the old file system alive after a power failure or a wipe. When

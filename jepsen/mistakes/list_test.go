@@ -25,7 +25,7 @@ var mistakes = []mistake{
 	},
 	{
 		"close-is-end", "a living program that has closed its ties counts as ended",
-		"internal/tie/verdict.go", "hasSpoken, mayYetSpeak := h.Quiet < s.ClosedAgo,", "hasSpoken, mayYetSpeak := false,",
+		"internal/conn/tie/verdict.go", "hasSpoken, mayYetSpeak := h.Quiet < s.ClosedAgo,", "hasSpoken, mayYetSpeak := false,",
 		simulation("program desk close-ties stop-job time", 2, "KILLED|UNPROTECTED"),
 	},
 	{
@@ -79,12 +79,12 @@ var mistakes = []mistake{
 	// The holder.
 	{
 		"silent-relay-is-empty", "a silent relay counts as having no containers",
-		"internal/holder/relay.go", "report.Running = []string{all}", "",
+		"internal/holding/holder/relay.go", "report.Running = []string{all}", "",
 		simulation("docker stop-relay kill-command", 3, "UNPROTECTED"),
 	},
 	{
 		"one-try-to-move", "a failed move to the decoy is not repeated",
-		"internal/holder/rest.go", "r.needsDecoy || r.moving", "r.needsDecoy",
+		"internal/holding/holder/rest.go", "r.needsDecoy || r.moving", "r.needsDecoy",
 		simulation("connect-tries agent sudo no-sockets kill-shepherd time", 5, "STUCK"),
 	},
 	{
@@ -104,27 +104,27 @@ var mistakes = []mistake{
 	},
 	{
 		"late-lease", "a program hears of the loss of its lease after its end",
-		"internal/holdtime/holdtime.go", "renewed + t.Lease - t.Lease/4", "renewed + t.Lease + t.Lease/4",
+		"internal/rules/holdtime/holdtime.go", "renewed + t.Lease - t.Lease/4", "renewed + t.Lease + t.Lease/4",
 		simulation("program lease cut", 1, "UNPROTECTED"),
 	},
 	{
 		"no-margin", "a job pauses only at the end of its failover time",
-		"internal/holder/deadline.go", "d.times.Deadline(termEnd - d.times.Term())", "termEnd",
+		"internal/holding/holder/deadline.go", "d.times.Deadline(termEnd - d.times.Term())", "termEnd",
 		simulation("failover cut", 1, "UNPROTECTED"),
 	},
 	{
 		"start-before-pin", "a job writes to its files before the cluster knows of the pin",
-		"internal/keep/writes.go", "err := l.ConfirmPin(asking)", "err := asking.Err()",
+		"internal/holding/keep/writes.go", "err := l.ConfirmPin(asking)", "err := asking.Err()",
 		simulation("failover files cut", 1, "LATE WRITE"),
 	},
 	{
 		"start-after-pin-timeout", "a job starts after its pin has timed out",
-		"internal/keep/writes.go", "case err == nil:", "case err == nil, errors.Is(err, context.DeadlineExceeded):",
+		"internal/holding/keep/writes.go", "case err == nil:", "case err == nil, errors.Is(err, context.DeadlineExceeded):",
 		simulation("failover files cut starting", 1, "LATE WRITE"),
 	},
 	{
 		"renewal-forgets-writes", "a renewal forgets the writes",
-		"internal/keep/job.go", "if terms.WritesPin() {", "if false {",
+		"internal/holding/keep/job.go", "if terms.WritesPin() {", "if false {",
 		simulation("failover files cut", 1, "LATE WRITE"),
 	},
 	{
@@ -134,119 +134,119 @@ var mistakes = []mistake{
 	},
 	{
 		"cancel-ends-flush", "a cancelled job gives up its flush",
-		"internal/holder/flushing.go", "s.leaving.at = cmp.Or(s.leaving.at, s.now+cancelledFlushTime)", "Flushed{}.apply(s)",
+		"internal/holding/holder/flushing.go", "s.leaving.at = cmp.Or(s.leaving.at, s.now+cancelledFlushTime)", "Flushed{}.apply(s)",
 		simulation("files hang-filer cancel time", 4, "LATE WRITE|writes are pending"),
 	},
 	{
 		"writes-not-bequeathed", "the shepherd is not told of the writes",
-		"internal/keep/driver.go", "d.job.setTerms(a.Terms)", "d.job.terms.set(a.Terms)",
+		"internal/holding/keep/driver.go", "d.job.setTerms(a.Terms)", "d.job.terms.set(a.Terms)",
 		simulation("failover writes agent trap kill-lockersh time", 1, "LATE WRITE"),
 	},
 	{
 		"pin-stays", "a job relies on a pin that it has taken back",
-		"internal/holder/deadline.go", "return !pinned", "return false",
+		"internal/holding/holder/deadline.go", "return !pinned", "return false",
 		simulation("failover debugger", 1, "UNPROTECTED"),
 	},
 	{
 		"one-try-for-anchor", "lockersh asks a restarting node only once for a new anchor",
-		"internal/holder/anchor.go", "s.anchor.takeAt = s.now + anchorInterval", "",
+		"internal/holding/holder/anchor.go", "s.anchor.takeAt = s.now + anchorInterval", "",
 		simulation("lock agent restart-node", 1, "UNPROTECTED"),
 	},
 	{
 		"no-late-anchor", "a job that has started while its node was away never takes an anchor",
-		"internal/holder/anchor.go", "case e.ForNow:", "case false:",
+		"internal/holding/holder/anchor.go", "case e.ForNow:", "case false:",
 		simulation("lock agent restart-node", 1, "UNPROTECTED"),
 	},
 	{
 		"anchor-unannounced", "a node frees the lock at once, although it has never had the job's anchor",
-		"internal/keep/call.go", "o.Anchors = true", "",
+		"internal/holding/keep/call.go", "o.Anchors = true", "",
 		simulation("lock agent trap no-sockets kill-shepherd restart-node starting", 15, "UNPROTECTED"),
 	},
 	{
 		"start-after-loss", "a command starts although its lock was broken during the steps before",
-		"internal/keep/call.go", "failure = LossBeforeStart(l)", "",
+		"internal/holding/keep/call.go", "failure = LossBeforeStart(l)", "",
 		simulation("files hang-filer break entry", 2, "UNPROTECTED"),
 	},
 	{
 		"short-release", "the shepherd gives up a release that nothing can replace",
-		"internal/holder/releasing.go", "patience = LongReleaseTime", "patience = ReleaseTime",
+		"internal/holding/holder/releasing.go", "patience = LongReleaseTime", "patience = ReleaseTime",
 		simulation("lock desk cut before-UNLOCK", 3, "STUCK"),
 	},
 	{
 		"trouble-is-end", "a container counts as ended if its engine hangs",
-		"internal/holder/draining.go", "if len(e.Running) == 0 {", `if len(e.Running) == 0 || e.Trouble != "" {`,
+		"internal/holding/holder/draining.go", "if len(e.Running) == 0 {", `if len(e.Running) == 0 || e.Trouble != "" {`,
 		simulation("docker hang-engine kill-command", 1, "UNPROTECTED"),
 	},
 	{
 		"loss-spares-containers", "a loss does not end a container that has outlasted its command",
-		"internal/holder/draining.go", "s.endContainers(s.terms.LostSignal)", "s.poll()",
+		"internal/holding/holder/draining.go", "s.endContainers(s.terms.LostSignal)", "s.poll()",
 		simulation("docker end-command break time", 1, "UNPROTECTED"),
 	},
 	{
 		"containers-given-up", "lockersh stops waiting for a container although its lock is not lost",
-		"internal/holder/draining.go", "case survive && !s.awaitsSurvivors():", "case waited > s.terms.Grace+KillTime/2:",
+		"internal/holding/holder/draining.go", "case survive && !s.awaitsSurvivors():", "case waited > s.terms.Grace+KillTime/2:",
 		simulation("docker end-command time", 1, "UNPROTECTED"),
 	},
 	{
 		"loss-spares-job", "a loss does not end the job",
-		"internal/holder/working.go", "true)\n\ts.do(EndJob{})", "true)",
+		"internal/holding/holder/working.go", "true)\n\ts.do(EndJob{})", "true)",
 		simulation("lock break", 1, "UNPROTECTED"),
 	},
 	{
 		"heir-without-anchor", "the shepherd takes no anchor after the end of lockersh",
-		"internal/holder/holder.go", "s.do(TakeAnchor{})", "",
+		"internal/holding/holder/holder.go", "s.do(TakeAnchor{})", "",
 		simulation("lock agent trap kill-lockersh", 1, "UNPROTECTED"),
 	},
 	{
 		"no-decoy", "the hold goes on naming a process that was killed",
-		"internal/holder/rest.go", "r.needsDecoy, r.interval = true, 0", "r.interval = 0",
+		"internal/holding/holder/rest.go", "r.needsDecoy, r.interval = true, 0", "r.interval = 0",
 		simulation("lock agent trap kill-shepherd", 1, "STUCK"),
 	},
 	{
 		"release-not-left", "lockersh does not leave a failed release to the shepherd",
-		"internal/holder/releasing.go", "outcome == Unconfirmed && shepherdMustRetry", "outcome == AlreadyLost && shepherdMustRetry",
+		"internal/holding/holder/releasing.go", "outcome == Unconfirmed && shepherdMustRetry", "outcome == AlreadyLost && shepherdMustRetry",
 		simulation("lock desk cut before-UNLOCK", 3, "STUCK"),
 	},
 	{
 		"pause-kills", "a late job with failover is killed, and not paused",
-		"internal/herd/pause.go", "wanted && s.late && !s.Pause", "wanted && s.late",
+		"internal/holding/herd/pause.go", "wanted && s.late && !s.Pause", "wanted && s.late",
 		simulation("failover servers-down", 1, "KILLED"),
 	},
 	{
 		"spared-without-pin", "a late job is spared without a confirmed pin",
-		"internal/herd/pause.go", "s.view.PinConfirmed() && ", "",
+		"internal/holding/herd/pause.go", "s.view.PinConfirmed() && ", "",
 		simulation("failover single debugger cut time", 13, "UNPROTECTED"),
 	},
 	{
 		"lost-job-is-over", "a job that has lost its lock is over with its command",
-		"internal/herd/herd.go", "h.doomed() || h.WaitAll", "h.WaitAll",
+		"internal/holding/herd/herd.go", "h.doomed() || h.WaitAll", "h.WaitAll",
 		simulation("lock trap break", 1, "UNPROTECTED"),
 	},
 	{
 		"grace-in-pause", "a paused job is continued to hear of its loss",
-		"internal/herd/end.go", "grace <= 0 || s.Held || s.late", "grace <= 0",
-		ownTest("./internal/herd", "TestScripts"),
+		"internal/holding/herd/end.go", "grace <= 0 || s.Held || s.late", "grace <= 0",
+		ownTest("./internal/holding/herd", "TestScripts"),
 	},
 
 	// The attempts of a job.
 	{
 		"start-before-deadline", "a command starts before it has a deadline",
-		"internal/keep/call.go", "granted(l.Grant().Since)", "",
+		"internal/holding/keep/call.go", "granted(l.Grant().Since)", "",
 		simulation("failover cut", 3, "UNPROTECTED"),
 	},
 	{
 		"finished-goes-on", "a job that has finished while it gave way asks again",
-		"internal/holder/again.go", " && !f.Runner.Finished", "",
+		"internal/holding/holder/again.go", " && !f.Runner.Finished", "",
 		simulation("checkpoint failover drain", 3, "RAN AGAIN"),
 	},
 	{
 		"success-not-left", "the success of a job with --once-retry is lost in an outage",
-		"internal/holder/terms.go", "!anchored || retries", "!anchored",
+		"internal/holding/holder/terms.go", "!anchored || retries", "!anchored",
 		simulation("once-retry agent servers-down restart-node before-UNLOCK", 1, "RAN AGAIN"),
 	},
 	{
 		"repeat-is-new", "a repeated request counts as the newest",
-		"internal/keep/call.go", "o.Continue(s.last)", "",
+		"internal/holding/keep/call.go", "o.Continue(s.last)", "",
 		simulation("newest no-tasks starting", 3, "RAN AGAIN|NOT RUN"),
 	},
 	{
@@ -256,12 +256,12 @@ var mistakes = []mistake{
 	},
 	{
 		"unused-grant-counts", "a grant that was given back counts as the run of --once",
-		"internal/keep/hold.go", "err = l.Undo(ctx)", "err = l.Unlock(ctx)",
+		"internal/holding/keep/hold.go", "err = l.Undo(ctx)", "err = l.Unlock(ctx)",
 		simulation("once no-tasks starting", 1, "NOT RUN"),
 	},
 	{
 		"no-gathering", "jobs return from a shortage of tasks in any order",
-		"internal/holder/again.go", "next.Gather = gatherTime", "",
+		"internal/holding/holder/again.go", "next.Gather = gatherTime", "",
 		simulation("lock desk no-tasks before-UNLOCK", 4, "OVERTAKEN"),
 	},
 

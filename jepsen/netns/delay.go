@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/testnet"
+	"github.com/lockerd/lockerd/internal/test/testnet"
 )
 
 // Delay delays every packet that the host sends or receives, until Heal. Each delay is a random

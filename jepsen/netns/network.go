@@ -6,7 +6,7 @@ import (
 	"os/exec"
 	"strings"
 
-	"github.com/lockerd/lockerd/internal/testnet"
+	"github.com/lockerd/lockerd/internal/test/testnet"
 )
 
 // This process has two addresses on the bridge. The workload's clients connect from the address

@@ -415,7 +415,7 @@ func drift() Ticket {
 	{
 		Name: "left-workers", About: "lockersh releases the lock of a killed command while its workers run",
 		Check:    "one job at a time",
-		Patches:  []Patch{{"internal/herd/herd.go", "	return !h.Working\n", "	return true\n"}},
+		Patches:  []Patch{{"internal/holding/herd/herd.go", "	return !h.Working\n", "	return true\n"}},
 		Lockersh: true, Workload: "jobs", Nodes: 3,
 	},
 	{
@@ -427,7 +427,7 @@ func drift() Ticket {
 	{
 		Name: "no-pause", About: "a job that has lost contact runs on",
 		Check:    "one job at a time",
-		Patches:  []Patch{{"internal/herd/pause.go", "(s.late || s.pause.outer > 0)", "s.pause.outer > 0"}},
+		Patches:  []Patch{{"internal/holding/herd/pause.go", "(s.late || s.pause.outer > 0)", "s.pause.outer > 0"}},
 		Lockersh: true, Workload: "failover", Nemesis: []string{"hostcut"}, Nodes: 3, Time: 20 * time.Second,
 	},
 	{

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 func TestApply(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/ctxtime"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/jepsen/db"
 	"github.com/lockerd/lockerd/jepsen/history"
 )

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/ctxtime"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/jepsen/check"
 	"github.com/lockerd/lockerd/jepsen/db"
 )

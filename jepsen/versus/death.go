@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/ctxtime"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
 // Death is a test that kills holders, and measures the time until a waiter's command begins.

@@ -6,7 +6,7 @@ import (
 	"math/rand/v2"
 	"sync"
 
-	"github.com/lockerd/lockerd/internal/testjob"
+	"github.com/lockerd/lockerd/internal/test/testjob"
 	"github.com/lockerd/lockerd/jepsen/gen"
 	"github.com/lockerd/lockerd/jepsen/history"
 )

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/ctxtime"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
 // The workload "once" gives each lock a schedule of firings. A firing is a round in which every

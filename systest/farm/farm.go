@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/testhost"
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/test/testhost"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
 // Options say what cluster to run. The zero value is one server.

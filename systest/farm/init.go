@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/lockerd/lockerd/internal/testhost"
+	"github.com/lockerd/lockerd/internal/test/testhost"
 )
 
 // initScript runs once, in the farm's directory. Its arguments are the path of lockerd, and those of

@@ -7,7 +7,7 @@ from support import Case, private
 from lockerd import Busy, Deadlock, Lock, Stale, all_of, any_of
 
 ROOT = pathlib.Path(os.environ.get("SOURCE") or pathlib.Path(__file__).parent / "..").resolve().parents[1]
-CASES = ROOT / "internal/request/testdata/cases.json"
+CASES = ROOT / "internal/rules/request/testdata/cases.json"
 
 
 class Amounts(Case):

@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/keys"
-	"github.com/lockerd/lockerd/internal/keys/keystest"
+	"github.com/lockerd/lockerd/internal/conn/keys"
+	"github.com/lockerd/lockerd/internal/conn/keys/keystest"
 )
 
 // table is a cluster that has only a lock table.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/account"
+	"github.com/lockerd/lockerd/internal/host/account"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/lockerd/lockerd/internal/account"
-	"github.com/lockerd/lockerd/internal/sockowner"
+	"github.com/lockerd/lockerd/internal/host/account"
+	"github.com/lockerd/lockerd/internal/host/sockowner"
 )
 
 // overflowUID is what the kernel reports for a user outside the node's user namespace.

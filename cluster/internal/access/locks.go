@@ -9,8 +9,8 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/account"
-	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/conn/keys"
+	"github.com/lockerd/lockerd/internal/host/account"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -7,7 +7,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/conn/keys"
 )
 
 // DialFunc connects to the peer port of another node.

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/conn/keys"
 )
 
 // Policy returns a short digest of Config.Break and the lock rules, by which nodes compare them. The

@@ -1,6 +1,6 @@
 package access
 
-import "github.com/lockerd/lockerd/internal/keys"
+import "github.com/lockerd/lockerd/internal/conn/keys"
 
 // HTTPIsPrivate reports whether MayRead can return an error.
 func (a *Control) HTTPIsPrivate() bool { return a.cfg.HTTPPrivate }

@@ -5,9 +5,9 @@ import (
 	"os"
 	"slices"
 
-	"github.com/lockerd/lockerd/internal/account"
-	"github.com/lockerd/lockerd/internal/keys"
-	"github.com/lockerd/lockerd/internal/sockowner"
+	"github.com/lockerd/lockerd/internal/conn/keys"
+	"github.com/lockerd/lockerd/internal/host/account"
+	"github.com/lockerd/lockerd/internal/host/sockowner"
 )
 
 // BehindProxy returns the sender of a request that c, a proxy, has passed on. If the proxy runs on

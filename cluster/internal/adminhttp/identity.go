@@ -12,7 +12,7 @@ import (
 	"sync"
 
 	"github.com/lockerd/lockerd/cluster/internal/access"
-	"github.com/lockerd/lockerd/internal/account"
+	"github.com/lockerd/lockerd/internal/host/account"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/health"
 	"github.com/lockerd/lockerd/cluster/internal/ledger"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/share"
+	"github.com/lockerd/lockerd/internal/rules/share"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -23,8 +23,8 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/backup"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/atomicfile"
-	"github.com/lockerd/lockerd/internal/ctxtime"
+	"github.com/lockerd/lockerd/internal/host/atomicfile"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
 const (

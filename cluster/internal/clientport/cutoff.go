@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/holdtime"
+	"github.com/lockerd/lockerd/internal/rules/holdtime"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/streams"
+	"github.com/lockerd/lockerd/internal/conn/streams"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/tie"
+	"github.com/lockerd/lockerd/internal/conn/tie"
 	"github.com/lockerd/lockerd/transport"
 )
 

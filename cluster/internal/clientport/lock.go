@@ -11,7 +11,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/sockstate"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/streams"
+	"github.com/lockerd/lockerd/internal/conn/streams"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/ident"
+	"github.com/lockerd/lockerd/internal/rules/ident"
 )
 
 func TestAClientLooksOnlyForHoldersOfItsOwnPids(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/pidwatch"
 	"github.com/lockerd/lockerd/cluster/internal/view"
-	"github.com/lockerd/lockerd/internal/streams"
+	"github.com/lockerd/lockerd/internal/conn/streams"
 	"github.com/lockerd/lockerd/transport"
 )
 

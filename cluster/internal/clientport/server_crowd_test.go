@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // clientRequests is what the clients send, in turn: nothing, half a request, and a LOCK that

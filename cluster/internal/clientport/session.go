@@ -15,7 +15,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/streams"
+	"github.com/lockerd/lockerd/internal/conn/streams"
 	"github.com/lockerd/lockerd/transport"
 )
 

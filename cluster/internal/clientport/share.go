@@ -4,7 +4,7 @@ import (
 	"cmp"
 
 	"github.com/lockerd/lockerd/cluster/internal/ledger"
-	"github.com/lockerd/lockerd/internal/share"
+	"github.com/lockerd/lockerd/internal/rules/share"
 	"github.com/lockerd/lockerd/transport"
 )
 

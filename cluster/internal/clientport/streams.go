@@ -3,7 +3,7 @@ package clientport
 import (
 	"time"
 
-	"github.com/lockerd/lockerd/internal/streams"
+	"github.com/lockerd/lockerd/internal/conn/streams"
 	"github.com/lockerd/lockerd/transport"
 )
 

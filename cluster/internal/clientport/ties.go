@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/tie"
+	"github.com/lockerd/lockerd/internal/conn/tie"
 	"github.com/lockerd/lockerd/transport"
 )
 

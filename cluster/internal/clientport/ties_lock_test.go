@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/internal/tie"
+	"github.com/lockerd/lockerd/internal/conn/tie"
 )
 
 // The ties may be lost before the leader has asked about them, so the grant itself must record them.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/internal/tie"
+	"github.com/lockerd/lockerd/internal/conn/tie"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/sitefailover"
+	"github.com/lockerd/lockerd/internal/settings/sitefailover"
 	"github.com/lockerd/lockerd/transport"
 )
 

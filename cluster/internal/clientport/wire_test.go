@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/internal/streams"
+	"github.com/lockerd/lockerd/internal/conn/streams"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/console/consoletest"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/conn/keys"
 )
 
 func (s site) run(a fsm.Acquire, took time.Duration, status uint8) {

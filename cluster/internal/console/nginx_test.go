@@ -21,8 +21,8 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
 	"github.com/lockerd/lockerd/cluster/internal/console/consoletest"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/internal/keys"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/conn/keys"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // startNginx runs nginx with one location, and returns the URL of /lockerd/. If we are root, the

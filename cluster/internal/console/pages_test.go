@@ -15,7 +15,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/console/consoletest"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/conn/keys"
 )
 
 type site struct {

@@ -17,7 +17,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/lockerd/lockerd/internal/atomicfile"
+	"github.com/lockerd/lockerd/internal/host/atomicfile"
 )
 
 const (

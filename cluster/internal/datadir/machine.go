@@ -6,7 +6,7 @@ import (
 	"os"
 	"slices"
 
-	"github.com/lockerd/lockerd/internal/ident"
+	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 

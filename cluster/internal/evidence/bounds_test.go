@@ -7,7 +7,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/tie"
+	"github.com/lockerd/lockerd/internal/conn/tie"
 )
 
 func TestOnlyTheNewestDeparturesAreKept(t *testing.T) {

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/holder"
-	"github.com/lockerd/lockerd/internal/holdtime"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/rules/holdtime"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // The search tries all orders of events for one holder with failover and two waiters. One waiter asks

@@ -6,7 +6,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/tie"
+	"github.com/lockerd/lockerd/internal/conn/tie"
 )
 
 // In each scene, a process on the host w1 holds the lock with fence 1, and another host waits for that lock.

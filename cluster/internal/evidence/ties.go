@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/tie"
+	"github.com/lockerd/lockerd/internal/conn/tie"
 )
 
 // A round asks about each new hold that counts as unwatched, about unwatchedPerRound older ones, and about

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/tie"
+	"github.com/lockerd/lockerd/internal/conn/tie"
 )
 
 // lostTiesScene has a holder that has stayed connected, so that no child is noted, until all its ties were lost.

@@ -15,8 +15,8 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/testenv"
-	"github.com/lockerd/lockerd/internal/testwait"
+	"github.com/lockerd/lockerd/internal/test/testenv"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
 func TestOnlyUnansweredReportsAreSpread(t *testing.T) {

@@ -14,9 +14,9 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/conn/keys"
 	"github.com/lockerd/lockerd/internal/product"
-	"github.com/lockerd/lockerd/internal/share"
+	"github.com/lockerd/lockerd/internal/rules/share"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -5,7 +5,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -6,8 +6,8 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/explain"
-	"github.com/lockerd/lockerd/internal/share"
+	"github.com/lockerd/lockerd/internal/rules/share"
+	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
 const (

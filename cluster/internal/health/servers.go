@@ -8,8 +8,8 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/votes"
-	"github.com/lockerd/lockerd/internal/explain"
-	"github.com/lockerd/lockerd/internal/replacing"
+	"github.com/lockerd/lockerd/internal/settings/explain"
+	"github.com/lockerd/lockerd/internal/settings/replacing"
 )
 
 // oneByOne ends every advice that needs a restart of servers.

@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/internal/explain"
-	"github.com/lockerd/lockerd/internal/share"
+	"github.com/lockerd/lockerd/internal/rules/share"
+	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
 

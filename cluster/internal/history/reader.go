@@ -9,7 +9,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
 // sourceWait is how long a query waits for a page from one server's disk. Then it asks the next server.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/ident"
-	"github.com/lockerd/lockerd/internal/request"
+	"github.com/lockerd/lockerd/internal/rules/ident"
+	"github.com/lockerd/lockerd/internal/rules/request"
 )
 
 // Position is the place of a record in the log.

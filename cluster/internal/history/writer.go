@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/atomicfile"
+	"github.com/lockerd/lockerd/internal/host/atomicfile"
 )
 
 const (

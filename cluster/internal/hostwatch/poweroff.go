@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/evidence"
-	"github.com/lockerd/lockerd/internal/ctxtime"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
 // offPatience is how long a host may take to count as silent after it was switched off.

@@ -5,7 +5,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/evidence"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/tie"
+	"github.com/lockerd/lockerd/internal/conn/tie"
 )
 
 func TestTiesShowWhatKeepsAHold(t *testing.T) {

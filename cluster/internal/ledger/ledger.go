@@ -5,7 +5,7 @@ import (
 	"errors"
 	"sync"
 
-	"github.com/lockerd/lockerd/internal/share"
+	"github.com/lockerd/lockerd/internal/rules/share"
 )
 
 // A Ledger counts the entries of one table by user. It is safe for concurrent use. A nil Ledger has no bound.

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/ctxtime"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 

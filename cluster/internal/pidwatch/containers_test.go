@@ -9,7 +9,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/birth"
+	"github.com/lockerd/lockerd/internal/rules/birth"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
 )

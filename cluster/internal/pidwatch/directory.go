@@ -7,8 +7,8 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/birth"
-	"github.com/lockerd/lockerd/internal/ident"
+	"github.com/lockerd/lockerd/internal/rules/birth"
+	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/transport"
 )
 

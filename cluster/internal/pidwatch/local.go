@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
-	"github.com/lockerd/lockerd/internal/birth"
-	"github.com/lockerd/lockerd/internal/continued"
-	"github.com/lockerd/lockerd/internal/ident"
+	"github.com/lockerd/lockerd/internal/host/continued"
+	"github.com/lockerd/lockerd/internal/rules/birth"
+	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
 )

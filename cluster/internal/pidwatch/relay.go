@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/ledger"
-	"github.com/lockerd/lockerd/internal/birth"
+	"github.com/lockerd/lockerd/internal/rules/birth"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/ident"
+	"github.com/lockerd/lockerd/internal/rules/ident"
 )
 
 // scan reads the whole table when the leader's term begins. It does so again after nodes have

@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft-wal/types"
 
-	"github.com/lockerd/lockerd/internal/atomicfile"
+	"github.com/lockerd/lockerd/internal/host/atomicfile"
 )
 
 // openLog opens the log: in raft.db if o.Bolt is set, and otherwise in the segment files of raft-wal.

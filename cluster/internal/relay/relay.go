@@ -19,7 +19,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/ledger"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/share"
+	"github.com/lockerd/lockerd/internal/rules/share"
 )
 
 const (

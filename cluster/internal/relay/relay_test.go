@@ -8,7 +8,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/feed"
 	"github.com/lockerd/lockerd/cluster/internal/ledger"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/share"
+	"github.com/lockerd/lockerd/internal/rules/share"
 )
 
 func TestStreamEndsRatherThanSkipAnEvent(t *testing.T) {

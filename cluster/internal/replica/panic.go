@@ -7,7 +7,7 @@ import (
 	"runtime/debug"
 
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/ident"
+	"github.com/lockerd/lockerd/internal/rules/ident"
 )
 
 // Panic is the error for a log entry that has made the table panic.

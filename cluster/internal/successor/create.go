@@ -29,7 +29,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 	"github.com/lockerd/lockerd/cluster/internal/replica"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/atomicfile"
+	"github.com/lockerd/lockerd/internal/host/atomicfile"
 )
 
 // Create replaces the data of a directory with a new cluster, if the directory is marked with a

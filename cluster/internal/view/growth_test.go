@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // The steps of a piece of work may grow by these factors when the queues get ten times as long.

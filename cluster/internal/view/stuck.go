@@ -3,7 +3,7 @@ package view
 import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/explain"
+	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
 // Stuck returns the unsure and stranded holds that only a person can end, sorted by fence. The status, the list of

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 const searchAfter = 10 * time.Second

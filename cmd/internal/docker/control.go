@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cmd/internal/holdref"
-	"github.com/lockerd/lockerd/internal/tie"
+	"github.com/lockerd/lockerd/internal/conn/tie"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/account"
+	"github.com/lockerd/lockerd/internal/host/account"
 )
 
 const (

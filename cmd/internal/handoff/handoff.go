@@ -14,7 +14,7 @@ import (
 	"sync"
 
 	"github.com/lockerd/lockerd/cmd/internal/docker"
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 // Kind says where a [Client] sends its work.

@@ -3,9 +3,9 @@ package holdref
 
 import (
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/internal/clientconfig"
-	"github.com/lockerd/lockerd/internal/keys"
-	"github.com/lockerd/lockerd/internal/local"
+	"github.com/lockerd/lockerd/internal/conn/keys"
+	"github.com/lockerd/lockerd/internal/settings/clientconfig"
+	"github.com/lockerd/lockerd/internal/settings/local"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -4,8 +4,8 @@ import (
 	"context"
 	"os"
 
-	"github.com/lockerd/lockerd/internal/apart"
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/apart"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 // Clock checks that a continued job of this user keeps its monotonic clock.

@@ -12,8 +12,8 @@ import (
 	"strings"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
-	"github.com/lockerd/lockerd/internal/criugrant"
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/criugrant"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 	"golang.org/x/sys/unix"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"testing/fstest"
 
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 func TestCgroupsAreLimitedUntilOneCanBeFrozen(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/kernel"
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/kernel"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 // Tree checks that lockersh can find all processes of this user's jobs.

@@ -6,7 +6,7 @@ import (
 	"os"
 	"os/exec"
 
-	"github.com/lockerd/lockerd/internal/netfs"
+	"github.com/lockerd/lockerd/internal/host/netfs"
 )
 
 // Programs checks that an upgrade cannot take the program file away from a running lockersh. A local

@@ -12,10 +12,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/netfs"
-	"github.com/lockerd/lockerd/internal/procfs"
-	"github.com/lockerd/lockerd/internal/reexec"
-	"github.com/lockerd/lockerd/internal/threads"
+	"github.com/lockerd/lockerd/internal/host/netfs"
+	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/host/reexec"
+	"github.com/lockerd/lockerd/internal/host/threads"
 )
 
 const (

@@ -8,8 +8,8 @@ import (
 	"os"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
-	"github.com/lockerd/lockerd/internal/batch"
-	"github.com/lockerd/lockerd/internal/netfs"
+	"github.com/lockerd/lockerd/internal/holding/batch"
+	"github.com/lockerd/lockerd/internal/host/netfs"
 )
 
 // check tests whether checkpoints can be saved and restored here. It runs before lockersh waits for

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
-	"github.com/lockerd/lockerd/internal/warning"
+	"github.com/lockerd/lockerd/internal/rules/warning"
 )
 
 // maxNamedFiles is how many files a message names.

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
-	"github.com/lockerd/lockerd/internal/atomicfile"
-	"github.com/lockerd/lockerd/internal/batch"
-	"github.com/lockerd/lockerd/internal/netfs"
+	"github.com/lockerd/lockerd/internal/holding/batch"
+	"github.com/lockerd/lockerd/internal/host/atomicfile"
+	"github.com/lockerd/lockerd/internal/host/netfs"
 	"github.com/lockerd/lockerd/job"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
-	"github.com/lockerd/lockerd/internal/atomicfile"
+	"github.com/lockerd/lockerd/internal/host/atomicfile"
 )
 
 // A mark is an empty file that says that the job has run under a hold. Its number is one of these.

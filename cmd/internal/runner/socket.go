@@ -16,7 +16,7 @@ import (
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/freezer/checkpoint/fencefile"
 	"github.com/lockerd/lockerd/freezer/checkpoint/self"
-	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/holding/batch"
 )
 
 // commandRequest is the command's own request for a checkpoint. There is one at a time.

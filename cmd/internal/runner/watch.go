@@ -13,7 +13,7 @@ import (
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/freezer/checkpoint/fencefile"
 	"github.com/lockerd/lockerd/freezer/checkpoint/self"
-	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/holding/batch"
 )
 
 // state says what the runner does while its command runs. Three "checkpoint signals" make it save

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
-	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/holding/batch"
 )
 
 // If SIGTERM comes to lockersh twice during a regular checkpoint, the command gets SIGTERM. No

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/conn/keys"
 )
 
 func TestDNSNameReplacesTheNamesOfTheServers(t *testing.T) {

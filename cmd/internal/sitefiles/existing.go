@@ -5,7 +5,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/lockerd/lockerd/internal/tomlfile"
+	"github.com/lockerd/lockerd/internal/settings/tomlfile"
 )
 
 const maxConfig = 1 << 20 // bytes of a lockerd.toml that are read

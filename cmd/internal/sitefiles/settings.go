@@ -8,7 +8,7 @@ import (
 	"unicode"
 
 	"github.com/lockerd/lockerd/getopt"
-	"github.com/lockerd/lockerd/internal/sitefailover"
+	"github.com/lockerd/lockerd/internal/settings/sitefailover"
 )
 
 // DefaultFailover outlasts the reboot of a server or a switch, so that these pause no job.

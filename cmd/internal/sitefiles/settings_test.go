@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/internal/keys"
-	"github.com/lockerd/lockerd/internal/timespan"
+	"github.com/lockerd/lockerd/internal/conn/keys"
+	"github.com/lockerd/lockerd/internal/settings/timespan"
 )
 
 func TestSettingsAsPeopleTypeThem(t *testing.T) {

@@ -18,10 +18,10 @@ import (
 	"text/template"
 
 	"github.com/lockerd/lockerd/getopt"
-	"github.com/lockerd/lockerd/internal/atomicfile"
-	"github.com/lockerd/lockerd/internal/clientconfig"
-	"github.com/lockerd/lockerd/internal/keys"
-	"github.com/lockerd/lockerd/internal/replacing"
+	"github.com/lockerd/lockerd/internal/conn/keys"
+	"github.com/lockerd/lockerd/internal/host/atomicfile"
+	"github.com/lockerd/lockerd/internal/settings/clientconfig"
+	"github.com/lockerd/lockerd/internal/settings/replacing"
 )
 
 //go:embed templates

@@ -13,8 +13,8 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
-	"github.com/lockerd/lockerd/internal/batch"
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/holding/batch"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 // fakeLocks is a lock table. It records the calls of the executor.

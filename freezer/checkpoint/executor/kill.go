@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
-	"github.com/lockerd/lockerd/internal/pidfd"
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/pidfd"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 // stopTimeout is how long killJob waits for a job's processes to stop. After that, it kills the

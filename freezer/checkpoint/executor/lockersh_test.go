@@ -11,8 +11,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/lockerd/lockerd/internal/batch"
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/holding/batch"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/job"
 )
 

@@ -17,7 +17,7 @@ import (
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/freezer/checkpoint/fencefile"
-	"github.com/lockerd/lockerd/internal/batch"
+	"github.com/lockerd/lockerd/internal/holding/batch"
 )
 
 // parentName is argv[0] of the parent: the helper process that restarts a job, and waits for its end.

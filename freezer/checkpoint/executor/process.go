@@ -10,8 +10,8 @@ import (
 	"syscall"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
-	"github.com/lockerd/lockerd/internal/batch"
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/holding/batch"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 

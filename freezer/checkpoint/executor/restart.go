@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
-	"github.com/lockerd/lockerd/internal/shellword"
+	"github.com/lockerd/lockerd/internal/rules/shellword"
 )
 
 // prepareRestart checks a restart, and returns the function that carries it out.

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
-	"github.com/lockerd/lockerd/internal/batch"
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/holding/batch"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 // prepareCheckpoint checks a checkpoint, and returns the function that carries it out.

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint/fencefile"
-	"github.com/lockerd/lockerd/internal/batch"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/holding/batch"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 func TestJobWithASlotsFileIsLeftToItsLockersh(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
-	"github.com/lockerd/lockerd/internal/jsonname"
+	"github.com/lockerd/lockerd/internal/rules/jsonname"
 )
 
 // MarshalJSON encodes names and paths with package jsonname, because they need not be UTF-8.

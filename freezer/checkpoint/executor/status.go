@@ -6,7 +6,7 @@ import (
 	"os"
 	"syscall"
 
-	"github.com/lockerd/lockerd/internal/atomicfile"
+	"github.com/lockerd/lockerd/internal/host/atomicfile"
 )
 
 // statusSuffix is the suffix of the file that gets a restarted job's exit status.

@@ -28,7 +28,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/atomicfile"
+	"github.com/lockerd/lockerd/internal/host/atomicfile"
 )
 
 const (

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Takes the lock $LOCK, and works in its own process like a worker of internal/testjob.
+"""Takes the lock $LOCK, and works in its own process like a worker of internal/test/testjob.
 
 After a loss, it needs ten more steps to save its work.
 """

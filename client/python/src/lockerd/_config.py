@@ -118,7 +118,7 @@ class _Cluster(NamedTuple):
 
 
 def _find_cluster(option: str | Sequence[str] | None) -> _Cluster:
-    """Applies the files, the environment and the option servers, by the rules of internal/clientconfig."""
+    """Applies the files, the environment and the option servers, by the rules of internal/settings/clientconfig."""
     hosts, source = ["localhost"], "IPCLOCKER_HOST"
     credentials: dict[str, str] = {}
     credentials_source = ""

@@ -150,7 +150,7 @@ def _in_container() -> bool:
 
 
 def _is_born_here(birth: str) -> bool:
-    """Reports whether a birth is that of a process in our pid namespace: see internal/birth."""
+    """Reports whether a birth is that of a process in our pid namespace: see internal/rules/birth."""
     import hashlib  # it is slow to load, and rarely needed
 
     boot, namespace = _boot()

@@ -86,7 +86,7 @@ class _Terms(NamedTuple):
     job: str = ""
 
     def check(self, choice: Choice) -> None:
-        """Applies the rules of internal/request that concern several options."""
+        """Applies the rules of internal/rules/request that concern several options."""
         taken = self.take * self.names(choice, pooled=True) + sum(amount.take for amount in self.amounts)
         if taken > _MAX_TAKE:
             raise ValueError(f"{taken} slots are too many: a request can take at most {_MAX_TAKE} slots")

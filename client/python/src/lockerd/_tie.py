@@ -1,6 +1,6 @@
 """The evidence that a program on a host without a node has ended: see "The end of a program" in docs/reference/protocol.md.
 
-This is the counterpart of the Go package internal/tie, whose comment has the invariants.
+This is the counterpart of the Go package internal/conn/tie, whose comment has the invariants.
 """
 
 from __future__ import annotations

@@ -29,7 +29,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/console"
 	"github.com/lockerd/lockerd/cluster/internal/console/consoletest"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/keys"
+	"github.com/lockerd/lockerd/internal/conn/keys"
 )
 
 var pictures = flag.String("pictures", "", "write the pictures for the docs into this `directory`")

@@ -18,8 +18,8 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/feed"
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/keys"
-	"github.com/lockerd/lockerd/internal/keys/keystest"
+	"github.com/lockerd/lockerd/internal/conn/keys"
+	"github.com/lockerd/lockerd/internal/conn/keys/keystest"
 )
 
 var errNoLeader = errors.New("no leader")

@@ -19,8 +19,8 @@ import (
 
 	"github.com/lockerd/lockerd/cluster"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/loadgen"
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/test/loadgen"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/holder"
-	"github.com/lockerd/lockerd/internal/holdtime"
-	"github.com/lockerd/lockerd/internal/loadgen"
-	"github.com/lockerd/lockerd/internal/warning"
+	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/rules/holdtime"
+	"github.com/lockerd/lockerd/internal/rules/warning"
+	"github.com/lockerd/lockerd/internal/test/loadgen"
 )
 
 const (

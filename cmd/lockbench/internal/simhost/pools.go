@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/loadgen"
+	"github.com/lockerd/lockerd/internal/test/loadgen"
 )
 
 const (

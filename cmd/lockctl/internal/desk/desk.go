@@ -27,7 +27,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/internal/sockowner"
+	"github.com/lockerd/lockerd/internal/host/sockowner"
 )
 
 // New returns a server for a loopback port, and the path at which it serves the console to these users.

@@ -3,7 +3,7 @@ package options
 import (
 	"github.com/spf13/pflag"
 
-	"github.com/lockerd/lockerd/internal/conflicts"
+	"github.com/lockerd/lockerd/internal/rules/conflicts"
 )
 
 // checkConflicts looks only at the options that differ from their defaults. So --no-exec and --lease 0 do not count.

@@ -8,9 +8,9 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/getopt"
-	"github.com/lockerd/lockerd/internal/clientconfig"
-	"github.com/lockerd/lockerd/internal/local"
-	"github.com/lockerd/lockerd/internal/suggest"
+	"github.com/lockerd/lockerd/internal/settings/clientconfig"
+	"github.com/lockerd/lockerd/internal/settings/local"
+	"github.com/lockerd/lockerd/internal/settings/suggest"
 )
 
 // defaultRule describes an option that can have a default in client.toml.

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/clientconfig"
+	"github.com/lockerd/lockerd/internal/settings/clientconfig"
 )
 
 func TestDefaultFailoverAppliesWhereItCan(t *testing.T) {

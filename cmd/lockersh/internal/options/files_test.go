@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lockerd/lockerd/internal/clientconfig"
+	"github.com/lockerd/lockerd/internal/settings/clientconfig"
 )
 
 func TestOnlyAChoiceAcceptsLateWrites(t *testing.T) {

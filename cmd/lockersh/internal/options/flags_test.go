@@ -13,7 +13,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/getopttest"
 	"github.com/lockerd/lockerd/getopt"
-	"github.com/lockerd/lockerd/internal/testenv"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 func TestOptionsCanBeAbbreviated(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lockerd/lockerd/getopt"
-	"github.com/lockerd/lockerd/internal/suggest"
+	"github.com/lockerd/lockerd/internal/settings/suggest"
 )
 
 // advise adds advice to an error of getopt. The users of etcdctl lock expect --ttl.

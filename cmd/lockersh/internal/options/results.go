@@ -7,7 +7,7 @@ import (
 	"unicode"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/internal/holder"
+	"github.com/lockerd/lockerd/internal/holding/holder"
 )
 
 // Describe adds the words of the work to a request. literal says that no shell reads them.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/lockerd/lockerd/internal/local"
+	"github.com/lockerd/lockerd/internal/settings/local"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
 )

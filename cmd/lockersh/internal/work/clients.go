@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cmd/internal/handoff"
-	"github.com/lockerd/lockerd/internal/ctxtime"
-	"github.com/lockerd/lockerd/internal/netfs"
-	"github.com/lockerd/lockerd/internal/procfs"
+	"github.com/lockerd/lockerd/internal/host/netfs"
+	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
 // A signal that cuts a job short may kill its ssh before the driver can look. So an errand looks from time

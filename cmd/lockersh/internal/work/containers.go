@@ -13,10 +13,10 @@ import (
 	"github.com/lockerd/lockerd/cmd/internal/docker"
 	"github.com/lockerd/lockerd/cmd/internal/handoff"
 	"github.com/lockerd/lockerd/cmd/internal/holdref"
-	"github.com/lockerd/lockerd/internal/holder"
-	"github.com/lockerd/lockerd/internal/keep"
+	"github.com/lockerd/lockerd/internal/conn/tie"
+	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/keep"
 	"github.com/lockerd/lockerd/internal/product"
-	"github.com/lockerd/lockerd/internal/tie"
 	"github.com/lockerd/lockerd/job"
 )
 

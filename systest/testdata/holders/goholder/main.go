@@ -1,4 +1,4 @@
-// Goholder takes the lock $LOCK, and works in its own process like a worker of internal/testjob. After
+// Goholder takes the lock $LOCK, and works in its own process like a worker of internal/test/testjob. After
 // a loss, it needs ten more steps to save its work.
 package main
 

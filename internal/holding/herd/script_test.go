@@ -1,0 +1,225 @@
+package herd_test
+
+import (
+	"cmp"
+	"fmt"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/datadriven"
+	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/holding/herd/herdtest"
+)
+
+// TestScripts runs testdata/*.txt on the simulated host. Each case starts a job, whose command has the
+// pid 2. Its grace is 2 s, and its signal for a loss is HUP.
+//
+//	job [leave|end|kill] [waitall] [anyend] [lease] [nograce] [TRAIT]...
+//
+// The input has one event on each line. Each new process gets the next pid.
+//
+//	fork PARENT [setsid] [TRAIT]...   a parent of 1 makes an orphan
+//	setsid PID, return PID            the latter ends the system call of a busy process
+//	continue PID                      its tracer lets it run
+//	exit PID [CODE], kill PID SIGNAL  the signal comes from outside
+//	cancel SIGNAL, pass SIGNAL, lose  orders of the wrapper
+//	late, renew                       the deadline passes, or is extended
+//	pin, unpin                        the cluster has confirmed a pin, or is about to learn of its end
+//	outer begins|ends|killed
+//	killed wrapper|shepherd [reaping] the shepherd has reaped the command, and not said so
+//	reuse PID                         the next process gets this pid
+//	wait TIME, sleep TIME             during a sleep, the herd does not run
+//	looks                             how often the herd has read the tree or a state since the last "looks"
+//
+// After a line that ends with "unnoticed", the herd gets no event. The traits are untraceable, hidden,
+// barred, traced, watched, stubborn, shepherd, conmon, attached, removes, idle, stoppable, busy and forks: see herdtest.Process. The output has the
+// events that cause actions or change the progress.
+func TestScripts(t *testing.T) {
+	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
+		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
+			var actions []string
+			h := newHost(termsOf(d.HasArg), traitsOf(d.HasArg), func(a herd.Action) { actions = append(actions, herdtest.Describe(a)) })
+			var out strings.Builder
+			for line := range strings.Lines(d.Input) {
+				before, words := h.progress(), strings.Fields(line)
+				h.play(t, words)
+				result := summarize(actions)
+				if words[0] == "looks" {
+					result, h.Looks = fmt.Sprint(" ", h.Looks), 0
+				}
+				if after := h.progress(); after != before {
+					result += " " + after
+				}
+				if result != "" {
+					fmt.Fprintf(&out, "%s:%s\n", strings.TrimSpace(line), result)
+				}
+				actions = nil
+			}
+			return out.String()
+		})
+	})
+}
+
+// host plays the lines of a script.
+type host struct{ *herdtest.Host }
+
+func newHost(terms herd.Terms, first herdtest.Process, acted func(herd.Action)) host {
+	return host{herdtest.New(terms, first, acted)}
+}
+
+func termsOf(has func(string) bool) herd.Terms {
+	terms := herd.Terms{LostSignal: syscall.SIGHUP, Grace: 2 * time.Second, Rest: herd.AwaitRest, WaitAll: has("waitall"), AnyEnd: has("anyend"), Pause: !has("lease")}
+	for name, rest := range map[string]herd.Rest{"leave": herd.LeaveRest, "end": herd.EndRest, "kill": herd.KillRest} {
+		if has(name) {
+			terms.Rest = rest
+		}
+	}
+	if has("nograce") {
+		terms.Grace = 0
+	}
+	return terms
+}
+
+func traitsOf(has func(string) bool) herdtest.Process {
+	return herdtest.Process{
+		Process:     herd.Process{Hidden: has("hidden"), Barred: has("barred"), Traced: has("traced")},
+		Untraceable: has("untraceable"), Stubborn: has("stubborn"), Shepherd: has("shepherd"), Busy: has("busy"), ForksOnStop: has("forks"),
+		Conmon: has("conmon"), Attached: has("attached"), Removes: has("removes"), Idle: has("idle"), Observed: has("watched"),
+		Stoppable: has("stoppable"),
+	}
+}
+
+// play carries out one line of a script.
+func (h host) play(t *testing.T, words []string) {
+	has := func(word string) bool { return slices.Contains(words[1:], word) }
+	words = append(slices.Clone(words), "", "")
+	pid, _ := strconv.Atoi(words[1])
+	code, _ := strconv.Atoi(words[2])
+	span, _ := time.ParseDuration(words[1])
+	sig := cmp.Or(unix.SignalNum("SIG"+words[1]), unix.SignalNum("SIG"+words[2]))
+	var event herd.Event
+	switch p := h.Find(pid); words[0] {
+	case "fork":
+		h.Fork(pid, traitsOf(has), has("setsid"))
+	case "setsid":
+		p.Session = pid
+	case "return":
+		p.Busy = false
+	case "exit":
+		h.Exit(p, syscall.WaitStatus(code<<8))
+	case "kill":
+		h.Signal(p, sig)
+		if sig == syscall.SIGCONT && p.Parent == herdtest.Reaper {
+			event = herd.Continued{}
+		}
+	case "cancel":
+		event = herd.Order{Cancel: sig, Signal: sig}
+	case "pass":
+		event = herd.Order{Signal: sig}
+	case "lose":
+		event = herd.Order{Lose: true}
+	case "late":
+		h.IsLate, event = true, herd.Tick{}
+	case "renew":
+		h.IsLate, span = false, herd.CheckInterval
+	case "pin", "unpin":
+		h.Confirmed, event = words[0] == "pin", herd.Tick{}
+	case "continue":
+		p.Seized = false
+	case "outer":
+		event = herd.OuterPause{Begins: has("begins"), Killed: has("killed")}
+	case "reuse":
+		h.LastPID = pid - 1
+	case "killed":
+		if has("reaping") {
+			h.Zombies, h.Herd.Ended = nil, true
+		}
+		if has("shepherd") {
+			h.KillShepherd()
+		} else {
+			event = herd.Survived{}
+		}
+	case "sleep":
+		h.Advance(h.Clock + span)
+		span = 0
+	case "wait", "looks":
+	default:
+		t.Fatalf("unknown event %q", words[0])
+	}
+	if has("unnoticed") {
+		return
+	}
+	if event != nil {
+		h.Step(event)
+	}
+	h.Wait(span)
+}
+
+func (h host) progress() string {
+	var words []string
+	for _, name := range []string{"Ended", "Lost", "Expired", "Aborted", "Stuck", "Paused", "Releasing"} {
+		if reflect.ValueOf(h.Herd.Progress).FieldByName(name).Bool() {
+			words = append(words, strings.ToLower(name))
+		}
+	}
+	for _, session := range h.Herd.Daemons {
+		words = append(words, fmt.Sprint("daemon=", session))
+	}
+	if slices.ContainsFunc(h.All, (*herdtest.Process).Pins) {
+		words = append(words, "pinned")
+	}
+	if h.Herd.Over() {
+		words = append(words, "over")
+	}
+	return fmt.Sprint(words)
+}
+
+// summarize lists each action once, at its first place, with its count.
+func summarize(actions []string) (text string) {
+	counts := make(map[string]int)
+	for _, a := range actions {
+		counts[a]++
+	}
+	for _, a := range actions {
+		if counts[a] > 1 {
+			text += fmt.Sprintf(" %s (%d times),", a, counts[a])
+		} else if counts[a] == 1 {
+			text += " " + a + ","
+		}
+		delete(counts, a)
+	}
+	return strings.TrimSuffix(text, ",")
+}
+
+func TestCensusIsBounded(t *testing.T) {
+	h := newHost(herd.Terms{Rest: herd.AwaitRest}, herdtest.Process{}, func(herd.Action) {})
+	for range herd.MaxDaemons + 1 {
+		h.Fork(herdtest.Reaper, herdtest.Process{}, true)
+	}
+	h.Wait(herd.CensusInterval + herd.DaemonAge)
+	if got := len(h.Herd.Daemons); got != herd.MaxDaemons {
+		t.Errorf("got %d daemons, want %d", got, herd.MaxDaemons)
+	}
+}
+
+func TestOnlyLooseMembersSlowTheChecks(t *testing.T) {
+	const members = 300
+	for untraceable, want := range map[bool]time.Duration{false: herd.CheckInterval, true: members * herd.TimePerLoose} {
+		h := newHost(herd.Terms{Pause: true}, herdtest.Process{}, func(herd.Action) {})
+		for range members {
+			h.Fork(herdtest.Command, herdtest.Process{Untraceable: untraceable}, false)
+		}
+		h.play(t, []string{"late"})
+		h.Wait(herd.CheckInterval)
+		if got := h.Herd.Next() - h.Clock; got != want {
+			t.Errorf("untraceable %v: the next check is in %v, want %v", untraceable, got, want)
+		}
+	}
+}

@@ -1,0 +1,178 @@
+package herd_test
+
+import (
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/holding/herd/herdtest"
+)
+
+var seeds = flag.Uint64("seeds", 3000, "the number of random jobs")
+
+// simulation plays random lines of a script, and checks the invariants of the package comment. It
+// judges by the processes of the host and by what was asked, not by the herd's own notes.
+type simulation struct {
+	host
+	t      *testing.T
+	random *rand.Rand
+	script []string
+
+	outer         bool
+	cutShort      bool
+	mayKill       bool          // a user or the cluster has asked for an end
+	deadBy        time.Duration // when all processes must have ended; 0 for never
+	stoppedByUser map[int]bool
+	wasHidden     map[int]bool // such a process appears when its parent ends, and runs until the next look
+}
+
+// A failure prints a script for testdata.
+func TestRandomJobsKeepTheInvariants(t *testing.T) {
+	for seed := range *seeds {
+		s := &simulation{t: t, random: rand.New(rand.NewPCG(seed, 0)), stoppedByUser: make(map[int]bool), wasHidden: make(map[int]bool)}
+		first := "job " + s.oneOf("", "", "leave", "end", "kill") + s.some("waitall", "anyend", "lease", "nograce", "untraceable", "stubborn")
+		has := func(word string) bool { return slices.Contains(strings.Fields(first), word) }
+		s.script = []string{fmt.Sprint("# seed ", seed), first}
+		s.host = newHost(termsOf(has), traitsOf(has), s.checkAction)
+		for len(s.script) < 80 && !s.Herd.Over() {
+			spared := s.IsLate && s.maySpare()
+			s.run(s.choose())
+			if spared { // the lock stays, so the herd may take its time to notice that the watcher has left
+				s.run(fmt.Sprint("wait ", herd.SparedInterval))
+			}
+			s.run("wait 200ms")
+			s.checkProcesses()
+		}
+	}
+}
+
+func (s *simulation) oneOf(words ...string) string { return words[s.random.IntN(len(words))] }
+
+func (s *simulation) some(words ...string) (text string) {
+	for _, word := range words {
+		if s.random.IntN(7) == 0 {
+			text += " " + word
+		}
+	}
+	return text
+}
+
+func (s *simulation) run(line string) {
+	s.script = append(s.script, line)
+	s.play(s.t, strings.Fields(line))
+}
+
+func (s *simulation) require(ok bool, format string, args ...any) {
+	if !ok {
+		s.t.Fatalf("%s, after\n%s", fmt.Sprintf(format, args...), strings.Join(s.script, "\n"))
+	}
+}
+
+func (s *simulation) mustPause() bool { return s.IsLate && !s.maySpare() || s.outer }
+
+// maySpare reports whether the lock stays, and a pause that has not begun would harm the job.
+func (s *simulation) maySpare() bool {
+	return s.Confirmed && s.Herd.Pause && !s.Herd.Held && slices.ContainsFunc(s.Tree(), herd.Process.Watched)
+}
+
+func (s *simulation) endWithin(d time.Duration) {
+	s.mayKill = true
+	if s.deadBy == 0 || s.Clock+d < s.deadBy {
+		s.deadBy = s.Clock + d
+	}
+}
+
+// choose returns the next line, and notes what that line demands.
+func (s *simulation) choose() string {
+	s.require(len(s.All) > 0, "no process is left, and the job is not over")
+	p := s.All[s.random.IntN(len(s.All))]
+	switch n := s.random.IntN(100); {
+	case n < 35 && p.Runs() && !s.mustPause() && len(s.All) < 12 && !s.Herd.Stuck:
+		return fmt.Sprint("fork ", s.oneOf("1", fmt.Sprint(p.PID), fmt.Sprint(p.PID)), s.oneOf("", " setsid"), s.oneOf("", " untraceable"),
+			s.some("stubborn", "forks", s.oneOf("hidden", "barred", "watched")))
+	case n < 35:
+	case n < 42 && p.Runs() && !s.mustPause():
+		return fmt.Sprint("exit ", p.PID)
+	case n < 46 && p.Runs() && !p.Hidden:
+		s.stoppedByUser[p.PID] = true
+		return fmt.Sprint("kill ", p.PID, " STOP")
+	case n < 52:
+		delete(s.stoppedByUser, p.PID)
+		return fmt.Sprint("kill ", p.PID, " CONT")
+	case n < 64 && !s.IsLate:
+		if !s.Herd.Pause {
+			s.endWithin(0)
+		}
+		return "late"
+	case n < 72 && s.deadBy == 0:
+		return "renew"
+	case n < 72:
+	case n > 94 && !s.Herd.Held:
+		return s.oneOf("pin", "pin", "unpin")
+	case n < 76 && s.deadBy == 0:
+		s.outer = !s.outer
+		return map[bool]string{true: "outer begins", false: "outer ends"}[s.outer]
+	case n < 78:
+		s.endWithin(s.Herd.Grace)
+		return "lose"
+	case n < 81:
+		s.cutShort = true
+		if s.mustPause() {
+			s.endWithin(s.Herd.Grace)
+		}
+		return "cancel " + s.oneOf("TERM", "INT")
+	case n < 83 && s.deadBy == 0:
+		s.cutShort = true
+		if s.IsLate || s.outer {
+			s.endWithin(0)
+		}
+		return "killed " + s.oneOf("wrapper", "shepherd")
+	}
+	return "wait " + s.oneOf("1s", "4s")
+}
+
+func (s *simulation) checkAction(a herd.Action) {
+	p := s.Find(a.Process.PID)
+	switch {
+	case a.Verb == herd.Release || a.Signal == syscall.SIGCONT:
+		s.require(!s.mustPause() || len(s.All) == 0, "%s lets the job run during a pause", herdtest.Describe(a))
+	case a.Verb != herd.Send || p == nil || a.Signal == syscall.SIGCHLD:
+	case a.Signal == syscall.SIGSTOP:
+		parent := s.Find(p.Parent)
+		s.require(parent == nil || parent.Barred || p.Stopped || !parent.Runs() && !parent.Stopping, "the parent can see %s", herdtest.Describe(a))
+	default:
+		passedOn := s.cutShort && (p.PID == herdtest.Command || a.Signal != syscall.SIGKILL)
+		rest := s.Find(herdtest.Command) == nil && s.Herd.Rest >= herd.EndRest && (s.cutShort || s.Herd.AnyEnd)
+		s.require(s.mayKill || passedOn || rest, "nobody has asked for %s", herdtest.Describe(a))
+	}
+}
+
+func (s *simulation) checkProcesses() {
+	tree, over := s.Tree(), s.Herd.Over()
+	pinned := slices.ContainsFunc(tree, herd.Process.Pins)
+	for _, p := range s.All {
+		withinReach := slices.Contains(tree, p.Process) && !p.Barred
+		s.wasHidden[p.PID] = s.wasHidden[p.PID] || !withinReach
+		s.require(withinReach || pinned, "%d is out of reach, and nothing pins the job", p.PID)
+		switch {
+		case over:
+			s.require(s.deadBy == 0 && !s.Herd.WaitAll, "the job is over, and %d is left", p.PID)
+			s.require(!s.cutShort || s.Herd.Rest == herd.LeaveRest || p.Session != herdtest.Reaper, "the job is over, and the worker %d is left", p.PID)
+			s.require(!p.Seized, "the job is over, and %d is seized", p.PID)
+		case !withinReach:
+		case s.deadBy != 0 && s.Clock > s.deadBy+200*time.Millisecond:
+			s.require(false, "%d has not been killed", p.PID)
+		case s.mustPause():
+			beingKilled := s.deadBy != 0 && s.Clock >= s.deadBy
+			s.require(!p.Runs() || (pinned || beingKilled) && s.wasHidden[p.PID], "%d runs during a pause", p.PID)
+		case !s.mayKill && !s.cutShort && s.Find(herdtest.Command) != nil:
+			s.require(p.Runs() != s.stoppedByUser[p.PID], "%d runs: %v; its user has stopped it: %v", p.PID, p.Runs(), s.stoppedByUser[p.PID])
+		}
+	}
+}

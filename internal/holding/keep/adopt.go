@@ -1,0 +1,100 @@
+package keep
+
+import (
+	"context"
+	"syscall"
+	"time"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/holding/holder"
+)
+
+// connectDelay is the pause between two tries of a shepherd or keeper to reach a server.
+const connectDelay = 500 * time.Millisecond
+
+// An Adoption describes a hold to a process that has not asked for it: the shepherd, the keeper of --exec,
+// or the lockersh of a moved job.
+type Adoption struct {
+	Terms   holder.Terms
+	Options client.Options // the servers, the owner and its process, and the limits that Terms lack
+	Grant   client.Grant
+}
+
+func (a Adoption) options() client.Options {
+	o := a.Options
+	o.Lease, o.Failover = a.Terms.Lease, a.Terms.Failover
+	o.Autounlock, o.KeepOnClose = true, true
+	o.ConnectTries, o.ConnectDelay = int(holder.LongReleaseTime/connectDelay), connectDelay
+	return o
+}
+
+func (a Adoption) shepherdOptions(j Job) client.Options {
+	o := a.options()
+	if j.Processes != nil && a.Terms.ShepherdExtends() {
+		j.followRenewals(&o.Hooks)
+	}
+	return o
+}
+
+// Adopt takes the hold over for a process that has no job below it.
+func (a Adoption) Adopt(ctx context.Context) (*client.Locker, error) {
+	return a.adopt(ctx, a.options())
+}
+
+func (a Adoption) adopt(ctx context.Context, o client.Options) (*client.Locker, error) {
+	if a.Grant.Fence != 0 {
+		return client.Adopt(o, a.Grant)
+	}
+	// A server of IPC::Locker knows a hold only by its owner, and grants it again.
+	ctx, cancel := context.WithTimeout(ctx, holder.ReleaseTime)
+	defer cancel()
+	o.Try = true
+	return client.Acquire(ctx, o)
+}
+
+// RunShepherd takes the job and its hold over after the end of lockersh, and keeps the hold to the end.
+// j.Processes is nil if the command was never started. The containers are told to end first, because no
+// server may be in reach. After an error, the hold is still tied to the shepherd.
+func (a Adoption) RunShepherd(ctx context.Context, j Job, frontend func(*client.Locker) Frontend) error {
+	j.terms = newPresentTerms(a.Terms)
+	j.order(Order{End: syscall.SIGTERM, Ending: true})
+	l, err := a.adopt(ctx, a.shepherdOptions(j))
+	if err != nil {
+		return err
+	}
+	front := frontend(l)
+	if j.Processes == nil {
+		GiveBack(ctx, l, 0, front.Tell)
+	} else {
+		runJob(ctx, holder.ForShepherd(a.Terms, j.Processes.Losing()), &Hold{lock: l, anchor: j.Anchor}, j, front)
+	}
+	return nil
+}
+
+// StandIn renews a hold with failover in the shepherd while lockersh is stopped, until ctx ends. If the
+// hold is lost, the job pauses at its deadline, and lockersh ends it when it continues.
+func (a Adoption) StandIn(ctx context.Context, j Job) {
+	j.terms = newPresentTerms(a.Terms)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go j.watchWritesAlone(ctx)
+	_ = client.StandIn(ctx, a.shepherdOptions(j), a.Grant)
+}
+
+// RunMoved takes over the hold of a job of lockctl restart, which runs already, and keeps it to the end.
+// The function bequeath gives the shepherd its will. After an error, the hold is unchanged.
+func (a Adoption) RunMoved(ctx context.Context, j Job, bequeath func(), frontend func(*client.Locker) Frontend) (holder.Exit, error) {
+	o := a.options()
+	j.terms = newPresentTerms(a.Terms)
+	// The hold is pinned until our first renewal. The answer to that may be lost, so the deadline comes first.
+	granted := j.followRenewals(&o.Hooks)
+	granted(a.Grant.Since)
+	bequeath()
+	l, err := client.Adopt(o, a.Grant)
+	if err != nil {
+		return holder.Exit{}, err
+	}
+	hold := NewHold(ctx, l, j.Anchor)
+	defer j.Anchor.Close()
+	return runJob(ctx, holder.ForMovedJob(a.Terms, hold.anchored), hold, j, frontend(l)), nil
+}

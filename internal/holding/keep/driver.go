@@ -1,0 +1,281 @@
+package keep
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/holding/holder"
+)
+
+// A Frontend is the program's part in keeping a lock. Each function carries out the action of the same
+// name in package holder, and may be nil if the start state and the terms never lead to that action.
+type Frontend struct {
+	Tell         func(holder.Tell) // an errand may call it too, so it must be safe for concurrent use
+	RunHook      func(cause string)
+	ReportOutput func(patience time.Duration)
+	Flush        func(context.Context) holder.Flushed   // must return as soon as its context ends
+	NoteRisk     func(ctx context.Context, path string) // likewise
+	SaveJob      func()
+	TrySaving    func()
+	WarnRunner   func()
+
+	// Outlook, if not nil, gets the terms and the cause of a pin, at the start and whenever they may have changed.
+	// The renewals call it too, so it must return soon. The calls never overlap.
+	Outlook func(terms holder.Terms, pinnedBy string)
+
+	// NoRun, if not nil, gives holder.JobEnded.NoRun for the status of the runner.
+	NoRun func(status int) bool
+	// Unfinished is like NoRun, for holder.JobEnded.Unfinished.
+	Unfinished func(status int) bool
+	// OutputLost, if not nil, gives holder.Result.OutputLost. It may wait for a disk, so the driver asks only after a success.
+	OutputLost func() bool
+
+	Signals  <-chan os.Signal   // see holder.Signalled
+	GiveWay  <-chan client.Loss // see holder.AskedToGiveWay
+	NotSaved <-chan struct{}    // see holder.NotSaved
+
+	// Errands run beside the work. Their context ends at holder.EndErrands, and the release waits for their return.
+	Errands []func(context.Context)
+
+	// Trace, if not nil, sees each event before the holder, and each action before it is carried out.
+	Trace func(step any)
+}
+
+func (f Frontend) trace(step any) {
+	if f.Trace != nil {
+		f.Trace(step)
+	}
+}
+
+// signalWaits reports whether a signal has come that the holder has not seen.
+func (f Frontend) signalWaits() bool { return len(f.Signals) > 0 }
+
+// A driver runs one holder. Only the goroutine of run uses its fields, apart from those of the errands.
+type driver struct {
+	ctx    context.Context
+	holder *holder.Holder
+	hold   *Hold
+	job    Job // the zero value if the work does not run below a shepherd
+	front  Frontend
+	work   work
+
+	lost       <-chan client.Loss
+	noticeOver <-chan struct{}
+	epoch      time.Time
+	errands    errands
+	decoy      int          // the process that holder.MoveHold ties the hold to
+	exit       *holder.Exit // nil until the holder is done
+}
+
+// work connects the driver with the work that the lock protects. A channel is nil if its event cannot
+// come, or has come.
+type work struct {
+	commandEnded <-chan struct{}
+	holderKilled <-chan struct{}
+	ended        <-chan struct{}
+	endEvent     func() holder.Event    // describes the end, after ended is closed
+	endJob       func() holder.Event    // carries holder.EndJob out; it may wait, and return the end at once
+	watchCommand func() <-chan struct{} // makes commandEnded in the keeper, where that costs a thread
+	lossFirst    bool                   // a loss that has arrived is reported before the end
+}
+
+// errands are the goroutines that work beside the driver's loop.
+type errands struct {
+	ctx     context.Context
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+	results chan holder.Event
+}
+
+// start starts an errand. Its result, unless nil, becomes an event.
+func (d *errands) start(errand func(context.Context) holder.Event) {
+	d.running.Go(func() {
+		d.report(errand(d.ctx))
+	})
+}
+
+func (d *errands) report(result holder.Event) {
+	if result != nil && d.ctx.Err() == nil {
+		select {
+		case d.results <- result:
+		case <-d.ctx.Done():
+		}
+	}
+}
+
+func (d *errands) end() {
+	d.cancel()
+	d.running.Wait()
+}
+
+// run drives the holder until it is done.
+func (d *driver) run() holder.Exit {
+	d.epoch, d.lost = time.Now(), d.hold.lock.Lost()
+	d.errands.ctx, d.errands.cancel = context.WithCancel(d.ctx)
+	d.errands.results = make(chan holder.Event)
+	defer d.errands.end()
+	d.step(holder.Started{})
+	if d.hold.anchorMayCome {
+		d.step(holder.AnchorRefused{ForNow: true})
+	}
+	for _, errand := range d.front.Errands {
+		d.errands.running.Go(func() { errand(d.errands.ctx) })
+	}
+	for d.exit == nil {
+		e := d.next()
+		if e == nil {
+			return holder.Exit{Status: holder.StatusUnavailable}
+		}
+		d.step(e)
+	}
+	return *d.exit
+}
+
+func (d *driver) now() time.Duration { return time.Since(d.epoch) + 1 }
+
+func (d *driver) step(e holder.Event) {
+	d.front.trace(e)
+	for _, action := range d.holder.Step(d.now(), e) {
+		d.front.trace(action)
+		answer := d.perform(action)
+		if answer != nil {
+			d.step(answer)
+		}
+	}
+}
+
+// next waits for the next event. It returns nil when the context has ended.
+func (d *driver) next() holder.Event {
+	var tick <-chan time.Time
+	if at := d.holder.Next(); at != 0 {
+		tick = time.After(at - d.now())
+	}
+	ended := d.work.ended
+	if d.work.lossFirst && len(d.lost) > 0 {
+		ended = nil
+	}
+	select {
+	case <-tick:
+		return holder.Tick{}
+	case loss := <-d.lost:
+		d.lost, d.noticeOver = nil, d.hold.lock.Ending()
+		return holder.Lost{Loss: holder.Loss(loss), Ending: d.noticeOver != nil}
+	case <-d.noticeOver:
+		d.noticeOver = nil
+		return holder.NoticeOver{}
+	case why := <-d.front.GiveWay:
+		return holder.AskedToGiveWay{Why: holder.Loss(why)}
+	case <-d.front.NotSaved:
+		return holder.NotSaved{}
+	case sig := <-d.front.Signals:
+		return holder.Signalled{Signal: sig.(syscall.Signal)}
+	case <-d.work.commandEnded:
+		d.work.commandEnded = nil
+		return holder.CommandEnded{}
+	case <-d.work.holderKilled:
+		d.work.holderKilled = nil
+		return holder.HolderKilled{}
+	case <-ended:
+		d.work.ended = nil
+		return d.work.endEvent()
+	case result := <-d.errands.results:
+		return result
+	case <-d.ctx.Done():
+		return nil
+	}
+}
+
+// perform carries an action out, and returns its answer if it has one.
+func (d *driver) perform(action holder.Action) (answer holder.Event) {
+	switch a := action.(type) {
+	case holder.EndJob:
+		return d.work.endJob()
+	case holder.CutShort:
+		seen := d.job.Processes.NoteAbandoned()
+		d.job.order(Order{End: a.Signal, Ending: a.Final})
+		if seen {
+			return holder.ClientSeen{}
+		}
+	case holder.PollContainers:
+		return d.job.poll(a)
+	case holder.SaveJob:
+		d.front.SaveJob()
+	case holder.TrySaving:
+		d.front.TrySaving()
+	case holder.AskToStay:
+		d.errands.start(d.hold.stay)
+	case holder.WarnRunner:
+		d.front.WarnRunner()
+	case holder.WatchCommand:
+		d.work.commandEnded = d.work.watchCommand()
+	case holder.Leave:
+		return holder.Left{Accepted: d.job.Processes.Leave()}
+	case holder.WatchAnchor:
+		d.errands.start(d.hold.watchAnchor)
+	case holder.TakeAnchor:
+		d.errands.start(d.hold.renewAnchor)
+	case holder.MoveHold:
+		d.errands.start(func(ctx context.Context) holder.Event {
+			if a.NewDecoy {
+				d.startDecoy()
+			}
+			return d.hold.move(ctx, d.decoy)
+		})
+	case holder.NameRest:
+		d.errands.start(func(ctx context.Context) holder.Event { return d.hold.nameRest(ctx, d.job.Running()) })
+	case holder.Flush:
+		d.errands.start(func(ctx context.Context) holder.Event { return d.front.Flush(ctx) })
+	case holder.WatchWrites:
+		d.errands.start(d.job.watchWrites)
+	case holder.Bequeath:
+		d.job.setTerms(a.Terms)
+	case holder.ConfirmPin:
+		d.errands.running.Go(func() { _ = d.hold.lock.ConfirmPin(d.errands.ctx) })
+	case holder.NoteRisk:
+		d.errands.running.Go(func() { d.front.NoteRisk(d.errands.ctx, a.Path) })
+	case holder.Tell:
+		d.front.Tell(a)
+	case holder.RunHook:
+		d.front.RunHook(a.Cause)
+	case holder.EndErrands:
+		d.errands.end()
+	case holder.ReportOutput:
+		d.front.ReportOutput(a.Patience)
+	case holder.Release:
+		return d.hold.release(d.ctx, a)
+	case holder.Exit:
+		d.exit = &a
+	default:
+		panic(fmt.Sprintf("the driver does not know the action %T", action))
+	}
+	return nil
+}
+
+// startDecoy sets the field decoy, and starts the errand that reports the decoy's death.
+func (d *driver) startDecoy() {
+	pid, killed := d.job.Processes.StartDecoy()
+	d.decoy = pid
+	d.errands.start(func(ctx context.Context) holder.Event {
+		select {
+		case <-killed:
+		case <-ctx.Done():
+		}
+		return holder.HolderKilled{}
+	})
+}
+
+// watchLingering is the errand that reports each holder.Lingers.
+func (d *driver) watchLingering(ctx context.Context) {
+	for {
+		e, lingers := d.job.Processes.AwaitLingering(ctx)
+		if !lingers {
+			return
+		}
+		d.errands.report(e)
+	}
+}

@@ -1,0 +1,67 @@
+package keep
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/rules/holdtime"
+)
+
+// pinPause is the time between two tries to pin a hold before its job starts.
+const pinPause = 500 * time.Millisecond
+
+// isWhole reports whether a hold excludes all other jobs from one of its locks.
+func isWhole(o *client.Options, g client.Grant) bool {
+	takesSlots := func(name string) bool {
+		_, hasAmount := o.Amounts[name]
+		// Take counts names if the locks are no pools. The holder of a whole pool gets numbers too.
+		// A guest cannot tell whether the numbers of its parent are all.
+		mayBePart := o.Take > 0 || o.Ticket != ""
+		return hasAmount || o.Slots > 0 || mayBePart && len(g.SlotsOf(name)) > 0
+	}
+	return !o.Shared && slices.ContainsFunc(g.Locks, func(name string) bool { return !takesSlots(name) })
+}
+
+// watchWrites carries holder.WatchWrites out.
+func (j Job) watchWrites(ctx context.Context) holder.Event {
+	e, seen := j.Processes.AwaitWrites(ctx)
+	if !seen {
+		return nil
+	}
+	return e
+}
+
+// watchWritesAlone is watchWrites for a stand-in, which has no holder.
+func (j Job) watchWritesAlone(ctx context.Context) {
+	terms := j.terms.get()
+	if terms.AwaitsWrites() {
+		e, _ := j.Processes.AwaitWrites(ctx)
+		terms.Writes.Path = e.Path
+		j.terms.set(terms)
+	}
+}
+
+// awaitPin keeps a job from its first write until its lock can no longer fail over. In an outage, the job
+// waits as a paused one would.
+func (c *Call) awaitPin(ctx context.Context, l *client.Locker) *Failure {
+	for {
+		asking, cancel := context.WithTimeout(ctx, holdtime.PingTimeout)
+		err := l.ConfirmPin(asking)
+		cancel()
+		switch {
+		case err == nil:
+			return nil
+		case errors.Is(err, client.ErrLost), errors.Is(err, client.ErrRefused), errors.Is(err, client.ErrUnsupported), ctx.Err() != nil:
+			return &Failure{Status: holder.StatusLost, Err: fmt.Errorf("the command was not started, because its hold could not be pinned: %w", err)}
+		}
+		failure := c.Sleep(pinPause)
+		if failure != nil {
+			return failure
+		}
+	}
+}

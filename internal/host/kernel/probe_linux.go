@@ -1,0 +1,58 @@
+package kernel
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"sync"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/host/procfs"
+)
+
+// CheckTree returns an error if a descendant of this process could run without being noticed.
+var CheckTree = sync.OnceValue(func() error {
+	var adopts int32
+	_, _, _ = unix.Syscall(unix.SYS_PRCTL, unix.PR_GET_CHILD_SUBREAPER, uintptr(unsafe.Pointer(&adopts)), 0)
+	err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, uintptr(adopts), 0, 0, 0) // changes nothing
+	switch {
+	case err != nil:
+		return fmt.Errorf("this kernel or sandbox refuses PR_SET_CHILD_SUBREAPER (%w): use Linux 3.10 or later, and allow that prctl", err)
+	case !procfs.ListsChildren() && procfs.HidesOthers():
+		return errors.New("/proc has the option hidepid, and the kernel lacks CONFIG_PROC_CHILDREN: change one of the two")
+	}
+	return procfs.Check()
+})
+
+// CheckTrace returns an error if this process must not, or cannot, use ptrace(2) on its descendants.
+// Under a seccomp filter, even a trial could be fatal, as with systemd's SystemCallFilter=.
+func CheckTrace() error {
+	filter, err := procfs.Self.Status("Seccomp")
+	if err != nil {
+		return err
+	}
+	yama, _ := os.ReadFile("/proc/sys/kernel/yama/ptrace_scope") // missing without Yama
+	switch scope := strings.TrimSpace(string(yama)); {
+	case filter != "" && filter != "0":
+		return errors.New("a seccomp filter may forbid ptrace")
+	case scope == "3" || scope == "2" && os.Geteuid() != 0:
+		return errors.New("kernel.yama.ptrace_scope is " + scope)
+	}
+	return nil
+}
+
+// TimerClock returns the best clock for timerfd_create(2). Before Linux 3.15 that is CLOCK_MONOTONIC,
+// which stands still while the host sleeps.
+var TimerClock = sync.OnceValue(func() int {
+	fd, err := unix.TimerfdCreate(unix.CLOCK_BOOTTIME, unix.TFD_CLOEXEC)
+	switch err {
+	case unix.EINVAL:
+		return unix.CLOCK_MONOTONIC
+	case nil:
+		_ = unix.Close(fd)
+	}
+	return unix.CLOCK_BOOTTIME
+})

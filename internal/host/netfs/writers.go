@@ -1,0 +1,46 @@
+package netfs
+
+import (
+	"slices"
+
+	"github.com/lockerd/lockerd/internal/host/procfs"
+)
+
+// Writers finds the processes of a job that write to a network file system. It reads only /proc, and never
+// asks a server. It misses a file that is open only between two looks, or only mapped. It is not safe for
+// concurrent use.
+type Writers struct {
+	// Ignored are the job's log and standard streams.
+	Ignored []FileID
+
+	mounts mountCache
+}
+
+// Find returns the path of a file that a descendant of the process root has open for writing, or "".
+// On a host without a network file system, it makes one system call.
+func (w *Writers) Find(root int) (path string) {
+	ours := w.mounts.get()
+	if len(ours) == 0 {
+		return ""
+	}
+	// A container has its own numbers for the same mounts, and may have inherited files of ours.
+	namespace, _ := procfs.Self.Namespace("mnt")
+	byNamespace := map[uint64]Mounts{namespace: ours}
+	for pid := range procfs.Below(root) {
+		process := procfs.Of(pid)
+		namespace, err := process.Namespace("mnt")
+		if err != nil { // it has ended, or hides its descriptors too
+			continue
+		}
+		if byNamespace[namespace] == nil {
+			theirs, _ := mountsOf(process)
+			byNamespace[namespace] = append(theirs, ours...)
+		}
+		for s := range byNamespace[namespace].writtenBy(process) {
+			if !slices.Contains(w.Ignored, s.ID) {
+				return s.Name
+			}
+		}
+	}
+	return ""
+}

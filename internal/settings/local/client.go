@@ -1,0 +1,130 @@
+package local
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+
+	"github.com/lockerd/lockerd/internal/host/reexec"
+)
+
+// maxLog limits the server's log, in bytes. A larger log is emptied when a server is started.
+const maxLog = 1 << 20
+
+// Dial connects to the server's client socket. If no server runs, it starts one.
+func Dial(ctx context.Context) (net.Conn, error) {
+	dir, err := stateDir()
+	if err != nil {
+		return nil, fmt.Errorf("cannot start lockerd --local: %w", err)
+	}
+	if c, err := connect(ctx, dir); err == nil {
+		return c, nil
+	}
+	ctx, cancel := withStartTime(ctx)
+	defer cancel()
+	if err := start(ctx, dir); err != nil {
+		return nil, fmt.Errorf("cannot start lockerd --local: %w", err)
+	}
+	return connect(ctx, dir)
+}
+
+// Admin returns the path of the server's admin socket. If no server runs, it starts one.
+func Admin(ctx context.Context) (string, error) {
+	c, err := Dial(ctx)
+	if err != nil {
+		return "", err
+	}
+	defer c.Close()
+	return filepath.Join(filepath.Dir(c.RemoteAddr().String()), adminSocket), nil
+}
+
+// start starts the server, unless another client does, and waits until it answers.
+func start(ctx context.Context, dir string) error {
+	needed := func() bool { return !answers(ctx, dir) }
+	startLock, err := lockFile(ctx, filepath.Join(dir, "start.lock"), needed)
+	if startLock == nil {
+		return err
+	}
+	defer startLock.Close()
+	if !needed() {
+		return nil
+	}
+	log, err := os.OpenFile(filepath.Join(dir, "log"), os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600)
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	oldSize, err := log.Seek(0, io.SeekEnd)
+	if err == nil && oldSize > maxLog {
+		oldSize, err = 0, log.Truncate(0)
+	}
+	if err == nil {
+		err = launch(ctx, strings.TrimSuffix(filepath.Dir(dir), statesDir), log)
+	}
+	if err != nil || !needed() {
+		return err
+	}
+	text, _ := io.ReadAll(io.NewSectionReader(log, oldSize, maxLog)) // if the read fails, the message still names the log
+	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
+	last := lines[len(lines)-1]
+	if last == "" {
+		return fmt.Errorf("it has ended without a message; see %s", log.Name())
+	}
+	return fmt.Errorf("it has ended with the message %q; see %s", last, log.Name())
+}
+
+// launch runs lockerd as a daemon, and waits until the daemon's standard output is closed. This
+// happens when the daemon is ready, or when it has ended. With home as its HOME, a lockerd of any
+// version chooses the same state directory as this client.
+func launch(ctx context.Context, home string, log *os.File) error {
+	program, err := findServer()
+	if err != nil {
+		return err
+	}
+	ready, out, err := os.Pipe()
+	if err != nil {
+		return err
+	}
+	defer ready.Close()
+	// The shell exits at once, so the server is not our child. The server must not inherit our
+	// environment. Suppose we are part of a command that another lockersh runs. Our environment
+	// then marks us as part of that command (see job.Mark). A server with this mark would be killed
+	// together with the command.
+	sh := exec.Command("/bin/sh", "-c", `"$0" --local &`, program)
+	sh.Dir, sh.Stdout, sh.Stderr, sh.SysProcAttr = "/", out, log, &syscall.SysProcAttr{Setsid: true}
+	sh.Env = []string{"HOME=" + home, "XDG_RUNTIME_DIR=" + os.Getenv("XDG_RUNTIME_DIR")}
+	reexec.WithoutAdopting(func() {
+		if err = sh.Start(); err == nil {
+			_ = sh.Wait() // can fail, because package job reaps all children, and may get the shell first
+		}
+	})
+	if err = errors.Join(err, out.Close()); err != nil {
+		return err
+	}
+	defer context.AfterFunc(ctx, func() { _ = ready.Close() })()
+	if _, err := io.Copy(io.Discard, ready); err != nil {
+		return fmt.Errorf("%w; see %s", context.Cause(ctx), log.Name())
+	}
+	return nil
+}
+
+// findServer looks for lockerd beside this program, and then in PATH.
+func findServer() (string, error) {
+	if own, err := os.Executable(); err == nil {
+		if path, err := exec.LookPath(filepath.Join(filepath.Dir(own), "lockerd")); err == nil {
+			return path, nil
+		}
+	}
+	path, err := exec.LookPath("lockerd")
+	if err != nil {
+		return "", errors.New("the program lockerd is neither beside this program nor in PATH: install it")
+	}
+	return filepath.Abs(path)
+}
