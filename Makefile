@@ -1,7 +1,7 @@
 # make try    builds only lockerd and lockersh, and runs a job under a lock
 # make        builds every program into bin/
 # make test   runs the quick tests of every package; it needs only Go, and no root
-# make test-all runs the linters and all tests: see docs/testing.md
+# make test-all runs the linters and all tests: see docs/develop/testing.md
 # make python generates the single file of the Python client, and make ruff mypy checks that client
 # make apidiff compares the exported Go names with those of the last release
 # make jepsen breaks real clusters on purpose, for a few minutes, as root

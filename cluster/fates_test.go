@@ -43,7 +43,7 @@ const (
 	mostSeeds     = 240 // make sim goes on while it has missed a goal
 )
 
-// TestSimulatedFates runs fixed seeds, unless the variables LOCKERD_SIM_* say otherwise: see docs/testing.md.
+// TestSimulatedFates runs fixed seeds, unless the variables LOCKERD_SIM_* say otherwise: see docs/develop/testing.md.
 func TestSimulatedFates(t *testing.T) {
 	client.FQDN()                                   // may ask a name server, which must not happen in virtual time
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // the goroutines mostly wake each other

@@ -18,7 +18,7 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-const protocolPage = "../docs/reference/protocol.md"
+const protocolPage = "../docs/develop/protocol.md"
 
 var (
 	transcriptLine = regexp.MustCompile(`^    ([a-z]?)([<>])(?: (.*))?$`)
@@ -33,7 +33,7 @@ type transcriptStep struct {
 	text string
 }
 
-// TestTranscriptsInDocsMatchARealNode replays the transcripts of docs/reference/protocol.md. A transcript
+// TestTranscriptsInDocsMatchARealNode replays the transcripts of docs/develop/protocol.md. A transcript
 // is a block of lines that are indented by four blanks:
 //
 //	> TEXT       the client sends a line

@@ -43,7 +43,7 @@
 //	WHY      "why JSON": the holders, the queue and the last runs of the first lock
 //	RESERVE, UNRESERVE   confirm or end the reservation that "ticket" names
 //
-// The settings of [Extras] apply to the next verb only. docs/reference/protocol.md lists them.
+// The settings of [Extras] apply to the next verb only. docs/develop/protocol.md lists them.
 //
 // TURN numbers the client's attempts at the same request: 1, 2 and so on. A LOCK is answered with
 // "superseded" if it arrives after a LOCK with the same request id and a higher turn, even if that

@@ -753,7 +753,7 @@ def _read_config(path: str) -> tuple[list[str], dict[str, str]]:
     return servers, files
 
 
-# ---- _connection.py: The wire protocol of docs/reference/protocol.md, on one connection.
+# ---- _connection.py: The wire protocol of docs/develop/protocol.md, on one connection.
 
 _MAX_LINE = 1 << 19  # a line of HOLDS has all names of a hold, in JSON
 _MAX_NAMES = 64
@@ -1761,7 +1761,7 @@ def _part_of(hold: _Hold, name: str, terms: _Terms) -> list[int] | None:
     return numbers[:take] if take else numbers
 
 
-# ---- _tie.py: The evidence that a program on a host without a node has ended: see "The end of a program" in docs/reference/protocol.md.
+# ---- _tie.py: The evidence that a program on a host without a node has ended: see "The end of a program" in docs/develop/protocol.md.
 
 _MAX_TIES = 8  # for one family
 _MAX_OLD_TIES = 16  # from before a renewal, which children still have
@@ -2982,7 +2982,7 @@ class _Barrier:
         self._shared = {key for key in self._local if key[0] != "localhost"} if _in_container() else set()
         self._inside = {key for key in self._shared if not _has_ended(key[1], self._local[key])}
         self._configured, self._began = bool(self._shared) and _is_configured(servers), time.monotonic()
-        # For births, see WATCH in docs/reference/protocol.md.
+        # For births, see WATCH in docs/develop/protocol.md.
         self._births = {key: "-" for key in self.left if key not in self._local or key in self._shared}
         self._doubts: dict[tuple[str, int], tuple[float, str]] = {}  # when to warn, and why
         self._warned: set[str] = set()

@@ -76,7 +76,7 @@ class _Barrier:
         self._shared = {key for key in self._local if key[0] != "localhost"} if _in_container() else set()
         self._inside = {key for key in self._shared if not _has_ended(key[1], self._local[key])}
         self._configured, self._began = bool(self._shared) and _is_configured(servers), time.monotonic()
-        # For births, see WATCH in docs/reference/protocol.md.
+        # For births, see WATCH in docs/develop/protocol.md.
         self._births = {key: "-" for key in self.left if key not in self._local or key in self._shared}
         self._doubts: dict[tuple[str, int], tuple[float, str]] = {}  # when to warn, and why
         self._warned: set[str] = set()

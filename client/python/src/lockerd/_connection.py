@@ -1,4 +1,4 @@
-"""The wire protocol of docs/reference/protocol.md, on one connection."""
+"""The wire protocol of docs/develop/protocol.md, on one connection."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The evidence that a program on a host without a node has ended: see "The end of a program" in docs/reference/protocol.md.
+"""The evidence that a program on a host without a node has ended: see "The end of a program" in docs/develop/protocol.md.
 
 This is the counterpart of the Go package internal/conn/tie, whose comment has the invariants.
 """
