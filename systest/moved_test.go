@@ -10,7 +10,7 @@ import (
 	"github.com/lockerd/lockerd/internal/test/testjob"
 )
 
-// The holders of docs/reference/what-happens.md that need CRIU.
+// The holders of docs/reference/guarantees.md that need CRIU.
 const (
 	withCheckpoints = `exec lockersh --lock $LOCK --checkpoint . --checkpoint-trust -- "$@"`
 

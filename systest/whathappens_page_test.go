@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-const fatesPage = "../docs/reference/what-happens.md"
+const fatesPage = "../docs/reference/guarantees.md"
 
 // The words of the page.
 const (

@@ -17,7 +17,7 @@ import (
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
-// A holderKind is a row of docs/reference/what-happens.md.
+// A holderKind is a row of docs/reference/guarantees.md.
 type holderKind struct {
 	row     string
 	lock    string   // names the row in the log
@@ -129,7 +129,7 @@ var hostKinds = []hostKind{
 	{name: "no pidfd", clients: []clientKind{viaLockersh}, refused: "pidfd_open:ENOSYS,pidfd_send_signal:ENOSYS,pidfd_getfd:ENOSYS"},
 }
 
-// TestWhatHappensToMyJob runs the cells of docs/reference/what-happens.md, describes what it sees in the page's
+// TestWhatHappensToMyJob runs the cells of docs/reference/guarantees.md, describes what it sees in the page's
 // words, and compares the two. A new row needs a line there, and one in holderKinds.
 func TestWhatHappensToMyJob(t *testing.T) {
 	testenv.NeedRoot(t, "creating hosts needs root")
