@@ -65,6 +65,23 @@ func TestLinksInDocsAreValid(t *testing.T) {
 	}
 }
 
+// Installed copies of released programs go on printing these addresses. If such a page moves, leave
+// a link to the new page in its place.
+func TestPagesThatReleasesNameExist(t *testing.T) {
+	for printer, pages := range map[string][]string{
+		"the help and the man page of lockctl checkpoint": {"docs/checkpoint.md", "docs/reference/checkpoint.md"},
+
+		"Python's help(lockerd)": {"docs/other-languages.md", "docs/clients.md", "docs/guides/clients.md"},
+	} {
+		for _, page := range pages {
+			_, err := os.Stat(page)
+			if err != nil {
+				t.Errorf("an address in %s leads nowhere: %v", printer, err)
+			}
+		}
+	}
+}
+
 // The pages of lockersh and lockerd must mention all options of their program.
 func TestOptionsAreDocumented(t *testing.T) {
 	option := regexp.MustCompile(`\bfs\.\w+\([^"\n]*"([a-z][a-z0-9-]+)"|\bact\.\w+\("([a-z][a-z0-9-]+)"`)
