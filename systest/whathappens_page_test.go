@@ -62,7 +62,10 @@ func readFates(t *testing.T) fates {
 	all := fates{}
 	var head []string
 	for line := range strings.Lines(text) {
-		cells := strings.Split(strings.Trim(line, "| \r\n"), " | ")
+		cells := strings.Split(strings.Trim(strings.TrimSpace(line), "|"), "|")
+		for i := range cells {
+			cells[i] = strings.TrimSpace(cells[i])
+		}
 		switch {
 		case !strings.HasPrefix(line, "|"):
 			head = nil
