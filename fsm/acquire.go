@@ -58,7 +58,8 @@ func (m *Machine) acquire(ask Ask, a Acquire) Result {
 	}
 	var asked Moment
 	if a.Once != 0 {
-		if reason := m.schedule(&a); reason != "" {
+		reason := m.schedule(&a)
+		if reason != "" {
 			return refused(reason)
 		}
 	}
@@ -153,8 +154,10 @@ func (m *Machine) reenter(ask Ask, a Acquire, c *claim) Result {
 			brief(h.Locks[0]), h.Slots, a.Slots))
 	}
 	t, d := a.Wants(), h.Details()
-	otherAmount := !h.hasAmountsOf(&a) || h.Mode != Slots && t.Take > 0 && len(h.Locks) != int(t.Take)
-	if d.Pass != t.Pass || d.OwnSeal != t.OwnSeal || d.Guests != a.Guests || d.Part != a.divides() || otherAmount && h.Under() == 0 {
+	otherLockCount := h.Mode != Slots && t.Take > 0 && len(h.Locks) != int(t.Take)
+	otherAmount := !h.hasAmountsOf(&a) || otherLockCount
+	otherTicket := d.Pass != t.Pass || d.OwnSeal != t.OwnSeal || d.Guests != a.Guests || d.Part != a.divides()
+	if otherTicket || otherAmount && h.Under() == 0 {
 		return refused(fmt.Sprintf("this owner already holds %[1]s, and now takes another amount or has another ticket: release %[1]s first", brief(h.Locks[0])))
 	}
 	m.supersede(c, ask)
@@ -202,7 +205,8 @@ func (m *Machine) rejoin(ask Ask, a Acquire, c *claim) Result {
 		m.grantWaiters()
 	}
 	cycle := m.deadlock(c)
-	if delete(m.cycles, updated.Ticket); !a.NoDeadlock { // otherwise it may have missed the event that ends it
+	delete(m.cycles, updated.Ticket)
+	if !a.NoDeadlock { // otherwise it may have missed the event that ends it
 		m.noteCycle(cycle)
 	}
 	return Result{Code: Queued, Ticket: updated.Ticket, Owner: m.obstacle(a), Checks: m.checks(a, ""), Reason: cycle.Text, Locks: cycle.Locks}
@@ -254,8 +258,11 @@ func (m *Machine) enqueue(next *Wait, r *Result) {
 // over a's place in the queue. With Once, b's Turn must be at least a's. Whether ranFor skips a request
 // depends on its Turn: with a lower Turn, b might have to be skipped although a was allowed to wait.
 func sameRequest(a, b Acquire) bool {
-	return a.Choice == b.Choice && a.Mode == b.Mode && a.Slots == b.Slots && slices.Equal(a.Locks, b.Locks) && slices.Equal(a.Amounts, b.Amounts) &&
-		a.Priority == b.Priority && a.Seniority == b.Seniority && a.Once == b.Once && a.Retry == b.Retry && (a.Once == 0 || a.Turn <= b.Turn) && sameTerms(a.Wants(), b.Wants())
+	sameDemand := a.Choice == b.Choice && a.Mode == b.Mode && a.Slots == b.Slots && slices.Equal(a.Locks, b.Locks) && slices.Equal(a.Amounts, b.Amounts)
+	sameRank := a.Priority == b.Priority && a.Seniority == b.Seniority
+	sameSchedule := a.Once == b.Once && a.Retry == b.Retry
+	mightBeSkipped := a.Once != 0 && b.Turn < a.Turn
+	return sameDemand && sameRank && sameSchedule && !mightBeSkipped && sameTerms(a.Wants(), b.Wants())
 }
 
 // Repeats reports whether the claimant already holds one of the locks, or already waits with the
@@ -265,7 +272,11 @@ func (m *Machine) Repeats(a Acquire) bool {
 	hold, wait := m.Claim(ask)
 	m.resolveTicket(&a)
 	m.resolveTake(&a, m.asks.get(ask))
-	return ok && (hold != nil || wait != nil && a.Block && sameRequest(wait.Request, a))
+	if !ok {
+		return false
+	}
+	keepsPlace := wait != nil && a.Block && sameRequest(wait.Request, a)
+	return hold != nil || keepsPlace
 }
 
 // grantable returns the locks that can be granted at once, or nil. A new request must also be first

@@ -110,12 +110,15 @@ func (h *Hold) hasAmountsOf(a *Acquire) bool {
 // checkNumbers verifies that a hold has as many numbers in each lock as it has slots there.
 func (m *Machine) checkNumbers(h *Hold) error {
 	d, total := h.Details(), 0
-	ok := (!h.needsPools() || m.format >= FormatPools) && m.format >= formatOfTags(h) &&
-		(d.Amounts == nil || len(d.Amounts) == len(h.Locks) && h.Mode != Slots)
+	fitsFormat := (!h.needsPools() || m.format >= FormatPools) && m.format >= formatOfTags(h)
+	amountsFitLocks := d.Amounts == nil || len(d.Amounts) == len(h.Locks) && h.Mode != Slots
+	ok := fitsFormat && amountsFitLocks
 	for i, name := range h.Locks {
 		share, n := h.ShareOf(name), len(h.SlotsOf(i))
 		total += n
-		ok = ok && (n == int(share.Take) || m.format < FormatPools || share.Mode == Exclusive && d.Takes != nil)
+		mayHaveWholePool := share.Mode == Exclusive && d.Takes != nil
+		numbersFitShare := n == int(share.Take) || m.format < FormatPools || mayHaveWholePool
+		ok = ok && numbersFitShare
 	}
 	if !ok || total != len(d.Numbers) {
 		return fmt.Errorf("I25: the details of fence %d do not fit its mode, or format %d", h.Fence, m.format)

@@ -62,8 +62,9 @@ func checkPagedList[T any](r *pagedList[T], indexes bool, check func(c *claim, i
 
 func (m *Machine) checkHold(c *claim, indexes bool) error {
 	h := c.hold
+	listed := h != nil && c.wait == nil && m.holds.at(c.pos) == h
 	switch {
-	case h == nil || c.wait != nil || m.holds.at(c.pos) != h || indexes && m.holds.byKey.get(uint64(h.Fence)) != c:
+	case !listed || indexes && m.holds.byKey.get(uint64(h.Fence)) != c:
 		return errors.New("I8: the list of holds is inconsistent")
 	case h.Fence == 0 || h.Fence > m.fence:
 		return fmt.Errorf("I2: fence %d has not been given out yet", h.Fence)
@@ -90,8 +91,9 @@ func (m *Machine) checkHold(c *claim, indexes bool) error {
 
 func (m *Machine) checkWait(c *claim, indexes bool) error {
 	w := c.wait
+	listed := w != nil && c.hold == nil && m.waits.at(c.pos) == w
 	switch {
-	case w == nil || c.hold != nil || m.waits.at(c.pos) != w || indexes && m.waits.byKey.get(uint64(w.Ticket)) != c:
+	case !listed || indexes && m.waits.byKey.get(uint64(w.Ticket)) != c:
 		return errors.New("I8: the list of waits is inconsistent")
 	case w.Ticket == 0 || w.Ticket > m.ticket:
 		return fmt.Errorf("I2: ticket %d has not been given out yet", w.Ticket)
@@ -232,7 +234,11 @@ func (l *lock) checkSeat(r *row, prev, s *seat) error {
 		return fmt.Errorf("I5: two claims of one claimant on %s", brief(l.name))
 	case laterHolder && byAge(prev.claim, s.claim) >= 0, laterWaiter && byRank(prev.claim, s.claim) >= 0:
 		return fmt.Errorf("I3: the seats of %s are out of order", brief(l.name))
-	case laterHolder && (mode == Exclusive && s.claim.hold.Under() == 0 || mode != firstMode):
+	case !laterHolder:
+		return nil
+	}
+	mustBeAlone := mode == Exclusive && s.claim.hold.Under() == 0 // a guest sits beside its parent
+	if mustBeAlone || mode != firstMode {
 		return fmt.Errorf("I1: %s has holders that exclude each other", brief(l.name))
 	}
 	return nil
@@ -316,15 +322,16 @@ func (m *Machine) checkSessions() error {
 // now.
 func (m *Machine) upToDate(ask Ask, r *Result) bool {
 	c := m.asks.get(ask)
+	stillHeld := c != nil && c.hold != nil && c.hold.Fence == r.Fence
 	switch {
 	case r.Place != 0:
 		return false
 	case r.Code == Granted:
-		return c != nil && c.hold != nil && c.hold.Fence == r.Fence
+		return stillHeld
 	case r.Code == Queued:
 		return c != nil && c.wait != nil && c.wait.Ticket == r.Ticket
 	case r.Code == Done && r.Fence != 0:
-		return c != nil && c.hold != nil && c.hold.Fence == r.Fence || c == nil
+		return stillHeld || c == nil
 	}
 	return c == nil
 }

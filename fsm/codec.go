@@ -59,17 +59,20 @@ func DecodeEntry(b []byte) (Entry, error) {
 	v := r.versionTo(versionUnix)
 	e := Entry{Now: r.millis()}
 	if v == versionUnix {
-		if e.Unix = r.millis(); e.Unix == 0 {
+		e.Unix = r.millis()
+		if e.Unix == 0 {
 			r.fail("the Unix time is 0")
 		}
 	}
-	if n := r.count(MaxProposals, 3, "proposals"); n > 0 {
+	n := r.count(MaxProposals, 3, "proposals")
+	if n > 0 {
 		e.Proposals = make([]Proposal, n)
 		for i := range e.Proposals {
 			e.Proposals[i] = r.proposal()
 		}
 	}
-	if err := r.end(); err != nil {
+	err := r.end()
+	if err != nil {
 		return Entry{}, fmt.Errorf("reading a log entry: %w", err)
 	}
 	return e, nil
@@ -108,7 +111,8 @@ func (r *reader) proposal() Proposal {
 	}
 	body := r.sub(MaxCommand, "command")
 	p := Proposal{Ask: body.ask(), Floor: body.uvarint(), Command: body.command(kind)}
-	if err := body.end(); err != nil && r.err == nil {
+	err := body.end()
+	if err != nil && r.err == nil {
 		r.err, r.b = err, nil
 	}
 	return p
@@ -118,7 +122,8 @@ func (r *reader) proposal() Proposal {
 func appendCommand(b []byte, kind byte, c Command) []byte {
 	switch c := c.(type) {
 	case Acquire:
-		if b = appendAcquire(b, c); kind != kindAcquire {
+		b = appendAcquire(b, c)
+		if kind != kindAcquire {
 			b = appendExtras(b, c.Extras)
 		}
 		if kind == kindAcquireTagged {
@@ -157,7 +162,8 @@ func (r *reader) command(kind byte) (c Command) {
 		return r.acquire()
 	case kindAcquireExtras, kindAcquireNotice:
 		c := r.acquire()
-		if c.Extras = r.extras(); c.isZero() || c.needsNotice() != (kind == kindAcquireNotice) {
+		c.Extras = r.extras()
+		if c.isZero() || c.needsNotice() != (kind == kindAcquireNotice) {
 			r.fail("a request without the extras that its kind announces")
 		}
 		return c
@@ -187,7 +193,8 @@ func (r *reader) command(kind byte) (c Command) {
 func (r *reader) release(kind byte) Release {
 	c := Release{Owner: r.text(MaxOwner, "owner"), ID: r.id(), Locks: r.names(), Fence: Fence(r.uvarint())}
 	if kind == kindReleaseExit {
-		if c.Exit = r.exit(); c.Exit == ExitUnknown {
+		c.Exit = r.exit()
+		if c.Exit == ExitUnknown {
 			r.fail("a release without the exit status that its kind announces")
 		}
 	}

@@ -39,7 +39,8 @@ func DecodeResult(b []byte) (Result, []byte, error) {
 	r.version()
 	body := r.sub(maxOutcome, "result")
 	v := body.result()
-	if err := body.end(); err != nil {
+	err := body.end()
+	if err != nil {
 		return Result{}, nil, fmt.Errorf("reading a result: %w", err)
 	}
 	return v, r.b, nil
@@ -92,7 +93,8 @@ func (r *reader) result() Result {
 	v.Ticket = Ticket(r.uvarint())
 	v.Place = int(r.upTo(math.MaxInt32, "place"))
 	v.Broken = r.texts("owner")
-	if n := r.count(MaxLocks, 5, "checks"); n > 0 {
+	n := r.count(MaxLocks, 5, "checks")
+	if n > 0 {
 		v.Checks = make([]Check, n)
 		for i := range v.Checks {
 			v.Checks[i] = Check{Lock: r.text(MaxName, "lock name"), Process: r.process()}
@@ -101,7 +103,8 @@ func (r *reader) result() Result {
 	v.Node = Incarnation(r.uvarint())
 	v.Reason = r.text(maxDecodedReason, "reason")
 	if code&resultOfOrder != 0 {
-		if v.Order = OrderID(r.uvarint()); v.Order == 0 {
+		v.Order = OrderID(r.uvarint())
+		if v.Order == 0 {
 			r.fail("an order with the id 0")
 		}
 	}
@@ -199,7 +202,8 @@ func DecodeEvent(b []byte) (Event, []byte, error) {
 			body.someTags(e.tagged)
 		}
 	}
-	if err := body.end(); err != nil {
+	err := body.end()
+	if err != nil {
 		return Event{}, nil, fmt.Errorf("reading an event: %w", err)
 	}
 	return e, r.b, nil

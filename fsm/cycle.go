@@ -165,7 +165,10 @@ func (m *Machine) checkCycles() error {
 	for _, c := range m.sortedCycles() {
 		for i, l := range c.Links {
 			w := m.waits.byKey.get(uint64(l.Ticket))
-			if l.Ticket > m.ticket || l.Outer > m.fence || w == nil && i == 0 || w != nil && l.Lock >= len(w.seats()) {
+			neverIssued := l.Ticket > m.ticket || l.Outer > m.fence
+			ownWaiterGone := w == nil && i == 0
+			unknownLock := w != nil && l.Lock >= len(w.seats())
+			if neverIssued || ownWaiterGone || unknownLock {
 				return fmt.Errorf("I8: the deadlock of ticket %d names a claim or a lock that does not exist", c.waiter())
 			}
 		}

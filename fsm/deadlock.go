@@ -174,7 +174,8 @@ func markFree(steps []*step) {
 	for i := 0; i < len(free); i++ {
 		for _, user := range free[i].users {
 			was := user.isStuck()
-			if user.discount(free[i]); was && !user.isStuck() {
+			user.discount(free[i])
+			if was && !user.isStuck() {
 				free = append(free, user)
 			}
 		}
@@ -242,7 +243,8 @@ func (m *Machine) dependencies(s stepKey, add func(stepKey) bool) (need int) {
 	case s.kind == stepClaim && s.claim.hold != nil:
 		h := s.claim.hold
 		for _, inner := range slices.Concat(m.inner[Outer{h.Fence, h.ID}], m.guests[h.Fence]) {
-			if !add(stepKey{claim: inner}) {
+			more := add(stepKey{claim: inner})
+			if !more {
 				break
 			}
 		}

@@ -162,7 +162,8 @@ func (m *Machine) replaceMutes(d *dismissal) (refusal string) {
 	var kept []Mute
 	var users share.Counts
 	for _, v := range m.results.mutes {
-		within := d.Has(v.Lock, v.User) && d.HasName(v.Job) && (d.Prefix || !v.Prefix)
+		wider := v.Prefix && !d.Prefix
+		within := d.Has(v.Lock, v.User) && d.HasName(v.Job) && !wider
 		switch {
 		case v.Until <= m.unix:
 		case !within:
@@ -196,7 +197,8 @@ func (m *Machine) excuseSchedules(d *dismissal) {
 		}
 		h, s := *old, m.scheduleOf(old, m.unix)
 		overdue := s.IsOverdue(m.unix)
-		if !d.selects(h.name, s.User, overdue) {
+		selected := d.selects(h.name, s.User, overdue)
+		if !selected {
 			continue
 		}
 		if h.excused != untilNextRun {
@@ -228,8 +230,14 @@ func (j *JobResult) isMistyped() bool {
 func (m *Machine) closeFailures(d *dismissal) {
 	rs := &m.results
 	for _, old := range m.AllResults() {
-		changes := old.Failure != nil || d.Retired && !old.Retired || old.Expected && old.isMistyped()
-		if !d.HasName(old.Name) || !d.selects(old.Lock, old.User, old.Failure != nil) || !changes {
+		if !d.HasName(old.Name) {
+			continue
+		}
+		failing, retires := old.Failure != nil, d.Retired && !old.Retired
+		expectedInVain := old.Expected && old.isMistyped()
+		changes := failing || retires || expectedInVain
+		selected := d.selects(old.Lock, old.User, failing)
+		if !selected || !changes {
 			continue
 		}
 		j := *old
@@ -241,7 +249,11 @@ func (m *Machine) closeFailures(d *dismissal) {
 	}
 	var kept []Forgotten
 	for _, f := range rs.forgotten {
-		if d.Prefix && d.Job == "" && d.selects(f.Prefix, f.User, true) {
+		selected := false
+		if d.Prefix && d.Job == "" {
+			selected = d.selects(f.Prefix, f.User, true)
+		}
+		if selected {
 			d.failures, d.changed = d.failures+f.Failures, append(d.changed, f.Prefix+"*")
 		} else {
 			kept = append(kept, f)

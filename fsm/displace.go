@@ -120,7 +120,14 @@ func (f *forecast) count(s Share, n int) {
 
 func (f *forecast) admits(d demand) bool {
 	all := f.modes[Exclusive] + f.modes[Shared] + f.modes[Slots]
-	return all == 0 || all == f.modes[d.mode] && (d.mode == Shared || d.mode == Slots && d.fitsBeside(f.used, f.counts.smallest(), f.held))
+	if all == 0 {
+		return true
+	}
+	sameMode := all == f.modes[d.mode]
+	if d.mode == Slots {
+		return sameMode && d.fitsBeside(f.used, f.counts.smallest(), f.held)
+	}
+	return sameMode && d.mode == Shared
 }
 
 // foresee adds up the holders of l that stay, and then the waiters with Displaces, by urgency, as long as

@@ -123,5 +123,6 @@ func (x *exclusion) take(key divisionKey, numbers, stock []uint32) bool {
 // failsOverEarly reports whether the hold could lose its locks before its holder has paused.
 func (h *Hold) failsOverEarly(now Millis) bool {
 	timed := h.Contact == ContactLate || h.Contact == ContactWanted
-	return h.Contact >= ContactLate && (!timed || h.Due() != 0) && !h.Overdue(max(now, h.Due()))
+	mayFailOver := h.Contact >= ContactLate && (!timed || h.Due() != 0)
+	return mayFailOver && !h.Overdue(max(now, h.Due()))
 }

@@ -71,7 +71,8 @@ func NeedsRuns(c Command) bool {
 func WithoutRuns(c Command) (Command, error) {
 	switch c := c.(type) {
 	case Acquire:
-		if c.Priority != 0 || c.Once != 0 || c.NoDeadlock && len(c.Inside) > 0 {
+		mayFailOnDeadlock := c.NoDeadlock && len(c.Inside) > 0
+		if c.Priority != 0 || c.Once != 0 || mayFailOnDeadlock {
 			return nil, errors.New("the options for a priority, for running once and for failing on a deadlock need all nodes upgraded and connected: lockctl status shows which nodes are not")
 		}
 		c.Extras = Extras{}
@@ -137,12 +138,14 @@ func (r *reader) extras() Extras {
 		x.Inside = append(x.Inside, Outer{Fence: Fence(r.uvarint()), ID: r.id()})
 	}
 	if flags&flagNotice != 0 {
-		if x.Notice = Millis(r.upTo(uint64(MaxNotice), "notice")); x.Notice == 0 {
+		x.Notice = Millis(r.upTo(uint64(MaxNotice), "notice"))
+		if x.Notice == 0 {
 			r.fail("a notice of 0")
 		}
 	}
 	if flags&flagFailover != 0 {
-		if x.Failover = Millis(r.upTo(uint64(MaxFailover), "failover time")); x.Failover == 0 {
+		x.Failover = Millis(r.upTo(uint64(MaxFailover), "failover time"))
+		if x.Failover == 0 {
 			r.fail("a failover time of 0")
 		}
 	}
@@ -150,7 +153,8 @@ func (r *reader) extras() Extras {
 		x.Terms = r.terms()
 	}
 	if flags&flagCommand != 0 {
-		if x.Command = r.text(MaxProgram, "command"); x.Command == "" {
+		x.Command = r.text(MaxProgram, "command")
+		if x.Command == "" {
 			r.fail("an empty command")
 		}
 	}

@@ -135,7 +135,8 @@ func (m *Machine) loseContact(c *claim) {
 		h.Contact, h.Run = ContactForfeit, m.confirm(h.Run)
 		h.setDue(0)
 		confirmed := h.Run != c.hold.Run
-		if m.replaceHold(c, &h); confirmed {
+		m.replaceHold(c, &h)
+		if confirmed {
 			m.skipWaiters(h.Locks[0])
 		}
 		m.markAllDirty(c)
@@ -212,7 +213,11 @@ func (m *Machine) chooseLocks(a *Acquire, from Contact, turn func(i int) (*lock,
 	without := func(from Contact) []string {
 		return a.choose(func(i int) bool {
 			l, next := turn(i)
-			return next && (l == nil || l.admitsWithout(from, m.demand(a, l.name))) && !m.paused(a.Locks[i]) && !m.exceedsCap(a, a.Locks[i]) && !m.LacksSlots(a, a.Locks[i])
+			if !next {
+				return false
+			}
+			hasRoom := l == nil || l.admitsWithout(from, m.demand(a, l.name))
+			return hasRoom && !m.paused(a.Locks[i]) && !m.exceedsCap(a, a.Locks[i]) && !m.LacksSlots(a, a.Locks[i])
 		})
 	}
 	if locks := without(contacts); locks != nil || len(m.unrenewed) == 0 {

@@ -105,7 +105,8 @@ func (a *Acquire) choose(available func(i int) bool) []string {
 			if !available(i) {
 				continue
 			}
-			if locks = append(locks, name); len(locks) == n {
+			locks = append(locks, name)
+			if len(locks) == n {
 				return locks
 			}
 		}
@@ -165,7 +166,8 @@ func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, from *Hold)
 	d.setYield(&a)
 	d.Job, d.HadTies = a.Job, a.HadTies
 	d.ImpliedName, d.Anchors = a.ImpliedName, a.Anchors
-	hasJobs := a.Job.Reports || a.Call.stated() || t.Pass.Reserves() && m.format >= formatSameJob
+	expectsGuests := t.Pass.Reserves() && m.format >= formatSameJob
+	hasJobs := a.Job.Reports || a.Call.stated() || expectsGuests
 	if hasJobs && len(locks) < len(a.Locks) {
 		d.Alternatives = slices.DeleteFunc(slices.Clone(a.Locks), func(name string) bool { return slices.Contains(locks, name) })
 	}
@@ -214,7 +216,8 @@ func (m *Machine) endRun(c *claim, cause Cause, by string, exit Exit) {
 		return // an inner guest that has just ended with its parent
 	}
 	// A holder that fell silent or was broken has not given way, although it was asked to.
-	takenAway := c.hold.GivingWay() && (cause == CauseFailover || cause == CauseLease || cause == CauseBroken)
+	forced := cause == CauseFailover || cause == CauseLease || cause == CauseBroken
+	takenAway := c.hold.GivingWay() && forced
 	if e := c.hold.Ending; e != nil && !takenAway {
 		cause, by = e.Cause, e.By
 	}

@@ -308,7 +308,9 @@ func (m *Machine) checkGuests() error {
 		if h.Under() != 0 {
 			indexed--
 		}
-		switch d, parent := h.Details(), m.Hold(h.Under()); {
+		d, parent := h.Details(), m.Hold(h.Under())
+		hasGuestDetails := d.Guests || d.Part || d.Awaited
+		switch {
 		case d.Pass != Pass{} && h.hasSuspension():
 			return fmt.Errorf("I27: fence %d has a ticket, and is suspended", h.Fence)
 		case d.Reserved && !d.Pass.Reserves() && !h.hasOwnTicket() && m.format < formatAwaited:
@@ -321,7 +323,7 @@ func (m *Machine) checkGuests() error {
 			return fmt.Errorf("I27: the reservation %d is ending, but has no guests", h.Fence)
 		case h.Lingers() && h.Ending == nil, !h.Lingers() && h.Ending != nil && !h.GivingWay() && h.Ending.Cause != guestCause(h.Ending.Cause):
 			return fmt.Errorf("I27: the ending of fence %d does not fit the state of its job", h.Fence)
-		case (d.Guests || d.Part || d.Awaited) && m.format < formatGuests, d.Part && h.Under() == 0,
+		case hasGuestDetails && m.format < formatGuests, d.Part && h.Under() == 0,
 			d.Awaited && h.Under() == 0 && m.format < formatAwaited:
 			return fmt.Errorf("I27: fence %d has details of guests without a parent, or in format %d", h.Fence, m.format)
 		case h.hasOwnTicket() != (d.Guests && h.Under() != 0), h.hasOwnTicket() && (!d.Part || d.Pass.inner()):

@@ -70,7 +70,11 @@ func (list Hosts) Find(o Origin) *Host {
 // Doubt returns the record of a hold's origin if the hold may have outlived its job, and otherwise nil.
 func (list Hosts) Doubt(h *Hold) *Host {
 	r := list.Find(h.Process.Origin())
-	if r != nil && h.Suspended == nil && (r.State == HostSilent || r.State == HostUnwatched && h.bound()) {
+	if r == nil || h.Suspended != nil {
+		return nil
+	}
+	endGoesUnseen := r.State == HostSilent || r.State == HostUnwatched && h.bound()
+	if endGoesUnseen {
 		return r
 	}
 	return nil

@@ -102,7 +102,11 @@ func (x *index[K, V]) reserve(n int) {
 func (x *index[K, V]) unordered() iter.Seq[*V] {
 	return func(yield func(*V) bool) {
 		for _, v := range x.values {
-			if v != nil && !yield(v) {
+			if v == nil {
+				continue
+			}
+			more := yield(v)
+			if !more {
 				return
 			}
 		}

@@ -82,7 +82,9 @@ func (a JobID) isSummary() bool { return a.Digest == 0 && a.Call == 0 && a.Reque
 // IsRun reports whether a command runs under the hold. A reservation is no run.
 func (h *Hold) IsRun() bool {
 	d := h.Details()
-	return (h.Run != nil || h.Command != "" || d.Job.Reports) && (!d.Reserved || h.Lingers())
+	hasCommand := h.Run != nil || h.Command != "" || d.Job.Reports
+	onlyReserves := d.Reserved && !h.Lingers()
+	return hasCommand && !onlyReserves
 }
 
 // Jobs returns the jobs for which the hold's run counts, without regard to its [Call].

@@ -77,9 +77,13 @@ func (m *Machine) noteArrival(a *Acquire) {
 	list := slices.Clone(m.arrivals)
 	for _, name := range a.newestLocks() {
 		v := &arrival{name, claimant{a.Owner, a.ID}, m.ago(a.Age)}
-		if i, ok := list.search(name); ok {
+		i, found := list.search(name)
+		if found {
 			list[i] = v
-		} else if list = slices.Insert(list, i, v); len(list) > maxArrivals {
+			continue
+		}
+		list = slices.Insert(list, i, v)
+		if len(list) > maxArrivals {
 			oldest := slices.MinFunc(list, func(a, b *arrival) int { return cmp.Compare(a.asked.Table, b.asked.Table) })
 			list = slices.DeleteFunc(list, func(v *arrival) bool { return v == oldest })
 		}
@@ -89,7 +93,8 @@ func (m *Machine) noteArrival(a *Acquire) {
 
 func (m *Machine) checkNewest() error {
 	for i, v := range m.arrivals {
-		if i >= maxArrivals || v.asked.Table > m.now || i > 0 && m.arrivals[i-1].lock >= v.lock {
+		outOfOrder := i > 0 && m.arrivals[i-1].lock >= v.lock
+		if i >= maxArrivals || v.asked.Table > m.now || outOfOrder {
 			return fmt.Errorf("I26: the newest request for %s is one too many, in the future or out of order", brief(v.lock))
 		}
 	}

@@ -163,6 +163,8 @@ func (m *Machine) noteKeeper(c KeptBy, isChild bool) Result {
 }
 
 func (m *Machine) checkNotice(h *Hold) error {
+	mayBeEnding := h.Notice != 0 || h.reserved()
+	mayBeOrphaned := h.Notice != 0 && h.Autounlock
 	switch {
 	case h.ReturnBy() != 0 && !h.Autounlock:
 		return fmt.Errorf("I22: fence %d awaits the return of its holder without autounlock", h.Fence)
@@ -171,9 +173,9 @@ func (m *Machine) checkNotice(h *Hold) error {
 		return fmt.Errorf("I22: fence %d has a notice, a failover time or a list of processes, but is suspended or of format %d", h.Fence, m.format)
 	case h.Notice > MaxNotice:
 		return fmt.Errorf("I22: the notice of fence %d is too long", h.Fence)
-	case h.Ending != nil && (h.Notice == 0 && !h.reserved() || h.Ending.At > m.now):
+	case h.Ending != nil && (!mayBeEnding || h.Ending.At > m.now):
 		return fmt.Errorf("I22: fence %d is ending without a notice, or in the future", h.Fence)
-	case h.Orphaned() != nil && (h.Notice == 0 || !h.Autounlock || *h.Orphaned() > m.now):
+	case h.Orphaned() != nil && (!mayBeOrphaned || *h.Orphaned() > m.now):
 		return fmt.Errorf("I22: fence %d is orphaned without a notice and autounlock, or in the future", h.Fence)
 	}
 	return nil

@@ -37,7 +37,9 @@ func (m *Machine) checkOrders() error {
 				return err
 			}
 		}
-		if i == 0 && parts > maxOpenParts || i == 1 && parts > maxClosedParts && len(list) > 1 {
+		tooManyOpen := i == 0 && parts > maxOpenParts
+		tooManyRemembered := i == 1 && parts > maxClosedParts && len(list) > 1
+		if tooManyOpen || tooManyRemembered {
 			return fmt.Errorf("I14: orders have %d parts", parts)
 		}
 	}

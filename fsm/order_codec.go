@@ -133,7 +133,8 @@ func (r *reader) orders(m *Machine) {
 	if r.err != nil || len(r.b) == 0 {
 		return
 	}
-	if a, b := r.byte(), r.byte(); a|b != 0 {
+	a, b := r.byte(), r.byte()
+	if a|b != 0 {
 		r.fail("unknown data after the list of removed servers")
 	}
 	m.orders.last = OrderID(r.uvarint())

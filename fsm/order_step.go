@@ -212,7 +212,9 @@ func (m *Machine) nodeLost(n Node, reason OrderReason) {
 	gone := reason == OrderNodeGone
 	needs := func(o *Order) bool {
 		p := o.Part(n.Incarnation)
-		return p != nil && gone && !p.State.final() || !o.IsOver() && (p != nil || o.Requester == n.Incarnation)
+		abandonsPart := p != nil && gone && !p.State.final()
+		involved := p != nil || o.Requester == n.Incarnation
+		return abandonsPart || involved && !o.IsOver()
 	}
 	m.eachOrder(needs, func(o *Order) {
 		o = m.editOrder(o)

@@ -117,7 +117,8 @@ func (m *Machine) removeOrigin(c *claim) {
 		c.originNext.originPrev = c.originPrev
 	}
 	c.originPrev, c.originNext = nil, nil
-	if list.count(c, -1); list.head == nil {
+	list.count(c, -1)
+	if list.head == nil {
 		delete(m.origins, o)
 	} else {
 		m.origins[o] = list
@@ -192,7 +193,11 @@ func (t Table) Origins() (all []Tally) {
 func (m *Machine) HoldsFrom(o Origin) iter.Seq[*Hold] {
 	return func(yield func(*Hold) bool) {
 		for c := m.origins[o].head; c != nil; c = c.originNext {
-			if c.hold != nil && !yield(m.lend(c)) {
+			if c.hold == nil {
+				continue
+			}
+			more := yield(m.lend(c))
+			if !more {
 				return
 			}
 		}

@@ -95,7 +95,9 @@ func (m *Machine) firstReturn(h *Hold) (first Millis) {
 // deservesRespite reports whether a request that returned at this time is too recent a witness of the
 // holder's silence.
 func (m *Machine) deservesRespite(h *Hold, returned Millis) bool {
-	return returned > h.Renewed && m.now-returned <= h.Failover && (h.Ending == nil || h.GivingWay())
+	recentWitness := returned > h.Renewed && m.now-returned <= h.Failover
+	endsAnyway := h.Ending != nil && !h.GivingWay()
+	return recentWitness && !endsAnyway
 }
 
 // respite counts a hold's Failover from the return of a request.

@@ -94,10 +94,11 @@ func (h *Hold) strand(now Millis) {
 
 func (m *Machine) checkOutside(h *Hold) error {
 	d := h.Details()
+	canEndByItself := h.Autounlock || h.Failover != 0 && !h.Pin.Pinned
 	switch {
 	case d.OutsideTurn != 0 && m.format < formatOutside, d.Outside != "" && d.OutsideTurn == 0:
 		return fmt.Errorf("I22: fence %d has a note of outside work without a turn, or in format %d", h.Fence, m.format)
-	case h.Stranded() && (d.Outside == "" || h.Autounlock || h.Failover != 0 && !h.Pin.Pinned):
+	case h.Stranded() && (d.Outside == "" || canEndByItself):
 		return fmt.Errorf("I22: fence %d is stranded without outside work, or can end by itself", h.Fence)
 	}
 	return nil

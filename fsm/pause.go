@@ -315,10 +315,11 @@ func (r *reader) pauses(m *Machine) {
 
 func (m *Machine) checkPauses() error {
 	prefixes, _ := m.pauses.find(ScopeLock, "")
+	recovered := m.settled != 0 || m.floor != 0
 	switch {
 	case len(m.pauses) > maxPauses || prefixes > maxPrefixes:
 		return fmt.Errorf("I20: there are too many pauses: %d, with %d prefixes", len(m.pauses), prefixes)
-	case m.format < FormatPauses && (len(m.pauses) > 0 || m.settled != 0 || m.floor != 0):
+	case m.format < FormatPauses && (len(m.pauses) > 0 || recovered):
 		return fmt.Errorf("I20: a table of format %d has pauses, or was recovered", m.format)
 	case m.format < FormatSlotPauses && len(m.stops) > 0:
 		return fmt.Errorf("I20: a table of format %d has stopped slots", m.format)

@@ -246,7 +246,8 @@ func (m *Machine) endangered(c SetSlots) []*Wait {
 		return nil
 	}
 	mayHaveParts := l.aside.n > 0 && len(m.parts) > 0
-	if !mayHaveParts && c.PerUser == 0 && (l.pool == nil || l.pool.widest <= c.Count) {
+	everyWaiterFits := c.PerUser == 0 && (l.pool == nil || l.pool.widest <= c.Count)
+	if everyWaiterFits && !mayHaveParts {
 		return nil
 	}
 	return slices.Collect(m.Queue(c.Lock))
@@ -282,7 +283,8 @@ func (m *Machine) numberHolders() {
 
 func (m *Machine) checkPools() error {
 	for i, p := range m.pools {
-		if p.validate() != nil || p.Count == 0 || m.format < FormatPools || i > 0 && m.pools[i-1].Lock >= p.Lock {
+		outOfOrder := i > 0 && m.pools[i-1].Lock >= p.Lock
+		if p.validate() != nil || p.Count == 0 || m.format < FormatPools || outOfOrder {
 			return fmt.Errorf("I25: the stored count of %s is invalid or out of order", brief(p.Lock))
 		}
 	}

@@ -25,10 +25,14 @@ func (s *Snapshot) EncodeChecked(write func([]byte) error) error {
 	chunks := func(yield func([]byte) bool) {
 		encodeErr = s.encode(holds, func(b []byte) error {
 			err := write(b)
-			if err == nil && !yield(b) {
+			if err != nil {
+				return err
+			}
+			more := yield(b)
+			if !more {
 				return ErrUnreadable
 			}
-			return err
+			return nil
 		})
 	}
 	next, stop := iter.Pull(chunks)

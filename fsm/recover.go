@@ -70,7 +70,9 @@ const (
 // MaySettle reports whether a [Settle] can have an effect. The table must never have settled, and must be
 // new: younger than five minutes, or without a grant so far.
 func (m *Machine) MaySettle() bool {
-	return m.format >= formatSettle && m.floor == 0 && m.fence < liftedFence && (m.now <= newFor || m.fence == 0)
+	neverSettled := m.floor == 0 && m.fence < liftedFence
+	isNew := m.now <= newFor || m.fence == 0
+	return m.format >= formatSettle && neverSettled && isNew
 }
 
 func (m *Machine) settle(c Settle) Result {

@@ -48,7 +48,9 @@ func (m *Machine) releaseFence(c Release) Result {
 		return Result{Code: NotHeld, Owner: m.blocker(c.Locks)}
 	}
 	h := cl.hold
-	if c.Owner != "" && c.Owner != h.Owner || c.ID != (RequestID{}) && c.ID != h.ID {
+	otherOwner := c.Owner != "" && c.Owner != h.Owner
+	otherRequest := c.ID != (RequestID{}) && c.ID != h.ID
+	if otherOwner || otherRequest {
 		return refused("the hold with this fence belongs to another owner")
 	}
 	if h.Lingers() {

@@ -35,5 +35,6 @@ func areDifferent(p, q Process) bool {
 		return false
 	}
 	bothKnown := p.Start != 0 && q.Start != 0
-	return p.PID != q.PID || bothKnown && (p.Start != q.Start || p.Boot != q.Boot)
+	otherBirth := bothKnown && (p.Start != q.Start || p.Boot != q.Boot)
+	return p.PID != q.PID || otherBirth
 }

@@ -50,7 +50,8 @@ func (m *Machine) Recheck() {
 
 // snapshotHead returns the version of a snapshot.
 func (r *reader) snapshotHead() byte {
-	if string(r.bytes(len(magic))) != magic {
+	head := r.bytes(len(magic))
+	if string(head) != magic {
 		r.fail("not a snapshot of a lock table")
 	}
 	v := r.versionTo(versionFormat)
@@ -74,7 +75,8 @@ func restore(b []byte) (*Machine, error) {
 	}
 	r.b = r.b[:len(r.b)-4]
 	m := r.table(v)
-	if err := r.end(); err != nil {
+	err := r.end()
+	if err != nil {
 		return nil, err
 	}
 	for _, c := range m.waits.claims {
@@ -94,7 +96,7 @@ func restore(b []byte) (*Machine, error) {
 		clear(m.cycles) // the next search finds the real ones again
 	}
 	s := m.Snapshot()
-	err := s.checkExclusion(s.holdsByFence())
+	err = s.checkExclusion(s.holdsByFence())
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
@@ -278,7 +280,9 @@ func (r *reader) turns(m *Machine) {
 		if m.format >= formatTags {
 			r.tags(v.tagged)
 		}
-		if _, ok := m.turns.get(v.who); r.err == nil && (ok || v.at < last || v.at > m.now || m.now-v.at >= turnSpan) {
+		_, repeated := m.turns.get(v.who)
+		mistimed := v.at < last || v.at > m.now || m.now-v.at >= turnSpan
+		if r.err == nil && (repeated || mistimed) {
 			r.object("the turn of %s is repeated, or its time is wrong", brief(v.who.owner))
 			continue
 		}

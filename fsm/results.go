@@ -60,12 +60,15 @@ func (r *JobRun) Saved() bool {
 func (r *JobRun) opens() bool {
 	status, _ := r.Exit.Status()
 	seen := r.Job.Attended && (r.Waited+r.Took < seenWithin || status == statusInterrupted)
-	return r.Saved() || r.Verdict() == VerdictFailed && !seen && r.Cause != CauseReplaced
+	failedUnseen := r.Verdict() == VerdictFailed && !seen
+	return r.Saved() || failedUnseen && r.Cause != CauseReplaced
 }
 
 // takesOver reports whether the run stands in for an earlier one of its job: it has continued that run, or both were saved.
 func (r *JobRun) takesOver(earlier *JobRun, restored bool) bool {
-	return restored && earlier.Cause.Interrupts() || r.Saved() && earlier.Saved()
+	continued := restored && earlier.Cause.Interrupts()
+	savedAgain := r.Saved() && earlier.Saved()
+	return continued || savedAgain
 }
 
 // JobResult is what the table remembers of a job. It is never changed, so snapshots share it. A result with a
@@ -224,8 +227,12 @@ func (a JobID) Compare(b JobID) int {
 
 // judge remembers the result of a hold that has ended.
 func (m *Machine) judge(h *Hold, cause Cause, by string, exit Exit) {
+	if m.format < FormatResults || exit == ExitNotRun {
+		return
+	}
 	_, known := exit.Status()
-	if m.format < FormatResults || exit == ExitNotRun || !h.IsRun() && (!known || h.reserved()) {
+	ranCommand := h.IsRun() || known && !h.reserved()
+	if !ranCommand {
 		return
 	}
 	d := h.Details()

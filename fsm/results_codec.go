@@ -151,7 +151,8 @@ func (r *reader) results(m *Machine) {
 	for range r.count(math.MaxInt32, leastResult, "results of jobs") {
 		j := readFields(r, result)
 		isOpen := j.Failure != nil
-		consistent := j.Last != nil && isOpen == (j.Failures > 0) && (isOpen || j.isSummary())
+		worthKeeping := isOpen || j.isSummary()
+		consistent := j.Last != nil && isOpen == (j.Failures > 0) && worthKeeping
 		if !consistent || checkName(j.Lock) != nil || j.Compare(last) <= 0 {
 			r.object("the result of a job of %s is invalid, or out of order", brief(j.Lock))
 			continue

@@ -245,7 +245,8 @@ func (h *history) closedFor(span Millis, now Moment) bool {
 
 // mayForget reports whether a schedule may make room for a new one.
 func (m *Machine) mayForget(h *history, now Moment) bool {
-	return m.locks.get(h.name) == nil && h.closedFor(0, now) && (!h.established || h.closedFor(keepEstablished, now))
+	idle := m.locks.get(h.name) == nil && h.closedFor(0, now)
+	return idle && (!h.established || h.closedFor(keepEstablished, now))
 }
 
 // establish gives the free places for established schedules to those with the most runs, and among
@@ -290,7 +291,10 @@ func (m *Machine) ranFor(a *Acquire, asked Moment) (owner string, skip bool) {
 		return "", false
 	}
 	if l := m.locks.get(a.Locks[0]); l != nil && l.holders.head != nil && !a.Retry {
-		if h := l.holders.head.claim.hold; h.Run != nil && h.Run.Once && (h.Run.Sure || !a.Block) && m.covers(h.Run, asked, a.Once) {
+		h := l.holders.head.claim.hold
+		scheduled := h.Run != nil && h.Run.Once
+		countsAsStarted := scheduled && (h.Run.Sure || !a.Block) // a request that can wait awaits the proof
+		if countsAsStarted && m.covers(h.Run, asked, a.Once) {
 			return h.Owner, true
 		}
 	}
@@ -380,7 +384,8 @@ func (m *Machine) noteRun(hist history, run *Run) {
 	if run.Once && (hist.last == nil || hist.last.Fence <= run.Fence) {
 		hist.last = run
 	}
-	if run.Once && run.Exit.succeeded() && (hist.good == nil || hist.good.Fence < run.Fence) {
+	latestSuccess := run.Exit.succeeded() && (hist.good == nil || hist.good.Fence < run.Fence)
+	if run.Once && latestSuccess {
 		hist.good = run
 	}
 	m.histories.put(hist)
@@ -400,16 +405,23 @@ func (m *Machine) checkHistories() error {
 				return fmt.Errorf("I21: the schedule of %s cannot be established", brief(h.name))
 			}
 		}
-		if checkName(h.name) != nil || len(h.runs) > MaxRuns || h.window == 0 && (len(h.runs) == 0 || h.last != nil || h.good != nil) {
+		needsSchedule := len(h.runs) == 0 || h.last != nil || h.good != nil
+		lacksSchedule := needsSchedule && h.window == 0
+		if checkName(h.name) != nil || len(h.runs) > MaxRuns || lacksSchedule {
 			return fmt.Errorf("I21: the history of %s is invalid", brief(h.name))
 		}
 		for _, r := range append([]*Run{h.last, h.good}, h.runs...) {
-			if r != nil && (r.Fence == 0 || r.Fence > m.fence || r.At.Table > m.now || r.Once && h.window == 0) {
+			if r == nil {
+				continue
+			}
+			neverGranted := r.Fence == 0 || r.Fence > m.fence || r.At.Table > m.now
+			if neverGranted || r.Once && h.window == 0 {
 				return fmt.Errorf("I21: a run of %s is in the future, or has no schedule", brief(h.name))
 			}
 		}
 	}
-	if schedules != hs.schedules() || schedules > share.MaxSchedules || m.memory == 0 && schedules > maxSchedules || len(hs.byName)-schedules > maxHistories {
+	tooManySchedules := schedules > share.MaxSchedules || m.memory == 0 && schedules > maxSchedules
+	if schedules != hs.schedules() || tooManySchedules || len(hs.byName)-schedules > maxHistories {
 		return fmt.Errorf("I21: there are %d histories, and %d of them are schedules", len(hs.byName), schedules)
 	}
 	return nil
@@ -419,7 +431,12 @@ func (m *Machine) checkHistories() error {
 func (m *Machine) checkRuns() error {
 	hs := &m.histories
 	for _, c := range m.holds.claims {
-		if h := c.hold; h.Run != nil && (h.Run.At.Table > m.now || h.Run.Once && (len(h.Locks) > 1 || hs.get(h.Locks[0]).window == 0)) {
+		h := c.hold
+		if h.Run == nil {
+			continue
+		}
+		lacksSchedule := h.Run.Once && (len(h.Locks) > 1 || hs.get(h.Locks[0]).window == 0)
+		if h.Run.At.Table > m.now || lacksSchedule {
 			return fmt.Errorf("I21: the run of fence %d is in the future, or has no schedule", h.Fence)
 		}
 	}

@@ -36,7 +36,8 @@ func (r *reader) start() Start {
 	s := Start{At: r.moment(), Once: r.bool()}
 	flags := r.upTo(flagSure|flagLate, "flags")
 	if s.Sure = flags&flagSure != 0; flags&flagLate != 0 {
-		if s.Late = r.millis(); s.Late == 0 {
+		s.Late = r.millis()
+		if s.Late == 0 {
 			r.fail("a run that is late by 0")
 		}
 	}
@@ -82,7 +83,8 @@ func (s *Snapshot) appendHistory(b []byte, h *history) []byte {
 		b = appendString(b, h.user)
 	}
 	for _, run := range [...]*Run{h.last, h.good} {
-		if b = appendBool(b, run != nil); run != nil {
+		b = appendBool(b, run != nil)
+		if run != nil {
 			b = s.appendRun(b, run)
 		}
 	}
@@ -113,7 +115,8 @@ func (r *reader) histories(m *Machine) {
 			h.user = r.text(MaxOwner, "user name")
 		}
 		for _, run := range [...]**Run{&h.last, &h.good} {
-			if r.bool() {
+			present := r.bool()
+			if present {
 				*run = r.run(m.format)
 			}
 		}

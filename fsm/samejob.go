@@ -238,7 +238,8 @@ func (rs *results) closeIf(job JobID, mended func(failure *JobRun) bool) {
 func (rs *results) repeatedJob(lock, user string, run *JobRun) (job JobID) {
 	for _, kind := range [...]linkKind{failedByCall, soundByCall} {
 		for j := range rs.linked[link{kind: kind, lock: lock, user: user, number: run.Call.Digest}] {
-			if job.Name != "" && job.Name != j.Name || j.Failure != nil && !run.repeats(j.Failure) {
+			ambiguous := job.Name != "" && job.Name != j.Name
+			if ambiguous || j.Failure != nil && !run.repeats(j.Failure) {
 				return JobID{}
 			}
 			job = JobID{Lock: lock, User: user, Name: j.Name, Program: max(job.Program, j.Program)} // max, because the map has no order
@@ -288,7 +289,11 @@ func (rs *results) dropWrapper(job JobID, success *JobRun) (expected bool) {
 	for _, program := range [...]string{former.Program, ""} {
 		id := JobID{Lock: job.Lock, User: job.User, Name: job.Name, Program: program}
 		j := rs.get(id)
-		if id != job && j.Expected && (program != "" || former.hasProgramOf(j.Last)) {
+		if id == job || !j.Expected {
+			continue
+		}
+		ranAsWrapper := program != "" || former.hasProgramOf(j.Last)
+		if ranAsWrapper {
 			expected, j.Expected = true, false
 			rs.put(j)
 		}
@@ -324,7 +329,11 @@ func (rs *results) formerJobs(lock, user string, run *JobRun) []JobID {
 func (rs *results) dropPredecessors(job JobID, success *JobRun) (expected bool) {
 	for _, id := range rs.formerPrograms(job.Lock, job.User, success) {
 		j := rs.get(id)
-		if id != job && j.Expected && (!j.Last.Call.stated() || j.Last.Call.Digest == success.Call.Digest) {
+		if id == job || !j.Expected {
+			continue
+		}
+		mayBeSameCall := !j.Last.Call.stated() || j.Last.Call.Digest == success.Call.Digest
+		if mayBeSameCall {
 			expected, j.Expected = true, false
 			rs.put(j)
 		}

@@ -134,7 +134,8 @@ func (c DropSchedules) validate() error {
 
 func (m *Machine) dropSchedules(c DropSchedules) Result {
 	chosen := slices.DeleteFunc(m.histories.unsorted(), func(h *history) bool {
-		return h.window == 0 || c.User != "" && h.user != c.User || !strings.HasPrefix(h.name, c.Prefix) || m.locks.get(h.name) != nil
+		otherUser := c.User != "" && h.user != c.User
+		return h.window == 0 || otherUser || !strings.HasPrefix(h.name, c.Prefix) || m.locks.get(h.name) != nil
 	})
 	slices.SortFunc(chosen, func(a, b *history) int { return cmp.Compare(a.name, b.name) })
 	var locks names

@@ -87,10 +87,12 @@ func appendRemoved(b []byte, list []RemoveServer) []byte {
 }
 
 func (r *reader) removed(m *Machine) {
-	if r.err != nil || len(r.b) == 0 || len(r.b) > 1 && r.b[0] == 0 && r.b[1] == 0 {
-		return // no removed servers: the snapshot ends here, or the orders follow, which begin with two zeros
+	ordersFollow := len(r.b) > 1 && r.b[0] == 0 && r.b[1] == 0
+	if r.err != nil || len(r.b) == 0 || ordersFollow {
+		return // no removed servers
 	}
-	if r.byte() != 0 {
+	marker := r.byte()
+	if marker != 0 {
 		r.fail("unknown data after the list of disconnected nodes")
 	}
 	n := r.count(maxRemoved, leastRemoved, "removed servers")

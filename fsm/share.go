@@ -91,7 +91,9 @@ func (m *Machine) countShare(c *claim, n int) {
 // continues reports whether a request belongs to work that has begun: it comes from a running job, or from
 // a client that has lost its place.
 func (a *Acquire) continues() bool {
-	return a.parent() != 0 || len(a.Inside) > 0 || a.Block && a.Turn > 1
+	fromRunningJob := a.parent() != 0 || len(a.Inside) > 0
+	hasLostPlace := a.Block && a.Turn > 1
+	return fromRunningJob || hasLostPlace
 }
 
 // overShare returns the reason to refuse a request that would add a claim, or "". A request that would wait also

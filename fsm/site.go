@@ -50,7 +50,8 @@ func (m *Machine) findSites() (s Sites) {
 func (s Sites) Around(o Origin) []string {
 	boot := ident.ParseBoot(o.Boot)
 	names := s.names[boot.ID()]
-	if s.needsHost && o.Host == "" || boot.ByName() || slices.ContainsFunc(names, func(name string) bool { return ident.SameHost(name, o.Host) }) {
+	nameless := s.needsHost && o.Host == ""
+	if nameless || boot.ByName() || slices.ContainsFunc(names, func(name string) bool { return ident.SameHost(name, o.Host) }) {
 		return nil
 	}
 	return names

@@ -238,7 +238,8 @@ func (s *Snapshot) encode(holds []*Hold, write func([]byte) error) error {
 		writeList(w, s.orders.open, appendOrder)
 		writeList(w, s.orders.closed, appendOrder)
 	}
-	if w.flush(1); w.err != nil {
+	w.flush(1)
+	if w.err != nil {
 		return w.err
 	}
 	return write(binary.LittleEndian.AppendUint32(nil, w.sum))

@@ -38,8 +38,9 @@ func (c *Vacate) keepingFields(f *fields) {
 // vacateHold asks one hold to give way. A sterner request replaces a milder one, but not the reverse.
 func (m *Machine) vacateHold(cl *claim, c Vacate) {
 	h, d := *cl.hold, cl.hold.Details()
+	alreadyMustGo := h.Ending != nil && !d.MayStay
 	// The guests of a job are ended by its notice, which Stay could not undo.
-	mayStay := c.KeepUnsaved && d.Movable && !d.Guests && (h.Ending == nil || d.MayStay)
+	mayStay := c.KeepUnsaved && d.Movable && !d.Guests && !alreadyMustGo
 	if mayStay && d.WarningKind == "" && h.WarningKind() == warning.Unsaved {
 		return // its holder is too old for Stay, and would end the job
 	}

@@ -237,15 +237,18 @@ func (h *Hold) stillEndingText(left Millis) string {
 }
 
 func (m *Machine) checkSuspended(h *Hold) error {
-	s := h.Suspended
-	switch d := h.Details(); {
-	case d.SavedFailover > MaxFailover || d.SavedNotice > MaxNotice || s == nil && d.SavedFailover+d.SavedNotice != 0:
+	s, d := h.Suspended, h.Details()
+	keepsTimes := d.SavedFailover+d.SavedNotice != 0
+	timesTooLong := d.SavedFailover > MaxFailover || d.SavedNotice > MaxNotice
+	hasHolder := h.Autounlock || h.Lease != 0 || h.Attached || h.Ask != (Ask{})
+	switch {
+	case timesTooLong || s == nil && keepsTimes:
 		return fmt.Errorf("I18: fence %d keeps times for a restart that are too long, or is not suspended", h.Fence)
 	case s == nil && h.Resumed == nil:
 		return nil
 	case s != nil && h.Resumed != nil:
 		return fmt.Errorf("I18: fence %d is suspended and resumed", h.Fence)
-	case s != nil && (h.Autounlock || h.Lease != 0 || h.Attached || h.Ask != (Ask{})):
+	case s != nil && hasHolder:
 		return fmt.Errorf("I18: fence %d is suspended, but still tied to a holder", h.Fence)
 	case s == nil && !h.Resumed.Ended:
 		return fmt.Errorf("I18: fence %d was resumed before its job had ended", h.Fence)

@@ -180,7 +180,8 @@ func (h *Hold) needsPools() bool {
 func appendDetail(b []byte, h *Hold) []byte {
 	d := h.Detail
 	b = appendString(b, h.Command)
-	if b = appendBool(appendUvarints(appendMoment(b, h.Began), h.Waited), d != nil); d == nil {
+	b = appendBool(appendUvarints(appendMoment(b, h.Began), h.Waited), d != nil)
+	if d == nil {
 		return b
 	}
 	b = appendPass(appendString(appendSlots(b, d.Numbers), d.Reason), d.Pass)
@@ -189,7 +190,9 @@ func appendDetail(b []byte, h *Hold) []byte {
 
 func (r *reader) detail(h *Hold) {
 	h.Command = r.text(MaxProgram, "command")
-	if h.Began, h.Waited = r.moment(), r.millis(); r.bool() {
+	h.Began, h.Waited = r.moment(), r.millis()
+	hasDetail := r.bool()
+	if hasDetail {
 		h.Detail = &Detail{Numbers: r.slots(), Reason: r.text(MaxHoldReason, "reason"), Pass: r.pass(), Replace: r.bool(), Reserved: r.bool()}
 	}
 	if !h.needsPools() {

@@ -34,7 +34,9 @@ func (m *Machine) unsure(c Unsure) Result {
 	h := *cl.hold
 	// A hold that was vouched for needs its whole Failover. One that can be vouched for again gets it too, and
 	// comes to the leader's attention when it is late anew.
-	if h.Contact == ContactWatched && c.Text != "" || h.Contact != ContactFresh && c.Text == "" && h.Unsure() != "" {
+	losesVoucher := h.Contact == ContactWatched && c.Text != ""
+	mayRegainVoucher := h.Contact != ContactFresh && c.Text == "" && h.Unsure() != ""
+	if losesVoucher || mayRegainVoucher {
 		h.refresh(m.now)
 	}
 	h.setUnsure(c.Text)

@@ -135,7 +135,8 @@ func (m *Machine) Queue(name string) iter.Seq[*Wait] {
 			} else {
 				w, s = s.claim.wait, s.next
 			}
-			if !yield(w) {
+			more := yield(w)
+			if !more {
 				return
 			}
 		}

@@ -82,7 +82,10 @@ func (h *Hold) WarningKind() string {
 }
 
 func (m *Machine) checkWarning(h *Hold) error {
-	if d := h.Details(); d.WarningTurn != 0 && m.format < formatWarning || d.Warning != "" && d.WarningTurn == 0 {
+	d := h.Details()
+	aheadOfFormat := d.WarningTurn != 0 && m.format < formatWarning
+	lacksTurn := d.Warning != "" && d.WarningTurn == 0
+	if aheadOfFormat || lacksTurn {
 		return fmt.Errorf("I22: fence %d has a warning without a turn, or in format %d", h.Fence, m.format)
 	}
 	return nil

@@ -274,7 +274,8 @@ func (r *reader) texts(what string) []string {
 }
 
 func (r *reader) id() (id [16]byte) {
-	switch n := r.byte(); n {
+	n := r.byte()
+	switch n {
 	case 0:
 	case 16:
 		copy(id[:], r.bytes(16))

@@ -78,7 +78,12 @@ func (m *Machine) vacate(c Vacate) Result {
 		return Result{Code: NotHeld}
 	}
 	for _, cl := range m.claimsFrom(m.originsUnder(m.pauses[i : i+1])) {
-		if h := cl.hold; h != nil && h.hearsNotice() && (h.Details().Movable || h.Details().PreemptAfter != 0) {
+		h := cl.hold
+		if h == nil || !h.hearsNotice() {
+			continue
+		}
+		agreesToLeave := h.Details().Movable || h.Details().PreemptAfter != 0
+		if agreesToLeave {
 			m.vacateHold(cl, c)
 		}
 	}
@@ -103,12 +108,15 @@ func (m *Machine) checkYield() error {
 	total, levels := 0, make(map[*lock]bag[uint32])
 	for _, c := range m.holds.claims {
 		h, d := c.hold, c.hold.Details()
+		markedForPreemption := d.Ripe || d.Priority != 0
+		agreesToLeave := d.Movable || d.PreemptAfter != 0
+		leavesUnripe := h.GivingWay() && !d.Ripe
 		switch {
-		case d.PreemptAfter > request.MaxSpan || d.PreemptAfter == 0 && (d.Ripe || d.Priority != 0):
+		case d.PreemptAfter > request.MaxSpan || d.PreemptAfter == 0 && markedForPreemption:
 			return fmt.Errorf("I31: the terms on which fence %d gives way are invalid", h.Fence)
 		case d.Ripe && m.now-h.Granted < d.PreemptAfter:
 			return fmt.Errorf("I31: fence %d is ripe before its time", h.Fence)
-		case h.GivingWay() && !d.Ripe && (h.Ending.Cause == CausePreempted || !d.Movable && d.PreemptAfter == 0):
+		case leavesUnripe && (h.Ending.Cause == CausePreempted || !agreesToLeave):
 			return fmt.Errorf("I31: fence %d gives way against its terms", h.Fence)
 		case (d.MayStay || d.WarningKind != "") && m.format < formatStay:
 			return fmt.Errorf("I31: fence %d may stay, or has a kind of warning, in format %d", h.Fence, m.format)
