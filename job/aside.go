@@ -67,10 +67,12 @@ func RunAside(command string, env []string) error {
 	if err != nil {
 		return fmt.Errorf("cannot run /bin/sh: %w", err)
 	}
-	if status, err := reap(pid); err == nil { // otherwise the Job was faster
+	status, err := reap(pid)
+	if err == nil { // otherwise the Job was faster
 		outsiders.reaped(pid, status)
 	}
-	switch status := <-ended; {
+	status = <-ended
+	switch {
 	case status.Signaled():
 		return fmt.Errorf("signal: %v", status.Signal())
 	case status.ExitStatus() != 0:

@@ -28,7 +28,8 @@ func listBlindly(root int) (all []descendant) {
 	}
 	outside := make(map[int]bool)
 	for pid, parent := range procfs.Below(root) {
-		outside[pid] = outside[parent] || parent == root && (outsiders.has(pid) || procfs.Of(pid).Name() == procfs.DecoyName)
+		besideJob := parent == root && (outsiders.has(pid) || procfs.Of(pid).Name() == procfs.DecoyName)
+		outside[pid] = outside[parent] || besideJob
 		if !outside[pid] {
 			all = append(all, descendant{pid, parent})
 		}

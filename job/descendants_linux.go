@@ -57,7 +57,8 @@ func (k *descendantFinder) findLocked(stop bool) (found []process) {
 		if i > 0 {
 			time.Sleep(searchPause)
 		}
-		if found = k.findOnce(stop); len(found) > 0 {
+		found = k.findOnce(stop)
+		if len(found) > 0 {
 			break
 		}
 	}
@@ -179,7 +180,8 @@ func (k *descendantFinder) signal(s syscall.Signal) int {
 func (k *descendantFinder) send(found []process, s syscall.Signal) {
 	var fds []*pidfd.Handle
 	for _, p := range found {
-		if fd, ok := k.pidfdOf(p); ok {
+		fd, ok := k.pidfdOf(p)
+		if ok {
 			fds = append(fds, fd)
 		}
 	}

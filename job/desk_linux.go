@@ -70,12 +70,13 @@ func (d *desk) serve(a answer, pauses func(herd.OuterPause)) {
 func servePause(c *net.UnixConn, pauses func(herd.OuterPause)) {
 	defer c.Close()
 	one := []byte{0}
-	if _, err := c.Read(one); err != nil {
+	_, err := c.Read(one)
+	if err != nil {
 		return
 	}
 	pauses(herd.OuterPause{Begins: true})
 	_, _ = c.Write(one)
-	_, err := c.Read(one)
+	_, err = c.Read(one)
 	pauses(herd.OuterPause{Killed: err != nil})
 }
 
@@ -90,7 +91,8 @@ func requestPause(pid int) *net.UnixConn {
 	}
 	_, _ = c.Write([]byte{0})
 	_ = c.SetReadDeadline(time.Now().Add(pauseTime))
-	if _, err := c.Read([]byte{0}); err != nil {
+	_, err := c.Read([]byte{0})
+	if err != nil {
 		endPause(c)
 		return nil
 	}
@@ -104,7 +106,8 @@ func endPause(c *net.UnixConn) {
 
 // askShepherd asks the desk of one of our ancestors. If that fails, the answer is empty.
 func askShepherd(pid int) (a answer) {
-	if c := dialDesk(pid); c != nil {
+	c := dialDesk(pid)
+	if c != nil {
 		defer c.Close()
 		_ = c.CloseWrite()
 		_ = c.SetDeadline(time.Now().Add(deskTime))
@@ -157,7 +160,11 @@ func ancestors(pid int) iter.Seq[procfs.Stat] {
 	return func(yield func(procfs.Stat) bool) {
 		for range maxAncestors {
 			s, err := procfs.Read(pid)
-			if err != nil || !yield(s) {
+			if err != nil {
+				return
+			}
+			more := yield(s)
+			if !more {
 				return
 			}
 			pid = int(s.Parent)

@@ -37,7 +37,8 @@ func Detach(name string, args ...string) (*os.File, error) {
 // reap waits for the end of a child.
 func reap(pid int) (status syscall.WaitStatus, err error) {
 	for {
-		if _, err = syscall.Wait4(pid, &status, 0, nil); err != syscall.EINTR {
+		_, err = syscall.Wait4(pid, &status, 0, nil)
+		if err != syscall.EINTR {
 			return status, err
 		}
 	}
@@ -51,20 +52,24 @@ const ackTime = 10 * time.Second
 // passes the file to the other process too.
 func Send(socket *os.File, text []byte, file *os.File) error {
 	defer socket.Close()
-	if err := send(socket, text, file); err != nil {
+	err := send(socket, text, file)
+	if err != nil {
 		return err
 	}
 	fd := int(socket.Fd())
-	if err := unix.Shutdown(fd, unix.SHUT_WR); err != nil {
+	err = unix.Shutdown(fd, unix.SHUT_WR)
+	if err != nil {
 		return err
 	}
 	_ = unix.SetNonblock(fd, false) // for the timeout below
 	timeout := unix.NsecToTimeval(ackTime.Nanoseconds())
-	if err := unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &timeout); err != nil {
+	err = unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &timeout)
+	if err != nil {
 		return err
 	}
 	for {
-		switch n, err := unix.Read(fd, make([]byte, 1)); {
+		n, err := unix.Read(fd, make([]byte, 1))
+		switch {
 		case err == unix.EINTR:
 		case err == unix.EAGAIN:
 			return fmt.Errorf("the process has not answered within %v", ackTime)

@@ -53,14 +53,16 @@ func (f *Foreign) End(s syscall.Signal, grace time.Duration) int {
 		f.descendants.signal(s)
 		f.descendants.signal(syscall.SIGCONT) // a stopped process does not act on a signal before it is continued
 		for until := time.Now().Add(grace); time.Now().Before(until); time.Sleep(killInterval) {
-			if len(f.descendants.find()) == 0 {
+			found := f.descendants.find()
+			if len(found) == 0 {
 				return 0
 			}
 		}
 	}
 	left := 0
 	for until := time.Now().Add(killPatience); time.Now().Before(until); time.Sleep(killInterval) {
-		if left = f.descendants.signal(syscall.SIGKILL); left == 0 {
+		left = f.descendants.signal(syscall.SIGKILL)
+		if left == 0 {
 			break
 		}
 	}

@@ -44,7 +44,8 @@ func (f *Foreign) Over() <-chan struct{} {
 			session, err := unix.Getsid(p.pid)
 			return err == nil && session == f.session
 		}
-		if !slices.ContainsFunc(f.descendants.find(), remains) || endedByItself(f.descendants.rootFD) {
+		found := f.descendants.find()
+		if !slices.ContainsFunc(found, remains) || endedByItself(f.descendants.rootFD) {
 			return
 		}
 		f.awaitEnd(remains)

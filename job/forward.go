@@ -31,8 +31,9 @@ func (s *supervisor) passOn(sig syscall.Signal) {
 		s.tell(herd.Order{Cancel: sig})
 		spread, s.lingering = cancelSpread, false
 	}
+	sentToGroup := s.sentinel.saw(sig, spread)
 	switch {
-	case s.sentinel.saw(sig, spread):
+	case sentToGroup:
 		s.groupSignals[sig] = time.Now()
 	case !isCopy:
 		s.tell(herd.Order{Signal: sig})
@@ -58,7 +59,8 @@ func (s *supervisor) passOnHalt(sig syscall.Signal) {
 		s.stopWith(s.herd.Command)
 		return
 	}
-	if !s.sentinel.saw(sig, groupSpread) && s.herd.Command != 0 {
+	sentToGroup := s.sentinel.saw(sig, groupSpread)
+	if !sentToGroup && s.herd.Command != 0 {
 		// Not through the shepherd: a SIGCONT could then arrive after we have stopped with the command.
 		_ = syscall.Kill(s.herd.Command, sig)
 		s.checkSentinelLater(groupSignalTime, lateSignal{signal: sig})
@@ -86,8 +88,9 @@ func (s *supervisor) checkSentinelLater(d time.Duration, l lateSignal) {
 // In the second case our copy arrives within noticeTime. So checkSentinel runs again after that time,
 // and makes the sentinel forget the signal only if we have no unread signals then.
 func (s *supervisor) checkSentinel(l lateSignal) {
+	received := s.sentinel.unreported()
 	switch {
-	case !inMask(s.sentinel.unreported(), l.signal):
+	case !inMask(received, l.signal):
 	case l.seen && len(s.signals)+len(s.halts) == 0:
 		s.sentinel.forget(l.signal)
 	default:
@@ -97,7 +100,8 @@ func (s *supervisor) checkSentinel(l lateSignal) {
 
 // stopWith calls stopToo, and remembers a stop for passOnHalt.
 func (s *supervisor) stopWith(pid int) {
-	if s.stopToo(pid) {
+	stopped := s.stopToo(pid)
+	if stopped {
 		s.stoppedToo = true
 	}
 }

@@ -84,7 +84,8 @@ func waitAtGate(sock, parent int, path string, argv []string) int {
 	// setting (prctl(2)). Setting it at the fork would cover only the first thread, and Go may call
 	// exec on another one. So set it here, on the thread that executes the command.
 	runtime.LockOSThread()
-	if err := dieWithParent(); err != nil {
+	err := dieWithParent()
+	if err != nil {
 		return reportError(sock, err)
 	}
 	if unix.Getppid() != parent {
@@ -105,15 +106,18 @@ func waitAtGate(sock, parent int, path string, argv []string) int {
 	}
 	ignoreMask(ignore)
 	var ready [1]byte
-	if _, err := syscall.Write(sock, ready[:]); err != nil {
+	_, err = syscall.Write(sock, ready[:])
+	if err != nil {
 		return 0
 	}
-	if n, _, err := receive(sock, ready[:]); n == 0 || err != nil {
+	n, _, err := receive(sock, ready[:])
+	if n == 0 || err != nil {
 		return 0
 	}
 	code := reportError(sock, execute(path, argv, changes, inherited))
 	// Stay alive for [Job.OpenOrUndo]. After the shutdown, the parent reads the end of the message.
-	if unix.Shutdown(sock, unix.SHUT_WR) == nil {
+	err = unix.Shutdown(sock, unix.SHUT_WR)
+	if err == nil {
 		_, _, _ = receive(sock, ready[:])
 	}
 	return code
@@ -122,7 +126,8 @@ func waitAtGate(sock, parent int, path string, argv []string) int {
 // execute executes a command in this process. It returns only with an error.
 func execute(path string, argv, changes []string, inherited int) error {
 	if inherited >= 0 {
-		if _, err := inheritable(inherited); err != nil {
+		_, err := inheritable(inherited)
+		if err != nil {
 			return err
 		}
 	}
@@ -210,7 +215,8 @@ func renamePID(wrapper, command int) (changes []string) {
 // number if the limit on open files allows it.
 func inheritable(fd int) (int, error) {
 	for _, from := range []int{firstInherited, firstInherited / 2, 10} {
-		if high, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD, from); err == nil {
+		high, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD, from)
+		if err == nil {
 			return high, nil
 		}
 	}
@@ -230,15 +236,18 @@ func openGate(gate *os.File, changes []string, inherited *os.File, takeOver func
 		text.WriteString(c + "\x00")
 	}
 	text.WriteByte(0)
-	if err := send(gate, text.Bytes(), inherited); err != nil {
+	err := send(gate, text.Bytes(), inherited)
+	if err != nil {
 		return gateEnded(err)
 	}
 	var ready [1]byte
-	if _, err := io.ReadFull(gate, ready[:]); err != nil {
+	_, err = io.ReadFull(gate, ready[:])
+	if err != nil {
 		return gateEnded(err)
 	}
 	takeOver()
-	if _, err := gate.Write(ready[:]); err != nil {
+	_, err = gate.Write(ready[:])
+	if err != nil {
 		return gateEnded(err)
 	}
 	answer, err := io.ReadAll(io.LimitReader(gate, 16))

@@ -67,7 +67,8 @@ func (g *Guard) Extend(until time.Duration) error {
 
 // Dismiss ends the guard. It may be called more than once.
 func (g *Guard) Dismiss() {
-	if g.send("done\n", nil) == nil {
+	err := g.send("done\n", nil)
+	if err == nil {
 		select {
 		case <-g.gone:
 		case <-time.After(time.Second): // the guard is stopped, and reads "done" when it is continued
@@ -85,7 +86,8 @@ func (g *Guard) Dismiss() {
 // guard has ended.
 func (g *Guard) Strike() {
 	// Unlike Close, Shutdown lets our reading goroutine see the end of the guard.
-	if unix.Shutdown(int(g.file.Fd()), unix.SHUT_WR) == nil {
+	err := unix.Shutdown(int(g.file.Fd()), unix.SHUT_WR)
+	if err == nil {
 		<-g.gone
 	}
 }
@@ -93,7 +95,8 @@ func (g *Guard) Strike() {
 func (g *Guard) send(text string, file *os.File) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if err := send(g.file, []byte(text), file); err != nil {
+	err := send(g.file, []byte(text), file)
+	if err != nil {
 		return fmt.Errorf("cannot write to the guard process: %w", err)
 	}
 	return nil

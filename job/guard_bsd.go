@@ -26,7 +26,8 @@ func guardMain(sock int, role string) int {
 		return sentinelMain(socket)
 	}
 	var command process
-	if _, err := fmt.Sscanf(role, tetherRole, &command.pid, &command.start); err != nil {
+	_, err := fmt.Sscanf(role, tetherRole, &command.pid, &command.start)
+	if err != nil {
 		return 1
 	}
 	_ = os.Chdir("/")

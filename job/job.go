@@ -260,7 +260,8 @@ func Prepare(o Options) (*Job, error) {
 	}
 	started := make(chan error)
 	go j.wait(path, sock, started)
-	if err := <-started; err != nil {
+	err = <-started
+	if err != nil {
 		_ = gate.Close()
 		j.stopWaiting()
 		return nil, &StartError{Name: o.Argv[0], Err: err}
@@ -420,7 +421,8 @@ func Start(o Options) (*Job, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := j.Open(nil, nil); err != nil {
+	err = j.Open(nil, nil)
+	if err != nil {
 		return nil, err
 	}
 	return j, nil

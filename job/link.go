@@ -112,7 +112,10 @@ func (l *link) next(message any) bool {
 // send writes a message. It fails only if the other process has ended, and the reader notices that.
 func (l *link) send(message any, file *os.File) {
 	text, err := json.Marshal(message)
-	if err != nil || send(l.socket, append(text, '\n'), file) != nil {
+	if err == nil {
+		err = send(l.socket, append(text, '\n'), file)
+	}
+	if err != nil {
 		_ = unix.Shutdown(int(l.socket.Fd()), unix.SHUT_WR)
 	}
 }
@@ -124,7 +127,8 @@ func messages[T any](l *link) <-chan T {
 		defer close(all)
 		for {
 			var message T
-			if !l.next(&message) {
+			received := l.next(&message)
+			if !received {
 				return
 			}
 			all <- message

@@ -48,7 +48,8 @@ func newSentinel() *sentinel {
 		return nil
 	}
 	w := &sentinel{pid: pid, socket: ours}
-	if _, err := io.ReadFull(ours, make([]byte, 1)); err != nil {
+	_, err = io.ReadFull(ours, make([]byte, 1))
+	if err != nil {
 		w.end()
 		return nil
 	}
@@ -75,7 +76,8 @@ func sentinelMain(socket *os.File) int {
 // time spread for the signal to reach the sentinel.
 func (w *sentinel) saw(s syscall.Signal, spread time.Duration) bool {
 	for until := time.Now().Add(spread); w != nil; time.Sleep(pendingPause) {
-		if inMask(w.unreported(), s) {
+		received := w.unreported()
+		if inMask(received, s) {
 			w.forget(s)
 			return true
 		}

@@ -37,7 +37,8 @@ var sentinelProgram = "/bin/cat"
 
 func newSentinel() *sentinel {
 	var ends [2]int
-	if unix.Pipe2(ends[:], unix.O_CLOEXEC) != nil {
+	err := unix.Pipe2(ends[:], unix.O_CLOEXEC)
+	if err != nil {
 		return nil
 	}
 	r, w := ends[0], ends[1]

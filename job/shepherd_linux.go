@@ -23,7 +23,8 @@ import (
 // forkShepherd starts a shepherd. Its arguments are the descriptors of its socket and its deadline,
 // and the name of its desk.
 func forkShepherd(sock int, files []uintptr, dormant bool) (pid int, d *deadline, err error) {
-	if d, err = newDeadline(); err != nil {
+	d, err = newDeadline()
+	if err != nil {
 		return 0, nil, err
 	}
 	timer, err := inheritable(d.fd)
@@ -101,14 +102,16 @@ func (s *shepherd) serve() *Job {
 	// Until the start, the shepherd stays in the wrapper's group, so that it stops with the wrapper.
 	for {
 		var q request
+		received := s.link.next(&q)
 		switch {
-		case !s.link.next(&q):
+		case !received:
 			return nil
 		case q.Will != nil:
 			s.will.Store(&q.Will)
 		case q.Open != nil:
 			r := s.start(q.Open)
-			if s.link.send(r, nil); r.Command != 0 {
+			s.link.send(r, nil)
+			if r.Command != 0 {
 				s.follow(r)
 				return s.succeed()
 			}
@@ -159,7 +162,8 @@ func (s *shepherd) start(o *opening) (r report) {
 // fork starts the command. It inherits the descriptor inherited, unless that is -1.
 func (o *opening) fork(inherited int) (pid int, err error) {
 	if inherited >= 0 {
-		if _, err := inheritable(inherited); err != nil {
+		_, err = inheritable(inherited)
+		if err != nil {
 			return 0, err
 		}
 	}

@@ -28,7 +28,8 @@ func (j *Job) openShepherd(changes []string, inherited *os.File) (w *sentinel, e
 	if o.Changes, err = wordsOf(changes...); err != nil {
 		return nil, err
 	}
-	if w = newSentinel(); w != nil {
+	w = newSentinel()
+	if w != nil {
 		o.Sentinel = w.pid
 	}
 	select {

@@ -40,7 +40,11 @@ func forwarded() iter.Seq[syscall.Signal] {
 			case syscall.SIGPROF, 32, 33, 34: // reserved by the Go runtime (runtime/sigtab_linux_generic.go)
 				continue
 			}
-			if !harmless(s) && !signal.Ignored(s) && !yield(s) {
+			if harmless(s) || signal.Ignored(s) {
+				continue
+			}
+			more := yield(s)
+			if !more {
 				return
 			}
 		}
@@ -90,7 +94,8 @@ func Release(ch chan os.Signal) {
 // not run. It returns only if SIGINT is blocked or ignored.
 func Interrupt() {
 	signal.Reset(syscall.SIGINT)
-	if syscall.Kill(syscall.Getpid(), syscall.SIGINT) == nil {
+	err := syscall.Kill(syscall.Getpid(), syscall.SIGINT)
+	if err == nil {
 		time.Sleep(100 * time.Millisecond) // another thread may get the signal, shortly after Kill returns
 	}
 }

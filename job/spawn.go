@@ -23,8 +23,11 @@ func Reap(ended func(pid int, status syscall.WaitStatus) bool) error {
 		case err == syscall.EINTR:
 		case err != nil:
 			return os.NewSyscallError("wait4", err)
-		case !ended(pid, status):
-			return nil
+		default:
+			more := ended(pid, status)
+			if !more {
+				return nil
+			}
 		}
 	}
 }
@@ -33,7 +36,8 @@ func Reap(ended func(pid int, status syscall.WaitStatus) bool) error {
 // how many are left.
 func KillBelow() (left int) {
 	for range int(killPatience / killInterval) {
-		if left = signalDescendants(syscall.SIGKILL); left == 0 {
+		left = signalDescendants(syscall.SIGKILL)
+		if left == 0 {
 			return 0
 		}
 		time.Sleep(killInterval)

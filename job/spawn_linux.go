@@ -22,7 +22,8 @@ func Spawn(argv []string, files [3]*os.File) (pid int, err error) {
 		Files: []uintptr{files[0].Fd(), files[1].Fd(), files[2].Fd()},
 		Sys:   &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL},
 	}
-	if pid, err = forkCommand(path, argv, attr); err != nil {
+	pid, err = forkCommand(path, argv, attr)
+	if err != nil {
 		return 0, startError(argv[0], err)
 	}
 	return pid, nil

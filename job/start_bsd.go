@@ -62,7 +62,8 @@ func (j *Job) wait(path string, sock int, started chan<- error) {
 			// for a stop by SIGSTOP, so that stop would otherwise count as the command's end.
 			c.status = syscall.WaitStatus(syscall.SIGTSTP)<<8 | 0x7f
 		}
-		if !j.deliver(c) {
+		more := j.deliver(c)
+		if !more {
 			return
 		}
 	}
@@ -87,7 +88,8 @@ func (j *Job) fork(path string, sock int) (tether *os.File, err error) {
 	if err != nil || bsdproc.FollowsDescendants {
 		return nil, err
 	}
-	if tether, err = startTether(j.pid); err != nil {
+	tether, err = startTether(j.pid)
+	if err != nil {
 		_ = syscall.Kill(j.pid, syscall.SIGKILL)
 		_, _ = reap(j.pid)
 	}

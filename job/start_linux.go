@@ -61,7 +61,8 @@ func (j *Job) reapChildren(changed chan os.Signal) {
 			<-changed
 			continue
 		}
-		if err == syscall.EINTR || err == nil && status.Stopped() && status>>16 == unix.PTRACE_EVENT_STOP {
+		stoppedByPause := err == nil && status.Stopped() && status>>16 == unix.PTRACE_EVENT_STOP
+		if err == syscall.EINTR || stoppedByPause {
 			continue // a pause causes such a stop for each thread of the job
 		}
 		if err != nil {

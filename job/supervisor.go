@@ -79,10 +79,13 @@ func (s *supervisor) isDone() bool { return s.herd.Over() || s.herd.Lost && s.he
 // publish makes the herd's progress known to [Job.Running] and [Job.Lingers].
 func (s *supervisor) publish() {
 	h := s.herd
-	if old := s.latest.Swap(new(h.Progress)); old.Paused != h.Paused && s.opts.Pause != nil {
+	old := s.latest.Swap(new(h.Progress))
+	if old.Paused != h.Paused && s.opts.Pause != nil {
 		s.opts.Pause(h.Paused)
 	}
-	if !s.lingering && h.CutShort() && (h.Rest == herd.AwaitRest && !h.WaitAll && !h.Aborted || h.Stuck) {
+	restDelaysEnd := h.Rest == herd.AwaitRest && !h.WaitAll && !h.Aborted
+	outlastsCommand := h.CutShort() && (restDelaysEnd || h.Stuck)
+	if !s.lingering && outlastsCommand {
 		s.lingering = true
 		s.after(dyingTime, func() {
 			if !h.Lost && len(s.lingers) == 0 {
@@ -207,8 +210,10 @@ func (s *supervisor) result() Exit {
 		status = syscall.WaitStatus(syscall.SIGKILL)
 	}
 	e := Exit{Code: exitCode(status), Signaled: status.Signaled(), Lost: h.Lost, Expired: h.Expired}
-	e.Interrupted = (s.tty || !s.groupSignals[syscall.SIGINT].IsZero()) && e.Signaled && status.Signal() == syscall.SIGINT
-	e.Interrupted = e.Interrupted || h.Aborted && !s.groupSignals[syscall.SIGINT].IsZero()
+	groupInterrupted := !s.groupSignals[syscall.SIGINT].IsZero()
+	mayBeCtrlC := s.tty || groupInterrupted
+	diedOfCtrlC := mayBeCtrlC && e.Signaled && status.Signal() == syscall.SIGINT
+	e.Interrupted = diedOfCtrlC || h.Aborted && groupInterrupted
 	switch {
 	case h.Stuck:
 		e.Left = len(s.Running())
@@ -263,7 +268,8 @@ func (s *supervisor) childStopped(c change) {
 		return // the terminal stops us by the same signal, and a second stop could come after fg
 	}
 	leftBehind := s.phase == phaseReaped && c.status.StopSignal() != syscall.SIGSTOP && inOurGroup(c.pid)
-	if (s.herd.IsCommand(c.pid) || leftBehind) && !s.herd.Lost && !s.herd.Held {
+	standsForJob := s.herd.IsCommand(c.pid) || leftBehind
+	if standsForJob && !s.herd.Lost && !s.herd.Held {
 		s.stopWith(c.pid)
 	}
 }

@@ -119,7 +119,8 @@ func isExecuting(pid int) bool {
 // one tracer, and the inner job may have to stay paused for longer than ours.
 func (p *tracer) delegate(pid int) bool {
 	if p.inner[pid] == nil && !p.seized[pid] && isShepherd(pid) && procfs.Worker(pid) != 0 {
-		if c := requestPause(pid); c != nil {
+		c := requestPause(pid)
+		if c != nil {
 			p.inner[pid] = c
 		}
 	}
@@ -182,7 +183,8 @@ func (p *tracer) release() (done bool) {
 		delete(p.inner, pid)
 	}
 	for tid := range p.seized {
-		if detach(tid) || tracerOf(procfs.Of(tid)) != unix.Gettid() {
+		detached := detach(tid)
+		if detached || tracerOf(procfs.Of(tid)) != unix.Gettid() {
 			delete(p.seized, tid)
 		}
 	}
@@ -195,7 +197,8 @@ func (p *tracer) release() (done bool) {
 // detach lets a thread go on. If a signal has stopped it before our interrupt, it gets that signal.
 func detach(tid int) bool {
 	var info unix.Siginfo
-	if _, _, errno := unix.Syscall6(unix.SYS_PTRACE, unix.PTRACE_GETSIGINFO, uintptr(tid), 0, uintptr(unsafe.Pointer(&info)), 0, 0); errno != 0 {
+	_, _, errno := unix.Syscall6(unix.SYS_PTRACE, unix.PTRACE_GETSIGINFO, uintptr(tid), 0, uintptr(unsafe.Pointer(&info)), 0, 0)
+	if errno != 0 {
 		return false
 	}
 	if info.Code>>8 == unix.PTRACE_EVENT_STOP {

@@ -84,7 +84,8 @@ func (k *descendantFinder) find() []process {
 	defer k.mu.Unlock()
 	// A search can miss a process that forks or executes a program at that moment. So one
 	// empty result is not enough.
-	if found := k.findOnce(); len(found) > 0 {
+	found := k.findOnce()
+	if len(found) > 0 {
 		return found
 	}
 	time.Sleep(2 * time.Millisecond)
@@ -146,7 +147,11 @@ func (k *descendantFinder) findOnce() (found []process) {
 // in our process group instead.
 func mayDescendFrom(self, orphan bsdproc.Process) bool {
 	session := sessionOf(0)
-	return orphan.Start >= self.Start && (orphan.Group == self.Group || session > 1 && sessionOf(orphan.PID) == session)
+	if orphan.Start < self.Start {
+		return false
+	}
+	sessionIsEvidence := session > 1
+	return orphan.Group == self.Group || sessionIsEvidence && sessionOf(orphan.PID) == session
 }
 
 func (k *descendantFinder) hasMark(pid int) bool {

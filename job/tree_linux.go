@@ -60,7 +60,11 @@ func walk(root int, skip func(pid int) bool) (all []process, complete bool) {
 	add = func(parent int) bool {
 		pids, err := childrenOf(procfs.Of(parent))
 		for _, pid := range pids {
-			if seen[pid] || parent == root && (outsiders.has(pid) || skip(pid)) {
+			if seen[pid] {
+				continue
+			}
+			besideJob := parent == root && (outsiders.has(pid) || skip(pid))
+			if besideJob {
 				continue
 			}
 			switch p, ok := readProcess(pid); {

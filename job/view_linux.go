@@ -33,10 +33,11 @@ func processFor(p herd.Process) process { return process{pid: p.PID, parent: p.P
 
 func stateOf(p herd.Process) herd.State {
 	stat, err := procfs.Read(p.PID)
+	pidReused := err == nil && p.Start != 0 && p.Start != stat.Start
 	switch {
 	case err != nil && !hasEnded(p.PID):
 		return herd.Running
-	case err != nil || stat.Ended() || p.Start != 0 && p.Start != stat.Start:
+	case err != nil || stat.Ended() || pidReused:
 		return herd.Gone
 	case stat.State == 'T': // a signal stops all threads
 		return herd.Stopped

@@ -38,7 +38,8 @@ func findWatchers(root int, tree []herd.Process) {
 			if !withinReach[tracer] || !takesNudges(p.PID) {
 				p.Watcher = tracer
 			}
-		case !withinReach[p.Parent] || mayTrace && isTraceable(p.PID):
+		case !withinReach[p.Parent]: // the parent is outside the job, or pins the hold anyway
+		case mayTrace && isTraceable(p.PID): // a pause seizes the process, and its parent sees no stop
 		default:
 			if _, known := listens[p.Parent]; !known {
 				listens[p.Parent] = procfs.Of(p.Parent).ReadsSignal(unix.SIGCHLD)
