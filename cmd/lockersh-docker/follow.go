@@ -94,7 +94,8 @@ func (r *relay) followContainer(q *http.Request, object, verb string) (s stake, 
 	if known != nil && (verb == "kill" || verb == "stop") {
 		r.passSignal(q, known, verb, d.Config.StopSignal)
 	}
-	if known != nil && (running || known.starts > 0 || known.HeldBack) {
+	aboutToRun := known != nil && (known.starts > 0 || known.HeldBack)
+	if known != nil && running || aboutToRun {
 		before, running = known.Role, true
 	}
 	interest := interestOf(verb, q.URL.Query().Get("condition"), q.UserAgent(), running)
@@ -103,7 +104,8 @@ func (r *relay) followContainer(q *http.Request, object, verb string) (s stake, 
 		s.followed = path
 		r.followers[path]++
 	}
-	unchanged := after == before && (interest.follows() || running && known == nil)
+	runsOutsideJob := running && known == nil
+	unchanged := after == before && (interest.follows() || runsOutsideJob)
 	switch {
 	case interest == noInterest, unchanged:
 	case after.belongs(r.setup.All) && (after == attached || !r.Closed):
@@ -222,7 +224,8 @@ func remount(body []byte, from, to string) []byte {
 	var config map[string]any
 	decoder := json.NewDecoder(bytes.NewReader(body))
 	decoder.UseNumber()
-	if decoder.Decode(&config) != nil {
+	err := decoder.Decode(&config)
+	if err != nil {
 		return body // the engine refuses it
 	}
 	changed := false

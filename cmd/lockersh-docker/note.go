@@ -69,7 +69,9 @@ func (r *relay) keepNote(hold *holdref.Ref) {
 	defer r.mu.Unlock()
 	n := &r.note
 	for last := (time.Time{}); !n.over; {
-		awaited := !n.failed && (len(r.work) > 0 && !n.covers() || len(r.work) == 0 && r.Closed)
+		delaysStart := len(r.work) > 0 && !n.covers()
+		delaysRelease := len(r.work) == 0 && r.Closed
+		awaited := !n.failed && (delaysStart || delaysRelease)
 		if wait := noteInterval - time.Since(last); wait > 0 && !awaited {
 			r.sleep(r.changed, wait)
 			continue

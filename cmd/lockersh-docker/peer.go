@@ -74,5 +74,6 @@ func configOption(args []string) string {
 func sameFile(a, b string) bool {
 	first, firstErr := os.Stat(a)
 	second, secondErr := os.Stat(b)
-	return a == b || firstErr == nil && secondErr == nil && os.SameFile(first, second)
+	bothExist := firstErr == nil && secondErr == nil
+	return a == b || bothExist && os.SameFile(first, second)
 }

@@ -238,7 +238,8 @@ func (r *relay) obey(o docker.Order) (report docker.Report) {
 		r.closedAt = cmp.Or(r.closedAt, time.Now())
 	}
 	endedByItself := r.Closed && !r.Ending
-	urgent := r.late() != wasLate || r.Closed != before.Closed || before.Until == 0 && r.Until != 0
+	firstDeadline := before.Until == 0 && r.Until != 0
+	urgent := r.late() != wasLate || r.Closed != before.Closed || firstDeadline
 	for _, path := range slices.Sorted(maps.Keys(r.work)) {
 		w := r.work[path]
 		if endedByItself && w.Role == awaited && w.course == (course{}) {

@@ -90,7 +90,10 @@ func (r role) after(i interest, running, followed bool) role {
 }
 
 // belongs reports whether a container is part of the job. all stands for --docker=all.
-func (r role) belongs(all bool) bool { return r == attached || r == awaited || r == detached && all }
+func (r role) belongs(all bool) bool {
+	jobWaitsForIt := r == attached || r == awaited
+	return jobWaitsForIt || r == detached && all
+}
 
 // A lull is the time after the job has ceased to follow an awaited container.
 type lull struct {

@@ -130,13 +130,15 @@ func (r *relay) observe(w *work) (sight, error) {
 	}
 	if s.missing && s.exec {
 		container, err := r.inspect("/containers/" + w.Container)
-		s.outlived = errors.Is(err, errMissing) || err == nil && (!container.runs() || container.State.StartedAt != w.Run)
+		runIsOver := err == nil && (!container.runs() || container.State.StartedAt != w.Run)
+		s.outlived = errors.Is(err, errMissing) || runIsOver
 	}
 	if err != nil && !s.missing {
 		return sight{silent: true}, err
 	}
 	// The engine answers the start of an exec before it begins.
-	s.mayStart = w.starts > 0 || w.started.After(asked) || s.exec && !s.missing && d.ExitCode == nil && asked.Sub(w.started) < engineTime
+	execMayBegin := s.exec && !s.missing && d.ExitCode == nil && asked.Sub(w.started) < engineTime
+	s.mayStart = w.starts > 0 || w.started.After(asked) || execMayBegin
 	if s.running || s.mayStart || s.missing {
 		w.downSince = time.Time{}
 	} else {
@@ -163,13 +165,17 @@ func (r *relay) look(w *work) error {
 	}
 	f := s.fate()
 	w.lookedAt = began
-	w.still = f != unknown && !s.exec && !s.mayStart && (s.paused || !s.running && s.process != alive && (w.HeldBack || !s.policy))
+	engineMayRestart := s.policy && !w.HeldBack
+	staysDown := !s.running && s.process != alive && !engineMayRestart
+	stateIsReliable := f != unknown && !s.exec && !s.mayStart // the engine cannot pause an exec
+	w.still = stateIsReliable && (s.paused || staysDown)
+	awaitsResume := w.HeldBack && w.KillAt == 0 && !s.missing
 	switch next := w.next(s, r.moment()); {
 	case next != rest:
 		return r.take(next, w, s)
 	case f == unknown:
 		return cmp.Or(err, errors.New("the engine has forgotten it, as after a restart"))
-	case f == ended && (!w.HeldBack || w.KillAt != 0 || s.missing), r.Closed && w.Role == detached && w.course == course{}:
+	case f == ended && !awaitsResume, r.Closed && w.Role == detached && w.course == course{}:
 		r.drop(w)
 	case s.missing && !s.exec && !s.mayStart:
 		return errors.New("the engine has forgotten it, but its process runs")
