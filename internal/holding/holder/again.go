@@ -117,7 +117,8 @@ func (a *Attempts) MayHaveFinished(f Facts) bool {
 
 // goesOn reports whether the job has given way, and should continue from its checkpoint.
 func (f Facts) goesOn() bool {
-	cancelled := f.Cancelled && !f.Runner.Survived || f.Signalled || f.Runner.Terminated
+	cancelTookEffect := f.Cancelled && !f.Runner.Survived
+	cancelled := cancelTookEffect || f.Signalled || f.Runner.Terminated
 	return f.GaveWay && !cancelled && !f.Runner.Finished && !f.Runner.CannotRestore
 }
 
