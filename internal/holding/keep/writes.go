@@ -19,10 +19,11 @@ const pinPause = 500 * time.Millisecond
 func isWhole(o *client.Options, g client.Grant) bool {
 	takesSlots := func(name string) bool {
 		_, hasAmount := o.Amounts[name]
+		asksForSlots := hasAmount || o.Slots > 0
 		// Take counts names if the locks are no pools. The holder of a whole pool gets numbers too.
 		// A guest cannot tell whether the numbers of its parent are all.
 		mayBePart := o.Take > 0 || o.Ticket != ""
-		return hasAmount || o.Slots > 0 || mayBePart && len(g.SlotsOf(name)) > 0
+		return asksForSlots || mayBePart && len(g.SlotsOf(name)) > 0
 	}
 	return !o.Shared && slices.ContainsFunc(g.Locks, func(name string) bool { return !takesSlots(name) })
 }
