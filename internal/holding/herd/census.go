@@ -78,8 +78,8 @@ func (p *Progress) isDaemon(session int) bool { return slices.Contains(p.Daemons
 func (p *Progress) Workers(tree []Process) (workers []Process) {
 	ofDaemon := make(map[int]bool)
 	for _, process := range tree {
-		ofDaemon[process.PID] = ofDaemon[process.Parent] || p.isDaemon(process.Session) ||
-			!p.doomed() && slices.Contains(p.Helpers, process.PID)
+		sparedHelper := !p.doomed() && slices.Contains(p.Helpers, process.PID)
+		ofDaemon[process.PID] = ofDaemon[process.Parent] || p.isDaemon(process.Session) || sparedHelper
 		if !ofDaemon[process.PID] {
 			workers = append(workers, process)
 		}

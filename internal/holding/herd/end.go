@@ -38,7 +38,9 @@ func (e Reaped) apply(s *step) {
 	s.pause.passAt = s.now // a hidden process may have left us its children
 	s.tellRevealed()
 	s.countRest()
-	if s.Held && s.CutShort() && (isCommand && !s.alone || !s.Working) { // if alone, the kill came before the pause
+	killedDuringPause := isCommand && !s.alone // if alone, the kill came before the pause
+	nothingToResume := killedDuringPause || !s.Working
+	if s.Held && s.CutShort() && nothingToResume {
 		s.abort()
 	}
 }
@@ -187,7 +189,8 @@ func (s *step) killWhenDue() {
 				s.do(Retire, Process{PID: c.PID})
 			}
 			cleans := c.Conmon || c.Stopper
-			if cleans && c.PID == c.Session && (!s.Held || c.Removes && s.pause.outer == 0) { // others may restart their container
+			safeToRun := !s.Held || c.Removes && s.pause.outer == 0 // others may restart their container
+			if cleans && c.PID == c.Session && safeToRun {
 				e.conmons = append(e.conmons, c.Session)
 			}
 		}

@@ -68,7 +68,10 @@ func (p *Progress) IsCommand(pid int) bool { return pid == p.Command && !p.Ended
 func (p *Progress) doomed() bool { return p.Lost || p.Aborted }
 
 // CutShort reports whether the command has ended in a way to which Terms.Rest applies.
-func (h *Herd) CutShort() bool { return h.Ended && (h.Cancelled || h.BySignal || h.AnyEnd) }
+func (h *Herd) CutShort() bool {
+	interrupted := h.Cancelled || h.BySignal
+	return h.Ended && (interrupted || h.AnyEnd)
+}
 
 // Over reports whether the job has ended. Processes that may run on must be released first, because
 // the kernel kills a seized thread when its tracer exits.
