@@ -25,7 +25,8 @@ func (e Named) apply(s *step) {
 	s.wakeAll()
 	means := func(b *boot) bool { return e.Boot == "" || e.Boot == b.ShortBoot() }
 	named := slices.DeleteFunc(slices.Clone(s.listed), func(b *boot) bool {
-		return !b.Named(e.Host) || !means(b) || !b.connected && len(b.Tallies) == 0
+		inUse := b.connected || len(b.Tallies) > 0
+		return !b.Named(e.Host) || !means(b) || !inUse
 	})
 	if len(named) == 0 {
 		named = s.notYetOver(slices.DeleteFunc(s.departed(), func(b *boot) bool { return !b.isHost(e.Host) || !means(b) }))

@@ -115,7 +115,11 @@ func (s *step) spares(b *boot) string {
 	}
 	for _, other := range s.everyListed() {
 		o := &other.Record
-		if other != b && o.Node && (fsm.MeansHost(r.Host, o.Host) || other.connected && o.BootID() == r.BootID()) {
+		if other == b || !o.Node {
+			continue
+		}
+		mayBeHitToo := fsm.MeansHost(r.Host, o.Host) || other.connected && o.BootID() == r.BootID()
+		if mayBeHitToo {
 			return "another node has the same host name or kernel"
 		}
 	}

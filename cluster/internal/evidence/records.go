@@ -37,7 +37,8 @@ func sorted(records map[fsm.Origin]*fsm.Host) fsm.Hosts {
 // gets one, so that fsm.Hosts.Doubt needs no knowledge of nodes.
 func (b *boot) addRecords(records map[fsm.Origin]*fsm.Host, all *computers) {
 	r := b.Record
-	if r.Node && (r.State == fsm.HostConnected || len(b.Tallies) > 0 || all.hasClone(b)) {
+	inUse := r.State == fsm.HostConnected || len(b.Tallies) > 0
+	if r.Node && (inUse || all.hasClone(b)) {
 		records[r.Origin] = &r
 	}
 	for _, u := range b.Tallies {

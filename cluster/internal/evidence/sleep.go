@@ -32,7 +32,9 @@ type sleepers struct {
 }
 
 func (s *step) maySleep(b *boot) bool {
-	if b.Record.State != fsm.HostSilent || s.quiet(b) < sleepAfter || b.departure != nil && (b.departure.over || !b.Record.Node) {
+	longSilent := b.Record.State == fsm.HostSilent && s.quiet(b) >= sleepAfter
+	departureNeedsRounds := b.departure != nil && (b.departure.over || !b.Record.Node)
+	if !longSilent || departureNeedsRounds {
 		return false
 	}
 	// Any node with its name may take over an origin without a boot.
@@ -104,9 +106,15 @@ func (s *step) awakeTallies(m *fsm.Machine) []fsm.Tally {
 	}
 	woken := s.wake(func(z *sleeper) bool {
 		r := &z.Record
-		return !s.now.Before(z.until) || comers[z.id] || comers[r.Computer.System] ||
-			r.Node && (claimers[z.id] || claimers[r.Host] || claimers[r.Alias]) || // its node would have watched these claims
-			slices.ContainsFunc(z.Tallies, func(u fsm.Tally) bool { return m.TallyOf(u.Origin) != u })
+		mayBeBack := comers[z.id] || comers[r.Computer.System]
+		if !s.now.Before(z.until) || mayBeBack {
+			return true
+		}
+		hasAwakeClaims := func() bool { return claimers[z.id] || claimers[r.Host] || claimers[r.Alias] }
+		if r.Node && hasAwakeClaims() { // its node would have watched these claims
+			return true
+		}
+		return slices.ContainsFunc(z.Tallies, func(u fsm.Tally) bool { return m.TallyOf(u.Origin) != u })
 	})
 	if woken {
 		origins = m.FindOrigins(awake)
