@@ -74,7 +74,9 @@ func (c *Client) race(ctx context.Context) (node seek.Server, cluster string, er
 			if err != nil || s.Ready {
 				return s.Cluster, err
 			}
-			if a := (&answer{node: node, cluster: s.Cluster}); unready.CompareAndSwap(nil, a) {
+			a := &answer{node: node, cluster: s.Cluster}
+			isFirst := unready.CompareAndSwap(nil, a)
+			if isFirst {
 				a.giveUp = time.AfterFunc(betterTime, cancel)
 			}
 			return "", errors.New(s.Reason)
@@ -101,8 +103,13 @@ func (c *Client) preferLocal(ctx context.Context, needsServer bool) (seek.Server
 	var localErr error = timeout(c.localTime)
 	if !c.foreign.Load() && !recent(&c.localHung) {
 		var here api.Status
-		switch here, localErr = c.probe(ctx, c.local, c.localTime); {
-		case localErr == nil && c.sameCluster(ctx, here):
+		here, localErr = c.probe(ctx, c.local, c.localTime)
+		isOurs := false
+		if localErr == nil {
+			isOurs = c.sameCluster(ctx, here)
+		}
+		switch {
+		case isOurs:
 			if needsServer && here.Role == "agent" {
 				return c.preferServer(ctx), nil
 			}
@@ -160,7 +167,8 @@ func (c *Client) sameCluster(ctx context.Context, here api.Status) bool {
 	}
 	search, cancel := context.WithTimeout(ctx, betterTime)
 	defer cancel()
-	if _, there, _ := c.race(search); there != "" && here.Cluster != "" && there != here.Cluster {
+	_, there, _ := c.race(search)
+	if there != "" && here.Cluster != "" && there != here.Cluster {
 		return false
 	}
 	if ctx.Err() == nil {
