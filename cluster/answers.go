@@ -7,11 +7,11 @@ import (
 	"fmt"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/agentfeed"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/orders"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
-	"github.com/lockerd/lockerd/cluster/internal/relay"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -76,7 +76,7 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 		peerwire.AskInvite:  inJSON(func(_ context.Context, i peerwire.Invitation) (nothing, error) { return nothing{}, srv.invited(i) }),
 		peerwire.AskHealth:  inJSON(func(context.Context, nothing) (logState, error) { return srv.logState(), nil }),
 
-		peerwire.AskEvents:   inJSON(relay.NewSource(n.Subscribe, n.streams).Answer),
+		peerwire.AskEvents:   inJSON(agentfeed.NewSource(n.Subscribe, n.streams).Answer),
 		peerwire.AskReport:   inJSON(n.answerReports()),
 		peerwire.AskWatchers: inJSON(func(_ context.Context, p fsm.Process) ([]transport.Watcher, error) { return n.knownWatchers(p), nil }),
 		peerwire.AskHolds:    inJSON(srv.holds),

@@ -23,8 +23,8 @@ const directoryKept = 100 * time.Millisecond
 
 // pidWatches are a node's parts of the chain that package pidwatch describes.
 type pidWatches struct {
-	toLeader *pidwatch.Relay // the watches of this node's clients
-	toHosts  *pidwatch.Relay // the watches of all nodes, while this one leads
+	toLeader *pidwatch.Dispatcher // the watches of this node's clients
+	toHosts  *pidwatch.Dispatcher // the watches of all nodes, while this one leads
 	local    *pidwatch.Local
 
 	// Only the goroutine of toHosts uses these.
@@ -40,7 +40,7 @@ func (n *Node) newPidWatches() *pidWatches {
 		return n.cfg.Processes(dead, func(err error) { n.log.Warn("pidwatch learns of some deaths late", "error", err) })
 	}
 	w := &pidWatches{
-		toLeader: pidwatch.NewRelay(n.leaderSource), toHosts: pidwatch.NewRelay(n.hostSource),
+		toLeader: pidwatch.NewDispatcher(n.leaderSource), toHosts: pidwatch.NewDispatcher(n.hostSource),
 		local: pidwatch.NewLocal(n.cfg.Name, n.liveness.Place().Boot, open),
 	}
 	w.toLeader.Shares, w.toHosts.Shares = n.newLedger(share.Watches), n.newLedger(share.Watches)

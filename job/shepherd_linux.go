@@ -264,9 +264,9 @@ func (s *shepherd) follow(r report) {
 			}
 			s.job.resume <- true
 		case sig := <-s.signals:
-			s.relay(sig.(syscall.Signal))
+			s.passOn(sig.(syscall.Signal))
 		case sig := <-halts:
-			s.relay(sig.(syscall.Signal))
+			s.passOn(sig.(syscall.Signal))
 			if sig == syscall.SIGCONT {
 				r.Wakes++
 			}
@@ -308,9 +308,9 @@ func (s *shepherd) standIn(ctx context.Context) {
 	}
 }
 
-// relay handles a signal that was sent to the shepherd. The wrapper gets it, because only the wrapper
+// passOn handles a signal that was sent to the shepherd. The wrapper gets it, because only the wrapper
 // can tell whether the command has got it too, as from a service manager that signals all processes.
-func (s *shepherd) relay(sig syscall.Signal) {
+func (s *shepherd) passOn(sig syscall.Signal) {
 	switch {
 	case sig == syscall.SIGCONT && !s.halted:
 		return // the end of a freeze must not continue a job that its user has stopped

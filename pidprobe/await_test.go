@@ -16,9 +16,9 @@ import (
 	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
-// relay passes datagrams between clients and a server. It may change or lose them, as a network
+// proxy passes datagrams between clients and a server. It may change or lose them, as a network
 // or another kind of server might.
-type relay struct {
+type proxy struct {
 	conn *net.UDPConn
 
 	mu     sync.Mutex
@@ -27,28 +27,28 @@ type relay struct {
 	log    []string                                  // questions; answers and notices with > before them
 }
 
-func newRelay(t *testing.T, s *Server, alter func(fromServer bool, text string) string) *relay {
+func newProxy(t *testing.T, s *Server, alter func(fromServer bool, text string) string) *proxy {
 	t.Helper()
 	conn, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &relay{conn: conn, server: s.Addr().String(), alter: alter}
+	r := &proxy{conn: conn, server: s.Addr().String(), alter: alter}
 	t.Cleanup(func() { conn.Close() })
 	go r.toServer(t)
 	return r
 }
 
-func (r *relay) port() int { return r.conn.LocalAddr().(*net.UDPAddr).Port }
+func (r *proxy) port() int { return r.conn.LocalAddr().(*net.UDPAddr).Port }
 
 // switchServer sends later questions to another server, which has no subscriptions.
-func (r *relay) switchServer(s *Server) {
+func (r *proxy) switchServer(s *Server) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.server = s.Addr().String()
 }
 
-func (r *relay) alterAndLog(fromServer bool, b []byte) string {
+func (r *proxy) alterAndLog(fromServer bool, b []byte) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	text := r.alter(fromServer, string(b))
@@ -63,7 +63,7 @@ func (r *relay) alterAndLog(fromServer bool, b []byte) string {
 }
 
 // datagrams returns all datagrams that were passed on.
-func (r *relay) datagrams() []string {
+func (r *proxy) datagrams() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Clone(r.log)
@@ -74,7 +74,7 @@ type route struct {
 	server string
 }
 
-func (r *relay) toServer(t *testing.T) {
+func (r *proxy) toServer(t *testing.T) {
 	conns := map[route]net.Conn{}
 	defer func() {
 		for _, c := range conns {
@@ -107,7 +107,7 @@ func (r *relay) toServer(t *testing.T) {
 	}
 }
 
-func (r *relay) toClient(c net.Conn, to netip.AddrPort) {
+func (r *proxy) toClient(c net.Conn, to netip.AddrPort) {
 	b := make([]byte, maxDatagram)
 	for {
 		n, err := c.Read(b)
@@ -156,7 +156,7 @@ func asVeryOldServer(fromServer bool, text string) string {
 
 // startAwaitDeath calls AwaitDeath for a child, and returns when the first question has been
 // sent. The channel gets the result.
-func startAwaitDeath(t *testing.T, c *child, r *relay) <-chan error {
+func startAwaitDeath(t *testing.T, c *child, r *proxy) <-chan error {
 	t.Helper()
 	done := make(chan error, 1)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -186,7 +186,7 @@ func awaitResult(t *testing.T, done <-chan error) {
 }
 
 // awaitSubscribed waits until the server has accepted the client's subscription.
-func awaitSubscribed(t *testing.T, s *Server, r *relay) {
+func awaitSubscribed(t *testing.T, s *Server, r *proxy) {
 	t.Helper()
 	testwait.Until(t, "the answer to a subscription", func() bool {
 		return slices.ContainsFunc(r.datagrams(), func(l string) bool { return strings.HasPrefix(l, ">EXIS") }) && len(r.datagrams()) > 1
@@ -196,7 +196,7 @@ func awaitSubscribed(t *testing.T, s *Server, r *relay) {
 
 func TestAwaitDeathGetsANotice(t *testing.T) {
 	s := serve(t, "127.0.0.1", ServerConfig{})
-	r := newRelay(t, s, unaltered)
+	r := newProxy(t, s, unaltered)
 	c := start(t, "cat")
 	pid, birth := fmt.Sprint(c.pid()), birthOf(c)
 	done := startAwaitDeath(t, c, r)
@@ -221,7 +221,7 @@ func TestAwaitDeathGetsANotice(t *testing.T) {
 // If the process is dead already, the first answer says so.
 func TestAwaitDeathOfADeadProcess(t *testing.T) {
 	s := serve(t, "127.0.0.1", ServerConfig{})
-	r := newRelay(t, s, unaltered)
+	r := newProxy(t, s, unaltered)
 	c := start(t, "cat")
 	c.becomeZombie()
 	awaitResult(t, startAwaitDeath(t, c, r))
@@ -234,7 +234,7 @@ func TestAwaitDeathOfADeadProcess(t *testing.T) {
 // them.
 func TestAwaitDeathRenews(t *testing.T) {
 	s := serve(t, "127.0.0.1", ServerConfig{})
-	r := newRelay(t, s, unaltered)
+	r := newProxy(t, s, unaltered)
 	c := start(t, "cat")
 	done := startAwaitDeath(t, c, r)
 	testwait.Until(t, "a renewal", func() bool { return len(r.datagrams()) >= 6 })
@@ -247,7 +247,7 @@ func TestAwaitDeathRenews(t *testing.T) {
 // If another server takes over, the next question makes a subscription there.
 func TestAwaitDeathSubscribesAtAnotherServer(t *testing.T) {
 	first, second := serve(t, "127.0.0.1", ServerConfig{}), serve(t, "127.0.0.1", ServerConfig{})
-	r := newRelay(t, first, unaltered)
+	r := newProxy(t, first, unaltered)
 	c := start(t, "cat")
 	done := startAwaitDeath(t, c, r)
 	awaitSubscribed(t, first, r)
@@ -270,7 +270,7 @@ func TestAwaitDeathPollsWithoutNotices(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := serve(t, "127.0.0.1", ServerConfig{})
-			r := newRelay(t, s, alter)
+			r := newProxy(t, s, alter)
 			c := start(t, "cat")
 			done := startAwaitDeath(t, c, r)
 			testwait.Until(t, "a second question", func() bool {
@@ -302,7 +302,7 @@ func TestAwaitDeathSeesAReusedPID(t *testing.T) {
 	earlier := c.lookup()
 	earlier.Start--
 	births := strings.NewReplacer(birthOf(c), earlier.birth())
-	r := newRelay(t, s, func(fromServer bool, text string) string {
+	r := newProxy(t, s, func(fromServer bool, text string) string {
 		if fromServer { // as if the subscription was for the earlier process
 			return births.Replace(text)
 		}
@@ -319,7 +319,7 @@ func TestAwaitDeathSeesAReusedPID(t *testing.T) {
 func TestForgedNoticesCauseNoExtraQuestions(t *testing.T) {
 	s := serve(t, "127.0.0.1", ServerConfig{})
 	c := start(t, "cat")
-	r := newRelay(t, s, func(fromServer bool, text string) string {
+	r := newProxy(t, s, func(fromServer bool, text string) string {
 		f := strings.Fields(text)
 		if !fromServer {
 			return text

@@ -304,8 +304,8 @@ ld_run() {
 #
 #   tick          a second has passed
 #   stop          the caller releases the lock
-#   RELAY LINE    the server has sent a line; RELAY is the pid of the connection's ld_connect
-#   end RELAY     the connection has ended
+#   LINK LINE     the server has sent a line; LINK is the pid of the connection's ld_connect
+#   end LINK      the connection has ended
 #
 # Each connection carries one request. The worker repeats its request on a new connection from
 # time to time, because bash and nc do not notice that the host of a server has died.
@@ -320,7 +320,7 @@ ld_work() {
 		exec >&6 7<&- 8>&-
 		while sleep 1 && echo tick; do :; done
 	) &
-	ld_now=0 ld_turn=0 ld_relay='' ld_old='' ld_served='' ld_contact='' ld_verdict='' ld_why=''
+	ld_now=0 ld_turn=0 ld_link='' ld_old='' ld_served='' ld_contact='' ld_verdict='' ld_why=''
 	ld_fence=$lockerd_fence ld_patience=$ld_long_patience ld_block=1
 	[ -z "$ld_told" ] || ld_verdict="76 the lock $ld_name was lost before its release: $ld_told"
 	if [ "$1" = LOCK ] && [ "${ld_wait:-1}" -eq 0 ]; then
@@ -333,9 +333,9 @@ ld_work() {
 		tick) ld_on_tick ;;
 		end)
 			[ "$ld_word" != "$ld_old" ] || ld_old=''
-			[ "$ld_word" != "$ld_relay" ] || { ld_relay='' && ld_next "the connection failed or ended"; }
+			[ "$ld_word" != "$ld_link" ] || { ld_link='' && ld_next "the connection failed or ended"; }
 			;;
-		"$ld_relay") ld_on_line ;;
+		"$ld_link") ld_on_line ;;
 		esac
 	done
 }
@@ -369,11 +369,11 @@ request $ld_request $ld_turn"
 	rm -f "$ld_dir/lines"
 	printf 'proto 2\nuser %s\nlocks %s\n%s\n%s\n\n' "$ld_user" "$ld_name" "$ld_text" "$ld_verb" |
 		ld_connect "${ld_server%/*}" "${ld_server#*/}" &
-	ld_relay=$!
+	ld_link=$!
 	(
 		exec <&4 >&6 5>&- 7<&- 8>&-
-		while IFS='' read -r ld_text && printf '%s %s\n' "$ld_relay" "$ld_text"; do :; done
-		echo "end $ld_relay"
+		while IFS='' read -r ld_text && printf '%s %s\n' "$ld_link" "$ld_text"; do :; done
+		echo "end $ld_link"
 	) &
 	exec 4<&- 5>&-
 	jobs >/dev/null # makes the shell forget the jobs that have ended
@@ -396,11 +396,11 @@ ld_connect() {
 # Closing it earlier would give up our place in the queue.
 ld_leave() {
 	if [ -n "$ld_served" ]; then
-		ld_old=$ld_relay
-	elif [ -n "$ld_relay" ]; then
-		kill -s KILL "$ld_relay"
+		ld_old=$ld_link
+	elif [ -n "$ld_link" ]; then
+		kill -s KILL "$ld_link"
 	fi
-	ld_relay='' ld_served=''
+	ld_link='' ld_served=''
 }
 
 # ld_on_served notes that the current server has queued the request, or watches the hold.
@@ -433,7 +433,7 @@ ld_on_tick() {
 		ld_give_up "$ld_code $ld_name was not granted within $ld_wait s: ${ld_why:-no answer yet}"
 	elif [ "$ld_now" -lt "$ld_due" ]; then
 		return
-	elif [ -n "$ld_relay" ] && [ -z "$ld_served" ]; then
+	elif [ -n "$ld_link" ] && [ -z "$ld_served" ]; then
 		ld_next "no answer"
 	else
 		ld_send
@@ -514,7 +514,7 @@ ld_give_up() {
 
 # ld_exit [ANSWER] ends the worker. Its other children end when they next write an event.
 ld_exit() {
-	[ -z "$ld_relay" ] || kill -s KILL "$ld_relay"
+	[ -z "$ld_link" ] || kill -s KILL "$ld_link"
 	[ -z "$ld_old" ] || kill -s KILL "$ld_old"
 	rm -rf "$ld_dir"
 	[ $# = 0 ] || printf '%s\n' "$1" >&8

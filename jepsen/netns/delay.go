@@ -23,27 +23,27 @@ import (
 //
 // This process delays the packets itself, because the kernel may lack netem (tc-netem(8)).
 // Normally one end of the host's veth pair is a port of the bridge. Delay takes that end out of the
-// bridge, and puts a tap interface in its place. A relay then copies every frame between the tap
+// bridge, and puts a tap interface in its place. A delayer then copies every frame between the tap
 // and the veth end, which it reaches through a packet socket.
 func (h *Host) Delay(least, most time.Duration, overtake bool) error {
-	if h.relay != nil {
+	if h.delayer != nil {
 		return fmt.Errorf("delay %s: it is already delayed", h.IP)
 	}
-	r, err := newRelay(h.link.Port, least, most, overtake)
+	d, err := newDelayer(h.link.Port, least, most, overtake)
 	if err != nil {
 		return fmt.Errorf("delay %s: %w", h.IP, err)
 	}
-	h.relay = r
+	h.delayer = d
 	return nil
 }
 
 // Delayed returns the number of packets that were delayed since Delay.
 func (h *Host) Delayed() int {
-	if h.relay == nil {
+	if h.delayer == nil {
 		return 0
 	}
 	n := 0
-	for _, w := range h.relay.directions {
+	for _, w := range h.delayer.directions {
 		n += w.count()
 	}
 	return n
@@ -51,23 +51,23 @@ func (h *Host) Delayed() int {
 
 // undelay ends Delay. Packets that are still delayed are lost.
 func (h *Host) undelay() error {
-	if h.relay == nil {
+	if h.delayer == nil {
 		return nil
 	}
-	r := h.relay
-	h.relay = nil
-	r.close()
+	d := h.delayer
+	h.delayer = nil
+	d.close()
 	return testnet.IP("link set " + h.link.Port + " master " + testnet.Device)
 }
 
-// relay copies frames between the host's veth end and the bridge, in both directions.
-type relay struct {
+// delayer copies frames between the host's veth end and the bridge, in both directions.
+type delayer struct {
 	socket, tap *os.File // the socket is on the veth end; the tap is a port of the bridge
 	directions  [2]*direction
 	done        sync.WaitGroup
 }
 
-func newRelay(port string, least, most time.Duration, overtake bool) (*relay, error) {
+func newDelayer(port string, least, most time.Duration, overtake bool) (*delayer, error) {
 	// Once the veth end has left the bridge, the kernel might answer ARP requests there with our
 	// own addresses. arp_ignore=8 forbids that: see ip-sysctl.
 	if err := os.WriteFile("/proc/sys/net/ipv4/conf/"+port+"/arp_ignore", []byte("8"), 0o644); err != nil {
@@ -89,24 +89,24 @@ func newRelay(port string, least, most time.Duration, overtake bool) (*relay, er
 		}
 		return nil, errors.Join(err, testnet.IP("link set "+port+" master "+testnet.Device))
 	}
-	r := &relay{socket: socket, tap: tap}
+	d := &delayer{socket: socket, tap: tap}
 	for i, ends := range [][2]*os.File{{socket, tap}, {tap, socket}} {
 		w := &direction{from: ends[0], to: ends[1], least: least, most: most, overtake: overtake, stop: make(chan struct{}), wake: make(chan struct{}, 1)}
-		r.directions[i] = w
-		r.done.Go(w.read)
-		r.done.Go(w.write)
+		d.directions[i] = w
+		d.done.Go(w.read)
+		d.done.Go(w.write)
 	}
-	return r, nil
+	return d, nil
 }
 
-func (r *relay) close() {
-	for _, w := range r.directions {
+func (d *delayer) close() {
+	for _, w := range d.directions {
 		close(w.stop)
 	}
 	// This ends blocked reads. The kernel removes the tap when its descriptor is closed.
-	_ = r.socket.Close()
-	_ = r.tap.Close()
-	r.done.Wait()
+	_ = d.socket.Close()
+	_ = d.tap.Close()
+	d.done.Wait()
 }
 
 // Each frame has a virtio_net_hdr before it, see linux/virtio_net.h. The kernel offloads checksums

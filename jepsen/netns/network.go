@@ -25,9 +25,9 @@ type Network struct {
 
 // Host is a network namespace with one interface.
 type Host struct {
-	IP    string
-	link  *testnet.Host
-	relay *relay // delays its packets; nil = no delay
+	IP      string
+	link    *testnet.Host
+	delayer *delayer // delays its packets; nil = no delay
 }
 
 // New makes a bridge with n hosts.

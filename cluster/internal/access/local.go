@@ -29,7 +29,7 @@ func (c Caller) WithLocalUser(conn net.Conn) Caller {
 	return c.withUID(uid)
 }
 
-// withUID leaves out root, the node's user and web servers: their relays carry the requests of others.
+// withUID leaves out root, the node's user and web servers: their proxies carry the requests of others.
 func (c Caller) withUID(uid uint32) Caller {
 	if uid == 0 || int(uid) == os.Getuid() || uid == overflowUID {
 		return c

@@ -85,7 +85,7 @@ func ServeProofs(ln net.Listener, id, addr string) {
 // dial must verify that the other end is a server, and must connect to that server's [ServeProofs].
 //
 // The proof includes the address. Otherwise an agent could announce its own address for a server,
-// relay all traffic to the real server, and cut that server off later.
+// forward all traffic to the real server, and cut that server off later.
 func (a *Control) Prove(ctx context.Context, dial DialFunc, id, addr string) error {
 	ctx, cancel := context.WithTimeout(ctx, proofTime)
 	defer cancel()

@@ -63,7 +63,7 @@ func (p *webPort) events(w http.ResponseWriter, r *http.Request) {
 	} else {
 		ctx, cancel := context.WithTimeout(r.Context(), httpWait)
 		defer cancel()
-		if s.relayed, stop, err = agent.RelayEvents(ctx, user, admin); err != nil {
+		if s.fromServer, stop, err = agent.FollowEvents(ctx, user, admin); err != nil {
 			failNode(w, err)
 			return
 		}
@@ -75,12 +75,12 @@ func (p *webPort) events(w http.ResponseWriter, r *http.Request) {
 
 // eventStream is the body of one answer to GET /v1/events.
 type eventStream struct {
-	port    *webPort
-	request *http.Request
-	who     access.Caller
-	lock    string           // the only lock that the client wants, or "" for all
-	events  <-chan fsm.Event // on a server
-	relayed <-chan api.Event // on an agent
+	port       *webPort
+	request    *http.Request
+	who        access.Caller
+	lock       string           // the only lock that the client wants, or "" for all
+	events     <-chan fsm.Event // on a server
+	fromServer <-chan api.Event // on an agent
 
 	w   io.Writer
 	out *http.ResponseController
@@ -109,7 +109,7 @@ func (s *eventStream) run() {
 				return
 			}
 			err = s.writeEvent(e.Locks, view.Event(e))
-		case e, ok := <-s.relayed:
+		case e, ok := <-s.fromServer:
 			if !ok {
 				s.writeFailure("events were lost: this client read too slowly, or this agent has lost its server; connect again")
 				return
@@ -153,7 +153,7 @@ func (s *eventStream) writeEvent(locks []string, e api.Event) error {
 	// could then keep the queue from ever becoming empty. So a filtered stream is flushed
 	// after each event that is written to it.
 	filtered := s.lock != "" || s.port.access.HidesLocks()
-	if len(s.events)+len(s.relayed) == 0 || wanted && filtered {
+	if len(s.events)+len(s.fromServer) == 0 || wanted && filtered {
 		return s.out.Flush()
 	}
 	return nil
@@ -172,17 +172,17 @@ func extendDeadline(out *http.ResponseController) error {
 	return out.SetWriteDeadline(time.Now().Add(watchWrite))
 }
 
-// relayNode is an agent that can get the events of a server.
-type relayNode interface {
-	RelayEvents(ctx context.Context, user string, admin bool) (events <-chan api.Event, stop func(), err error)
+// agentNode is an agent that can get the events of a server.
+type agentNode interface {
+	FollowEvents(ctx context.Context, user string, admin bool) (events <-chan api.Event, stop func(), err error)
 }
 
 // asAgent returns nil if the node has a lock table, and so has events of its own.
-func (p *webPort) asAgent(ctx context.Context) (relayNode, error) {
+func (p *webPort) asAgent(ctx context.Context) (agentNode, error) {
 	if s, err := p.node.Report(ctx, false); err != nil || s.Role != "agent" {
 		return nil, err
 	}
-	if agent, ok := p.node.(relayNode); ok {
+	if agent, ok := p.node.(agentNode); ok {
 		return agent, nil
 	}
 	return nil, errors.New("this agent cannot pass on events: ask a server")

@@ -22,15 +22,15 @@ func TestWatchesOfAConnectionAreBounded(t *testing.T) {
 		"WATCH w1 7\nWATCH w1 x\n": "error bad_request a pid",
 		"WATCH w1 7\nLOCK\n":       "error bad_request only",
 	} {
-		relay := pidwatch.NewRelay(nil)
-		cfg := Config{Watches: relay, Idle: time.Minute, WriteTimeout: time.Minute, Access: access.Open(access.Cluster{}, nil)}
+		dispatcher := pidwatch.NewDispatcher(nil)
+		cfg := Config{Watches: dispatcher, Idle: time.Minute, WriteTimeout: time.Minute, Access: access.Open(access.Cluster{}, nil)}
 		near, far := net.Pipe()
 		go newSession(t.Context(), far, namedNode{}, &cfg).serve()
 		go io.WriteString(near, "proto 2\n")
 		_, _ = near.Read(make([]byte, 100))
 		go io.WriteString(near, requests)
 		got, err := io.ReadAll(near)
-		if err != nil || !strings.Contains(string(got), want) || !relay.Idle() {
+		if err != nil || !strings.Contains(string(got), want) || !dispatcher.Idle() {
 			t.Errorf("got %q, %v; want %q, and no watch left", got, err, want)
 		}
 	}

@@ -122,18 +122,18 @@ func (c *Console) Register(m *http.ServeMux) {
 // page is the data for one page. The templates show the exported fields. The unexported fields
 // are input for building Body.
 type page struct {
-	Kind      string // name of the template
-	Query     string // the lock's name, or the text to search for
-	Status    api.Status
-	Verdict   verdict
-	Who       access.Caller
-	Notes     []string // what the page lacks, and why
-	HasTable  bool
-	Recording bool
-	Hides     bool // lock rules may hide locks from this viewer
-	Relayed   bool // see isRelayed
-	Sorts     []option
-	Body      any
+	Kind        string // name of the template
+	Query       string // the lock's name, or the text to search for
+	Status      api.Status
+	Verdict     verdict
+	Who         access.Caller
+	Notes       []string // what the page lacks, and why
+	HasTable    bool
+	Recording   bool
+	Hides       bool // lock rules may hide locks from this viewer
+	FromProgram bool // see isFromProgram
+	Sorts       []option
+	Body        any
 
 	params url.Values
 	pools  map[string]api.Pool // see allPools
@@ -158,7 +158,7 @@ func (c *Console) serve(kind, param string, body func(context.Context, *page) an
 		}
 		p := &page{
 			Kind: kind, Query: query, Status: s.status, Verdict: verdictOf(s.status), Notes: append([]string(nil), s.notes...),
-			HasTable: s.hasTable, Recording: c.changes.running(), state: s, params: url.Values{}, zone: zoneOf(r), Relayed: isRelayed(r),
+			HasTable: s.hasTable, Recording: c.changes.running(), state: s, params: url.Values{}, zone: zoneOf(r), FromProgram: isFromProgram(r),
 		}
 		for name, values := range r.URL.Query() {
 			if len(values[0]) <= fsm.MaxName && slices.Contains([]string{param, "pool", "prefix", "sort", "last", "show", "fence"}, name) {

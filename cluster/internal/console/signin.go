@@ -15,9 +15,9 @@ func IsStatic(r *http.Request) bool {
 	return r.URL.Path == "/console/style.css" || r.URL.Path == "/console/script.js"
 }
 
-// isRelayed reports whether a program such as lockctl console has sent a request. The program has its
+// isFromProgram reports whether a program such as lockctl console has sent a request. The program has its
 // own key or token, so the page offers no way to sign in.
-func isRelayed(r *http.Request) bool { return r.Header.Get(transport.ProgramHeader) != "" }
+func isFromProgram(r *http.Request) bool { return r.Header.Get(transport.ProgramHeader) != "" }
 
 // ServeSignIn answers a viewer who may not read the HTTP port with an empty page, on which the viewer
 // can sign in. It writes nothing, and returns false, if the request is not for the console.
@@ -26,7 +26,7 @@ func ServeSignIn(w http.ResponseWriter, r *http.Request, refusal error) bool {
 		return false
 	}
 	// With a map, the template leaves out every part whose data is missing.
-	empty := map[string]any{"Kind": "overview", "Relayed": isRelayed(r), "Notes": []string{"You are not signed in: " + refusal.Error()}}
+	empty := map[string]any{"Kind": "overview", "FromProgram": isFromProgram(r), "Notes": []string{"You are not signed in: " + refusal.Error()}}
 	var b bytes.Buffer
 	if templates.ExecuteTemplate(&b, "page", empty) != nil {
 		return false

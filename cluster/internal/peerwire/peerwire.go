@@ -127,7 +127,7 @@ const (
 	AskLocksOn     = 'L' // name of a host -> api.Locks
 	AskObstacles   = 'O' // []view.Concern -> a list of api.Hold for each
 	AskFormat      = 'a' // -> the format that the cluster uses
-	AskEvents      = 'q' // relay.Query -> relay.Batch
+	AskEvents      = 'q' // agentfeed.Query -> agentfeed.Batch
 	AskWatchers    = 'g' // fsm.Process -> []transport.Watcher: the ports of the nodes that watch it
 
 	AskTransfer = 'f' // transferQuery -> adminReply; answered by the leader

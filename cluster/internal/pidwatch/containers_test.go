@@ -83,7 +83,7 @@ func TestALaterProcessIsNotTheOneThatWasAskedAbout(t *testing.T) {
 		return NewLocal("n", onHost, func(func(pidprobe.Process)) (liveness.Processes, error) { return aged{starts{7: 100}, began}, nil })
 	}
 	for want, offset := range map[string]time.Duration{"7 alive": -time.Second, "7 ended": time.Second} {
-		relayScene(t, want, func(s scripted) {
+		dispatcherScene(t, want, func(s scripted) {
 			asked := time.Now()
 			s.watch(7)
 			s.use(Unknown("disconnected"), "7 unknown")

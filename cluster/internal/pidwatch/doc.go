@@ -3,11 +3,11 @@
 // A watch passes through a chain of [Source] values, and its reports come back the same way:
 //
 //	client's node          leader                      node of the process's host
-//	Relay ── Channel ───►  Relay ──── Channel ───────► Local
+//	Dispatcher ─ Channel ► Dispatcher ─── Channel ───► Local
 //	(finds the leader)     (finds the host: Directory)
 //
 // Watches exist only in memory, and end with the connection that brought them. When a connection has
-// ended or the leader has changed, the [Relay] before the gap starts them again.
+// ended or the leader has changed, the [Dispatcher] before the gap starts them again.
 //
 // # Invariants
 //

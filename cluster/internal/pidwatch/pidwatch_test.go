@@ -122,28 +122,28 @@ func TestQuestionsGoToTheRightBoot(t *testing.T) {
 	}
 }
 
-// scripted is a running Relay whose route the test sets.
+// scripted is a running Dispatcher whose route the test sets.
 type scripted struct {
 	*testing.T
-	relay   *Relay
-	route   chan Source // always has one value
-	reports chan string
+	dispatcher *Dispatcher
+	route      chan Source // always has one value
+	reports    chan string
 }
 
-func relayScene(t *testing.T, name string, play func(scripted)) {
+func dispatcherScene(t *testing.T, name string, play func(scripted)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := scripted{T: t, route: make(chan Source, 1), reports: make(chan string, 100)}
 			s.route <- nil
-			s.relay = NewRelay(func(Place) Source { source := <-s.route; s.route <- source; return source })
-			go s.relay.Run(t.Context(), func() <-chan struct{} { return nil })
+			s.dispatcher = NewDispatcher(func(Place) Source { source := <-s.route; s.route <- source; return source })
+			go s.dispatcher.Run(t.Context(), func() <-chan struct{} { return nil })
 			play(s)
 		})
 	})
 }
 
 func (s scripted) watch(pid int32) (stop func()) {
-	return s.relay.Watch(transport.Watched{Host: "n", PID: pid}, func(r Report) { s.reports <- fmt.Sprint(pid, " ", r.State) })
+	return s.dispatcher.Watch(transport.Watched{Host: "n", PID: pid}, func(r Report) { s.reports <- fmt.Sprint(pid, " ", r.State) })
 }
 
 func (s scripted) use(source Source, want string) {
@@ -162,7 +162,7 @@ func (s scripted) use(source Source, want string) {
 }
 
 func TestWatchFollowsItsProcess(t *testing.T) {
-	relayScene(t, "the pid is reused while the node restarts", func(s scripted) {
+	dispatcherScene(t, "the pid is reused while the node restarts", func(s scripted) {
 		s.watch(7)
 		s.use(starts{7: 100}.local(onHost), "7 alive")
 		s.use(nil, "")
@@ -170,7 +170,7 @@ func TestWatchFollowsItsProcess(t *testing.T) {
 		s.use(starts{7: 200}.local(onHost), "7 ended")
 		s.use(Unknown("disconnected"), "")
 	})
-	relayScene(t, "a full node gets room", func(s scripted) {
+	dispatcherScene(t, "a full node gets room", func(s scripted) {
 		l := starts{7: 100, 8: 100}.local(onHost)
 		l.maxFiles = 1
 		stop := s.watch(7)
@@ -180,7 +180,7 @@ func TestWatchFollowsItsProcess(t *testing.T) {
 		stop()
 		s.use(l, "8 alive")
 	})
-	relayScene(t, "a host without a node is forgotten", func(s scripted) {
+	dispatcherScene(t, "a host without a node is forgotten", func(s scripted) {
 		d := NewDirectory(nil, nil)
 		s.watch(7)
 		s.use(d.Route(Place{host: "n"}), "7 no_node")
@@ -191,8 +191,8 @@ func TestWatchFollowsItsProcess(t *testing.T) {
 	})
 }
 
-func TestFullRelayRefuses(t *testing.T) {
-	r := NewRelay(nil)
+func TestFullDispatcherRefuses(t *testing.T) {
+	r := NewDispatcher(nil)
 	for range MaxWatches {
 		r.Watch(transport.Watched{}, nil)
 	}

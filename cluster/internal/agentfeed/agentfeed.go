@@ -1,11 +1,11 @@
-// Package relay brings the events of a server's lock table to a watcher at an agent, which has no
+// Package agentfeed brings the events of a server's lock table to a watcher at an agent, which has no
 // table.
 //
 // The agent subscribes at one server, and then asks for one batch of events after another. It asks only
 // when its watcher has taken the last batch, so a slow watcher cannot fill the connection that also
 // carries grants. No question is repeated, and the first failure ends the stream. So a stream has
 // neither gaps nor duplicates.
-package relay
+package agentfeed
 
 import (
 	"context"

@@ -12,7 +12,7 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// reviewEvery is how often a Relay checks that each watch is at the right Source.
+// reviewEvery is how often a Dispatcher checks that each watch is at the right Source.
 const reviewEvery = time.Second
 
 var full = Unknown("a node has %d watches, which is its limit: wait until some end", MaxWatches).retried()
@@ -23,24 +23,24 @@ type Place struct {
 	pid       int32 // 0 with a tag, so that all identified processes of a host have one Place
 }
 
-// A Relay is a Source that keeps each watch at the Source that can answer for it now.
-type Relay struct {
+// A Dispatcher is a Source that keeps each watch at the Source that can answer for it now.
+type Dispatcher struct {
 	Shares *ledger.Ledger // counts the watches by user; may be nil, and must be set before the first watch
 
 	route func(Place) Source
 	wake  chan struct{}
 
 	mu      sync.Mutex
-	watches map[*relayed]struct{}
-	changed []*relayed // started or stopped, but not yet passed on
-	busy    bool       // since the last review, a watch has changed or has had a report
+	watches map[*dispatched]struct{}
+	changed []*dispatched // started or stopped, but not yet passed on
+	busy    bool          // since the last review, a watch has changed or has had a report
 }
 
-type relayed struct {
+type dispatched struct {
 	tell  func(Report)
 	began time.Time
 
-	// Relay.mu guards these.
+	// Dispatcher.mu guards these.
 	process transport.Watched
 	place   Place
 	last    Report
@@ -52,20 +52,20 @@ type relayed struct {
 	stop   func()
 }
 
-// NewRelay returns a Relay that does nothing yet: see [Relay.Run]. If route returns nil, the watch
+// NewDispatcher returns a Dispatcher that does nothing yet: see [Dispatcher.Run]. If route returns nil, the watch
 // waits without a report.
-func NewRelay(route func(Place) Source) *Relay {
-	return &Relay{route: route, wake: make(chan struct{}, 1), watches: make(map[*relayed]struct{})}
+func NewDispatcher(route func(Place) Source) *Dispatcher {
+	return &Dispatcher{route: route, wake: make(chan struct{}, 1), watches: make(map[*dispatched]struct{})}
 }
 
 // Watch implements Source.
-func (r *Relay) Watch(p transport.Watched, tell func(Report)) (stop func()) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if max(len(r.watches), len(r.changed)) >= MaxWatches {
+func (d *Dispatcher) Watch(p transport.Watched, tell func(Report)) (stop func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if max(len(d.watches), len(d.changed)) >= MaxWatches {
 		return full.Watch(p, tell)
 	}
-	err := r.Shares.Take(p.User)
+	err := d.Shares.Take(p.User)
 	if err != nil {
 		return Unknown("%v", err).retried().Watch(p, tell)
 	}
@@ -75,44 +75,44 @@ func (r *Relay) Watch(p transport.Watched, tell func(Report)) (stop func()) {
 	} else {
 		place = Place{host: p.Host, tag: born.Tag}
 	}
-	w := &relayed{tell: tell, began: time.Now(), process: p, place: place, stop: func() {}}
-	r.watches[w] = struct{}{}
-	r.enqueue(w)
+	w := &dispatched{tell: tell, began: time.Now(), process: p, place: place, stop: func() {}}
+	d.watches[w] = struct{}{}
+	d.enqueue(w)
 	return func() {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.end(w)
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.end(w)
 	}
 }
 
-// end stops a watch. The caller holds r.mu.
-func (r *Relay) end(w *relayed) {
+// end stops a watch. The caller holds d.mu.
+func (d *Dispatcher) end(w *dispatched) {
 	if !w.stopped {
 		w.stopped = true
-		delete(r.watches, w)
-		r.Shares.Return(w.process.User)
-		r.enqueue(w)
+		delete(d.watches, w)
+		d.Shares.Return(w.process.User)
+		d.enqueue(w)
 	}
 }
 
-func (r *Relay) enqueue(w *relayed) {
-	r.changed, r.busy = append(r.changed, w), true
+func (d *Dispatcher) enqueue(w *dispatched) {
+	d.changed, d.busy = append(d.changed, w), true
 	select {
-	case r.wake <- struct{}{}:
+	case d.wake <- struct{}{}:
 	default:
 	}
 }
 
-// Idle reports whether the Relay has no watches.
-func (r *Relay) Idle() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return len(r.watches) == 0
+// Idle reports whether the Dispatcher has no watches.
+func (d *Dispatcher) Idle() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return len(d.watches) == 0
 }
 
 // Run passes the watches on until ctx ends. rerouted returns a channel that is closed at the next
 // change of the leader.
-func (r *Relay) Run(ctx context.Context, rerouted func() <-chan struct{}) {
+func (d *Dispatcher) Run(ctx context.Context, rerouted func() <-chan struct{}) {
 	var review <-chan time.Time
 	var reviewed map[Place]Source // the routes of the last review
 	for newLeader := rerouted(); ; {
@@ -120,7 +120,7 @@ func (r *Relay) Run(ctx context.Context, rerouted func() <-chan struct{}) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-r.wake:
+		case <-d.wake:
 			all = false
 		case <-newLeader:
 			newLeader = rerouted()
@@ -128,14 +128,14 @@ func (r *Relay) Run(ctx context.Context, rerouted func() <-chan struct{}) {
 			review = nil
 		}
 		routes := make(map[Place]Source)
-		all = all && r.needsReview(reviewed)
+		all = all && d.needsReview(reviewed)
 		if all {
 			reviewed = routes
 		}
-		for _, w := range r.due(all) {
-			r.pass(w, routes)
+		for _, w := range d.due(all) {
+			d.pass(w, routes)
 		}
-		if review == nil && !r.Idle() {
+		if review == nil && !d.Idle() {
 			review = time.After(reviewEvery)
 		}
 	}
@@ -143,39 +143,39 @@ func (r *Relay) Run(ctx context.Context, rerouted func() <-chan struct{}) {
 
 // needsReview reports whether a watch may be at the wrong Source. While nothing happens, that takes
 // one step for each host instead of one for each identified watch.
-func (r *Relay) needsReview(reviewed map[Place]Source) bool {
-	r.mu.Lock()
-	busy := r.busy
-	r.mu.Unlock()
+func (d *Dispatcher) needsReview(reviewed map[Place]Source) bool {
+	d.mu.Lock()
+	busy := d.busy
+	d.mu.Unlock()
 	for place, source := range reviewed {
-		busy = busy || r.route(place) != source
+		busy = busy || d.route(place) != source
 	}
 	return busy
 }
 
 // due returns the watches that have changed, or all.
-func (r *Relay) due(all bool) (list []*relayed) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	list, r.changed = r.changed, nil
+func (d *Dispatcher) due(all bool) (list []*dispatched) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	list, d.changed = d.changed, nil
 	if all {
-		r.busy = false
-		list = slices.AppendSeq(slices.Grow(list, len(r.watches)), maps.Keys(r.watches))
+		d.busy = false
+		list = slices.AppendSeq(slices.Grow(list, len(d.watches)), maps.Keys(d.watches))
 	}
 	return list
 }
 
-// pass moves a watch to its Source, unless it is there already. routes caches the results of r.route.
-func (r *Relay) pass(w *relayed, routes map[Place]Source) {
-	r.mu.Lock()
+// pass moves a watch to its Source, unless it is there already. routes caches the results of d.route.
+func (d *Dispatcher) pass(w *dispatched, routes map[Place]Source) {
+	d.mu.Lock()
 	place, retry, stopped := w.place, w.last.Retry, w.stopped
-	r.mu.Unlock()
+	d.mu.Unlock()
 	source, known := routes[place]
 	switch {
 	case stopped:
 		source = nil
 	case !known:
-		source = r.route(place)
+		source = d.route(place)
 		routes[place] = source
 	}
 	if e, ok := source.(endedBefore); ok && w.began.Before(e.at) {
@@ -184,26 +184,26 @@ func (r *Relay) pass(w *relayed, routes map[Place]Source) {
 	if source == w.source && !retry {
 		return
 	}
-	r.mu.Lock()
+	d.mu.Lock()
 	w.attempt++
 	attempt, process := w.attempt, w.process
 	process.Age += time.Since(w.began)
 	if w.place != place { // the birth has just arrived, and the route was chosen without it
 		source = nil
-		r.enqueue(w)
+		d.enqueue(w)
 	}
-	r.mu.Unlock()
+	d.mu.Unlock()
 	w.stop()
 	w.source, w.stop = source, func() {}
 	if source != nil {
-		w.stop = source.Watch(process, func(report Report) { r.heard(w, attempt, report) })
+		w.stop = source.Watch(process, func(report Report) { d.heard(w, attempt, report) })
 	}
 }
 
-func (r *Relay) heard(w *relayed, attempt int, report Report) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.busy = true
+func (d *Dispatcher) heard(w *dispatched, attempt int, report Report) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.busy = true
 	if w.stopped || attempt != w.attempt || report == w.last {
 		return
 	}
@@ -212,9 +212,9 @@ func (r *Relay) heard(w *relayed, attempt int, report Report) {
 		w.process.Birth = report.Birth
 		w.place = Place{host: w.place.host, tag: birth.Parse(report.Birth).Tag}
 	}
-	report.Retry = false // this Relay retries
+	report.Retry = false // this Dispatcher retries
 	w.tell(report)
 	if report.State == transport.ProcessEnded {
-		r.end(w)
+		d.end(w)
 	}
 }
