@@ -95,7 +95,7 @@ func New(o Options) (*Locker, error) {
 	if p := o.Simulated; p != nil {
 		c.host, c.boot, c.start = p.Host, p.Boot, p.Start
 	}
-	c.ties = c.newKeeper(&o)
+	c.ties = c.newTies(&o)
 	return c.sibling(o), nil
 }
 

@@ -12,9 +12,9 @@ import (
 	"github.com/lockerd/lockerd/internal/conn/tie"
 )
 
-// newKeeper returns the keeper of the ties for Lockers with these options, or nil if they get none. A hold
+// newTies returns the ties for Lockers with these options, or nil if they get none. A hold
 // that can move to another process must not depend on this one.
-func (c *commons) newKeeper(o *Options) *tie.Keeper {
+func (c *commons) newTies(o *Options) *tie.Keeper {
 	sole := tie.IsSole() && o.Autounlock
 	if o.Dial != nil || !o.tied && !sole {
 		return nil

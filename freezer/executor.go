@@ -307,11 +307,11 @@ func (x *Executor) runHooks(ctx context.Context, p *Prepared, action string) err
 		rec.Targets = append(rec.Targets, t.hookName())
 	}
 	var err error
-	p.keeper, err = x.hooks.startKeeper(p.guard, rec, p.order.Lease > 0)
-	if p.keeper == nil {
+	p.companion, err = x.hooks.startCompanion(p.guard, rec, p.order.Lease > 0)
+	if p.companion == nil {
 		return err
 	}
-	err = p.keeper.awaitPrepared(ctx)
+	err = p.companion.awaitPrepared(ctx)
 	if err != nil {
 		return err
 	}

@@ -126,7 +126,7 @@ func checkTrusted(path string) error {
 
 // hookRun tracks the hooks that were run with "freeze" for one order. They must be run again
 // with "thaw" after the thaw. A file beside the journals lists them, so that another process can
-// do this if the keeper is killed.
+// do this if the companion is killed.
 type hookRun struct {
 	hooks *hooks
 	file  *os.File // the file that lists the hooks; we hold its lock
@@ -293,7 +293,7 @@ func (r *hookRun) noteGroup(group int) {
 	_, _ = fmt.Fprintf(r.file, "group %d\n", group)
 }
 
-// killRunningHook kills the hook that was running when its order or its keeper ended, with all
+// killRunningHook kills the hook that was running when its order or its companion ended, with all
 // processes that it has started in its process group. Otherwise that hook could pause an
 // application after the "thaw" hooks have told the application to continue.
 func (r *hookRun) killRunningHook() {
@@ -331,7 +331,7 @@ func (r *hookRun) members() (pids []int, err error) {
 	return pids, err
 }
 
-// recover finds the hooks that a killed keeper ran with "freeze", but not with "thaw". It runs the
+// recover finds the hooks that a killed companion ran with "freeze", but not with "thaw". It runs the
 // hooks of each freeze with "thaw" as soon as everything in that freeze is thawed. It does not
 // thaw anything itself: the guards do that. recover stops waiting for the guards when its context
 // ends, which happens in Executor.Close.
@@ -360,11 +360,11 @@ func (h *hooks) recoverThawed() (all bool) {
 			continue
 		}
 		if !lockIfOrphaned(f) {
-			_ = f.Close() // its keeper is alive
+			_ = f.Close() // its companion is alive
 			continue
 		}
 		if isRemoved(f) {
-			_ = f.Close() // its keeper has just finished
+			_ = f.Close() // its companion has just finished
 			continue
 		}
 		r, err := readHookRun(f)

@@ -229,11 +229,11 @@ func TestHooksWritableByOthersAreRefused(t *testing.T) {
 	}
 }
 
-// keeperPID returns the process that runs the hooks of the only order.
-func keeperPID(tb testing.TB) int {
+// companionPID returns the process that runs the hooks of the only order.
+func companionPID(tb testing.TB) int {
 	tb.Helper()
 	for _, g := range guardsWithJournals() {
-		if procfs.Of(g.pid).Name() == keeperName {
+		if procfs.Of(g.pid).Name() == companionName {
 			return int(g.pid)
 		}
 	}
@@ -241,16 +241,16 @@ func keeperPID(tb testing.TB) int {
 	return 0
 }
 
-// killWithKeeper kills an executor and its keeper, as the end of their cgroup would.
-func killWithKeeper(tb testing.TB, killExecutor func()) {
+// killWithCompanion kills an executor and its companion, as the end of their cgroup would.
+func killWithCompanion(tb testing.TB, killExecutor func()) {
 	tb.Helper()
-	keeper := keeperPID(tb)
-	_ = syscall.Kill(keeper, syscall.SIGSTOP)
-	testwait.Until(tb, "the keeper to stop", func() bool { return stateOf(keeper) == "T" })
+	companion := companionPID(tb)
+	_ = syscall.Kill(companion, syscall.SIGSTOP)
+	testwait.Until(tb, "the companion to stop", func() bool { return stateOf(companion) == "T" })
 	killExecutor()
-	_ = syscall.Kill(keeper, syscall.SIGKILL)
-	testwait.Until(tb, "the keeper's end", func() bool {
-		s, err := procfs.Read(keeper)
+	_ = syscall.Kill(companion, syscall.SIGKILL)
+	testwait.Until(tb, "the companion's end", func() bool {
+		s, err := procfs.Read(companion)
 		return err != nil || s.Ended()
 	})
 }
@@ -267,8 +267,8 @@ func TestClientOfAHookLivesUntilItEndsByItself(t *testing.T) {
 		if line := e.line(t); line != "frozen" {
 			t.Fatalf("the executor printed %q, want frozen", line)
 		}
-		if s := stateOf(keeperPID(t)); s == "T" {
-			t.Errorf("%s has stopped the keeper", target)
+		if s := stateOf(companionPID(t)); s == "T" {
+			t.Errorf("%s has stopped the companion", target)
 		}
 		e.kill()
 		testwait.Until(t, "the thaw hook", func() bool { return hookCalls(t, calls) == "1 freeze, 1 thaw" })
@@ -304,13 +304,13 @@ func TestThawHooksNeedNeitherExecutorNorGuard(t *testing.T) {
 	}
 }
 
-func TestFreezeEndsWithTheKeeperOfItsHooks(t *testing.T) {
+func TestFreezeEndsWithTheCompanionOfItsHooks(t *testing.T) {
 	needIsolation(t)
 	v := startTreeOfFour(t)
 	dir, calls := newHooksDir(t, map[string]string{"1": ""})
 	x, _ := newExecutor(t, func(c *ExecutorConfig) { c.HooksDir = dir })
 	p, _ := prepareAndFreeze(t, x, ActionFreeze, treeSpec(v.pid()), -1)
-	_ = syscall.Kill(keeperPID(t), syscall.SIGKILL)
+	_ = syscall.Kill(companionPID(t), syscall.SIGKILL)
 	testwait.Until(t, "the thaw hook", func() bool { return hookCalls(t, calls) == "1 freeze, 1 thaw" })
 	if p.Cause() != CauseGuard || countStopped(t) > 0 {
 		t.Errorf("got the cause %q and %d stopped processes, want %q and none", p.Cause(), countStopped(t), CauseGuard)
@@ -350,7 +350,7 @@ func TestHooksOfSuccessiveOrdersKeepTheirOrder(t *testing.T) {
 	}
 }
 
-// If an executor and its keeper are killed after the freeze hooks, the next executor calls the thaw
+// If an executor and its companion are killed after the freeze hooks, the next executor calls the thaw
 // hooks.
 func TestThawHooksRunAfterKilledExecutor(t *testing.T) {
 	needIsolation(t)
@@ -379,7 +379,7 @@ func TestThawHooksRunAfterKilledExecutor(t *testing.T) {
 		if got := hookCalls(t, calls); strings.Contains(got, "thaw") {
 			t.Errorf("%s: the calls are %q, and the first executor still lives", when, got)
 		}
-		killWithKeeper(t, e.kill)
+		killWithCompanion(t, e.kill)
 		x, _ = newExecutor(t, func(c *ExecutorConfig) { c.HooksDir = dir })
 		testwait.Until(t, "the last thaw hook", func() bool { return strings.HasSuffix(hookCalls(t, calls), "1 thaw") })
 		if err := x.Close(); err != nil {
@@ -398,12 +398,12 @@ func TestHookEndsWithItsKilledExecutor(t *testing.T) {
 	needIsolation(t)
 	v := startTreeOfFour(t)
 	for _, c := range []struct {
-		name, freeze string
-		withKeeper   bool
+		name, freeze  string
+		withCompanion bool
 	}{
 		{"the hook", "echo $$ >%s; sleep 1000", false},
 		{"a child that the hook waits for", "sh -c 'echo $$ >%s; sleep 1000; exit'; exit", false},
-		{"such a child of a killed keeper", "sh -c 'echo $$ >%s; sleep 1000; exit'; exit", true},
+		{"such a child of a killed companion", "sh -c 'echo $$ >%s; sleep 1000; exit'; exit", true},
 	} {
 		file := filepath.Join(t.TempDir(), "pid")
 		dir, calls := newHooksDir(t, map[string]string{"1": "[ $1 = thaw ] || { " + fmt.Sprintf(c.freeze, file) + "; }"})
@@ -421,8 +421,8 @@ func TestHookEndsWithItsKilledExecutor(t *testing.T) {
 			text, _ := os.ReadFile(strings.Join(found, ""))
 			return strings.Contains(string(text), "group ")
 		})
-		if c.withKeeper {
-			killWithKeeper(t, e.kill)
+		if c.withCompanion {
+			killWithCompanion(t, e.kill)
 		} else {
 			e.kill()
 		}

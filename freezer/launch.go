@@ -13,7 +13,7 @@ import (
 
 const (
 	guardName = "freezer-guard"
-	// guardSocket is the descriptor of the socket in a guard or a keeper.
+	// guardSocket is the descriptor of the socket in a guard or a companion.
 	guardSocket = reexec.FirstFile
 )
 
@@ -25,8 +25,8 @@ func AtGuard() {
 		return
 	}
 	switch strings.TrimRight(os.Args[0], " ") {
-	case keeperName:
-		os.Exit(keeperMain())
+	case companionName:
+		os.Exit(companionMain())
 	case guardName:
 		if len(os.Args[0]) == titleRoom {
 			os.Exit(guardMain())

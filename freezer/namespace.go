@@ -89,9 +89,9 @@ func parseLock(line string) (l fileLock, ok bool) {
 }
 
 // isGuard reports whether a process is a guard, for any journal directory. A process counts as
-// a guard if its process name is guardName or keeperName, and root has started it.
+// a guard if its process name is guardName or companionName, and root has started it.
 func isGuard(s *procfs.Stat) bool {
-	if s.Name() != guardName && s.Name() != keeperName {
+	if s.Name() != guardName && s.Name() != companionName {
 		return false
 	}
 	ids, _ := procfs.Of(s.PID).Status("Uid") // the real user comes first

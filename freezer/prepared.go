@@ -21,11 +21,11 @@ const (
 // Prepared is an order that is ready to freeze, is frozen, or was thawed. Its methods may be
 // called from any goroutine.
 type Prepared struct {
-	executor *Executor
-	number   uint64
-	order    Order
-	guard    *Guard
-	keeper   *keeper // nil without hooks
+	executor  *Executor
+	number    uint64
+	order     Order
+	guard     *Guard
+	companion *companion // nil without hooks
 
 	asked atomic.Bool // Thaw was called
 	done  chan struct{}
@@ -105,7 +105,7 @@ func (p *Prepared) Cause() string {
 }
 
 // awaitEnd waits for the thaw, and for the hooks after it. If something is still frozen when
-// the Executor is closed, the keeper goes on alone.
+// the Executor is closed, the companion goes on alone.
 func (p *Prepared) awaitEnd() {
 	select {
 	case <-p.guard.Done():
@@ -139,8 +139,8 @@ func (p *Prepared) awaitEnd() {
 		p.cause = CauseFailed
 	}
 	close(p.done)
-	if p.keeper != nil && thawed {
-		p.keeper.awaitThawHooks(p.executor.closing)
+	if p.companion != nil && thawed {
+		p.companion.awaitThawHooks(p.executor.closing)
 	}
 	p.unregister()
 }

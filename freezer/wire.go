@@ -35,7 +35,7 @@ import (
 type message struct {
 	Op      string        `json:"op"`
 	Order   *Order        `json:"order,omitempty"`
-	Hooks   *hookOrder    `json:"hooks,omitempty"` // only to a keeper: see keeperName
+	Hooks   *hookOrder    `json:"hooks,omitempty"` // only to a companion: see companionName
 	Timeout time.Duration `json:"timeout,omitempty"`
 	Report  *Report       `json:"report,omitempty"`
 	State   *State        `json:"state,omitempty"`

@@ -14,7 +14,7 @@ func (NoteChild) kind() byte { return kindNoteChild }
 
 func (c NoteChild) validate() error { return KeptBy{Fence: c.Fence}.validate() }
 
-func (m *Machine) noteChild(c NoteChild) Result { return m.noteKeeper(KeptBy{Fence: c.Fence}, true) }
+func (m *Machine) noteChild(c NoteChild) Result { return m.noteKeptBy(KeptBy{Fence: c.Fence}, true) }
 
 // KeptForChild reports whether a [NoteChild] applies to the hold.
 func (h *Hold) KeptForChild() bool {

@@ -145,9 +145,9 @@ func (m *Machine) move(c Move) Result {
 	return Result{Fence: h.Fence, Locks: h.Locks}
 }
 
-func (m *Machine) keptBy(c KeptBy) Result { return m.noteKeeper(c, false) }
+func (m *Machine) keptBy(c KeptBy) Result { return m.noteKeptBy(c, false) }
 
-func (m *Machine) noteKeeper(c KeptBy, isChild bool) Result {
+func (m *Machine) noteKeptBy(c KeptBy, isChild bool) Result {
 	if h := m.Hold(c.Fence); h != nil && c.Owner == "" {
 		c.Owner = h.Owner
 	}

@@ -117,7 +117,7 @@ type (
 	locator interface {
 		Locate(p pidprobe.Process, namespace string) (pidprobe.Process, error)
 	}
-	timekeeper interface {
+	startClock interface {
 		YoungerThan(p pidprobe.Process, d time.Duration) bool
 	}
 )
@@ -136,7 +136,7 @@ func (l *Local) find(p transport.Watched, born birth.Birth) (pidprobe.Process, e
 	}
 	_, knowsNamespaces := l.procs.(locator)
 	key, err := l.procs.Identify(pidprobe.Process{PID: p.PID, Bare: knowsNamespaces})
-	clock, timed := l.procs.(timekeeper)
+	clock, timed := l.procs.(startClock)
 	youngerThanWatch := born.Start == 0 && timed && clock.YoungerThan(key, p.Age)
 	if youngerThanWatch || ident.StartsDiffer(born.Start, key.Start) {
 		inJob, doubt := continued.Find(p.PID)

@@ -14,19 +14,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The hooks of an order are run by a companion of its guard, the keeper. Like the guard, the keeper
+// The hooks of an order are run by a companion of its guard. Like the guard, the companion
 // outlives the executor, and no freeze stops it. It is a process of its own, because hooks must not inherit
 // the guard's priority and limits, and because the thaw hooks must also run if the guard is killed.
 //
-//	to the keeper    {"op":"hello","hooks":{...}}    with a pidfd of the guard
-//	from the keeper  {"op":"prepared"}               the hooks have run with "freeze"
-//	                 {"op":"failed","error":"..."}   instead of that; or later, for a hook with "thaw"
-//	                 {"op":"thawed"}                 the hooks have run with "thaw"
+//	to the companion    {"op":"hello","hooks":{...}}    with a pidfd of the guard
+//	from the companion  {"op":"prepared"}               the hooks have run with "freeze"
+//	                    {"op":"failed","error":"..."}   instead of that; or later, for a hook with "thaw"
+//	                    {"op":"thawed"}                 the hooks have run with "thaw"
 //
 // The executor gives the preparation up by closing its direction of the socket.
-const keeperName = "freezer-hooks"
+const companionName = "freezer-hooks"
 
-// hookOrder tells a keeper what to do.
+// hookOrder tells a companion what to do.
 type hookOrder struct {
 	hookRecord
 	Dir        string        `json:"dir"`
@@ -39,12 +39,12 @@ type hookOrder struct {
 // the applications must not wait for ever for an executor that hangs before it. A cluster allows half as long.
 const prepareLimit = 2 * time.Minute
 
-// errGivenUp ends the keeper's error if the executor has given the preparation up.
+// errGivenUp ends the companion's error if the executor has given the preparation up.
 var errGivenUp = errors.New("given up")
 
-// keeperMain is the main function of a keeper.
-func keeperMain() int {
-	// The keeper ends with its guard. It catches these signals, because hooks would inherit an ignored one.
+// companionMain is the main function of a companion.
+func companionMain() int {
+	// The companion ends with its guard. It catches these signals, because hooks would inherit an ignored one.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGINT, syscall.SIGTERM, syscall.SIGPIPE)
 	unix.CloseOnExec(guardSocket)
 	sock, err := newPackets(guardSocket)
@@ -56,7 +56,7 @@ func keeperMain() int {
 		return 1
 	}
 	o := m.Hooks
-	_ = os.WriteFile("/proc/self/comm", []byte(keeperName), 0) // see isGuard
+	_ = os.WriteFile("/proc/self/comm", []byte(companionName), 0) // see isGuard
 	report := func(err error) { _ = sock.send(errorMessage(opFailed, err), -1) }
 	h := &hooks{dir: o.Dir, journalDir: o.JournalDir, timeout: o.Timeout, failed: func(_ uint64, err error) { report(err) }}
 
@@ -102,18 +102,18 @@ func awaitThawed(o *hookOrder, guard int) {
 	}
 }
 
-// keeper is the executor's end of the connection to a keeper.
-type keeper struct {
+// companion is the executor's end of the connection to a companion.
+type companion struct {
 	hooks    *hooks
 	count    int32 // the number of hooks
 	sock     *packets
 	prepared chan error    // gets the result of the hooks with "freeze"
-	done     chan struct{} // closed when the hooks have run with "thaw", or the keeper is lost
+	done     chan struct{} // closed when the hooks have run with "thaw", or the companion is lost
 	lost     bool          // set before done is closed
 }
 
-// startKeeper starts the keeper for a prepared guard. It returns nil if there are no hooks.
-func (h *hooks) startKeeper(g *Guard, rec hookRecord, leased bool) (*keeper, error) {
+// startCompanion starts the companion for a prepared guard. It returns nil if there are no hooks.
+func (h *hooks) startCompanion(g *Guard, rec hookRecord, leased bool) (*companion, error) {
 	paths, err := h.list()
 	if err != nil || len(paths) == 0 {
 		return nil, err
@@ -129,7 +129,7 @@ func (h *hooks) startKeeper(g *Guard, rec hookRecord, leased bool) (*keeper, err
 	socket := os.NewFile(uintptr(theirs), "socket")
 	defer socket.Close()
 	cmd := &exec.Cmd{
-		Path: "/proc/self/exe", Args: []string{keeperName}, Dir: "/",
+		Path: "/proc/self/exe", Args: []string{companionName}, Dir: "/",
 		ExtraFiles: []*os.File{socket}, SysProcAttr: &syscall.SysProcAttr{Setsid: true},
 	}
 	err = g.sendWithPidfd(sock, message{Op: opHello, Hooks: o})
@@ -140,52 +140,52 @@ func (h *hooks) startKeeper(g *Guard, rec hookRecord, leased bool) (*keeper, err
 		sock.close()
 		return nil, fmt.Errorf("%w: start the process that runs the hooks: %w", ErrHook, err)
 	}
-	k := &keeper{hooks: h, count: int32(len(paths)), sock: sock, prepared: make(chan error, 1), done: make(chan struct{})}
-	h.pending.Add(k.count)
-	go k.listen(cmd, g, rec.Order)
-	return k, nil
+	c := &companion{hooks: h, count: int32(len(paths)), sock: sock, prepared: make(chan error, 1), done: make(chan struct{})}
+	h.pending.Add(c.count)
+	go c.listen(cmd, g, rec.Order)
+	return c, nil
 }
 
-// listen follows the keeper until its process has ended.
-func (k *keeper) listen(cmd *exec.Cmd, g *Guard, order uint64) {
-	answer := k.prepared
-	m, _, err := k.sock.receive()
-	for ; err == nil && m.Op != opThawed; m, _, err = k.sock.receive() {
+// listen follows the companion until its process has ended.
+func (c *companion) listen(cmd *exec.Cmd, g *Guard, order uint64) {
+	answer := c.prepared
+	m, _, err := c.sock.receive()
+	for ; err == nil && m.Op != opThawed; m, _, err = c.sock.receive() {
 		if answer != nil {
 			answer <- m.failure()
 			answer = nil
 		} else {
-			k.hooks.failed(order, m.failure())
+			c.hooks.failed(order, m.failure())
 		}
 	}
-	k.sock.close()
-	k.hooks.pending.Add(-k.count)
+	c.sock.close()
+	c.hooks.pending.Add(-c.count)
 	if err == nil {
-		close(k.done)
+		close(c.done)
 		_ = cmd.Wait()
 		return
 	}
 	// Without its reader, a hook's client may die unnoticed. So the freeze is no longer worth anything.
 	g.Close()
-	_ = cmd.Wait() // the keeper has then lost the lock on its list of hooks
+	_ = cmd.Wait() // the companion has then lost the lock on its list of hooks
 	lost := fmt.Errorf("%w: the process that runs the hooks has ended: %v", ErrHook, cmd.ProcessState)
 	if answer != nil {
 		answer <- lost
 	} else {
-		k.hooks.failed(order, lost)
+		c.hooks.failed(order, lost)
 	}
-	k.lost = true
-	close(k.done)
+	c.lost = true
+	close(c.done)
 }
 
 // awaitPrepared waits until the hooks have run with "freeze".
-func (k *keeper) awaitPrepared(ctx context.Context) error {
+func (c *companion) awaitPrepared(ctx context.Context) error {
 	var err error
 	select {
-	case err = <-k.prepared:
+	case err = <-c.prepared:
 	case <-ctx.Done():
-		k.sock.shutDown(unix.SHUT_WR)
-		return k.givenUp(context.Cause(ctx))
+		c.sock.shutDown(unix.SHUT_WR)
+		return c.givenUp(context.Cause(ctx))
 	}
 	if err != nil {
 		return &kindError{text: err.Error(), kind: ErrHook}
@@ -194,9 +194,9 @@ func (k *keeper) awaitPrepared(ctx context.Context) error {
 }
 
 // givenUp returns the error for a preparation that the caller has ended. It names the hook that was running.
-func (k *keeper) givenUp(cause error) error {
+func (c *companion) givenUp(cause error) error {
 	select {
-	case err := <-k.prepared:
+	case err := <-c.prepared:
 		if err != nil {
 			return fmt.Errorf("%w: %w", &kindError{text: err.Error(), kind: ErrHook}, cause)
 		}
@@ -206,9 +206,9 @@ func (k *keeper) givenUp(cause error) error {
 }
 
 // awaitThawHooks waits until the hooks have run with "thaw". Call it when everything is thawed.
-func (k *keeper) awaitThawHooks(closing context.Context) {
-	<-k.done
-	if k.lost {
-		k.hooks.recover(closing)
+func (c *companion) awaitThawHooks(closing context.Context) {
+	<-c.done
+	if c.lost {
+		c.hooks.recover(closing)
 	}
 }
