@@ -13,7 +13,10 @@ import (
 	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
-const recipesPage = "../docs/guides/recipes.md"
+const (
+	recipesPage = "../docs/guides/recipes.md"
+	cronPage    = "../docs/guides/once.md"
+)
 
 // prints runs a script as an ordinary user, and compares its output.
 func (f *jobFarm) prints(t *testing.T, lock, script, want string) {
@@ -35,7 +38,8 @@ func TestRecipesForCron(t *testing.T) {
 		return
 	}
 	f.install(lockctl)
-	alert := commandsBelow(t, recipesPage, "A cron job with an alert")
+	job := commandsBelow(t, cronPage, "Schedule the job")
+	check := commandsBelow(t, cronPage, "Add a check")
 	missed := commandsBelow(t, recipesPage, "Make up a missed run")
 	after := commandsBelow(t, recipesPage, "Run B only after today's A")
 
@@ -49,7 +53,7 @@ morning() { rm date; hash -r; }
 `
 	for _, c := range []struct{ lock, script, want string }{
 		{
-			"alert", "job() {\n" + cronCommand(alert[0]) + "}\ncheck() {\n" + cronCommand(alert[1]) + `}
+			"alert", "job() {\n" + cronCommand(job[0]) + "}\ncheck() {\n" + cronCommand(check[0]) + `}
 			check; >fail; job; job; check | head -1; rm fail
 			lockersh --lock nightly --log nightly.log -- ./nightly; until check >/dev/null 2>&1; do sleep 0.1; done; check; cat runs`,
 			`^NOT OK: no such job has run.\nlockctl: alert, .* on \S+: exit 1; .*\nlast line\n(lockctl: .*\n)*NOT OK: 1 of 1 .*\n(lockctl: .*\n)*(./nightly\n){2}$`,
@@ -116,8 +120,10 @@ func TestRecipesForDevicesAndQueues(t *testing.T) {
 	d.expect(0, "", `printf '#!/bin/sh\necho "$*"; [ "$1" != bad ]\n' | tee test flash >convert; chmod +x test flash convert`)
 
 	d.saveRecipes("A wrapper that sets the GPU", "with-gpu")
+	d.expect(0, "GPU_HOST: set it", `unset GPU_HOST; ! sh with-gpu true`)
+	d.env = append(d.env, "GPU_HOST=outside") // as in a container, whose own name differs
 	d.expect(0, `^<a  b><><\$x;'><--try>$`, `sh with-gpu printf '<%s>' 'a  b' '' "\$x;'" --try`)
-	d.expect(0, "^1\n$", `lockersh --lock "gpu/$(hostname)" --slots 8 --for $$; sh with-gpu printenv CUDA_VISIBLE_DEVICES`)
+	d.expect(0, "^1\n$", `lockersh --lock gpu/outside --slots 8 --for $$; sh with-gpu printenv CUDA_VISIBLE_DEVICES`)
 
 	d.saveRecipes("Boards in turn", "next", "each")
 	d.expect(0, "^board2\nboard3\nboard1\n$", `for n in 1 2 3; do ID=$n sh next; done`)
@@ -134,6 +140,15 @@ func TestRecipesForDevicesAndQueues(t *testing.T) {
 	d.saveRecipes("A long queue of jobs", "queue")
 	d.expect(123, `^(.+\n){16}$`, `{ echo bad; echo "it's one"; seq 14; } >parts; sh queue`)
 	d.expect(0, "part-bad", "lockctl jobs --lock convert")
+}
+
+// The test's shell stands for the runner.
+func TestHooksOfARunnerHoldTheLockBetweenThem(t *testing.T) {
+	d := newResultsDesk(t)
+	hooks := commandsBelow(t, "../docs/guides/scripts.md", "Hooks of a CI runner")
+	d.env = append(d.env, "BEFORE="+hooks[0], "AFTER="+hooks[1])
+	d.expect(0, "^busy\nfree\n$", `try() { lockersh --lock rig --try --quiet echo free || echo busy; }
+		sh -c "$BEFORE"; try; sh -c "$AFTER"; try`)
 }
 
 // Pipeline 2 pushes before pipeline 3, but asks after it. Pipeline 1 comes when all is over.

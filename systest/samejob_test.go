@@ -144,8 +144,9 @@ func TestEachRecipeIsRedUntilItsRepair(t *testing.T) {
 		echo "#!/bin/sh" >git; echo 1 | tee parts >other/parts`)
 	notShell := regexp.MustCompile(`(?m)^ *(ExecStart=|.* \* \* \*  |#.*|\[\w+\]$|[A-Z]\w*=\S*( lockerd.service)?$)|--once \S+( \+\S+)?( --once-retry)?`)
 	local := strings.NewReplacer("/usr/local/bin/", "./", "--take 5", "--slots 40 --take 5", "~/ckpt", "ckpt", `\%`, "%", "$(date +%Hh%Mm)", "9h", `$(date +\%Hh)`, "9h", `"$@"`, `"$@"; ./work`)
+	recipes := commandsBelow(t, cronPage, "Schedule the job")[0] + string(must1(os.ReadFile(recipesPage))(t))
 	tried := 0
-	for _, block := range regexp.MustCompile(`(?m)(^    .*\n)+`).FindAllString(string(must1(os.ReadFile(recipesPage))(t)), -1) {
+	for _, block := range regexp.MustCompile(`(?m)(^    .*\n)+`).FindAllString(recipes, -1) {
 		isTranscript, isPlaybook := strings.HasPrefix(block, "    $ "), strings.Contains(block, "tasks:")
 		lacksCRIU := strings.Contains(block, "--checkpoint") && (os.Getenv("LOCKERD_CRIU") == "" || os.Geteuid() != 0)
 		if !strings.Contains(block, "lockersh --") || isTranscript || isPlaybook || lacksCRIU {
@@ -157,7 +158,7 @@ func TestEachRecipeIsRedUntilItsRepair(t *testing.T) {
 		tried++
 		run := func(dir string, once bool) string {
 			script := notShell.ReplaceAllStringFunc(local.Replace(block), func(s string) string { return either(once && strings.HasPrefix(s, "--once"), s, "") })
-			return "cd " + dir + "; cat >recipe <<'END'\n#!/bin/sh\n" + script + "END\nchmod +x recipe; PATH=$PATH:$PWD; PATH=" + d.dir + ":$PATH SLURM_ARRAY_TASK_ID=1 ./recipe"
+			return "cd " + dir + "; cat >recipe <<'END'\n#!/bin/sh\n" + script + "END\nchmod +x recipe; PATH=$PATH:$PWD; PATH=" + d.dir + ":$PATH SLURM_ARRAY_TASK_ID=1 GPU_HOST=w1 ./recipe"
 		}
 		d.expect(1, "FAILED", ">fail; "+run(".", true)+" || :; lockctl jobs --check")
 		d.expect(0, "(?m)^OK", "rm fail; "+run(either(strings.Contains(block, "--job"), "other", "."), false)+"; lockctl jobs --check --within 1h")

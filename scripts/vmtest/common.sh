@@ -34,11 +34,11 @@ free() { prints 0 try "$@"; }
 try() { lockersh --try --quiet --lock "$@" true && echo 0 || echo $?; }
 queued() { shows '"ticket"' lockctl locks --json "$@"; }
 
-# recipe TEXT prints the first example in docs/guides/recipes.md that contains the text.
+# recipe TEXT prints the first example in the guide to cron or in the recipes that contains the text.
 recipe() {
 	awk -v text="$1" '
 		/^    / || /^$/ && block { block = block substr($0, 5) "\n"; next }
 		index(block, text) { exit }
 		{ block = "" }
-		END { printf "%s", block; exit !index(block, text) }' docs/guides/recipes.md
+		END { printf "%s", block; exit !index(block, text) }' docs/guides/once.md docs/guides/recipes.md
 }

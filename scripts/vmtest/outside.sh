@@ -10,7 +10,7 @@ ssh=(ssh -F none -i "$image/key" -o BatchMode=yes -o ConnectTimeout=120 -o LogLe
 guest() { timeout 1800 "${ssh[@]}" -o ControlPath=/run/login -o ControlMaster=auto -o ControlPersist=yes guest "$@"; }
 
 # inside COMMAND... is like guest, with the functions of guest.sh.
-inside() { tar c scripts/vmtest docs/guides/recipes.md | guest "tar xm; patience=${patience:-}; . scripts/vmtest/guest.sh; $*"; }
+inside() { tar c scripts/vmtest docs/guides | guest "tar xm; patience=${patience:-}; . scripts/vmtest/guest.sh; $*"; }
 
 step() {
 	local began=$SECONDS

@@ -74,7 +74,7 @@ func textOf(r io.Reader) string {
 
 func TestBehindNginx(t *testing.T) {
 	testenv.Slow(t)
-	manual, err := os.ReadFile("../../../docs/guides/proxy.md")
+	manual, err := os.ReadFile("../../../docs/guides/console.md")
 	nodetest.Must(t, err)
 	for _, c := range []struct{ name, user, location string }{
 		{"manual", "root", string(regexp.MustCompile(`location /[^}]*}`).Find(manual))},
