@@ -60,13 +60,13 @@ func takePictures(t *testing.T, browser context.Context) {
 	inventJobs(n)
 	inventFarm(n)
 
-	b.picture("console.png", "/", "light", 1000, 1160)
-	b.picture("console-jobs.png", "/console/jobs", "light", 1200, 572)
-	b.picture("console-phone.png", "/", "dark", 375, 700)
+	b.picture("console.png", "/", "light", 1000, 1170)
+	b.picture("console-jobs.png", "/console/jobs", "light", 1200, 540)
+	b.picture("console-phone.png", "/", "dark", 375, 655)
 	b.picture("console-lock.png", "/console/lock?name=gpu", "dark", 1000, 860)
 	b.picture("console-graph.png", "/console/graph", "light", 1000, 400)
 	inventLab(n)
-	b.picture("console-pools.png", "/console/pools", "light", 1100, 765)
+	b.picture("console-pools.png", "/console/pools", "light", 1100, 782)
 }
 
 func inventLab(n *consoletest.Node) {
@@ -148,7 +148,7 @@ func inventFarm(n *consoletest.Node) {
 	left := uint64(42_000)
 	n.With(func(f *consoletest.Facts) {
 		f.Status.Started = time.Now().Add(-77 * time.Hour)
-		f.Status.Problems = []api.Problem{{Severity: api.Warning, Text: "Server lock3 is unreachable.", Do: "Start lockerd on lock3, or check the network."}}
+		f.Status.Problems = []api.Problem{{Severity: api.Warning, Text: "server lock3 is not reachable", Do: "start it; if it is lost for good, run lockctl remove lock3"}}
 		f.Status.Servers = []api.ServerStatus{
 			{Name: "lock1", ID: "1", Addr: "192.0.2.1:1753", Voter: true, Leader: true, Reachable: true},
 			{Name: "lock2", ID: "2", Addr: "192.0.2.2:1753", Voter: true, Reachable: true},
