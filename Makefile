@@ -124,9 +124,9 @@ fuzz:
 	scripts/fuzz $(FUZZTIME)
 
 jepsen:
-	$(TEST) -tags jepsen -p 1 -timeout 40m ./jepsen/overlay ./jepsen/run ./jepsen/versus
+	scripts/with-goroot $(TEST) -tags jepsen -p 1 -timeout 40m ./jepsen/overlay ./jepsen/run ./jepsen/versus
 	go build -trimpath -o bin/jx ./jepsen/cmd/jx
-	bin/jx ci
+	scripts/with-goroot bin/jx ci
 
 demo: build
 	scripts/demo

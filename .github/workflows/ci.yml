@@ -12,6 +12,9 @@ concurrency:
   group: ${{ github.workflow }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
+env:
+  GOTOOLCHAIN: auto # the image says local, and would ignore a newer toolchain in go.mod
+
 jobs:
   checks:
     name: ${{ matrix.stage }}

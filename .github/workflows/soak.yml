@@ -8,6 +8,9 @@ on:
 permissions:
   contents: read
 
+env:
+  GOTOOLCHAIN: auto # the image says local, and would ignore a newer toolchain in go.mod
+
 jobs:
   soak:
     runs-on: ubuntu-24.04

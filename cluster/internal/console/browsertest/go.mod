@@ -2,7 +2,7 @@ module github.com/lockerd/lockerd/cluster/internal/console/browsertest
 
 go 1.26.0
 
-toolchain go1.26.8
+toolchain go1.26.12
 
 replace github.com/lockerd/lockerd => ../../../..
 
