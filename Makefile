@@ -1,5 +1,6 @@
 # make try    builds only lockerd and lockersh, and runs a job under a lock
 # make        builds every program into bin/
+# make check  runs what your change can break; BASE=COMMIT compares with that commit, and DRY=1 only prints the plan
 # make test   runs the quick tests of every package; it needs only Go, and no root
 # make test-all runs the linters and all tests: see docs/develop/testing.md
 # make python generates the single file of the Python client, and make ruff mypy checks that client
@@ -46,7 +47,7 @@ export CGO_ENABLED := 0
 TEST := $(GOTEST) -trimpath -vet=off -count=1
 
 # The targets run ordinary commands, such as go build and go test. You can also type them by hand.
-.PHONY: build try test test-all lint apidiff python ruff mypy race system norace sim soak browser fuzz jepsen demo bench versus vulncheck sbom clean
+.PHONY: build try check test test-all lint apidiff python ruff mypy race system norace sim soak browser fuzz jepsen demo bench versus vulncheck sbom clean
 
 build: programs
 	go build -trimpath -o bin/tools/ ./scripts/manpages
@@ -57,6 +58,10 @@ programs:
 try: PROGRAMS := ./cmd/lockerd ./cmd/lockersh
 try: programs
 	$(BIN)/lockersh --local --lock hello -- echo it works
+
+check:
+	@bash -c '. .ci/env && go build -o bin/tools/ ./scripts/check'
+	@bin/tools/check -base '$(BASE)' $(if $(DRY),-n)
 
 # Most tests wait more than they compute, so more packages run at a time than a small machine has
 # processors. The longest begin first.

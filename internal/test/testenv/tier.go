@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// Slow leaves a test to make test-all: go test -short skips it. It is for tests that take more than
-// about a second, or that need more than Go and the base system.
+// Slow leaves a test to make check and make test-all: go test -short skips it. It is for tests that
+// take more than about a second, or that need more than Go and the base system.
 func Slow(t testing.TB) {
 	t.Helper()
 	if testing.Short() {
@@ -19,8 +19,9 @@ func Slow(t testing.TB) {
 }
 
 // Thorough reports whether a random test or a search runs all its rounds, as in make sim. The quick
-// tier has no time for that, and the race detector makes a round several times slower.
-func Thorough() bool { return !testing.Short() && !Race }
+// tier has no time for that, and the race detector makes a round several times slower. make check
+// sets LOCKERD_TEST_SAMPLE, to run the slow tests with few rounds.
+func Thorough() bool { return !testing.Short() && !Race && os.Getenv("LOCKERD_TEST_SAMPLE") == "" }
 
 // Sequential skips a test under the race detector. It is for long computations that share no memory between
 // goroutines. The test must be in the quick tier or in make sim, or .ci/run fails.
