@@ -60,7 +60,7 @@ func takePictures(t *testing.T, browser context.Context) {
 	inventJobs(n)
 	inventFarm(n)
 
-	b.picture("console.png", "/", "light", 1000, 1170)
+	b.picture("console.png", "/", "light", 1000, 1184)
 	b.picture("console-jobs.png", "/console/jobs", "light", 1200, 540)
 	b.picture("console-phone.png", "/", "dark", 375, 655)
 	b.picture("console-lock.png", "/console/lock?name=gpu", "dark", 1000, 860)
