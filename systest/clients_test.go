@@ -161,11 +161,10 @@ func (a *arena) timed(what string, step func()) {
 func (a *arena) ask(role string, timeout, lease int) (all callers) {
 	for kind, command := range a.commands {
 		c := &caller{lock: role + "-" + kind}
-		c.shellRun = a.prepare(nil, fmt.Sprintf("set -- %s %d %d; exec %s", c.lock, timeout, lease, command))
+		c.shellRun = a.shell(nil).script(fmt.Sprintf("set -- %s %d %d; exec %s", c.lock, timeout, lease, command))
 		c.Env = append(c.Env, "IPCLOCKER_HOST="+a.hosts)
 		c.input = must1(c.StdinPipe())(a.t)
-		c.startAt(nil)
-		a.t.Cleanup(func() { _ = c.Wait() }) // the end of the test's context kills it
+		c.start()
 		all = append(all, c)
 	}
 	return all

@@ -5,5 +5,5 @@
 // It checks what a user would notice: the owner of a lock, the order in which waiters get it, how long
 // clients get no answer, and what a program prints when it refuses a request. The tests wait for
 // conditions. They sleep mainly to check that nothing happens in that time, or to cause a fault at a
-// random moment. [farm] runs the processes.
+// random moment. [farm] runs the processes of the cluster, and the type shell in shell_test.go runs scripts on its hosts.
 package systest

@@ -24,13 +24,13 @@ func TestExamplesInDocsPrintWhatTheyShow(t *testing.T) {
 	must(t, os.WriteFile(defaults, []byte("[lockersh]\nfailover = \"5m\"\n"), 0o644))
 	for page, at := range map[string]*farm.Node{"../README": nil, "guides/getting-started": nil, "guides/jobs": f.Nodes[0], "guides/once": f.Nodes[0], "guides/results": f.Nodes[0], "reference/lockersh": f.Nodes[0], "guides/scripts": f.Nodes[0], "reference/stdio": f.Nodes[0], "guides/recipes": f.Nodes[0], "guides/guests": f.Nodes[0], "guides/pools": f.Nodes[0]} {
 		t.Run(page, func(t *testing.T) {
-			sh := newUser(t, f).prepare(at, "exec sh")
+			sh := newUser(t, f).shell(at).script("exec sh")
 			if at != nil {
 				sh.Env = append(sh.Env, "LOCKERD_CLIENT_CONFIG="+defaults)
 			}
 			in, err := sh.StdinPipe()
 			must(t, err)
-			sh.startAt(at)
+			sh.start()
 			const end = "\x01\n"
 			typed := 0
 			run := func(command string) string {

@@ -63,7 +63,7 @@ func start(t *testing.T, o farm.Options) *farm.Farm {
 }
 
 // limited returns the test's context with a timeout.
-func limited(t *testing.T, d time.Duration) context.Context {
+func limited(t testing.TB, d time.Duration) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeoutCause(t.Context(), d, fmt.Errorf("it took more than %v", d))
 	t.Cleanup(cancel)
@@ -86,7 +86,7 @@ func ready(t *testing.T, f *farm.Farm) {
 	}
 }
 
-func must(t *testing.T, err error) {
+func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)

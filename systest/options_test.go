@@ -147,10 +147,10 @@ func TestLockershOptionsWorkAcrossHosts(t *testing.T) {
 		u.start(a, "cat order").want(0, "30\n0\n-30\n")
 	})
 	test("local", func(u *user) {
-		held := u.prepare(a, "unset IPCLOCKER_HOST; lockersh --local --lock mine -- sh -c 'echo held; cat'")
+		held := u.shell(a).script("unset IPCLOCKER_HOST; lockersh --local --lock mine -- sh -c 'echo held; cat'")
 		in, err := held.StdinPipe()
 		must(u.t, err)
-		held.startAt(a).shows("held\n")
+		held.start().shows("held\n")
 		u.start(a, "IPCLOCKER_HOST= lockersh --local --lock mine --try --quiet echo twice").want(75, "")
 		u.start(b, "IPCLOCKER_HOST= lockersh --local --lock mine --try echo another host").want(0, "another host\n")
 		must(u.t, in.Close())
