@@ -5,7 +5,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"sync"
 	"syscall"
@@ -27,37 +26,28 @@ type hostScene struct {
 	dir string
 }
 
-func (s hostScene) shell(script string) *exec.Cmd {
-	c := exec.CommandContext(limited(s.T, 3*time.Minute), "sh", "-c", script)
+func (s hostScene) shell() shell {
 	n := s.Nodes[0]
-	c.Dir, c.Env = s.dir, append(farm.Environ(), "PATH="+filepath.Dir(lockctl)+":"+os.Getenv("PATH"),
+	env := append(farm.Environ(), "PATH="+filepath.Dir(lockctl)+":"+os.Getenv("PATH"),
 		"IPCLOCKER_HOST="+n.Client(), "LOCKERD_HTTP="+n.HTTP(), "LOCKERD_ADMIN="+n.Admin())
-	return c
+	return shell{t: s.T, dir: s.dir, env: env, limit: 3 * time.Minute}
 }
 
 // job runs lockersh on a host. Its output and its exit status go to a file with the given name.
 func (s hostScene) job(h *testhost.Host, name, args string) {
-	c := s.shell(fmt.Sprintf("exec >%s 2>&1; lockersh %s; echo status $?", name, args))
-	must(s.T, h.Within(c.Start))
-	go func() { _ = c.Wait() }() // ends with the host
+	s.shell().on(h).script(fmt.Sprintf("exec >%s 2>&1; lockersh %s; echo status $?", name, args)).startRedirected(name)
 }
 
-func (s hostScene) try(script, pattern string) error {
-	out, _ := s.shell(script + "; echo exit $?").CombinedOutput()
-	if !regexp.MustCompile("(?s)" + pattern).Match(out) {
-		return fmt.Errorf("%s: got\n%s\nwant %s", script, out, pattern)
-	}
-	return nil
-}
-
+// now runs a script, whose output gets the last line "exit STATUS". A dot in the pattern also matches a newline.
 func (s hostScene) now(script, pattern string) {
 	s.Helper()
-	must(s.T, s.try(script, pattern))
+	s.shell().run(script+"; echo exit $?").expect(0, "(?s)"+pattern)
 }
 
+// soon is like now, but repeats the script until the pattern matches.
 func (s hostScene) soon(script, pattern string) {
 	s.Helper()
-	testwait.Within(s.T, time.Minute, pattern, func() error { return s.try("sleep 0.2; "+script, pattern) })
+	s.shell().until(testwait.Pace{Limit: time.Minute}, "sleep 0.2; "+script+"; echo exit $?", "(?s)"+pattern)
 }
 
 func TestHostsThatDie(t *testing.T) {

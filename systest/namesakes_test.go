@@ -6,7 +6,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/lockerd/lockerd/client"
@@ -46,13 +45,9 @@ func namesakeScene(t *testing.T) hostScene {
 
 // background runs a script until it ends, or the test does.
 func (s hostScene) background(script string) {
-	c := s.shell(". ./prelude; exec >>background 2>&1; " + script)
-	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	must(s.T, c.Start())
-	s.Cleanup(func() {
-		_ = syscall.Kill(-c.Process.Pid, syscall.SIGKILL)
-		_ = c.Wait()
-	})
+	sh := s.shell()
+	sh.attr.Setpgid = true
+	sh.start(". ./prelude; " + script)
 }
 
 func TestHoldersInATimeNamespaceKeepTheirLocks(t *testing.T) {
