@@ -129,12 +129,9 @@ func newInitScene(t *testing.T) initScene {
 
 // user runs a script on the agent's host, in the background. Its output goes to a file with the given name.
 func (s initScene) user(name, script string) {
-	out := must1(os.Create(filepath.Join(s.dir, name)))(s.T)
-	defer out.Close()
-	cmd := testhost.AsUser(s.Context(), script)
-	cmd.Dir, cmd.Stdout, cmd.Stderr = "/", out, out
-	must(s.T, s.agent.Machine.Within(cmd.Start))
-	go func() { _ = cmd.Wait() }() // ends with the host
+	sh := nobodyShell(s.T, s.agent.Machine)
+	sh.dir = "/"
+	sh.script(script).startInto(filepath.Join(s.dir, name))
 }
 
 // soonSays is soon for lockctl. It uses the server's admin socket, because the HTTP port is private.
@@ -184,16 +181,16 @@ func stayWithTheAgent(t *testing.T) {
 
 func reportRefusedKey(t *testing.T) {
 	s := newInitScene(t)
-	asRoot := func(script string) { must(t, s.agent.Machine.Run(testhost.AsRoot(t.Context(), script))) }
-	asRoot("install -o nobody -m 600 /etc/lockerd/client.key /run/copy.key")
+	root := rootShell(t, s.agent.Machine)
+	root.run("install -o nobody -m 600 /etc/lockerd/client.key /run/copy.key").expect(0, "")
 	s.user("job", "IPCLOCKER_KEY_FILE=/run/copy.key lockersh --dhost localhost,"+s.server.Client()+" --lock db --failover 8s 'echo runs; sleep 170'")
 	s.soon("cat job", "runs")
-	asRoot("umask 077; lockctl keygen >/run/copy.key")
+	root.run("umask 077; lockctl keygen >/run/copy.key").expect(0, "")
 	s.agent.Kill()
 	must(t, s.agent.Start())
 	s.soon("cat job", "refuses the key")
 	s.soonSays("lockctl why db; lockctl status; lockctl locks", "only its node vouches.*only their nodes vouch.*, vouched")
-	asRoot("cat /etc/lockerd/client.key >/run/copy.key")
+	root.run("cat /etc/lockerd/client.key >/run/copy.key").expect(0, "")
 	s.soonSays("lockctl why db", "fails over if")
 }
 
