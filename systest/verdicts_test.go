@@ -62,33 +62,11 @@ func either(condition bool, yes, no string) string {
 	return no
 }
 
-// verdictFarm runs scripts as the user daemon, whose $USER is wrong.
-type verdictFarm struct{ *jobFarm }
-
-func (f verdictFarm) run(host *testhost.Host, script string, args ...string) (string, error) {
-	log, err := os.CreateTemp(f.t.TempDir(), "output") // a pipe would make us wait for the holders
-	if err != nil {
-		return "", err
-	}
-	defer log.Close()
-	c := testhost.AsUser(limited(f.t, 2*time.Minute), script, args...)
-	c.Stdout, c.Stderr = log, log
-	c.SysProcAttr.Credential = &syscall.Credential{Uid: 1, Gid: 1} // the kernel's word for the uid of nobody proves no user
-	err = host.Within(c.Start)
-	if err == nil {
-		err = c.Wait()
-	}
-	out, _ := os.ReadFile(log.Name()) // a missing file fails the comparison that follows
-	return string(out), err
-}
-
-// want runs a script on the server's host, and compares its exit status and a part of its output.
-func (f verdictFarm) want(status int, pattern, script string) {
-	f.t.Helper()
-	out, err := f.run(f.servers[0].Machine, script)
-	if exitCode(err) != status || matches(out, pattern) != nil {
-		f.t.Errorf("%s: got %v and the output\n%swant status %d and %q", script, err, out, status, pattern)
-	}
+// daemonShell runs scripts as the user daemon, because the kernel's word for the uid of nobody proves no user.
+func daemonShell(t *testing.T, host *testhost.Host) shell {
+	sh := rootShell(t, host).as(1)
+	sh.limit = 2 * time.Minute
+	return sh
 }
 
 // verdictOf describes the holder's run under a lock in one word, or says what is wrong with the job.
@@ -120,7 +98,7 @@ func TestEachHolderAndEndingHasItsVerdict(t *testing.T) {
 	if !inside(t, syscall.CLONE_NEWNET) {
 		return
 	}
-	f := verdictFarm{newJobFarm(t, farm.Options{Servers: 1, Agents: 1, Bare: 1})}
+	f := newJobFarm(t, farm.Options{Servers: 1, Agents: 1, Bare: 1})
 	server, bare := f.servers[0].Machine, f.Bare[0]
 	awaitLatestFormat(t, f.Farm)
 	for _, host := range []*testhost.Host{server, f.host, bare} {
@@ -149,9 +127,10 @@ func TestEachHolderAndEndingHasItsVerdict(t *testing.T) {
 				}
 				want[lock] = e.want(h.reports, h.hasValue)
 				holders.Go(func() {
-					out, err := f.run(host, verdictPrelude+"export L="+lock+"\n"+e.script+"\n:", h.script)
+					holder := daemonShell(t, host).start(verdictPrelude+"export L="+lock+"\n"+e.script+"\n:", h.script)
+					err := holder.Wait()
 					if err != nil {
-						t.Errorf("%s: %v\n%s", lock, err, out)
+						t.Errorf("%s: %v\n%s", lock, err, holder.output())
 					}
 				})
 			}
@@ -160,9 +139,11 @@ func TestEachHolderAndEndingHasItsVerdict(t *testing.T) {
 	}
 	f.powerOff()
 
+	sh := daemonShell(t, server)
 	testwait.Within(t, 90*time.Second, "the verdicts", func() error {
 		var jobs []api.Job
-		out, err := f.run(server, "lockctl jobs --json")
+		list := sh.run("lockctl jobs --json")
+		out, err := list.output(), list.Wait()
 		if err != nil || json.Unmarshal([]byte(out), &jobs) != nil {
 			return fmt.Errorf("lockctl jobs: %v: %s", err, out)
 		}
@@ -184,28 +165,28 @@ func TestEachHolderAndEndingHasItsVerdict(t *testing.T) {
 	})
 
 	// The other commands agree.
-	f.want(0, `"verdict": "failed"`, "lockctl runs command.killed.server --json")
-	f.want(0, `1, of which 1 failed`, "lockctl usage command.killed.server")
-	f.want(0, `daemon .* ended without a status`, "lockctl history --failed --user daemon command.killed.server")
-	f.want(0, `daemon .* gave up`, "lockctl history --failed command.timeout.server")
-	f.want(1, `IN DOUBT(?s:.*)a run may be lost`, "lockctl jobs --check command.host-dies")
+	sh.start("lockctl runs command.killed.server --json").expect(0, `"verdict": "failed"`)
+	sh.start("lockctl usage command.killed.server").expect(0, `1, of which 1 failed`)
+	sh.start("lockctl history --failed --user daemon command.killed.server").expect(0, `daemon .* ended without a status`)
+	sh.start("lockctl history --failed command.timeout.server").expect(0, `daemon .* gave up`)
+	sh.start("lockctl jobs --check command.host-dies").expect(1, `IN DOUBT(?s:.*)a run may be lost`)
 
 	// A failure needs a repetition by its own user, or a dismissal.
 	f.asRoot(server, "USER=daemon lockersh --lock command.fails.server -- sh -c 'exit 0'; lockersh --lock roots false || :")
-	f.want(1, `daemon's exit has failed`, "lockersh --lock command.fails.server true; lockctl jobs --check command.fails.server")
-	f.want(1, `no repetition`, "lockersh --lock command.fails.server -- sh -c 'exit 0'; lockctl jobs --check --quiet command.fails.server")
-	f.want(0, `^$`, "for s in 3 0; do S=$s lockersh --lock mended 'exit $S' || :; done; lockctl jobs --check --quiet mended")
-	f.want(1, `root stays in trouble`, "lockctl dismiss roots")
-	f.want(1, `no such job`, "lockctl dismiss typo")
-	f.want(0, `OK: 0 of`, "lockctl dismiss 'slot.fails*'; lockctl jobs --check slot.fails")
-	f.want(0, `daemon@.* dismiss`, "lockctl history slot.fails.bare")
-	f.want(1, `LATE(?s:.*)no success of daemon's exit`, "lockctl jobs --check --within 1d slot.fails")
-	f.want(0, `OK: 0 of 2`, "lockctl jobs --check --within 1d slot.succeeds")
-	f.want(1, `has last succeeded`, "lockctl jobs --check --within 1s slot.succeeds")
-	f.want(0, `Silenced: 1`, "lockctl dismiss command.host-dies.agent --for 1h; lockctl jobs --check command.host-dies")
-	f.want(0, `OK: 0 of 1`, "lockctl dismiss slot.succeeds.bare --retired; lockctl jobs --check --within 1d slot.succeeds")
+	sh.start("lockersh --lock command.fails.server true; lockctl jobs --check command.fails.server").expect(1, `daemon's exit has failed`)
+	sh.start("lockersh --lock command.fails.server -- sh -c 'exit 0'; lockctl jobs --check --quiet command.fails.server").expect(1, `no repetition`)
+	sh.start("for s in 3 0; do S=$s lockersh --lock mended 'exit $S' || :; done; lockctl jobs --check --quiet mended").expect(0, `^$`)
+	sh.start("lockctl dismiss roots").expect(1, `root stays in trouble`)
+	sh.start("lockctl dismiss typo").expect(1, `no such job`)
+	sh.start("lockctl dismiss 'slot.fails*'; lockctl jobs --check slot.fails").expect(0, `OK: 0 of`)
+	sh.start("lockctl history slot.fails.bare").expect(0, `daemon@.* dismiss`)
+	sh.start("lockctl jobs --check --within 1d slot.fails").expect(1, `LATE(?s:.*)no success of daemon's exit`)
+	sh.start("lockctl jobs --check --within 1d slot.succeeds").expect(0, `OK: 0 of 2`)
+	sh.start("lockctl jobs --check --within 1s slot.succeeds").expect(1, `has last succeeded`)
+	sh.start("lockctl dismiss command.host-dies.agent --for 1h; lockctl jobs --check command.host-dies").expect(0, `Silenced: 1`)
+	sh.start("lockctl dismiss slot.succeeds.bare --retired; lockctl jobs --check --within 1d slot.succeeds").expect(0, `OK: 0 of 1`)
 	f.asRoot(server, "lockctl dismiss '*'; lockctl jobs --check roots; lockctl jobs --check python.killed")
 
 	// A failure on a terminal is listed, and opens nothing.
-	f.want(0, `1 of 1 failed(?s:.*)OK: 0 of 1`, "SHELL=/bin/sh script -qc 'lockersh --lock typed false' /dev/null; lockctl jobs typed; lockctl jobs --check typed")
+	sh.start("SHELL=/bin/sh script -qc 'lockersh --lock typed false' /dev/null; lockctl jobs typed; lockctl jobs --check typed").expect(0, `1 of 1 failed(?s:.*)OK: 0 of 1`)
 }
