@@ -1,12 +1,11 @@
 package systest
 
 import (
-	"bufio"
 	"fmt"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -26,22 +25,15 @@ type barrierSite struct {
 
 func newBarrierSite(t testing.TB, f *farm.Farm) barrierSite {
 	s := barrierSite{t, f}
-	s.must(f.Nodes[0].Machine.Run(testhost.AsRoot(t.Context(), `cd "$1"; install -m 755 pidwatch pidstat "$2" /run/bin`,
+	must(s, f.Nodes[0].Machine.Run(testhost.AsRoot(t.Context(), `cd "$1"; install -m 755 pidwatch pidstat "$2" /run/bin`,
 		filepath.Dir(lockerd), s.pythonClient())))
 	return s
 }
 
 func (s barrierSite) pythonClient() string {
 	path, err := filepath.Abs("../client/python/lockerd.py")
-	s.must(err)
+	must(s, err)
 	return path
-}
-
-func (s barrierSite) must(err error) {
-	s.Helper()
-	if err != nil {
-		s.Fatal(err)
-	}
 }
 
 func (s barrierSite) until(what string, done func() bool) {
@@ -49,60 +41,20 @@ func (s barrierSite) until(what string, done func() bool) {
 	testwait.Pace{Limit: 90 * time.Second, Every: 10 * time.Millisecond}.Until(s, what, done)
 }
 
-// barrierScript is a script that runs in the background.
-type barrierScript struct {
-	*exec.Cmd
-	log  string
-	done chan struct{}
-}
-
-func (s barrierSite) begin(h *testhost.Host, script string, args ...string) *barrierScript {
-	log, err := os.CreateTemp(s.TempDir(), "")
-	s.must(err)
-	defer log.Close()
-	b := &barrierScript{testhost.AsUser(s.Context(), script, args...), log.Name(), make(chan struct{})}
-	b.Stdout, b.Stderr = log, log
-	s.must(h.Within(b.Start))
-	go func() { _ = b.Wait(); close(b.done) }()
-	s.Cleanup(func() {
-		if s.Failed() {
-			s.Logf("--- %s\n%s", script, lastLines(b.output(), 5))
-		}
-	})
-	return b
-}
-
-func (b *barrierScript) output() string {
-	text, _ := os.ReadFile(b.log)
-	return string(text)
-}
-
-func (b *barrierScript) ended() bool {
-	select {
-	case <-b.done:
-		return true
-	default:
-		return false
-	}
-}
-
 // finish waits for a script, which must have this status and print this text.
-func (s barrierSite) finish(b *barrierScript, status int, text string) string {
+func (s barrierSite) finish(b *shellRun, status int, text string) string {
 	s.Helper()
-	s.until("the end of "+b.Args[2], b.ended)
-	if b.ProcessState.ExitCode() != status || !strings.Contains(b.output(), text) {
-		s.Fatalf("%s: got %v and %q, want %d and %q", b.Args[2], b.ProcessState, b.output(), status, text)
-	}
-	return b.output()
+	s.until("the end of "+b.title, b.isReaped)
+	return b.expect(status, regexp.QuoteMeta(text))
 }
 
 // sleepers starts processes, and returns each as HOST:PID.
 func (s barrierSite) sleepers(n *farm.Node, count int) []string {
-	return strings.Fields(s.finish(s.begin(n.Machine, `for i in $(seq $1); do sleep 999 & echo $2:$!; done`, fmt.Sprint(count), n.Name), 0, ""))
+	return strings.Fields(s.finish(nobodyShell(s, n.Machine).start(`for i in $(seq $1); do sleep 999 & echo $2:$!; done`, fmt.Sprint(count), n.Name), 0, ""))
 }
 
 func (s barrierSite) kill(n *farm.Node, list ...string) {
-	s.finish(s.begin(n.Machine, `for p; do kill -9 ${p#*:}; done`, list...), 0, "")
+	s.finish(nobodyShell(s, n.Machine).start(`for p; do kill -9 ${p#*:}; done`, list...), 0, "")
 }
 
 // awaitWatched waits until a node watches so many processes.
@@ -127,7 +79,7 @@ func TestBarrierOpensOnlyAfterItsLastProcess(t *testing.T) {
 	left := [][]string{s.sleepers(agents[0], 67), s.sleepers(agents[1], 67), s.sleepers(agents[2], 66)}
 	// One barrier asks the servers, and one asks the agent that restarts.
 	const wait = `echo "$@" | pidwatch --debug --wait -`
-	barriers := []*barrierScript{s.begin(s.Bare[0], wait, slices.Concat(left...)...), s.begin(agents[0].Machine, wait, slices.Concat(left...)...)}
+	barriers := []*shellRun{nobodyShell(s, s.Bare[0]).start(wait, slices.Concat(left...)...), nobodyShell(s, agents[0].Machine).start(wait, slices.Concat(left...)...)}
 	var killed []string
 	kill := func(host, count int) {
 		s.kill(agents[host], left[host][:count]...)
@@ -140,8 +92,8 @@ func TestBarrierOpensOnlyAfterItsLastProcess(t *testing.T) {
 			for _, p := range killed[:known] {
 				s.until("the end of "+p, func() bool { return strings.Contains(b.output(), " "+p+" has ended") })
 			}
-			if got := strings.Count(b.output(), "has ended"); got != known || b.ended() {
-				t.Fatalf("the barrier knows of %d ends, want %d; it is open: %v", got, known, b.ended())
+			if got := strings.Count(b.output(), "has ended"); got != known || b.isReaped() {
+				t.Fatalf("the barrier knows of %d ends, want %d; it is open: %v", got, known, b.isReaped())
 			}
 		}
 	}
@@ -160,20 +112,20 @@ func TestBarrierOpensOnlyAfterItsLastProcess(t *testing.T) {
 	kill(0, 20)
 	kill(1, 20)
 	_, reused, _ := strings.Cut(killed[60], ":")
-	s.must(agents[0].Machine.Run(testhost.AsRoot(t.Context(), `while [ -e /proc/$1 ]; do sleep 0.1; done
+	must(s, agents[0].Machine.Run(testhost.AsRoot(t.Context(), `while [ -e /proc/$1 ]; do sleep 0.1; done
 		echo $(($1 - 1)) >/proc/sys/kernel/ns_last_pid; sleep 999 >/dev/null 2>&1 & [ -e /proc/$1 ]`, reused)))
-	s.must(agents[0].Start())
+	must(s, agents[0].Start())
 	check(100)
 
 	kill(0, len(left[0]))
 	kill(1, len(left[1]))
-	s.must(agents[2].Cut())
+	must(s, agents[2].Cut())
 	kill(2, len(left[2])-1)
 	for _, b := range barriers {
 		s.until("the warning", func() bool { return strings.Contains(b.output(), "nobody answers for a3:") })
 	}
 	check(154)
-	s.must(agents[2].Heal())
+	must(s, agents[2].Heal())
 	check(199)
 	kill(2, 1)
 	for _, b := range barriers {
@@ -189,41 +141,41 @@ func TestProcessesEndWithTheirForgottenHost(t *testing.T) {
 		return
 	}
 	s := newBarrierSite(t, start(t, farm.Options{Init: true, Agents: 1, Bare: 1}))
-	desk, agent := s.Bare[0], s.Nodes[1]
+	desk, agent := nobodyShell(t, s.Bare[0]), s.Nodes[1]
 	list := s.sleepers(agent, 3)
-	s.finish(s.begin(desk, `pidstat exists $1 A1.test:1 $2:1`, list[0], agent.Host), 0, list[0]+" up\n")
-	s.finish(s.begin(desk, `pidstat exists a1:99999`), 2, "runs in a container")
-	s.finish(s.begin(desk, `pidwatch --wait $1 nowhere.invalid:1`, list...), 68, "can't find host")
-	s.finish(s.begin(desk, `pidwatch --wait gone.invalid:1`), 68, "a container's name counts only while")
-	s.finish(s.begin(desk, `pidwatch --wait $1 --timeout 1`, list...), 75, "remain\n"+list[0]+"\n")
+	s.finish(desk.start(`pidstat exists $1 A1.test:1 $2:1`, list[0], agent.Host), 0, list[0]+" up\n")
+	s.finish(desk.start(`pidstat exists a1:99999`), 2, "runs in a container")
+	s.finish(desk.start(`pidwatch --wait $1 nowhere.invalid:1`, list...), 68, "can't find host")
+	s.finish(desk.start(`pidwatch --wait gone.invalid:1`), 68, "a container's name counts only while")
+	s.finish(desk.start(`pidwatch --wait $1 --timeout 1`, list...), 75, "remain\n"+list[0]+"\n")
 	s.awaitWatched(agent, 0)
 
-	first := s.begin(desk, `pidwatch --wait --any $1 $2`, list...)
+	first := desk.start(`pidwatch --wait --any $1 $2`, list...)
 	s.awaitWatched(agent, 2)
 	s.kill(agent, list[1])
 	s.finish(first, 0, list[1]+"\n")
 	s.awaitWatched(agent, 0)
 
 	// The name of the key file is relative, and the watch runs in another directory.
-	classic := s.begin(desk, `cd /etc/lockerd; IPCLOCKER_KEY_FILE=client.key pidwatch --host a1 --pid ${1#*:} sleep 999; exit`, list...)
-	waits := map[*barrierScript]int{classic: 128 + int(syscall.SIGHUP)}
+	classic := desk.start(`cd /etc/lockerd; IPCLOCKER_KEY_FILE=client.key pidwatch --host a1 --pid ${1#*:} sleep 999; exit`, list...)
+	waits := map[*shellRun]int{classic: 128 + int(syscall.SIGHUP)}
 	if _, err := os.Stat("/usr/bin/python3"); err == nil {
-		waits[s.begin(desk, `cd /run/bin; python3 -c "import lockerd; assert lockerd.wait(['$3']) == (['$3'], [])"`, list...)] = 0
+		waits[desk.start(`cd /run/bin; python3 -c "import lockerd; assert lockerd.wait(['$3']) == (['$3'], [])"`, list...)] = 0
 	}
 	s.awaitWatched(agent, len(waits))
 	agent.Machine.PowerOff()
 	for b := range waits {
 		s.until("the remedy", func() bool { return strings.Contains(b.output(), "lockctl forget a1") })
-		if b.ended() {
+		if b.isReaped() {
 			t.Fatal("silence has opened a barrier")
 		}
 	}
-	s.finish(s.begin(desk, `pidstat exists $1`, list...), 2, "lockctl forget a1")
-	s.must(s.Nodes[0].Machine.Run(testhost.AsRoot(t.Context(), "lockctl forget a1")))
+	s.finish(desk.start(`pidstat exists $1`, list...), 2, "lockctl forget a1")
+	must(s, s.Nodes[0].Machine.Run(testhost.AsRoot(t.Context(), "lockctl forget a1")))
 	for b, status := range waits {
 		s.finish(b, status, "")
 	}
-	s.finish(s.begin(desk, `pidstat exists $1`, list...), 1, list[0]+" down\n")
+	s.finish(desk.start(`pidstat exists $1`, list...), 1, list[0]+" down\n")
 }
 
 // BenchmarkBarrier runs pidwatch beside one agent, for processes beside another. It needs root, and
@@ -245,17 +197,15 @@ func BenchmarkBarrier(b *testing.B) {
 func benchmarkOpening(b *testing.B, s barrierSite) {
 	var took []time.Duration
 	for range 100 * b.N {
-		last := testhost.AsUser(b.Context(), "echo a1:$$; exec sleep 999")
-		out, err := last.StdoutPipe()
-		s.must(err)
-		s.must(s.Nodes[3].Machine.Within(last.Start))
-		name, err := bufio.NewReader(out).ReadString('\n')
-		s.must(err)
-		barrier := s.begin(s.Nodes[4].Machine, "exec pidwatch --debug --wait $1", name)
+		last := nobodyShell(s, s.Nodes[3].Machine).script("echo a1:$$; exec sleep 999")
+		readLine := last.startReading(time.Minute)
+		name, err := readLine()
+		must(s, err)
+		barrier := nobodyShell(s, s.Nodes[4].Machine).start("exec pidwatch --debug --wait $1", name)
 		s.until("the watch", func() bool { return barrier.output() != "" })
 		began := time.Now()
-		s.must(last.Process.Kill())
-		<-barrier.done
+		must(s, last.Process.Kill())
+		<-barrier.done()
 		took = append(took, time.Since(began))
 		_ = last.Wait()
 		s.finish(barrier, 0, "has ended")
@@ -281,7 +231,7 @@ func benchmarkIdleWatches(b *testing.B, s barrierSite) {
 	}
 	list := s.sleepers(s.Nodes[3], 2000)
 	watch := func(list []string) {
-		barrier := s.begin(s.Nodes[4].Machine, `exec pidwatch --debug --wait "$@"`, list...)
+		barrier := nobodyShell(s, s.Nodes[4].Machine).start(`exec pidwatch --debug --wait "$@"`, list...)
 		s.until("the watches", func() bool { return strings.Count(barrier.output(), "is alive") >= len(list) })
 		pids = append(pids, barrier.Process.Pid)
 	}
