@@ -136,16 +136,16 @@ func keepStoppedJobs(t *testing.T) {
 	y := newYard(t, farm.Options{Agents: 2, Bare: 2})
 	whole, ctrlZ, doomed := y.hold("a1", "whole"), y.hold("b1", "ctrl-z"), y.hold("a2", "doomed")
 	waiters := []*yardJob{y.queue("b2", "whole"), y.queue("b2", "ctrl-z"), y.queue("b2", "doomed")}
-	signalTree(whole.pid, syscall.SIGSTOP) // as a batch system does
-	signalTree(doomed.pid, syscall.SIGSTOP)
-	must(t, syscall.Kill(-ctrlZ.pid, syscall.SIGSTOP))
+	signalTree(whole.Process.Pid, syscall.SIGSTOP) // as a batch system does
+	signalTree(doomed.Process.Pid, syscall.SIGSTOP)
+	must(t, syscall.Kill(-ctrlZ.Process.Pid, syscall.SIGSTOP))
 	time.Sleep(failoverTime * 6 / 10)
 	y.Nodes[1].Kill()
 	must(t, y.Nodes[1].Start())
 	y.powerOff("a2")
 	y.wantTakeover(waiters[2])
 	for _, j := range []*yardJob{whole, ctrlZ} {
-		signalTree(j.pid, syscall.SIGCONT)
+		signalTree(j.Process.Pid, syscall.SIGCONT)
 		j.awaitSteps(3)
 	}
 	y.finish(append(waiters, whole, ctrlZ)...)
@@ -305,11 +305,10 @@ func (y *yard) cutAll() (end func()) {
 
 // yardJob is a lockersh. Its command takes a step five times a second, until yard.finish.
 type yardJob struct {
+	*shellRun
 	y          *yard
 	host, lock string
 	options    []string
-	pid        int
-	status     chan int
 }
 
 func (y *yard) start(host, lock string, options ...string) *yardJob {
@@ -319,15 +318,14 @@ func (y *yard) start(host, lock string, options ...string) *yardJob {
 	if node != nil {
 		servers = []string{node.Client()}
 	}
-	cmd := exec.Command("sh", slices.Concat(
-		[]string{"-c", `exec "$@" >>"$0.log" 2>&1`, lock + "." + host},
+	name := lock + "." + host
+	sh := shell{t: y.t, host: machine, dir: y.dir, attr: syscall.SysProcAttr{Setsid: true}}
+	r := sh.program(slices.Concat(
+		[]string{"sh", "-c", `exec "$@" >>"$0.log" 2>&1`, name},
 		[]string{lockersh, "--dhost", strings.Join(servers, ","), "--failover", failoverTime.String(), "--lock", lock},
 		options, []string{"--", "sh", "-c", script, lock})...)
-	cmd.Dir, cmd.SysProcAttr = y.dir, &syscall.SysProcAttr{Setsid: true}
-	must(y.t, machine.Within(cmd.Start))
-	j := &yardJob{y: y, host: host, lock: lock, options: options, pid: cmd.Process.Pid, status: make(chan int, 1)}
-	go func() { j.status <- exitCode(cmd.Wait()) }()
-	return j
+	r.title = lock + " on " + host
+	return &yardJob{shellRun: r.startRedirected(name + ".log"), y: y, host: host, lock: lock, options: options}
 }
 
 func (y *yard) hold(host, lock string, options ...string) *yardJob {
@@ -347,8 +345,6 @@ func (y *yard) read(name string) string {
 	b, _ := os.ReadFile(filepath.Join(y.dir, name)) // it may not exist yet
 	return string(b)
 }
-
-func (j *yardJob) output() string { return j.y.read(j.lock + "." + j.host + ".log") }
 
 // steps returns the numbers of the job's steps. It fails if an earlier job has taken a step after the first.
 func (j *yardJob) steps() (numbers []string) {
@@ -378,14 +374,11 @@ func (j *yardJob) awaitStep(n int) {
 }
 
 func (j *yardJob) wantStatus(want int) {
-	select {
-	case got := <-j.status:
-		if got != want {
-			j.y.t.Errorf("%s on %s: got status %d and %q, want status %d", j.lock, j.host, got, j.output(), want)
-		}
-	case <-time.After(time.Minute):
-		j.y.t.Fatalf("%s on %s has not ended, and says %q", j.lock, j.host, j.output())
+	ended := j.endsWithin(time.Minute)
+	if !ended {
+		j.t.Fatalf("%s has not ended, and says %q", j.title, j.output())
 	}
+	j.want(want, "(?s).*")
 }
 
 func (y *yard) wantTakeover(jobs ...*yardJob) {
