@@ -43,7 +43,7 @@ func TestWhichChildrenKeepTheLock(t *testing.T) {
 		{"stdio-without-input", stdio + `3>&-; exit`, false, false},
 	} {
 		start := func(f *tieFarm, lock string, keeps bool) {
-			programs = append(programs, f.run(testhost.AsUser(t.Context(), "PATH=/run/jobs/bin:$PATH; "+c.script, lock)))
+			programs = append(programs, startDeskProgram(nobodyShell(t, f.host), "PATH=/run/jobs/bin:$PATH; "+c.script, lock))
 			if keeps {
 				kept = append(kept, lock)
 			}
@@ -73,7 +73,7 @@ func TestTiesAtTheAgentOfAnotherHost(t *testing.T) {
 	var programs []*deskProgram
 	for language, path := range f.services {
 		for _, mode := range []string{"parent", "idle"} {
-			programs = append(programs, f.run(testhost.AsUser(t.Context(), viaAgent+`exec "$@"`, path, mode, mode+"-"+language)))
+			programs = append(programs, startDeskProgram(nobodyShell(t, f.host), viaAgent+`exec "$@"`, path, mode, mode+"-"+language))
 		}
 	}
 	for _, p := range programs {

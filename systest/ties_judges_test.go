@@ -50,7 +50,7 @@ func TestAProgramWithoutNodeTieAndLeaseIsWarnedOnce(t *testing.T) {
 	if f == nil {
 		return
 	}
-	proxy := f.run(testhost.AsRoot(t.Context(), `echo; exec socat TCP-LISTEN:2002,bind=127.0.0.1,fork TCP:$1:1751`, f.servers[0].Host))
+	proxy := startDeskProgram(rootShell(t, f.host), `echo; exec socat TCP-LISTEN:2002,bind=127.0.0.1,fork TCP:$1:1751`, f.servers[0].Host)
 	defer proxy.kill()
 	f.asRoot(f.host, `until ss -Hltn sport 2002 | grep -q .; do sleep 0.05; done`)
 	for language, path := range f.services {

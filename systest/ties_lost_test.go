@@ -15,7 +15,7 @@ func TestAKillDuringAnOutageLeavesTheLockToTheChild(t *testing.T) {
 		return
 	}
 	awaitLatestFormat(t, f.Farm)
-	untied := f.run(testhost.AsUser(t.Context(), `exec lockersh --lock untied --exec -- sh -c 'echo held; exec cat'`))
+	untied := startDeskProgram(nobodyShell(t, f.host), `exec lockersh --lock untied --exec -- sh -c 'echo held; exec cat'`)
 	programs := []*deskProgram{untied}
 	for language := range f.services {
 		programs = append(programs, f.startService(language, "parent", language))

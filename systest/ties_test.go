@@ -1,12 +1,10 @@
 package systest
 
 import (
-	"bufio"
 	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -67,41 +65,30 @@ func newTieFarmOf(t *testing.T, o farm.Options) *tieFarm {
 
 // A deskProgram is a process on the host without a node.
 type deskProgram struct {
-	*os.Process
-	input *os.File
-	ended chan struct{}
+	*shellRun
+	input *os.File // unlike a StdinPipe, it stays open for the children of a killed program
 }
 
-// run starts a command, and waits for its first line.
-func (f *tieFarm) run(c *exec.Cmd) *deskProgram {
-	f.t.Helper()
+// startDeskProgram starts a script, and waits for its first line.
+func startDeskProgram(sh shell, script string, args ...string) *deskProgram {
+	sh.t.Helper()
 	in, input, err := os.Pipe()
-	must(f.t, err)
-	output, out, err := os.Pipe()
-	must(f.t, err)
-	f.t.Cleanup(func() { input.Close(); output.Close() })
-	c.Stdin, c.Stdout, c.Stderr = in, out, os.Stderr
-	must(f.t, f.host.Within(c.Start))
-	in.Close()
-	out.Close()
-	p := &deskProgram{c.Process, input, make(chan struct{})}
-	go func() { _ = c.Wait(); close(p.ended) }()
-	must(f.t, output.SetReadDeadline(time.Now().Add(time.Minute)))
-	_, err = bufio.NewReader(output).ReadString('\n')
+	must(sh.t, err)
+	defer in.Close()
+	sh.t.Cleanup(func() { input.Close() })
+	p := &deskProgram{sh.script(script, args...), input}
+	p.Stdin = in
+	readLine := p.startReading(time.Minute)
+	_, err = readLine()
 	if err != nil {
-		f.t.Fatalf("%v has not started: %v", c, err)
+		sh.t.Fatalf("%v has not started: %v", p.Args, err)
 	}
 	return p
 }
 
 func (f *tieFarm) startService(language, mode, lock string) *deskProgram {
 	f.t.Helper()
-	return f.run(testhost.AsUser(f.t.Context(), `exec "$@"`, f.services[language], mode, lock))
-}
-
-func (p *deskProgram) kill() {
-	_ = p.Kill() // it may have ended
-	<-p.ended
+	return startDeskProgram(nobodyShell(f.t, f.host), `exec "$@"`, f.services[language], mode, lock)
 }
 
 func (f *tieFarm) holds() []api.Hold {
@@ -145,7 +132,7 @@ func TestKilledServicesLeaveNoLock(t *testing.T) {
 		for i := range kills {
 			p := f.startService(language, "busy", fmt.Sprint(language, i))
 			time.Sleep(time.Duration(random.Int64N(int64(100 * time.Millisecond))))
-			must(t, p.Signal(signals[i%len(signals)]))
+			must(t, p.Process.Signal(signals[i%len(signals)]))
 			time.Sleep(20 * time.Millisecond) // answers reach the stopped service
 			p.kill()
 		}
@@ -196,7 +183,7 @@ func TestAKilledPodCostsOnlyTheGraceTime(t *testing.T) {
 	}
 	const job = ` --failover 1h -- sh -c 'echo held; exec cat'`
 	pod := func(script string) *deskProgram {
-		return f.run(testhost.AsRoot(t.Context(), `exec unshare -pf --kill-child --mount-proc sh -c "$1"`, script))
+		return startDeskProgram(rootShell(t, f.host), `exec unshare -pf --kill-child --mount-proc sh -c "$1"`, script)
 	}
 	// Only the end of the first process is known to kill the job.
 	first, second := pod("exec lockersh --lock first"+job), pod("lockersh --lock second"+job+"; exit")
@@ -236,23 +223,23 @@ func TestHoldersBehindProxiesKeepTheirLocks(t *testing.T) {
 			prepare, enter = "box="+c.name+"; "+box, "nsenter --net=/run/"+c.name
 			ready = enter + " ip -4 route show default"
 		}
-		proxy := testhost.AsRoot(t.Context(), prepare+"echo; exec "+c.proxy, server)
-		proxy.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-		proxies = append(proxies, f.run(proxy))
+		sh := rootShell(t, f.host)
+		sh.attr.Setpgid = true
+		proxies = append(proxies, startDeskProgram(sh, prepare+"echo; exec "+c.proxy, server))
 		f.asRoot(f.host, `until `+ready+` | grep -q .; do sleep 0.05; done`)
 		for language, path := range f.services {
 			for _, fate := range []string{"stopped", "cut"} {
 				lock := strings.Join([]string{c.name, language, fate}, "-")
-				p := f.run(testhost.AsRoot(t.Context(), `exec `+enter+` setpriv --reuid nobody "$@"`, path, "idle", lock))
+				p := startDeskProgram(rootShell(t, f.host), `exec `+enter+` setpriv --reuid nobody "$@"`, path, "idle", lock)
 				if locks = append(locks, lock); fate == "stopped" {
-					must(t, p.Signal(syscall.SIGSTOP))
+					must(t, p.Process.Signal(syscall.SIGSTOP))
 				}
 			}
 		}
 	}
 	for _, p := range proxies {
-		must(t, syscall.Kill(-p.Pid, syscall.SIGKILL))
-		<-p.ended
+		must(t, syscall.Kill(-p.Process.Pid, syscall.SIGKILL))
+		<-p.done()
 	}
 	f.passGrace()
 	f.passGrace()
