@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -148,7 +147,7 @@ func (j *jobs) settled(by *farm.Node, file string) (suspended bool) {
 func (j *jobs) awaitExecutor(n, by *farm.Node) {
 	j.t.Helper()
 	testwait.Within(j.t, time.Minute, n.Name+" to carry out orders", func() error {
-		out, _ := j.runOnce(by, lockctl, "checkpoint", "--node", n.Name, "--pid", "4194000", "--file", j.file("none"))
+		out := j.shell(by).program(lockctl, "checkpoint", "--node", n.Name, "--pid", "4194000", "--file", j.file("none")).run().output()
 		if !strings.Contains(out, "there is no process") {
 			return errors.New(out)
 		}
@@ -161,16 +160,13 @@ func (j *jobs) awaitExecutor(n, by *farm.Node) {
 func (j *jobs) killDuring(n, by *farm.Node, maxDelay time.Duration, argv ...string) {
 	j.t.Helper()
 	j.awaitExecutor(n, by)
-	c := exec.CommandContext(limited(j.t, 2*time.Minute), argv[0], argv[1:]...)
-	c.Dir, c.Env = j.dir, append(farm.Environ(), "LOCKERD_ADMIN="+by.Admin(), "LOCKERD_HTTP="+by.HTTP())
-	var said strings.Builder
-	c.Stdout, c.Stderr = &said, &said
-	must(j.t, by.Within(c.Start))
+	sh := shell{t: j.t, host: by, dir: j.dir, env: append(farm.Environ(), "LOCKERD_ADMIN="+by.Admin(), "LOCKERD_HTTP="+by.HTTP()), limit: 2 * time.Minute}
+	order := sh.program(argv...).startPiped()
 	time.Sleep(time.Duration(rand.Int64N(int64(maxDelay))))
 	n.Kill()
-	err := c.Wait()
-	if c.ProcessState == nil || farm.ExitCode(c.ProcessState) > 128 {
-		j.t.Fatalf("%v: %v: %s", argv, err, said.String())
+	status := order.status()
+	if status > 128 {
+		j.t.Fatalf("%v: %v: %s", argv, order.ProcessState, order.output())
 	}
 	must(j.t, n.Start())
 	ready(j.t, j.farm)

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -72,32 +71,25 @@ func newJobsOf(t *testing.T, o farm.Options, executors string) *jobs {
 
 func (j *jobs) file(name string) string { return filepath.Join(j.dir, name) }
 
+// shell returns a shell on the host of a node, whose commands ask that node.
+func (j *jobs) shell(n *farm.Node) shell {
+	env := append(farm.Environ(), "LOCKERD_ADMIN="+n.Admin(), "LOCKERD_HTTP="+n.HTTP(), "IPCLOCKER_HOST="+n.Client())
+	return shell{t: j.t, host: n, dir: j.dir, env: env, limit: time.Minute}
+}
+
 // run runs a command on the host of a node, and returns its output and its exit status. It
 // retries while nodes are not connected to the leader yet.
 func (j *jobs) run(n *farm.Node, argv ...string) (out string, code int) {
 	j.t.Helper()
 	testwait.Within(j.t, time.Minute, "the nodes to be connected", func() error {
-		if out, code = j.runOnce(n, argv...); strings.Contains(out, "disconnected") || strings.Contains(out, "not in the cluster") {
+		r := j.shell(n).program(argv...).run()
+		out, code = r.output(), r.status()
+		if strings.Contains(out, "disconnected") || strings.Contains(out, "not in the cluster") {
 			return errors.New(out)
 		}
 		return nil
 	})
 	return out, code
-}
-
-func (j *jobs) runOnce(n *farm.Node, argv ...string) (string, int) {
-	j.t.Helper()
-	c := exec.CommandContext(limited(j.t, time.Minute), argv[0], argv[1:]...)
-	c.Dir, c.Env = j.dir, append(farm.Environ(), "LOCKERD_ADMIN="+n.Admin(), "LOCKERD_HTTP="+n.HTTP(), "IPCLOCKER_HOST="+n.Client())
-	var text []byte
-	err := n.Within(func() (err error) {
-		text, err = c.CombinedOutput()
-		return err
-	})
-	if c.ProcessState == nil {
-		j.t.Fatal(err)
-	}
-	return string(text), farm.ExitCode(c.ProcessState)
 }
 
 // mustRun runs a command that must succeed.
@@ -121,18 +113,10 @@ func (j *jobs) wantRefused(n *farm.Node, word string, argv ...string) {
 
 // startJob starts the job as a child of this test. The job gets its own session, since CRIU
 // needs that.
-func (j *jobs) startJob(n *farm.Node, argv ...string) *exec.Cmd {
+func (j *jobs) startJob(n *farm.Node, argv ...string) *shellRun {
 	j.t.Helper()
-	c := exec.Command(argv[0], argv[1:]...)
-	c.Dir, c.Env = j.dir, append(farm.Environ(), "IPCLOCKER_HOST="+n.Client())
-	said, err := os.Create(j.file("said"))
-	must(j.t, err)
-	defer said.Close()
-	c.Stdout, c.Stderr = said, said
-	c.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	must(j.t, n.Within(c.Start))
-	j.t.Cleanup(func() { _ = c.Process.Kill() })
-	return c
+	sh := shell{t: j.t, host: n, dir: j.dir, env: append(farm.Environ(), "IPCLOCKER_HOST="+n.Client()), attr: syscall.SysProcAttr{Setsid: true}}
+	return sh.program(argv...).startInto(j.file("said"))
 }
 
 // count returns how far the job has counted.
@@ -313,8 +297,8 @@ func TestSuspendedJobResumesElsewhere(t *testing.T) {
 	j.awaitProgress()
 	j.mustRun(b, lockctl, "checkpoint", "--node", a.Name, "--lock", "job1", "--suspend", "--file", j.file("sh.ckpt"))
 	waitEnded(job)
-	said, _ := os.ReadFile(j.file("said"))
-	if code := farm.ExitCode(job.ProcessState); code != 79 || !strings.Contains(string(said), "was saved to disk, and the lock job1 is kept for it") {
+	code, said := job.status(), job.output()
+	if code != 79 || !strings.Contains(said, "was saved to disk, and the lock job1 is kept for it") {
 		t.Errorf("lockersh ended with %d, want 79 and the reason: %s", code, said)
 	}
 	if h := j.hold(b); h == nil || h.Suspended == nil {
@@ -371,7 +355,7 @@ func TestSuspendedJobResumesElsewhere(t *testing.T) {
 
 // waitEnded waits for the end of a job, and reaps its children. The test has inherited them,
 // because it is the first process of its pid namespace. Afterwards their pids are free.
-func waitEnded(job *exec.Cmd) {
+func waitEnded(job *shellRun) {
 	_ = job.Wait()
 	for err := error(nil); err != syscall.ECHILD; {
 		_, err = syscall.Wait4(-job.Process.Pid, nil, 0, nil)
