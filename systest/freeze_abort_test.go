@@ -3,11 +3,13 @@ package systest
 import (
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -31,31 +33,25 @@ type freezeCommands struct {
 
 // freezeCommand is one lockctl that freezes something.
 type freezeCommand struct {
-	cmd   *exec.Cmd
-	said  syncBuffer
-	flag  string        // path of a file that exists when everything of this command is frozen
-	ended chan struct{} // closed when lockctl has ended
+	*shellRun
+	flag string // path of a file that exists when everything of this command is frozen
 }
 
 // freeze starts one more lockctl, with the given arguments.
 func (f *freezeCommands) freeze(words ...string) {
 	s := f.site
-	c := &freezeCommand{flag: filepath.Join(s.dir, fmt.Sprint("frozen", len(f.cmds))), ended: make(chan struct{})}
+	c := &freezeCommand{flag: filepath.Join(s.dir, fmt.Sprint("frozen", len(f.cmds)))}
 	_ = os.Remove(c.flag)
-	c.cmd = s.command(f.by.Name, append(words, "--", "sh", "-c", "echo >"+c.flag+"; exec sleep 1000")...)
-	c.cmd.Stderr = &c.said
-	must(s.t, f.by.Within(c.cmd.Start))
+	c.shellRun = s.lockctl(f.by.Name, append(words, "--", "sh", "-c", "echo >"+c.flag+"; exec sleep 1000")...)
+	c.Stdout = io.Discard
+	c.startPiped().reap()
 	f.cmds = append(f.cmds, c)
-	go func() {
-		_ = c.cmd.Wait()
-		close(c.ended)
-	}()
 }
 
 // lockctls returns the pids of the commands.
 func (f *freezeCommands) lockctls() (pids []int) {
 	for _, c := range f.cmds {
-		pids = append(pids, c.cmd.Process.Pid)
+		pids = append(pids, c.Process.Pid)
 	}
 	return pids
 }
@@ -63,7 +59,7 @@ func (f *freezeCommands) lockctls() (pids []int) {
 func (f *freezeCommands) kill() error {
 	var errs []error
 	for _, c := range f.cmds {
-		if err := c.cmd.Process.Kill(); !errors.Is(err, os.ErrProcessDone) {
+		if err := c.Process.Kill(); !errors.Is(err, os.ErrProcessDone) {
 			errs = append(errs, err)
 		}
 	}
@@ -72,14 +68,7 @@ func (f *freezeCommands) kill() error {
 
 // over says whether one of the commands has ended.
 func (f *freezeCommands) over() bool {
-	for _, c := range f.cmds {
-		select {
-		case <-c.ended:
-			return true
-		default:
-		}
-	}
-	return false
+	return slices.ContainsFunc(f.cmds, (*freezeCommand).isReaped)
 }
 
 // frozen says whether every command reports that its targets are frozen.
@@ -208,14 +197,13 @@ func (s *site) logsFrom(since time.Time) string {
 func (s *site) awaitLockctl(e ending, f *freezeCommands) {
 	for _, c := range f.cmds {
 		select {
-		case <-c.ended:
-			if text := c.said.String(); e.name != "lockctl killed" && !regexp.MustCompile(`thawed too early|refused|no answer`).MatchString(text) {
+		case <-c.done():
+			if text := c.output(); e.name != "lockctl killed" && !regexp.MustCompile(`thawed too early|refused|no answer`).MatchString(text) {
 				s.t.Errorf("%s: lockctl says %q, want the reason for the early end", e.name, text)
 			}
 		case <-time.After(60 * time.Second):
-			s.t.Errorf("%s: lockctl has not ended after 60 s: %s", e.name, strings.TrimSpace(c.said.String()))
-			_ = c.cmd.Process.Kill()
-			<-c.ended
+			s.t.Errorf("%s: lockctl has not ended after 60 s: %s", e.name, strings.TrimSpace(c.output()))
+			c.kill()
 		}
 	}
 }

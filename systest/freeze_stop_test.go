@@ -96,7 +96,7 @@ func (s *site) stoppedNode() {
 
 	for _, id := range ids {
 		testwait.Within(s.t, 30*time.Second, "order "+id+" to be closed", func() error {
-			_, out, errs := s.run(lead.Name, "orders", "--all", "--json")
+			_, out, errs := s.lockctl(lead.Name, "orders", "--all", "--json").runApart()
 			var list api.OrderList
 			if err := json.Unmarshal([]byte(out), &list); err != nil {
 				return fmt.Errorf("%w: %s%s", err, out, errs)

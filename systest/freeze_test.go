@@ -1,10 +1,10 @@
 package systest
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -138,34 +138,22 @@ func (s *site) node(name string) *farm.Node {
 	return s.farm.Nodes[i]
 }
 
-// command returns a lockctl command for the host of a node, with the given arguments.
-func (s *site) command(node string, words ...string) *exec.Cmd {
+// shell returns a shell on the host of a node.
+func (s *site) shell(node string) shell {
 	n := s.node(node)
-	c := exec.CommandContext(s.t.Context(), lockctl, words...)
-	c.Env = append(farm.Environ(), "LOCKERD_ADMIN="+n.Admin(), "LOCKERD_HTTP="+n.HTTP(), "PATH="+filepath.Dir(lockctl)+":"+os.Getenv("PATH"))
-	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	return c
+	env := append(farm.Environ(), "LOCKERD_ADMIN="+n.Admin(), "LOCKERD_HTTP="+n.HTTP(), "PATH="+filepath.Dir(lockctl)+":"+os.Getenv("PATH"))
+	return shell{t: s.t, host: n, env: env, attr: syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}}
 }
 
-// run runs lockctl on a node. It returns the exit status and the output.
-func (s *site) run(node string, words ...string) (code int, stdout, stderr string) {
-	s.t.Helper()
-	return runToEnd(s.t, s.command(node, words...), s.node(node))
-}
-
-func runToEnd(t *testing.T, c *exec.Cmd, on *farm.Node) (code int, stdout, stderr string) {
-	t.Helper()
-	var out, errs bytes.Buffer
-	c.Stdout, c.Stderr = &out, &errs
-	must(t, on.Within(c.Start))
-	_ = c.Wait() // the exit status says how it ended
-	return farm.ExitCode(c.ProcessState), out.String(), errs.String()
+// lockctl prepares a run of lockctl on the host of a node.
+func (s *site) lockctl(node string, words ...string) *shellRun {
+	return s.shell(node).program(append([]string{lockctl}, words...)...)
 }
 
 // expect runs lockctl, and checks its exit status and its output.
 func (s *site) expect(code int, pattern, node string, words ...string) (stdout string) {
 	s.t.Helper()
-	got, out, errs := s.run(node, words...)
+	got, out, errs := s.lockctl(node, words...).runApart()
 	if got != code || !regexp.MustCompile(pattern).MatchString(out+errs) {
 		s.t.Errorf("lockctl %s: exit status %d, want %d and %q:\n%s%s", strings.Join(words, " "), got, code, pattern, out, errs)
 	}
@@ -294,7 +282,7 @@ func (s *site) snapshots() {
 		})
 		before := w.last.Load()
 		node := s.farm.Nodes[round%3].Name
-		code, out, errs := s.run(node, "fsfreeze", "--verbose", "--node", all, s.data, "--", "sh", "-ec", script)
+		code, out, errs := s.lockctl(node, "fsfreeze", "--verbose", "--node", all, s.data, "--", "sh", "-ec", script).runApart()
 		if code != 0 {
 			s.t.Fatalf("round %d: exit status %d: %s%s", round, code, out, errs)
 		}
@@ -377,7 +365,7 @@ func (s *site) processes() {
 			}
 			return nil
 		})
-		code, out, errs := s.run("n2", "freeze", "--node", "n1", c.target, c.pid, "--", "sh", "-c", both+"; exit 7")
+		code, out, errs := s.lockctl("n2", "freeze", "--node", "n1", c.target, c.pid, "--", "sh", "-c", both+"; exit 7").runApart()
 		if code != 7 || out != c.want {
 			s.t.Errorf("%s: exit status %d, states %q, want 7 and %q: %s", c.target, code, out, c.want, errs)
 		}
@@ -410,7 +398,8 @@ func (s *site) cgroupsOnNodes() {
 	}
 	look := []string{"sh", "-c", "grep -h frozen" + events}
 	words := append([]string{"freeze", "--node", "n1,n2", "--cgroup", s.dir + "/cg", "--"}, look...)
-	if _, out, errs := s.run("n3", words...); out != "frozen 1\nfrozen 1\nfrozen 0\n" {
+	_, out, errs := s.lockctl("n3", words...).runApart()
+	if out != "frozen 1\nfrozen 1\nfrozen 0\n" {
 		s.t.Errorf("during the freeze, the cgroups are\n%s, want 1, 1 and 0: %s", out, errs)
 	}
 	if out, err := exec.Command(look[0], look[1:]...).Output(); string(out) != "frozen 0\nfrozen 0\nfrozen 0\n" {
@@ -434,10 +423,8 @@ func TestFreezeMachine(t *testing.T) {
 	parent, child := s.sleeper()
 	// This test is the first process of its pid namespace, so it cannot be stopped. Start
 	// lockctl from a shell, to give it an ancestor that could be stopped.
-	c := s.command("n1")
-	c.Path, c.Args = "/bin/sh", []string{"sh", "-c", "lockctl freeze --node n1 --machine -- sh -c '" +
-		strings.ReplaceAll(show(parent, child, "$PPID", "$$", strconv.Itoa(f.Nodes[0].PID())), "'", `'"'"'`) + "'; exit $?"}
-	code, out, errs := runToEnd(t, c, f.Nodes[0])
+	code, out, errs := s.shell("n1").script("lockctl freeze --node n1 --machine -- sh -c '" +
+		strings.ReplaceAll(show(parent, child, "$PPID", "$$", strconv.Itoa(f.Nodes[0].PID())), "'", `'"'"'`) + "'; exit $?").runApart()
 	states := strings.Fields(out)
 	if code != 0 || len(states) != 5 || states[0] != "T" || states[1] != "T" || slices.Contains(states[2:], "T") {
 		t.Errorf("exit status %d, states %q; want 0, two times T, and no T after that: %s", code, states, errs)
@@ -496,9 +483,7 @@ func (s *site) otherUsers() {
 	n := s.node("n1")
 	ask := func() (int, string) {
 		s.t.Helper()
-		c := s.command("n1", "fsfreeze", "--node", "n1", s.data, "--", "true")
-		c.SysProcAttr.Credential = &syscall.Credential{Uid: 65534, Gid: 65534}
-		code, _, errs := runToEnd(s.t, c, n)
+		code, _, errs := s.shell("n1").as(nobody).program(lockctl, "fsfreeze", "--node", "n1", s.data, "--", "true").runApart()
 		return code, errs
 	}
 	programs := filepath.Dir(lockctl)
@@ -512,7 +497,8 @@ func (s *site) otherUsers() {
 	if code, errs := ask(); code != 1 || !strings.Contains(errs, "only administrators can do this") {
 		s.t.Errorf("with changed permissions: exit status %d, want 1 and the reason: %s", code, errs)
 	}
-	if code, out, errs := s.run("n1", "--admin", n.Admin(), "orders"); code != 0 {
+	code, out, errs := s.lockctl("n1", "--admin", n.Admin(), "orders").runApart()
+	if code != 0 {
 		s.t.Errorf("lockctl orders: exit status %d, want 0: %s%s", code, out, errs)
 	}
 }
@@ -556,20 +542,16 @@ func (s *site) underLock() {
 // reports checks that an order shows up in the logs, in the hooks, and in the events.
 func (s *site) reports() {
 	must(s.t, os.RemoveAll(s.hooked()))
-	var out syncBuffer
-	watch := s.command("n3", "watch")
-	watch.Stdout = &out
-	must(s.t, s.node("n3").Within(watch.Start))
-	defer func() {
-		_ = watch.Process.Kill()
-		_ = watch.Wait()
-	}()
+	watch := s.lockctl("n3", "watch")
+	watch.Stderr = io.Discard
+	watch.startPiped()
+	defer watch.kill()
 	// lockctl watch does not say when it has connected. So repeat an order until its events
 	// show up.
 	testwait.Within(s.t, 20*time.Second, "the watch", func() error {
-		s.run("n1", "freeze", "--node", "n1", "--pid", "999999999", "--", "true")
-		if !strings.Contains(out.String(), "(node n1: ") && !strings.Contains(out.String(), "order-") {
-			return errors.New(out.String())
+		s.lockctl("n1", "freeze", "--node", "n1", "--pid", "999999999", "--", "true").run()
+		if !strings.Contains(watch.output(), "(node n1: ") && !strings.Contains(watch.output(), "order-") {
+			return errors.New(watch.output())
 		}
 		return nil
 	})
@@ -591,8 +573,8 @@ func (s *site) reports() {
 	})
 	testwait.Within(s.t, 20*time.Second, "events", func() error {
 		for _, p := range []string{`order-opened .* fsfreeze on n1 n2 n3  by root@n1\.test\n`, `order-frozen .* fsfreeze on`, `order-ended .* fsfreeze on .*\(.*root@n1\.test.*\)`, `order-closed .* fsfreeze on`} {
-			if !regexp.MustCompile(p).MatchString(out.String()) {
-				return fmt.Errorf("no event matches %q in:\n%s", p, out.String())
+			if !regexp.MustCompile(p).MatchString(watch.output()) {
+				return fmt.Errorf("no event matches %q in:\n%s", p, watch.output())
 			}
 		}
 		return nil
