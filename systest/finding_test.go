@@ -6,7 +6,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"sync"
 	"syscall"
@@ -15,7 +14,6 @@ import (
 
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testhost"
-	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -30,28 +28,15 @@ var buildGoStdio = sync.OnceValue(func() error { return testenv.Build(filepath.D
 
 // stdioClient is a running program of stdioClients.
 type stdioClient struct {
-	t      *testing.T
-	output string
-	input  io.Closer
+	*shellRun
+	input io.Closer
 }
 
 func (d *desk) startStdioClient(name, variables, command string) stdioClient {
-	c := d.command(fmt.Sprintf("export %s; exec %s >%s 2>&1", variables, command, name))
-	input := must1(c.StdinPipe())(d.t)
-	must(d.t, c.Start())
-	d.t.Cleanup(func() { _ = c.Wait() }) // the end of the test kills it
-	return stdioClient{d.t, d.path(name), input}
-}
-
-func (c stdioClient) await(pattern string) {
-	c.t.Helper()
-	testwait.Within(c.t, time.Minute, filepath.Base(c.output)+" to print "+pattern, func() error {
-		text, _ := os.ReadFile(c.output)
-		if !regexp.MustCompile(pattern).Match(text) {
-			return fmt.Errorf("got %s", text)
-		}
-		return nil
-	})
+	r := d.shell().script(fmt.Sprintf("export %s; exec %s", variables, command))
+	r.title = name
+	input := must1(r.StdinPipe())(d.t)
+	return stdioClient{r.start(), input}
 }
 
 // idleProxy returns the address of a proxy that ends each connection after this time without data.
@@ -131,20 +116,20 @@ func TestClientsKeepHoldAndPlaceThroughEvents(t *testing.T) {
 			var queues [][]stdioClient
 			for name, command := range stdioClients {
 				holder := d.startStdioClient(name+"-holder", variables+" LOCK="+name, command)
-				holder.await("granted")
+				holder.shows("granted")
 				waiter := d.startStdioClient(name+"-waiter", variables+" LOCK="+name, command)
 				d.eventually(`"waiters":\s*\[\s*\{`, "lockctl locks --json "+name)
 				rival := d.startStdioClient(name+"-rival", "LOCK="+name, stdioClients["stdio"])
-				rival.await("waiting")
+				rival.shows("waiting")
 				queues = append(queues, []stdioClient{holder, waiter, rival})
 			}
 			c.happen(d, f)
 			time.Sleep(lease) // only a holder that has found a server outlasts it
 			for _, queue := range queues {
 				for _, client := range queue {
-					client.await("granted")
+					client.shows("granted")
 					must(t, client.input.Close())
-					client.await(`"granted".*\n\{"event":"released"\}`)
+					client.shows(`"granted".*\n\{"event":"released"\}`)
 				}
 			}
 		})

@@ -1,17 +1,13 @@
 package systest
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
 // serves matches the status of a node that is ready. On a busy machine, it may warn of its slow disk.
@@ -41,18 +37,6 @@ func newHosts(t *testing.T, names string) *desk {
 // onHost returns a script that runs another script on a host of newHosts.
 func onHost(host, script string) string {
 	return "/run/bin/ssh " + host + " '" + strings.ReplaceAll(script, "'", `'\''`) + "'"
-}
-
-// eventually runs a script until its output matches.
-func (d *desk) eventually(pattern, script string) {
-	d.t.Helper()
-	testwait.Within(d.t, time.Minute, script+" to print "+pattern, func() error {
-		if out, _ := d.command(script).CombinedOutput(); !regexp.MustCompile(pattern).Match(out) {
-			time.Sleep(200 * time.Millisecond)
-			return fmt.Errorf("got %s", out)
-		}
-		return nil
-	})
 }
 
 // commandsBelow returns the blocks of commands in a section of a page.

@@ -10,7 +10,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -28,56 +27,6 @@ import (
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
-
-// desk is a directory in which a user runs commands, with the programs in PATH. It begins with
-// the files server.key, agent.key and client.key.
-type desk struct {
-	t   *testing.T
-	dir string
-	env []string
-}
-
-const deriveKeys = "lockctl keygen --agent server.key >new; mv new agent.key; lockctl keygen --client server.key >new; mv new client.key"
-
-func newDesk(t *testing.T) *desk {
-	d := &desk{t: t, dir: t.TempDir()}
-	d.env = append(farm.Environ(), "PATH="+filepath.Dir(lockctl)+":"+os.Getenv("PATH"), "LOCKERD_ADMIN="+d.path("none"), "USER=ann")
-	d.expect(0, "^$", "lockctl keygen >server.key; "+deriveKeys)
-	return d
-}
-
-func (d *desk) path(name string) string { return filepath.Join(d.dir, name) }
-
-// use makes later commands talk to a node.
-func (d *desk) use(n *farm.Node) {
-	d.env = append(d.env, "IPCLOCKER_HOST="+n.Client(), "LOCKERD_HTTP="+n.HTTP())
-}
-
-func (d *desk) command(script string) *exec.Cmd {
-	c := exec.CommandContext(limited(d.t, 3*time.Minute), "sh", "-ec", script)
-	c.Dir, c.Env, c.WaitDelay = d.dir, d.env, drain
-	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	return c
-}
-
-// expect runs a script, and checks its exit status and its output.
-func (d *desk) expect(code int, pattern, script string) string {
-	d.t.Helper()
-	out, err := d.command(script).CombinedOutput()
-	if exitCode(err) != code || !regexp.MustCompile(pattern).Match(out) {
-		d.t.Fatalf("%s: got %v, want status %d and %q:\n%s", script, err, code, pattern, out)
-	}
-	return string(out)
-}
-
-// start starts servers with server.key, and agents with agent.key.
-func (d *desk) start(o farm.Options) *farm.Farm {
-	d.t.Helper()
-	o.Key, o.AgentKey = d.path("server.key"), d.path("agent.key")
-	f := start(d.t, o)
-	d.use(f.Nodes[len(f.Nodes)-1])
-	return f
-}
 
 // hangUpOn sends SIGHUP to a node, and waits until the node has handled it.
 func hangUpOn(t *testing.T, n *farm.Node) {
@@ -196,8 +145,7 @@ func TestKeyRotationFailsNoRequest(t *testing.T) {
 	f := d.start(farm.Options{Servers: 3, Agents: 1, Args: []string{"--plaintext", "off"}})
 	d.env = append(d.env, "IPCLOCKER_KEY_FILE="+d.path("client.key"))
 	d.expect(0, "", "cp client.key first.key; lockctl token --key-file server.key --role admin >first.token; mkfifo started end")
-	job := d.command(`exec lockersh --lock job 'cat end & echo $$ >started; wait'`)
-	must(t, job.Start())
+	job := d.shell().start(`exec lockersh --lock job 'cat end & echo $$ >started; wait'`)
 	shell := d.expect(0, `^\d+\n$`, "cat started")
 	load := startTraffic(t, f, d.path("client.key"))
 

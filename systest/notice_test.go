@@ -90,7 +90,8 @@ func TestLockPassesOnWhenTheOldJobHasEnded(t *testing.T) {
 	o.Lease = 6 * time.Second
 	l := holdWith(t, o)
 	returned := make(chan error, 2)
-	go func() { returned <- d.command("lockctl --timeout 6s break --by bob a").Run() }()
+	breaking := d.shell().start("lockctl --timeout 6s break --by bob a")
+	go func() { returned <- breaking.Wait() }()
 	wantNotice(t, l, "broken by bob")
 	breaker := must1(client.New(client.Options{Hosts: o.Hosts, Locks: o.Locks}))(t)
 	go func() { _, err := breaker.BreakLock(ctx); returned <- err }()
@@ -116,8 +117,7 @@ func TestLockPassesOnWhenTheOldJobHasEnded(t *testing.T) {
 	// An ending hold survives its leader, and its next holder is told.
 	o = noticeOptions("c", f.Nodes...)
 	l = holdWith(t, o)
-	waiting := d.command("lockctl break --by bob c")
-	must(t, waiting.Start())
+	waiting := d.shell().start("lockctl break --by bob c")
 	wantNotice(t, l, "broken by bob")
 	grant := l.Grant()
 	must(t, l.Close())

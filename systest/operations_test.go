@@ -20,18 +20,6 @@ import (
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
-// awaitOutput runs a script until its output matches, whatever its exit status is.
-func (d *desk) awaitOutput(pattern, script string) {
-	d.t.Helper()
-	testwait.Within(d.t, 2*time.Minute, script, func() error {
-		if out, _ := d.command(script).CombinedOutput(); !regexp.MustCompile(pattern).Match(out) {
-			time.Sleep(100 * time.Millisecond) // each look starts programs
-			return fmt.Errorf("got %s, want %q", out, pattern)
-		}
-		return nil
-	})
-}
-
 // inMemory returns a directory for farm.Options.Run. The test must have its own mount namespace.
 func inMemory(t *testing.T) string {
 	t.Helper()
@@ -155,17 +143,13 @@ func (o *operator) wipe(nodes ...*farm.Node) {
 	}
 }
 
-// job starts a command under a lock on the host of a node. ended is closed when lockersh has
-// ended, and code then returns its exit status.
-func (o *operator) job(n *farm.Node, lock string) (ended <-chan struct{}, code func() int) {
+// job starts a command under a lock on the host of a node.
+func (o *operator) job(n *farm.Node, lock string) *shellRun {
 	o.t.Helper()
-	c := o.command(fmt.Sprintf("IPCLOCKER_HOST=%s exec lockersh --lock %s exec sleep 600", n.Client(), lock))
-	must(o.t, n.Within(c.Start))
-	done := make(chan struct{})
-	go func() { _ = c.Wait(); close(done) }()
-	o.t.Cleanup(func() { _ = c.Process.Signal(syscall.SIGTERM); <-done })
+	r := o.shell().on(n).start(fmt.Sprintf("IPCLOCKER_HOST=%s exec lockersh --lock %s exec sleep 600", n.Client(), lock))
+	r.reap()
 	o.awaitOutput("(?m)^"+lock+" ", "lockctl locks "+lock)
-	return done, func() int { return farm.ExitCode(c.ProcessState) }
+	return r
 }
 
 func TestAgentShowsTimePassingInAnIdleCluster(t *testing.T) {
@@ -210,8 +194,7 @@ func (o *operator) look() {
 func (o *operator) pause() {
 	const why = "find out why a lock is not granted"
 	o.do("stop new grants", `Paused: locks db/\*`)
-	waiter := o.command("lockersh --lock db/main echo granted >granted")
-	must(o.t, waiter.Start())
+	waiter := o.shell().start("lockersh --lock db/main echo granted >granted")
 	o.awaitOutput(`db/main +\(not held\)\n  waits +\S+_ann`, o.next(why))
 	o.do(why, `locks db/\* +\S+@\S+ +\S+ +0 +1 `)
 	o.do("stop new grants", "Resumed")
@@ -219,12 +202,7 @@ func (o *operator) pause() {
 
 	n2 := o.farm.Nodes[1]
 	o.do("empty a host", "^Paused: host "+regexp.QuoteMeta(n2.Hostname())+`\. Still held: 0`)
-	must(o.t, n2.Within(func() error {
-		if out, err := o.command("lockersh --lock db/main --try true").CombinedOutput(); exitCode(err) != 75 || !strings.Contains(string(out), "(drained); see lockctl pauses") {
-			return fmt.Errorf("a job on the drained host: got %v, %s", err, out)
-		}
-		return nil
-	}))
+	o.shell().on(n2).run("lockersh --lock db/main --try true").expect(75, regexp.QuoteMeta("(drained); see lockctl pauses"))
 	o.expect(0, "", "lockersh --lock db/main --try true")
 	o.do("empty a host", "Resumed")
 }
@@ -260,7 +238,7 @@ func (o *operator) changeServers() {
 	o.awaitOutput("warning: server n2 is not reachable", "lockctl --addr "+n1.HTTP()+" status")
 	o.awaitOutput("Removed: n2", o.next("replace a server"))
 	o.service("replace a server", n2)
-	must(o.t, n3.Within(o.command("ip addr add "+newAddress+"/24 dev eth0").Run))
+	o.shell().on(n3).run("ip addr add "+newAddress+"/24 dev eth0").expect(0, "")
 	o.service("renumber a server", n3)
 	o.service("change a port", n2)
 	o.awaitOutput("(?s)n2 +"+n2.Host+":2753 .*n3 +"+newAddress+":1753 ", "lockctl status")
@@ -301,11 +279,11 @@ func (o *operator) replaceCluster() {
 			return nil
 		})
 	}
-	kept, _ := o.job(agent, "kept")
+	kept := o.job(agent, "kept")
 	o.awaitOutput(`\bsleep\b`, "curl -sS http://"+n1.HTTP()+"/console/lock?name=kept") // the console knows the command
 	o.do("back up", "Digest")
 	o.do("back up", "Digest")
-	late, lateCode := o.job(agent, "late")
+	late := o.job(agent, "late")
 	o.awaitOutput("(?m)^late ", "lockctl --addr "+n1.HTTP()+" locks") // n1 has this grant
 
 	for _, n := range []*farm.Node{n2, n3, n1} {
@@ -336,19 +314,15 @@ func (o *operator) replaceCluster() {
 	o.do("restore", "Restored")
 	o.service("restore", n1)
 	select {
-	case <-late:
-		if lateCode() != 76 {
-			o.t.Errorf("the job that the backup lacks has ended with %d, want 76", lateCode())
-		}
+	case <-late.done():
+		late.want(76, "(?s).*")
 	case <-limited(o.t, time.Minute).Done():
 		o.t.Error("the job that the backup lacks still runs")
 	}
 	goesOn()
 	o.expect(75, "busy", "lockersh --lock kept --try true")
 	o.expect(0, "", "lockersh --lock late --timeout 60 true")
-	select {
-	case <-kept:
+	if kept.isReaped() {
 		o.t.Error("the job in the backup has ended")
-	default:
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"regexp"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -88,7 +87,7 @@ func TestOnlyAdministratorsAdminister(t *testing.T) {
 	d.expect(1, "executors", "lockctl --token-file admin.token freeze --node n1 --tree 4194303") // the order has reached the node
 	d.expect(0, "^Broken: x", "lockctl --token-file operator.token break x")
 
-	testwait.Within(t, time.Minute, "the revocation", func() error { return d.command("lockctl token revoke admin.token").Run() })
+	testwait.Within(t, time.Minute, "the revocation", func() error { return d.shell().run("lockctl token revoke admin.token").Wait() })
 	for _, n := range f.Nodes[:2] {
 		must1(n.Terminate(t.Context()))(t)
 		must(t, n.Start())
@@ -113,11 +112,9 @@ func TestOtherUsersCannotAdministerWithoutKeys(t *testing.T) {
 	defer os.RemoveAll(filepath.Dir(copied))
 	d.expect(0, "", fmt.Sprintf("cp %s %s; chmod 755 %s", lockctl, copied, filepath.Dir(copied)))
 	for _, command := range []string{"transfer", "remove n2"} {
-		c := d.command(copied + " " + command)
-		c.Dir, c.SysProcAttr.Credential = "/", &syscall.Credential{Uid: 65534, Gid: 65534}
-		if out, err := c.CombinedOutput(); exitCode(err) != 1 || !strings.Contains(string(out), "only administrators") {
-			t.Errorf("%s as nobody: got %v: %s", command, err, out)
-		}
+		sh := d.shell().as(nobody)
+		sh.dir = "/"
+		sh.run(copied+" "+command).expect(1, "only administrators")
 	}
 	d.expect(0, "^Leader: n", "lockctl transfer")
 }

@@ -107,8 +107,7 @@ func returnsAfterPanicInTable(t *testing.T, programs string) {
 	before := v.contents("save before.backup")
 
 	first := must1(v.farm.AwaitLeader(limited(t, time.Minute)))(t)
-	client := v.command("IPCLOCKER_HOST=" + agent.Client() + " exec lockersh --lock poison true")
-	must(t, client.Start())
+	client := v.shell().start("IPCLOCKER_HOST=" + agent.Client() + " exec lockersh --lock poison true")
 	entry := awaitCrash(t, first)
 	for _, n := range servers { // a restart does not help
 		n.Kill()
@@ -132,8 +131,7 @@ func returnsAfterPanicInTable(t *testing.T, programs string) {
 	for _, n := range servers {
 		n.Kill()
 	}
-	_ = client.Process.Kill() // it may have given up
-	_ = client.Wait()
+	client.kill()
 	agent.Kill()
 	recovery := filepath.Join(programs, "lockctl") + " recover --yes --settle 1 --data-dir " + crashed.DataDir()
 	v.expect(1, `^lockctl: .*"poison".* add --before `+entry+"\n$", recovery)

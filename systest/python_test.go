@@ -5,7 +5,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"strings"
 	"syscall"
 	"testing"
 
@@ -102,13 +101,7 @@ func TestPythonWorkersKeepTheLockBesideAnAgent(t *testing.T) {
 	}
 	f := start(t, farm.Options{Hosts: true, Servers: 2, Agents: 1})
 	d.use(f.Nodes[0])
-	var out strings.Builder
-	c := d.command(unittest + "-k killed_holder test_lock")
-	c.Stdout, c.Stderr = &out, &out
-	must(t, f.Nodes[2].Within(c.Start))
-	if err := c.Wait(); err != nil || !strings.Contains(out.String(), "Ran 4 tests") {
-		t.Errorf("%v\n%s", err, &out)
-	}
+	d.shell().on(f.Nodes[2]).run(unittest+"-k killed_holder test_lock").expect(0, "Ran 4 tests")
 }
 
 // Here only the end of the holder's connection frees the lock, and the workers have a copy of it.
@@ -120,9 +113,9 @@ func TestPythonWorkersKeepTheLockWithoutANode(t *testing.T) {
 	}
 	d.expect(0, "", "lockctl keygen --cert client.key >client.pem")
 	f := d.start(farm.Options{Machines: true, Bare: 1, Args: []string{"--hangup-grace", "1s"}})
-	c := d.command(useCertificate + unittest + "-k killed_holder test_lock")
-	c.SysProcAttr = nil // the processes end with their host
-	must(t, f.Bare[0].Run(c))
+	sh := d.shell().on(f.Bare[0])
+	sh.attr.Pdeathsig = 0 // the processes end with their host
+	sh.run(useCertificate+unittest+"-k killed_holder test_lock").expect(0, "")
 }
 
 func TestPythonWithTLS(t *testing.T) {

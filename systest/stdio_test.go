@@ -77,11 +77,10 @@ func TestStdioOutlastsAnOutage(t *testing.T) {
 	t.Parallel()
 	d, f := newDesk(t), start(t, farm.Options{})
 	d.use(f.Nodes[0])
-	caller := d.command(awaitFunction + `mkfifo plain leased
+	caller := d.shell().start(awaitFunction + `mkfifo plain leased
 		lockersh --stdio --lock plain <plain >plain.events & exec 3>plain
 		lockersh --stdio --lock leased --lease 4 <leased >leased.events 3>&- & exec 4>leased
 		await grep -q '"lost","cause":"lease"' leased.events; exec 3>&- 4>&-; wait; await test -e end`)
-	must(t, caller.Start())
 	d.expect(0, "", awaitFunction+"await grep -qs granted plain.events; await grep -qs granted leased.events")
 	f.Nodes[0].Kill()
 	d.expect(0, "", awaitFunction+"await grep -q unconfirmed plain.events")

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -22,20 +23,12 @@ import (
 // background runs a script, and writes its output to NAME.log and then its status to NAME.status. It ends with the test.
 func (d *desk) background(name, script string) {
 	d.t.Helper()
-	c := d.command(fmt.Sprintf("exec %s >>%s.log 2>&1", script, name))
-	must(d.t, c.Start())
-	over := make(chan struct{})
-	go func() {
-		defer close(over)
-		_ = os.WriteFile(d.path(name+".status"), fmt.Appendln(nil, exitCode(c.Wait())), 0o600) // the test misses the file
-	}()
-	d.t.Cleanup(func() {
-		_ = c.Process.Kill()
-		<-over
-		if log, _ := os.ReadFile(d.path(name + ".log")); d.t.Failed() {
-			d.t.Logf("--- %s\n%s", name, log)
-		}
+	r := d.shell().script(fmt.Sprintf("exec %s >>%s.log 2>&1", script, name)).startRedirected(name + ".log")
+	var writer sync.WaitGroup
+	writer.Go(func() {
+		_ = os.WriteFile(d.path(name+".status"), fmt.Appendln(nil, exitCode(r.Wait())), 0o600) // the test misses the file
 	})
+	d.t.Cleanup(writer.Wait) // the end of the test's context has killed the script
 }
 
 func TestPreemptibleJobsGiveWay(t *testing.T) {
