@@ -1,7 +1,6 @@
 package systest
 
 import (
-	"bufio"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -129,13 +128,11 @@ func inEachLanguage(t *testing.T, test func(t *testing.T, r *scriptRunner, lock 
 // "held", "unlock" and "await-loss", and answers each with one line. "await-loss" waits until the
 // client reports a lost lock. The shell's driver also reads "unlock-in-subshell".
 type script struct {
-	t       *testing.T
-	name    string
-	cmd     *exec.Cmd
-	stdin   io.Writer
-	stdout  *os.File
-	answers *bufio.Reader
-	stderr  string // the path of a file
+	t        *testing.T
+	name     string
+	driver   *shellRun // its output has only the messages
+	stdin    io.Writer
+	readLine func() (string, error)
 }
 
 // start runs a driver for one lock on the host of a node. The driver asks that node, unless env
@@ -146,26 +143,12 @@ func (r *scriptRunner) start(t *testing.T, at *farm.Node, lock string, env ...st
 	if r.name == "python" {
 		driver = "testdata/languages/driver.py"
 	}
-	c := exec.Command(r.program, driver)
-	c.Env = slices.Concat(r.env, []string{"NAME=" + lock, "IPCLOCKER_HOST=" + at.Host, fmt.Sprint("IPCLOCKER_PORT=", at.Port)}, env)
-	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
-	stderr, err := os.CreateTemp(t.TempDir(), "")
-	must(t, err)
-	defer stderr.Close()
-	stdout, w, err := os.Pipe()
-	must(t, err)
-	defer w.Close()
-	c.Stdout, c.Stderr = w, stderr
-	stdin, err := c.StdinPipe()
-	must(t, err)
-	must(t, at.Within(c.Start))
-	t.Cleanup(func() {
-		// Nobody has reaped the driver yet, so the number of its group cannot have been reused.
-		_ = syscall.Kill(-c.Process.Pid, syscall.SIGKILL)
-		_ = c.Wait()
-		_ = stdout.Close()
-	})
-	return &script{t, r.name, c, stdin, stdout, bufio.NewReader(stdout), stderr.Name()}
+	sh := shell{t: t, host: at, attr: syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}}
+	sh.env = slices.Concat(r.env, []string{"NAME=" + lock, "IPCLOCKER_HOST=" + at.Host, fmt.Sprint("IPCLOCKER_PORT=", at.Port)}, env)
+	s := &script{t: t, name: r.name, driver: sh.program(r.program, driver)}
+	s.stdin = must1(s.driver.StdinPipe())(t)
+	s.readLine = s.driver.startReading(scriptTime)
+	return s
 }
 
 func (s *script) send(command string) {
@@ -174,19 +157,13 @@ func (s *script) send(command string) {
 	must(s.t, err)
 }
 
-func (s *script) messages() string {
-	b, _ := os.ReadFile(s.stderr)
-	return string(b)
-}
-
 // expect reads the next line, which must begin with want. It returns the rest of the line.
 func (s *script) expect(want string) string {
 	s.t.Helper()
-	must(s.t, s.stdout.SetReadDeadline(time.Now().Add(scriptTime)))
-	line, err := s.answers.ReadString('\n')
+	line, err := s.readLine()
 	rest, ok := strings.CutPrefix(line, want)
 	if err != nil || !ok {
-		s.t.Fatalf("%s printed %q, %v; want %q. Its messages:\n%s", s.name, line, err, want, s.messages())
+		s.t.Fatalf("%s printed %q, %v; want %q. Its messages:\n%s", s.name, line, err, want, s.driver.output())
 	}
 	return strings.TrimSpace(rest)
 }
@@ -217,7 +194,7 @@ func (s *script) lock(after uint64) uint64 {
 func (s *script) refuses(status, text string) {
 	s.t.Helper()
 	s.do("lock 0", "failed "+status)
-	if got := s.messages(); strings.Count(got, "\n") != 1 || !strings.Contains(got, text) {
+	if got := s.driver.output(); strings.Count(got, "\n") != 1 || !strings.Contains(got, text) {
 		s.t.Errorf("%s printed %q, want one line with %q", s.name, got, text)
 	}
 }
@@ -246,7 +223,7 @@ func TestScriptsAndLockershExcludeEachOtherAcrossHosts(t *testing.T) {
 	var fence uint64
 	for i, s := range scripts {
 		fence = s.granted(fence)
-		heldBy(t, n.Client(), "one", fmt.Sprintf("%s_%d_tester", f.Nodes[i%2].Hostname(), s.cmd.Process.Pid))
+		heldBy(t, n.Client(), "one", fmt.Sprintf("%s_%d_tester", f.Nodes[i%2].Hostname(), s.driver.Process.Pid))
 		awaitWaiters(t, n, "one", len(scripts)-i)
 		s.do("unlock", "unlocked")
 	}
@@ -295,13 +272,13 @@ func TestScriptsOnOneNode(t *testing.T) {
 			s := r.start(t, n, lock)
 			fence := s.lock(0)
 			s.do("held", "yes")
-			awaitBreak := startBreak(t, n, lock)
+			breaking := startBreak(t, n, lock)
 			s.do("await-loss", "lost")
 			s.do("held", "no")
 			r.start(t, n, lock).refuses("75", "is held by")
 			s.do("unlock", "failed 76")
-			awaitBreak()
-			if got := s.messages(); !strings.Contains(got, "broken") {
+			breaking.expect(0, "")
+			if got := s.driver.output(); !strings.Contains(got, "broken") {
 				t.Errorf("the message is %q, want the cause in it", got)
 			}
 			s.lock(fence)
@@ -316,7 +293,7 @@ func TestScriptsOnOneNode(t *testing.T) {
 			waiter.send("lock")
 			awaitWaiters(t, n, lock, 1)
 			// Kill the group, so that no background process can release the lock.
-			must(t, syscall.Kill(-holder.cmd.Process.Pid, syscall.SIGKILL))
+			must(t, syscall.Kill(-holder.driver.Process.Pid, syscall.SIGKILL))
 			waiter.granted(fence)
 		})
 	})
@@ -440,30 +417,19 @@ func TestScriptsOnOneNode(t *testing.T) {
 			if recipe == nil {
 				t.Fatalf("docs/guides/clients.md has no recipe for %s", kind)
 			}
-			c := exec.CommandContext(limited(t, scriptTime), r.program, "-c", string(recipe[1]))
-			c.Dir, c.Env = "../client/shell", slices.Concat(r.env, []string{"IPCLOCKER_HOST=" + n.Client()})
-			out, err := c.CombinedOutput()
-			if err != nil || !regexp.MustCompile(`^(export \w+ with fence [1-9]\d*\n){2}$`).Match(out) {
-				t.Errorf("%s: the recipe ended with %v and the output %q", r.name, err, out)
-			}
+			sh := shell{t: t, dir: "../client/shell", env: slices.Concat(r.env, []string{"IPCLOCKER_HOST=" + n.Client()}), limit: scriptTime}
+			run := sh.program(r.program, "-c", string(recipe[1]))
+			run.title = "the recipe in " + r.name
+			run.run().want(0, `(export \w+ with fence [1-9]\d*\n){2}`)
 		}
 	})
 }
 
 // startBreak starts lockctl break, which ends only after the holder's release or notice.
-func startBreak(t *testing.T, n *farm.Node, lock string) (await func()) {
+func startBreak(t *testing.T, n *farm.Node, lock string) *shellRun {
 	t.Helper()
-	var out strings.Builder
-	c := exec.CommandContext(limited(t, scriptTime), lockctl, "break", "--addr", n.HTTP(), lock)
-	c.Env, c.Stdout, c.Stderr = farm.Environ(), &out, &out
-	must(t, c.Start())
-	return func() {
-		t.Helper()
-		err := c.Wait()
-		if err != nil {
-			t.Fatalf("lockctl break: %v\n%s", err, &out)
-		}
-	}
+	sh := shell{t: t, env: farm.Environ(), limit: scriptTime}
+	return sh.program(lockctl, "break", "--addr", n.HTTP(), lock).start()
 }
 
 // watchRepeats returns a function that waits until a waiter of the lock has repeated its request
@@ -516,10 +482,10 @@ func TestScriptsKeepHoldAndPlaceWhenTheirServerEnds(t *testing.T) {
 					heldBy(t, n.Client(), lock, owner)
 					holder.do("held", "yes")
 					// Check that the holder has reconnected to another server: it must notice a broken lock.
-					awaitBreak := startBreak(t, n, lock)
+					breaking := startBreak(t, n, lock)
 					holder.do("await-loss", "lost")
 					holder.do("unlock", "failed 76")
-					awaitBreak()
+					breaking.expect(0, "")
 					waiter.granted(fence)
 					later.silent(t, "the later waiter")
 					waiter.do("unlock", "unlocked")
