@@ -90,6 +90,25 @@ func TestPythonSingleFileIsCurrent(t *testing.T) {
 	d.expect(1, "both define _NEW", `echo '_NEW = 2' >>copy/src/lockerd/_lock.py; "$PYTHON" copy/bundle.py`)
 }
 
+func TestPythonModulesHaveNoImportCycle(t *testing.T) {
+	t.Parallel()
+	d := pythonDesk(t, "ast")
+	bundleWith := func(line string) string {
+		return `rm -rf copy; cp -R "$SOURCE" copy; echo '` + line + `' >>copy/src/lockerd/_uses.py; "$PYTHON" copy/bundle.py`
+	}
+	d.expect(0, "^$", bundleWith(""))
+	for line, imported := range map[string]string{
+		"from ._lock import Lock":                   "_lock",
+		"if TYPE_CHECKING: from ._lock import Lock": "_lock",
+		"def _late(): from ._lock import Lock":      "_lock",
+		"import lockerd._lock":                      "_lock",
+		"from . import Lock":                        "__init__",
+		"from lockerd import Lock":                  "__init__",
+	} {
+		d.expect(1, "^_uses.py imports "+imported+", which does not come before it", bundleWith(line))
+	}
+}
+
 const useCertificate = "export IPCLOCKER_TLS_CERT=client.pem IPCLOCKER_TLS_KEY=client.pem IPCLOCKER_TLS_CA=client.pem; "
 
 // IPCLOCKER_HOST names only a server, so the client has to find the agent of its own host.

@@ -3111,6 +3111,8 @@ def _host_and_pid(text: str) -> tuple[str, int]:
 
 # ---- _blocks.py: The with statements of a Lock. Only this module looks at frames.
 
+_BlockUse = TypeVar("_BlockUse")
+
 _local = threading.local()  # greenlets share it if they were patched in after this import
 _acts_for: contextvars.ContextVar[object] = contextvars.ContextVar("lockerd.acts_for", default=None)
 
@@ -3127,13 +3129,13 @@ def _calling_frame() -> FrameType:
     return frame.f_back or frame  # a function that atexit calls has no caller
 
 
-class _Block:
-    """One execution of a with statement."""
+class _Block(Generic[_BlockUse]):
+    """One execution of a with statement. It carries a use of the Lock, and never looks into that use."""
 
     def __init__(self, frame: FrameType, statement: object = None) -> None:
         self.frame: FrameType | None = frame  # None after the block
         self.caller = _caller()
-        self.use: _Use | None = None
+        self.use: _BlockUse | None = None
         self.leaving = False
         # The callback is C code, which no signal interrupts. is_open does not call the reference, because
         # another thread would then keep the statement alive for a moment.
@@ -3163,7 +3165,7 @@ class _Exit:
 
     def __init__(self, function: Callable[..., None], lock: object) -> None:
         self._function, self._lock = function, lock
-        self.block: _Block | None = None
+        self.block: _Block[Any] | None = None
 
     def run(self, *args: object, **kwargs: object) -> None:
         if self.block:
@@ -3191,7 +3193,7 @@ class _TrackedExit:
         return bound
 
     @staticmethod
-    def new_block(lock: object, frame: FrameType) -> _Block:
+    def new_block(lock: object, frame: FrameType) -> _Block[Any]:
         """Returns the block that frame enters. Only a lookup in the same line belongs to a with statement."""
         place, bound, end = _local.__dict__.pop("exit", (None, None, None))
         if place != (id(lock), id(frame), frame.f_lineno) or not bound():
@@ -3211,26 +3213,19 @@ class _Use:
     Its generators yield how long to sleep, so that run and run_async need no logic of their own.
     """
 
-    def __init__(self, lock: Lock, timeout: float | None, blocks_thread: bool, blocking: bool | None = None) -> None:
-        _notice_fork()
-        self.lock, self.choice = lock, lock._wish()
-        timeout = lock._timeout if timeout is None else _wait_limit(timeout)
-        if not (lock._blocking if blocking is None else blocking):
-            timeout = 0
-        if timeout == 0 and lock._terms.newest:
-            raise ValueError("a request that drops older ones must wait for the lock")
-        deadline = time.monotonic() + (math.inf if timeout is None else timeout)
-        self.caller, self.thread, self.pid = _caller(), threading.current_thread(), os.getpid()
-        self.call = _Call(
-            lock.name, self.choice, lock._terms, lock._cluster, timeout, deadline, _lease_clock(), self.pid, lock._reentrant
-        )
+    def __init__(
+        self, lock: object, call: _Call, turns: _Turns, on_lost: Callable[[str], object] | None, blocks_thread: bool
+    ) -> None:
+        self.lock = lock  # only its identity counts: a request reports a loss once for each Lock
+        self.call, self.choice = call, call.choice
+        self.caller, self.thread, self.pid = _caller(), threading.current_thread(), call.pid
         self.serial = next(_serials)
-        self.block: _Block | None = None
+        self.block: _Block[_Use] | None = None
         self.request: _Request | None = None
         self.fence = 0  # set when acquire succeeds
         self.ended = False
         self.status: int | None = None  # the exit status of the work
-        self._turns, self._blocks_thread = lock._turns, blocks_thread
+        self._turns, self._on_lost, self._blocks_thread = turns, on_lost, blocks_thread
         self._sleepers: list[Callable[[], object]] = []
 
     def is_open(self) -> bool:
@@ -3252,8 +3247,8 @@ class _Use:
         """Runs in a thread of its own, which acts for the holder."""
         _acts_for.set(self.caller)
         self._turns.wake_first()
-        if self.lock._on_lost:
-            self.lock._on_lost(cause)
+        if self._on_lost:
+            self._on_lost(cause)
 
     def run(self, steps: Iterator[float]) -> None:
         bell = threading.Lock()  # unlike an Event, it survives an exception at any point
@@ -3296,18 +3291,18 @@ class _Use:
 
     def acquiring(self) -> Iterator[float]:
         self._arrive()
-        if not (self.lock._reentrant and self._reenter()):
+        if not (self.call.reentrant and self._reenter()):
             inside = self._enclosing_holds()
             yield from _until(lambda: self.ended or self._turns.first() is self, self.call.deadline)
             if not self.ended:
                 if self._turns.first() is not self:
-                    self._fail(Busy(f"{self.lock.name} is in use by another thread or task that shares this Lock"))
+                    self._fail(Busy(f"{self.call.name} is in use by another thread or task that shares this Lock"))
                 _watch_workers()
                 request = self.request = _Request(self, inside)
                 _start_thread(request.run)
                 yield from _until(lambda: self.ended or request.fence or request.error, math.inf)
         if self.ended or not self.request:
-            self._fail(Error(f"release() was called while acquire() waited for {self.lock.name}"))
+            self._fail(Error(f"release() was called while acquire() waited for {self.call.name}"))
         if self.request.error:
             self._fail(self.request.error)
         self.fence, self._turns.last_lost = self.request.fence, self.request.lost
@@ -3321,7 +3316,7 @@ class _Use:
 
     def releasing(self) -> Iterator[float]:
         self._notify()
-        request, name = self.request, self.lock.name
+        request, name = self.request, self.call.name
         if not request:
             return
         if not sys.is_finalizing():
@@ -3353,8 +3348,8 @@ class _Use:
         self._turns.failed.pop(self.caller, None)
         for use in self._turns.active():
             if use.caller is self.caller and use.is_lost():
-                if self.lock._reentrant:
-                    self._fail(Lost(f"the lock {self.lock.name} was lost; release it before you take it again"))
+                if self.call.reentrant:
+                    self._fail(Lost(f"the lock {self.call.name} was lost; release it before you take it again"))
                 use.ended = True
                 use._notify()  # the cluster may be waiting for this release
         blocks = [block for block in self._turns.open_blocks() if block.caller is self.caller]
@@ -3365,7 +3360,7 @@ class _Use:
 
     def _holds(self) -> list[tuple[_Use, _Request]]:
         """Returns the holds of this process in the same cluster."""
-        servers = set(self.lock._cluster.listed())
+        servers = set(self.call.cluster.listed())
         requests = [r for r in _requests.copy() if r.holds() and servers.intersection(r.cluster.listed())]
         return [(use, r) for r in requests for use in r.uses if isinstance(use, _Use) and use.fence and use.is_open()]
 
@@ -3375,12 +3370,12 @@ class _Use:
                 request.uses = [use for use in request.uses if use.is_open()] + [self]
                 self.request = request
                 if not outer.is_open():
-                    self._fail(Error(f"another thread has released {self.lock.name} during a reentrant acquire()"))
+                    self._fail(Error(f"another thread has released {self.call.name} during a reentrant acquire()"))
                 return True
         return False
 
     def _fits_into(self, outer: _Request) -> bool:
-        terms = self.lock._terms
+        terms = self.call.terms
         held = [name for name in self.choice.names if name in outer.granted]
         if len(held) < terms.names(self.choice, bool(outer.slots)) or terms.ticket:
             return False
@@ -3392,7 +3387,7 @@ class _Use:
 
     def _shares_with(self, outer: _Request) -> bool:
         """Reports whether this call may get a lock beside the outer hold. Only the cluster knows if there is room."""
-        terms = self.lock._terms
+        terms = self.call.terms
         if not terms.ticket and (terms.amounts or outer.terms.amounts):
             common = set(self.choice.names) & set(outer.granted)
             return all(terms.share(name)[0] == outer.terms.share(name)[0] != "exclusive" for name in common)
@@ -3402,7 +3397,7 @@ class _Use:
 
     def _enclosing_holds(self) -> list[_Request]:
         """Returns the holds that cannot end while this call waits. Raises Deadlock if one is in its way."""
-        name, inside = self.lock.name, []
+        name, inside = self.call.name, []
         first = self._turns.first()
         if first and first is not self and (first.caller is self.caller or self._stalls(first)):
             self._fail(Deadlock(f"this Lock already holds {name}; release it first, or use reentrant=True"))
@@ -3448,12 +3443,12 @@ class _Turns:
 
     def __init__(self) -> None:
         self.uses: dict[_Use, None] = {}
-        self.blocks: dict[_Block, None] = {}
+        self.blocks: dict[_Block[_Use], None] = {}
         self.failed: weakref.WeakKeyDictionary[object, int] = weakref.WeakKeyDictionary()  # a caller's failure, as a serial
         self.unconfirmed: _Use | None = None  # its release has raised Unavailable
         self.last_lost = threading.Event()
 
-    def open_blocks(self) -> list[_Block]:
+    def open_blocks(self) -> list[_Block[_Use]]:
         for block in self.blocks.copy():
             if not block.is_open():
                 self.blocks.pop(block, None)
@@ -3485,7 +3480,7 @@ class _Turns:
         granted = [use for use in granted if use.caller is caller] or granted
         return granted[-1].request if granted else None
 
-    def leave(self, status: int) -> _Block | None:
+    def leave(self, status: int) -> _Block[_Use] | None:
         """Returns the block that __exit__ ends: the one that _Exit has marked, the caller's last, or the holder's."""
         caller, blocks = _caller(), self.open_blocks()
         marked = [b for b in blocks if b.leaving and b.caller is caller]
@@ -3530,7 +3525,18 @@ _CONCURRENT: tuple[tuple[str, str, Callable[[Any], object]], ...] = (
 )
 
 
-def _decorate(lock: Lock, function: Callable[..., Any]) -> Callable[..., Any]:
+class _NamedContext(Protocol):
+    """A Lock, as a decorated function sees it."""
+
+    name: str
+
+    def __enter__(self) -> object: ...
+    def __exit__(self, kind: type[BaseException] | None, value: object, traceback: object) -> None: ...
+    async def __aenter__(self) -> object: ...
+    async def __aexit__(self, kind: type[BaseException] | None, value: object, traceback: object) -> None: ...
+
+
+def _decorate(lock: _NamedContext, function: Callable[..., Any]) -> Callable[..., Any]:
     import inspect
 
     if inspect.isasyncgenfunction(function):
@@ -3767,7 +3773,7 @@ class Lock:
 
         timeout and blocking replace the Lock's own. After any exception, the request is withdrawn.
         """
-        use = _Use(self, timeout, blocks_thread=True, blocking=blocking)
+        use = self._new_use(timeout, blocks_thread=True, blocking=blocking)
         try:
             use.run(use.acquiring())
             return use.fence
@@ -3778,7 +3784,7 @@ class Lock:
 
     async def acquire_async(self, *, timeout: float | None = None, blocking: bool | None = None) -> int:
         """Like acquire, for asyncio. If the task is cancelled, the request is withdrawn."""
-        use = _Use(self, timeout, blocks_thread=False, blocking=blocking)
+        use = self._new_use(timeout, blocks_thread=False, blocking=blocking)
         try:
             await use.run_async(use.acquiring())
             return use.fence
@@ -3836,14 +3842,14 @@ class Lock:
         for own in _requests.copy():
             if own.terms.ticket == self._terms.ticket:
                 own.unreserving = True
-        request = _Request(_Use(self, None, blocks_thread=True), [])
+        request = _Request(self._new_use(None, blocks_thread=True), [])
         _call_in_thread(request.unreserve)
 
     def extend(self, limit: float) -> None:
         """Makes the reservation of this Lock's ticket end in limit seconds from now, or raises Stale."""
         if not self._terms.ticket or not 0 < limit <= 1e9:
             raise ValueError("extend needs a Lock with a ticket, and a limit above 0 and at most 1e9 seconds")
-        request = _Request(_Use(self, None, blocks_thread=True), [])
+        request = _Request(self._new_use(None, blocks_thread=True), [])
         _call_in_thread(lambda: request.use_ticket("EXTEND", _PATIENCE, float(limit)))
 
     def fileno(self) -> int:
@@ -3878,7 +3884,7 @@ class Lock:
         __exit__ = _TrackedExit(__exit__)
 
     async def __aenter__(self: _Self) -> _Self:
-        block = _Block(_calling_frame())
+        block: _Block[_Use] = _Block(_calling_frame())
         try:
             self._turns.blocks[block] = None
             await self.acquire_async()
@@ -3902,6 +3908,19 @@ class Lock:
     def __call__(self, function: _Function) -> _Function:
         """Decorates a function, a generator function or a coroutine function: each call runs under the lock."""
         return cast(_Function, _decorate(self, function))
+
+    def _new_use(self, timeout: float | None, blocks_thread: bool, blocking: bool | None = None) -> _Use:
+        _notice_fork()
+        choice = self._wish()
+        timeout = self._timeout if timeout is None else _wait_limit(timeout)
+        if not (self._blocking if blocking is None else blocking):
+            timeout = 0
+        if timeout == 0 and self._terms.newest:
+            raise ValueError("a request that drops older ones must wait for the lock")
+        deadline = time.monotonic() + (math.inf if timeout is None else timeout)
+        began = _lease_clock()
+        call = _Call(self.name, choice, self._terms, self._cluster, timeout, deadline, began, os.getpid(), self._reentrant)
+        return _Use(self, call, self._turns, self._on_lost, blocks_thread)
 
     def _to_release(self, status: int | None) -> _Use | None:
         use = self._turns.to_release()
@@ -3941,6 +3960,7 @@ def _exit_status(exception: object) -> int:
 # only for speed: every waiting thread checks its condition after _TICK anyway.
 #
 # bundle.py joins the modules into one file. So each private name is unique, and begins with an underscore.
+# It also orders the modules within each layer, and refuses any import against that order.
 
 
 __all__ = [

@@ -2,7 +2,7 @@ import json
 import os
 import pathlib
 
-from support import Case, private
+from support import Case
 
 from lockerd import Busy, Deadlock, Lock, Stale, all_of, any_of
 
@@ -14,7 +14,7 @@ class Amounts(Case):
     def test_requests_get_the_same_answers_as_in_go(self) -> None:
         def ask(locks: int = 1, every: bool = False, timeout: "float | None" = None, **options: object) -> None:
             choice = (all_of if every else any_of)(*map(str, range(locks)))
-            private("_Use")(Lock(choice, **options), timeout, blocks_thread=True)
+            Lock(choice, **options)._new_use(timeout, blocks_thread=True)
 
         for case in json.loads(CASES.read_text()):
             with self.subTest(case=str(case)):

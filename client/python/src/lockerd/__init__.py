@@ -21,6 +21,7 @@ IPCLOCKER_HOST or client.toml. See docs/guides/clients.md.
 # only for speed: every waiting thread checks its condition after _TICK anyway.
 #
 # bundle.py joins the modules into one file. So each private name is unique, and begins with an underscore.
+# It also orders the modules within each layer, and refuses any import against that order.
 
 from ._barrier import Waited, wait
 from ._children import _watch_children

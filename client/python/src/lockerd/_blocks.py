@@ -7,12 +7,12 @@ import functools
 import sys
 import threading
 import weakref
-from typing import TYPE_CHECKING, Callable
+from typing import TYPE_CHECKING, Any, Callable, Generic, TypeVar
 
 if TYPE_CHECKING:
     from types import FrameType
 
-    from ._uses import _Use
+_BlockUse = TypeVar("_BlockUse")
 
 _local = threading.local()  # greenlets share it if they were patched in after this import
 _acts_for: contextvars.ContextVar[object] = contextvars.ContextVar("lockerd.acts_for", default=None)
@@ -30,13 +30,13 @@ def _calling_frame() -> FrameType:
     return frame.f_back or frame  # a function that atexit calls has no caller
 
 
-class _Block:
-    """One execution of a with statement."""
+class _Block(Generic[_BlockUse]):
+    """One execution of a with statement. It carries a use of the Lock, and never looks into that use."""
 
     def __init__(self, frame: FrameType, statement: object = None) -> None:
         self.frame: FrameType | None = frame  # None after the block
         self.caller = _caller()
-        self.use: _Use | None = None
+        self.use: _BlockUse | None = None
         self.leaving = False
         # The callback is C code, which no signal interrupts. is_open does not call the reference, because
         # another thread would then keep the statement alive for a moment.
@@ -66,7 +66,7 @@ class _Exit:
 
     def __init__(self, function: Callable[..., None], lock: object) -> None:
         self._function, self._lock = function, lock
-        self.block: _Block | None = None
+        self.block: _Block[Any] | None = None
 
     def run(self, *args: object, **kwargs: object) -> None:
         if self.block:
@@ -94,7 +94,7 @@ class _TrackedExit:
         return bound
 
     @staticmethod
-    def new_block(lock: object, frame: FrameType) -> _Block:
+    def new_block(lock: object, frame: FrameType) -> _Block[Any]:
         """Returns the block that frame enters. Only a lookup in the same line belongs to a with statement."""
         place, bound, end = _local.__dict__.pop("exit", (None, None, None))
         if place != (id(lock), id(frame), frame.f_lineno) or not bound():

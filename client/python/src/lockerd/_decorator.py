@@ -6,12 +6,9 @@ import collections.abc
 import functools
 import os
 import sys
-from typing import TYPE_CHECKING, Any, Callable
+from typing import Any, Callable, Protocol
 
 from ._errors import _log
-
-if TYPE_CHECKING:
-    from ._lock import Lock
 
 # The classes of work that runs beside its caller: the module, the name, and whether the work goes on.
 _CONCURRENT: tuple[tuple[str, str, Callable[[Any], object]], ...] = (
@@ -23,7 +20,18 @@ _CONCURRENT: tuple[tuple[str, str, Callable[[Any], object]], ...] = (
 )
 
 
-def _decorate(lock: Lock, function: Callable[..., Any]) -> Callable[..., Any]:
+class _NamedContext(Protocol):
+    """A Lock, as a decorated function sees it."""
+
+    name: str
+
+    def __enter__(self) -> object: ...
+    def __exit__(self, kind: type[BaseException] | None, value: object, traceback: object) -> None: ...
+    async def __aenter__(self) -> object: ...
+    async def __aexit__(self, kind: type[BaseException] | None, value: object, traceback: object) -> None: ...
+
+
+def _decorate(lock: _NamedContext, function: Callable[..., Any]) -> Callable[..., Any]:
     import inspect
 
     if inspect.isasyncgenfunction(function):

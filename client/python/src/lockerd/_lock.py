@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import copy
+import math
 import os
 import re
 import threading
+import time
 from typing import TYPE_CHECKING, Any, Callable, NamedTuple, Sequence, TypeVar, cast
 
 from ._blocks import _Block, _calling_frame, _TrackedExit
+from ._children import _notice_fork
 from ._config import _find_cluster
 from ._connection import _encode
 from ._decorator import _decorate
@@ -22,6 +25,7 @@ from ._terms import (
     Choice,
     _Amount,
     _amounts,
+    _Call,
     _choice,
     _job_name,
     _lock_name,
@@ -32,7 +36,7 @@ from ._terms import (
     any_of,
 )
 from ._threads import _await_last_thread
-from ._times import _MAX_NOTICE, _MIN_LEASE, _NOTICE, _PATIENCE, _RESERVE_LEASE, _duration, _wait_limit
+from ._times import _MAX_NOTICE, _MIN_LEASE, _NOTICE, _PATIENCE, _RESERVE_LEASE, _duration, _lease_clock, _wait_limit
 from ._uses import _Turns, _Use
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
@@ -219,7 +223,7 @@ class Lock:
 
         timeout and blocking replace the Lock's own. After any exception, the request is withdrawn.
         """
-        use = _Use(self, timeout, blocks_thread=True, blocking=blocking)
+        use = self._new_use(timeout, blocks_thread=True, blocking=blocking)
         try:
             use.run(use.acquiring())
             return use.fence
@@ -230,7 +234,7 @@ class Lock:
 
     async def acquire_async(self, *, timeout: float | None = None, blocking: bool | None = None) -> int:
         """Like acquire, for asyncio. If the task is cancelled, the request is withdrawn."""
-        use = _Use(self, timeout, blocks_thread=False, blocking=blocking)
+        use = self._new_use(timeout, blocks_thread=False, blocking=blocking)
         try:
             await use.run_async(use.acquiring())
             return use.fence
@@ -288,14 +292,14 @@ class Lock:
         for own in _requests.copy():
             if own.terms.ticket == self._terms.ticket:
                 own.unreserving = True
-        request = _Request(_Use(self, None, blocks_thread=True), [])
+        request = _Request(self._new_use(None, blocks_thread=True), [])
         _call_in_thread(request.unreserve)
 
     def extend(self, limit: float) -> None:
         """Makes the reservation of this Lock's ticket end in limit seconds from now, or raises Stale."""
         if not self._terms.ticket or not 0 < limit <= 1e9:
             raise ValueError("extend needs a Lock with a ticket, and a limit above 0 and at most 1e9 seconds")
-        request = _Request(_Use(self, None, blocks_thread=True), [])
+        request = _Request(self._new_use(None, blocks_thread=True), [])
         _call_in_thread(lambda: request.use_ticket("EXTEND", _PATIENCE, float(limit)))
 
     def fileno(self) -> int:
@@ -330,7 +334,7 @@ class Lock:
         __exit__ = _TrackedExit(__exit__)
 
     async def __aenter__(self: _Self) -> _Self:
-        block = _Block(_calling_frame())
+        block: _Block[_Use] = _Block(_calling_frame())
         try:
             self._turns.blocks[block] = None
             await self.acquire_async()
@@ -354,6 +358,19 @@ class Lock:
     def __call__(self, function: _Function) -> _Function:
         """Decorates a function, a generator function or a coroutine function: each call runs under the lock."""
         return cast(_Function, _decorate(self, function))
+
+    def _new_use(self, timeout: float | None, blocks_thread: bool, blocking: bool | None = None) -> _Use:
+        _notice_fork()
+        choice = self._wish()
+        timeout = self._timeout if timeout is None else _wait_limit(timeout)
+        if not (self._blocking if blocking is None else blocking):
+            timeout = 0
+        if timeout == 0 and self._terms.newest:
+            raise ValueError("a request that drops older ones must wait for the lock")
+        deadline = time.monotonic() + (math.inf if timeout is None else timeout)
+        began = _lease_clock()
+        call = _Call(self.name, choice, self._terms, self._cluster, timeout, deadline, began, os.getpid(), self._reentrant)
+        return _Use(self, call, self._turns, self._on_lost, blocks_thread)
 
     def _to_release(self, status: int | None) -> _Use | None:
         use = self._turns.to_release()

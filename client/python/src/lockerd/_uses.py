@@ -10,19 +10,16 @@ import sys
 import threading
 import time
 import weakref
-from typing import TYPE_CHECKING, Callable, Iterator, NoReturn
+from typing import Callable, Iterator, NoReturn
 
 from ._blocks import _acts_for, _Block, _caller
-from ._children import _notice_fork, _watch_workers
+from ._children import _watch_workers
 from ._errors import Busy, Deadlock, Error, Lost, Unavailable, _log
 from ._host import _is_green, _is_uwsgi_master
 from ._request import _Request, _requests
 from ._terms import _MAX_INSIDE, _Call
 from ._threads import _await_last_thread, _start_thread
-from ._times import _PATIENCE, _SHORT_PATIENCE, _TICK, _lease_clock, _until, _wait_limit
-
-if TYPE_CHECKING:
-    from ._lock import Lock
+from ._times import _PATIENCE, _SHORT_PATIENCE, _TICK, _until
 
 _serials = itertools.count(1)
 
@@ -33,26 +30,19 @@ class _Use:
     Its generators yield how long to sleep, so that run and run_async need no logic of their own.
     """
 
-    def __init__(self, lock: Lock, timeout: float | None, blocks_thread: bool, blocking: bool | None = None) -> None:
-        _notice_fork()
-        self.lock, self.choice = lock, lock._wish()
-        timeout = lock._timeout if timeout is None else _wait_limit(timeout)
-        if not (lock._blocking if blocking is None else blocking):
-            timeout = 0
-        if timeout == 0 and lock._terms.newest:
-            raise ValueError("a request that drops older ones must wait for the lock")
-        deadline = time.monotonic() + (math.inf if timeout is None else timeout)
-        self.caller, self.thread, self.pid = _caller(), threading.current_thread(), os.getpid()
-        self.call = _Call(
-            lock.name, self.choice, lock._terms, lock._cluster, timeout, deadline, _lease_clock(), self.pid, lock._reentrant
-        )
+    def __init__(
+        self, lock: object, call: _Call, turns: _Turns, on_lost: Callable[[str], object] | None, blocks_thread: bool
+    ) -> None:
+        self.lock = lock  # only its identity counts: a request reports a loss once for each Lock
+        self.call, self.choice = call, call.choice
+        self.caller, self.thread, self.pid = _caller(), threading.current_thread(), call.pid
         self.serial = next(_serials)
-        self.block: _Block | None = None
+        self.block: _Block[_Use] | None = None
         self.request: _Request | None = None
         self.fence = 0  # set when acquire succeeds
         self.ended = False
         self.status: int | None = None  # the exit status of the work
-        self._turns, self._blocks_thread = lock._turns, blocks_thread
+        self._turns, self._on_lost, self._blocks_thread = turns, on_lost, blocks_thread
         self._sleepers: list[Callable[[], object]] = []
 
     def is_open(self) -> bool:
@@ -74,8 +64,8 @@ class _Use:
         """Runs in a thread of its own, which acts for the holder."""
         _acts_for.set(self.caller)
         self._turns.wake_first()
-        if self.lock._on_lost:
-            self.lock._on_lost(cause)
+        if self._on_lost:
+            self._on_lost(cause)
 
     def run(self, steps: Iterator[float]) -> None:
         bell = threading.Lock()  # unlike an Event, it survives an exception at any point
@@ -118,18 +108,18 @@ class _Use:
 
     def acquiring(self) -> Iterator[float]:
         self._arrive()
-        if not (self.lock._reentrant and self._reenter()):
+        if not (self.call.reentrant and self._reenter()):
             inside = self._enclosing_holds()
             yield from _until(lambda: self.ended or self._turns.first() is self, self.call.deadline)
             if not self.ended:
                 if self._turns.first() is not self:
-                    self._fail(Busy(f"{self.lock.name} is in use by another thread or task that shares this Lock"))
+                    self._fail(Busy(f"{self.call.name} is in use by another thread or task that shares this Lock"))
                 _watch_workers()
                 request = self.request = _Request(self, inside)
                 _start_thread(request.run)
                 yield from _until(lambda: self.ended or request.fence or request.error, math.inf)
         if self.ended or not self.request:
-            self._fail(Error(f"release() was called while acquire() waited for {self.lock.name}"))
+            self._fail(Error(f"release() was called while acquire() waited for {self.call.name}"))
         if self.request.error:
             self._fail(self.request.error)
         self.fence, self._turns.last_lost = self.request.fence, self.request.lost
@@ -143,7 +133,7 @@ class _Use:
 
     def releasing(self) -> Iterator[float]:
         self._notify()
-        request, name = self.request, self.lock.name
+        request, name = self.request, self.call.name
         if not request:
             return
         if not sys.is_finalizing():
@@ -175,8 +165,8 @@ class _Use:
         self._turns.failed.pop(self.caller, None)
         for use in self._turns.active():
             if use.caller is self.caller and use.is_lost():
-                if self.lock._reentrant:
-                    self._fail(Lost(f"the lock {self.lock.name} was lost; release it before you take it again"))
+                if self.call.reentrant:
+                    self._fail(Lost(f"the lock {self.call.name} was lost; release it before you take it again"))
                 use.ended = True
                 use._notify()  # the cluster may be waiting for this release
         blocks = [block for block in self._turns.open_blocks() if block.caller is self.caller]
@@ -187,7 +177,7 @@ class _Use:
 
     def _holds(self) -> list[tuple[_Use, _Request]]:
         """Returns the holds of this process in the same cluster."""
-        servers = set(self.lock._cluster.listed())
+        servers = set(self.call.cluster.listed())
         requests = [r for r in _requests.copy() if r.holds() and servers.intersection(r.cluster.listed())]
         return [(use, r) for r in requests for use in r.uses if isinstance(use, _Use) and use.fence and use.is_open()]
 
@@ -197,12 +187,12 @@ class _Use:
                 request.uses = [use for use in request.uses if use.is_open()] + [self]
                 self.request = request
                 if not outer.is_open():
-                    self._fail(Error(f"another thread has released {self.lock.name} during a reentrant acquire()"))
+                    self._fail(Error(f"another thread has released {self.call.name} during a reentrant acquire()"))
                 return True
         return False
 
     def _fits_into(self, outer: _Request) -> bool:
-        terms = self.lock._terms
+        terms = self.call.terms
         held = [name for name in self.choice.names if name in outer.granted]
         if len(held) < terms.names(self.choice, bool(outer.slots)) or terms.ticket:
             return False
@@ -214,7 +204,7 @@ class _Use:
 
     def _shares_with(self, outer: _Request) -> bool:
         """Reports whether this call may get a lock beside the outer hold. Only the cluster knows if there is room."""
-        terms = self.lock._terms
+        terms = self.call.terms
         if not terms.ticket and (terms.amounts or outer.terms.amounts):
             common = set(self.choice.names) & set(outer.granted)
             return all(terms.share(name)[0] == outer.terms.share(name)[0] != "exclusive" for name in common)
@@ -224,7 +214,7 @@ class _Use:
 
     def _enclosing_holds(self) -> list[_Request]:
         """Returns the holds that cannot end while this call waits. Raises Deadlock if one is in its way."""
-        name, inside = self.lock.name, []
+        name, inside = self.call.name, []
         first = self._turns.first()
         if first and first is not self and (first.caller is self.caller or self._stalls(first)):
             self._fail(Deadlock(f"this Lock already holds {name}; release it first, or use reentrant=True"))
@@ -270,12 +260,12 @@ class _Turns:
 
     def __init__(self) -> None:
         self.uses: dict[_Use, None] = {}
-        self.blocks: dict[_Block, None] = {}
+        self.blocks: dict[_Block[_Use], None] = {}
         self.failed: weakref.WeakKeyDictionary[object, int] = weakref.WeakKeyDictionary()  # a caller's failure, as a serial
         self.unconfirmed: _Use | None = None  # its release has raised Unavailable
         self.last_lost = threading.Event()
 
-    def open_blocks(self) -> list[_Block]:
+    def open_blocks(self) -> list[_Block[_Use]]:
         for block in self.blocks.copy():
             if not block.is_open():
                 self.blocks.pop(block, None)
@@ -307,7 +297,7 @@ class _Turns:
         granted = [use for use in granted if use.caller is caller] or granted
         return granted[-1].request if granted else None
 
-    def leave(self, status: int) -> _Block | None:
+    def leave(self, status: int) -> _Block[_Use] | None:
         """Returns the block that __exit__ ends: the one that _Exit has marked, the caller's last, or the holder's."""
         caller, blocks = _caller(), self.open_blocks()
         marked = [b for b in blocks if b.leaving and b.caller is caller]
