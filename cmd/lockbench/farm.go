@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"math"
 	"os"
-	"runtime/debug"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -79,6 +79,8 @@ Processor time is shown in percent of a core, for the leader, the busiest
 follower, and all agents with their jobs. They all share this machine. Memory is
 the highest peak of a server so far. Disk writes are those of the busiest server.
 An agent reconnects when it has lost its connection to a server that still runs.
+A collection of lockbench's own garbage delays all hosts at once. So there is one
+at the end of the start, and others only if lockbench fills half of the memory.
 If a phase fails, lockbench still prints the phases before it.
 
 Goals: no job pauses, no agent reconnects, no grant or renewal takes %[2]v, and the
@@ -138,19 +140,20 @@ type phase struct {
 	Waiting  int            `json:"waiting"` // at the end
 	Killed   int            `json:"killed"`
 
-	Reconnects int `json:"reconnects"`
-	Elections  int `json:"elections"`
+	Reconnects  int `json:"reconnects"`
+	Elections   int `json:"elections"`
+	Collections int `json:"collections"` // of lockbench's own garbage
 }
 
 func (r *farmResult) table() [][]any {
 	tenths := func(f float64) string { return fmt.Sprintf("%.1f", f) }
 	rows := [][]any{
-		{"phase", "s", "leader %", "follower %", "agents %", "MB", "disk MB/s", "entries/s", "grants", "p50 ms", "p99 ms", "worst ms", "worst renewal ms", "paused", "waiting", "reconnects", "elections"},
+		{"phase", "s", "leader %", "follower %", "agents %", "MB", "disk MB/s", "entries/s", "grants", "p50 ms", "p99 ms", "worst ms", "worst renewal ms", "paused", "waiting", "reconnects", "elections", "collections"},
 	}
 	for i, p := range r.finished() {
 		rows = append(rows, []any{
 			phaseNames[i], tenths(p.Seconds), tenths(100 * p.Leader), tenths(100 * p.Follower), tenths(100 * p.Agents), p.Memory / megabyte,
-			tenths(p.Disk / megabyte), math.Round(p.Entries), p.Grant.Count, p.Grant, p.Renewal.Worst, p.Paused, p.Waiting, p.Reconnects, p.Elections,
+			tenths(p.Disk / megabyte), math.Round(p.Entries), p.Grant.Count, p.Grant, p.Renewal.Worst, p.Paused, p.Waiting, p.Reconnects, p.Elections, p.Collections,
 		})
 	}
 	return rows
@@ -190,7 +193,11 @@ func (m *farmLoad) run(ctx context.Context, p *program) (_ result, err error) {
 	if err := allowFiles(m.hosts * m.servers); err != nil {
 		return nil, err
 	}
-	defer debug.SetGCPercent(debug.SetGCPercent(400)) // a collection here delays all hosts at once
+	restore, err := postponeCollections()
+	if err != nil {
+		return nil, err
+	}
+	defer restore()
 	p.keys = true
 	c, err := p.start(ctx, farm.Options{Servers: m.servers, Args: noPidstat})
 	if err != nil {
@@ -227,7 +234,10 @@ func (m *farmLoad) run(ctx context.Context, p *program) (_ result, err error) {
 		into *phase
 		do   func(lead *farm.Node) error
 	}{
-		{&r.Start, func(*farm.Node) error { return hosts.Keep(m.jobs, m.jobTime) }},
+		{&r.Start, func(*farm.Node) error {
+			defer runtime.GC() // makes room for the garbage of all other phases
+			return hosts.Keep(m.jobs, m.jobTime)
+		}},
 		{&r.Steady, func(*farm.Node) error { return ctxtime.Sleep(ctx, m.time) }},
 		{&r.Burst, func(*farm.Node) error { return hosts.Fire(cmp.Or(m.burst, m.jobs/10, 1), burstLength) }},
 		{&r.Arrival, func(*farm.Node) error { return pools.Add(m.waiters) }},
@@ -235,12 +245,9 @@ func (m *farmLoad) run(ctx context.Context, p *program) (_ result, err error) {
 		{&r.Fill, func(*farm.Node) error { return snapshots.provoke(hosts) }},
 		{&r.Snapshot, func(*farm.Node) error { return snapshots.await(ctx, m.time) }},
 		{&r.Restart, func(*farm.Node) error { return hosts.Restart() }},
-		{&r.Election, func(lead *farm.Node) (err error) {
+		{&r.Election, func(lead *farm.Node) error {
 			lead.Kill()
-			for killed := time.Now(); err == nil && !hosts.AllConfirmed(killed); {
-				err = ctxtime.Sleep(ctx, 250*time.Millisecond)
-			}
-			return err
+			return hosts.AwaitRenewals()
 		}},
 	} {
 		if *step.into, err = c.measure(ctx, hosts, step.do); err != nil {
@@ -270,6 +277,8 @@ type reading struct {
 	term   uint64
 	used   map[*farm.Node]usage
 	agents time.Duration // the processor time of lockbench, in which the agents run
+
+	collections int
 }
 
 func (c *cluster) read(ctx context.Context) (r reading, err error) {
@@ -280,6 +289,7 @@ func (c *cluster) read(ctx context.Context) (r reading, err error) {
 	}
 	s, err := r.lead.API().Status(ctx)
 	r.at, r.commit, r.term, r.used = time.Now(), s.Commit, s.Term, make(map[*farm.Node]usage)
+	r.collections = collections()
 	for _, n := range c.Running() {
 		if err == nil {
 			r.used[n], err = usageOf(n)
@@ -308,7 +318,7 @@ func (c *cluster) measure(ctx context.Context, hosts *simhost.Farm, do func(lead
 	p := phase{
 		Seconds: span.Seconds(), Agents: float64(to.agents-from.agents) / float64(span), Entries: loadgen.Rate(int(to.commit-from.commit), span),
 		Grant: seen.Grants.Spread(), Renewal: seen.Renewals.Spread(), Paused: seen.Paused, Waiting: seen.Waiting, Killed: seen.Killed,
-		Reconnects: seen.Reconnects, Elections: int(to.term - from.term),
+		Reconnects: seen.Reconnects, Elections: int(to.term - from.term), Collections: to.collections - from.collections,
 	}
 	for n, u := range to.used {
 		p.Memory, p.Disk = max(p.Memory, u.peak), max(p.Disk, loadgen.Rate(int(u.written-from.used[n].written), span))

@@ -20,6 +20,7 @@ import (
 	"github.com/lockerd/lockerd/cluster"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/internal/test/loadgen"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -57,9 +58,9 @@ type Farm struct {
 	waits   sync.WaitGroup // a goroutine for each job in a queue
 	waiting atomic.Int64
 
-	mu      sync.Mutex
-	tally   Tally
-	running map[*job]time.Time // when each job sent its latest confirmed request
+	mu     sync.Mutex
+	tally  Tally
+	census census
 }
 
 // Tally is what the jobs have seen.
@@ -75,6 +76,7 @@ type host struct {
 	name, boot string
 	booted     time.Time
 	processes  processes
+	rounds     rounds
 
 	up        sync.RWMutex // requests hold it for reading, so they wait during a restart
 	agent     *cluster.Node
@@ -111,7 +113,7 @@ func (h *host) kill(pid int32) {
 
 // Boot starts the hosts, and waits until each agent has joined the cluster. The caller must call Close.
 func Boot(ctx context.Context, c Config) (*Farm, error) {
-	f := &Farm{Config: c, hosts: make([]*host, c.Hosts), running: make(map[*job]time.Time)}
+	f := &Farm{Config: c, hosts: make([]*host, c.Hosts)}
 	f.ctx, f.stop = context.WithCancel(ctx)
 	if err := loadgen.Each(ctx, c.Hosts, parallelBoots, f.boot); err != nil {
 		f.Close()
@@ -130,6 +132,7 @@ func (f *Farm) boot(ctx context.Context, i int) error {
 		booted: time.Now().Add(-rand.N(24 * time.Hour)),
 	}
 	h.processes.killed = make(map[int32]bool)
+	h.rounds.open = make(map[time.Duration]*round)
 	f.hosts[i] = h
 	return f.startAgent(ctx, h)
 }
@@ -204,15 +207,32 @@ func (f *Farm) TakeTally() (t Tally) {
 	return t
 }
 
-// AllConfirmed reports whether a request after the given time has granted or renewed the lock of each job. It stops at
-// the first job that lacks one, because all jobs wait for f.mu, and that wait would count as a part of their grants.
-func (f *Farm) AllConfirmed(since time.Time) bool {
+// census counts the running jobs, by the time at which each sent its latest confirmed request.
+type census struct {
+	mark        time.Time
+	all, behind int // a job is behind if it sent that request before mark
+}
+
+// add ignores the zero time.
+func (c *census) add(sent time.Time, n int) {
+	if sent.IsZero() {
+		return
+	}
+	c.all += n
+	if sent.Before(c.mark) {
+		c.behind += n
+	}
+}
+
+// AwaitRenewals returns when a request after its call has granted or renewed the lock of each running job.
+func (f *Farm) AwaitRenewals() (err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, sent := range f.running {
-		if sent.Before(since) {
-			return false
-		}
+	f.census.mark, f.census.behind = time.Now(), f.census.all
+	for f.census.behind > 0 && err == nil {
+		f.mu.Unlock()
+		err = ctxtime.Sleep(f.ctx, 250*time.Millisecond)
+		f.mu.Lock()
 	}
-	return true
+	return err
 }

@@ -20,12 +20,12 @@ import (
 const (
 	// parallelStarts keeps the start of a farm from overloading the process that all its agents share.
 	parallelStarts = 256
+	// startPasses is how often the start of a farm goes over its hosts. A host with more jobs starts several at a time.
+	startPasses = 100
 	// startsInARow is how many jobs Fire starts before it yields.
 	startsInARow = 64
 	// grace is the default of lockersh --grace.
 	grace = 10 * time.Second
-	// wakeSpread stands for the time that a host needs to wake all its jobs.
-	wakeSpread = 20 * time.Millisecond
 	// One in killedEvery jobs ends without a release.
 	killedEvery = 10
 )
@@ -45,6 +45,7 @@ type job struct {
 	fence     fsm.Fence
 	end       time.Time
 	confirmed time.Time // when it sent its latest confirmed request
+	counted   time.Time // its entry in Farm.census; zero if it has none
 	paused    bool
 	routine   bool // its next renewal is neither awaited by the job, nor the first report of its pin
 }
@@ -58,7 +59,8 @@ func (f *Farm) Keep(n int, mean time.Duration) error {
 		j.ended = func() { j := next(i); j.after(0, j.lock) }
 		return j
 	}
-	return loadgen.Each(f.ctx, n, parallelStarts, func(ctx context.Context, i int) error { return next(i).lock(ctx) })
+	together := max(1, n/len(f.hosts)/startPasses)
+	return loadgen.Each(f.ctx, n, parallelStarts, func(ctx context.Context, i int) error { return next(i / together).lock(ctx) })
 }
 
 // Fire starts n jobs of one length within a second, and returns when all have ended.
@@ -108,21 +110,26 @@ func (j *job) after(delay time.Duration, step func(context.Context) error) {
 	time.AfterFunc(delay, func() { j.start(step) })
 }
 
-func (j *job) start(step func(context.Context) error) { j.workers.run(j.ctx, func() { j.take(step) }) }
+func (j *job) start(step func(context.Context) error) {
+	checked := func(ctx context.Context) {
+		err := step(ctx)
+		if err != nil && ctx.Err() == nil {
+			j.Fail(fmt.Errorf("the job with the lock %s: %w", j.request.Locks[0], err))
+		}
+	}
+	j.workers.run(j.ctx, func() { j.take(checked) })
+}
 
 // take takes a step, unless the farm is closed.
-func (j *job) take(step func(context.Context) error) {
-	j.steps.RLock()
-	defer j.steps.RUnlock()
-	if j.ctx.Err() != nil {
+func (f *Farm) take(step func(context.Context)) {
+	f.steps.RLock()
+	defer f.steps.RUnlock()
+	if f.ctx.Err() != nil {
 		return
 	}
-	overdue := time.AfterFunc(loadgen.ReplyTime, func() { j.Fail(errOverloaded) })
+	overdue := time.AfterFunc(loadgen.ReplyTime, func() { f.Fail(errOverloaded) })
 	defer overdue.Stop()
-	err := step(j.ctx)
-	if err != nil && j.ctx.Err() == nil {
-		j.Fail(fmt.Errorf("the job with the lock %s: %w", j.request.Locks[0], err))
-	}
+	step(f.ctx)
 }
 
 func expect(want fsm.Code, res fsm.Result, err error) error {
@@ -145,20 +152,29 @@ func (j *job) lockSince(ctx context.Context, sent time.Time) error {
 	return nil
 }
 
-func (j *job) renew(ctx context.Context) error {
-	sent := time.Now()
+func (j *job) renewal(sent time.Time) fsm.Renew {
 	c := fsm.Renew{Owner: j.request.Owner, Fence: j.fence, Pin: fsm.Pin{Turn: uint64(sent.Sub(j.host.booted).Microseconds()), Pinned: j.pins}}
 	if j.pins {
 		c.PinnedBy = warning.WritesPinText + "/nfs/projects/results"
 	}
-	res, err := j.host.renew(ctx, c, j.routine)
-	j.routine = true
-	if err := expect(fsm.Done, res, err); err != nil {
-		return err
+	return c
+}
+
+func (j *job) renew(ctx context.Context) error { return j.renewSince(ctx, time.Now()) }
+
+func (j *job) renewSince(ctx context.Context, sent time.Time) error {
+	res, err := j.host.renew(ctx, j.renewal(sent), j.routine)
+	err = expect(fsm.Done, res, err)
+	if err == nil {
+		j.renewed(sent)
 	}
+	return err
+}
+
+func (j *job) renewed(sent time.Time) {
+	j.routine = true
 	j.confirm(sent, &j.tally.Renewals)
 	j.goOn()
-	return nil
 }
 
 // unlock ends the job's command with success. The rules of lockersh decide what follows.
@@ -198,7 +214,7 @@ func (j *job) die(context.Context) error {
 
 func (j *job) finish(killed int) {
 	j.mu.Lock()
-	delete(j.running, j)
+	j.census.add(j.counted, -1)
 	j.tally.Killed += killed
 	j.mu.Unlock()
 	j.ended()
@@ -218,7 +234,9 @@ func (j *job) confirm(sent time.Time, samples *loadgen.Samples) {
 		j.paused = true
 		j.tally.Paused++
 	}
-	j.confirmed, j.running[j] = sent, sent
+	j.census.add(j.counted, -1)
+	j.census.add(sent, 1)
+	j.confirmed, j.counted = sent, sent
 }
 
 func (j *job) terms() holder.Terms { return holder.Terms{Failover: j.Failover, Grace: grace} }
@@ -228,14 +246,17 @@ func (j *job) times() holdtime.Terms { return holdtime.Terms{Failover: j.Failove
 // goOn schedules the job's end, or its next renewal.
 func (j *job) goOn() {
 	booted := j.host.booted
-	next := booted.Add(j.times().NextRenewal(j.confirmed.Sub(booted)) + rand.N(wakeSpread))
+	due := j.times().NextRenewal(j.confirmed.Sub(booted))
+	next, withOthers := booted.Add(due), j.routine
 	firstPing, _ := j.times().Pings() // a client sends nothing for this time after its grant
 	if first := j.end.Add(firstPing - j.length); next.Before(first) {
-		next = first
+		next, withOthers = first, false
 	}
 	switch {
 	case j.done.Load():
 		j.after(0, j.unlock)
+	case next.Before(j.end) && withOthers:
+		j.joinRound(due)
 	case next.Before(j.end):
 		j.after(time.Until(next), j.renew)
 	case rand.N(killedEvery) == 0:
