@@ -66,8 +66,28 @@ var bans = []ban{
 		"an order does not depend on the port at which it arrived",
 	},
 	{
-		"./internal/... -./internal/holding/keep", server + " ./client/... ./freezer ./freezer/checkpoint ./job",
-		"every package may use these leaves; code that joins the main packages belongs in cmd/internal",
+		"./internal/rules/... ./internal/product", "./... -./internal/rules/... net os/exec golang.org/x/sys/...",
+		"the lock table and every client share these rules, so they depend on no host and no network",
+	},
+	{
+		"./internal/host/...", "./... -./internal/host/... -./internal/rules/...",
+		"these packages ask the kernel, and know nothing about a cluster",
+	},
+	{
+		"./internal/conn/...", "./... -./internal/conn/... -./internal/host/... -./internal/rules/... -./transport",
+		"both ends of a connection use these packages, and pass their settings in",
+	},
+	{
+		"./internal/settings/...", "./... -./internal/settings/... -./internal/conn/... -./internal/host/... -./internal/rules/... -./transport -./cluster/api",
+		"every program reads the same settings, and explains a hold in the same words",
+	},
+	{
+		"./internal/...", server + " ./freezer ./freezer/checkpoint ./job",
+		"code that joins the main packages belongs in cmd/internal",
+	},
+	{
+		"./internal/... -./internal/holding/keep", "./client/...",
+		"only the holder's driver talks to the cluster through the client",
 	},
 	{
 		"./internal/holding/keep", server + " ./cmd/... ./freezer/... ./job/...",
@@ -86,9 +106,26 @@ var bans = []ban{
 		"it measures the programs from outside; it links a node only for the agents of its simulated hosts",
 	},
 	{
-		"./cmd/... -./cmd/internal/...", "./internal/conn/keys/keystest ./internal/test/testenv ./internal/test/testns ./transport/pipenet",
+		"./cmd/... -./cmd/internal/... -./cmd/lockbench/...", "./internal/test/... ./internal/conn/keys/keystest ./transport/pipenet",
 		"a program must not link the helpers of tests",
 	},
+	{
+		"./cmd/lockbench/...", "./internal/conn/keys/keystest ./internal/test/testenv ./internal/test/testns ./transport/pipenet",
+		"it shares its load and its hosts with the tests, but is no test",
+	},
+}
+
+func TestEachFolderOfInternalIsInTheDesign(t *testing.T) {
+	folders, err := os.ReadDir("internal")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, tree, _ := strings.Cut(readText(t, "DESIGN.md"), "\ninternal/")
+	for _, folder := range folders {
+		if folder.IsDir() && !strings.Contains(tree, "─ "+folder.Name()+"/") {
+			t.Errorf("DESIGN.md does not know internal/%s: move it into one of the folders there", folder.Name())
+		}
+	}
 }
 
 func TestNoPackageLinksWhatIsBanned(t *testing.T) {
