@@ -30,6 +30,9 @@ const (
 	maxHosts = 19_000 // a server accepts 20,000 nodes
 	maxHolds = 5_000_000
 
+	// The last job of a burst waits for all others, so it gets loadgen.ReplyTime for each so many jobs.
+	burstPerReplyTime = 50_000
+
 	burstLength = 2 * time.Second
 	poolJobTime = 20 * time.Second
 	scrapeEvery = 15 * time.Second
@@ -209,6 +212,8 @@ func (m *farmLoad) run(ctx context.Context, p *program) (_ result, err error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	cfg := simhost.Config{AgentKey: c.keyFile(keys.Agent), Hosts: m.hosts, Failover: m.failover, Pinned: m.pinned, Fail: fail}
+	burst := cmp.Or(m.burst, m.jobs/10, 1)
+	cfg.Patience = max(loadgen.ReplyTime, loadgen.ReplyTime/burstPerReplyTime*time.Duration(burst))
 	for _, n := range c.Nodes {
 		s, err := n.API().Status(ctx)
 		if err != nil {
@@ -239,7 +244,7 @@ func (m *farmLoad) run(ctx context.Context, p *program) (_ result, err error) {
 			return hosts.Keep(m.jobs, m.jobTime)
 		}},
 		{&r.Steady, func(*farm.Node) error { return ctxtime.Sleep(ctx, m.time) }},
-		{&r.Burst, func(*farm.Node) error { return hosts.Fire(cmp.Or(m.burst, m.jobs/10, 1), burstLength) }},
+		{&r.Burst, func(*farm.Node) error { return hosts.Fire(burst, burstLength) }},
 		{&r.Arrival, func(*farm.Node) error { return pools.Add(m.waiters) }},
 		{&r.Queues, func(*farm.Node) error { return ctxtime.Sleep(ctx, m.time) }},
 		{&r.Fill, func(*farm.Node) error { return snapshots.provoke(hosts) }},

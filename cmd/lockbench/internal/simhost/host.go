@@ -41,8 +41,9 @@ type Config struct {
 	AgentKey string // the path of the agents' key file
 	Hosts    int
 	Failover time.Duration
-	Pinned   int         // the percentage of the jobs that write to a file server, and so pin their holds
-	Fail     func(error) // is called when a job gets no lock, or loses it
+	Patience time.Duration // a job fails after this time without an answer
+	Pinned   int           // the percentage of the jobs that write to a file server, and so pin their holds
+	Fail     func(error)   // is called when a job gets no lock, or loses it
 }
 
 // Farm is a set of hosts. Any goroutine may use it.
@@ -153,7 +154,7 @@ func (f *Farm) startAgent(ctx context.Context, h *host) error {
 	cfg := cluster.Config{
 		Name: h.name, Host: h.name, SimulatedBoot: h.boot, Agent: true, Version: product.Version,
 		Servers: f.Servers, Access: cluster.Access{KeyFile: f.AgentKey}, Logger: hclog.NewNullLogger(),
-		NoLeaderGrace: loadgen.ReplyTime, // lockersh would retry
+		NoLeaderGrace: f.Patience, // lockersh would retry
 		Processes:     h.processes.open, Dial: f.dialer(),
 	}
 	agent, err := cluster.Open(f.ctx, cfg)

@@ -30,8 +30,6 @@ const (
 	killedEvery = 10
 )
 
-var errOverloaded = fmt.Errorf("a job got no answer for %v; if this machine is overloaded, try fewer --jobs or --hosts", loadgen.ReplyTime)
-
 // job is one run of lockersh. It takes one step at a time.
 type job struct {
 	*Farm
@@ -127,7 +125,9 @@ func (f *Farm) take(step func(context.Context)) {
 	if f.ctx.Err() != nil {
 		return
 	}
-	overdue := time.AfterFunc(loadgen.ReplyTime, func() { f.Fail(errOverloaded) })
+	overdue := time.AfterFunc(f.Patience, func() {
+		f.Fail(fmt.Errorf("a job got no answer for %v; if this machine is overloaded, try fewer --jobs or --hosts", f.Patience))
+	})
 	defer overdue.Stop()
 	step(f.ctx)
 }
