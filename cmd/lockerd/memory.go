@@ -19,6 +19,11 @@ const (
 	minGrowth   = 60
 	minHeadroom = 16 << 20
 
+	// A collection of a heap beyond largeHeap takes seconds. If the heap reaches its goal meanwhile, all requests
+	// wait for the end. So the part beyond largeHeap may grow by largeGrowth percent. The bounds of the tables leave room for that.
+	largeHeap   = 512 << 20
+	largeGrowth = 200
+
 	// Go treats a smaller heap as if it had this size: see defaultHeapMinimum in runtime/mgcpacer.go.
 	smallestHeap = 4 << 20
 )
@@ -54,12 +59,18 @@ func usableMemory(ofHost memlimit.Provider) int64 {
 	return limit
 }
 
+// growthOf returns by how many percent a heap may grow until its next collection.
+func growthOf(live uint64) int {
+	small := min(live, largeHeap)
+	return int(max(100*minHeadroom, small*minGrowth+(live-small)*largeGrowth) / live)
+}
+
 // paceCollector adapts the percentage of GOGC to the heap, now and after every collection.
 func paceCollector(was int) {
 	sizes := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}}
 	metrics.Read(sizes)
 	live := max(sizes[0].Value.Uint64()+sizes[1].Value.Uint64(), smallestHeap)
-	percent := max(int(100*minHeadroom/live), minGrowth)
+	percent := growthOf(live)
 	if percent != was { // a change stops the world
 		debug.SetGCPercent(percent)
 	}

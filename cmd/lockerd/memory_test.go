@@ -55,3 +55,11 @@ func TestCollectorFollowsTheSizeOfTheHeap(t *testing.T) {
 	runtime.KeepAlive(table)
 	await("a small heap", func(live, room uint64) bool { return live < 128<<20 && room > minHeadroom/2 })
 }
+
+func TestOnlyTinyAndHugeHeapsGetMoreRoom(t *testing.T) {
+	for live, want := range map[uint64]int{4 << 20: 400, 100 << 20: 60, 512 << 20: 60, 1 << 30: 130} {
+		if got := growthOf(live); got != want {
+			t.Errorf("a heap of %d MiB may grow by %d %%, want %d %%", live>>20, got, want)
+		}
+	}
+}
