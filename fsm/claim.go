@@ -259,6 +259,9 @@ func (m *Machine) index(c *claim) {
 	if c.hold != nil && c.hold.doubted() {
 		m.doubted[c.hold.Fence] = c
 	}
+	if c.hold != nil && c.hold.Warning() != "" {
+		m.warned[c.hold.Fence] = c
+	}
 	if c.hold != nil && c.hold.isAwaitedInner() {
 		m.awaitedInner++
 	}
@@ -286,6 +289,9 @@ func (m *Machine) unindex(c *claim) {
 	}
 	if c.hold != nil && c.hold.doubted() {
 		delete(m.doubted, c.hold.Fence)
+	}
+	if c.hold != nil && c.hold.Warning() != "" {
+		delete(m.warned, c.hold.Fence)
 	}
 	if c.hold != nil && c.hold.isAwaitedInner() {
 		m.awaitedInner--

@@ -91,13 +91,28 @@ func (m *Machine) checkWarning(h *Hold) error {
 	return nil
 }
 
-// HoldsWithWarnings returns the holds that have a [Hold.Warning], in no order. It looks at every hold. But unlike
-// a snapshot, it does not make the next renewal copy each of them.
-func (m *Machine) HoldsWithWarnings() (holds []*Hold) {
+func (m *Machine) checkWarned() error {
+	warned := 0
 	for _, c := range m.holds.claims {
-		if c.hold.Warning() != "" {
-			holds = append(holds, m.lend(c))
+		if c.hold.Warning() == "" {
+			continue
 		}
+		warned++
+		if m.warned[c.hold.Fence] != c {
+			return fmt.Errorf("I8: the index of warnings lacks fence %d", c.hold.Fence)
+		}
+	}
+	if warned != len(m.warned) {
+		return fmt.Errorf("I8: %d holds have a warning, but their index has %d", warned, len(m.warned))
+	}
+	return nil
+}
+
+// HoldsWithWarnings returns the holds that have a [Hold.Warning], in no order. They have an index, because
+// each scrape of the metrics asks for them, and grants wait meanwhile.
+func (m *Machine) HoldsWithWarnings() (holds []*Hold) {
+	for _, c := range m.warned {
+		holds = append(holds, m.lend(c))
 	}
 	return holds
 }
