@@ -118,6 +118,21 @@ func (b *readback) fill(unread, n int) []byte {
 	return b.buffer[:b.given]
 }
 
+// stringOf returns string(text). It makes no copy if the next hold has the same text, because the garbage of a
+// large table would cause a collection.
+func (b *readback) stringOf(text []byte) string {
+	if len(b.holds) == 0 || len(b.holds[0].Locks) == 0 {
+		return string(text)
+	}
+	h := b.holds[0]
+	for _, known := range [...]string{h.Owner, h.Locks[0], h.Process.Host, h.Process.Boot, h.Command} {
+		if known == string(text) {
+			return known
+		}
+	}
+	return string(text)
+}
+
 // keeps reports whether the reader builds a table. If not, it must drop the items of all long lists.
 func (r *reader) keeps() bool { return r.back == nil }
 

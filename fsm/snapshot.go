@@ -185,10 +185,22 @@ func (s *Snapshot) away() (away []Incarnation) {
 // write must not keep the slice.
 func (s *Snapshot) Encode(write func([]byte) error) error { return s.encode(s.holdsByFence(), write) }
 
+// holdsByFence sorts copies of the fences. In a large table, each look into a hold misses the processor's cache.
 func (s *Snapshot) holdsByFence() []*Hold {
+	type key struct {
+		fence Fence
+		row   int
+	}
 	holds := s.holds.values()
-	slices.SortFunc(holds, func(a, b *Hold) int { return cmp.Compare(a.Fence, b.Fence) })
-	return holds
+	keys, sorted := make([]key, len(holds)), make([]*Hold, len(holds))
+	for row, h := range holds {
+		keys[row] = key{h.Fence, row}
+	}
+	slices.SortFunc(keys, func(a, b key) int { return cmp.Compare(a.fence, b.fence) })
+	for i, k := range keys {
+		sorted[i] = holds[k.row]
+	}
+	return sorted
 }
 
 func (s *Snapshot) encode(holds []*Hold, write func([]byte) error) error {

@@ -225,7 +225,11 @@ func (r *reader) bool() bool {
 }
 
 func (r *reader) string(bound int, what string) string {
-	return string(r.bytes(r.count(bound, 1, what)))
+	b := r.bytes(r.count(bound, 1, what))
+	if r.keeps() {
+		return string(b)
+	}
+	return r.back.stringOf(b)
 }
 
 // text reads a string that [checkText] allows.
