@@ -30,9 +30,6 @@ const (
 	maxHosts = 19_000 // a server accepts 20,000 nodes
 	maxHolds = 5_000_000
 
-	// The last job of a burst waits for all others, so it gets loadgen.ReplyTime for each so many jobs.
-	burstPerReplyTime = 50_000
-
 	burstLength = 2 * time.Second
 	poolJobTime = 20 * time.Second
 	scrapeEvery = 15 * time.Second
@@ -63,7 +60,8 @@ Up to 320 further jobs fill pools, and last at most 20s on average. They ask for
 licence, some from inside another lock; for any of up to 64 boards; or for two pools at
 once. One in five has a priority. The times of grants leave out these requests.
 
-Left out: gossip with the agents, the news for waiters, and delays of the network.
+Left out: gossip with the agents, the news for waiters, delays of the network, and
+the time for which an agent gathers the renewals of its host.
 A job also stays with its agent, while lockersh turns to the servers if an answer
 takes %v.
 
@@ -212,8 +210,6 @@ func (m *farmLoad) run(ctx context.Context, p *program) (_ result, err error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	cfg := simhost.Config{AgentKey: c.keyFile(keys.Agent), Hosts: m.hosts, Failover: m.failover, Pinned: m.pinned, Fail: fail}
-	burst := cmp.Or(m.burst, m.jobs/10, 1)
-	cfg.Patience = max(loadgen.ReplyTime, loadgen.ReplyTime/burstPerReplyTime*time.Duration(burst))
 	for _, n := range c.Nodes {
 		s, err := n.API().Status(ctx)
 		if err != nil {
@@ -244,7 +240,7 @@ func (m *farmLoad) run(ctx context.Context, p *program) (_ result, err error) {
 			return hosts.Keep(m.jobs, m.jobTime)
 		}},
 		{&r.Steady, func(*farm.Node) error { return ctxtime.Sleep(ctx, m.time) }},
-		{&r.Burst, func(*farm.Node) error { return hosts.Fire(burst, burstLength) }},
+		{&r.Burst, func(*farm.Node) error { return hosts.Fire(cmp.Or(m.burst, m.jobs/10, 1), burstLength) }},
 		{&r.Arrival, func(*farm.Node) error { return pools.Add(m.waiters) }},
 		{&r.Queues, func(*farm.Node) error { return ctxtime.Sleep(ctx, m.time) }},
 		{&r.Fill, func(*farm.Node) error { return snapshots.provoke(hosts) }},

@@ -3,7 +3,8 @@
 // Each host has a real agent, with its own name, boot id and connections to the servers. A job is only a
 // timer. It hands its agent the commands into which the client port turns the requests of
 // lockersh --failover. The job's connection to the agent, its pings and its anchor are left out, because
-// no server sees them. Gossip is left out too: each agent would keep a list of all others.
+// no server sees them. The host, and not its agent, gathers the routine renewals: see rounds.
+// Gossip is left out too: each agent would keep a list of all others.
 package simhost
 
 import (
@@ -41,9 +42,8 @@ type Config struct {
 	AgentKey string // the path of the agents' key file
 	Hosts    int
 	Failover time.Duration
-	Patience time.Duration // a job fails after this time without an answer
-	Pinned   int           // the percentage of the jobs that write to a file server, and so pin their holds
-	Fail     func(error)   // is called when a job gets no lock, or loses it
+	Pinned   int         // the percentage of the jobs that write to a file server, and so pin their holds
+	Fail     func(error) // is called when a job gets no lock, or loses it
 }
 
 // Farm is a set of hosts. Any goroutine may use it.
@@ -54,6 +54,8 @@ type Farm struct {
 	hosts []*host
 	jobs  atomic.Int64 // how many jobs were made
 	steps sync.RWMutex // each step of a job holds it for reading, so that Close can wait
+
+	burst atomic.Int64 // the size of the burst that is under way
 
 	workers workers
 	waits   sync.WaitGroup // a goroutine for each job in a queue
@@ -154,7 +156,7 @@ func (f *Farm) startAgent(ctx context.Context, h *host) error {
 	cfg := cluster.Config{
 		Name: h.name, Host: h.name, SimulatedBoot: h.boot, Agent: true, Version: product.Version,
 		Servers: f.Servers, Access: cluster.Access{KeyFile: f.AgentKey}, Logger: hclog.NewNullLogger(),
-		NoLeaderGrace: f.Patience, // lockersh would retry
+		NoLeaderGrace: loadgen.ReplyTime, // lockersh would retry
 		Processes:     h.processes.open, Dial: f.dialer(),
 	}
 	agent, err := cluster.Open(f.ctx, cfg)
