@@ -29,7 +29,7 @@ func (m *Machine) check(indexes bool) error {
 	}
 	for _, check := range [...]func() error{
 		m.checkLocks, m.checkDeadlines, m.checkClock, m.checkCycles, m.checkTurns, m.checkRemoved,
-		m.checkRevoked, m.checkPauses, m.checkHistories, m.checkRuns, m.checkOrders, m.checkFailover, m.checkWarned, m.checkRecords,
+		m.checkRevoked, m.checkPauses, m.checkHistories, m.checkRuns, m.checkOrders, m.checkFailover, m.checkRecords,
 		m.checkGuests, m.checkPools, m.checkNewest, m.checkYield,
 	} {
 		if err := check(); err != nil {
@@ -42,7 +42,7 @@ func (m *Machine) check(indexes bool) error {
 	if err := m.checkIndexes(); err != nil {
 		return err
 	}
-	return cmp.Or(m.checkOrigins(), m.checkNesting(), m.checkShares())
+	return cmp.Or(m.checkOrigins(), m.checkNesting(), m.checkShares(), m.checkWarned())
 }
 
 func checkPagedList[T any](r *pagedList[T], indexes bool, check func(c *claim, indexes bool) error) error {

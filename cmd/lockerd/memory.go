@@ -20,7 +20,7 @@ const (
 	minHeadroom = 16 << 20
 
 	// A collection of a heap beyond largeHeap takes seconds. If the heap reaches its goal meanwhile, all requests
-	// wait for the end. So the part beyond largeHeap may grow by largeGrowth percent. The bounds of the tables leave room for that.
+	// wait for the end. So the part beyond largeHeap may grow by largeGrowth percent, as far as the memory limit allows.
 	largeHeap   = 512 << 20
 	largeGrowth = 200
 
