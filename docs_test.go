@@ -155,7 +155,7 @@ func TestTestsNamedInDocsExist(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, page := range append(pages, "README.md", "CONTRIBUTING.md", "jepsen/README.md", "Makefile") {
+	for _, page := range append(pages, "README.md", "CONTRIBUTING.md", "jepsen/README.md", "bench/figures.md", "Makefile") {
 		for _, m := range regexp.MustCompile(`go test[^\n|]* -run '?([^' \n\x60]+)`).FindAllStringSubmatch(readText(t, page), -1) {
 			pattern := strings.ReplaceAll(m[1], "$$", "$")
 			if strings.Trim(pattern, "^$-") == "" {

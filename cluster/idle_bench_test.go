@@ -24,7 +24,7 @@ func BenchmarkIdleFarm(b *testing.B) {
 	const (
 		agents  = 5000
 		span    = 30 * time.Second // the time that is measured
-		percent = 5                // of a core: the limit in docs/reference/performance.md
+		percent = 5                // of a core: the limit in bench/figures.md
 	)
 	files := syscall.Rlimit{Cur: 4 * agents, Max: 4 * agents}
 	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &files); err != nil {

@@ -179,7 +179,7 @@ func TestProcessesEndWithTheirForgottenHost(t *testing.T) {
 }
 
 // BenchmarkBarrier runs pidwatch beside one agent, for processes beside another. It needs root, and
-// a network of its own: see docs/reference/performance.md.
+// a network of its own: see bench/figures.md.
 func BenchmarkBarrier(b *testing.B) {
 	if addresses, _ := net.InterfaceAddrs(); len(addresses) > 0 {
 		b.Skip("run this benchmark below unshare --net")
