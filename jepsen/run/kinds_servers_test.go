@@ -73,11 +73,6 @@ func TestServerFaultsTakeEffect(t *testing.T) {
 	}
 }
 
-// quickVotes gives a new server its vote sooner, which saves test time.
-var quickVotes = []overlay.Patch{{
-	File: "cluster/internal/votes/votes.go", Old: "Steady = 5 * time.Second", New: "Steady = time.Second / 2",
-}}
-
 func goBuild(t *testing.T, path string, patches []overlay.Patch) {
 	t.Helper()
 	root, err := filepath.Abs("../..")

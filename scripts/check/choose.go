@@ -188,3 +188,26 @@ func (c *choice) fuzzed() (dirs []string) {
 	}
 	return dirs
 }
+
+// vetted returns the edited packages, and those whose tagged files the change reaches. Only vet compiles such files.
+func (c *choice) vetted() (dirs []string) {
+	for _, dir := range slices.Sorted(maps.Keys(c.packages)) {
+		p := c.packages[dir]
+		isReached := c.affected(dir) || slices.ContainsFunc(slices.Concat(p.testImports, p.taggedImports), c.affected)
+		if c.edited[dir] || p.hasTagged && isReached {
+			dirs = append(dirs, dir)
+		}
+	}
+	return dirs
+}
+
+// mayChangeAPI also counts the direct imports of a public package, which may export their types and constants.
+func (c *choice) mayChangeAPI() bool {
+	for dir, distance := range c.distance {
+		isLibrary := c.packages[dir] == nil || !c.packages[dir].isProgram
+		if distance <= 1 && isLibrary && !hasFolder(dir, "internal") && c.moduleOf(dir) == "." {
+			return true
+		}
+	}
+	return false
+}

@@ -59,6 +59,8 @@ func TestChangeChoosesTheTestsThatItReaches(t *testing.T) {
 		"docs/a.md":                   "systest:TestAllPages:TestPage",
 		"docs/new/b.md":               "systest:TestAllPages",
 		"client/python/test.py":       "systest:TestPython",
+		"patches/README.md":           "patches:TestReadme",
+		"README.md":                   "",
 		"nested/go.sum":               "nested",
 		"go.mod":                      "internal/node patches systest table nested",
 	} {
@@ -97,7 +99,17 @@ func TestPlanHasTheStepsForAFile(t *testing.T) {
 		{"table/other.go", "fuzz: table", false},
 		{"table/other.go", "race detector: table", true},
 		{"table/other.go", "make apidiff", true},
-		{"table/other.go", "make ports", false},
+		{"table/other.go", "make ports", true},
+		{"table/table_test.go", "make ports", false},
+		{"cmd/pidwatch/main.go", "make ports", true},
+		{"cmd/server/main.go", "make ports", false},
+		{"internal/kqueue/kqueue.go", "make ports", true},
+		{"internal/pulse/pulse.go", "make ports", false},
+		{"internal/terms/terms.go", "make apidiff", true},
+		{"internal/words/words.go", "make apidiff", false},
+		{"internal/words/words.go", "vet: faults", true},
+		{"internal/disk/disk.go", "vet: faults", true},
+		{"table/other.go", "vet: table", true},
 		{"internal/node/node.go", "make apidiff", false},
 		{"internal/node/node.go", "make ports", true},
 		{"internal/gone/gone.go", "compile: cmd/stale", true},
@@ -142,7 +154,7 @@ func TestPlanSaysWhatItCannotCheck(t *testing.T) {
 	if !slices.Equal(p.unknown, []string{"table/strange"}) {
 		t.Errorf("the unknown files are %q", p.unknown)
 	}
-	for _, want := range []string{"the deleted old", "make debtest, for scripts/deb: it needs root", ".ci/run, for Makefile", "it needs gcc"} {
+	for _, want := range []string{"the deleted old", "make debtest, for scripts/deb: it needs root", ".ci/run, for Makefile", "it needs gcc", "still compile"} {
 		if !strings.Contains(strings.Join(p.leftOut, "\n"), want) {
 			t.Errorf("%q is not in %q", want, p.leftOut)
 		}

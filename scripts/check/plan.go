@@ -55,11 +55,11 @@ func makePlan(c *choice, makefile string, has func(need string) bool) plan {
 	p := &planner{choice: c, makefile: makefile, has: has}
 	edited := slices.DeleteFunc(slices.Sorted(maps.Keys(c.edited)), p.isGone)
 
-	p.addCheapLinters(edited)
+	p.addCheapLinters()
 	p.addTests()
 	p.then = append(p.then, p.inModules(step{title: "staticcheck", args: []string{"go", "run", p.variable("STATICCHECK")}}, edited)...)
 	p.addRace()
-	p.addChecksOfCode(edited)
+	p.addChecksOfCode()
 	p.then = append(p.then, p.apply(suites)...)
 	p.explain()
 	return p.plan
@@ -74,7 +74,7 @@ func (p *planner) variable(name string) string {
 	return value
 }
 
-func (p *planner) addCheapLinters(edited []string) {
+func (p *planner) addCheapLinters() {
 	var files []string
 	for _, ch := range p.changes {
 		if isGo(ch.path) && !ch.deleted {
@@ -85,7 +85,7 @@ func (p *planner) addCheapLinters(edited []string) {
 		const failAtDiff = `diff=$(go run "$0" -d "$@") && [ -z "$diff" ] || { echo "$diff"; exit 1; }`
 		p.first = append(p.first, step{title: "gofumpt", args: append([]string{"sh", "-c", failAtDiff, p.variable("GOFUMPT")}, files...)})
 	}
-	p.first = append(p.first, p.inModules(step{title: "vet", args: []string{"go", "vet", "-tags", "jepsen"}}, edited)...)
+	p.first = append(p.first, p.inModules(step{title: "vet", args: []string{"go", "vet", "-tags", faultTag}}, p.vetted())...)
 	if slices.ContainsFunc(p.changes, func(ch change) bool { return isGo(ch.path) || isModuleFile(ch.path) }) {
 		for _, module := range p.modules {
 			p.first = append(p.first, step{title: "tidy: " + path.Join(module, "go.mod"), dir: module, args: []string{"go", "mod", "tidy", "-diff"}})
@@ -151,15 +151,11 @@ func (p *planner) addRace() {
 	p.then = append(p.then, p.ifPossible("the race detector", []string{"gcc"}, p.forPicks(race, own)...)...)
 }
 
-func (p *planner) addChecksOfCode(edited []string) {
-	if slices.ContainsFunc(edited, func(dir string) bool { return p.codeChanged(dir) && p.packages[dir].hasPorts }) {
+func (p *planner) addChecksOfCode() {
+	if slices.ContainsFunc(p.ported(), p.codeChanged) {
 		p.then = append(p.then, shell("make ports"))
 	}
-	changesLibrary := func(dir string) bool {
-		isLibrary := p.isGone(dir) || !p.packages[dir].isProgram
-		return p.codeChanged(dir) && isLibrary && !hasFolder(dir, "internal")
-	}
-	if slices.ContainsFunc(slices.Collect(maps.Keys(p.edited)), changesLibrary) {
+	if p.mayChangeAPI() {
 		p.then = append(p.then, p.ifPossible("make apidiff", []string{history}, shell("make apidiff"))...)
 	}
 	p.then = append(p.then, p.inModules(step{title: "fuzz", args: []string{"scripts/fuzz", p.variable("FUZZTIME")}}, p.fuzzed())...)
@@ -253,6 +249,7 @@ func (p *planner) explain() {
 		"the tests that the change does not reach, and the linters for unchanged packages",
 		"most rounds of the simulations and random tests (make sim)",
 		"the race detector for slow tests and for unchanged packages (make race)",
-		"unless a step names them: faults, mutants, fuzzing, exported names, ports, packages and NFS (.ci/run)",
+		"unless a step names them: that the mutants and the mistakes still compile (go test ./jepsen/overlay ./jepsen/mistakes)",
+		"unless a step names them: faults, fuzzing, exported names, ports, packages and NFS (.ci/run)",
 	)
 }

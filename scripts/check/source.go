@@ -20,7 +20,7 @@ type decl struct {
 
 	// All paths are relative to the top folder.
 	inputs   []string // the files, folders and programs that it reaches from its own folder; see covers
-	mentions []string // its strings that may be such paths as they stand
+	mentions []string // its strings that may name a file, from the top folder or from its own
 	unclear  bool     // it may have inputs that its text does not show
 }
 
@@ -117,6 +117,7 @@ func (d *decl) readString(text string) {
 	if !isTest(d.file) {
 		return
 	}
+	d.mentions = append(d.mentions, path.Join(path.Dir(d.file), text))
 	d.uses = append(d.uses, testInText.FindAllString(text, -1)...) // a test may run another in a new process
 	d.unclear = d.unclear || buildInText.MatchString(text)
 	for _, match := range pathInText.FindAllStringSubmatch(text, -1) {

@@ -5,6 +5,9 @@ import "strings"
 // The tests of these packages are quick and read the whole tree, so they run for every change.
 var readEverything = []string{".", "scripts/check"}
 
+// portedPrograms repeats the list in scripts/vet-ports.
+var portedPrograms = []string{"cmd/lockersh", "cmd/pidwatch", "cmd/pidstat", "cmd/uriexec"}
+
 // hiddenInputs lists each Go file that calls the go command, or goes up to ".." without saying where it
 // goes from there. The value has the programs and paths that it uses, beyond its package's imports and
 // the files that it names in full. Without an entry, its tests run for every change, and
@@ -23,6 +26,7 @@ var hiddenInputs = map[string]string{
 	"jepsen/mistakes/build_test.go":                     "",
 	"jepsen/overlay/overlay.go":                         "",
 	"jepsen/overlay/overlay_test.go":                    "",
+	"jepsen/run/patch_test.go":                          "",
 	"systest/planted_test.go":                           "",
 	"systest/upgrade_test.go":                           "",
 }

@@ -80,6 +80,14 @@ func TestTablesFitTheCheckout(t *testing.T) {
 		}
 	})
 
+	t.Run("the ported programs are those of make ports", func(t *testing.T) {
+		text, err := os.ReadFile("scripts/vet-ports")
+		must(t, err)
+		if want := "programs=(./" + strings.Join(portedPrograms, " ./") + ")"; !strings.Contains(string(text), want) {
+			t.Errorf("scripts/vet-ports lacks %s: correct portedPrograms in scripts/check/tables.go", want)
+		}
+	})
+
 	t.Run("the Makefile has the variables", func(t *testing.T) {
 		text, err := os.ReadFile("Makefile")
 		must(t, err)

@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"errors"
+	"go/ast"
 	"go/build"
 	"go/parser"
 	"go/token"
@@ -15,6 +16,9 @@ import (
 
 const modulePath = "github.com/lockerd/lockerd/"
 
+// faultTag is the build tag of the tests that only make jepsen runs.
+const faultTag = "jepsen"
+
 // A tree has the sources of a checkout. Unlike go list, it has all modules, and the programs in testdata.
 type tree struct {
 	packages map[string]*pkg   // by folder
@@ -26,8 +30,10 @@ type tree struct {
 type pkg struct {
 	dir                  string
 	isProgram            bool
-	hasPorts             bool     // it has files for other systems
+	hasTagged            bool     // it has files that need faultTag
 	imports, testImports []string // folders
+	taggedImports        []string // of the files that need faultTag
+	portImports          []string // on macOS and FreeBSD, without the tests
 	embeds               []string
 	decls                []*decl
 }
@@ -92,18 +98,21 @@ func (t *tree) addGoFile(file string, text []byte) error {
 		t.packages[dir] = &pkg{dir: dir}
 	}
 	p := t.packages[dir]
+	imports := ourImports(syntax)
+	if !isTest(file) && (buildsOn("darwin", file, text) || buildsOn("freebsd", file, text)) {
+		p.portImports = append(p.portImports, imports...)
+	}
 	if !buildsOn("linux", file, text) {
-		p.hasPorts = p.hasPorts || buildsOn("darwin", file, text) || buildsOn("freebsd", file, text)
+		if buildsOn("linux", file, text, faultTag) {
+			p.hasTagged, p.taggedImports = true, append(p.taggedImports, imports...)
+		}
 		return nil
 	}
 	p.isProgram = p.isProgram || syntax.Name.Name == "main"
-	for _, spec := range syntax.Imports {
-		imported, ours := strings.CutPrefix(stringOf(spec.Path), modulePath)
-		if ours && isTest(file) {
-			p.testImports = append(p.testImports, imported)
-		} else if ours {
-			p.imports = append(p.imports, imported)
-		}
+	if isTest(file) {
+		p.testImports = append(p.testImports, imports...)
+	} else {
+		p.imports = append(p.imports, imports...)
 	}
 	for _, group := range syntax.Comments {
 		for _, comment := range group.List {
@@ -118,9 +127,18 @@ func (t *tree) addGoFile(file string, text []byte) error {
 	return nil
 }
 
-func buildsOn(system, file string, text []byte) bool {
+func ourImports(syntax *ast.File) (dirs []string) {
+	for _, spec := range syntax.Imports {
+		if dir, ours := strings.CutPrefix(stringOf(spec.Path), modulePath); ours {
+			dirs = append(dirs, dir)
+		}
+	}
+	return dirs
+}
+
+func buildsOn(system, file string, text []byte, tags ...string) bool {
 	target := build.Default
-	target.GOOS = system
+	target.GOOS, target.BuildTags = system, tags
 	target.OpenFile = func(string) (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(text)), nil }
 	matches, err := target.MatchFile(path.Split(file))
 	return matches || err != nil // vet reports the error
@@ -131,6 +149,20 @@ func (t *tree) moduleOf(dir string) string {
 		dir = path.Dir(dir)
 	}
 	return dir
+}
+
+// ported returns the packages that make ports compiles.
+func (t *tree) ported() (dirs []string) {
+	for queue := slices.Clone(portedPrograms); len(queue) > 0; queue = queue[1:] {
+		if slices.Contains(dirs, queue[0]) {
+			continue
+		}
+		dirs = append(dirs, queue[0])
+		if p := t.packages[queue[0]]; p != nil {
+			queue = append(queue, p.portImports...)
+		}
+	}
+	return dirs
 }
 
 // tests returns the names of the tests, fuzz targets and examples, in the order of their files.
