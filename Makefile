@@ -129,9 +129,9 @@ fuzz:
 	scripts/fuzz $(FUZZTIME)
 
 jepsen:
-	scripts/with-goroot $(TEST) -tags jepsen -p 1 -timeout 40m ./jepsen/overlay ./jepsen/run ./jepsen/versus
+	$(TEST) -tags jepsen -p 1 -timeout 40m ./jepsen/overlay ./jepsen/run ./jepsen/versus
 	go build -trimpath -o bin/jx ./jepsen/cmd/jx
-	scripts/with-goroot bin/jx ci
+	bin/jx ci
 
 demo: build
 	scripts/demo

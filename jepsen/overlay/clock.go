@@ -28,7 +28,7 @@ func HasClock(path string) (bool, error) {
 //   - the kernel's monotonic time when the program started.
 //
 // The patches change the Go runtime, and fit only one release of Go. The build needs
-// -ldflags=-checklinkname=0. See Write.
+// -ldflags=-checklinkname=0. See Command.
 var Clock = []Patch{
 	{"go:src/runtime/time_nofake.go", `func nanotime() int64 {
 	return nanotime1()

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -19,28 +20,54 @@ type Patch struct {
 }
 
 // Write empties dir, writes the patched files there, and returns the arguments that make "go build"
-// use them. root is the source tree.
+// use them. root is the source tree. A downloaded toolchain refuses patches to the Go tree; use Command for these.
 func Write(ctx context.Context, root, dir string, patches []Patch) ([]string, error) {
-	if err := os.RemoveAll(dir); err != nil {
+	return newWriter(ctx, root, dir).write(patches)
+}
+
+// Command writes the patched files as Write does, and returns a "go build" in root that uses them. Append
+// further flags and the packages to its Args. If a patch changes the Go tree of a downloaded toolchain,
+// the command runs a copy of that toolchain, which stays in the user's cache folder.
+func Command(ctx context.Context, root, dir string, patches []Patch) (*exec.Cmd, error) {
+	w := newWriter(ctx, root, dir)
+	if slices.ContainsFunc(patches, func(p Patch) bool { return strings.HasPrefix(p.File, "go:") }) {
+		err := w.leaveModuleCache()
+		if err != nil {
+			return nil, err
+		}
+	}
+	args, err := w.write(patches)
+	if err != nil {
+		return nil, err
+	}
+	return w.goCommand(append([]string{"build"}, args...)...), nil
+}
+
+type writer struct {
+	ctx       context.Context
+	root, dir string
+	toolchain string            // the folder of a copied toolchain, or "" for the go in PATH
+	replace   map[string]string // patched copies, by the path of the original file
+	modules   map[string]string // directories of copied modules, by module path
+}
+
+func newWriter(ctx context.Context, root, dir string) *writer {
+	return &writer{ctx: ctx, root: root, dir: dir, replace: map[string]string{}, modules: map[string]string{}}
+}
+
+func (w *writer) write(patches []Patch) ([]string, error) {
+	if err := os.RemoveAll(w.dir); err != nil {
 		return nil, fmt.Errorf("write an overlay: %w", err)
 	}
-	if err := os.MkdirAll(dir, 0o755); err != nil {
+	if err := os.MkdirAll(w.dir, 0o755); err != nil {
 		return nil, fmt.Errorf("write an overlay: %w", err)
 	}
-	w := &writer{ctx: ctx, root: root, dir: dir, replace: map[string]string{}, modules: map[string]string{}}
 	for _, p := range patches {
 		if err := w.patch(p); err != nil {
 			return nil, err
 		}
 	}
 	return w.finish()
-}
-
-type writer struct {
-	ctx       context.Context
-	root, dir string
-	replace   map[string]string // patched copies, by the path of the original file
-	modules   map[string]string // directories of copied modules, by module path
 }
 
 func (w *writer) patch(p Patch) error {
@@ -141,10 +168,18 @@ func rewrite(from, to string, p Patch) error {
 	return os.WriteFile(to, []byte(text), 0o644)
 }
 
-func (w *writer) goTool(args ...string) (string, error) {
+func (w *writer) goCommand(args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(w.ctx, "go", args...)
 	cmd.Dir = w.root
-	b, err := cmd.Output()
+	if w.toolchain != "" {
+		cmd.Path = filepath.Join(w.toolchain, "bin/go")
+		cmd.Env = append(cmd.Environ(), "GOROOT="+w.toolchain)
+	}
+	return cmd
+}
+
+func (w *writer) goTool(args ...string) (string, error) {
+	b, err := w.goCommand(args...).Output()
 	if err != nil {
 		return "", fmt.Errorf("go %s: %w", strings.Join(args, " "), err)
 	}

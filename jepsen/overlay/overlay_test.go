@@ -4,7 +4,6 @@ import (
 	"errors"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -72,14 +71,13 @@ func TestVariantsCompile(t *testing.T) {
 		if len(names) == 0 {
 			t.Fatalf("these cannot be written: %v", slices.Sorted(maps.Keys(all)))
 		}
-		args, err := Write(t.Context(), root, dir, patches)
+		build, err := Command(t.Context(), root, dir, patches)
 		if err != nil {
 			t.Fatal(err)
 		}
 		// The programs never run. Without optimization, the compiler takes half the time.
-		args = append(args, "-gcflags=github.com/lockerd/lockerd/...=-N -l -dwarf=false", "-ldflags=-checklinkname=0 -s -w")
-		build := exec.CommandContext(t.Context(), "go", append(append([]string{"build", "-o", os.DevNull}, args...), "./cmd/lockerd", "./cmd/lockersh")...)
-		build.Dir = root
+		build.Args = append(build.Args, "-gcflags=github.com/lockerd/lockerd/...=-N -l -dwarf=false", "-ldflags=-checklinkname=0 -s -w")
+		build.Args = append(build.Args, "-o", os.DevNull, "./cmd/lockerd", "./cmd/lockersh")
 		if out, err := build.CombinedOutput(); err != nil {
 			t.Errorf("variants %v: %v\n%s", names, err, out)
 		}

@@ -11,7 +11,6 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -79,12 +78,11 @@ func goBuild(t *testing.T, path string, patches []overlay.Patch) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	args, err := overlay.Write(t.Context(), root, filepath.Join(t.TempDir(), "o"), patches)
+	cmd, err := overlay.Command(t.Context(), root, filepath.Join(t.TempDir(), "o"), patches)
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.Command("go", slices.Concat([]string{"build", "-o", path}, args, []string{"./cmd/" + filepath.Base(path)})...)
-	cmd.Dir = root
+	cmd.Args = append(cmd.Args, "-o", path, "./cmd/"+filepath.Base(path))
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("build %s: %v: %s", path, err, out)
 	}

@@ -57,7 +57,7 @@ var suites = []rule{
 	{paths: "scripts/demo", command: "make demo"},
 	{paths: packaging + "deploy/debian scripts/deb scripts/test-deb", command: "make debtest", needs: []string{root, "dpkg-deb"}},
 	{paths: packaging + "deploy/rpm scripts/rpm scripts/test-rpm", command: "make rpmtest", needs: []string{root, "rpmbuild"}},
-	{paths: "jepsen/overlay scripts/with-goroot", command: "scripts/with-goroot go test -vet=off -count=1 -timeout 60m ./jepsen/overlay"},
+	{paths: "jepsen/overlay", command: "go test -vet=off -count=1 -timeout 60m ./jepsen/overlay"},
 	{paths: "jepsen/mistakes", command: "go test -vet=off -count=1 -timeout 60m ./jepsen/mistakes"},
 	{paths: "jepsen", except: "jepsen/mistakes jepsen/overlay jepsen/testdata", command: "make jepsen", needs: []string{root, "ip", "nft"}},
 

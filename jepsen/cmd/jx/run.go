@@ -212,26 +212,21 @@ func build(ctx context.Context, dir, name, program string, patches []overlay.Pat
 	if err != nil {
 		return "", err
 	}
-	args := []string{"build", "-o", path}
+	// The copies must not be in the source tree, where other tools would find them.
+	tmp, err := os.MkdirTemp("", buildPrefix)
+	if err != nil {
+		return "", fmt.Errorf("build %s: %w", name, err)
+	}
+	defer os.RemoveAll(tmp)
+	cmd, err := overlay.Command(ctx, root, filepath.Join(tmp, "o"), patches)
+	if err != nil {
+		return "", err
+	}
 	cgo := "CGO_ENABLED=0"
 	if race {
-		args, cgo = append(args, "-race"), "CGO_ENABLED=1"
+		cmd.Args, cgo = append(cmd.Args, "-race"), "CGO_ENABLED=1"
 	}
-	if len(patches) > 0 {
-		// The copies must not be in the source tree, where other tools would find them.
-		tmp, err := os.MkdirTemp("", buildPrefix)
-		if err != nil {
-			return "", fmt.Errorf("build %s: %w", name, err)
-		}
-		defer os.RemoveAll(tmp)
-		more, err := overlay.Write(ctx, root, filepath.Join(tmp, "o"), patches)
-		if err != nil {
-			return "", err
-		}
-		args = append(args, more...)
-	}
-	cmd := exec.CommandContext(ctx, "go", append(args, "./cmd/"+program)...)
-	cmd.Dir, cmd.Env = root, append(os.Environ(), cgo)
+	cmd.Args, cmd.Env = append(cmd.Args, "-o", path, "./cmd/"+program), append(cmd.Environ(), cgo)
 	if b, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build %s: %w: %s", name, err, b)
 	}
