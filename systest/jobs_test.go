@@ -67,7 +67,7 @@ var jobEnds = []jobEnd{
 	{name: "kill-lockersh", steps: []jobStep{killJob(testjob.Lockersh)}},
 	{name: "kill-shepherd", steps: []jobStep{killJob(testjob.Shepherd)}},
 	{name: "kill-group", steps: []jobStep{killJob(testjob.Group)}},
-	{name: "kill-both", steps: []jobStep{killBothKeepers}, anchor: true},
+	{name: "kill-both", steps: []jobStep{killLockershAndShepherd}, anchor: true},
 	{name: "break", options: []string{"--grace", "3"}, steps: []jobStep{breakJob}, evicts: true},
 	{name: "limit", options: []string{"--grace", "3", "--hold", "8"}, evicts: true},
 	{name: "restart", steps: []jobStep{restartJobNode}, harmless: true},
@@ -86,8 +86,8 @@ func killJob(target testjob.Target) jobStep {
 	return func(t *testing.T, s *jobScene) { must(t, s.first.Signal(syscall.SIGKILL, target)) }
 }
 
-// killBothKeepers stops the shepherd first, so that it cannot react to the death of lockersh.
-func killBothKeepers(t *testing.T, s *jobScene) {
+// killLockershAndShepherd stops the shepherd first, so that it cannot react to the death of lockersh.
+func killLockershAndShepherd(t *testing.T, s *jobScene) {
 	must(t, s.first.Signal(syscall.SIGSTOP, testjob.Shepherd))
 	must(t, s.first.Signal(syscall.SIGKILL, testjob.Lockersh, testjob.Shepherd))
 }

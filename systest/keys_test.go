@@ -58,11 +58,11 @@ func refusals(t *testing.T, n *farm.Node, reason string) int {
 // waiter, which must both last until finish.
 type traffic struct {
 	contenders
-	t      *testing.T
-	ctx    context.Context
-	keeper *client.Locker
-	next   chan error // gets the result of the waiter
-	stop   func()
+	t         *testing.T
+	ctx       context.Context
+	incumbent *client.Locker
+	next      chan error // gets the result of the waiter
+	stop      func()
 }
 
 func startTraffic(t *testing.T, f *farm.Farm, keyFile string) *traffic {
@@ -75,7 +75,7 @@ func startTraffic(t *testing.T, f *farm.Farm, keyFile string) *traffic {
 		}
 		return o
 	}
-	tr.keeper = must1(client.Acquire(tr.ctx, options(0, "keeper", "secret-kept")))(t)
+	tr.incumbent = must1(client.Acquire(tr.ctx, options(0, "incumbent", "secret-kept")))(t)
 	busy, cancel := context.WithCancel(tr.ctx)
 	var workers, waiter sync.WaitGroup
 	waiter.Go(func() {
@@ -119,7 +119,7 @@ func (tr *traffic) finish() {
 		tr.t.Fatalf("the waiter has ended too early: %v", err)
 	default:
 	}
-	must(tr.t, tr.keeper.Unlock(tr.ctx))
+	must(tr.t, tr.incumbent.Unlock(tr.ctx))
 	must(tr.t, <-tr.next)
 }
 
@@ -284,7 +284,7 @@ func TestTrafficShowsNoLockNameAndReplayChangesNothing(t *testing.T) {
 		for _, v := range must1(f.Nodes[0].Status(load.ctx))(t).Servers {
 			s.servers = append(s.servers, fmt.Sprint(v.ID, v.Addr, v.Voter))
 		}
-		s.fence = must1(load.keeper.Table(load.ctx))(t).Holds[0].Fence
+		s.fence = must1(load.incumbent.Table(load.ctx))(t).Holds[0].Fence
 		return s
 	}
 	load.stop()
@@ -327,7 +327,7 @@ func TestTrafficShowsNoLockNameAndReplayChangesNothing(t *testing.T) {
 		}
 		return nil
 	})
-	if wire.has("secret-") || wire.has("keeper") {
+	if wire.has("secret-") || wire.has("incumbent") {
 		t.Errorf("one of %d packets has the name of a lock or of an owner", len(wire.all()))
 	}
 }

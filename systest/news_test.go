@@ -18,7 +18,7 @@ import (
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
-// countConnections returns the address of a relay to addr. Its connections end with their clients.
+// countConnections returns the address of a proxy to addr. Its connections end with their clients.
 func countConnections(t *testing.T, addr string, count *atomic.Int64) string {
 	ln := must1(net.Listen("tcp", "127.0.0.1:0"))(t)
 	t.Cleanup(func() { ln.Close() })

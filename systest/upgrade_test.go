@@ -79,9 +79,9 @@ func TestRollingUpgradeLosesNothing(t *testing.T) {
 	}
 	ctx := limited(t, 5*time.Minute)
 
-	keeper, err := client.Acquire(ctx, options("keeper", "kept"))
+	incumbent, err := client.Acquire(ctx, options("incumbent", "kept"))
 	must(t, err)
-	fence := keeper.Fence()
+	fence := incumbent.Fence()
 	const waiters = 5
 	granted := make(chan int, waiters)
 	var clients sync.WaitGroup
@@ -99,7 +99,7 @@ func TestRollingUpgradeLosesNothing(t *testing.T) {
 			}
 		})
 		testwait.Within(t, grantTime, "a waiter in the queue", func() error {
-			if table, err := keeper.Table(ctx); err != nil || len(table.Waiters) != i+1 {
+			if table, err := incumbent.Table(ctx); err != nil || len(table.Waiters) != i+1 {
 				return fmt.Errorf("%d waiters, %v", len(table.Waiters), err)
 			}
 			return nil
@@ -184,17 +184,17 @@ func TestRollingUpgradeLosesNothing(t *testing.T) {
 	}
 
 	select {
-	case loss := <-keeper.Lost():
+	case loss := <-incumbent.Lost():
 		t.Fatalf("the hold has ended: %v", loss)
 	default:
 	}
-	table, err := keeper.Table(ctx)
+	table, err := incumbent.Table(ctx)
 	must(t, err)
-	i := slices.IndexFunc(table.Holds, func(h client.HoldInfo) bool { return h.Owner == "keeper" })
+	i := slices.IndexFunc(table.Holds, func(h client.HoldInfo) bool { return h.Owner == "incumbent" })
 	if i < 0 || table.Holds[i].Fence != fence {
-		t.Fatalf("got the holds %+v, want one of keeper with fence %d", table.Holds, fence)
+		t.Fatalf("got the holds %+v, want one of incumbent with fence %d", table.Holds, fence)
 	}
-	must(t, keeper.Unlock(ctx))
+	must(t, incumbent.Unlock(ctx))
 	for want := range waiters {
 		select {
 		case got := <-granted:

@@ -64,7 +64,7 @@ class Greenlets(Case):
         self.assertIs(private("_caller")(), threading.current_thread())
 
     def test_server_by_name(self) -> None:
-        with Lock(self.name, 10, servers=self.relay().address.replace("127.0.0.1", "localhost")) as lock:
+        with Lock(self.name, 10, servers=self.proxy().address.replace("127.0.0.1", "localhost")) as lock:
             self.assertTrue(lock.held)
 
     def test_forked_child_runs_and_leaves_the_hold_alone(self) -> None:

@@ -100,13 +100,13 @@ class Case(unittest.TestCase):
         self.addCleanup(process.send_signal, signal.SIGKILL)
         return process
 
-    def relay(self, **options):
-        relay = Relay(**options)
-        self.addCleanup(relay.close)
-        return relay
+    def proxy(self, **options):
+        proxy = Proxy(**options)
+        self.addCleanup(proxy.close)
+        return proxy
 
 
-class Relay:
+class Proxy:
     """Another address of the node. While it hangs, it delivers nothing, not even the end of a connection."""
 
     def __init__(self, hang_at=None, delay=lambda: 0, path=None, says: bytes = b""):
@@ -114,7 +114,7 @@ class Relay:
         self.running.set()
         self.accepted = self.finished = 0
         self._hang_at, self._delay = hang_at, delay
-        self._says = says  # to the client, when the relay begins to hang
+        self._says = says  # to the client, when the proxy begins to hang
         self.locks = 0
         self._listener = socket.create_server(path, family=socket.AF_UNIX) if path else socket.create_server(("127.0.0.1", 0))
         self.address = path or f"127.0.0.1:{self._listener.getsockname()[1]}"

@@ -47,21 +47,21 @@ class Runs(Case):
 
     @tuned(_SHORT_PATIENCE=0.1)
     def test_grant_that_never_arrived_is_not_a_run(self) -> None:
-        relay = self.relay(hang_at=b"locked 1")
-        while relay.running.is_set():
-            self.assertRaises(Unavailable, Lock(self.name, 0.1, once=600, servers=relay.address).acquire)
-        relay.running.set()
+        proxy = self.proxy(hang_at=b"locked 1")
+        while proxy.running.is_set():
+            self.assertRaises(Unavailable, Lock(self.name, 0.1, once=600, servers=proxy.address).acquire)
+        proxy.running.set()
         self.await_table()
         with Lock(self.name, once=600) as lock:
             self.assertTrue(lock.held)
 
     def test_holder_that_is_cut_off_learns_of_its_limit(self) -> None:
-        relay = self.relay()
-        with self.assertRaisesRegex(Lost, "limit"), Lock(self.name, hold_limit=1, notice=0.1, servers=relay.address) as lock:
-            relay.running.clear()
+        proxy = self.proxy()
+        with self.assertRaisesRegex(Lost, "limit"), Lock(self.name, hold_limit=1, notice=0.1, servers=proxy.address) as lock:
+            proxy.running.clear()
             self.assertTrue(lock.lost.wait(PATIENCE))
             self.await_table()
-            relay.running.set()
+            proxy.running.set()
 
     def test_wrong_options_are_refused(self) -> None:
         for option in ("once", "hold_limit"):

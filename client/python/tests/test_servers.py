@@ -18,25 +18,25 @@ class Servers(Case):
         super().setUp()
         private("_failures").clear()
 
-    def resume(self, relay):
-        relay.running.set()
-        wait_for(lambda: relay.finished == relay.accepted)
+    def resume(self, proxy):
+        proxy.running.set()
+        wait_for(lambda: proxy.finished == proxy.accepted)
 
     @tuned(_CONNECT_TIME=1000, _ANSWER_TIME=1000)
     def test_hung_server_is_passed_over_and_does_no_harm_later(self):
         for point in (b"VERSION", b"\nLOCK", b"locked 1", b"UNLOCK", b"locked 0"):
             private("_failures").clear()
-            relay = self.relay(hang_at=point)
-            with self.subTest(point), Lock(self.name, PATIENCE, servers=[relay.address, NODE]):
-                if not relay.running.is_set():
-                    self.resume(relay)
+            proxy = self.proxy(hang_at=point)
+            with self.subTest(point), Lock(self.name, PATIENCE, servers=[proxy.address, NODE]):
+                if not proxy.running.is_set():
+                    self.resume(proxy)
                 self.assertEqual(self.table(), ["hold"])
-            self.resume(relay)
+            self.resume(proxy)
             self.assertEqual(self.table(), [])
 
     @tuned(_STAGGER=1, _ANSWER_TIME=1)
     def test_lock_is_not_repeated_while_the_cluster_is_busy(self) -> None:
-        busy, other = self.relay(hang_at=b"\nprogress 1\n", says=b"alive 60\n"), self.relay()
+        busy, other = self.proxy(hang_at=b"\nprogress 1\n", says=b"alive 60\n"), self.proxy()
         job = in_thread(Lock(self.name, servers=[busy.address, other.address])(self.table))
         wait_for(lambda: not busy.running.is_set())
         time.sleep(2)  # both timeouts pass
@@ -45,21 +45,21 @@ class Servers(Case):
         self.assertEqual((busy.locks, other.locks), (1, 0))
 
     def test_busy_server_that_falls_silent_is_passed_over(self) -> None:
-        busy = self.relay(hang_at=b"\nLOCK", says=b"alive 0.1\n")
+        busy = self.proxy(hang_at=b"\nLOCK", says=b"alive 0.1\n")
         with Lock(self.name, PATIENCE, servers=[busy.address, NODE]):
             self.assertEqual(self.table(), ["hold"])
 
     def test_failed_server_goes_to_the_end(self):
-        relay = self.relay(hang_at=b"VERSION")
-        Lock(self.name, servers=[relay.address, NODE])(self.table)()
-        before = relay.accepted
+        proxy = self.proxy(hang_at=b"VERSION")
+        Lock(self.name, servers=[proxy.address, NODE])(self.table)()
+        before = proxy.accepted
         with tuned(_STAGGER=5):
-            Lock(self.name, servers=[relay.address, NODE])(self.table)()
-        self.assertEqual(relay.accepted, before)
+            Lock(self.name, servers=[proxy.address, NODE])(self.table)()
+        self.assertEqual(proxy.accepted, before)
 
     @tuned(_HOME_PATIENCE=PATIENCE)
     def test_short_stall_of_the_agent_sends_nobody_to_a_server(self):
-        agent, server = self.relay(), self.relay()
+        agent, server = self.proxy(), self.proxy()
         servers = [agent.address.replace("127.0.0.1", "localhost"), server.address]
         with tuned(_STAGGER=1), Lock(self.name, servers=servers):
             jobs = [in_thread(Lock(self.name, servers=servers)(self.table))]
@@ -74,7 +74,7 @@ class Servers(Case):
 
     @tuned(_HOME_PATIENCE=0.5, _HOME_PAUSE=0.2)
     def test_holder_and_waiter_return_to_the_agent(self):
-        agent, server = self.relay(hang_at=b"VERSION"), self.relay()
+        agent, server = self.proxy(hang_at=b"VERSION"), self.proxy()
         servers = [agent.address.replace("127.0.0.1", "localhost"), server.address]
         with Lock(self.name, servers=servers):
             job = in_thread(Lock(self.name, servers=servers)(self.table))
@@ -85,32 +85,32 @@ class Servers(Case):
         job.result(PATIENCE)
 
     def test_slow_servers_grant_one_hold(self):
-        relays = [self.relay(delay=lambda: random.uniform(0, 0.03)) for _ in range(3)]
+        proxies = [self.proxy(delay=lambda: random.uniform(0, 0.03)) for _ in range(3)]
         with tuned(_STAGGER=0.002):
             for _ in range(5):
-                with Lock(self.name, 0, servers=[r.address for r in relays]):
-                    wait_for(lambda: sum(r.accepted - r.finished for r in relays) == 1)
+                with Lock(self.name, 0, servers=[p.address for p in proxies]):
+                    wait_for(lambda: sum(p.accepted - p.finished for p in proxies) == 1)
                     self.assertEqual(self.table(), ["hold"])
         self.assertEqual(self.table(), [])
 
     def test_waiter_leaves_a_hung_server_and_keeps_its_place(self):
-        relay = self.relay()
-        first, second = Lock(self.name, servers=[relay.address, NODE]), Lock(self.name)
+        proxy = self.proxy()
+        first, second = Lock(self.name, servers=[proxy.address, NODE]), Lock(self.name)
         with Lock(self.name):
             early = in_thread(first(lambda: first.fence))
             self.await_table("hold", "waiter")
             late = in_thread(second(lambda: second.fence))
             self.await_table("hold", "waiter", "waiter")
-            relay.running.clear()
+            proxy.running.clear()
         self.assertLess(early.result(PATIENCE), late.result(PATIENCE))
 
     def test_waiter_needs_no_second_connection(self) -> None:
-        relay = self.relay()
+        proxy = self.proxy()
         with Lock(self.name), tuned(_STAGGER=PATIENCE):
-            job = in_thread(Lock(self.name, servers=[relay.address, NODE])(self.table))
+            job = in_thread(Lock(self.name, servers=[proxy.address, NODE])(self.table))
             self.await_table("hold", "waiter")
             time.sleep(1)  # without news, a probe would be open from now on
-            wait_for(lambda: relay.accepted - relay.finished == 1)
+            wait_for(lambda: proxy.accepted - proxy.finished == 1)
         job.result(PATIENCE)
 
     def test_waiter_leaves_a_server_without_a_leader(self):
@@ -132,43 +132,43 @@ class Servers(Case):
 
     @tuned(_SHORT_PATIENCE=0.1)
     def test_withdrawal_goes_on_after_the_error(self):
-        relay = self.relay(hang_at=b"locked 1")
-        while relay.running.is_set():
-            self.assertRaises(Unavailable, Lock(self.name, 0.1, servers=relay.address).acquire)
+        proxy = self.proxy(hang_at=b"locked 1")
+        while proxy.running.is_set():
+            self.assertRaises(Unavailable, Lock(self.name, 0.1, servers=proxy.address).acquire)
         self.assertEqual(self.table(), ["hold"])
-        relay.running.set()
+        proxy.running.set()
         self.await_table()
 
     def test_release_goes_on_after_the_error(self):
-        relay = self.relay()
-        lock = Lock(self.name, servers=relay.address)
+        proxy = self.proxy()
+        lock = Lock(self.name, servers=proxy.address)
         lock.acquire()
-        relay.running.clear()
+        proxy.running.clear()
         with tuned(_PATIENCE=0.1):
             self.assertRaises(Unavailable, lock.release)
             self.assertRaises(Unavailable, lock.release)
-        relay.running.set()
+        proxy.running.set()
         self.await_table()
         lock.release()
 
     def test_lease_survives_one_server_but_not_all(self):
-        relay = self.relay()
-        with Lock(self.name + "a", lease=5, servers=[relay.address, NODE]) as lucky:
-            with self.assertRaisesRegex(Lost, "lease"), Lock(self.name + "b", lease=5, servers=relay.address) as cut_off:
-                relay.running.clear()
+        proxy = self.proxy()
+        with Lock(self.name + "a", lease=5, servers=[proxy.address, NODE]) as lucky:
+            with self.assertRaisesRegex(Lost, "lease"), Lock(self.name + "b", lease=5, servers=proxy.address) as cut_off:
+                proxy.running.clear()
                 with Lock(cut_off.name, PATIENCE):
                     self.assertTrue(cut_off.lost.is_set())
             self.assertRaises(Busy, Lock(lucky.name, 0).acquire)
 
     def test_delayed_grant_of_an_expired_lease_is_not_used(self):
-        relay = self.relay(hang_at=b"print_obtained")
-        lock = Lock(self.name, lease=3, servers=relay.address)
+        proxy = self.proxy(hang_at=b"print_obtained")
+        lock = Lock(self.name, lease=3, servers=proxy.address)
         with Lock(self.name):
             waiter = in_thread(lock(lambda: lock.fence))
             self.await_table("hold", "waiter")
         with Lock(self.name) as later:
             fence = later.fence
-            relay.running.set()
+            proxy.running.set()
         self.assertGreater(waiter.result(PATIENCE), fence)
 
     def test_slow_name_does_not_delay_the_next_server(self):
@@ -190,9 +190,9 @@ class Servers(Case):
 
     @tuned(_HOME_PAUSE=0.2)
     def test_holder_moves_to_the_socket_of_its_host_when_that_appears(self) -> None:
-        server = self.relay()
+        server = self.proxy()
         with tempfile.TemporaryDirectory(dir="/tmp") as folder, Lock(self.name, servers=[f"{folder}/s", server.address]):
-            self.relay(path=f"{folder}/s")
+            self.proxy(path=f"{folder}/s")
             wait_for(lambda: server.finished == server.accepted)
             self.assertEqual(self.table(), ["hold"])
 

@@ -28,8 +28,8 @@ class Descriptors(Case):
 
     def test_release_is_confirmed_over_a_unix_socket(self) -> None:
         with tempfile.TemporaryDirectory(dir="/tmp") as folder:
-            relay = self.relay(path=folder + "/node")
-            with mock.patch.dict(os.environ, IPCLOCKER_HOST=relay.address):
+            proxy = self.proxy(path=folder + "/node")
+            with mock.patch.dict(os.environ, IPCLOCKER_HOST=proxy.address):
                 self.test_release_is_confirmed_at_the_limit()
 
     def test_lock_comes_free_although_no_descriptor_does(self) -> None:
@@ -56,7 +56,7 @@ class ChangedServers(Case):
                 yield file
 
     def test_old_lock_finds_the_new_servers(self) -> None:
-        for server in ("", self.relay(hang_at=b"VERSION").address):
+        for server in ("", self.proxy(hang_at=b"VERSION").address):
             with self.configured(server) as file:
                 lock = Lock(self.name, PATIENCE)
                 file.write_text(f'servers = ["{NODE}"]')
@@ -64,7 +64,7 @@ class ChangedServers(Case):
                     self.assertEqual(self.table(), ["hold"])
 
     def test_release_finds_the_new_servers(self) -> None:
-        old = self.relay()
+        old = self.proxy()
         with self.configured(old.address) as file, Lock(self.name):
             old.running.clear()
             file.write_text(f'servers = ["{NODE}"]')
@@ -77,7 +77,7 @@ class ChangedServers(Case):
                 file.write_text(text)
                 with tuned(_SHORT_PATIENCE=0.2):
                     self.assertRaises(Unavailable, lock.acquire, timeout=0)
-                self.relay(path=str(file.with_name("old")))
+                self.proxy(path=str(file.with_name("old")))
                 self.assertEqual(lock(self.table)(), ["hold"])
 
     @tuned(_SHORT_PATIENCE=0.2)
