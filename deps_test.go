@@ -66,7 +66,11 @@ var bans = []ban{
 		"an order does not depend on the port at which it arrived",
 	},
 	{
-		"./internal/rules/... ./internal/product", "./... -./internal/rules/... net os/exec golang.org/x/sys/...",
+		"./internal/product", "./...",
+		"any package may ask for the version",
+	},
+	{
+		"./internal/rules/...", "./... -./internal/rules/... net os/exec golang.org/x/sys/...",
 		"the lock table and every client share these rules, so they depend on no host and no network",
 	},
 	{
