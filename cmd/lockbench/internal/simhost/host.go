@@ -55,8 +55,6 @@ type Farm struct {
 	jobs  atomic.Int64 // how many jobs were made
 	steps sync.RWMutex // each step of a job holds it for reading, so that Close can wait
 
-	burst atomic.Int64 // the size of the burst that is under way
-
 	workers workers
 	waits   sync.WaitGroup // a goroutine for each job in a queue
 	waiting atomic.Int64

@@ -24,13 +24,13 @@ const (
 	startPasses = 100
 	// startsInARow is how many jobs Fire starts before it yields.
 	startsInARow = 64
-	// The last job of a burst waits for all others, so it gets loadgen.ReplyTime for each burstPerReplyTime jobs.
-	burstPerReplyTime = 50_000
 	// grace is the default of lockersh --grace.
 	grace = 10 * time.Second
 	// One in killedEvery jobs ends without a release.
 	killedEvery = 10
 )
+
+var errOverloaded = fmt.Errorf("a job got no answer for %v; if this machine is overloaded, try fewer --jobs or --hosts", loadgen.ReplyTime)
 
 // job is one run of lockersh. It takes one step at a time.
 type job struct {
@@ -69,8 +69,6 @@ func (f *Farm) Keep(n int, mean time.Duration) error {
 // each agent's pings would wait behind the jobs of all other hosts. So Fire yields between its starts.
 // If it falls behind, the delay counts as a part of the grant.
 func (f *Farm) Fire(n int, length time.Duration) error {
-	f.burst.Store(int64(n))
-	defer f.burst.Store(0)
 	ended, began := make(chan struct{}, n), time.Now()
 	for i, place := range rand.Perm(n) {
 		j, due := f.newJob(place, length), began.Add(time.Second*time.Duration(i)/time.Duration(n))
@@ -129,10 +127,7 @@ func (f *Farm) take(step func(context.Context)) {
 	if f.ctx.Err() != nil {
 		return
 	}
-	patience := max(loadgen.ReplyTime, loadgen.ReplyTime/burstPerReplyTime*time.Duration(f.burst.Load()))
-	overdue := time.AfterFunc(patience, func() {
-		f.Fail(fmt.Errorf("a job got no answer for %v; if this machine is overloaded, try fewer --jobs or --hosts", patience))
-	})
+	overdue := time.AfterFunc(loadgen.ReplyTime, func() { f.Fail(errOverloaded) })
 	defer overdue.Stop()
 	step(f.ctx)
 }
