@@ -21,7 +21,8 @@ func ifSilent(h api.Hold) (fate, option string) {
 	case h.Pinned && PathOfPin(h.PinnedBy) != "":
 		return pinned("no pause stops pending writes"), "lockersh --accept-late-writes would let it move, at the risk of damaged files"
 	case h.Pinned:
-		return pinned("its job has a process that cannot be paused"), "lockersh --lease would let it move, while that work may go on"
+		return pinned("its job has a process that cannot be paused"),
+			"if sudo has started that process, put sudo in front of lockersh; otherwise lockersh --lease would let the lock move, while that work may go on"
 	case h.Failover > 0:
 		return "the lock fails over if its host is silent for " + Duration(h.Failover), "--failover sets that time"
 	case h.Lease > 0:
@@ -76,6 +77,9 @@ func (o Outlook) String() string {
 		return fate + "; " + LateWrites(Name(o.Risk)) + "; " + o.ToPin + " would keep the lock instead"
 	}
 	toMove := o.ToMove + " would let it move"
+	if o.ToMove == "--hold" {
+		toMove += " after a fixed time, even if the job still runs"
+	}
 	if o.Writes {
 		toMove += ", at the risk of damaged files"
 	}

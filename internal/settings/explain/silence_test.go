@@ -1,6 +1,7 @@
 package explain
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 
@@ -36,6 +37,18 @@ func TestAPinByDockerNamesTheSafeOption(t *testing.T) {
 		got := Outlook{Hold: api.Hold{Pinned: true, PinnedBy: cause}}.String()
 		if !strings.Contains(got, "lockersh "+option+" would") {
 			t.Errorf("got %q, want %s", got, option)
+		}
+	}
+}
+
+func TestAdviceGivesTheSafeWayFirstAndThePriceOfOthers(t *testing.T) {
+	for want, o := range map[string]Outlook{
+		"put sudo in front of lockersh.*--lease.*that work may go on": {Hold: api.Hold{Pinned: true, PinnedBy: "rsync (7)"}},
+		"--hold would.*even if the job still runs$":                   {ToMove: "--hold"},
+		"--failover would let it move$":                               {ToMove: "--failover"},
+	} {
+		if !regexp.MustCompile(want).MatchString(o.String()) {
+			t.Errorf("got %q, want %s", o.String(), want)
 		}
 	}
 }
