@@ -262,10 +262,22 @@ func (f *fates) judgeRefusal(j *fateJob, err error) {
 	case errors.Is(err, client.ErrBusy), errors.Is(err, client.ErrTimeout):
 		hasReason = o.Try || o.WaitLimit > 0
 	}
-	hasReason = hasReason || j.parent != nil && !j.granted && f.useExcuse(guestExcuses, j, j.hold())
+	// A client may give a grant back before its job has heard of it, and then ask again.
+	cameTooLate := errors.Is(err, client.ErrStale) && j.hasLostParent() && !j.hasStandingHold()
+	isRefusedGuest := j.parent != nil && (!j.granted || cameTooLate)
+	hasReason = hasReason || isRefusedGuest && f.useExcuse(guestExcuses, j, j.hold())
 	if !hasReason {
 		f.fail(j.lock, "NOT RUN: %s has given up without a reason: %v", j, err)
 	}
+}
+
+func (j *fateJob) hasStandingHold() bool {
+	for _, h := range j.host.holds {
+		if h.job == j && h.stands() {
+			return true
+		}
+	}
+	return false
 }
 
 func (j *fateJob) isSuperseded() bool {
