@@ -163,3 +163,34 @@ func TestStandInGivesAnEndingHoldNoMoreTime(t *testing.T) {
 		}
 	}
 }
+
+// The holder renews at 100 s, is cut off, and hears of its ending at 130 s. A notice may have run since 100 s.
+func TestNoTermOutlastsANoticeOfWhichTheHolderHeardLate(t *testing.T) {
+	for _, c := range []struct {
+		cause string
+		o     Options
+		want  time.Duration
+	}{
+		{CauseBroken, Options{}, 145 * time.Second},
+		{CauseBroken, Options{Awaited: true}, 145 * time.Second},
+		{CauseLimit, Options{}, 145 * time.Second},
+		{CauseReplaced, Options{}, 145 * time.Second},
+		{CauseUnreserved, Options{Divide: 1}, 145 * time.Second},
+		{CauseReplaced, Options{Awaited: true}, 150 * time.Second},
+		{CauseUnreserved, Options{Ticket: "ticket"}, 150 * time.Second},
+		{CausePreempted, Options{}, 150 * time.Second},
+	} {
+		var ends []time.Duration
+		c.o.Failover, c.o.Notice = 10*time.Second, 35*time.Second
+		c.o.Hooks.Renewed = func(end time.Duration) { ends = append(ends, end) }
+		h := &hold{l: &Locker{opts: c.o}, conn: new(conn)}
+		h.noteTerm(100 * time.Second)
+		for _, sent := range []time.Duration{130 * time.Second, 140 * time.Second} {
+			h.noteEnding(transport.Reply{Kind: transport.ReplyEnding, Cause: c.cause})
+			h.finishRenewal(transport.Status{Locked: true}, sent)
+		}
+		if len(ends) != 2 || ends[0] != 140*time.Second || ends[1] != c.want {
+			t.Errorf("%s: the terms end at %v, want 2m20s and %v", c.cause, ends, c.want)
+		}
+	}
+}

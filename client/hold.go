@@ -77,6 +77,10 @@ type hold struct {
 	// for seconds, which the work must not lose. The notice covers an answer that was slow instead.
 	limitFrom time.Duration
 
+	// Like renewed, these belong to the monitor.
+	noticeRuns   bool          // a server has told of a notice that ends the hold in spite of renewals
+	beforeNotice time.Duration // the start of the last term that a server has confirmed before that, or 0
+
 	lost chan Loss // closed after the first loss, or when the monitor has ended
 	loss atomic.Pointer[Loss]
 
@@ -182,7 +186,7 @@ func (h *hold) reportRenewed() {
 		return // nobody ends the job, so it must pause before the cluster ends the hold
 	}
 	if term := h.l.opts.times().Term(); term > 0 && h.l.opts.Hooks.Renewed != nil {
-		h.l.opts.Hooks.Renewed(h.renewed + term)
+		h.l.opts.Hooks.Renewed(h.termStart() + term)
 	}
 }
 
@@ -262,7 +266,8 @@ func (h *hold) attach(ctx context.Context, first endpoint, limit time.Duration) 
 			loss = h.lossFrom(st)
 		}
 		if loss == nil && st.Locked {
-			h.conn, h.renewed = c, asked
+			h.conn = c
+			h.noteTerm(asked)
 			return nil
 		}
 		if c.close(); loss == nil {

@@ -405,6 +405,7 @@ func (a *attempt) finish(ctx context.Context, c *conn, st transport.Status, aske
 	if a.waited {
 		a.opts.Hooks.Obtained()
 	}
+	h.noteTerm(max(h.renewed, h.Since))
 	a.hold = h.start()
 	return nil
 }

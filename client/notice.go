@@ -44,14 +44,43 @@ func (h *hold) noteEnding(r transport.Reply) {
 	if r.Kind != transport.ReplyEnding || r.Fence != h.Fence {
 		return
 	}
-	if why := (Loss{Cause: r.Cause, By: r.By}); why.GivesWay() && h.l.opts.Hooks.GiveWay != nil {
+	why := Loss{Cause: r.Cause, By: r.By}
+	h.noticeRuns = h.noticeRuns || !h.lastsWhileRenewed(why)
+	if why.GivesWay() && h.l.opts.Hooks.GiveWay != nil {
 		h.l.opts.Hooks.GiveWay(why)
 		return
 	}
 	h.confirmed.Store(true)
 	if spared, _ := guests.Load(h.l); spared != true || r.Cause != CauseUnreserved {
-		h.beginEnding(Loss{Cause: r.Cause, By: r.By})
+		h.beginEnding(why)
 	}
+}
+
+// lastsWhileRenewed reports whether each renewal certainly gives a whole term to a hold that ends for this reason.
+func (h *hold) lastsWhileRenewed(why Loss) bool {
+	o := &h.l.opts
+	isGuest := o.Ticket != "" && o.Divide == 0
+	awaitedByNewer := o.Awaited && why.Cause == CauseReplaced
+	return why.GivesWay() || isGuest || awaitedByNewer
+}
+
+// noteTerm notes that a server has confirmed a term, for a request that was sent at the given time.
+func (h *hold) noteTerm(sent time.Duration) {
+	h.renewed = sent
+	if !h.noticeRuns {
+		h.beforeNotice = sent
+	}
+}
+
+// termStart returns the time from which the holder may count its term. The table gives no more time for a renewal
+// after the end of a notice: see fsm.Hold.EndingTime. A holder that was cut off knows only that the notice began after
+// its last contact.
+func (h *hold) termStart() time.Duration {
+	if !h.noticeRuns || h.l.opts.Failover == 0 {
+		return h.renewed
+	}
+	earliestEnd := h.beforeNotice + min(h.l.opts.Notice, transport.MaxNotice)
+	return max(h.Since, min(h.renewed, earliestEnd))
 }
 
 // advance is like left. But a hold with a notice begins to end at its limit, and then has more time.

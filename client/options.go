@@ -234,7 +234,7 @@ type Hooks struct {
 
 	// Renewed receives the time at which the lease or Options.Failover ends, on [Clock]. It is called after the
 	// grant and after each renewal. It runs in the goroutine that renews the lease, so it must
-	// return soon.
+	// return soon. Once a Notice may have run out, renewals no longer move the end of Failover.
 	Renewed func(until time.Duration)
 	// Pinned is asked every few seconds for a hold with Options.Failover, and must return soon too.
 	// True means that the work cannot be paused. The hold then does not fail over until a later renewal

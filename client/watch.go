@@ -64,7 +64,7 @@ func (h *hold) finishRenewal(st transport.Status, sent time.Duration) *Loss {
 	h.conn.unansweredRenewals--
 	loss := h.lossFrom(st)
 	if loss == nil && st.Locked {
-		h.renewed = sent
+		h.noteTerm(sent)
 		h.reportRenewed()
 	}
 	return loss

@@ -97,6 +97,30 @@ func TestSimulatedFates(t *testing.T) {
 	}
 }
 
+// The fixed seeds do not reach these stories.
+func TestRareFates(t *testing.T) {
+	client.FQDN()
+	for name, story := range map[string]string{
+		"a job with a long grace hears late of a break": `seed 477223669428 failover 10s grace 25s pidstat false power-switch true
+			job c at 2.924s on agent2 runs sudo for 46.357s with lock,slots dice 54
+			job c at 5.346s on desk2 runs daemon for 25.059s with lock,slots,failover,writes dice 873
+			job e at 5.068s on desk2 runs daemon for 1m18.188s with lock,wait-all,failover dice 569
+			fault c after 2.924s at step 3 is outage for 30.712s dice 133
+			fault e after 3.494s at time 1 is break for 19.65s dice 777`,
+		"a parent ends at the grant of its guest": `seed 247779446803 failover 20s grace 1s pidstat false power-switch true
+			job g at 42.389s on desk1 runs single for 1m27.851s with lock,slots,guests,failover dice 600
+			job g at 42.389s on desk1 runs sudo for 2m32.371s with lock,ticket,slots,hold,connect-tries,failover dice 880
+			job g at 42.389s on desk1 runs trap for 1m58.638s with lock,ticket,slots,failover dice 907`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			plan, err := parsePlan(story)
+			must(t, err)
+			s := &fateSearch{seedsWith: make(map[string]int)}
+			s.try(t, plan)
+		})
+	}
+}
+
 func seedSetting(t *testing.T, name string) uint64 {
 	n, err := strconv.ParseUint(cmp.Or(os.Getenv(name), "0"), 10, 64)
 	if err != nil {

@@ -116,6 +116,7 @@ type sessionHold struct {
 	pinned  bool      // the latest RENEW has reported a pin
 	warned  bool      // the client has got the line "deadlock"
 	tied    bool      // isTied was true for the latest LOCK or RENEW
+	ending  fsm.Cause // in the latest line "ending" that the client has got
 }
 
 // watchState says which goroutine reads the connection.
@@ -255,6 +256,14 @@ func (s *session) handleWake() bool {
 	return true
 }
 
+// tellEnding tells of each notice once. A request to give way can be taken back, and come again.
+func (s *session) tellEnding(h *sessionHold, cause fsm.Cause, by string) {
+	if cause != h.ending || cause.GivesWay() {
+		h.ending = cause
+		s.out = transport.AppendEnding(s.out, uint64(h.fence), causeWord(cause), by)
+	}
+}
+
 // tellLost tells the client that one of its holds is ending, has ended or was suspended.
 func (s *session) tellLost(n notice) {
 	h := n.hold
@@ -263,7 +272,7 @@ func (s *session) tellLost(n notice) {
 	}
 	switch n.event.Kind {
 	case fsm.EventEnding:
-		s.out = transport.AppendEnding(s.out, uint64(h.fence), causeWord(n.event.Cause), n.event.By)
+		s.tellEnding(h, n.event.Cause, n.event.By)
 		return
 	case fsm.EventReleased:
 		s.out = transport.AppendLost(s.out, uint64(h.fence), causeWord(n.event.Cause), n.event.By)

@@ -368,6 +368,10 @@ func (s *session) renew(q *transport.Request) bool {
 	}
 	_ = s.joinShare(q) // a holder is never refused
 	s.addHold(h)
+	// The event may come after the answer. The holder would then believe that its whole notice lies ahead.
+	if e := res.Ending; e != nil && !e.Cause.GivesWay() {
+		s.tellEnding(h, e.Cause, e.By)
+	}
 	return s.answer(transport.Status{Owner: q.User, Locked: true, Locks: h.locks, Fence: q.Fence, Slots: h.slots, Takes: h.takes})
 }
 
