@@ -167,6 +167,45 @@ func TestWaitersOfAHangingServerArePassedOver(t *testing.T) {
 	})
 }
 
+// The stall is too short to cause an election. The command that saves the hold has reached the leader in time.
+func TestAStalledCommitCostsNoHolderItsLock(t *testing.T) {
+	for _, holderReturns := range []bool{true, false} {
+		bubble(t, func(t *testing.T) {
+			s := newSim(t, 0)
+			s.configure = func(c *Config) { c.Stores.Log = &faultyLog{LogStore: c.Stores.Log} }
+			s.grow(1)
+			defer s.close()
+			n, ctx, locks := s.leader(), t.Context(), []string{"x"}
+			time.Sleep(5 * time.Second)
+			silent := fsm.Acquire{Owner: "ann", Locks: locks}
+			silent.Failover = 10_000
+			_, held, err := n.Acquire(ctx, silent, func(fsm.Event) {})
+			must(t, err)
+			waiter, _, err := n.Acquire(ctx, fsm.Acquire{Owner: "bob", Locks: locks, Block: true}, func(fsm.Event) {})
+			must(t, err)
+
+			time.Sleep(6 * time.Second)
+			hang := make(chan struct{})
+			s.disks[n.Name()].Log.(*faultyLog).set(nil, hang)
+			time.AfterFunc(7*time.Second, func() { close(hang) })
+			var calls sync.WaitGroup
+			calls.Go(func() { _, _ = n.Submit(ctx, fsm.Release{Owner: "cat", Locks: []string{"y"}}) })
+			time.Sleep(time.Second)
+			if holderReturns {
+				calls.Go(func() { _, _ = n.Submit(ctx, fsm.Renew{Owner: "ann", Fence: held.Fence}) })
+			} else {
+				waiter.Cancel()
+			}
+			calls.Wait()
+			time.Sleep(7 * time.Second)
+			res, err := n.Status(ctx, "ann", locks)
+			if err != nil || res.Code != fsm.Granted {
+				t.Errorf("the holder returns: %v; got %+v and %v, want its hold", holderReturns, res, err)
+			}
+		})
+	}
+}
+
 // TestTruncationDoesNotHideAHungAppend truncates the log while an append hangs. The truncation
 // succeeds, but the append still counts as hung.
 func TestTruncationDoesNotHideAHungAppend(t *testing.T) {

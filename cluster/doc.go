@@ -112,6 +112,7 @@
 //	internal/peerwire                  their protocol
 //	peers.go                           the nodes that are connected to this server, and their events
 //	leadership.go, proposer.go         the leader's terms and periodic tasks, and its log entries
+//	termclock.go                       the replicated time during a term
 //	renewals.go                        one command for the renewals of a host
 //	evidence.go, internal/evidence     which nodes and boots are there, and what that means for their locks
 //	poll.go, signs.go, ties.go         the leader's questions to pidstatds and to other nodes

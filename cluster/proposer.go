@@ -53,8 +53,7 @@ type veto func(fsm.Command) (reason string, soon bool)
 type proposer struct {
 	raft *raft.Raft
 	term uint64
-	base fsm.Millis // the table's time when the term began
-	from time.Time  // when the term began, on the monotonic clock
+	termClock
 
 	wallClock     func() time.Time
 	writeUnixTime atomic.Bool // all servers can read entries with a Unix time
@@ -75,21 +74,14 @@ type proposer struct {
 
 func newProposer(r *raft.Raft, term uint64, base fsm.Millis) *proposer {
 	return &proposer{
-		raft:     r,
-		term:     term,
-		base:     base,
-		from:     time.Now(),
-		refuse:   func(fsm.Command) (string, bool) { return "", false },
-		prepare:  func([]byte) error { return nil },
-		answered: func([]fsm.Result) {},
-		wake:     make(chan struct{}, 1),
+		raft:      r,
+		term:      term,
+		termClock: termClock{base: base, from: time.Now()},
+		refuse:    func(fsm.Command) (string, bool) { return "", false },
+		prepare:   func([]byte) error { return nil },
+		answered:  func([]fsm.Result) {},
+		wake:      make(chan struct{}, 1),
 	}
-}
-
-// now returns the replicated time. It is the table's time when the term began, plus the time
-// that has passed since then on this leader's clock.
-func (pr *proposer) now() fsm.Millis {
-	return pr.base + fsm.Millis(time.Since(pr.from)/time.Millisecond)
 }
 
 // enqueue queues a command. The callback done runs on another goroutine. It gets the result when
@@ -120,9 +112,11 @@ func (pr *proposer) enqueueEncoded(p fsm.Proposal, encoded []byte, done func(fsm
 	}
 	queued := proposal{encoded: encoded, done: done}
 	if a, ok := p.Command.(fsm.Acquire); ok && a.Ages() {
-		since, ask, floor, c := pr.now(), p.Ask, p.Floor, p.Command
+		since, ask, floor, c := time.Now(), p.Ask, p.Floor, p.Command
 		queued.aged = func() []byte {
-			return fsm.AppendProposal(nil, fsm.Proposal{Ask: ask, Floor: floor, Command: fsm.Aged(c, pr.now()-since)})
+			// Rounded as the stamps of entries are, but with the time of stalls.
+			waited := time.Since(pr.from).Milliseconds() - since.Sub(pr.from).Milliseconds()
+			return fsm.AppendProposal(nil, fsm.Proposal{Ask: ask, Floor: floor, Command: fsm.Aged(c, fsm.Millis(waited))})
 		}
 	}
 	pr.mu.Lock()
@@ -238,8 +232,10 @@ func (pr *proposer) commit(batch []proposal) {
 		return
 	}
 	defer pr.commits.Since(time.Now())
+	pr.beginCommit()
 	future := pr.raft.Apply(entry, 0)
 	err = future.Error()
+	pr.endCommit()
 	var outcome fsm.Outcome
 	if err == nil {
 		switch r := future.Response().(type) {

@@ -320,7 +320,7 @@
 // deadline is start + duration + 1 ms. The extra millisecond keeps anything from ending early, since
 // timestamps are rounded down. A deadline beyond the largest Millis never comes.
 //
-// Now misses outages, and the idle time before each election. From format 6 on, the table notes a gap
+// Now misses outages, stalled commits, and the idle time before each election. From format 6 on, the table notes a gap
 // when the Unix time of an entry has run ahead of Now ([Clock]). Gaps count for ages and for priorities,
 // and never for deadlines. An age includes only the latest 256 gaps.
 //

@@ -179,7 +179,7 @@ func (l *Watch) dieEarly(key pidprobe.Process) { time.AfterFunc(200*time.Millise
 		Name: "wall-clock", About: "hold limits use the wall clock",
 		Check: "no hold is lost",
 		Patches: []Patch{
-			{"cluster/proposer.go", "return pr.base + fsm.Millis(time.Since(pr.from)/time.Millisecond)", "return pr.base + fsm.Millis(time.Now().Round(0).Sub(pr.from.Round(0))/time.Millisecond)"},
+			{"cluster/termclock.go", "at.Sub(c.from)", "at.Round(0).Sub(c.from.Round(0))"},
 		},
 		// The fault shows if the leader's clock is set forward while a lock is held. When the
 		// clock is set back again, the table's time stands still, because it never goes back. No
