@@ -60,6 +60,7 @@ type fateJob struct {
 	ticket         string       // for its guests
 	grant          client.Grant // zero while it waits
 	granted        bool         // the table has granted its request
+	skipped        bool         // the table has skipped it; judgeRefusal checks the reason when the job hears of that
 	began          time.Time    // zero until its work starts
 	ended          bool         // its work is over
 	finished       bool         // its command has done all its work

@@ -123,6 +123,7 @@ func (f *fates) judgeEvent(e fsm.Event) (losers []*holdFate) {
 	if h == nil {
 		if p := f.processOf(e.Process); p != nil {
 			f.note(e.Locks[0], "  table: %s %v, %v", p.job, e.Kind, e.Cause)
+			p.job.skipped = e.Cause == fsm.CauseSkipped
 		}
 		return nil
 	}
@@ -234,7 +235,7 @@ func (j *fateJob) isDoneBy(r *fateJob) bool {
 // mustWaitFor has the rule of first come, first served, for requests of a whole lock.
 func (j *fateJob) mustWaitFor(r *fateJob) bool {
 	whole := func(j *fateJob) bool { return j.parent == nil && j.request.Slots == 0 && !j.request.Shared }
-	inQueue := r.waits() && !r.granted && !r.task.stoodAside && !r.host.drained && !r.moved && r.undisturbed()
+	inQueue := r.waits() && !r.granted && !r.skipped && !r.task.stoodAside && !r.host.drained && !r.moved && r.undisturbed()
 	if r.task.lackedTasks { // it has its place again when all such jobs have had time to return
 		othersWereGone := !j.hasRival(func(o *fateJob) bool { return !o.task.lackedTasks && !o.endedBefore(r.task.lastLack) })
 		inQueue = inQueue && j.task.lackedTasks && j.host == r.host && othersWereGone && j.request.WaitLimit == 0
