@@ -41,6 +41,7 @@ const (
 	quickSeeds    = 18
 	thoroughSeeds = 80
 	mostSeeds     = 240 // make sim goes on while it has missed a goal
+	focusedSeeds  = 6   // see tryOutlastedNotices
 )
 
 // TestSimulatedFates runs fixed seeds, unless the variables LOCKERD_SIM_* say otherwise: see docs/develop/testing.md.
@@ -83,6 +84,9 @@ func TestSimulatedFates(t *testing.T) {
 	default:
 		count = quickSeeds
 	}
+	if mustReachAll {
+		s.tryOutlastedNotices(t)
+	}
 	began := time.Now()
 	for i := range max(count, 1) {
 		seed := max(first, 1) + i
@@ -92,7 +96,7 @@ func TestSimulatedFates(t *testing.T) {
 			return
 		}
 	}
-	if mustReachAll && s.seeds == mostSeeds {
+	if mustReachAll && s.seeds == focusedSeeds+mostSeeds {
 		t.Errorf("no seed has reached %q; give the generator an option or a fault that leads there", s.missed())
 	}
 }
@@ -164,6 +168,16 @@ func (s *fateSearch) try(t *testing.T, plan fatePlan) {
 		})
 	}
 	t.Errorf("LOCKERD_SIM_SEED=%d: %s: %s\n%s\nLOCKERD_SIM_STORY='\n%v'", plan.seed, failure.verdict, failure.text, failure.events, plan)
+}
+
+// tryOutlastedNotices draws jobs whose flush may outlast their notice. Few plans without a focus have one.
+func (s *fateSearch) tryOutlastedNotices(t *testing.T) {
+	const words = "files writes hang-filer break"
+	focus, err := parseFocus(words)
+	must(t, err)
+	for seed := range uint64(focusedSeeds) {
+		t.Run(fmt.Sprintf("focus=%s,seed=%d", words, seed+1), func(t *testing.T) { s.try(t, drawPlan(seed+1, focus)) })
+	}
 }
 
 // holderSteps reads the names from the source, so that a new step is a goal at once.
