@@ -164,13 +164,7 @@ func TestOnlyContainersThatTheJobStartsAndAttachesToAreEnded(t *testing.T) {
 	b.states.Store("foreign", "running")
 	b.job("containers/foreign", "start", "attach")
 	b.job("containers/detached", "start")
-	b.job("containers/redeployed", "attach", "start")
-	b.await("0", func() any { // the relay counts an answer just after it has passed it on
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		return b.relay.work["/containers/redeployed"].starts
-	})
-	b.job("containers/redeployed", "kill", "start")
+	b.job("containers/redeployed", "attach", "start", "kill", "start")
 	b.job("containers/run", "attach", "start")
 	b.job("containers/later", "start", "wait", "kill?signal=QUIT")
 	b.await("[container later container run]", b.work)
