@@ -250,24 +250,32 @@ func (q *request) send(engine io.Writer) error {
 	return err
 }
 
-// passAnswer copies the engine's answer to the client, and calls answered after its head. It reports
-// whether the connection stays open.
+// passAnswer copies the engine's answer to the client. It calls answered before the client gets the head,
+// because the client's next request may come at once, on another connection. It reports whether this
+// connection stays open.
 func (q *request) passAnswer(engine io.Reader, answered func()) (open bool) {
 	defer answered()
-	in := bufio.NewReader(io.TeeReader(engine, heedless{q.job}))
-	for {
-		answer, err := http.ReadResponse(in, q.Request)
-		if err == nil && isInterim(answer.StatusCode) {
-			continue
-		}
-		answered()
-		if err != nil || q.isTunnel() {
-			_, _ = io.Copy(q.job, engine)
-			return false
-		}
-		_, err = io.Copy(io.Discard, answer.Body)
-		return err == nil && !answer.Close && !q.Close
+	if q.ProtoMajor > 1 { // the answer to the preface of HTTP/2 has no head
+		_, _ = io.Copy(q.job, engine)
+		return false
 	}
+	var unsent bytes.Buffer
+	out := &heedless{&unsent}
+	in := bufio.NewReader(io.TeeReader(engine, out))
+	answer, err := http.ReadResponse(in, q.Request)
+	for err == nil && isInterim(answer.StatusCode) {
+		_, _ = q.job.Write(unsent.Next(unsent.Len() - in.Buffered())) // the rest is of the next head
+		answer, err = http.ReadResponse(in, q.Request)
+	}
+	answered()
+	out.Writer = q.job
+	_, _ = unsent.WriteTo(out)
+	if err != nil || q.isTunnel() {
+		_, _ = io.Copy(q.job, engine)
+		return false
+	}
+	_, err = io.Copy(io.Discard, answer.Body)
+	return err == nil && !answer.Close && !q.Close
 }
 
 func isInterim(status int) bool {

@@ -11,8 +11,10 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
+	"testing/iotest"
 	"time"
 
 	"github.com/lockerd/lockerd/cmd/internal/docker"
@@ -104,6 +106,53 @@ func TestAClientGetsTheSameBytesAsFromTheEngine(t *testing.T) {
 			t.Errorf("%s:\n got %.300q\nwant %.300q", name, got, want)
 		}
 	}
+}
+
+// Otherwise a container that the job stops and starts again at once would keep the role of its first run.
+func TestTheRelayKnowsOfAnAnswerBeforeTheClientDoes(t *testing.T) {
+	const start, started, invited = "POST /containers/a/start HTTP/1.1||", "HTTP/1.1 204 No Content||", "HTTP/1.1 100 Continue||"
+	lines := strings.NewReplacer("|", "\r\n").Replace
+	for name, c := range map[string]struct{ request, before, after string }{
+		"a start":          {start, "", started},
+		"an invited start": {start, invited + invited, started},
+		"a refused start":  {start, "", "HTTP/1.1 409 Conflict|Content-Length: 2||no"},
+		"a broken answer":  {start, "", "HTTP/1.1 2"},
+		"an exec":          {"POST /exec/a/start HTTP/1.1||", "", "HTTP/1.1 101 UPGRADED||output"},
+		"frames of HTTP/2": {"PRI * HTTP/2.0||", "\x00\x00\x00\x04\x00\x00\x00\x00\x00", ""},
+	} {
+		answer, want := lines(c.before+c.after), lines(c.before+"(answered)"+c.after)
+		for _, engine := range []io.Reader{strings.NewReader(answer), iotest.OneByteReader(strings.NewReader(answer))} {
+			got := passMarked(t, lines(c.request), engine, "(answered)")
+			if got != want {
+				t.Errorf("%s: got %q, want %q", name, got, want)
+			}
+		}
+	}
+}
+
+// passMarked returns what a client gets of an answer, with a mark at the moment when the relay counts it.
+func passMarked(t *testing.T, head string, engine io.Reader, mark string) string {
+	q, err := http.ReadRequest(bufio.NewReader(strings.NewReader(head)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	fds, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ours, theirs := os.NewFile(uintptr(fds[0]), "relay"), os.NewFile(uintptr(fds[1]), "client")
+	defer ours.Close()
+	defer theirs.Close()
+	c, err := net.FileConn(ours)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	job := &jobConn{UnixConn: c.(*net.UnixConn)}
+	(&request{Request: q, job: job}).passAnswer(engine, sync.OnceFunc(func() { io.WriteString(job, mark) }))
+	job.CloseWrite()
+	got, _ := io.ReadAll(theirs)
+	return string(got)
 }
 
 func TestNoStartPassesUnseenBehindARefusedAttach(t *testing.T) {
