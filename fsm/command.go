@@ -1,7 +1,7 @@
 package fsm
 
 // Millis is the cluster's replicated time in milliseconds. The leader writes it into every log
-// entry. It is not the wall clock. It never decreases, and it stops during elections.
+// entry. It is not the wall clock. It never decreases, and it stops during elections and stalled commits.
 type Millis uint64
 
 // Fence is a fencing token: unique in the cluster, strictly increasing over
