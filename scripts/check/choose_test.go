@@ -160,3 +160,15 @@ func TestPlanSaysWhatItCannotCheck(t *testing.T) {
 		}
 	}
 }
+
+// The programs inherit the environment of their tests, and lockerd warns of a setting that it does not know.
+func TestNoStepSetsAVariableOfTheProduct(t *testing.T) {
+	p := makePlan(choose(smallTree(t), []change{{path: "table/table.go"}}), "", hasAll)
+	for _, s := range slices.Concat(p.first, p.then, p.beside) {
+		for _, entry := range s.env {
+			if strings.Contains(entry, "LOCKER") {
+				t.Errorf("the step %q sets %s", s.title, entry)
+			}
+		}
+	}
+}

@@ -98,7 +98,7 @@ func goTest(title string, flags ...string) step {
 	// Tests often wait, so one more runs at a time than there are processors.
 	n := strconv.Itoa(runtime.GOMAXPROCS(0) + 1)
 	args := []string{"go", "test", "-json", "-vet=off", "-count=1", "-timeout=60m", "-p=" + n, "-parallel=" + n}
-	return step{title: title, env: []string{"LOCKERD_TEST_SAMPLE=1"}, args: append(args, flags...), isQuick: slices.Contains(flags, "-short")}
+	return step{title: title, env: []string{"TESTENV_SAMPLE=1"}, args: append(args, flags...), isQuick: slices.Contains(flags, "-short")}
 }
 
 func (p *planner) addTests() {

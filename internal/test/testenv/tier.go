@@ -20,8 +20,8 @@ func Slow(t testing.TB) {
 
 // Thorough reports whether a random test or a search runs all its rounds, as in make sim. The quick
 // tier has no time for that, and the race detector makes a round several times slower. make check
-// sets LOCKERD_TEST_SAMPLE, to run the slow tests with few rounds.
-func Thorough() bool { return !testing.Short() && !Race && os.Getenv("LOCKERD_TEST_SAMPLE") == "" }
+// sets TESTENV_SAMPLE, to run the slow tests with few rounds.
+func Thorough() bool { return !testing.Short() && !Race && os.Getenv("TESTENV_SAMPLE") == "" }
 
 // Sequential skips a test under the race detector. It is for long computations that share no memory between
 // goroutines. The test must be in the quick tier or in make sim, or .ci/run fails.
