@@ -5,6 +5,7 @@ import (
 	"maps"
 	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -70,20 +71,24 @@ var bans = []ban{
 		"any package may ask for the version",
 	},
 	{
-		"./internal/rules/...", "./... -./internal/rules/... net os/exec golang.org/x/sys/...",
+		"./internal/rules/...", "./... -./internal/rules/... -./internal/product net os/exec golang.org/x/sys/...",
 		"the lock table and every client share these rules, so they depend on no host and no network",
 	},
 	{
-		"./internal/host/...", "./... -./internal/host/... -./internal/rules/...",
+		"./internal/host/...", "./... -./internal/host/... -./internal/rules/... -./internal/product",
 		"these packages ask the kernel, and know nothing about a cluster",
 	},
 	{
-		"./internal/conn/...", "./... -./internal/conn/... -./internal/host/... -./internal/rules/... -./transport",
+		"./internal/conn/...", "./... -./internal/conn/... -./internal/host/... -./internal/rules/... -./internal/product -./transport",
 		"both ends of a connection use these packages, and pass their settings in",
 	},
 	{
-		"./internal/settings/...", "./... -./internal/settings/... -./internal/conn/... -./internal/host/... -./internal/rules/... -./transport -./cluster/api",
+		"./internal/settings/...", "./... -./internal/settings/... -./internal/conn/... -./internal/host/... -./internal/rules/... -./internal/product -./transport -./cluster/api",
 		"every program reads the same settings, and explains a hold in the same words",
+	},
+	{
+		"./internal/holding/...", "./internal/test/...",
+		"lockersh runs these packages, and needs no helper of the tests",
 	},
 	{
 		"./internal/...", server + " ./freezer ./freezer/checkpoint ./job",
@@ -132,8 +137,31 @@ func TestEachFolderOfInternalIsInTheDesign(t *testing.T) {
 	}
 }
 
+func TestBansFollowTheOrderOfFoldersInTheDesign(t *testing.T) {
+	_, tree, _ := strings.Cut(readText(t, "DESIGN.md"), "\ninternal/")
+	folders := regexp.MustCompile(`─ (\w+)/`).FindAllStringSubmatch(tree, -1)
+	if len(folders) < 2 {
+		t.Fatal("DESIGN.md has no tree of internal")
+	}
+	for i, importer := range folders {
+		for j, imported := range folders {
+			from, to := "./internal/"+importer[1], "./internal/"+imported[1]
+			isBanned := slices.ContainsFunc(bans, func(b ban) bool { return b.from.match(from) && b.to.match(to) })
+			isAbove := j < i
+			if i != j && isBanned != isAbove {
+				t.Errorf("an import of %s by %s is banned: %v; DESIGN.md says the opposite", to, from, isBanned)
+			}
+		}
+	}
+}
+
 func TestNoPackageLinksWhatIsBanned(t *testing.T) {
-	graph := importsOfModule(t)
+	graph := importsOfModule(t, "linux")
+	for _, system := range []string{"darwin", "freebsd"} {
+		for pkg, imports := range importsOfModule(t, system) {
+			graph[pkg] = append(graph[pkg], imports...)
+		}
+	}
 	all := slices.Sorted(maps.Keys(graph))
 	for _, b := range bans {
 		// A ban must not lose its effect when a package moves.
@@ -181,10 +209,11 @@ func (p patterns) match(pkg string) (matched bool) {
 // importGraph maps each package to its direct imports.
 type importGraph map[string][]string
 
-// importsOfModule returns the graph of this module and all its dependencies.
-func importsOfModule(t *testing.T) importGraph {
+// importsOfModule returns the graph of this module and all its dependencies on one operating system.
+func importsOfModule(t *testing.T, system string) importGraph {
 	t.Helper()
 	list := exec.Command("go", "list", "-deps", "-f", `{{.ImportPath}} {{join .Imports " "}}`, "./...")
+	list.Env = append(list.Environ(), "GOOS="+system)
 	list.Stderr = os.Stderr
 	out, err := list.Output()
 	if err != nil {
