@@ -15,8 +15,8 @@ import (
 func TestMessagesAdviseToBreakOnlyOneHold(t *testing.T) {
 	testenv.Sequential(t)
 	advice := regexp.MustCompile(`(?m)^[^/\n]*"[^"\n]*lockctl break[^"\n]*".*`)
-	err := filepath.WalkDir(".", func(path string, _ fs.DirEntry, err error) error {
-		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
+	err := filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
+		if err != nil || isHidden(d) || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 			return err
 		}
 		source, err := os.ReadFile(path)

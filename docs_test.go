@@ -33,7 +33,7 @@ func TestLinksInDocsAreValid(t *testing.T) {
 	testenv.Sequential(t)
 	pages := 0
 	err := filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
-		if err != nil || filepath.Ext(path) != ".md" {
+		if err != nil || isHidden(d) || filepath.Ext(path) != ".md" {
 			return err
 		}
 		pages++
@@ -124,7 +124,7 @@ func TestCausesOfALossAreDocumented(t *testing.T) {
 // A reader must find every page for users from the manual's first page.
 func TestManualListsItsPages(t *testing.T) {
 	index := readText(t, "docs/README.md")
-	for _, pattern := range []string{"docs/guides/*.md", "docs/reference/*.md"} {
+	for _, pattern := range []string{"docs/guides/[^.]*.md", "docs/reference/[^.]*.md"} {
 		pages, err := filepath.Glob(pattern)
 		if err != nil || len(pages) == 0 {
 			t.Fatalf("found no %s: %v", pattern, err)
@@ -151,7 +151,7 @@ func TestTestsNamedInDocsExist(t *testing.T) {
 			}
 		}
 	}
-	pages, err := filepath.Glob("docs/*/*.md")
+	pages, err := filepath.Glob("docs/*/[^.]*.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -83,7 +83,7 @@ func shippedPods(t *testing.T) map[string]podSpec {
 			return err
 		}
 		listed := readObjects(t, filepath.Join(dir, "kustomization.yaml"))[0].Resources
-		files, err := filepath.Glob(filepath.Join(dir, "*.yaml"))
+		files, err := filepath.Glob(filepath.Join(dir, "[^.]*.yaml"))
 		if len(files) != len(listed)+1 {
 			t.Errorf("%s has the files %q, but its kustomization lists %q", dir, files, listed)
 		}

@@ -151,9 +151,9 @@ func packages(t *testing.T) map[string][]string {
 		switch {
 		case err != nil:
 			return err
-		case d.IsDir() && (d.Name() == "testdata" || path != "." && strings.HasPrefix(d.Name(), ".")):
+		case d.IsDir() && (d.Name() == "testdata" || path != "." && isHidden(d)):
 			return fs.SkipDir
-		case !d.IsDir() && strings.HasSuffix(path, ".go") && filepath.Dir(path) != ".":
+		case !d.IsDir() && !isHidden(d) && strings.HasSuffix(path, ".go") && filepath.Dir(path) != ".":
 			dir := filepath.ToSlash(filepath.Dir(path))
 			all[dir] = append(all[dir], path)
 		}
@@ -167,3 +167,6 @@ func packages(t *testing.T) map[string][]string {
 	}
 	return all
 }
+
+// isHidden reports whether the name begins with a dot. Emacs marks an edited file with a dangling link of such a name.
+func isHidden(d fs.DirEntry) bool { return strings.HasPrefix(d.Name(), ".") }

@@ -15,7 +15,7 @@ func TestPageOfExitStatusesIsComplete(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	files, err := filepath.Glob("cmd/*/*.go")
+	files, err := filepath.Glob("cmd/*/[^.]*.go")
 	if err != nil {
 		t.Fatal(err)
 	}

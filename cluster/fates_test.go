@@ -183,7 +183,7 @@ func (s *fateSearch) tryOutlastedNotices(t *testing.T) {
 // holderSteps reads the names from the source, so that a new step is a goal at once.
 func holderSteps(t *testing.T) (names []string) {
 	method := regexp.MustCompile(`(?m)^func \((?:\w+ )?(\w+)\) (?:apply|action)\(`)
-	files, _ := filepath.Glob("../internal/holding/holder/*.go")
+	files, _ := filepath.Glob("../internal/holding/holder/[^.]*.go")
 	for _, file := range files {
 		text, err := os.ReadFile(file)
 		if err != nil {

@@ -52,7 +52,7 @@ func parse[T any](text []byte) (v T) {
 }
 
 func sources(dir string) (texts []string) {
-	for _, path := range must(filepath.Glob(dir + "/*.go")) {
+	for _, path := range must(filepath.Glob(dir + "/[^.]*.go")) {
 		if !strings.HasSuffix(path, "_test.go") {
 			texts = append(texts, string(must(os.ReadFile(path))))
 		}

@@ -13,7 +13,7 @@ func Source(t testing.TB, pkg string) string {
 	t.Helper()
 	dir, err := exec.CommandContext(t.Context(), "go", "list", "-find", "-f", "{{.Dir}}", pkg).Output()
 	Must(t, err)
-	files, err := filepath.Glob(filepath.Join(strings.TrimSpace(string(dir)), "*.go"))
+	files, err := filepath.Glob(filepath.Join(strings.TrimSpace(string(dir)), "[^.]*.go"))
 	Must(t, err)
 	var all strings.Builder
 	for _, f := range files {

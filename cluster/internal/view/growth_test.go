@@ -177,7 +177,7 @@ func TestEveryCommandIsMeasured(t *testing.T) {
 	for _, w := range works {
 		names += w.name + " "
 	}
-	files, _ := filepath.Glob("../../../fsm/*.go")
+	files, _ := filepath.Glob("../../../fsm/[^.]*.go")
 	if len(files) == 0 {
 		t.Fatal("found no source of the lock table")
 	}
