@@ -61,7 +61,7 @@ try: programs
 
 check:
 	@bash -c '. .ci/env && go build -o bin/tools/ ./scripts/check'
-	@bin/tools/check -base '$(BASE)' $(if $(DRY),-n)
+	@bin/tools/check -base '$(BASE)' $(if $(filter-out 0,$(DRY)),-n)
 
 # Most tests wait more than they compute, so more packages run at a time than a small machine has
 # processors. The longest begin first.

@@ -55,7 +55,7 @@ func TestPythonLibrary(t *testing.T) {
 			d := pythonDesk(t, "unittest")
 			if c.variable != "" {
 				if os.Getenv(c.variable) == "" {
-					t.Skip(c.variable, " is not set")
+					t.Skip(c.variable, "is not set")
 				}
 				d.env = append(d.env, "PYTHON="+os.Getenv(c.variable))
 			}

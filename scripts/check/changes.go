@@ -17,15 +17,17 @@ type change struct {
 	onlyComments bool // it is a Go file, and compiles to the same program
 }
 
-func defaultBase() string {
+// defaultBase returns the commit at which the branch has left the main line, and the name of that line.
+func defaultBase() (base, mainLine string) {
 	// A branch that has been pushed is often its own upstream, so the main line comes first.
 	for _, line := range []string{"origin/HEAD", "@{upstream}", "main"} {
 		commit, err := output("git", "merge-base", "HEAD", line)
 		if err == nil {
-			return commit[:12]
+			name, _ := output("git", "rev-parse", "--abbrev-ref", line) // git has just found it
+			return commit[:12], strings.TrimSpace(name)
 		}
 	}
-	return "HEAD"
+	return "HEAD", "HEAD"
 }
 
 // changesSince compares the working tree, with its untracked files, with a commit.

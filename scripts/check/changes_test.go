@@ -11,7 +11,10 @@ import (
 
 func TestEveryKindOfChangeIsSeen(t *testing.T) {
 	testenv.NeedProgram(t, "git")
+	ignored, err := os.ReadFile("../../.gitignore")
+	must(t, err)
 	t.Chdir(t.TempDir())
+	must(t, os.WriteFile(".gitignore", ignored, 0o600))
 	// In a hook, these variables would lead git to the real repository.
 	for _, entry := range os.Environ() {
 		if name, _, _ := strings.Cut(entry, "="); strings.HasPrefix(name, "GIT_") {
@@ -20,20 +23,25 @@ func TestEveryKindOfChangeIsSeen(t *testing.T) {
 		}
 	}
 	t.Setenv("GIT_CONFIG_GLOBAL", os.DevNull)
-	_, err := output("sh", "-ec", `
+	_, err = output("sh", "-ec", `
 		commit() { git add -A; git -c user.name=test -c user.email=test@localhost commit -qm test; }
 		git init -qb main
 		for name in code.go comment.go directive.go deleted old same; do echo 'package p' >$name; done
-		echo ignored >.gitignore
+		echo ignored >>.gitignore
 		commit
 		git checkout -qb work
 		git mv old new
 		commit
 		echo 'var v int' >>code.go; echo '// Words.' >>comment.go; echo '//go:debug x=1' >>directive.go
 		rm deleted
+		touch .code.go.swp code.go~ '#code.go#' code.go.orig check.log; ln -s nowhere '.#code.go'
 		touch ignored 'un tracked'`)
 	must(t, err)
-	got, err := changesSince(defaultBase())
+	base, mainLine := defaultBase()
+	if mainLine != "main" {
+		t.Errorf("the main line is %q", mainLine)
+	}
+	got, err := changesSince(base)
 	must(t, err)
 	want := []change{
 		{path: "code.go"},

@@ -90,7 +90,7 @@ func TestUnclearTestIsAlwaysChosen(t *testing.T) {
 }
 
 func TestPlanHasTheStepsForAFile(t *testing.T) {
-	small := smallTree(t)
+	small := smallTree(t, txtar.File{Name: "gen/gen.go", Data: []byte("//go:build ignore\n\npackage main")})
 	for _, c := range []struct {
 		file, step string
 		want       bool
@@ -114,6 +114,7 @@ func TestPlanHasTheStepsForAFile(t *testing.T) {
 		{"internal/node/node.go", "make ports", true},
 		{"internal/gone/gone.go", "compile: cmd/stale", true},
 		{"internal/gone/gone.go", "vet: internal/gone", false},
+		{"gen/gen.go", "vet: gen", false},
 		{"client/python/test.py", "make ruff, for client/python/test.py", true},
 		{"jepsen/README.md", "make jepsen, for jepsen/README.md", false},
 	} {

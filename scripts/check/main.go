@@ -53,14 +53,16 @@ func check(base string, dry bool) error {
 		if err != nil {
 			return err
 		}
-		printList("Skipped tests", r.skippedByReason())
+		printList(fmt.Sprintf("Skipped tests (%d)", r.countSkipped()), r.skippedByReason())
 	}
 	printList("Left out", p.leftOut)
+	if dry {
+		fmt.Println("\nThis is only the plan. No check has run.")
+	} else {
+		fmt.Printf("\nThe chosen checks have passed in %v.\n", time.Since(start).Round(time.Second))
+	}
 	if len(p.unknown) > 0 {
 		return fmt.Errorf("no check knows %s: add a rule to scripts/check/tables.go, or let git ignore it", some(p.unknown))
-	}
-	if !dry {
-		fmt.Printf("\nThe chosen checks have passed in %v.\n", time.Since(start).Round(time.Second))
 	}
 	return nil
 }
@@ -72,7 +74,9 @@ func prepare(base string) (plan, error) {
 		return plan{}, errors.New("there is no Makefile here: run make check in the top folder")
 	}
 	if base == "" {
-		base = defaultBase()
+		var mainLine string
+		base, mainLine = defaultBase()
+		fmt.Printf("The commits of %s count as checked. BASE chooses another base.\n", mainLine)
 	}
 	changes, err := changesSince(base)
 	if err != nil {

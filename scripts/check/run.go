@@ -90,7 +90,8 @@ type event struct {
 var (
 	// skipNotice matches the line by which a script says that it has left something out.
 	skipNotice = regexp.MustCompile(`(?im)^.*\b(skipped|nothing was checked)\b.*$`)
-	logLine    = regexp.MustCompile(`(?m)^\s*\w+\.go:\d+: (.*)`)
+	// logLine matches a message of a test, or a command in the log of a .txtar script.
+	logLine = regexp.MustCompile(`(?m)^\s*(?:\w+\.go:\d+:|>) (.*)`)
 )
 
 // slowSeconds is the time from which the tests of a package get a line of their own.
@@ -151,6 +152,13 @@ func (r *runner) noteSkip(reason, test string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.skipped[reason] = append(r.skipped[reason], test)
+}
+
+func (r *runner) countSkipped() (n int) {
+	for _, tests := range r.skipped {
+		n += len(tests)
+	}
+	return n
 }
 
 func (r *runner) skippedByReason() (lines []string) {

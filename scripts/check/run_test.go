@@ -28,7 +28,14 @@ func TestSkippedTestsAreReported(t *testing.T) {
 	quick.isQuick = true
 	r := newRunner(t.Output())
 	must(t, r.run(t.Context(), plan{first: []step{quick, full}}))
-	if got := r.skippedByReason(); !slices.Equal(got, []string{"it needs root: p TestA"}) {
+	if got := r.skippedByReason(); !slices.Equal(got, []string{"it needs root: p TestA"}) || r.countSkipped() != 1 {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestSkippedScriptGivesItsConditionAsTheReason(t *testing.T) {
+	got := lastMessage("    testscript.go:584: WORK=$WORK\n        > [short] skip\n        > [!root] skip\n\n--- SKIP: TestScripts/a (0.00s)\n")
+	if got != "[!root] skip" {
 		t.Errorf("got %q", got)
 	}
 }

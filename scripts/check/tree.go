@@ -93,17 +93,22 @@ func (t *tree) addGoFile(file string, text []byte) error {
 	if err != nil {
 		return err
 	}
+	isPlain, isForFaults := buildsOn("linux", file, text), buildsOn("linux", file, text, faultTag)
+	isPorted := buildsOn("darwin", file, text) || buildsOn("freebsd", file, text)
+	if !isPlain && !isForFaults && !isPorted {
+		return nil // a generator with the tag "ignore" makes no package
+	}
 	dir := path.Dir(file)
 	if t.packages[dir] == nil {
 		t.packages[dir] = &pkg{dir: dir}
 	}
 	p := t.packages[dir]
 	imports := ourImports(syntax)
-	if !isTest(file) && (buildsOn("darwin", file, text) || buildsOn("freebsd", file, text)) {
+	if !isTest(file) && isPorted {
 		p.portImports = append(p.portImports, imports...)
 	}
-	if !buildsOn("linux", file, text) {
-		if buildsOn("linux", file, text, faultTag) {
+	if !isPlain {
+		if isForFaults {
 			p.hasTagged, p.taggedImports = true, append(p.taggedImports, imports...)
 		}
 		return nil

@@ -23,5 +23,5 @@ func Missing(t testing.TB, name string) {
 	if os.Getenv("LOCKERD_REQUIRE_PROGRAMS") != "" {
 		t.Fatalf("%s is not installed", name)
 	}
-	t.Skipf("%s is not installed", name)
+	t.Skipf("%s is not installed, or not in PATH", name)
 }

@@ -38,7 +38,7 @@ func NeedRoot(t testing.TB, why string) {
 	t.Helper()
 	Slow(t)
 	if os.Geteuid() != 0 {
-		t.Skip(why)
+		t.Skip("not run as root:", why)
 	}
 }
 
