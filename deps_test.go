@@ -212,8 +212,9 @@ type importGraph map[string][]string
 // importsOfModule returns the graph of this module and all its dependencies on one operating system.
 func importsOfModule(t *testing.T, system string) importGraph {
 	t.Helper()
-	list := exec.Command("go", "list", "-deps", "-f", `{{.ImportPath}} {{join .Imports " "}}`, "./...")
-	list.Env = append(list.Environ(), "GOOS="+system)
+	// A packager's processor, or flags for the linker, may not exist on that system.
+	list := exec.Command("go", "list", "-buildmode=default", "-ldflags=", "-deps", "-f", `{{.ImportPath}} {{join .Imports " "}}`, "./...")
+	list.Env = append(list.Environ(), "GOOS="+system, "GOARCH=amd64")
 	list.Stderr = os.Stderr
 	out, err := list.Output()
 	if err != nil {
