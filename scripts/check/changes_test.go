@@ -11,10 +11,7 @@ import (
 
 func TestEveryKindOfChangeIsSeen(t *testing.T) {
 	testenv.NeedProgram(t, "git")
-	ignored, err := os.ReadFile("../../.gitignore")
-	must(t, err)
 	t.Chdir(t.TempDir())
-	must(t, os.WriteFile(".gitignore", ignored, 0o600))
 	// In a hook, these variables would lead git to the real repository.
 	for _, entry := range os.Environ() {
 		if name, _, _ := strings.Cut(entry, "="); strings.HasPrefix(name, "GIT_") {
@@ -23,18 +20,17 @@ func TestEveryKindOfChangeIsSeen(t *testing.T) {
 		}
 	}
 	t.Setenv("GIT_CONFIG_GLOBAL", os.DevNull)
-	_, err = output("sh", "-ec", `
+	_, err := output("sh", "-ec", `
 		commit() { git add -A; git -c user.name=test -c user.email=test@localhost commit -qm test; }
 		git init -qb main
 		for name in code.go comment.go directive.go deleted old same; do echo 'package p' >$name; done
-		echo ignored >>.gitignore
+		echo ignored >.gitignore
 		commit
 		git checkout -qb work
 		git mv old new
 		commit
 		echo 'var v int' >>code.go; echo '// Words.' >>comment.go; echo '//go:debug x=1' >>directive.go
 		rm deleted
-		touch .code.go.swp code.go~ '#code.go#' code.go.orig check.log; ln -s nowhere '.#code.go'
 		touch ignored 'un tracked'`)
 	must(t, err)
 	base, mainLine := defaultBase()
@@ -58,5 +54,19 @@ func TestEveryKindOfChangeIsSeen(t *testing.T) {
 	_, err = changesSince("same")
 	if err == nil {
 		t.Error("a file was accepted as the base")
+	}
+}
+
+func TestFilesOfEditorsAreNoChanges(t *testing.T) {
+	t.Chdir("../..")
+	tracked, _ := gitPaths("ls-files", "-z", ".gitignore")
+	if len(tracked) == 0 {
+		t.Skip("this is not a checkout of git")
+	}
+	for _, file := range []string{"fsm/.a.go.swp", "fsm/a.go~", "fsm/#a.go#", "fsm/.#a.go", "fsm/a.go.orig", "check.log"} {
+		_, err := output("git", "check-ignore", file)
+		if err != nil {
+			t.Errorf("git does not ignore %s: %v", file, err)
+		}
 	}
 }

@@ -56,13 +56,13 @@ func check(base string, dry bool) error {
 		printList(fmt.Sprintf("Skipped tests (%d)", r.countSkipped()), r.skippedByReason())
 	}
 	printList("Left out", p.leftOut)
+	if len(p.unknown) > 0 {
+		return fmt.Errorf("no step has failed, but no check knows %s: add a rule to scripts/check/tables.go, or let git ignore it", some(p.unknown))
+	}
 	if dry {
 		fmt.Println("\nThis is only the plan. No check has run.")
 	} else {
 		fmt.Printf("\nThe chosen checks have passed in %v.\n", time.Since(start).Round(time.Second))
-	}
-	if len(p.unknown) > 0 {
-		return fmt.Errorf("no check knows %s: add a rule to scripts/check/tables.go, or let git ignore it", some(p.unknown))
 	}
 	return nil
 }

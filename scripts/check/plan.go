@@ -82,7 +82,7 @@ func (p *planner) addCheapLinters() {
 		}
 	}
 	if len(files) > 0 {
-		const failAtDiff = `diff=$(go run "$0" -d "$@") && [ -z "$diff" ] || { printf '%s\n' "$diff" "not formatted; run: go run $0 -w ."; exit 1; }`
+		const failAtDiff = `diff=$(go run "$0" -d "$@") && [ -z "$diff" ] || { printf '%s\n' "$diff" "${diff:+not formatted; run: go run $0 -w .}"; exit 1; }`
 		p.first = append(p.first, step{title: "gofumpt", args: append([]string{"sh", "-c", failAtDiff, p.variable("GOFUMPT")}, files...)})
 	}
 	p.first = append(p.first, p.inModules(step{title: "vet", args: []string{"go", "vet", "-tags", faultTag}}, p.vetted())...)

@@ -27,7 +27,7 @@ type decl struct {
 var (
 	testName     = regexp.MustCompile(`^(Test|Fuzz|Example)($|[^a-z])`)
 	testInText   = regexp.MustCompile(`\bTest[A-Z]\w*`)
-	pathInText   = regexp.MustCompile(`(?:^|[\s="'<])((?:\./)?\.\.(?:/[\w.*-]*)*)`)
+	pathInText   = regexp.MustCompile(`(?:^|[\s="'<])((?:\./)?\.\.(?:/(?:[\w.*-]|\[\^\.\])*)*)`)
 	buildInText  = regexp.MustCompile(`\bgo (build|run|install) `)
 	buildHelpers = []string{"Build", "BuildWith", "Program", "Programs", "WithPrograms"} // of testenv
 )

@@ -93,10 +93,9 @@ func (t *tree) addGoFile(file string, text []byte) error {
 	if err != nil {
 		return err
 	}
-	isPlain, isForFaults := buildsOn("linux", file, text), buildsOn("linux", file, text, faultTag)
-	isPorted := buildsOn("darwin", file, text) || buildsOn("freebsd", file, text)
-	if !isPlain && !isForFaults && !isPorted {
-		return nil // a generator with the tag "ignore" makes no package
+	isGenerator := !buildsOn("linux", file, text) && buildsOn("linux", file, text, "ignore")
+	if isGenerator {
+		return nil // it belongs to no package
 	}
 	dir := path.Dir(file)
 	if t.packages[dir] == nil {
@@ -104,11 +103,11 @@ func (t *tree) addGoFile(file string, text []byte) error {
 	}
 	p := t.packages[dir]
 	imports := ourImports(syntax)
-	if !isTest(file) && isPorted {
+	if !isTest(file) && (buildsOn("darwin", file, text) || buildsOn("freebsd", file, text)) {
 		p.portImports = append(p.portImports, imports...)
 	}
-	if !isPlain {
-		if isForFaults {
+	if !buildsOn("linux", file, text) {
+		if buildsOn("linux", file, text, faultTag) {
 			p.hasTagged, p.taggedImports = true, append(p.taggedImports, imports...)
 		}
 		return nil

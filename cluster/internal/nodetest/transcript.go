@@ -16,7 +16,7 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-//go:embed testdata/wire/*.txt
+//go:embed testdata/wire/[^.]*.txt
 var transcripts embed.FS
 
 // Transcript returns a file of testdata/wire. The file lists what clients send, and every byte
