@@ -147,6 +147,11 @@ func (l *Locker) Why(ctx context.Context, lock string) (why api.Why, err error) 
 	}
 	q := l.newRequest(transport.VerbWhy)
 	q.Locks = []string{lock}
+	return l.askWhy(ctx, q)
+}
+
+// askWhy sends WHY. Holds that come in lines of their own are added to the result's Holders.
+func (l *Locker) askWhy(ctx context.Context, q transport.Request) (why api.Why, err error) {
 	err = l.tryServers(ctx, l.retries(), dial, func(c *conn) error {
 		defer c.close()
 		if err := c.require(ctx, transport.FeatureWhy); err != nil {
@@ -155,18 +160,36 @@ func (l *Locker) Why(ctx context.Context, lock string) (why api.Why, err error) 
 		if err := c.request(&q); err != nil {
 			return err
 		}
-		for deadline := time.Now().Add(answerTime); ; {
-			switch r, err := c.next(ctx, deadline); {
-			case err != nil:
-				return err
-			case r.Kind == transport.ReplyWhy:
-				return json.Unmarshal([]byte(r.Text), &why)
-			case r.Kind == transport.ReplyStatus && r.Status.Fault != nil:
-				return fromFault(r.Status.Fault)
-			}
-		}
+		why, err = c.readWhy(ctx)
+		return err
 	})
 	return why, err
+}
+
+func (c *conn) readWhy(ctx context.Context) (why api.Why, err error) {
+	var holders []api.Holder
+	for range maxEntries {
+		r, err := c.next(ctx, time.Now().Add(answerTime))
+		switch {
+		case err != nil:
+			return why, err
+		case r.Kind == transport.ReplyStatus && r.Status.Fault != nil:
+			return why, fromFault(r.Status.Fault)
+		case r.Kind == transport.ReplyHold:
+			holders = append(holders, api.Holder{})
+			err = json.Unmarshal([]byte(r.Text), &holders[len(holders)-1])
+		case r.Kind == transport.ReplyWhy:
+			err = json.Unmarshal([]byte(r.Text), &why)
+			if err == nil {
+				why.Holders = append(why.Holders, holders...)
+				return why, nil
+			}
+		}
+		if err != nil {
+			return why, fmt.Errorf("lock server %v: %w: %w", c.at, transport.ErrReply, err)
+		}
+	}
+	return why, fmt.Errorf("lock server %v: %w: more than %d lines", c.at, transport.ErrReply, maxEntries)
 }
 
 // BreakLock ends all holds of the locks, and returns their owners. If the answer is lost,

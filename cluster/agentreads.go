@@ -87,6 +87,11 @@ func (a *agent) why(ctx context.Context, lock, asker string) (api.Why, error) {
 	return decoded[api.Why](a.router.askServer(ctx, peerwire.AskWhy, mustJSON(q)))
 }
 
+func (a *agent) holdersOf(ctx context.Context, lock string) (api.Why, error) {
+	q := peerwire.StatusQuery{Locks: []string{transport.ToUTF8(lock)}, Holders: true}
+	return decoded[api.Why](a.router.askServer(ctx, peerwire.AskWhy, mustJSON(q)))
+}
+
 func (a *agent) locksOn(ctx context.Context, host string) (api.Locks, error) {
 	l, err := decoded[api.Locks](a.router.askServer(ctx, peerwire.AskLocksOn, mustJSON(transport.ToUTF8(host))))
 	if !isUnknownQuestion(err) {

@@ -87,7 +87,11 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 		}),
 		peerwire.AskObstacles: inJSON(srv.obstacles),
 		peerwire.AskWhy: inJSON(func(ctx context.Context, q peerwire.StatusQuery) (api.Why, error) {
-			return n.Why(ctx, transport.FromUTF8(append(q.Locks, "")[0]), transport.FromUTF8(q.Owner))
+			lock := transport.FromUTF8(append(q.Locks, "")[0])
+			if q.Holders {
+				return srv.holdersOf(ctx, lock)
+			}
+			return n.Why(ctx, lock, transport.FromUTF8(q.Owner))
 		}),
 
 		peerwire.AskTransfer: inJSON(func(ctx context.Context, q transferQuery) (adminReply, error) {

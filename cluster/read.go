@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -72,6 +73,22 @@ func (srv *server) locksOn(ctx context.Context, host string) (api.Locks, error) 
 		srv.replica.View(func(m *fsm.Machine) { l = view.OfHost(m, r.now, host) })
 	})
 	return l, err
+}
+
+// Holders describes all holds of one lock. The read is linearizable. Unlike [Node.Why], it asks no
+// holder's host for a command line, so a dead host does not delay it.
+func (n nodeForSessions) Holders(ctx context.Context, lock string) (api.Why, error) {
+	return n.role.holdersOf(ctx, lock)
+}
+
+func (srv *server) holdersOf(ctx context.Context, lock string) (api.Why, error) {
+	r, err := srv.catchUp(ctx)
+	if err != nil {
+		return api.Why{}, err
+	}
+	var l *view.Lock
+	srv.replica.View(func(m *fsm.Machine) { l = view.HoldersOf(m, r.now, lock) })
+	return l.Why(time.Now(), view.NoCommands), nil
 }
 
 func (srv *server) obstacles(ctx context.Context, concerns []view.Concern) ([][]api.Hold, error) {

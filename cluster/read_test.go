@@ -125,6 +125,32 @@ func TestSimulatedAgentListsOneHost(t *testing.T) {
 	}
 }
 
+// Every node lists a grant as soon as it is made. A node that is cut off lists nothing, although it has a table.
+func TestSimulatedHoldersAreLinearizable(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		s := newSim(t, 3)
+		defer s.close()
+		leader := s.leader()
+		s.configure = simAgent
+		s.start("agent")
+		time.Sleep(10 * time.Second) // until the agent has joined
+		for i := range 25 {
+			_, res, err := leader.Acquire(t.Context(), fsm.Acquire{Owner: fmt.Sprint("user", i), Locks: []string{"a\xff"}, Mode: fsm.Shared}, func(fsm.Event) {})
+			must(t, err)
+			for _, n := range s.nodes {
+				got, err := nodeForSessions{n}.Holders(t.Context(), "a\xff")
+				if err != nil || got.Holds != i+1 || len(got.Holders) != i+1 || got.Holders[i].Fence != uint64(res.Fence) {
+					t.Fatalf("%s: got %+v, %v; want %d holds, the last with the fence %d", n.Name(), got, err, i+1, res.Fence)
+				}
+			}
+		}
+		s.net.Isolate(leader.self.addr)
+		if got, err := (nodeForSessions{leader}).Holders(t.Context(), "a\xff"); err == nil {
+			t.Errorf("a leader without a majority has listed %d holds, want an error", got.Holds)
+		}
+	})
+}
+
 // fillTable makes requests of all modes from eight hosts.
 func fillTable(t *testing.T, n *Node) {
 	r := rand.New(rand.NewPCG(1, 1))

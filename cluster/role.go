@@ -53,6 +53,7 @@ type tableReader interface {
 	status(ctx context.Context, owner string, locks []string) (fsm.Result, error)
 	ended(ctx context.Context, f fsm.Fence) (fsm.Cause, error)
 	why(ctx context.Context, lock, asker string) (api.Why, error)
+	holdersOf(ctx context.Context, lock string) (api.Why, error)
 	obstacles(ctx context.Context, concerns []view.Concern) ([][]api.Hold, error)
 	locksOn(ctx context.Context, host string) (api.Locks, error)
 	listOrders(ctx context.Context, all bool) ([]api.OrderInfo, error)

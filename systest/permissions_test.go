@@ -170,6 +170,11 @@ func TestLockRulesKeepTeamsApart(t *testing.T) {
 			t.Errorf("the locks of a host over HTTP: got %+v, want only open", l)
 		}
 		other := must1(client.New(client.Options{Hosts: []string{n.Client()}, KeyFile: d.path("client.key"), User: "bob"}))(t)
+		asker := must1(client.NewClient(client.Config{Hosts: []string{n.Client()}, KeyFile: d.path("client.key")}))(t)
+		defer asker.Close()
+		if holds, err := asker.Holders(t.Context(), "a/x"); !errors.Is(err, client.ErrRefused) {
+			t.Errorf("the holders of a hidden lock: got %+v, %v; want a refusal", holds, err)
+		}
 		if l := must1(other.HostTable(t.Context()))(t); len(l.Holds) != 1 || l.Holds[0].Lock != "open" {
 			t.Errorf("the locks of a host: got %+v, want only open", l)
 		}

@@ -63,6 +63,8 @@ type Extras struct {
 	Output Output // for an OUTPUT
 	OnHost string // for HOLDS: list only the holds and waiters of this host
 
+	Holders bool // for WHY: list all holds of the lock, and nothing else
+
 	Notice      time.Duration // for a LOCK: how long the hold may outlast a break or its limit
 	Probe       bool          // for a LOCK: after a wait, the server asks for a sign of life before it reports the grant
 	News        News          // for a LOCK: what the server tells the client while it waits
@@ -202,6 +204,9 @@ func (x *Extras) appendTo(dst []byte) []byte {
 	dst = x.Checkpoint.append(dst)
 	if x.OnHost != "" {
 		dst = appendLine(dst, "on_host", x.OnHost)
+	}
+	if x.Holders {
+		dst = appendBool(dst, "holders", true)
 	}
 	if x.Instance != "" {
 		dst = appendLine(dst, "instance", x.Instance)
@@ -363,6 +368,8 @@ func (x *Extras) take(key string, rest []byte) (fault *Fault) {
 		fault = x.Checkpoint.take(key, rest)
 	case "on_host":
 		x.OnHost, fault = host(firstWord(rest))
+	case "holders":
+		x.Holders = isTrue(rest)
 	case "instance":
 		x.Instance, fault = name("node's instance", firstWord(rest))
 	case "log", "tail":

@@ -32,6 +32,7 @@ type Node interface {
 	Table(ctx context.Context, stale bool) (fsm.Table, error)
 	LocksOn(ctx context.Context, host string) (api.Locks, error)
 	Why(ctx context.Context, lock, asker string) (api.Why, error)
+	Holders(ctx context.Context, lock string) (api.Why, error)
 	Dead(ctx context.Context, p fsm.Process) error
 	Anchor(p fsm.Process, fence fsm.Fence, over func()) (lift func(), err error)
 	Watchers(ctx context.Context, p fsm.Process) []transport.Watcher // the ports at which p can get an anchor

@@ -83,6 +83,9 @@ func (s *session) why(q *transport.Request) bool {
 	if s.flush() != nil {
 		return false
 	}
+	if q.Holders {
+		return s.holders(q.Locks[0])
+	}
 	why, err := s.node.Why(s.ctx, q.Locks[0], q.User)
 	if err != nil {
 		return s.refuse(fault(err))
@@ -92,6 +95,24 @@ func (s *session) why(q *transport.Request) bool {
 	}
 	view.HideDeadlock(why, func(locks []string) bool { return s.cfg.Access.MayLearn(s.caller(q), locks) })
 	s.out = transport.AppendWhy(s.out, encode(why))
+	return s.flush() == nil
+}
+
+// holders answers WHY with "holders 1". Each hold gets a line, because a pool's holds would not fit into one.
+// If an agent has asked a server of an earlier release, the count in the last line shows that holds are missing.
+func (s *session) holders(lock string) bool {
+	why, err := s.node.Holders(s.ctx, lock)
+	if err != nil {
+		return s.refuse(fault(err))
+	}
+	for _, h := range why.Holders {
+		s.out = transport.AppendHold(s.out, encode(h.Hold))
+		if !s.flushIfFull() {
+			return false
+		}
+	}
+	count := api.Why{Lock: why.Lock, Holds: why.Holds, Queue: why.Queue, Holders: []api.Holder{}, Waiters: []api.Waiter{}, Runs: []api.Run{}}
+	s.out = transport.AppendWhy(s.out, encode(count))
 	return s.flush() == nil
 }
 

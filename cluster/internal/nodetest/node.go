@@ -215,6 +215,14 @@ func (n *Node) Why(_ context.Context, lock, asker string) (api.Why, error) {
 	}), n.Failure()
 }
 
+// Holders describes all holds of a lock.
+func (n *Node) Holders(_ context.Context, lock string) (api.Why, error) {
+	n.Mu.Lock()
+	l := view.HoldersOf(n.m, 0, lock)
+	n.Mu.Unlock()
+	return l.Why(n.Started(), view.NoCommands), n.Failure()
+}
+
 // Dead treats the process as dead without a check.
 func (n *Node) Dead(_ context.Context, p fsm.Process) error {
 	n.Mu.Lock()

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/test/testenv"
@@ -133,6 +134,7 @@ var works = []work{
 		Obstacles(c.Machine, 0, []Concern{{Lock: "licence"}, {Lock: "dir", Host: mine.Host, PID: mine.PID}})
 	}},
 	{"why", "crowd", flat, func(c *crowd) { LockOf(c.Machine, 0, "licence", "") }},
+	{"the holders of a lock", "crowd", flat, func(c *crowd) { HoldersOf(c.Machine, 0, "licence").Why(time.Now(), NoCommands) }},
 	{"status, health and metrics", "crowd", flat, func(c *crowd) {
 		c.Status("me", c.boards)
 		c.Repeats(c.waiter.Request)

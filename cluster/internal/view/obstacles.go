@@ -33,9 +33,7 @@ func Obstacles(m *fsm.Machine, now fsm.Millis, concerns []Concern) [][]api.Hold 
 		if holds == nil {
 			continue
 		}
-		l := Lock{name: name, queue: m.QueueLen(name), table: fsm.Table{Now: max(now, m.Now()), Holds: holds, Hosts: m.Hosts(), Sites: m.Sites(), Clock: m.Clock()}}
-		l.used, l.slots = m.Slots(name)
-		for _, h := range l.Why(time.Now(), func(list []fsm.Process) []string { return make([]string, len(list)) }).Holders {
+		for _, h := range lockWith(m, now, name, holds).Why(time.Now(), NoCommands).Holders {
 			found[i] = append(found[i], h.Hold)
 		}
 	}

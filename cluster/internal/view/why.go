@@ -73,6 +73,22 @@ func LockOf(m *fsm.Machine, now fsm.Millis, name, asker string) *Lock {
 	return l
 }
 
+// HoldersOf copies all holds of one lock, and neither its queue nor its runs.
+func HoldersOf(m *fsm.Machine, now fsm.Millis, name string) *Lock {
+	return lockWith(m, now, name, m.Holders(name))
+}
+
+// lockWith returns a Lock that lists only the given holds.
+func lockWith(m *fsm.Machine, now fsm.Millis, name string, holds []*fsm.Hold) *Lock {
+	l := &Lock{name: name, holds: len(holds), queue: m.QueueLen(name)}
+	l.table = fsm.Table{Now: max(now, m.Now()), Holds: holds, Hosts: m.Hosts(), Sites: m.Sites(), Clock: m.Clock()}
+	l.used, l.slots = m.Slots(name)
+	return l
+}
+
+// NoCommands lets [Lock.Why] leave out the command lines.
+func NoCommands(list []fsm.Process) []string { return make([]string, len(list)) }
+
 // Why describes the lock. It calls the parameter commands to get the command lines of the holders.
 func (l *Lock) Why(now time.Time, commands func([]fsm.Process) []string) api.Why {
 	name, list := transport.ToUTF8(l.name), Select(l.table, l.name, "")
