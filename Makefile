@@ -66,7 +66,7 @@ check:
 # Most tests wait more than they compute, so more packages run at a time than a small machine has
 # processors. The longest begin first.
 test:
-	$(TEST) -short -p 4 ./cluster ./client ./cmd/lockersh ./systest ./...
+	$(TEST) -short -p 4 ./cluster ./cluster/simulation ./client ./cmd/lockersh ./systest ./...
 
 test-all: lint test race system norace sim browser fuzz
 
@@ -113,13 +113,13 @@ norace:
 # processors. No test here may depend on real time, because .ci/run gives them only idle processors.
 sim:
 	$(TEST) -timeout 80m -run 'Simulated|Costs|AllOrders|SimpleModel|ClosesACycle|OldLogsReplay|IsReadBack|DoesNotGrowWithQueues|MistakesAreNoticed' \
-		./cluster ./jepsen/mistakes ./fsm ./cluster/internal/evidence ./cluster/internal/view
+		./cluster ./cluster/simulation ./jepsen/mistakes ./fsm ./cluster/internal/evidence ./cluster/internal/view
 
 # The simulation of fates with fresh seeds. Each search uses one processor, and prints its failures and its summary.
 soak:
-	go test -trimpath -vet=off -c -o bin/soak/cluster.test ./cluster
-	cd cluster && seq $(SEARCHES) | LOCKERD_SIM_TIME=$(TIME) xargs -P $(SEARCHES) -I {} sh -c \
-		'../bin/soak/cluster.test -test.v -test.run TestSimulatedFates >$$0 2>&1; status=$$?; grep -Ev "=== |--- PASS|WARN lockerd" $$0; exit $$status' ../bin/soak/{}.log
+	go test -trimpath -vet=off -c -o bin/soak/simulation.test ./cluster/simulation
+	cd cluster/simulation && seq $(SEARCHES) | LOCKERD_SIM_TIME=$(TIME) xargs -P $(SEARCHES) -I {} sh -c \
+		'../../bin/soak/simulation.test -test.v -test.run TestSimulatedFates >$$0 2>&1; status=$$?; grep -Ev "=== |--- PASS|WARN lockerd" $$0; grep -q -- "--- .*/seed=" $$0 || { echo "no seed has run"; exit 1; }; exit $$status' ../../bin/soak/{}.log
 
 # The console in a real Chromium. With -v, the test says so if it is skipped.
 browser:

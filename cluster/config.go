@@ -15,6 +15,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
+	"github.com/lockerd/lockerd/cluster/internal/simhooks"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/settings/replacing"
 	"github.com/lockerd/lockerd/internal/settings/sitefailover"
@@ -195,6 +196,9 @@ type Config struct {
 	HistoryAge   time.Duration
 	HistoryBytes int64
 
+	// Simulation is only for the tests of this module.
+	Simulation *simhooks.Hooks
+
 	machine     *datadir.Machine       // where the node runs; tests set it
 	pastBoots   []string               // with Stores, these replace the earlier boots in the data directory
 	liveServers func() []gossip.Member // lists the live servers; set by simulations without gossip
@@ -251,6 +255,9 @@ func (c Config) withDefaults() (Config, error) {
 	c.LogStore = cmp.Or(c.LogStore, LogStoreWAL)
 	if c.SnapshotBytes == 0 {
 		c.SnapshotBytes = 64 << 20
+	}
+	if h := c.Simulation; h != nil {
+		c.machine, c.pastBoots, c.wallClock = h.Machine, h.PastBoots, h.WallClock
 	}
 	if c.wallClock == nil {
 		c.wallClock = time.Now

@@ -3,6 +3,10 @@ package cluster
 import "github.com/lockerd/lockerd/cluster/internal/nodetest"
 
 var (
-	must      = nodetest.Must
-	waitUntil = nodetest.WaitUntil
+	must = nodetest.Must
+
+	bubble       = nodetest.Bubble
+	clockError   = nodetest.ClockError
+	newSimStores = nodetest.NewStores
+	waitUntil    = nodetest.WaitUntil
 )

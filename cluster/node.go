@@ -109,7 +109,18 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		defer cancel()
 		return nil, errors.Join(err, n.Close(closing))
 	}
+	if cfg.Simulation != nil && n.server != nil {
+		cfg.Simulation.Opened(n.server.replica, n.leadingTerm)
+	}
 	return n, nil
+}
+
+// leadingTerm returns the term in which this server leads, or 0.
+func (n *Node) leadingTerm() uint64 {
+	if n.router.leading.Load() == nil {
+		return 0
+	}
+	return n.server.raft.CurrentTerm()
 }
 
 // newNode makes the parts of a node and connects them. It opens nothing, and starts no goroutine.

@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"fmt"
-	"hash/crc32"
 	"math/rand/v2"
 	"os"
 	"strconv"
@@ -15,11 +14,6 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
-
-// clockError is how far the wall clock of a simulated host is ahead: less than a second.
-func clockError(host string) time.Duration {
-	return time.Duration(crc32.ChecksumIEEE([]byte(host))%1000) * time.Millisecond
-}
 
 // TestSimulatedScheduleRunsOncePerFiring has five hosts with the same crontab, and with clocks up
 // to a second apart. Each time the crontab fires, all hosts try to start the job, and exactly one

@@ -35,7 +35,7 @@ func simulation(focus string, seed int, verdict string) check {
 	env := []string{
 		"LOCKERD_SIM_FOCUS=" + focus, "LOCKERD_SIM_SHORTEN=no", fmt.Sprint("LOCKERD_SIM_SEED=", seed), fmt.Sprint("LOCKERD_SIM_SEEDS=", 1+spareSeeds),
 	}
-	return check{"./cluster", "TestSimulatedFates", verdict, env}
+	return check{"./cluster/simulation", "TestSimulatedFates", verdict, env}
 }
 
 // search is the search of all orders of events.

@@ -1,4 +1,4 @@
-package cluster
+package simulation
 
 import (
 	"cmp"
@@ -17,24 +17,12 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
-// The simulation of fates searches for a breach of the rule that a lock moves only on evidence. Real servers, agents
-// and clients run in virtual time, and so do the rules and the driver of lockersh: packages holder, herd and keep.
-// The kernels, the network, the container engines, the relay, the runner and package job are models.
-//
-//	fates_plan_test.go        the generator: a seed gives a plan, which can be printed, read and shortened
-//	fates_options_test.go     the options of jobs
-//	fates_faults_test.go      the primitive faults
-//	fates_run_test.go         one run of a plan, and the moments of its faults
-//	fates_judge_test.go       the promises about what must never happen
-//	fates_progress_test.go    the promises about what must happen in time
-//	fates_excuses_test.go     the exceptions that the manual makes
-//	fates_contact_test.go     the network, and when each job was out of contact
-//
-// The other files are the models.
+func TestMain(m *testing.M) { os.Exit(testenv.Isolated(m).Run()) }
 
 // The gate runs the seeds from 1 to these.
 const (
@@ -118,7 +106,7 @@ func TestRareFates(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			plan, err := parsePlan(story)
-			must(t, err)
+			nodetest.Must(t, err)
 			s := &fateSearch{seedsWith: make(map[string]int)}
 			s.try(t, plan)
 		})
@@ -174,7 +162,7 @@ func (s *fateSearch) try(t *testing.T, plan fatePlan) {
 func (s *fateSearch) tryOutlastedNotices(t *testing.T) {
 	const words = "files writes hang-filer break"
 	focus, err := parseFocus(words)
-	must(t, err)
+	nodetest.Must(t, err)
 	for seed := range uint64(focusedSeeds) {
 		t.Run(fmt.Sprintf("focus=%s,seed=%d", words, seed+1), func(t *testing.T) { s.try(t, drawPlan(seed+1, focus)) })
 	}
@@ -183,7 +171,7 @@ func (s *fateSearch) tryOutlastedNotices(t *testing.T) {
 // holderSteps reads the names from the source, so that a new step is a goal at once.
 func holderSteps(t *testing.T) (names []string) {
 	method := regexp.MustCompile(`(?m)^func \((?:\w+ )?(\w+)\) (?:apply|action)\(`)
-	files, _ := filepath.Glob("../internal/holding/holder/[^.]*.go")
+	files, _ := filepath.Glob("../../internal/holding/holder/[^.]*.go")
 	for _, file := range files {
 		text, err := os.ReadFile(file)
 		if err != nil {

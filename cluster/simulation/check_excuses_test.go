@@ -1,4 +1,4 @@
-package cluster
+package simulation
 
 import (
 	"cmp"
@@ -282,7 +282,7 @@ func (j *fateJob) hasLostParent() bool {
 
 func TestExcusesOfFatesAreInTheManual(t *testing.T) {
 	for _, e := range allExcuses() {
-		text, err := os.ReadFile("../docs/" + e.page)
+		text, err := os.ReadFile("../../docs/" + e.page)
 		if err != nil {
 			t.Fatal(err)
 		}

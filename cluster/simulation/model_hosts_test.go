@@ -1,11 +1,10 @@
-package cluster
+package simulation
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"net/netip"
 	"slices"
 	"syscall"
@@ -14,9 +13,9 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/cluster/internal/datadir"
+	"github.com/lockerd/lockerd/cluster"
+	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
-	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 )
 
@@ -74,9 +73,9 @@ func (f *fates) startHosts() {
 		h := &fateHost{fates: f, name: name, hostname: name, cards: name, kind: hostKind(i / 3)}
 		h.rate = pickOne(rng, []float64{0.95, 1, 1, 1.05})
 		if h.kind == serverHost {
-			h.address, h.disk = fmt.Sprintf("192.0.2.%d:1751", i+1), newSimStores(name)
+			h.address, h.disk = fmt.Sprintf("192.0.2.%d:1751", i+1), nodetest.NewStores(name)
 			h.disk.Log = hangingLog{h.disk.Log, h}
-			f.peers = append(f.peers, Server{ID: name, Addr: name + ":1"})
+			f.peers = append(f.peers, cluster.Server{ID: name, Addr: peerPort(name)})
 		}
 		f.hosts = append(f.hosts, h)
 	}
@@ -131,8 +130,8 @@ func (f *fates) endHosts() {
 func (f *fates) leader() (leader *fateHost) {
 	term := uint64(0)
 	for _, h := range f.hosts[:fateServers] {
-		if n := h.node; n != nil && n.router.leading.Load() != nil && n.server.raft.CurrentTerm() > term {
-			leader, term = h, n.server.raft.CurrentTerm()
+		if n := h.node; n != nil && n.leadingTerm() > term {
+			leader, term = h, n.leadingTerm()
 		}
 	}
 	return leader
@@ -207,43 +206,7 @@ func (h *fateHost) startNode() {
 			time.Sleep(10 * time.Millisecond)
 		}
 	}
-	n, own := &simNode{dead: make(chan struct{})}, &sim{t: h.t, net: h.net, peers: h.peers}
-	own.configure = func(cfg *Config) {
-		dial := cfg.Dial
-		cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
-			select {
-			case <-n.dead:
-				return nil, syscall.ENETDOWN
-			default:
-				return dial(ctx, addr)
-			}
-		}
-		ln, err := h.net.Listen(simPort(h.name))
-		if err != nil {
-			h.t.Fatal(err)
-		}
-		cfg.Clients, cfg.NodeGrace, cfg.Stores = []net.Listener{tieListener{ln, h.fates, n}}, 0, h.disk
-		cfg.HangupGrace = fateGrace
-		cfg.Host, cfg.SimulatedBoot, cfg.Processes = h.hostname, k.boot.String(), k.open
-		cfg.machine = &datadir.Machine{Name: h.hostname, Boot: k.boot.ID(), Cards: h.cards}
-		cfg.pastBoots = past
-		cfg.wallClock = func() time.Time { return time.Now().Add(clockError(h.name)) }
-		if h.powerSwitch {
-			cfg.PowerOff = PowerOff{After: h.powerOffAfter(), Run: h.switchOff}
-		}
-		if h.pidstat {
-			cfg.PidstatPort, cfg.Remote = 1752, h.openPidstat
-		}
-		if h.kind == agentHost {
-			_ = cfg.PeerListener.Close()
-			cfg.Agent, cfg.PeerListener = true, nil
-		}
-	}
-	n.Node = own.launch(h.name)
-	if n.server != nil {
-		r := n.server.replica
-		r.Exclusive(func(*fsm.Machine) { r.History = judgedHistory{r.History, h.fates} })
-	}
+	n := h.openNode(k, past)
 	h.locked(func() {
 		h.node = n
 		if h.kernel != k || h.nodeKills > 0 {
@@ -260,7 +223,7 @@ func (h *fateHost) killNode() {
 	}
 	h.node, h.nodeKilled = nil, time.Now()
 	close(n.dead)
-	h.net.Kill(h.addr(h.name))
+	h.net.Kill(peerPort(h.name))
 	h.net.Kill(simPort(h.name))
 	h.tasks.Go(func() {
 		_ = n.Close(context.Background()) // it can say goodbye to nobody
@@ -301,7 +264,7 @@ type pidstatAnswer struct {
 	dead bool
 }
 
-func (h *fateHost) openPidstat() (Remote, error) {
+func (h *fateHost) openPidstat() (cluster.Remote, error) {
 	return &fatePidstat{leader: h, answers: make(chan pidstatAnswer, 1)}, nil
 }
 

@@ -1,4 +1,4 @@
-package cluster
+package simulation
 
 import (
 	"cmp"
@@ -100,7 +100,7 @@ const undrawnFlags = "" +
 	"for release fail-on-deadlock checkpointable checkpoint-every checkpoint-zstd checkpoint-trust checkpoint-setuid checkpoint-accept checkpoint-wait"
 
 func TestFatesKnowEachFlagOfLockersh(t *testing.T) {
-	text, err := os.ReadFile("../cmd/lockersh/internal/options/help.go")
+	text, err := os.ReadFile("../../cmd/lockersh/internal/options/help.go")
 	groups := regexp.MustCompile(`(?m)^\t\{"[^"]*ptions[^"]*", "([^"]+)"\},$`).FindAllSubmatch(text, -1)
 	if len(groups) == 0 {
 		t.Fatal("cannot read the options of lockersh: ", err)

@@ -1,4 +1,4 @@
-package cluster
+package simulation
 
 import (
 	"context"
@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster"
+	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/transport"
@@ -18,7 +20,9 @@ import (
 
 // fates is one run of the simulation.
 type fates struct {
-	*sim
+	t     *testing.T
+	net   *pipenet.Net
+	peers []cluster.Server
 	fateSettings
 	epoch time.Time
 	ctx   context.Context // ends when the checks are over
@@ -49,10 +53,10 @@ type fates struct {
 type fateFailure struct{ verdict, text, lock, events string }
 
 func runPlan(t *testing.T, plan fatePlan) (f *fates) {
-	bubble(t, func(t *testing.T) {
+	nodetest.Bubble(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(context.Background())
 		f = &fates{
-			sim: &sim{t: t, net: pipenet.New()}, fateSettings: plan.fateSettings, epoch: time.Now(), ctx: ctx,
+			t: t, net: pipenet.New(), fateSettings: plan.fateSettings, epoch: time.Now(), ctx: ctx,
 			kernels: map[string]*fateKernel{}, ties: map[string]*fateTie{}, cuts: map[[2]string]int{}, traps: map[string]*trap{},
 			holds: map[fsm.Fence]*holdFate{}, reached: map[string]bool{},
 		}

@@ -1,4 +1,4 @@
-package cluster
+package nodetest
 
 import (
 	"bytes"
@@ -26,7 +26,8 @@ type simSink struct {
 	buf   bytes.Buffer
 }
 
-func newSimStores(id string) *raftstore.Stores {
+// NewStores returns the disk of a simulated server. It outlasts the node that uses it.
+func NewStores(id string) *raftstore.Stores {
 	mem := raft.NewInmemStore()
 	return &raftstore.Stores{ID: id, Log: mem, Stable: mem, Snapshot: &simSnapshots{}}
 }

@@ -1,4 +1,4 @@
-package cluster
+package simulation
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/conn/clienthost"
 	"github.com/lockerd/lockerd/internal/conn/tie"
@@ -69,7 +70,7 @@ func (f *fates) processOf(p fsm.Process) *fateProcess {
 	return nil
 }
 
-func (k *fateKernel) open(dead func(pidprobe.Process), _ func(error)) (Processes, error) {
+func (k *fateKernel) open(dead func(pidprobe.Process), _ func(error)) (cluster.Processes, error) {
 	k.host.locked(func() { k.report, k.watched = dead, map[int32]pidprobe.Process{} })
 	return k, nil
 }

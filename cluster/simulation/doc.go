@@ -1,0 +1,21 @@
+// Package simulation searches for a breach of the rule that a lock moves only on evidence. It consists of tests.
+//
+// Real servers, agents and clients run in virtual time, and so do the rules and the driver of lockersh: packages
+// holder, herd and keep. The kernels, the network, the container engines, the relay, the runner and package job are models.
+//
+// The judge is the checker of a run. A story is a reproducer, which the search has shrunk to a few jobs and faults.
+// An excuse is an exception to a promise, and quotes the sentence of the manual that documents it.
+//
+//	search_test.go            the seeds, the goals that they must reach, and the summary
+//	plan_test.go              the generator: a seed gives a plan, which can be printed, read and shortened
+//	plan_options_test.go      the options of jobs
+//	plan_faults_test.go       the primitive faults
+//	plan_run_test.go          one run of a plan, and the moments of its faults
+//	check_safety_test.go      the promises about what must never happen
+//	check_progress_test.go    the promises about what must happen in time
+//	check_excuses_test.go     the exceptions that the manual makes
+//	check_contact_test.go     the network, and when each job was out of contact
+//	model_*_test.go           the models
+//
+// docs/develop/testing.md says how to run the search, and how to read a failure.
+package simulation

@@ -1,0 +1,85 @@
+package simulation
+
+import (
+	"context"
+	"net"
+	"os"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/lockerd/lockerd/cluster"
+	"github.com/lockerd/lockerd/cluster/internal/datadir"
+	"github.com/lockerd/lockerd/cluster/internal/nodetest"
+	"github.com/lockerd/lockerd/cluster/internal/replica"
+	"github.com/lockerd/lockerd/cluster/internal/simhooks"
+	"github.com/lockerd/lockerd/fsm"
+)
+
+// simNode is one run of a host's lockerd.
+type simNode struct {
+	*cluster.Node
+	dead        chan struct{} // closed when the node is killed
+	leadingTerm func() uint64 // of a server; 0 unless it leads
+}
+
+func peerPort(host string) string { return host + ":1" }
+func simPort(host string) string  { return host + ":clients" }
+
+// openNode starts a node on the kernel k, which follows the past boots.
+func (h *fateHost) openNode(k *fateKernel, past []string) *simNode {
+	n := &simNode{dead: make(chan struct{})}
+	cfg := cluster.Config{
+		Name: h.name, Version: "test", Agent: h.kind == agentHost, Servers: h.peers, BootstrapExpect: len(h.peers), Stores: h.disk,
+		Clients: []net.Listener{tieListener{h.listen(simPort(h.name)), h.fates, n}}, Dial: n.dialer(h), HangupGrace: fateGrace,
+		Host: h.hostname, SimulatedBoot: k.boot.String(), Processes: k.open, PidstatPort: -1, Logger: testLogger(h.name),
+		Simulation: &simhooks.Hooks{
+			Machine:   &datadir.Machine{Name: h.hostname, Boot: k.boot.ID(), Cards: h.cards},
+			PastBoots: past,
+			WallClock: func() time.Time { return time.Now().Add(nodetest.ClockError(h.name)) },
+			Opened: func(r *replica.Replica, leadingTerm func() uint64) {
+				n.leadingTerm = leadingTerm
+				r.Exclusive(func(*fsm.Machine) { r.History = judgedHistory{r.History, h.fates} })
+			},
+		},
+	}
+	if h.kind == serverHost {
+		cfg.PeerListener = h.listen(peerPort(h.name))
+	}
+	if h.powerSwitch {
+		cfg.PowerOff = cluster.PowerOff{After: h.powerOffAfter(), Run: h.switchOff}
+	}
+	if h.pidstat {
+		cfg.PidstatPort, cfg.Remote = 1752, h.openPidstat
+	}
+	var err error
+	n.Node, err = cluster.Open(context.Background(), cfg)
+	nodetest.Must(h.t, err)
+	return n
+}
+
+func (h *fateHost) listen(address string) net.Listener {
+	ln, err := h.net.Listen(address)
+	nodetest.Must(h.t, err)
+	return ln
+}
+
+// dialer connects to other nodes until the node is killed.
+func (n *simNode) dialer(h *fateHost) func(context.Context, string) (net.Conn, error) {
+	dial := h.net.Dialer(peerPort(h.name))
+	return func(ctx context.Context, address string) (net.Conn, error) {
+		if latch(n.dead).isSet() {
+			return nil, syscall.ENETDOWN
+		}
+		return dial(ctx, address)
+	}
+}
+
+func testLogger(name string) hclog.Logger {
+	level := hclog.Off
+	if os.Getenv("LOCKERD_TEST_LOG") != "" {
+		level = hclog.Debug
+	}
+	return hclog.New(&hclog.LoggerOptions{Name: name, Level: level, Output: os.Stderr})
+}
