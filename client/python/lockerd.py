@@ -755,7 +755,8 @@ def _read_config(path: str) -> tuple[list[str], dict[str, str]]:
 
 # ---- _connection.py: The wire protocol of docs/develop/protocol.md, on one connection.
 
-_MAX_LINE = 1 << 19  # a line of HOLDS has all names of a hold, in JSON
+_MAX_LINE = 1 << 20  # the answer to WHY describes dozens of requests, in JSON
+_MAX_LISTED = 1 << 22  # holds of one lock
 _MAX_NAMES = 64
 # A retry cannot help after these errors. After all others, another server or a later request may succeed.
 _FINAL_ERRORS = ("refused", "bad_request", "no_user", "too_long", "unsupported", "replaced", "skipped", "stale")
@@ -803,6 +804,7 @@ class _Reply:
         self.behind = False  # owner is a waiter
         self.cancelled_by = ""
         self.holds: dict[int, _Hold] = {}  # by fence
+        self.listed: list[str] = []  # the holds that come before the line "why", in JSON
 
     def refusal(self, name: str) -> Error:
         if self.cancelled_by:
@@ -836,6 +838,7 @@ class _Connection:
         self._status = _Reply()
         self._connected = self._is_lockerd = self._greeted = False
         self._sought: Sequence[int] = ()  # see ask_holds
+        self._lists = False  # see ask_holders
         self._closing = threading.RLock()
         self.socket = _connect(address, self._prepare)
         self._inode = os.fstat(self.socket.fileno()).st_ino if os.name == "posix" else 0
@@ -873,6 +876,11 @@ class _Connection:
         """Returns the verbs whose reply has the holds with these fences. The pong marks the end of the list."""
         self._sought = fences
         return "HOLDS\nPING\n"
+
+    def ask_holders(self) -> str:
+        """Returns the lines whose reply, "why", has all holds of one lock. An older node lists only the oldest."""
+        self._lists = True
+        return "holders 1\nWHY\n"
 
     def shutdown(self, how: int) -> None:
         """SHUT_RD wakes the thread that polls this connection, and tells the server nothing."""
@@ -941,6 +949,11 @@ class _Connection:
             hold = _parse_hold(text)
             if hold.fence in self._sought:
                 status.holds[hold.fence] = hold
+        elif word == "hold" and self._lists and len(status.listed) < _MAX_LISTED:
+            status.listed.append(text)
+        elif word == "why" and self._lists:
+            status.kind, status.text = word, text
+            return status
         elif word == "pong" and self._sought:
             return status
         elif word in ("pong", "anchored", "deadlock", "process"):
@@ -2228,7 +2241,21 @@ def _disown_ties() -> list[_Family]:
 
 # ---- _request.py: The thread that gets, keeps and releases one hold.
 
+_Result = TypeVar("_Result")
 _requests: set[_Request] = set()  # the requests whose threads run
+
+
+def _call_in_thread(function: Callable[[], _Result]) -> _Result:
+    """The thread outlasts its result by a moment, in which uWSGI must not fork: see _is_uwsgi_master."""
+    try:
+        return _Background(function).result()
+    finally:
+        if _is_uwsgi_master():
+            _await_last_thread(lambda: _requests)
+
+
+def _default_owner(host: str) -> str:
+    return f"{host}_{os.getpid()}_{_user_name()}"
 
 
 class _Interest(Protocol):
@@ -2382,7 +2409,7 @@ class _Request:
             self.tie.renew(self._disconnected)
 
     def _user(self, host: str) -> str:
-        return _word("user", self.terms.user or f"{host}_{self._call.pid}_{_user_name()}")
+        return _word("user", self.terms.user or _default_owner(host))
 
     def ticket(self) -> str:
         return self.terms.ticket or f"{self.fence}-{self.terms.secret}"
@@ -3109,6 +3136,75 @@ def _host_and_pid(text: str) -> tuple[str, int]:
     return (match[1] or "localhost").lower(), int(match[2])
 
 
+# ---- _holders.py: The question who holds a lock.
+
+class Holder(NamedTuple):
+    """One hold in the result of holders(). A text is empty if the holder has given none."""
+
+    owner: str
+    host: str
+    fence: int
+    job: str
+    reason: str
+
+
+def holders(
+    name: str | os.PathLike[str], *, timeout: float | None = _SHORT_PATIENCE, servers: str | Sequence[str] | None = None
+) -> list[Holder]:
+    """Returns the holds of a lock, the oldest first, without taking it. The list is empty if the lock is free.
+
+    The answer is linearizable: it was true at some moment during the call. A holder may have ended since, so use its fence.
+    Raises Unavailable if no server answers within timeout seconds, but always gives them 1 s. None and -1 mean no limit.
+    """
+    lock, limit = _lock_name(name), _wait_limit(timeout)
+    deadline = math.inf if limit is None else time.monotonic() + max(limit, _TICK)
+    _notice_fork()
+    abandoned = False
+
+    def check() -> None:
+        if abandoned:
+            raise Error("nobody waits for the answer")
+
+    def question(conn: _Connection) -> str:
+        conn.require("why")
+        return f"user {_default_owner(_hostname())}\n{_describe_job(reports=False)}locks {lock}\n{conn.ask_holders()}"
+
+    def ask() -> list[Holder]:
+        search = _Search(_Servers(_find_cluster(servers)), question, check, _FINAL_ERRORS, is_lock=True)
+        conn, reply = search.run(math.inf, deadline)
+        conn.close()
+        return _parse_holders(lock, reply)
+
+    try:
+        return _call_in_thread(ask)
+    finally:
+        abandoned = True
+
+
+def _parse_holders(lock: str, reply: _Reply) -> list[Holder]:
+    if reply.error:
+        raise Error(f"the server refuses to name the holders of {lock}: {reply.text}")
+    try:
+        why = json.loads(reply.text)
+        found = [_parse_holder(hold) for hold in [*map(json.loads, reply.listed), *(why["holders"] or [])]]
+        count = int(why["holds"])
+    except (ArithmeticError, AttributeError, LookupError, RecursionError, TypeError, ValueError):
+        raise Error(f"the server sent an invalid description of the lock {lock}") from None
+    if len(found) != count:
+        raise Error(f"the lock {lock} has {count} holds, but the cluster lists only {len(found)} of them: upgrade all nodes")
+    return found
+
+
+def _parse_holder(hold: Any) -> Holder:
+    host, job, reason = (_json_name(hold.get(key, "")) for key in ("host", "job", "reason"))
+    return Holder(_json_name(hold["owner"]), host, int(hold["fence"]), job, reason)
+
+
+def _json_name(text: str) -> str:
+    """In JSON, the characters U+EF80 to U+EFFF stand for bytes: see internal/rules/jsonname."""
+    return _encode(re.sub("[\uef80-\uefff]", lambda m: chr(ord(m[0]) - 0xEF00 + 0xDC00), text)).decode("utf-8", "surrogateescape")
+
+
 # ---- _blocks.py: The with statements of a Lock. Only this module looks at frames.
 
 _BlockUse = TypeVar("_BlockUse")
@@ -3591,16 +3687,6 @@ def _is_unfinished(result: object) -> bool:
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 _Self = TypeVar("_Self", bound="Lock")
-_Result = TypeVar("_Result")
-
-
-def _call_in_thread(function: Callable[[], _Result]) -> _Result:
-    """The thread outlasts its result by a moment, in which uWSGI must not fork: see _is_uwsgi_master."""
-    try:
-        return _Background(function).result()
-    finally:
-        if _is_uwsgi_master():
-            _await_last_thread(lambda: _requests)
 
 
 class Reservation(NamedTuple):
@@ -3949,7 +4035,7 @@ def _exit_status(exception: object) -> int:
 # The client has four layers. Each imports only from itself and from those below it:
 #
 #   _lock, _uses, _blocks, _barrier,            what the program wants; runs in the program's threads
-#   _decorator
+#   _decorator, _holders
 #   _children, _request, _tie, _outer, _terms   one thread for each request, which makes the cluster agree with that
 #   _search, _connection                        finding a server, and the wire protocol
 #   _config, _toml, _host, _threads, _times,    the configuration, and helpers
@@ -3969,6 +4055,7 @@ __all__ = [
     "Choice",
     "Deadlock",
     "Error",
+    "Holder",
     "Lock",
     "Lost",
     "Replaced",
@@ -3979,6 +4066,7 @@ __all__ = [
     "Waited",
     "all_of",
     "any_of",
+    "holders",
     "wait",
 ]
 __version__ = "1.0.0"

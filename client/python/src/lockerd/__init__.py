@@ -10,7 +10,7 @@ IPCLOCKER_HOST or client.toml. See docs/guides/clients.md.
 # The client has four layers. Each imports only from itself and from those below it:
 #
 #   _lock, _uses, _blocks, _barrier,            what the program wants; runs in the program's threads
-#   _decorator
+#   _decorator, _holders
 #   _children, _request, _tie, _outer, _terms   one thread for each request, which makes the cluster agree with that
 #   _search, _connection                        finding a server, and the wire protocol
 #   _config, _toml, _host, _threads, _times,    the configuration, and helpers
@@ -26,6 +26,7 @@ IPCLOCKER_HOST or client.toml. See docs/guides/clients.md.
 from ._barrier import Waited, wait
 from ._children import _watch_children
 from ._errors import Busy, Cancelled, Deadlock, Error, Lost, Replaced, Skipped, Stale, Unavailable
+from ._holders import Holder, holders
 from ._lock import Lock, Reservation
 from ._terms import Choice, all_of, any_of
 
@@ -35,6 +36,7 @@ __all__ = [
     "Choice",
     "Deadlock",
     "Error",
+    "Holder",
     "Lock",
     "Lost",
     "Replaced",
@@ -45,6 +47,7 @@ __all__ = [
     "Waited",
     "all_of",
     "any_of",
+    "holders",
     "wait",
 ]
 __version__ = "1.0.0"

@@ -24,7 +24,8 @@ from ._times import _TICK, _lease_clock
 if TYPE_CHECKING:
     import ssl
 
-_MAX_LINE = 1 << 19  # a line of HOLDS has all names of a hold, in JSON
+_MAX_LINE = 1 << 20  # the answer to WHY describes dozens of requests, in JSON
+_MAX_LISTED = 1 << 22  # holds of one lock
 _MAX_NAMES = 64
 # A retry cannot help after these errors. After all others, another server or a later request may succeed.
 _FINAL_ERRORS = ("refused", "bad_request", "no_user", "too_long", "unsupported", "replaced", "skipped", "stale")
@@ -72,6 +73,7 @@ class _Reply:
         self.behind = False  # owner is a waiter
         self.cancelled_by = ""
         self.holds: dict[int, _Hold] = {}  # by fence
+        self.listed: list[str] = []  # the holds that come before the line "why", in JSON
 
     def refusal(self, name: str) -> Error:
         if self.cancelled_by:
@@ -105,6 +107,7 @@ class _Connection:
         self._status = _Reply()
         self._connected = self._is_lockerd = self._greeted = False
         self._sought: Sequence[int] = ()  # see ask_holds
+        self._lists = False  # see ask_holders
         self._closing = threading.RLock()
         self.socket = _connect(address, self._prepare)
         self._inode = os.fstat(self.socket.fileno()).st_ino if os.name == "posix" else 0
@@ -142,6 +145,11 @@ class _Connection:
         """Returns the verbs whose reply has the holds with these fences. The pong marks the end of the list."""
         self._sought = fences
         return "HOLDS\nPING\n"
+
+    def ask_holders(self) -> str:
+        """Returns the lines whose reply, "why", has all holds of one lock. An older node lists only the oldest."""
+        self._lists = True
+        return "holders 1\nWHY\n"
 
     def shutdown(self, how: int) -> None:
         """SHUT_RD wakes the thread that polls this connection, and tells the server nothing."""
@@ -210,6 +218,11 @@ class _Connection:
             hold = _parse_hold(text)
             if hold.fence in self._sought:
                 status.holds[hold.fence] = hold
+        elif word == "hold" and self._lists and len(status.listed) < _MAX_LISTED:
+            status.listed.append(text)
+        elif word == "why" and self._lists:
+            status.kind, status.text = word, text
+            return status
         elif word == "pong" and self._sought:
             return status
         elif word in ("pong", "anchored", "deadlock", "process"):

@@ -16,9 +16,7 @@ from ._config import _find_cluster
 from ._connection import _encode
 from ._decorator import _decorate
 from ._errors import Error
-from ._host import _is_uwsgi_master
-from ._request import _Request, _requests
-from ._search import _Background
+from ._request import _call_in_thread, _Request, _requests
 from ._terms import (
     _MAX_REASON,
     _MAX_TAKE,
@@ -35,22 +33,11 @@ from ._terms import (
     _with_pools,
     any_of,
 )
-from ._threads import _await_last_thread
 from ._times import _MAX_NOTICE, _MIN_LEASE, _NOTICE, _PATIENCE, _RESERVE_LEASE, _duration, _lease_clock, _wait_limit
 from ._uses import _Turns, _Use
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 _Self = TypeVar("_Self", bound="Lock")
-_Result = TypeVar("_Result")
-
-
-def _call_in_thread(function: Callable[[], _Result]) -> _Result:
-    """The thread outlasts its result by a moment, in which uWSGI must not fork: see _is_uwsgi_master."""
-    try:
-        return _Background(function).result()
-    finally:
-        if _is_uwsgi_master():
-            _await_last_thread(lambda: _requests)
 
 
 class Reservation(NamedTuple):

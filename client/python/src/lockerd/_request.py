@@ -13,14 +13,15 @@ import random
 import socket
 import threading
 import time
-from typing import Callable, Protocol
+from typing import Callable, Protocol, TypeVar
 
 from ._connection import _FINAL_ERRORS, _Connection, _connections, _Hold, _poll, _Reply, _word
 from ._errors import Busy, Deadlock, Error, Lost, Unavailable, _log
-from ._host import _describe_call, _describe_job, _hostname, _process, _user_name
+from ._host import _describe_call, _describe_job, _hostname, _is_uwsgi_master, _process, _user_name
 from ._outer import _find_loan, _lockersh_holds, _Outer
-from ._search import _Name, _note_failure, _Search, _Servers, _Unwanted
+from ._search import _Background, _Name, _note_failure, _Search, _Servers, _Unwanted
 from ._terms import _MAX_INSIDE, _Call
+from ._threads import _await_last_thread
 from ._tie import _Tie
 from ._times import (
     _ANSWER_TIME,
@@ -38,7 +39,21 @@ from ._times import (
     _until,
 )
 
+_Result = TypeVar("_Result")
 _requests: set[_Request] = set()  # the requests whose threads run
+
+
+def _call_in_thread(function: Callable[[], _Result]) -> _Result:
+    """The thread outlasts its result by a moment, in which uWSGI must not fork: see _is_uwsgi_master."""
+    try:
+        return _Background(function).result()
+    finally:
+        if _is_uwsgi_master():
+            _await_last_thread(lambda: _requests)
+
+
+def _default_owner(host: str) -> str:
+    return f"{host}_{os.getpid()}_{_user_name()}"
 
 
 class _Interest(Protocol):
@@ -192,7 +207,7 @@ class _Request:
             self.tie.renew(self._disconnected)
 
     def _user(self, host: str) -> str:
-        return _word("user", self.terms.user or f"{host}_{self._call.pid}_{_user_name()}")
+        return _word("user", self.terms.user or _default_owner(host))
 
     def ticket(self) -> str:
         return self.terms.ticket or f"{self.fence}-{self.terms.secret}"
