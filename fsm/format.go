@@ -55,7 +55,11 @@ import (
 // And a repeated Move keeps the KeptBy of its hold, and a roll call includes the waiters of drained hosts.
 // And it adds Acquire.Anchors, and refuses a plain Break of a saved job that may still run.
 // And it adds [RenewHolds], with Result.Left.
-const LatestFormat = 11
+// Format 12 adds the tagged fields from tag 64 to tag 79.
+const LatestFormat = 12
+
+// formatMiddleTags is the first format with the tags from firstMiddleTag to lastMiddleTag.
+const formatMiddleTags = 12
 
 // formatEndTags is the first format with the tags from firstEndTag to lastEndTag.
 const formatEndTags = 11

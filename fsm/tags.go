@@ -17,9 +17,14 @@ const firstTopTag, lastTopTag = 160, 223
 // These tags, and all between them, belong to format 11. The tag after them belongs to format 8.
 const firstEndTag, lastEndTag = 224, 254
 
+// These tags, and all between them, belong to format 12. They lie among those of format 8, which has used none of them.
+const firstMiddleTag, lastMiddleTag = 64, 79
+
 // formatOfTag returns the first format that has the tag.
 func formatOfTag(tag byte) uint64 {
 	switch {
+	case tag >= firstMiddleTag && tag <= lastMiddleTag:
+		return formatMiddleTags
 	case tag >= firstEndTag && tag <= lastEndTag:
 		return formatEndTags
 	case tag >= firstTopTag && tag <= lastTopTag:

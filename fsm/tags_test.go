@@ -36,7 +36,7 @@ func TestNoTaggedFieldIsSkipped(t *testing.T) {
 }
 
 func TestFieldsNeedTheLatestFormatOfTheirTags(t *testing.T) {
-	for written, want := range map[string]uint64{"": 0, "\x01\x0f": 7, "\x10\x5f": 8, "\x01\xff": 8, "\x60": 9, "\x9f\xff": 9, "\xa0": 10, "\xdf\xff": 10, "\xe0": 11, "\xfe\xff": 11} {
+	for written, want := range map[string]uint64{"": 0, "\x01\x0f": 7, "\x10\x5f": 8, "\x01\xff": 8, "\x60": 9, "\x9f\xff": 9, "\xa0": 10, "\xdf\xff": 10, "\xe0": 11, "\xfe\xff": 11, "\x3f\x50": 8, "\x40": 12, "\x4f\xfe": 12} {
 		var list tags
 		set := true
 		for _, tag := range []byte(written) {

@@ -14,14 +14,22 @@ import (
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
-// releasedWithFormat10 is the last release that needs a command for each renewal.
-const releasedWithFormat10 = "a74ae548"
+const (
+	// releasedWithFormat10 is the last release that needs a command for each renewal.
+	releasedWithFormat10 = "a74ae548"
+	releasedWithFormat11 = "44c0e16a"
+)
+
+func TestJobsRenewThroughoutARollingUpgrade(t *testing.T) {
+	t.Run("format10", func(t *testing.T) { renewThroughoutUpgrade(t, releasedWithFormat10, "format10") })
+	t.Run("format11", func(t *testing.T) { renewThroughoutUpgrade(t, releasedWithFormat11, "format11") })
+}
 
 // Each node has a job of the released lockersh and one of today's, and a rival waits for each lock. The agent is
 // upgraded first, so it runs while the format changes.
-func TestJobsRenewThroughoutARollingUpgrade(t *testing.T) {
+func renewThroughoutUpgrade(t *testing.T, release, name string) {
 	const failover = 12 * time.Second
-	old, err := buildCommit(releasedWithFormat10, "format10")
+	old, err := buildCommit(release, name)
 	if errors.Is(err, errNoHistory) {
 		t.Skip(err)
 	}
