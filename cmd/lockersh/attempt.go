@@ -205,7 +205,6 @@ func (a *attempt) Start(giveBack func(status int)) *keep.Failure {
 			a.Abandon()
 			return failure(exitInternal, fmt.Errorf("cannot make a socket for %s: %w", batch.Program, err))
 		}
-		defer theirs.Close()
 		a.reports, inherited, changes = ours, theirs, append(changes, change)
 	}
 	var once sync.Once

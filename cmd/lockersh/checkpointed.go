@@ -12,6 +12,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -139,6 +140,7 @@ func (b *batchCommand) notify(s *runState, paused func() bool) <-chan os.Signal 
 		for len(asked) > 0 {
 			<-asked
 		}
+		var lastTerm time.Time
 		for givingWay := false; ; {
 			var sig os.Signal
 			select {
@@ -152,7 +154,10 @@ func (b *batchCommand) notify(s *runState, paused func() bool) <-chan os.Signal 
 			case sig = <-asked:
 			case sig = <-all:
 				if sig == syscall.SIGTERM && b.Dir != "" && !paused() {
-					sig = batch.Drain
+					if time.Since(lastTerm) < batch.TermSpread {
+						continue
+					}
+					sig, lastTerm = batch.Drain, time.Now()
 					again := b.terminated.Swap(true)
 					if givingWay && !again {
 						continue

@@ -35,7 +35,10 @@ func (a *attempt) connectRunner(front *keep.Frontend) {
 	front.TrySaving = func() { offer(a.batch.giveWay, batch.SaveAndEnd) }
 	notSaved := make(chan struct{}, 1)
 	front.NotSaved = notSaved
-	front.WarnRunner = func() { a.batch.warnOfLoss(a.work.Job, a.job.LostSignal) }
+	front.WarnRunner = func() {
+		a.reports.AnnounceLoss()
+		a.batch.warnOfLoss(a.work.Job, a.job.LostSignal)
+	}
 	front.Errands = append(front.Errands, func(ctx context.Context) {
 		a.reports.Pass(ctx, a.lock, &a.work.Warnings, func() { offer(notSaved, struct{}{}) })
 	})

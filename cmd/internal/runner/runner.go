@@ -74,6 +74,7 @@ type runner struct {
 	overdue        bool                 // nextTime fired while a checkpoint was being saved
 
 	toldToEnd bool              // the command got a signal that should end it
+	drained   time.Time         // when batch.Drain last asked for a checkpoint
 	hint      hint              // its last signal that may or may not end it
 	lastSaved time.Time         // the time of the last good checkpoint, or zero
 	lastFiles []checkpoint.File // the files that it needs

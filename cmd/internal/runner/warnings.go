@@ -51,6 +51,12 @@ func findWarnings(withFacts bool) (w warnings) {
 	return w
 }
 
+// lockIsLost reports whether lockersh has announced a loss. Without the socket, it may have.
+func (w *warnings) lockIsLost() bool {
+	_, _, err := unix.Recvfrom(w.fd, make([]byte, 1), unix.MSG_DONTWAIT|unix.MSG_PEEK)
+	return w.fd == 0 || err != unix.EAGAIN
+}
+
 // set replaces the warning on one topic. An empty text removes it.
 func (w *warnings) set(t topic, text string) {
 	w.texts[t] = text

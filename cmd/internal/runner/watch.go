@@ -143,11 +143,16 @@ func (r *runner) handleSignal(s syscall.Signal) {
 			r.cancel()
 		}
 	case s >= batch.Save && s <= batch.Drain:
+		if s == batch.Drain {
+			r.drained = time.Now()
+		}
 		r.checkpointFor(s)
+	case s == syscall.SIGTERM && time.Since(r.drained) < batch.TermSpread && !r.warnings.lockIsLost():
+		// We are in the process group of lockersh, so this is a copy of the signal that has become batch.Drain.
+		r.toldToEnd = true // the sender may have signalled the command too
 	case s == syscall.SIGTERM && r.series != nil:
-		// The lock is lost. SIGTERM has no other meaning here, because lockersh turns a user's
-		// SIGTERM into batch.Drain. The runner need not pass it on: lockersh itself sends the
-		// signal of --on-lost to all processes of the command.
+		// The lock is lost, or batch.Drain is yet to come for a user's SIGTERM. The runner need not pass
+		// the signal on: lockersh itself sends the signal of --on-lost to all processes of the command.
 		r.stopSaving()
 		switch r.state {
 		case asking:

@@ -68,6 +68,36 @@ func TestNoCheckpointAfterTheCommandWasToldToEnd(t *testing.T) {
 	}
 }
 
+func TestOnlyACopyOfTheUsersTermLeavesTheLastCheckpointRunning(t *testing.T) {
+	for name, c := range map[string]struct {
+		delay         time.Duration
+		lost, givenUp bool
+	}{
+		"a copy":                  {delay: batch.TermSpread / 2},
+		"an announced loss":       {lost: true, givenUp: true},
+		"a loss without lockersh": {delay: batch.TermSpread, givenUp: true},
+	} {
+		pair, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_DGRAM|syscall.SOCK_CLOEXEC, 0)
+		if err == nil && c.lost {
+			_, err = syscall.Write(pair[0], []byte("lost"))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		synctest.Test(t, func(t *testing.T) {
+			givenUp := false
+			r := &runner{state: saving, why: batch.Save, cancel: func() { givenUp = true }, series: &series{}, warnings: warnings{fd: pair[1]}}
+			r.handleSignal(batch.Drain)
+			time.Sleep(c.delay)
+			r.handleSignal(syscall.SIGTERM)
+			if givenUp != c.givenUp || (r.nextSignal == 0) != c.givenUp || !r.toldToEnd {
+				t.Errorf("%s: got given up %v, next signal %d, told to end %v", name, givenUp, r.nextSignal, r.toldToEnd)
+			}
+		})
+		_, _ = syscall.Close(pair[0]), syscall.Close(pair[1])
+	}
+}
+
 func TestInterruptPostponesTheNextCheckpoint(t *testing.T) {
 	for s, want := range map[syscall.Signal]time.Duration{syscall.SIGINT: time.Hour, syscall.SIGQUIT: time.Second, syscall.SIGUSR1: time.Second} {
 		synctest.Test(t, func(t *testing.T) {

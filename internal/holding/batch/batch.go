@@ -34,6 +34,10 @@ const (
 	Drain      = syscall.Signal(42) // save the command if possible, and end it in any case
 )
 
+// TermSpread is the time within which two signals count as one request to end. timeout(1) signals its child and then
+// its process group, and a busy host can delay the second signal.
+const TermSpread = time.Second
+
 // Exit statuses, with the values of sysexits(3).
 const (
 	ExitUsage       = 64

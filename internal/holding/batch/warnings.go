@@ -7,7 +7,8 @@ import (
 )
 
 // lockersh has the hold, but only [Program] knows whether checkpoints work. So Program inherits a datagram
-// socket, to which it sends a whole [Report] whenever a part of it changes.
+// socket, to which it sends a whole [Report] whenever a part of it changes. In the other direction, any datagram
+// says that the lock is lost.
 const (
 	// WarningsVariable has the name of that socket in proc_pid_fd(5), because its number is not known in advance.
 	WarningsVariable = "LOCKERSH_WARNINGS"

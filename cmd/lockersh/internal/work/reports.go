@@ -26,12 +26,13 @@ const (
 // Reports is our end of the socket of batch.WarningsVariable. It is safe for concurrent use.
 type Reports struct {
 	socket *os.File
+	theirs *os.File // stays open, because a write to a closed end would discard the unread reports
 	mu     sync.Mutex
 	last   batch.Report
 }
 
 // OpenReports makes the socket. It also returns the runner's end, and the change to the runner's
-// environment. The caller closes both ends.
+// environment. Close closes both ends.
 func OpenReports() (ours *Reports, theirs *os.File, change string, err error) {
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
@@ -46,7 +47,8 @@ func OpenReports() (ours *Reports, theirs *os.File, change string, err error) {
 	if err != nil {
 		return nil, nil, "", errors.Join(err, syscall.Close(pair[0]), syscall.Close(pair[1]))
 	}
-	ours, theirs = &Reports{socket: os.NewFile(uintptr(pair[0]), "reports")}, os.NewFile(uintptr(pair[1]), "reports")
+	theirs = os.NewFile(uintptr(pair[1]), "reports")
+	ours = &Reports{socket: os.NewFile(uintptr(pair[0]), "reports"), theirs: theirs}
 	return ours, theirs, fmt.Sprintf("%s=socket:[%d]", batch.WarningsVariable, st.Ino), nil
 }
 
@@ -102,10 +104,22 @@ func (r *Reports) awaitChange(ctx context.Context, old batch.Report) {
 	_ = raw.Read(func(fd uintptr) bool { return r.drain(fd) != old })
 }
 
+// AnnounceLoss tells the runner that its next SIGTERM means a lost lock. It never waits, and accepts nil.
+func (r *Reports) AnnounceLoss() {
+	if r == nil {
+		return
+	}
+	raw, err := r.socket.SyscallConn()
+	if err == nil {
+		_ = raw.Control(func(fd uintptr) { _, _ = syscall.Write(int(fd), []byte("lost")) }) // a full socket has said it already
+	}
+}
+
 // Close accepts nil.
 func (r *Reports) Close() {
 	if r != nil {
 		_ = r.socket.Close()
+		_ = r.theirs.Close()
 	}
 }
 
