@@ -176,3 +176,26 @@ func TestJobWithoutNamespacesIsWarnedOfItsClock(t *testing.T) {
 		d.eventually("status 143\n", "cat /run/ann/"+move.host+".log")
 	}
 }
+
+// The job maps a file from an overlay of two file systems, as all programs do on a diskless host. Another job only reads it.
+func TestJobOnAnOverlayMovesAgainAndAgain(t *testing.T) {
+	testenv.NeedProgram(t, "python3")
+	d := newUserHosts(t, "w1")
+	if d == nil {
+		return
+	}
+	d.expect(0, "", onHost("w1", `cd /tmp; mkdir lower upper work opt; mount -t tmpfs lower lower; echo data >lower/data; chmod -R a+rX lower upper
+		mount -t overlay -o lowerdir=lower,upperdir=upper,workdir=work,xino=off opt opt`))
+	for job, use := range map[string]string{"maps": "mmap.mmap(f.fileno(), 0, mmap.MAP_PRIVATE)", "reads": "f.read(1)"} {
+		line := "lockersh --lock " + job + " --checkpoint ckpt -- python3 -c 'import mmap, time; f = open(\"/tmp/opt/data\"); kept = " + use +
+			"; print(\"begun\", flush=True); time.sleep(600)' & echo $! >pid; wait $!"
+		for i, sign := range []string{"begun", "continues from", "continues from"} {
+			name := fmt.Sprint(job, i)
+			d.expect(0, "", startAsAnn("w1", name, line))
+			d.eventually(sign, "cat /run/ann/"+name+".log")
+			d.expect(0, "", asAnn("w1", "kill $(cat pid)"))
+			d.eventually("status 143\n", "cat /run/ann/"+name+".log")
+		}
+	}
+	d.expect(0, "^reads1.log\nreads2.log\n$", "cd /run/ann; grep -l 'without a checkpoint\\|from now on' *.log")
+}

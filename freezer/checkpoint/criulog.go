@@ -77,6 +77,7 @@ const lesserProcessor = "this host's processor lacks features that the job may u
 // this order. The first line that matches a rule decides, because later lines are mostly
 // consequences. CRIU's exit status does not help: it is 1 for every error.
 var logRules = []logRule{
+	{[]string{noFlock}, Env, syscall.ENOENT, ""},
 	{[]string{"Unable to create a thread: -11"}, Temp, syscall.EAGAIN, "the limit on the number of threads is reached"},
 	{[]string{"Unable to create a thread: -12"}, Temp, syscall.ENOMEM, "there is not enough memory"},
 	{[]string{"Address already in use"}, Temp, syscall.EADDRINUSE, "another process on this host uses one of its addresses or ports"},
@@ -104,6 +105,8 @@ var logRules = []logRule{
 	{[]string{"anon_inode:[io_uring]"}, Env, syscall.EOPNOTSUPP, "it uses io_uring, which cannot be checkpointed"},
 	{[]string{"Can't create link remap for /dev/shm/sem."}, Temp, syscall.EAGAIN, "it created a semaphore just as the checkpoint began, or has thousands of them: try again, or use fewer"},
 	{[]string{"Can't open mapped", "(deleted)"}, Env, syscall.EOPNOTSUPP, ""},
+	{[]string{"Failed to resolve mapping"}, Env, syscall.EOPNOTSUPP, "it has mapped a file that CRIU cannot identify in the user namespace of a continued job, such as a program on an overlay: " +
+		"checkpoints work again when the job has closed the file; --checkpoint-setuid of lockersh avoids the namespace"},
 	{[]string{"Can't create link remap"}, Env, syscall.EOPNOTSUPP, ""},
 	{[]string{"Peer unresolved"}, Perm, syscall.ECONNREFUSED, ""},
 	{[]string{"is traced by"}, Temp, syscall.EBUSY, ""},
@@ -119,6 +122,7 @@ var fileMessages = []struct {
 	words *regexp.Regexp
 	say   string
 }{
+	{regexp.MustCompile(`^` + noFlock + ` (.*)$`), "CRIU needs the program flock, which is not in its PATH $1: install util-linux"},
 	{regexp.MustCompile(`^File /?(.*) has bad size (\d+) \(expect (\d+)\)$`), "/$1 has $2 bytes, but had $3 at the time of the checkpoint"},
 	{regexp.MustCompile(`^File /?(.*) has bad mode (\d+) \(expect (\d+)\)$`), "/$1 has the mode $2, but had $3 at the time of the checkpoint"},
 	{regexp.MustCompile(`^File /?(.*) has bad build-ID.*$`), "/$1 is another version of the program or library than at the time of the checkpoint (its build-ID differs)"},

@@ -97,12 +97,15 @@ const namelessMapping = 1<<8 | 1<<10 | 1<<11 | 1<<13 | 1<<14
 // mappedFileBits are VMA_FILE_PRIVATE and VMA_FILE_SHARED. Such a mapping's Shmid is the id of its file.
 const mappedFileBits = 1<<6 | 1<<7
 
-// describeMemory sets m.Nameless.
+// describeMemory sets m.Nameless, and marks the mapped files in m.Files.
 func (m *Manifest) describeMemory(dir string) error {
-	remaps, err := readImage[*remap.RemapFilePathEntry](filepath.Join(dir, "remap-fpath.img"))
+	remaps, errRemaps := readImage[*remap.RemapFilePathEntry](filepath.Join(dir, "remap-fpath.img"))
+	files, errFiles := namedFiles(dir)
+	err := cmp.Or(errRemaps, errFiles)
 	if err != nil {
 		return err
 	}
+	mapped := map[string]bool{}
 	deleted := map[uint64]bool{}
 	for _, e := range remaps {
 		deleted[uint64(e.GetOrigId())] = true
@@ -117,7 +120,15 @@ func (m *Manifest) describeMemory(dir string) error {
 		}
 		for _, e := range memory {
 			m.Nameless = m.Nameless || slices.ContainsFunc(e.GetVmas(), nameless)
+			for _, v := range e.GetVmas() {
+				if v.GetStatus()&mappedFileBits != 0 {
+					mapped[files[uint32(v.GetShmid())].GetName()] = true
+				}
+			}
 		}
+	}
+	for i, f := range m.Files {
+		m.Files[i].Mapped = mapped[f.Path]
 	}
 	return nil
 }

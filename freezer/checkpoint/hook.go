@@ -15,11 +15,15 @@ import (
 // until we unlock the file "verdict", or die. If we have created the file "go" by then, CRIU finishes its work.
 // Otherwise the hook fails. CRIU then lets saved processes run on, and kills restored ones before they have run.
 const hookScript = `#!/bin/sh
+command -v flock >/dev/null || { echo "Error (hook:1): ` + noFlock + ` ($PATH)" >&2; exit 1; }
 cd "${0%/*}" || exit 1
 case $CRTOOLS_SCRIPT_ACTION in post-dump | post-restore) ;; *) exit 0 ;; esac
 echo held 1<>held
 exec flock verdict test -e go
 `
+
+// noFlock is the hook's error, which it writes in the format of CRIU's log. Only the hook knows the PATH that CRIU has.
+const noFlock = "flock is not in PATH"
 
 // hook is our side of hookScript. Its owner closes both files, also after an error.
 type hook struct {

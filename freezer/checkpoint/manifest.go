@@ -91,6 +91,7 @@ type File struct {
 	Size     uint64    `json:"size"`
 	Modified time.Time `json:"modified,omitzero"` // mtime just after the checkpoint; zero if the file was deleted
 	Written  bool      `json:"written,omitempty"` // open for writing
+	Mapped   bool      `json:"mapped,omitempty"`  // in the memory of a process, as a program is; false in older files
 }
 
 // Lock is a lock of the cluster that the job held. This package only records it: the caller of

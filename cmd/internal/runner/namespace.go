@@ -195,13 +195,17 @@ func namespacesFor(m *checkpoint.Manifest) (p apart.Process, err error) {
 		p.Reserved = append(append(p.Reserved, saved.PID, saved.Group, saved.Session), saved.Threads...)
 	}
 	inShm := func(f checkpoint.RuntimeFile) bool { return strings.HasPrefix(f.Path, "/dev/shm/") }
-	switch {
-	case os.Geteuid() == 0:
+	if os.Geteuid() == 0 {
+		return p, nil
+	}
+	switch onOverlay := unidentifiableFile(m.Files); {
 	case m.Clocks == nil:
 		return p, errors.New("the checkpoint is from an older release, or from a kernel without time namespaces")
 	case m.Nameless || slices.ContainsFunc(m.Runtime, inShm):
 		// Such a job could be restored, but not saved again: CRIU would need /proc/PID/map_files.
 		return p, errors.New("it has shared memory or has mapped a deleted file, as Python's multiprocessing does, and CRIU cannot save that in a user namespace")
+	case onOverlay != "":
+		return p, fmt.Errorf("it has mapped %q from an overlay, and CRIU cannot save that in a user namespace", onOverlay)
 	default:
 		p.Clocks, p.Private = apart.Clocks(*m.Clocks), makeCounterDirs(m)
 	}
