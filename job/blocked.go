@@ -38,13 +38,20 @@ func listBlindly(root int) (all []descendant) {
 }
 
 // killBlindly stops all processes first, so that no parent sees its child die, and takes its next step.
+// It only asks sudo to stop: see herd.Process.Relays.
 func killBlindly(root int) {
 	all := listBlindly(root)
+	relays := relaysAmong(all)
 	for _, p := range all {
 		p.signal(syscall.SIGSTOP)
 	}
 	for _, p := range slices.Backward(all) {
-		p.signal(syscall.SIGKILL)
+		if slices.Contains(relays, p.pid) {
+			p.signal(syscall.SIGTERM)
+			p.signal(syscall.SIGCONT)
+		} else {
+			p.signal(syscall.SIGKILL)
+		}
 	}
 }
 

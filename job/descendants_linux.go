@@ -3,6 +3,7 @@ package job
 import (
 	"maps"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -165,10 +166,21 @@ func (k *descendantFinder) hasMark(pid int) bool {
 
 // signal sends a signal to the command and its descendants, and returns how many processes it found.
 func (k *descendantFinder) signal(s syscall.Signal) int {
+	return k.signalApart(s, func(int) syscall.Signal { return s })
+}
+
+// signalApart is like signal, but a relay such as sudo gets the signal that forRelay chooses.
+func (k *descendantFinder) signalApart(s syscall.Signal, forRelay func(pid int) syscall.Signal) int {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	found := k.findLocked(s == syscall.SIGKILL)
-	k.send(found, s)
+	relays := relaysOf(found)
+	k.send(found, func(pid int) syscall.Signal {
+		if slices.Contains(relays, pid) {
+			return forRelay(pid)
+		}
+		return s
+	})
 	// A process that has changed parents since the search may have got no signal. It still
 	// counts, and the next call finds it.
 	return len(found)
@@ -177,16 +189,17 @@ func (k *descendantFinder) signal(s syscall.Signal) int {
 // send signals the processes. It opens all their pidfds before the first signal, and keeps each
 // pidfd until the process has ended. If a parent were killed first, its children would get a new
 // parent, and pidfdOf might no longer recognise them.
-func (k *descendantFinder) send(found []process, s syscall.Signal) {
+func (k *descendantFinder) send(found []process, signalFor func(pid int) syscall.Signal) {
 	var fds []*pidfd.Handle
+	var pids []int
 	for _, p := range found {
 		fd, ok := k.pidfdOf(p)
 		if ok {
-			fds = append(fds, fd)
+			fds, pids = append(fds, fd), append(pids, p.pid)
 		}
 	}
-	for _, fd := range fds {
-		_ = fd.Signal(s)
+	for i, fd := range fds {
+		_ = fd.Signal(signalFor(pids[i]))
 	}
 }
 

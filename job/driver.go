@@ -160,6 +160,10 @@ func (d *driver) PinConfirmed() bool { return d.timed && d.job.deadline.pinned()
 
 func (d *driver) State(p herd.Process) herd.State { return stateOf(p) }
 
+func (d *driver) Relays(pid int) bool {
+	return slices.Contains(relaysAmong(listBlindly(os.Getpid())), pid)
+}
+
 func (d *driver) Tree() []herd.Process { return treeOf(os.Getpid(), &d.Progress) }
 
 func (d *driver) Children() (all []herd.Child) {

@@ -47,10 +47,11 @@ func (f *Foreign) Signal(s syscall.Signal) int { return f.descendants.signal(s) 
 
 // End ends the command and all processes that it has started. It sends s, and then SIGKILL when
 // grace has passed. If grace is 0, it sends SIGKILL at once. It gives up after killPatience, and
-// returns the number of processes that still exist.
+// returns the number of processes that still exist. On Linux, sudo first gets a signal that it passes on.
 func (f *Foreign) End(s syscall.Signal, grace time.Duration) int {
+	forRelay := askFirst(s)
 	if grace > 0 {
-		f.descendants.signal(s)
+		f.descendants.signalApart(s, forRelay)
 		f.descendants.signal(syscall.SIGCONT) // a stopped process does not act on a signal before it is continued
 		for until := time.Now().Add(grace); time.Now().Before(until); time.Sleep(killInterval) {
 			found := f.descendants.find()
@@ -61,7 +62,7 @@ func (f *Foreign) End(s syscall.Signal, grace time.Duration) int {
 	}
 	left := 0
 	for until := time.Now().Add(killPatience); time.Now().Before(until); time.Sleep(killInterval) {
-		left = f.descendants.signal(syscall.SIGKILL)
+		left = f.descendants.signalApart(syscall.SIGKILL, forRelay)
 		if left == 0 {
 			break
 		}

@@ -25,6 +25,19 @@ func (j *Job) Running() (names []string) {
 	return names
 }
 
+// Outliving names the daemons that had to end with the job, but that we may not signal, such as one
+// that sudo has started. The job is done without them.
+func (j *Job) Outliving() (names []string) {
+	progress := j.latest.Load()
+	if len(progress.Claimed) == 0 {
+		return nil
+	}
+	for _, p := range progress.OutOfReach(j.tree()) {
+		names = append(names, nameOf(p))
+	}
+	return names
+}
+
 // Pinned reports whether a part of the job would run on after the deadline: a process that we may not
 // signal, such as one of root below sudo, or the children of a process that /proc hides. A process also
 // pins the job if a program that watches it, such as a debugger, would see the pause. Any goroutine may

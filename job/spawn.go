@@ -2,6 +2,7 @@ package job
 
 import (
 	"os"
+	"slices"
 	"syscall"
 	"time"
 )
@@ -33,10 +34,11 @@ func Reap(ended func(pid int, status syscall.WaitStatus) bool) error {
 }
 
 // KillBelow kills all descendants of this process. It gives up after killPatience, and returns
-// how many are left.
+// how many are left. On Linux, sudo first gets SIGTERM, which it passes on.
 func KillBelow() (left int) {
+	forRelay := askFirst(syscall.SIGTERM)
 	for range int(killPatience / killInterval) {
-		left = signalDescendants(syscall.SIGKILL)
+		left = killDescendants(forRelay)
 		if left == 0 {
 			return 0
 		}
@@ -48,11 +50,23 @@ func KillBelow() (left int) {
 // descendants lists all living descendants of this process, without the outsiders.
 func descendants() []process { return below(os.Getpid(), func(int) bool { return false }) }
 
-// signalDescendants signals our descendants, and returns their number.
-func signalDescendants(s syscall.Signal) int {
-	all := descendants()
-	for _, p := range all {
+// signalDescendants signals our descendants.
+func signalDescendants(s syscall.Signal) {
+	for _, p := range descendants() {
 		p.signal(s)
+	}
+}
+
+// killDescendants sends one round of SIGKILL, and returns the number of our descendants.
+func killDescendants(forRelay func(pid int) syscall.Signal) int {
+	all := descendants()
+	relays := relaysOf(all)
+	for _, p := range all {
+		if slices.Contains(relays, p.pid) {
+			p.signal(forRelay(p.pid))
+		} else {
+			p.signal(syscall.SIGKILL)
+		}
 	}
 	return len(all)
 }

@@ -42,3 +42,11 @@ func (*driver) stopContainer(int, syscall.Signal) {}
 func (*driver) retireContainer(int)               {}
 
 func adopted(int) []int { return children() }
+
+// The lists of processes do not tell sudo from other programs here.
+func relaysAmong([]descendant) []int { return nil }
+func relaysOf([]process) []int       { return nil }
+
+func (k *descendantFinder) signalApart(s syscall.Signal, _ func(relay int) syscall.Signal) int {
+	return k.signal(s)
+}

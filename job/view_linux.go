@@ -1,6 +1,7 @@
 package job
 
 import (
+	"slices"
 	"syscall"
 	"time"
 
@@ -16,10 +17,11 @@ func treeOf(root int, job *herd.Progress) (tree []herd.Process) {
 	if !complete && len(found) == 0 && job.Command != 0 && !job.Ended {
 		found = []process{{pid: job.Command, parent: root, hidden: true}}
 	}
+	relays := relaysOf(found)
 	for _, p := range found {
 		tree = append(tree, herd.Process{
 			PID: p.pid, Parent: p.parent, Session: sessionOf(p.pid), Start: p.start,
-			Hidden: p.hidden, Barred: probe(p.pid) == syscall.EPERM,
+			Hidden: p.hidden, Barred: probe(p.pid) == syscall.EPERM, Relays: slices.Contains(relays, p.pid),
 		})
 	}
 	findWatchers(root, tree)

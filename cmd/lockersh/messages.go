@@ -58,6 +58,10 @@ func tellOfJob(t holder.Tell, names string, l *client.Locker, j *work.Job) {
 		say("the job was cut short while %s ran, whose work may go on without the lock %s; %s", c.Name, names, remedies[c.Kind])
 	case holder.WorkSurvives:
 		say("cannot end %s, even with SIGKILL; the next holder of %s may run beside it", j.ForDriver().Running(), names)
+	case holder.DaemonSurvives:
+		if daemons := j.Outliving(); len(daemons) > 0 {
+			say("may not signal the job's daemon %s; it keeps no lock, so the next holder of %s may run beside it", keep.ListNames(daemons), names)
+		}
 	case holder.EndedInPause:
 		say("the job has ended during its pause")
 	case holder.SavedToDisk:

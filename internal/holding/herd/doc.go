@@ -14,6 +14,8 @@
 //   - After the deadline, a process runs only if the job is over, or a process pins it ([Process.Pins]).
 //   - After a pause, all processes run as before. A process that somebody else had stopped stays stopped.
 //   - A process with a Watcher gets SIGSTOP only if the lock could move, or for an outer job.
-//   - A job that is ended during a pause takes no further step.
-//   - A job that has lost its lock is over only when all its processes have ended, daemons too.
+//   - A job that is ended during a pause takes no further step. Only its relays run again ([Process.Relays]).
+//   - A relay gets SIGKILL only after a signal that it passes on.
+//   - A job that has lost its lock is over only when all its processes have ended. That includes its daemons,
+//     as far as a signal reaches them.
 package herd

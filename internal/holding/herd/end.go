@@ -34,6 +34,9 @@ func (e Reaped) apply(s *step) {
 	if isCommand {
 		s.Ended, s.Status, s.BySignal = true, e.Status, e.BySignal
 	}
+	if isCommand && s.relays.command { // the work may exit with 0 at SIGTERM, although it is not done
+		s.Status, s.BySignal = syscall.WaitStatus(syscall.SIGKILL), true
+	}
 	s.stops.forget(e.PID)
 	s.pause.passAt = s.now // a hidden process may have left us its children
 	s.tellRevealed()
@@ -60,6 +63,7 @@ func (s *step) countRest() {
 		s.Empty = len(left) == 0
 		s.Working = slices.ContainsFunc(left, func(c Child) bool { return !s.isDaemon(c.Session) })
 		s.hasContainer = slices.ContainsFunc(left, func(c Child) bool { return c.Conmon && !s.isDaemon(c.Session) })
+		s.excuseDaemons()
 	}
 }
 
@@ -83,9 +87,9 @@ func (o Order) apply(s *step) {
 	switch {
 	case o.Signal == 0:
 	case s.Ended || s.WaitAll && s.view.State(command) == Gone: // it may not have been reaped yet
-		s.send(o.Signal, s.workers()...)
+		s.passOn(o.Signal, s.workers()...)
 	default:
-		s.send(o.Signal, command)
+		s.signalCommand(o.Signal)
 	}
 }
 
@@ -93,29 +97,34 @@ func (o Order) apply(s *step) {
 func (Survived) apply(s *step) {
 	s.alone, s.Cancelled = true, true
 	s.countRest()
+	if s.Lost { // only the shepherd may know the end of the grace, and a new one would outlast the notice
+		s.beginGrace(0)
+	}
 	switch {
 	case s.Held || s.late && s.Pause: // a killed shepherd may not have reported its pause
 		s.abort()
 		return
-	case s.Lost && s.ending.signal == 0: // only the shepherd knew the end of the grace, and a new one would outlast the notice
-		s.Daemons = nil
+	case s.Lost && s.ending.signal == 0:
+		s.claimDaemons()
 		s.kill()
 		return
 	}
 	if !s.Ended {
-		s.send(syscall.SIGKILL, Process{PID: s.Command})
+		s.signalCommand(syscall.SIGKILL)
 	}
 }
 
 // lose ends the job and its daemons.
 func (s *step) lose() {
-	s.Lost, s.Daemons = true, nil
+	s.Lost = true
+	s.claimDaemons()
 	s.end(s.LostSignal, s.Grace)
 }
 
 // abort kills a paused job. Its daemons die too, because another job may already have the lock.
 func (s *step) abort() {
-	s.Aborted, s.Daemons = true, nil
+	s.Aborted = true
+	s.claimDaemons()
 	s.kill()
 }
 
@@ -127,14 +136,15 @@ func (s *step) endRest() {
 	case s.Rest == EndRest, s.Rest == AwaitRest && s.hasContainer && !s.WaitAll:
 		s.end(syscall.SIGTERM, s.Grace)
 	case s.Rest == KillRest && (!s.WaitAll || s.alone):
-		s.Daemons = nil
+		s.claimDaemons()
 		s.kill()
 	}
 }
 
 // end sends a signal to the workers, and SIGKILL when grace has passed. A second call never prolongs
-// the grace. A job that must not run gets no grace.
+// the grace. A job that must not run gets no grace, apart from its relays.
 func (s *step) end(sig syscall.Signal, grace time.Duration) {
+	s.beginGrace(grace)
 	switch {
 	case grace <= 0 || s.Held || s.late:
 		s.kill()
@@ -149,8 +159,10 @@ func (s *step) end(sig syscall.Signal, grace time.Duration) {
 }
 
 func (s *step) tell(workers []Process) {
-	s.send(s.ending.signal, s.stopContainers(workers, s.ending.signal)...)
-	s.send(syscall.SIGCONT, workers...) // a stopped process acts on a signal only when it is continued
+	direct := s.withoutSparedRelays(workers)
+	s.send(s.ending.signal, s.stopContainers(direct, s.ending.signal)...)
+	s.send(syscall.SIGCONT, direct...) // a stopped process acts on a signal only when it is continued
+	s.askRelays(workers)
 	if s.ending.told != nil {
 		for _, p := range workers {
 			s.ending.told[p.PID] = true
@@ -172,6 +184,7 @@ func (s *step) tellRevealed() {
 
 // kill begins the rounds of SIGKILL in this step, unless they have begun.
 func (s *step) kill() {
+	s.beginGrace(s.Grace)
 	if s.ending.stuckAt == 0 {
 		s.ending = ending{signal: syscall.SIGKILL, killAt: s.now}
 	}
@@ -195,13 +208,14 @@ func (s *step) killWhenDue() {
 			}
 		}
 	}
-	e.killAt, s.Stuck = s.now+KillInterval, s.due(e.stuckAt)
-	if s.Stuck {
+	e.killAt, s.Stuck = s.now+KillInterval, s.due(e.stuckAt) && !s.relaysHaveGrace()
+	if s.due(e.stuckAt) {
 		e.killAt = s.now + stuckInterval
 	}
 	// A running parent must not see its child die, and go on to its next step. But the end of a
 	// stopped parent can orphan a process group, which the kernel then continues (_exit(2)).
-	workers := s.workers()
+	all := s.workers()
+	workers := s.withoutSparedRelays(all)
 	if s.Held {
 		slices.Reverse(workers)
 	}
@@ -209,6 +223,8 @@ func (s *step) killWhenDue() {
 		workers = s.spareConmons(workers)
 	}
 	s.send(syscall.SIGKILL, workers...)
+	s.askRelays(all)
+	s.excuseDaemons()
 }
 
 // spareConmons returns the workers that get SIGKILL while conmons may clean up. The conmons of a paused

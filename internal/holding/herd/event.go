@@ -23,6 +23,8 @@ type View interface {
 	Tree() []Process
 	// State says whether a process runs. A process that cannot be read counts as Running.
 	State(Process) State
+	// Relays returns Process.Relays for one process. Unlike Tree, it never waits for a file server.
+	Relays(pid int) bool
 }
 
 // Process is an entry of [View.Tree].
@@ -31,6 +33,7 @@ type Process struct {
 	Start                uint64
 	Hidden               bool // its children cannot be listed
 	Barred               bool // it cannot be signalled
+	Relays               bool // it runs as another user above a Barred process, and passes our signals on, as sudo does
 	Traced               bool // it has a tracer other than the herd
 	Watcher              int  // only SIGSTOP can pause it, and this process would see that; 0 for none
 }

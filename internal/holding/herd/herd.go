@@ -13,6 +13,7 @@ type Herd struct {
 	hasContainer bool // after Ended: a container is left that is not a daemon
 	census       census
 	ending       ending
+	relays       relays
 	stops        stops
 	pause        pause
 }
@@ -46,9 +47,10 @@ type Progress struct {
 	BySignal bool
 
 	Daemons []int // the sessions of the daemons: see census
+	Claimed []int // the sessions of the daemons that must end with the job, as far as a signal reaches them
 	Helpers []int // after Ended: the children that are Idle
 	Working bool  // after Ended: a process is left that is not a daemon
-	Empty   bool  // after Ended: no process is left
+	Empty   bool  // after Ended: no process is left, apart from those of [Progress.OutOfReach]
 
 	Cancelled bool // a signal has asked the job to end, or the wrapper or the shepherd was killed
 	Lost      bool

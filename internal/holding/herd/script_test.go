@@ -19,9 +19,9 @@ import (
 )
 
 // TestScripts runs testdata/*.txt on the simulated host. Each case starts a job, whose command has the
-// pid 2. Its grace is 2 s, and its signal for a loss is HUP.
+// pid 2. Its grace is 2 s, and its signal for a loss is HUP, or KILL with "deadly".
 //
-//	job [leave|end|kill] [waitall] [anyend] [lease] [nograce] [TRAIT]...
+//	job [leave|end|kill] [waitall] [anyend] [lease] [nograce] [deadly] [TRAIT]...
 //
 // The input has one event on each line. Each new process gets the next pid.
 //
@@ -39,7 +39,7 @@ import (
 //	looks                             how often the herd has read the tree or a state since the last "looks"
 //
 // After a line that ends with "unnoticed", the herd gets no event. The traits are untraceable, hidden,
-// barred, traced, watched, stubborn, shepherd, conmon, attached, removes, idle, stoppable, busy and forks: see herdtest.Process. The output has the
+// barred, relays, traced, watched, stubborn, shepherd, conmon, attached, removes, idle, stoppable, busy and forks: see herdtest.Process. The output has the
 // events that cause actions or change the progress.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
@@ -84,12 +84,15 @@ func termsOf(has func(string) bool) herd.Terms {
 	if has("nograce") {
 		terms.Grace = 0
 	}
+	if has("deadly") {
+		terms.LostSignal = syscall.SIGKILL
+	}
 	return terms
 }
 
 func traitsOf(has func(string) bool) herdtest.Process {
 	return herdtest.Process{
-		Process:     herd.Process{Hidden: has("hidden"), Barred: has("barred"), Traced: has("traced")},
+		Process:     herd.Process{Hidden: has("hidden"), Barred: has("barred"), Relays: has("relays"), Traced: has("traced")},
 		Untraceable: has("untraceable"), Stubborn: has("stubborn"), Shepherd: has("shepherd"), Busy: has("busy"), ForksOnStop: has("forks"),
 		Conmon: has("conmon"), Attached: has("attached"), Removes: has("removes"), Idle: has("idle"), Observed: has("watched"),
 		Stoppable: has("stoppable"),
@@ -221,5 +224,43 @@ func TestOnlyLooseMembersSlowTheChecks(t *testing.T) {
 		if got := h.Herd.Next() - h.Clock; got != want {
 			t.Errorf("untraceable %v: the next check is in %v, want %v", untraceable, got, want)
 		}
+	}
+}
+
+func TestKillOfTheWrapperIsNoSuccessBelowSudo(t *testing.T) {
+	h := newHost(termsOf(func(string) bool { return false }), herdtest.Process{Process: herd.Process{Relays: true}, Stubborn: true}, func(herd.Action) {})
+	h.play(t, []string{"killed", "wrapper"})
+	h.play(t, []string{"exit", "2", "0"})
+	if got := h.Herd.Status; !got.Signaled() || got.Signal() != syscall.SIGKILL {
+		t.Errorf("the status is %#x, want that of SIGKILL", got)
+	}
+}
+
+func TestWorkBelowSudoIsNotStuckDuringItsGrace(t *testing.T) {
+	const grace = time.Minute
+	h := newHost(herd.Terms{LostSignal: syscall.SIGTERM, Grace: grace, Pause: true}, herdtest.Process{Process: herd.Process{Relays: true}}, func(herd.Action) {})
+	for _, line := range []string{"fork 2 barred", "late", "lose"} {
+		h.play(t, strings.Fields(line))
+	}
+	h.Wait(grace - time.Second)
+	early := h.Herd.Stuck
+	h.Wait(2 * time.Second)
+	if early || !h.Herd.Stuck {
+		t.Errorf("stuck before the end of the grace: %v; after it: %v", early, h.Herd.Stuck)
+	}
+}
+
+func TestServiceThatReplacesItsChildrenIsOutOfReachInTheEnd(t *testing.T) {
+	const service = 3
+	h := newHost(termsOf(func(string) bool { return false }), herdtest.Process{}, func(herd.Action) {})
+	h.play(t, strings.Fields("fork 1 setsid barred"))
+	h.Step(herd.Order{Lose: true})
+	for until := h.Clock + time.Minute; !h.Herd.Over() && h.Clock < until; {
+		h.Fork(service, herdtest.Process{Stubborn: true}, false)
+		h.Wait(herd.KillInterval)
+	}
+	h.Fork(service, herdtest.Process{}, false)
+	if !h.Herd.Over() || len(h.Herd.Workers(h.Tree())) > 0 {
+		t.Errorf("over: %v; the workers are %v", h.Herd.Over(), h.Herd.Workers(h.Tree()))
 	}
 }

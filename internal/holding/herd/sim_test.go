@@ -26,8 +26,10 @@ type simulation struct {
 
 	outer         bool
 	cutShort      bool
-	mayKill       bool          // a user or the cluster has asked for an end
-	deadBy        time.Duration // when all processes must have ended; 0 for never
+	mayKill       bool                  // a user or the cluster has asked for an end
+	deadBy        time.Duration         // when all processes must have ended; 0 for never
+	asked         map[int]time.Duration // when each relay has last got a signal to pass on
+	detached      map[int]bool          // the sessions that have had an orphan
 	stoppedByUser map[int]bool
 	wasHidden     map[int]bool // such a process appears when its parent ends, and runs until the next look
 }
@@ -36,7 +38,8 @@ type simulation struct {
 func TestRandomJobsKeepTheInvariants(t *testing.T) {
 	for seed := range *seeds {
 		s := &simulation{t: t, random: rand.New(rand.NewPCG(seed, 0)), stoppedByUser: make(map[int]bool), wasHidden: make(map[int]bool)}
-		first := "job " + s.oneOf("", "", "leave", "end", "kill") + s.some("waitall", "anyend", "lease", "nograce", "untraceable", "stubborn")
+		s.asked, s.detached = make(map[int]time.Duration), make(map[int]bool)
+		first := "job " + s.oneOf("", "", "leave", "end", "kill") + s.some("waitall", "anyend", "lease", "nograce", "deadly", "relays", "untraceable", "stubborn")
 		has := func(word string) bool { return slices.Contains(strings.Fields(first), word) }
 		s.script = []string{fmt.Sprint("# seed ", seed), first}
 		s.host = newHost(termsOf(has), traitsOf(has), s.checkAction)
@@ -95,7 +98,7 @@ func (s *simulation) choose() string {
 	switch n := s.random.IntN(100); {
 	case n < 35 && p.Runs() && !s.mustPause() && len(s.All) < 12 && !s.Herd.Stuck:
 		return fmt.Sprint("fork ", s.oneOf("1", fmt.Sprint(p.PID), fmt.Sprint(p.PID)), s.oneOf("", " setsid"), s.oneOf("", " untraceable"),
-			s.some("stubborn", "forks", s.oneOf("hidden", "barred", "watched")))
+			s.some("stubborn", "forks", s.oneOf("hidden", "barred", "watched", "relays")))
 	case n < 35:
 	case n < 42 && p.Runs() && !s.mustPause():
 		return fmt.Sprint("exit ", p.PID)
@@ -104,6 +107,8 @@ func (s *simulation) choose() string {
 		return fmt.Sprint("kill ", p.PID, " STOP")
 	case n < 52:
 		delete(s.stoppedByUser, p.PID)
+		// The signal of an earlier cancel may now kill the command during a pause, which ends the job.
+		s.mayKill = s.mayKill || p.PID == herdtest.Command && p.Stopped && s.cutShort && s.mustPause()
 		return fmt.Sprint("kill ", p.PID, " CONT")
 	case n < 64 && !s.IsLate:
 		if !s.Herd.Pause {
@@ -139,7 +144,15 @@ func (s *simulation) choose() string {
 
 func (s *simulation) checkAction(a herd.Action) {
 	p := s.Find(a.Process.PID)
+	isRelay := p != nil && p.Relays
+	if isRelay && a.Verb == herd.Send {
+		s.require(a.Signal != syscall.SIGKILL || s.asked[p.PID] != 0, "%s comes before any request to stop", herdtest.Describe(a))
+		if a.Signal == herd.RelayedSignal(a.Signal) {
+			s.asked[p.PID] = s.Clock
+		}
+	}
 	switch {
+	case a.Signal == syscall.SIGCONT && s.asked[a.Process.PID] != 0:
 	case a.Verb == herd.Release || a.Signal == syscall.SIGCONT:
 		s.require(!s.mustPause() || len(s.All) == 0, "%s lets the job run during a pause", herdtest.Describe(a))
 	case a.Verb != herd.Send || p == nil || a.Signal == syscall.SIGCHLD:
@@ -153,19 +166,26 @@ func (s *simulation) checkAction(a herd.Action) {
 	}
 }
 
+// isOfDaemon reports whether the process belongs to an orphan with a session of its own.
+func (s *simulation) isOfDaemon(p *herdtest.Process) bool {
+	return p != nil && (s.detached[p.Session] || s.isOfDaemon(s.Find(p.Parent)))
+}
+
 func (s *simulation) checkProcesses() {
 	tree, over := s.Tree(), s.Herd.Over()
 	pinned := slices.ContainsFunc(tree, herd.Process.Pins)
 	for _, p := range s.All {
+		s.detached[p.Session] = s.detached[p.Session] || p.Parent == herdtest.Reaper && p.Session != herdtest.Reaper
 		withinReach := slices.Contains(tree, p.Process) && !p.Barred
 		s.wasHidden[p.PID] = s.wasHidden[p.PID] || !withinReach
 		s.require(withinReach || pinned, "%d is out of reach, and nothing pins the job", p.PID)
 		switch {
 		case over:
-			s.require(s.deadBy == 0 && !s.Herd.WaitAll, "the job is over, and %d is left", p.PID)
+			s.require(!s.Herd.WaitAll && (s.deadBy == 0 || !withinReach && s.isOfDaemon(p)), "the job is over, and %d is left", p.PID)
 			s.require(!s.cutShort || s.Herd.Rest == herd.LeaveRest || p.Session != herdtest.Reaper, "the job is over, and the worker %d is left", p.PID)
 			s.require(!p.Seized, "the job is over, and %d is seized", p.PID)
 		case !withinReach:
+		case s.asked[p.PID] != 0 && (s.deadBy == 0 || s.Clock <= max(s.deadBy+s.Herd.Grace, s.asked[p.PID])+herd.RelayTime):
 		case s.deadBy != 0 && s.Clock > s.deadBy+200*time.Millisecond:
 			s.require(false, "%d has not been killed", p.PID)
 		case s.mustPause():

@@ -129,6 +129,7 @@ const (
 	ContainersKeepLock             // the lock lasts until the Containers have ended
 	WorkAbandoned                  // the work of a client may go on without the lock
 	WorkSurvives                   // work has survived SIGKILL, and may run beside the next holder
+	DaemonSurvives                 // a daemon that no signal reaches may run beside the next holder
 	EndedInPause                   // the job has ended without contact to the cluster
 	SavedToDisk                    // the cluster keeps the lock for the saved job
 	SignalIgnored                  // only the end of the input releases the lock

@@ -52,7 +52,8 @@
 // # Invariants
 //
 //   - The lock is released only after the job's processes and containers have ended. The one exception is
-//     work that survives SIGKILL after a break or the job's own limit, if no write can be pending.
+//     work that survives SIGKILL after a break or the job's own limit, if no write can be pending. For a
+//     guest, no time limit counts as its own.
 //   - The lock is released only after the flush, however long that takes.
 //   - Neither rule keeps a process waiting for long when its hold is over.
 //   - A job is ended only if its lock is lost, or if it has not been saved in time to give way.

@@ -52,7 +52,9 @@ func (s *step) awaitsSurvivors() bool {
 	// A process whose file has pending writes survives SIGKILL until the server answers.
 	mayWrite := s.terms.Flushes || s.terms.Writes.Path != ""
 	// A person or the job's own limit may risk an overlap. Another job may not.
-	overlapAccepted := s.loss.Cause == CauseBroken || s.loss.Cause == CauseLimit || s.result.Expired
+	// A guest cannot tell its own limit from that of its parent. After its own, the cluster ends the hold in time.
+	ownLimit := s.loss.Cause == CauseLimit && !s.terms.Guest || s.result.Expired
+	overlapAccepted := s.loss.Cause == CauseBroken || ownLimit
 	return !s.holdOver && (mayWrite || !overlapAccepted)
 }
 

@@ -113,7 +113,7 @@ type (
 	}
 )
 
-// Result says how a job has ended. Apart from OutputLost, its fields are those of job.Exit.
+// Result says how a job has ended. Apart from the last two, its fields are those of job.Exit.
 type Result struct {
 	Status      int  // as a shell gives it
 	Interrupted bool // SIGINT has ended the command, so lockersh must end by that signal too
@@ -121,6 +121,7 @@ type Result struct {
 	Expired     bool // the job was ended at its deadline
 	Survivors   int  // the number of processes that have survived SIGKILL
 	OutputLost  bool // the log may lack some output, and the job could not notice that
+	Outlived    bool // a daemon that no signal reaches runs on: see job.Job.Outliving
 }
 
 // bySignal reports whether the status is the one that a shell gives for a signal.

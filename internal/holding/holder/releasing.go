@@ -38,6 +38,9 @@ func (s *step) releaseJob() {
 	if r.Survivors > 0 {
 		s.tell(WorkSurvives)
 	}
+	if r.Outlived {
+		s.tell(DaemonSurvives)
+	}
 	patience := ReleaseTime
 	switch {
 	case s.role == shepherd && s.terms.MustRelease:

@@ -18,7 +18,7 @@ import (
 // happens to my job". Each case names a start state. The grace is 2 s, and the signal for a loss is HUP.
 //
 //	command|moved|shepherd|exec|stdio [nonode] [failover] [lease] [retry] [waitall] [anyend] [checkpoint] [lossknown] [flushes]
-//	                                  [whole] [files] [accepts] [pid1]
+//	                                  [whole] [files] [accepts] [pid1] [guest]
 //
 // The failover time and the lease are 100 s. The input has one event on each line.
 //
@@ -26,7 +26,7 @@ import (
 //	signal NAME                                    lockersh gets a signal
 //	command-ended, holder-killed, anchor-closed
 //	lingers STATUS [busy] [survivors]              a busy job has used much processor time
-//	ended STATUS [lost] [expired] [paused] [interrupted] [signalled] [norun] [survivors] [diskfull]
+//	ended STATUS [lost] [expired] [paused] [interrupted] [signalled] [norun] [survivors] [diskfull] [outlived]
 //	input-ended [STATUS]
 //	writes-seen, flushed [failed]
 //	wait TIME
@@ -83,7 +83,7 @@ func newPlayer(t *testing.T, start string, has func(string) bool) *player {
 	p := &player{t: t, now: time.Hour, node: !has("nonode"), shepherd: true, acted: func(Action) {}}
 	terms := Terms{Grace: 2 * time.Second, LostSignal: syscall.SIGHUP, WaitAll: has("waitall"), AnyEnd: has("anyend")}
 	terms.Flushes, terms.AcceptsLateWrites = has("flushes"), has("accepts")
-	terms.FirstProcess = has("pid1")
+	terms.FirstProcess, terms.Guest = has("pid1"), has("guest")
 	if has("failover") {
 		terms.Failover = 100 * time.Second
 	}
@@ -126,7 +126,7 @@ func (p *player) play(words []string) {
 	status, _ := strconv.Atoi(arg)
 	span, _ := time.ParseDuration(arg)
 	result := Result{Status: status, Lost: has("lost") || has("expired"), Expired: has("expired"), Interrupted: has("interrupted")}
-	result.OutputLost = has("diskfull")
+	result.OutputLost, result.Outlived = has("diskfull"), has("outlived")
 	if has("survivors") {
 		result.Survivors, p.survivors = 1, []string{"sudo"}
 	}
@@ -264,7 +264,7 @@ var newsNames = map[News]string{
 	Staying:  "Staying",
 	LockLost: "LockLost", LockEnding: "LockEnding", LeaseKilled: "LeaseKilled", LeaseOver: "LeaseOver", GivingWay: "GivingWay",
 	NotSavedInTime: "NotSavedInTime", RestKeepsLock: "RestKeepsLock", RestSurvives: "RestSurvives",
-	ContainersKeepLock: "ContainersKeepLock", WorkAbandoned: "WorkAbandoned", WorkSurvives: "WorkSurvives",
+	ContainersKeepLock: "ContainersKeepLock", WorkAbandoned: "WorkAbandoned", WorkSurvives: "WorkSurvives", DaemonSurvives: "DaemonSurvives",
 	EndedInPause: "EndedInPause", SavedToDisk: "SavedToDisk", SignalIgnored: "SignalIgnored", LockReleased: "LockReleased",
 	ReleaseFailed: "ReleaseFailed", FlushFailed: "FlushFailed", WritesPending: "WritesPending",
 }

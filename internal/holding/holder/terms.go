@@ -25,6 +25,8 @@ type Terms struct {
 	MustRelease bool
 	// Flushes says that writes may be pending when the work has ended: see [Flush].
 	Flushes bool
+	// Guest says that the job runs under another hold, whose time limit also reaches it as CauseLimit.
+	Guest bool
 	// FirstProcess says that lockersh has pid 1 in a container, so that its exit kills the shepherd.
 	FirstProcess bool
 	// AcceptsLateWrites lets the lock fail over although the job writes to a network file system.

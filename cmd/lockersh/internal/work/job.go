@@ -83,7 +83,11 @@ func (j *Job) unpausedContainer() string {
 }
 
 // Result implements keep.Processes.
-func (j *Job) Result() (r holder.Result, paused bool) { return resultOf(j.Wait()), j.Paused.Load() }
+func (j *Job) Result() (r holder.Result, paused bool) {
+	r = resultOf(j.Wait())
+	r.Outlived = len(j.Outliving()) > 0
+	return r, j.Paused.Load()
+}
 
 // AwaitLingering implements keep.Processes.
 func (j *Job) AwaitLingering(ctx context.Context) (holder.Lingers, bool) {

@@ -218,6 +218,11 @@ func (h *Host) Late() bool { return h.IsLate }
 
 func (h *Host) PinConfirmed() bool { return h.Confirmed }
 
+func (h *Host) Relays(pid int) bool {
+	p := h.Find(pid)
+	return p != nil && p.Relays
+}
+
 func (h *Host) Adopted() []herd.Child { return h.Children() }
 
 func (h *Host) Children() (children []herd.Child) {

@@ -1,0 +1,83 @@
+package herd
+
+import (
+	"cmp"
+	"slices"
+	"syscall"
+	"time"
+)
+
+// This file has the rule for work below sudo. No pause stops that work, and no signal reaches it once sudo
+// is killed. So a relay ([Process.Relays]) gets SIGKILL only after a signal that it passes on, and its grace.
+
+// RelayTime is the least time that a relay gets to pass its signal on.
+const RelayTime = time.Second
+
+// relays is the state of that rule.
+type relays struct {
+	graceEnd time.Duration         // 0 until the job is told to end
+	killAt   map[int]time.Duration // by the pid of each relay that was asked to stop
+	command  bool                  // the command was asked to stop in place of a kill
+}
+
+// RelayedSignal returns sig if sudo passes it on, and otherwise SIGTERM (sudo(8), Signal handling).
+func RelayedSignal(sig syscall.Signal) syscall.Signal {
+	switch sig {
+	case syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM, syscall.SIGWINCH:
+		return sig
+	}
+	return syscall.SIGTERM
+}
+
+// beginGrace never prolongs the grace.
+func (s *step) beginGrace(grace time.Duration) {
+	s.relays.graceEnd = cmp.Or(s.relays.graceEnd, s.now+grace)
+}
+
+// askRelays asks each new relay among the workers to stop.
+func (s *step) askRelays(workers []Process) {
+	r, sig := &s.relays, syscall.SIGTERM
+	if s.Lost {
+		sig = RelayedSignal(s.LostSignal)
+	}
+	for _, p := range workers {
+		if !p.Relays || r.killAt[p.PID] != 0 {
+			continue
+		}
+		if r.killAt == nil {
+			r.killAt = make(map[int]time.Duration)
+		}
+		r.killAt[p.PID] = max(r.graceEnd, s.now+RelayTime)
+		s.send(sig, p)
+		s.send(syscall.SIGCONT, p)
+	}
+}
+
+// withoutSparedRelays returns the workers that may get SIGKILL, or a first signal that could be deadly.
+func (s *step) withoutSparedRelays(workers []Process) []Process {
+	return slices.DeleteFunc(slices.Clone(workers), func(p Process) bool { return p.Relays && !s.due(s.relays.killAt[p.PID]) })
+}
+
+// relaysHaveGrace reports whether work below sudo may still take its time to end.
+func (s *step) relaysHaveGrace() bool { return len(s.relays.killAt) > 0 && !s.due(s.relays.graceEnd) }
+
+// passOn sends a user's signal to processes. In place of SIGKILL, it asks a relay to stop. That relay then lasts
+// as long as its work, so a later loss reaches the work too.
+func (s *step) passOn(sig syscall.Signal, to ...Process) {
+	for _, p := range to {
+		if sig != syscall.SIGKILL || !p.Relays {
+			s.send(sig, p)
+			continue
+		}
+		s.relays.command = s.relays.command || s.IsCommand(p.PID)
+		if s.relays.killAt[p.PID] == 0 {
+			s.send(syscall.SIGTERM, p)
+			s.send(syscall.SIGCONT, p)
+		}
+	}
+}
+
+// signalCommand is passOn for the command.
+func (s *step) signalCommand(sig syscall.Signal) {
+	s.passOn(sig, Process{PID: s.Command, Relays: sig == syscall.SIGKILL && s.view.Relays(s.Command)})
+}
