@@ -128,6 +128,7 @@ var orderFree = map[string]string{
 	"largest":           "it breaks ties by name",
 	"suspects":          "it sorts the result",
 	"checkOrigins":      "it only counts",
+	"checkSequels":      "it only compares counts",
 	"checkIndexes":      "it only adds up numbers",
 	"claims":            "its result is sorted by age",
 	"Unrenewed":         "the table sorts its result",

@@ -27,6 +27,9 @@ type Job struct {
 	Reports bool
 	// Resumes says that the work is saved when it gives way, and that a later run goes on from there.
 	Resumes bool
+	// Checkpoints names the place where work with Resumes is saved. Requests of one user with the same Arguments, working
+	// directory and Checkpoints are then one job, which continues before other waiters. The cluster gets only a digest.
+	Checkpoints string
 	// Attended says that the user watches the work on a terminal, and needs no reminder of an early failure.
 	Attended bool
 	// Arguments are the words of the work. Without a Name, only a later call with the same locks, host, directory
@@ -111,10 +114,13 @@ func (o *Options) describeJob(q *transport.Request) {
 	q.Login, q.Job = o.login(), transport.Job{Reports: o.Job.Reports, Resumes: o.Job.Resumes, Attended: o.Job.Attended && o.Once == 0}
 	isRun := o.Job.Reports || o.Record
 	mayBePooled := o.Shared || o.Slots > 0 || o.Take > 0 || len(o.Amounts) > 0 || o.Ticket != ""
-	if !isRun || !mayBePooled {
-		return
+	switch {
+	case o.Job.Resumes && o.Job.Checkpoints != "":
+		dir, _ := syscall.Getwd() // as in describeCall
+		q.Job.Digest = digest(append([]string{dir, o.Job.Checkpoints}, o.Job.words()...))
+	case isRun && mayBePooled:
+		q.Job.Digest = digest(o.Job.words())
 	}
-	q.Job.Digest = digest(o.Job.words())
 }
 
 // statesCall reports whether the cluster keeps results of the request's job.

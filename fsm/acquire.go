@@ -221,6 +221,7 @@ func (m *Machine) renewWait(ask Ask, a Acquire, c *claim) {
 	updated.Request.Call = c.wait.Request.Call // its Age belongs to Wait.Asked
 	updated.Request.HadTies = a.HadTies || c.wait.Request.HadTies
 	m.replaceWait(c, &updated)
+	m.recheckSequels(c)
 	m.events = append(m.events, m.waitEvent(EventRenewed, &updated))
 }
 
@@ -238,6 +239,7 @@ func (m *Machine) enqueue(next *Wait, r *Result) {
 		return
 	}
 	m.noteCycle(cycle)
+	m.recheckSequels(c)
 	m.events = append(m.events, m.waitEvent(EventQueued, w))
 	if m.drained(a.Process) {
 		m.passOver(c)

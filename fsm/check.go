@@ -30,7 +30,7 @@ func (m *Machine) check(indexes bool) error {
 	for _, check := range [...]func() error{
 		m.checkLocks, m.checkDeadlines, m.checkClock, m.checkCycles, m.checkTurns, m.checkRemoved,
 		m.checkRevoked, m.checkPauses, m.checkHistories, m.checkRuns, m.checkOrders, m.checkFailover, m.checkRecords,
-		m.checkGuests, m.checkPools, m.checkNewest, m.checkYield,
+		m.checkGuests, m.checkPools, m.checkNewest, m.checkYield, m.checkSequels,
 	} {
 		if err := check(); err != nil {
 			return err

@@ -64,6 +64,10 @@ func (m *Machine) noteCheckpoint(c NoteCheckpoint) Result {
 	if c.Turn > d.CheckpointTurn {
 		d.Checkpoint, d.CheckpointTurn, d.Continues = c.Saved, c.Turn, d.Continues || c.Continues
 		d.Repeats = d.Repeats || c.Repeats
+		tellsBeginning := h.Details().CheckpointTurn == 0 || d.Continues != h.Details().Continues
+		if tellsBeginning && m.format >= formatSequels {
+			m.noteBeginning(&h, &d)
+		}
 		h.Detail = &d
 		m.replaceHold(cl, &h)
 	}

@@ -184,6 +184,10 @@ func (m *Machine) replaceWait(c *claim, w *Wait) {
 		for i := 0; old.Returned != w.Returned && i < len(c.seats()); i++ {
 			c.seats()[i].lock.line(c).returns.count(c.wait.Returned, n)
 		}
+		for i := range c.seats() {
+			s := &c.seats()[i]
+			s.lock.countSequel(s, n)
+		}
 		if old.Returned != w.Returned && w.Request.parent() != 0 {
 			m.countPartWaiter(c, n)
 		}

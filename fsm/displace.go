@@ -84,17 +84,7 @@ func (m *Machine) nextDisplacement(locks []*lock) (best *claim, victims []*claim
 func (m *Machine) promote(c *claim) {
 	w := *c.wait
 	w.Displaces = true
-	for i := range c.seats() {
-		s := &c.seats()[i]
-		s.lock.line(c).leave(s)
-		s.lock.countTerms(s, -1)
-	}
-	m.replaceWait(c, &w)
-	for i := range c.seats() {
-		s := &c.seats()[i]
-		s.lock.line(c).join(s)
-		s.lock.countTerms(s, 1)
-	}
+	m.rerank(c, &w)
 	m.markAllDirty(c)
 }
 

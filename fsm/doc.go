@@ -243,6 +243,16 @@
 // first, and then the newest. The waiter gets Wait.Displaces, which puts it before all waiters without
 // that mark. It also gets the mark if it outranks a ripe hold, but finds room without displacing it.
 //
+// # Sequels
+//
+// Requests with Job.Resumes, the same user and the same Job.Digest are one job with checkpoints. That job is open while it holds
+// its lock, and after a run that ended before its work did. If other work waits for the whole lock of an open job, the job's own waiters get
+// Wait.Continues, unless they have PreemptAfter or are guests. The mark puts them before all waiters without a mark. So they are first however
+// the hold ends, also by a failover. If the job has finished, they only learn its status, and release the lock.
+//
+// Other work gets the lock if no such waiter can take it. The hold that follows an unfinished run is therefore always recorded as a run.
+// When the job says that it has continued, the owner of the last other run since its own becomes its Detail.Intruder.
+//
 // # Failover
 //
 // A hold with a Failover ([Extras]) is renewed like a lease, and never ends by silence before that
@@ -405,7 +415,7 @@
 //
 // Every change to a hold or a waiter has an event, in the order of the changes. There are a few
 // exceptions. A [KeptBy], an [Unsure], a [NoteWarning], a [NoteCheckpoint], a [Stay] or a [NoteOutside] that ends no hold has none, and
-// neither has a [ProcessGone] that only orphans a hold. A hold gets ripe, and a waiter gets Displaces, without one.
+// neither has a [ProcessGone] that only orphans a hold. A hold gets ripe, and a waiter gets Displaces or Continues, without one.
 // A change of Contact has one only if the hold becomes late.
 // A [Renew] without Attach has none, since it only says that the holder is alive. The
 // second [Suspend] of a hold has none, since it only says that the job has ended. Nodes that join

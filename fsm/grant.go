@@ -186,6 +186,7 @@ func (m *Machine) grant(ask Ask, a Acquire, locks []string, w *Wait, from *Hold)
 		}
 	}
 	c := m.addHold(h)
+	m.recheckSequels(c)
 	if m.format >= formatStandbys && len(d.Amounts) > 1 && h.Under() == 0 {
 		m.markAllDirty(c) // waiters may have become its standbys
 	}

@@ -13,7 +13,7 @@ type Job struct {
 	Reports  bool   `json:",omitempty"` // the client will report a status, so a run without one has failed
 	Resumes  bool   `json:",omitempty"` // the work is saved when it gives way, and goes on from its checkpoint
 	Attended bool   `json:",omitempty"` // the client's user watches it on a terminal
-	Digest   uint64 `json:",omitempty"` // of the whole command line; it tells the jobs of a pool apart
+	Digest   uint64 `json:",omitempty"` // of the whole command line; it tells apart the jobs of a pool, and those with Resumes
 }
 
 func (j *Job) tagged(t *tags) {

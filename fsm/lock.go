@@ -27,6 +27,8 @@ type crowd struct {
 	newest *claim    // the waiter that a request with Newest would drop
 	once   *rankTree // the waiters with Once; nil until there is one
 
+	sequels *rankTree // the waiters that may continue a job, by its digest; nil until there is one
+
 	dirty   bool // the lock is in Machine.dirty
 	pressed bool // the lock is in Machine.pressed
 	own     bool // false in Machine.noCrowd
@@ -35,7 +37,7 @@ type crowd struct {
 func (c *crowd) unused() bool {
 	return c.queue.row == row{} && c.aside.row == row{} && c.index == nil && c.pool == nil && c.contacts == [contacts]int32{} &&
 		c.guests == [contacts]int32{} && c.parts == [contacts]int32{} && c.forfeit == nil && c.newest == nil && c.once == nil && !c.dirty && !c.own &&
-		c.ripe.n == 0 && c.barred == nil && !c.pressed
+		c.ripe.n == 0 && c.barred == nil && !c.pressed && c.sequels == nil
 }
 
 func (l *lock) ownCrowd() *crowd {
@@ -176,6 +178,7 @@ func (l *lock) addSeat(s *seat) {
 		l.ownCrowd()
 		l.line(s.claim).join(s)
 		l.countTerms(s, 1)
+		l.countSequel(s, 1)
 	}
 	l.countSlots(s, 1)
 	switch {
@@ -193,6 +196,7 @@ func (l *lock) removeSeat(s *seat) {
 	} else {
 		l.line(s.claim).leave(s)
 		l.countTerms(s, -1)
+		l.countSequel(s, -1)
 		if l.barred != nil {
 			delete(l.barred, s.claim)
 		}

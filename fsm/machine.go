@@ -58,6 +58,7 @@ type Wait struct {
 	Called   Millis `json:",omitempty"` // the time of its latest [EventRollCall], with the gaps of the Clock; 0 below [FormatOutages]
 
 	Displaces bool `json:",omitempty"` // holders give way to it, so it stands before the waiters without this mark
+	Continues bool `json:",omitempty"` // it continues a job that has begun, so it stands before the waiters without a mark
 }
 
 // Waited returns how long the client has been asking.
@@ -134,6 +135,7 @@ type Machine struct {
 
 	preemptible int     // the number of such holds
 	pressed     []*lock // displace may find work in these locks
+	contested   []*lock // advanceSequels may find work in these locks
 
 	// Recover and Settle set these fields.
 	floor   uint64 // new fences, tickets and incarnations are above this number
@@ -195,6 +197,7 @@ func (m *Machine) ApplyInto(e Entry, spare []Result) Outcome {
 	m.expire()
 	m.grantParts()
 	m.displace()
+	m.advanceSequels()
 	out := Outcome{Results: slices.Grow(spare[:0], len(e.Proposals))[:len(e.Proposals)]}
 	for i, p := range e.Proposals {
 		m.applying = i + 1
@@ -204,6 +207,7 @@ func (m *Machine) ApplyInto(e Entry, spare []Result) Outcome {
 		}
 		m.grantParts()
 		m.displace()
+		m.advanceSequels()
 	}
 	if len(m.events) > 0 {
 		out.Events = m.events

@@ -6,7 +6,7 @@ import "cmp"
 // times PriorityStep earlier.
 const PriorityStep = Millis(60_000)
 
-// rank is the key by which all queues sort a waiter. Only Machine.promote changes it.
+// rank is the key by which all queues sort a waiter. Only Machine.rerank changes it.
 type rank struct {
 	since  int64 // Wait.Since plus Wait.Missed, minus Seniority and Priority × PriorityStep
 	ticket Ticket
@@ -16,7 +16,11 @@ func (w *Wait) rank() rank {
 	if w.Displaces {
 		return w.urgency()
 	}
-	return rank{int64(min(w.Since, maxTime)+w.Missed) - int64(w.Request.Seniority) - int64(w.Request.Priority)*int64(PriorityStep), w.Ticket}
+	since := int64(min(w.Since, maxTime)+w.Missed) - int64(w.Request.Seniority) - int64(w.Request.Priority)*int64(PriorityStep)
+	if w.Continues {
+		since += sequelLead
+	}
+	return rank{since, w.Ticket}
 }
 
 // rank sorts holds by fence in a rankTree.
@@ -38,6 +42,21 @@ func (a rank) before(b rank) bool {
 func byRank(a, b *claim) int { return a.wait.rank().compare(b.wait.rank()) }
 
 func waitsByRank(a, b *Wait) int { return a.rank().compare(b.rank()) }
+
+// rerank replaces a waiter by w, which has an earlier rank. The caller must call markAllDirty.
+func (m *Machine) rerank(c *claim, w *Wait) {
+	for i := range c.seats() {
+		s := &c.seats()[i]
+		s.lock.line(c).leave(s)
+		s.lock.countTerms(s, -1)
+	}
+	m.replaceWait(c, w)
+	for i := range c.seats() {
+		s := &c.seats()[i]
+		s.lock.line(c).join(s)
+		s.lock.countTerms(s, 1)
+	}
+}
 
 // place returns the position of a waiter's seat among the waiters of its lock, counted from 1. Waiters
 // that are set aside (see claim.aside) all count as being ahead of s.

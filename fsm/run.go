@@ -150,7 +150,7 @@ func (m *Machine) confirm(run *Start) *Start {
 	return &Start{At: run.At, Once: true, Sure: true, Late: run.Late}
 }
 
-// Run records an ended hold that had a [Start]. It is never changed.
+// Run records an ended hold that had a [Start], or that followed an unfinished run. It is never changed.
 type Run struct {
 	Start
 	Fence Fence
@@ -220,8 +220,8 @@ func (hs *histories) unsorted() []*history {
 }
 
 // trim forgets the histories whose last runs are oldest, if there are too many. It forgets a
-// quarter at a time, so that it rarely has to sort. It keeps all schedules.
-func (hs *histories) trim() {
+// quarter at a time, so that it rarely has to sort. It keeps all schedules, and those with an unfinished run longest.
+func (hs *histories) trim(format uint64) {
 	if len(hs.byName)-hs.schedules() <= maxHistories {
 		return
 	}
@@ -229,6 +229,11 @@ func (hs *histories) trim() {
 	slices.SortFunc(list, func(a, b *history) int {
 		return cmp.Or(cmp.Compare(a.runs[len(a.runs)-1].Fence, b.runs[len(b.runs)-1].Fence), cmp.Compare(a.name, b.name))
 	})
+	if format >= formatSequels {
+		isOpen := func(h *history) bool { return slices.ContainsFunc(h.runs, (*Run).unfinished) }
+		open := slices.DeleteFunc(slices.Clone(list), func(h *history) bool { return !isOpen(h) })
+		list = append(slices.DeleteFunc(list, isOpen), open...)
+	}
 	for _, h := range list[:len(list)/4] {
 		delete(hs.byName, h.name)
 	}
@@ -331,10 +336,16 @@ func (m *Machine) skipWaiters(name string) {
 
 // record remembers the run of a hold that has ended. The caller must call grantWaiters.
 func (m *Machine) record(h *Hold, cause Cause, by string, exit Exit) {
-	if h.Run == nil || exit == ExitNotRun {
+	start, locks := Start{At: h.Began}, h.Locks
+	if h.Run != nil {
+		start = *h.Run
+	} else {
+		locks = m.interruptedLocks(h)
+	}
+	if len(locks) == 0 || exit == ExitNotRun {
 		return
 	}
-	run := &Run{Start: *h.Run, Fence: h.Fence, Owner: h.Owner, ID: h.ID, Host: h.Process.Host, Took: h.Run.At.Until(m.ago(0)), Cause: cause, Exit: exit}
+	run := &Run{Start: start, Fence: h.Fence, Owner: h.Owner, ID: h.ID, Host: h.Process.Host, Took: start.At.Until(m.ago(0)), Cause: cause, Exit: exit}
 	if m.format >= FormatQueues {
 		run.By = by
 	}
@@ -344,7 +355,7 @@ func (m *Machine) record(h *Hold, cause Cause, by string, exit Exit) {
 	if exit.unstarted() {
 		run.Start = Start{At: run.At}
 	}
-	for _, name := range h.Locks {
+	for _, name := range locks {
 		hist := m.histories.get(name)
 		hist.runs = slices.Concat(hist.runs[max(0, len(hist.runs)-MaxRuns+1):], []*Run{run})
 		if run.Once && hist.last != nil && m.format >= formatPeriods {
@@ -355,7 +366,7 @@ func (m *Machine) record(h *Hold, cause Cause, by string, exit Exit) {
 		}
 		m.noteRun(hist, run)
 	}
-	m.histories.trim()
+	m.histories.trim(m.format)
 }
 
 // recordLate adds the exit status to a run whose hold has ended before the release came. This

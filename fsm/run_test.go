@@ -148,3 +148,23 @@ func TestWindowAsLongAsThePeriodGivesOneRunForEachStart(t *testing.T) {
 		}
 	}
 }
+
+func TestRunsOfASavedJobOutlastThoseOfOtherLocks(t *testing.T) {
+	m := New()
+	run := func(lock, owner string, job Job, exit Exit) {
+		r := apply(m, Acquire{Owner: owner, Locks: []string{lock}, Job: job, Extras: Extras{Record: true}})
+		apply(m, Release{Fence: r.Results[0].Fence, Exit: exit})
+	}
+	apply(m, UseFormat{LatestFormat})
+	job := Job{Resumes: true, Digest: 7}
+	run("sum", "long", job, ExitSaved)
+	run("sum", "short", Job{}, Exited(0))
+	for i := range 2 * maxHistories {
+		run(fmt.Sprint("other", i), "ann", Job{}, Exited(0))
+	}
+	fence := apply(m, Acquire{Owner: "long", Locks: []string{"sum"}, Job: job}).Results[0].Fence
+	apply(m, NoteCheckpoint{Owner: "long", Fence: fence, Turn: 1, Continues: true})
+	if got := m.Hold(fence).Details().Intruder; got != "short" {
+		t.Errorf("the intruder is %q, want short", got)
+	}
+}

@@ -17,13 +17,13 @@ import (
 //	        [lease=MS] [host=H pid=N] [start=N] [boot=B] [auto] [priority=N] [record]
 //	        [once=MS] [retry] [age=MS] [inside=FENCE,...] [nodeadlock] [notice=MS] [failover=MS]
 //	        [take=N] [newest] [replace] [reason=R] [seal=N] [fence=N] [guests] [own=N] [outer=ID] [amounts=TAKE[/COUNT],...]
-//	        [preempt=MS] [movable] [seniority=MS] [awaited]
+//	        [preempt=MS] [movable] [seniority=MS] [awaited] [resumes=DIGEST] [user=U]
 //	vacate HOST
 //	stop LOCK slots=N,..., unstop LOCK slots=N,...
 //	cancel tickets=N,... by=B, extend fence=N seal=N for=MS
 //	slots LOCK COUNT
 //	reserve fence=N seal=N, unreserve [LOCK,...] fence=N seal=N [by=B]
-//	release [LOCK,...] [owner=O] [id=N] [fence=N] [exit=N | notrun]
+//	release [LOCK,...] [owner=O] [id=N] [fence=N] [exit=N | notrun | saved]
 //	withdraw NODE/SEQ
 //	break [LOCK,...] [by=O] [fence=N] [atonce]
 //	gone host=H pid=N [start=N] [boot=B] [fences=N,...] [tickets=N,...] [unwatched]
@@ -235,7 +235,8 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 			Limit: Millis(a.number("limit")), Lease: Millis(a.number("lease")),
 			Process: a.process(), Autounlock: a.has("auto"), Returned: a.has("returned"), Guests: a.has("guests"),
 		}
-		c.Awaited = a.has("awaited")
+		c.Awaited, c.User = a.has("awaited"), a.values["user"]
+		c.Job = Job{Resumes: a.values["resumes"] != "", Digest: a.number("resumes")}
 		c.Yield = Yield{Millis(a.number("preempt")), a.has("movable"), Millis(a.number("seniority"))}
 		priority, _ := strconv.Atoi(a.values["priority"])
 		c.Extras = Extras{
@@ -268,6 +269,8 @@ func proposal(t *testing.T, cmd string, a scriptArgs) Proposal {
 			c.Exit = Exited(uint8(a.number("exit")))
 		} else if a.has("notrun") {
 			c.Exit = ExitNotRun
+		} else if a.has("saved") {
+			c.Exit = ExitSaved
 		}
 		p.Command = c
 	case "withdraw":
@@ -425,6 +428,12 @@ func view(m *Machine, cmd string, a scriptArgs) (string, bool) {
 				fmt.Fprintf(&b, " checkpoint=%d continues=%v", d.Checkpoint, d.Continues)
 				if d.Repeats {
 					b.WriteString(" repeats")
+				}
+				if d.Intruder != "" {
+					b.WriteString(" intruder=" + d.Intruder)
+				}
+				if d.StartedOver {
+					b.WriteString(" started-over")
 				}
 			}
 			if h.Warning() != "" {

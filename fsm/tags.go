@@ -2,8 +2,8 @@ package fsm
 
 import "math"
 
-// The methods named tagged list the optional fields, by rising tag. One line both writes and reads a field.
-// A tag is never reused.
+// The methods named tagged list the optional fields, in the order of their bytes. One line both writes and reads a field.
+// A tag is never reused, and no released line changes its place.
 
 // firstLateTag is the first tag of format 8. All lower tags belong to format 7.
 const firstLateTag = 16
@@ -56,9 +56,10 @@ func (a *Acquire) tagged(t *tags) {
 	t.flag(238, &a.ImpliedName)
 }
 
-// A waiter continues the list of its request, so no field of Acquire can have a higher tag than these.
+// A waiter continues the list of its request, so no field of Acquire can have one of these tags.
 func (w *Wait) tagged(t *tags) {
 	w.Request.tagged(t)
+	t.flag(64, &w.Continues)
 	t.flag(255, &w.Displaces)
 }
 
@@ -91,6 +92,8 @@ func (d *Detail) tagged(t *tags) {
 	t.priority(42, &d.Priority)
 	t.flag(43, &d.Ripe)
 	t.text(60, &d.User, MaxOwner)
+	t.text(65, &d.Intruder, MaxOwner)
+	t.flag(66, &d.StartedOver)
 	t.text(80, &d.Warning, MaxKeptBy)
 	t.number(81, &d.WarningTurn)
 	d.Job.tagged(t)

@@ -57,6 +57,9 @@ type Detail struct {
 	ImpliedName bool `json:",omitempty"`
 	Anchors     bool `json:",omitempty"`
 
+	Continues bool `json:",omitempty"` // the holder has said that its work goes on from a checkpoint; needs [FormatResults]
+	Repeats   bool `json:",omitempty"` // see [NoteCheckpoint]; needs format 11
+
 	// These fields need format 8: see [NoteOutside].
 	Stranded    bool   `json:",omitempty"`
 	Outside     string `json:",omitempty"`
@@ -79,19 +82,19 @@ type Detail struct {
 	Movable      bool   `json:",omitempty"`
 	Ripe         bool   `json:",omitempty"` // PreemptAfter has passed
 
+	MayStay     bool `json:",omitempty"` // see [Stay]; needs format 10
+	StartedOver bool `json:",omitempty"` // it has begun anew, although the job's last run has not succeeded; needs format 12
+
 	// These fields need [FormatResults].
 	Job          Job      `json:",omitzero"`  // as in the request
 	Alternatives []string `json:",omitempty"` // of a job or a reservation: the locks that the request would have taken instead
-	Continues    bool     `json:",omitempty"` // the holder has said that its work goes on from a checkpoint
 
 	// These fields need format 9: see [NoteCheckpoint].
 	Checkpoint     uint64 `json:",omitempty"`
 	CheckpointTurn uint64 `json:",omitempty"`
-	Repeats        bool   `json:",omitempty"` // this one needs format 11
 
-	// These fields need format 10.
-	MayStay     bool   `json:",omitempty"` // see [Stay]
-	WarningKind string `json:",omitempty"` // see [NoteWarning]
+	WarningKind string `json:",omitempty"` // see [NoteWarning]; needs format 10
+	Intruder    string `json:",omitempty"` // the owner of the last other hold of its whole lock since the run that it continues; needs format 12
 }
 
 // Details returns the hold's Detail, or the zero value.

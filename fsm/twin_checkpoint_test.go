@@ -9,6 +9,9 @@ func (t *twin) noteCheckpoint(c NoteCheckpoint) Result {
 		return Result{Code: NotHeld, Fence: c.Fence}
 	}
 	if d := h.Details(); c.Turn > d.CheckpointTurn {
+		if t.format >= 12 && (d.CheckpointTurn == 0 || c.Continues && !d.Continues) {
+			d.Intruder, d.StartedOver = t.beginning(*h, c.Continues)
+		}
 		d.Checkpoint, d.CheckpointTurn = c.Saved, c.Turn
 		if c.Continues {
 			d.Continues = true

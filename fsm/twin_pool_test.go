@@ -207,7 +207,7 @@ func (t *twin) addDetail(h *Hold, w Wait, waited bool, from Detail) {
 	h.Detail = Detail{Numbers: from.Numbers, Takes: from.Takes, Amounts: from.Amounts, Reason: cmp.Or(terms.Reason, from.Reason), Pass: terms.Pass, Replace: terms.Replace}.orNil()
 	d := h.Details()
 	d.setYield(&w.Request)
-	d.User, d.Awaited = w.Request.User, w.Request.Awaited
+	d.User, d.Awaited, d.Job = w.Request.User, w.Request.Awaited, w.Request.Job
 	for _, name := range w.Request.Locks {
 		if t.format >= 11 && terms.Pass.Reserves() && !slices.Contains(h.Locks, name) {
 			d.Alternatives = append(d.Alternatives, name)

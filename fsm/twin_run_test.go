@@ -11,7 +11,11 @@ func queueOrder(a, b Wait) int {
 		if w.Displaces {
 			return -1<<50 - int(w.Request.Priority)
 		}
-		return int(w.Since+w.Missed) - int(w.Request.Seniority) - 60_000*int(w.Request.Priority)
+		since := int(w.Since+w.Missed) - int(w.Request.Seniority) - 60_000*int(w.Request.Priority)
+		if w.Continues {
+			return since - 1<<45
+		}
+		return since
 	}
 	return cmp.Or(cmp.Compare(since(a), since(b)), cmp.Compare(a.Ticket, b.Ticket))
 }
@@ -30,6 +34,12 @@ func elapsed(from, to Moment) Millis {
 
 // record remembers the run of a hold that has ended. The twin never forgets a run.
 func (t *twin) record(h Hold, cause Cause, by string, exit Exit) {
+	if h.Run == nil && t.format >= 12 && !h.Details().Reserved {
+		h.Run = &Start{At: h.Began}
+		h.Locks = slices.DeleteFunc(slices.Clone(h.Locks), func(name string) bool {
+			return len(t.runs[name]) == 0 || !twinUnfinished(t.runs[name][len(t.runs[name])-1])
+		})
+	}
 	if h.Run == nil || cause == CauseUndelivered || exit == ExitNotRun {
 		return
 	}
@@ -46,7 +56,7 @@ func (t *twin) record(h Hold, cause Cause, by string, exit Exit) {
 	for _, name := range h.Locks {
 		t.runs[name] = append(t.runs[name], Run{
 			Start: *h.Run, Fence: h.Fence, Owner: h.Owner, ID: h.ID, Host: h.Process.Host, Took: elapsed(h.Run.At, Moment{t.now, t.unix}), Cause: cause, By: by, Exit: exit,
-			User: user,
+			User: user, Job: h.Details().Job,
 		})
 	}
 	t.skip()

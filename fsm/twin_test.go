@@ -60,11 +60,13 @@ func (t *twin) apply(e Entry) Outcome {
 	t.settle()
 	t.settleParts()
 	t.displace()
+	t.advanceSequels()
 	out := Outcome{Results: []Result{}}
 	for _, p := range e.Proposals {
 		out.Results = append(out.Results, t.propose(p))
 		t.settleParts()
 		t.displace()
+		t.advanceSequels()
 	}
 	out.Events, out.Notes, t.notes = t.events, t.notes, nil
 	return out
@@ -982,7 +984,7 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 	revoked, paused := 0, map[string]int{}
 	orders := map[OrderReason]int{} // ended orders, by reason; the zero reason counts orders that froze
 	extras := map[string]int{}
-	for seed := range randomSeeds(900) {
+	for seed := range randomSeeds(940) {
 		b := make([]byte, 6000)
 		rand.New(rand.NewSource(seed)).Read(b)
 		s, m, simple := &script{b: b}, New(), newTwin()
@@ -1024,6 +1026,10 @@ func TestMachineMatchesASimpleModel(t *testing.T) {
 		if seed >= 850 {
 			s.pins, s.guests, s.parts, s.failover, s.stops = true, true, seed%2 == 0, true, false
 			m.format, simple.format = formatAwaited, formatAwaited
+		}
+		if seed >= 900 {
+			s.yields, s.pins, s.stops, s.guests, s.parts, s.failover = true, false, seed%7 == 0, false, false, seed%2 == 0
+			m.format, simple.format = formatSequels, formatSequels
 		}
 		watch := newStopWatch()
 		for i := 0; !s.done(); i++ {

@@ -20,6 +20,9 @@ func (s *script) addYield(c Command) Command {
 			if s.table.format >= formatStay && h.GivingWay() && (h.Details().MayStay || s.next(8) == 0) {
 				return Stay{Owner: h.Owner, Fence: h.Fence}
 			}
+			if d := h.Details(); d.Job.Resumes && d.CheckpointTurn == 0 {
+				return NoteCheckpoint{Owner: h.Owner, Fence: h.Fence, Turn: 1, Continues: s.next(3) != 0}
+			}
 			return Release{Fence: h.Fence}
 		}
 	case s.next(60) == 0:
@@ -39,6 +42,10 @@ func (s *script) yieldRequest() Acquire {
 	}
 	a.Notice, a.Priority = 40, int32(s.next(6)-2)
 	a.Yield = Yield{PreemptAfter: Millis(s.next(6) * 3), Movable: s.next(4) == 0, Seniority: Millis(s.next(4) / 3 * 200_000)}
+	if s.table.format >= formatSequels && s.next(2) == 0 {
+		a.Mode, a.Slots, a.Terms, a.PreemptAfter = Exclusive, 0, nil, a.PreemptAfter/15*15
+		a.Record, a.User, a.Job = true, "ann", Job{Resumes: true, Digest: uint64(1 + s.next(2))}
+	}
 	return a
 }
 

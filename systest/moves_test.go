@@ -94,3 +94,45 @@ func TestRefusalFailsTheDrainAndARepetitionIsSaid(t *testing.T) {
 	d.eventually("(?s) 0, repeated work.*exit 0, repeated work", asAnn("w2", "lockctl runs job; lockctl history job"))
 	d.expect(0, "^begun\nfurther\n$", "cd /run/ann; grep -q 'repeats its work' shared.log && grep -v ^lockersh: shared.log")
 }
+
+// The long job adds 1 to a file, and is saved between its read and its write. A short job that adds 10 has waited longer than its next host.
+func TestNoJobRunsUnnoticedInTheMiddleOfASavedOne(t *testing.T) {
+	d := newUserHosts(t, "w1 w2")
+	if d == nil {
+		return
+	}
+	long := "lockersh --lock sum --checkpoint ckpt --checkpoint-every 0 -- sh -c 'n=$(cat sum); touch begun; " + untilFile("end") + "; echo $((n + 1)) >sum'"
+	const short = "lockersh --lock sum -- sh -c 'echo $(($(cat sum) + 10)) >sum'"
+	begin := func(host, name string) {
+		d.expect(0, "", asAnn(host, "rm -f begun end; echo 100 >sum"))
+		d.expect(0, "", startAsAnn(host, name, long+" & echo $! >pid; wait $!"))
+		d.eventually("begun", "ls /run/ann")
+	}
+
+	begin("w1", "one")
+	d.expect(0, "", startAsAnn("w2", "short", short))
+	d.eventually("\n1 ", asAnn("w2", "lockctl why sum"))
+	d.expect(0, "", startAsAnn("w2", "two", long))
+	d.eventually("\n1 .*continues a job\n2 ", asAnn("w2", "lockctl why sum"))
+	d.expect(0, "continued on w2: sum", onHost("lock1", "lockctl drain w1 --move --wait; lockctl resume --node w1"))
+	d.expect(0, "", "touch /run/ann/end")
+	d.eventually("^status 0\n111\n$", "cd /run/ann; cat short.log sum")
+	d.eventually("status 0", "cat /run/ann/one.log")
+	d.expect(1, "^$", asAnn("w2", "lockctl runs sum | cat - two.log | grep -E 'another job|continued after|anew'"))
+
+	// Without a waiting host, another job gets the lock.
+	begin("w1", "three")
+	d.expect(0, "", asAnn("w1", "kill $(cat pid)"))
+	d.eventually("status 143", "cat /run/ann/three.log")
+	d.expect(0, "", asAnn("w2", short))
+	d.expect(0, "", startAsAnn("w2", "four", "touch end; "+long))
+	d.eventually(`(?s)another job, w2_\d+_ann, has had the lock since.*status 0`, "cat /run/ann/four.log")
+	d.eventually(`(?s) 0, continued after w2_\d+_ann .*exit 0, continued after w2_\d+_ann`, asAnn("w2", "lockctl runs sum; lockctl history sum"))
+
+	begin("w1", "five")
+	d.expect(0, "", asAnn("w1", "kill -KILL $(cat pid)"))
+	d.expect(0, "", startAsAnn("w2", "six", long))
+	d.eventually("running, started anew", asAnn("w2", "lockctl runs sum"))
+	d.expect(0, "", "touch /run/ann/end")
+	d.eventually(" 0, started anew", asAnn("w2", "lockctl runs sum"))
+}

@@ -61,6 +61,9 @@ type Record struct {
 	Continues bool `json:"continues,omitempty"` // as in Hold
 	Repeats   bool `json:"repeats,omitempty"`   // as in Hold
 
+	StartedOver bool   `json:"started_over,omitempty"` // as in Hold
+	Intruder    string `json:"intruder,omitempty"`     // as in Hold
+
 	Action string `json:"action,omitempty"` // named like the command of lockctl
 	Prefix bool   `json:"prefix,omitempty"` // the action is for all locks that begin with the name in Locks
 }

@@ -48,6 +48,9 @@ type Hold struct {
 	Repeats    bool  `json:"repeats,omitempty"`            // it had run on after that checkpoint, so it repeats work
 	Anew       bool  `json:"anew,omitempty"`               // its job has checkpoints, but is known to have started from its beginning
 
+	StartedOver bool   `json:"started_over,omitempty"` // it has started from its beginning, although its last run had not succeeded
+	Intruder    string `json:"intruder,omitempty"`     // the owner of another job that has had its whole lock since it was saved
+
 	Stranded bool   `json:"stranded,omitempty"` // its processes have ended, but the work in KeptBy may still run, such as a container
 	KeptFor  string `json:"kept_for,omitempty"` // what KeptBy names: "leftovers", "child" or "outside"; earlier releases omit it
 
@@ -116,6 +119,7 @@ type Waiter struct {
 	Job        string   `json:"job,omitempty"`     // as in Hold
 	Priority   int32    `json:"priority,omitempty"`
 	Displaces  bool     `json:"displaces,omitempty"`  // holders give way to it, so it goes first
+	Continues  bool     `json:"continues,omitempty"`  // it continues a job with checkpoints, so it goes before other work
 	Deadlocked bool     `json:"deadlocked,omitempty"` // part of a known deadlock, which GET /v1/why describes
 	Take       uint32   `json:"take,omitempty"`       // the number of slots, or in other modes of locks
 	Takes      []uint32 `json:"takes,omitempty"`      // with amounts by name: the slots of each of Locks; 0 for the lock itself

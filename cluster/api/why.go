@@ -65,10 +65,13 @@ type Run struct {
 	By      string `json:"by,omitempty"`      // the user who ended it, if not its owner
 	Once    bool   `json:"once,omitempty"`    // the run counts for lockersh --once
 
-	// Moved, MovedTo and Repeats are as in Record. Only the HTTP API sets them.
+	// Moved and the fields after it are as in Record. Only the HTTP API sets them.
 	Moved   bool   `json:"moved,omitempty"`
 	MovedTo string `json:"moved_to,omitempty"`
 	Repeats bool   `json:"repeats,omitempty"`
+
+	StartedOver bool   `json:"started_over,omitempty"`
+	Intruder    string `json:"intruder,omitempty"`
 }
 
 // Kept names a waiter for which idle slots, or a free lock, are kept. At most one of Needs, Count and Also is set.

@@ -140,22 +140,20 @@ var refusals = []int{batch.ExitUnavailable, batch.ExitInternal, batch.ExitOS}
 
 // fate judges by the table and the history of the job's lock. The text is empty while the fate is open.
 func (a *arrival) fate(t api.Locks, history []api.Record, waited time.Duration) (text string, failed bool) {
-	var failure string
+	var failure, movedTo string
 	var mayPass, grantedSince bool
 	otherJobs := map[uint64]bool{} // by fence
 	for _, r := range slices.Backward(history) {
 		switch {
-		case r.Fence == a.run.Fence && r.MovedTo != "": // an older server sets only this
-			return "Has continued on " + plain(r.MovedTo), false
 		case r.Fence == a.run.Fence:
-			a.reports = a.reports || r.Moved
+			a.reports, movedTo = a.reports || r.Moved, r.MovedTo
 		case r.Kind == api.RecordGap && r.Ended >= a.run.Ended:
 			failure = "Was saved, but the history has a gap since then"
 		case r.Kind != api.RecordHold, r.Fence < a.run.Fence:
 		case r.Command != a.run.Command, r.User != a.run.User:
 			otherJobs[r.Fence] = true
 		case r.Continues:
-			return "Has continued on " + plain(r.Host), false
+			return continued(r.Host, r.Intruder)
 		case r.Ended == 0:
 			grantedSince = !slices.ContainsFunc(t.Holds, func(h api.Hold) bool { return h.Fence == r.Fence })
 		case r.NotRun:
@@ -171,6 +169,10 @@ func (a *arrival) fate(t api.Locks, history []api.Record, waited time.Duration) 
 	holder := slices.IndexFunc(t.Holds, func(h api.Hold) bool { return h.Movable && !otherJobs[h.Fence] })
 	waiter := slices.IndexFunc(t.Waiters, func(w api.Waiter) bool { return !w.Away && (a.from.Program == "" || w.Program == a.from.Program) })
 	switch {
+	case holder >= 0 && t.Holds[holder].Continues:
+		return continued(t.Holds[holder].Host, t.Holds[holder].Intruder)
+	case movedTo != "": // an older server sets only this
+		return continued(movedTo, "")
 	case holder >= 0:
 		return fateUnder(t.Holds[holder], a.reports || failure != "", waited)
 	case grantedSince && waited < restoreWait, mayPass && waited < longWait:
@@ -183,12 +185,18 @@ func (a *arrival) fate(t api.Locks, history []api.Record, waited time.Duration) 
 	return "Is saved, and no other host waits for it", false
 }
 
-// fateUnder is for a job that has its next hold. Before format 9, no holder reports its restore.
+// continued is the fate of a job that was restored on a host. intruder is as in [api.Hold].
+func continued(host, intruder string) (text string, failed bool) {
+	if intruder != "" {
+		return "Has continued on " + plain(host) + ", but " + plain(intruder) + " has had its lock meanwhile", true
+	}
+	return "Has continued on " + plain(host), false
+}
+
+// fateUnder is for a job that has its next hold, and has reported no restore. Before format 9, no holder does.
 func fateUnder(h api.Hold, reports bool, waited time.Duration) (text string, failed bool) {
 	host := plain(h.Host)
 	switch {
-	case h.Continues:
-		return "Has continued on " + host, false
 	case h.Anew, h.Checkpoint != 0, reports && isUnsaved(h):
 		return "Was saved, but has started from the beginning on " + host, true
 	case h.Overdue, waited > restoreWait:

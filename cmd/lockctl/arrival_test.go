@@ -30,6 +30,8 @@ func TestDrainTellsTheFateOfASavedJob(t *testing.T) {
 		"a slow restore":              {holds: restoring, waited: time.Minute},
 		"an endless restore":          {holds: restoring, waited: time.Hour, want: "not reported", failed: true},
 		"continued":                   {holds: []api.Hold{{Host: "w3", Movable: true, Continues: true}}, next: refused, want: "continued on w3"},
+		"another job in between":      {holds: []api.Hold{{Movable: true, Continues: true, Intruder: "bob"}}, want: "bob has had its lock", failed: true},
+		"ended after another job":     {next: api.Record{Continues: true, Intruder: "bob", Status: new(0)}, want: "bob has had its lock", failed: true},
 		"the job's own status":        {next: api.Record{Continues: true, Status: new(71)}, want: "continued on w2"},
 		"another program's status":    {next: api.Record{Command: "other", Status: new(71)}, want: "no other host waits"},
 		"refused":                     {next: refused, want: "w2 has refused", failed: true},

@@ -85,7 +85,7 @@ func (p *program) printRuns(why api.Why) bool {
 	w := p.columns()
 	fmt.Fprintln(w, "HOST\tSTART\tDURATION\tSTATUS\tONCE\tFENCE\tOWNER\tBY")
 	row := func(r api.Run, status string) {
-		status = explain.WithRepeats(status, r.Repeats)
+		status += explain.Beginning(r.Repeats, r.StartedOver, r.Intruder)
 		once := "-"
 		if r.Once {
 			once = "yes"
@@ -101,7 +101,10 @@ func (p *program) printRuns(why api.Why) bool {
 		if h.Suspended != nil {
 			status = "suspended"
 		}
-		row(api.Run{Owner: h.Owner, Host: h.Host, Began: h.Began, Took: h.GrantedAgo, Once: h.Once, Fence: h.Fence, Job: h.Job, Repeats: h.Repeats}, status)
+		row(api.Run{
+			Owner: h.Owner, Host: h.Host, Began: h.Began, Took: h.GrantedAgo, Once: h.Once, Fence: h.Fence, Job: h.Job,
+			Repeats: h.Repeats, StartedOver: h.StartedOver, Intruder: h.Intruder,
+		}, status)
 	}
 	for _, r := range why.Runs {
 		switch {

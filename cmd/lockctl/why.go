@@ -119,6 +119,9 @@ func (p *program) printQueue(why api.Why) {
 	fmt.Fprintln(w, "PLACE\tOWNER\tMODE\tPRIORITY\tWAITED")
 	for _, v := range why.Waiters {
 		note := ""
+		if v.Continues {
+			note = "\tcontinues a job"
+		}
 		if v.Displaces {
 			note = "\tholders give way"
 		}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
 	"github.com/lockerd/lockerd/internal/holding/batch"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
@@ -40,7 +41,7 @@ func (a *attempt) connectRunner(front *keep.Frontend) {
 		a.batch.warnOfLoss(a.work.Job, a.job.LostSignal)
 	}
 	front.Errands = append(front.Errands, func(ctx context.Context) {
-		a.reports.Pass(ctx, a.lock, &a.work.Warnings, func() { offer(notSaved, struct{}{}) })
+		a.reports.Pass(ctx, a.lock, &a.work.Warnings, work.ReportHooks{NotSaved: func() { offer(notSaved, struct{}{}) }, Restored: a.nameIntruder})
 	})
 	front.Unfinished = func(status int) bool { return !a.reports.Facts(status).Finished }
 	front.NoRun = func(status int) bool { return a.reports.NoRun(status) }

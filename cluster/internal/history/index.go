@@ -73,12 +73,14 @@ type result struct {
 	cause             fsm.Cause
 	continues, gaveUp bool
 	pooled, repeats   bool
+	startedOver       bool
 }
 
 // actors are the texts that most runs of a job share.
 type actors struct {
 	user, host, command, by string
 	name, reason            string // of the job, and of a failed call
+	intruder                string
 	jobLock                 string // only for a run with slots and a whole lock: that lock, which tells it from the pool's other jobs
 }
 
@@ -88,14 +90,14 @@ func newIndex() *index {
 }
 
 func resultOf(r *Record) result {
-	who := actors{user: r.UserName(), host: r.Host, command: r.Command, by: r.By, name: r.JobName}
+	who := actors{user: r.UserName(), host: r.Host, command: r.Command, by: r.By, name: r.JobName, intruder: r.Intruder}
 	if r.isFailedCall() {
 		who.reason = r.Reason
 	}
 	if len(r.Takes) > 0 && !r.isPooled() {
 		who.jobLock = r.jobLock()
 	}
-	v := result{r.Fence, r.Began, r.Ended, unique.Make(who), r.Job, r.Exit, r.Cause, r.Continues, r.GaveUp, r.isPooled(), r.Repeats}
+	v := result{r.Fence, r.Began, r.Ended, unique.Make(who), r.Job, r.Exit, r.Cause, r.Continues, r.GaveUp, r.isPooled(), r.Repeats, r.StartedOver}
 	if !v.pooled {
 		v.job.Digest = 0
 	}
@@ -106,7 +108,7 @@ func (r result) record() *Record {
 	a := r.actors.Value()
 	v := &Record{Fence: r.fence, Began: r.began, Ended: r.ended, Exit: r.exit, Cause: r.cause, Job: r.job, User: a.user, Host: a.host, Command: a.command, By: a.by}
 	v.JobName, v.Reason = a.name, a.reason
-	v.Continues, v.Repeats = r.continues, r.repeats
+	v.Continues, v.Repeats, v.StartedOver, v.Intruder = r.continues, r.repeats, r.startedOver, a.intruder
 	if r.gaveUp {
 		v.Kind, v.GaveUp = Wait, true
 	}

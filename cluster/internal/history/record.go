@@ -79,6 +79,9 @@ type Record struct {
 	Continues bool   // see fsm.Detail
 	Repeats   bool   // see fsm.Detail
 	GaveUp    bool   // of a Wait: see fsm.GiveUp
+
+	StartedOver bool   // see fsm.Detail
+	Intruder    string // see fsm.Detail
 }
 
 // UserName is like [fsm.Hold.UserName]. If the owner names an empty user, it returns the whole owner.
@@ -137,8 +140,8 @@ const (
 const useReserved, useRun = 1, 2
 
 // facts lists the fields that a record stores as the bits of one number.
-func (r *Record) facts() [6]*bool {
-	return [...]*bool{&r.Job.Reports, &r.Job.Resumes, &r.Job.Attended, &r.Continues, &r.GaveUp, &r.Repeats}
+func (r *Record) facts() [7]*bool {
+	return [...]*bool{&r.Job.Reports, &r.Job.Resumes, &r.Job.Attended, &r.Continues, &r.GaveUp, &r.Repeats, &r.StartedOver}
 }
 
 var errDamaged = errors.New("the data is damaged")
@@ -169,7 +172,8 @@ func appendRecord(b []byte, at Position, r *Record) []byte {
 			bits |= 1 << i
 		}
 	}
-	hasJob := bits != 0 || r.User != "" || r.Job.Digest != 0 || r.JobName != ""
+	hasTexts := r.JobName != "" || r.Intruder != ""
+	hasJob := bits != 0 || r.User != "" || r.Job.Digest != 0 || hasTexts
 	if len(r.Takes) > 0 || r.On != "" || hasJob {
 		b = binary.AppendUvarint(b, uint64(len(r.Takes)))
 		for _, n := range r.Takes {
@@ -182,8 +186,11 @@ func appendRecord(b []byte, at Position, r *Record) []byte {
 	if hasJob {
 		b = binary.AppendUvarint(binary.AppendUvarint(appendTexts(b, r.User), bits), r.Job.Digest)
 	}
-	if r.JobName != "" {
+	if hasTexts {
 		b = appendTexts(b, r.JobName)
+	}
+	if r.Intruder != "" {
+		b = appendTexts(b, r.Intruder)
 	}
 	binary.LittleEndian.PutUint32(b[start:], uint32(len(b)-start))
 	return b
@@ -265,6 +272,9 @@ func (e encoded) decode() (r Record, at Position, err error) {
 	}
 	if len(d.rest) > 0 {
 		r.JobName = text()
+	}
+	if len(d.rest) > 0 {
+		r.Intruder = text()
 	}
 	return r, at, d.err
 }

@@ -132,6 +132,7 @@ func CopySequel(d *api.Record, j api.Job) {
 	for _, r := range j.Recent {
 		if r.Fence == d.Fence {
 			d.Moved, d.MovedTo, d.Job, d.Repeats = r.Moved, r.MovedTo, r.Job, r.Repeats
+			d.StartedOver, d.Intruder = r.StartedOver, r.Intruder
 		}
 	}
 }
@@ -148,5 +149,6 @@ func (v *Sequels) Correct(ctx context.Context, why *api.Why) {
 		d := api.Record{Fence: r.Fence}
 		CopySequel(&d, j)
 		r.Moved, r.MovedTo, r.Job, r.Repeats = d.Moved, d.MovedTo, d.Job, d.Repeats
+		r.StartedOver, r.Intruder = d.StartedOver, d.Intruder
 	}
 }

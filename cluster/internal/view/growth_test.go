@@ -66,6 +66,10 @@ var works = []work{
 		c.do(fsm.Release{Fence: c.part})
 		c.ask(want("rack"), c.guest, slot)
 	}},
+	{"Acquire to continue a job", "crowd", flat, func(c *crowd) {
+		c.ask(want("board"), func(a *fsm.Acquire) { a.Job = fsm.Job{Resumes: true, Digest: 7} })
+		c.ask(want("board"))
+	}},
 	{"Output", "crowd", flat, func(c *crowd) { c.do(fsm.Output{Owner: "o", Locks: []string{"a"}, Fence: 1, Path: "/l"}) }},
 	{"Settle", "crowd", flat, func(c *crowd) { c.do(fsm.Settle{Fence: 1}) }},
 	{"Withdraw", "crowd", flat, func(c *crowd) { c.do(fsm.Withdraw{Ask: c.waiter.Ask}) }},

@@ -90,6 +90,7 @@ func (v *View) Hold(i int) api.Hold {
 	d.Stranded, d.Warning, d.WarningKind = h.Stranded(), transport.ToUTF8(h.Warning()), h.WarningKind()
 	d.Checkpoint, d.Continues = int64(detail.Checkpoint), detail.Continues
 	d.Repeats, d.Anew = detail.Repeats, detail.CheckpointTurn != 0 && !detail.Continues
+	d.StartedOver, d.Intruder = detail.StartedOver, transport.ToUTF8(detail.Intruder)
 	d.Preemptible, d.Priority, d.Movable = detail.PreemptAfter != 0, detail.Priority, detail.Movable
 	if d.Preemptible && !detail.Ripe {
 		d.PreemptIn = max(1, int64(detail.PreemptAfter)-int64(now-h.Granted))
@@ -143,7 +144,7 @@ func (v *View) Waiter(i int) api.Waiter {
 	}
 	terms := w.Request.Wants()
 	return api.Waiter{
-		Displaces: w.Displaces, Take: terms.Take, Takes: Takes(w.Request.Amounts), Newest: terms.Newest, Reason: transport.ToUTF8(terms.Reason),
+		Displaces: w.Displaces, Continues: w.Continues, Take: terms.Take, Takes: Takes(w.Request.Amounts), Newest: terms.Newest, Reason: transport.ToUTF8(terms.Reason),
 		Locks: transport.ListToUTF8(w.Request.Locks), Owner: transport.ToUTF8(w.Request.Owner), Ticket: uint64(w.Ticket),
 		User: transport.ToUTF8(w.Request.User), Place: v.places[i], Away: v.table.Away[w.Ticket], Priority: w.Request.Priority, Deadlocked: v.cycles[w.Ticket] != nil,
 		Mode: w.Request.ShownMode().String(), Choice: choice, Program: transport.ToUTF8(Program(w.Request.Command)), Job: transport.ToUTF8(w.Request.Call.Name),

@@ -210,6 +210,8 @@ func (r *runner) start() (code int, err error) {
 	if r.root, err = job.Spawn(r.argv, [3]*os.File{null, os.Stdout, os.Stderr}); err != nil {
 		return job.StartCode(err), err
 	}
+	r.warnings.facts.Anew = true
+	r.warnings.send()
 	return 0, nil
 }
 

@@ -31,7 +31,6 @@ func (r *runner) startAnew(hadContexts bool) (code int, err error) {
 		undo()
 		return code, err
 	}
-	r.warnings.facts.Anew = true
 	r.dropContexts()
 	return 0, nil
 }

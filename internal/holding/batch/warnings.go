@@ -29,7 +29,7 @@ type Report struct {
 type Facts struct {
 	Continues bool  `json:"continues,omitempty"` // the command was restored from a checkpoint
 	Repeats   bool  `json:"repeats,omitempty"`   // it had run on after that checkpoint
-	Anew      bool  `json:"anew,omitempty"`      // it has started from its beginning, and no checkpoint will soon show that
+	Anew      bool  `json:"anew,omitempty"`      // it has started from its beginning
 	Saved     int64 `json:"saved,omitempty"`     // the time of its last good checkpoint, in Unix milliseconds
 	Finished  bool  `json:"finished,omitempty"`  // the command has ended by itself
 	Survived  bool  `json:"survived,omitempty"`  // it has run on after each signal that could have cancelled it

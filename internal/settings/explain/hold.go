@@ -62,6 +62,12 @@ func States(h api.Hold) (list []State) {
 	if h.Repeats {
 		add("", "it repeats the work that it had done after that checkpoint")
 	}
+	if h.Intruder != "" {
+		add("", "%s has had the lock since that checkpoint", Name(h.Intruder))
+	}
+	if h.StartedOver {
+		add("", "its job has started anew, without a checkpoint")
+	}
 	if h.Checkpoint > 0 {
 		add("", "its last good checkpoint is from %s", Time(h.Checkpoint))
 	}

@@ -31,7 +31,7 @@ func Succeeded(r api.Record) bool {
 
 // Outcome says in a few words how a record of the history has ended.
 func Outcome(r api.Record) string {
-	text := WithRepeats(howEnded(r), r.Repeats)
+	text := howEnded(r) + Beginning(r.Repeats, r.StartedOver, r.Intruder)
 	switch {
 	case r.MovedTo != "":
 		return text + ", continued on " + Name(r.MovedTo)
@@ -41,12 +41,19 @@ func Outcome(r api.Record) string {
 	return text
 }
 
-// WithRepeats marks the state of a run that was restored from a checkpoint after which its job had run on.
-func WithRepeats(state string, repeats bool) string {
+// Beginning returns the marks that follow the state of a run with checkpoints, unless it has continued its job undisturbed.
+// The parameters are as in [api.Hold].
+func Beginning(repeats, startedOver bool, intruder string) (marks string) {
 	if repeats {
-		return state + ", repeated work"
+		marks += ", repeated work"
 	}
-	return state
+	if startedOver {
+		marks += ", started anew"
+	}
+	if intruder != "" {
+		marks += ", continued after " + Name(intruder)
+	}
+	return marks
 }
 
 func howEnded(r api.Record) string {

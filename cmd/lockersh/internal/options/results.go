@@ -21,7 +21,9 @@ func (s *Options) describeJob(r *raw) {
 	j := &s.locker.Job
 	j.Name, s.Success = r.job, r.success.set
 	j.Reports = len(s.job.Argv) > 0 && !s.Exec
-	j.Resumes = s.Batch != nil && s.Batch.Dir != ""
+	if s.Batch != nil {
+		j.Resumes, j.Checkpoints = s.Batch.Dir != "", s.Batch.Dir
+	}
 	j.Attended = s.terminal && !s.Stdio && s.LogPath == ""
 }
 

@@ -19,7 +19,7 @@ import (
 const (
 	// reportInterval is the least time between two updates of the hold. Each costs a log entry.
 	reportInterval = time.Second
-	// lastNoteTime is how long the release may wait for the note that the job was restored.
+	// lastNoteTime is how long the release may wait for the note of how the job has begun.
 	lastNoteTime = 3 * time.Second
 )
 
@@ -123,33 +123,40 @@ func (r *Reports) Close() {
 	}
 }
 
+// ReportHooks are called by [Reports.Pass].
+type ReportHooks struct {
+	// NotSaved follows each failure of batch.SaveAndEnd, when the hold shows the cause.
+	NotSaved func()
+	// Restored follows the note that the job was restored. It is repeated after an error that can pass.
+	Restored func(context.Context) error
+}
+
 // Pass puts the runner's reports on the hold, until ctx ends. The release waits for its return, so
-// the cluster also learns of a restore if the job ends at once.
-// It calls notSaved after each failure of batch.SaveAndEnd, when the hold shows the cause.
-func (r *Reports) Pass(ctx context.Context, l *client.Locker, w *Warnings, notSaved func()) {
+// the cluster also learns how the job has begun if it ends at once.
+func (r *Reports) Pass(ctx context.Context, l *client.Locker, w *Warnings, hooks ReportHooks) {
 	var passed batch.Report
 	for ctx.Err() == nil {
 		r.awaitChange(ctx, passed)
 		failures := passed.NotEnded
-		passed = r.passReport(ctx, l, w, passed)
+		passed = r.passReport(ctx, l, w, passed, hooks)
 		if passed.NotEnded != failures {
-			notSaved()
+			hooks.NotSaved()
 		}
 		_ = ctxtime.Sleep(ctx, reportInterval) // the loop's condition looks at ctx
 	}
 	now := r.latest()
-	if now.Continues && !passed.Continues {
+	if now.Continues != passed.Continues || now.Anew != passed.Anew {
 		ctx, cancel := context.WithTimeout(context.Background(), lastNoteTime)
 		defer cancel()
-		_ = noteCheckpoint(ctx, l, now.Facts) // the release reports an outage
+		_ = passFacts(ctx, l, passed.Facts, now.Facts, hooks) // the release reports an outage
 	}
 }
 
 // passReport sends what has changed since the report passed. It returns the report that needs no further try.
-func (r *Reports) passReport(ctx context.Context, l *client.Locker, w *Warnings, passed batch.Report) batch.Report {
+func (r *Reports) passReport(ctx context.Context, l *client.Locker, w *Warnings, passed batch.Report, hooks ReportHooks) batch.Report {
 	now := r.latest()
 	if now.Saved != passed.Saved || now.Continues != passed.Continues || now.Anew != passed.Anew {
-		err := noteCheckpoint(ctx, l, now.Facts)
+		err := passFacts(ctx, l, passed.Facts, now.Facts, hooks)
 		if worthRetrying(err) {
 			now.Facts = passed.Facts
 		}
@@ -161,6 +168,14 @@ func (r *Reports) passReport(ctx context.Context, l *client.Locker, w *Warnings,
 		}
 	}
 	return now
+}
+
+func passFacts(ctx context.Context, l *client.Locker, passed, now batch.Facts, hooks ReportHooks) error {
+	err := noteCheckpoint(ctx, l, now)
+	if err == nil && now.Continues && !passed.Continues {
+		return hooks.Restored(ctx)
+	}
+	return err
 }
 
 func noteCheckpoint(ctx context.Context, l *client.Locker, f batch.Facts) error {
