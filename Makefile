@@ -4,6 +4,7 @@
 # make test   runs the quick tests of every package; it needs only Go, and no root
 # make test-all runs the linters and all tests: see docs/develop/testing.md
 # make python generates the single file of the Python client, and make ruff mypy checks that client
+# make declarations generates the TypeScript declarations of the Node client, and make lint-node lint-java check those two clients
 # make apidiff compares the exported Go names with those of the last release
 # make jepsen breaks real clusters on purpose, for a few minutes, as root
 # make vmtest tests the Debian packages in a booted guest, as root
@@ -12,6 +13,7 @@
 # make versus compares the speed with that of other products: see bench/README.md
 # make vulncheck fails if the code reaches a known vulnerability
 # make sbom   writes the dependencies to bin/sbom.json, and prints them
+# make clients writes the packages for Node, Java and Python to dist/
 # make install, make deb, make rpm, make dist and make distcheck: see docs/guides/install.md
 
 # The programs take their version from Go's build information, unless you give VERSION or build
@@ -36,6 +38,7 @@ SEARCHES    ?= $(shell getconf _NPROCESSORS_ONLN)
 # Tests often wait, so a package runs one more at a time than there are processors.
 RACE_TESTS  ?= $(shell n=$$(getconf _NPROCESSORS_ONLN); echo $$((n + 1)))
 BROWSERTEST := cluster/internal/console/browsertest
+CLIENTS     ?= node java python
 PREFIX      ?= /usr/local
 ARCH        ?= $(shell go env GOHOSTARCH)
 BIN         := bin
@@ -47,7 +50,7 @@ export CGO_ENABLED := 0
 TEST := $(GOTEST) -trimpath -vet=off -count=1
 
 # The targets run ordinary commands, such as go build and go test. You can also type them by hand.
-.PHONY: build try check test test-all lint apidiff python ruff mypy race system norace sim soak browser fuzz jepsen demo bench versus vulncheck sbom clean
+.PHONY: build try check test test-all lint apidiff python ruff mypy declarations lint-node lint-java race system norace sim soak browser fuzz jepsen demo bench versus vulncheck sbom clean
 
 build: programs
 	go build -trimpath -o bin/tools/ ./scripts/manpages
@@ -91,6 +94,18 @@ ruff:
 
 mypy:
 	mypy --strict --cache-dir /dev/null client/python/src/lockerd client/python/bundle.py
+
+declarations:
+	scripts/declarations client/node
+
+lint-node:
+	cd client/node && biome ci --error-on-warnings --colors=off
+	@new=$$(mktemp -d) && trap 'rm -r "$$new"' EXIT && scripts/declarations "$$new" && \
+		{ diff -u client/node/lockerd.d.mts "$$new" || { echo "not up to date; run: make declarations"; exit 1; }; }
+
+lint-java:
+	@classes=$$(mktemp -d) && trap 'rm -r "$$classes"' EXIT && \
+		javac --release 17 -Xlint:all -Xdoclint:all,-missing -Werror -d "$$classes" client/java/src/main/java/io/github/lockerd/*.java
 
 # The race detector makes each program sleep for a second before it exits, so GORACE shortens this
 # to 10 ms. The longest packages begin first. The timeouts leave room for a busy machine.
@@ -150,7 +165,7 @@ vulncheck:
 sbom:
 	@scripts/sbom $(CYCLONEDX)
 
-.PHONY: programs install deb debtest rpm rpmtest vmtest nfstest kubetest dist distcheck ports
+.PHONY: programs install deb debtest rpm rpmtest vmtest nfstest kubetest clients dist distcheck ports
 
 # install copies the results of the last make build, so that root needs no Go.
 install:
@@ -181,8 +196,11 @@ nfstest: programs
 kubetest:
 	scripts/kubetest/run $(STEPS)
 
+clients:
+	@scripts/dist-clients dist $(VERSION) $(CLIENTS)
+
 dist: build sbom
-	scripts/dist $(VERSION)
+	scripts/dist $(VERSION) $(CLIENTS)
 
 distcheck: dist
 	scripts/distcheck $(VERSION)

@@ -9,12 +9,13 @@ import (
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
-// A killed caller only closes lockersh's input, so the examples must have sent a failure in advance.
+// A killed caller only closes lockersh's input, so the clients must have sent a failure in advance.
 func TestKilledProgramInJavaOrNodeHasFailed(t *testing.T) {
 	testenv.Slow(t)
 	t.Parallel()
 	for _, c := range []struct{ tool, file, text, build, run string }{
-		{"javac", "Work.java", `public class Work {
+		{"javac", "Work.java", `import io.github.lockerd.Lockerd;
+		public class Work {
 			public static void main(String[] args) throws Exception {
 				try (var lock = Lockerd.acquire("work")) {
 					lock.status(1);
@@ -22,11 +23,11 @@ func TestKilledProgramInJavaOrNodeHasFailed(t *testing.T) {
 					Thread.sleep(100_000);
 				}
 			}
-		}`, `javac -d . "$EXAMPLES/Lockerd.java" Work.java`, "java -XX:-UsePerfData Work"},
+		}`, `javac -d . "$JAVA_CLIENT" Work.java`, "java -XX:-UsePerfData Work"},
 		{
 			"node", "work.mjs", `import { withLock } from "./lockerd.mjs";
 			await withLock("work", () => new Promise((resolve) => { console.log("held"); setTimeout(resolve, 100_000); }));`,
-			`cp "$EXAMPLES/lockerd.mjs" .`, "node work.mjs",
+			`cp "$NODE_CLIENT" .`, "node work.mjs",
 		},
 	} {
 		t.Run(c.tool, func(t *testing.T) {
@@ -34,7 +35,7 @@ func TestKilledProgramInJavaOrNodeHasFailed(t *testing.T) {
 			needInterpreters(t, c.tool)
 			d := newDesk(t)
 			d.use(start(t, farm.Options{}).Nodes[0])
-			d.env = append(d.env, "EXAMPLES="+must1(filepath.Abs("../docs/examples"))(t))
+			d.env = append(d.env, "JAVA_CLIENT="+must1(filepath.Abs(javaClient))(t), "NODE_CLIENT="+must1(filepath.Abs(nodeClient))(t))
 			must(t, os.WriteFile(d.path(c.file), []byte(c.text), 0o600))
 			d.expect(0, "^$", c.build)
 			d.expect(0, "", awaitFunction+c.run+` >out & await grep -qs held out; kill -9 $!; lockersh --lock work true`)

@@ -3,8 +3,6 @@ package systest
 import (
 	"os"
 	"os/exec"
-	"path/filepath"
-	"regexp"
 	"syscall"
 	"testing"
 	"time"
@@ -26,34 +24,6 @@ func needInterpreters(t *testing.T, programs ...string) {
 		} else if err != nil {
 			t.Skip(err)
 		}
-	}
-}
-
-// Each language runs the program of the guide, and then a program that checks the failures.
-func TestExamplesForJavaAndNode(t *testing.T) {
-	testenv.Slow(t)
-	t.Parallel()
-	page := must1(os.ReadFile("../docs/guides/clients.md"))(t)
-	for _, c := range []struct{ language, tool, file, build, guide, checks, name, more string }{
-		{"java", "javac", "Export.java", `javac -Xlint:all,-try -Werror -d . "$EXAMPLES/Lockerd.java" Export.java "$CHECKS/Checks.java"`, "java Export", "java Checks", "java", ""},
-		{"js", "node", "export.mjs", `cp "$EXAMPLES/lockerd.mjs" "$CHECKS/checks.mjs" .`, "node export.mjs", "node checks.mjs", "node export.mjs", `limit\n`},
-	} {
-		t.Run(c.language, func(t *testing.T) {
-			t.Parallel()
-			needInterpreters(t, c.tool)
-			d := newDesk(t)
-			d.use(start(t, farm.Options{}).Nodes[0])
-			d.env = append(d.env, "EXAMPLES="+must1(filepath.Abs("../docs/examples"))(t), "CHECKS="+must1(filepath.Abs("testdata/languages"))(t))
-			example := regexp.MustCompile("(?s)```" + c.language + "\n(.*?)```").FindSubmatch(page)
-			if example == nil {
-				t.Fatalf("docs/guides/clients.md has no example for %s", c.language)
-			}
-			must(t, os.WriteFile(d.path(c.file), example[1], 0o600))
-			d.expect(0, "^$", c.build)
-			d.expect(0, `^(export \w+ with fence [1-9]\d*\n){2}$`, c.guide)
-			d.expect(0, `"status": ?0`, awaitFunction+`history() { lockctl history --json nightly | grep -q '"`+c.name+`"'; }; await history; lockctl history --json nightly`)
-			d.expect(0, `^\[ ?0, 1 ?\]\nbusy\nwithdrawn\nlimit\nbusy\nlimit\nfailed\nfailed\n`+c.more+`$`, c.checks)
-		})
 	}
 }
 

@@ -66,7 +66,7 @@ var holderKinds = []holderKind{
 	{row: "a guest over ssh", lock: "ssh", script: overSSH},
 	{row: "Go", lock: "go", script: "exec goholder", client: viaLibrary},
 	{row: "Python", lock: "python", script: "exec holder.py", client: viaLibrary},
-	{row: "Java", lock: "java", script: inExample + `java -XX:-UsePerfData -cp "$(dirname "$(command -v job)")" Holder`, client: viaLibrary},
+	{row: "Java", lock: "java", script: inExample + `java -XX:-UsePerfData -cp "$(command -v holder.jar)" Holder`, client: viaLibrary},
 	{row: "Node", lock: "node", script: inExample + "holder.mjs", client: viaLibrary},
 	{row: "a client of IPC::Locker", lock: "old", script: `exec old-client "$@"`, client: viaIPCLocker},
 }
@@ -264,9 +264,10 @@ func (c columnCase) setUp(t *testing.T) (f *jobFarm, cells []*jobCell) {
 func (f *jobFarm) installExamples() {
 	needInterpreters(f.t, "javac", "node")
 	classes := f.t.TempDir()
-	program(f.t, "javac", "-d", classes, "../docs/examples/Lockerd.java", "testdata/holders/Holder.java")
-	f.install(must1(filepath.Glob(classes + "/*.class"))(f.t)...)
-	f.install("../docs/examples/lockerd.mjs", "testdata/holders/holder.mjs")
+	program(f.t, "javac", "-d", classes, javaClient, "testdata/holders/Holder.java")
+	jar := filepath.Join(f.t.TempDir(), "holder.jar")
+	program(f.t, "jar", "--create", "--file", jar, "-C", classes, ".")
+	f.install(jar, nodeClient, "testdata/holders/holder.mjs")
 }
 
 // A jobCell is a cell of the page while it runs.

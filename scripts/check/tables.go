@@ -46,6 +46,8 @@ const packaging = "deploy/lockerd.* deploy/*.service scripts/build-for scripts/i
 var linters = []rule{
 	{paths: "client/python", command: "make ruff", needs: []string{"ruff"}},
 	{paths: "client/python", command: "PATH=/usr/bin:$PATH make mypy", needs: []string{"mypy"}},
+	{paths: "client/node scripts/declarations", command: "make lint-node", needs: []string{"biome", "tsc"}},
+	{paths: "client/java", command: "make lint-java", needs: []string{"javac"}},
 }
 
 // suites run after the tests.
@@ -65,7 +67,7 @@ var suites = []rule{
 	{manual: true, paths: "scripts/nfstest internal/host/netfs", command: "make nfstest"},
 	{manual: true, paths: packaging + "deploy/debian scripts/vmtest", command: "make vmtest"},
 	{manual: true, paths: ".dockerignore deploy/Containerfile deploy/kubernetes deploy/lockerd-copy scripts/kubetest", command: "make kubetest"},
-	{manual: true, paths: "scripts/dist scripts/distcheck scripts/sbom", command: "make distcheck"},
+	{manual: true, paths: "scripts/dist scripts/dist-clients scripts/distcheck scripts/sbom", command: "make distcheck"},
 	{manual: true, paths: "scripts/time-mounts", command: "scripts/time-mounts"},
 	{manual: true, paths: "bench", command: "make versus"},
 	{manual: true, paths: ".ci .github .gitignore Makefile scripts/install-criu", command: ".ci/run"},

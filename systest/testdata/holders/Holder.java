@@ -1,3 +1,4 @@
+import io.github.lockerd.Lockerd;
 import java.io.FileWriter;
 import java.io.PrintWriter;
 import java.nio.file.Files;

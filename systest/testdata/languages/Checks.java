@@ -1,4 +1,6 @@
-/** Prints what Lockerd.java does in the cases of TestExamplesForJavaAndNode. */
+import io.github.lockerd.Lockerd;
+
+/** Prints what Lockerd.java does in the cases of TestPackageForJava. */
 public class Checks {
     interface Step {
         void run() throws Exception;

@@ -1,9 +1,9 @@
-// Prints what lockerd.mjs does in the cases of TestExamplesForJavaAndNode.
+// Prints what lockerd.mjs does in the cases of TestPackageForNode.
 
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
-import { withLock } from "./lockerd.mjs";
+import { withLock } from "lockerd";
 
 const name = 'a:"fence":';
 const printFailure = (promise) => promise.catch((error) => console.log(error.name === "TimeoutError" ? "withdrawn" : error.code));
@@ -18,6 +18,11 @@ const wholePool = async ({ slots }) => {
   await printFailure(withLock(name, () => {}, { options: ["--slots", "2"], signal: AbortSignal.timeout(200) }));
 };
 await withLock(name, wholePool, { options: ["--slots", "2", "--take", "2"] });
+
+const early = new AbortController();
+const starting = withLock(name, () => console.log("the work has begun"), { signal: early.signal });
+early.abort(new DOMException("", "TimeoutError"));
+await printFailure(starting);
 
 const overrun = async ({ signal }) => {
   await printLoss(signal);

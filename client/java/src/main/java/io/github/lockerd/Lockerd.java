@@ -1,5 +1,4 @@
-// A lock of a lockerd cluster, through lockersh --stdio. It needs Java 17, and no library.
-// Copy this file into your project. See docs/guides/clients.md.
+package io.github.lockerd;
 
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
@@ -9,6 +8,10 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.regex.Pattern;
 
+/**
+ * A lock of a lockerd cluster, through {@code lockersh --stdio}. It needs Java 17, lockersh in PATH, and no library.
+ * This file also works as a copy in your project. See docs/guides/clients.md.
+ */
 public final class Lockerd implements AutoCloseable {
     /** The lock was not granted, was lost, or may still be held. The word is lockersh's cause, such as "busy". */
     public static final class LockException extends IOException {
@@ -21,6 +24,8 @@ public final class Lockerd implements AutoCloseable {
         }
     }
 
+    // Java has the number of ENOENT only in the text of its exception.
+    private static final Pattern NO_SUCH_FILE = Pattern.compile("error(=|: )2\\b");
     private static final String ENDED = "{\"cause\":\"failed\",\"message\":\"lockersh has ended\"}";
 
     private final Process lockersh;
@@ -32,7 +37,7 @@ public final class Lockerd implements AutoCloseable {
     public static Lockerd acquire(String name, String... options) throws IOException, InterruptedException {
         var command = new ArrayList<>(List.of("lockersh", "--stdio", "--quiet", "--name", name));
         command.addAll(List.of(options));
-        var lock = new Lockerd(new ProcessBuilder(command).redirectError(ProcessBuilder.Redirect.INHERIT).start());
+        var lock = new Lockerd(start(command));
         var reader = new Thread(lock::readEvents, "lockersh");
         reader.setDaemon(true);
         reader.start();
@@ -47,6 +52,18 @@ public final class Lockerd implements AutoCloseable {
         } catch (IOException | InterruptedException e) {
             lock.lockersh.getOutputStream().close();
             throw e;
+        }
+    }
+
+    private static Process start(List<String> command) throws LockException {
+        try {
+            return new ProcessBuilder(command).redirectError(ProcessBuilder.Redirect.INHERIT).start();
+        } catch (IOException e) {
+            String why = (e.getCause() == null ? e : e.getCause()).getMessage();
+            if (NO_SUCH_FILE.matcher(why).find()) {
+                why = "it is not in PATH; install the package lockerd-client, or add its directory to PATH";
+            }
+            throw new LockException("failed", "cannot start lockersh: " + why);
         }
     }
 

@@ -1,0 +1,116 @@
+package systest
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"testing"
+
+	"github.com/lockerd/lockerd/internal/test/testenv"
+	"github.com/lockerd/lockerd/systest/farm"
+)
+
+const (
+	javaClient = "../client/java/src/main/java/io/github/lockerd/Lockerd.java"
+	nodeClient = "../client/node/lockerd.mjs"
+
+	exported   = `^(export \w+ with fence [1-9]\d*\n){2}$`
+	noLockersh = "cannot start lockersh: it is not in PATH; install the package lockerd-client, or add its directory to PATH\n"
+)
+
+// emptyProject gives the desk a node, and builds the package of the client in source into the folder dist.
+func emptyProject(t *testing.T, d *desk, source, file string) *desk {
+	t.Helper()
+	d.use(start(t, farm.Options{}).Nodes[0])
+	d.env = append(d.env, "CHECKS="+must1(filepath.Abs("testdata/languages"))(t), "npm_config_cache="+d.path("npm"))
+	d.shell().run(`"$1" dist 1.2.3 "$2"`, must1(filepath.Abs("../scripts/dist-clients"))(t), filepath.Base(source)).expect(0, "^dist/"+file+"\n$")
+	return d
+}
+
+// saveExample writes the first example in a language from the guide to the clients.
+func (d *desk) saveExample(language, file string) {
+	d.t.Helper()
+	must(d.t, os.WriteFile(d.path(file), []byte(codeBlocks(d.t, "../docs/guides/clients.md", language)[0]), 0o600))
+}
+
+func codeBlocks(t *testing.T, page, language string) (blocks []string) {
+	t.Helper()
+	for _, m := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(string(must1(os.ReadFile(page))(t)), -1) {
+		blocks = append(blocks, m[1])
+	}
+	if len(blocks) == 0 {
+		t.Fatalf("%s has no example in %s", page, language)
+	}
+	return blocks
+}
+
+// expectSuccessOf waits until the history has a run of the program, which must have succeeded.
+func (d *desk) expectSuccessOf(program string) {
+	d.t.Helper()
+	d.expect(0, `"status": ?0`, awaitFunction+`history() { lockctl history --json nightly | grep -q '"`+program+`"'; }; await history; lockctl history --json nightly`)
+}
+
+// saveReleased writes a file of the last release that users were told to copy.
+func (d *desk) saveReleased(t *testing.T, name string) {
+	t.Helper()
+	text, err := exec.Command("git", "show", "44c0e16a:docs/examples/"+name).Output()
+	if err != nil {
+		t.Skip("this checkout lacks the history:", err)
+	}
+	must(t, os.WriteFile(d.path(name), text, 0o600))
+}
+
+func TestPackageForJava(t *testing.T) {
+	testenv.Slow(t)
+	t.Parallel()
+	needInterpreters(t, "javac")
+	d := emptyProject(t, newDesk(t), "../client/java", "lockerd-1.2.3.jar")
+	d.env = append(d.env, "CLASSPATH=.:dist/lockerd-1.2.3.jar")
+	d.saveExample("java", "Export.java")
+	d.expect(0, "^$", `javac -Xlint:all,-try -Werror -d . Export.java "$CHECKS/Checks.java"`)
+	d.expect(0, exported, "java Export")
+	d.expectSuccessOf("java")
+	d.expect(0, `^\[0, 1\]\nbusy\nwithdrawn\nlimit\nbusy\nlimit\nfailed\nfailed\n$`, "java Checks")
+	d.expect(1, "LockException: "+noLockersh, `java=$(command -v java); PATH=$PWD "$java" Export`)
+	d.expect(0, `<artifactId>lockerd</artifactId>\s*<version>1.2.3<`, "jar -xf dist/*.jar META-INF; cat META-INF/maven/io.github.lockerd/lockerd/pom.xml")
+
+	t.Run("a copy of the released file", func(t *testing.T) {
+		d.saveReleased(t, "Lockerd.java")
+		d.env, d.t = append(d.env, "CLASSPATH=old"), t
+		d.expect(0, exported, "sed -i /^import/d Export.java; javac -d old Lockerd.java Export.java; java Export")
+	})
+}
+
+func TestPackageForNode(t *testing.T) {
+	testenv.Slow(t)
+	t.Parallel()
+	needInterpreters(t, "node", "npm")
+	d := emptyProject(t, newDesk(t), "../client/node", "lockerd-1.2.3.tgz")
+	d.saveExample("js", "export.mjs")
+	d.expect(0, "^lockerd\n$", `echo {} >package.json; cp "$CHECKS/checks.mjs" .
+		npm install --offline --no-audit --no-update-notifier --loglevel=error ./dist/*.tgz >/dev/null; ls node_modules`)
+	d.expect(0, exported, "node export.mjs")
+	d.expectSuccessOf("node export.mjs")
+	d.expect(0, `^\[ 0, 1 \]\nbusy\nwithdrawn\nwithdrawn\nlimit\nbusy\nlimit\nfailed\nfailed\nlimit\n$`, "node checks.mjs")
+	d.expect(1, "LockError: "+noLockersh, `node=$(node -p process.execPath); PATH=$PWD "$node" export.mjs`)
+
+	t.Run("TypeScript", func(t *testing.T) {
+		needInterpreters(t, "tsc")
+		d.t = t
+		d.expect(0, "^$", `cp export.mjs export.mts; cp "$CHECKS/types.mts" .; tsc --strict --noEmit --module nodenext --skipDefaultLibCheck export.mts types.mts`)
+	})
+	t.Run("a copy of the released file", func(t *testing.T) {
+		d.saveReleased(t, "lockerd.mjs")
+		d.t = t
+		d.expect(0, exported, `sed 's|"lockerd"|"./lockerd.mjs"|' export.mjs >old.mjs; rm -r node_modules; node old.mjs`)
+	})
+}
+
+func TestPackageForPython(t *testing.T) {
+	t.Parallel()
+	d := emptyProject(t, pythonDesk(t, "setuptools, wheel, pip"), "../client/python", "lockerd-1.2.3-py3-none-any.whl")
+	d.saveExample("python", "export.py")
+	d.expect(0, "", `"$PYTHON" -m pip --isolated --disable-pip-version-check install --no-index --no-cache-dir --target site dist/*.whl`)
+	d.expect(0, exported, `PYTHONPATH=site "$PYTHON" export.py`)
+}
