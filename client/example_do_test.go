@@ -29,37 +29,31 @@ func Example() {
 	// <nil>
 }
 
-// Each replica of a service runs this loop. One leads, and the others wait in the queue. The lease
-// lets the next one take over if the leader's host dies or is cut off.
-func Example_leaderElection() {
+// The leader of a service publishes its address as its reason, and any other program finds it there.
+// docs/guides/leader-election.md has a whole service.
+func ExampleClient_Holders() {
 	server, err := lockertest.New()
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer server.Close()
-	ctx, shutDown := context.WithCancel(context.Background())
-	defer shutDown()
+	c, ctx := server.Client(), context.Background()
 
-	lead := func(ctx context.Context, h *client.Hold) error {
-		fmt.Println("leading in term", h.Fence())
-		if h.Fence() == 1 {
-			_ = server.Break("leader") // an operator ends the first term
-		} else {
-			shutDown()
-		}
-		<-ctx.Done()
-		return context.Cause(ctx)
+	leader, err := c.Lock(ctx, "scheduler", client.Reason("w1:8080"), client.Lease(15*time.Second))
+	if err != nil {
+		fmt.Println(err)
+		return
 	}
-	for ctx.Err() == nil {
-		err := server.Client().Do(ctx, "leader", lead, client.Lease(15*time.Second))
-		fmt.Println("not leading:", err)
-		time.Sleep(100 * time.Millisecond) // a lasting error must not make the loop spin
+	defer leader.Unlock()
+
+	holds, err := c.Holders(ctx, "scheduler")
+	for _, h := range holds {
+		fmt.Println(h.Reason, "leads with fence", h.Fence)
 	}
+	fmt.Println(err)
 	// Output:
-	// leading in term 1
-	// not leading: the lock was lost: broken by lockertest
-	// leading in term 2
-	// not leading: context canceled
+	// w1:8080 leads with fence 1
+	// <nil>
 }
 
 // Three callers want one of two licences, and do not wait.
