@@ -92,7 +92,7 @@ func TestRefusalFailsTheDrainAndARepetitionIsSaid(t *testing.T) {
 	d.expect(0, "", "touch /run/ann/end")
 	d.eventually("^status 0\nhead\nshort\n$", "cd /run/ann; cat first.log out")
 	d.eventually("(?s) 0, repeated work.*exit 0, repeated work", asAnn("w2", "lockctl runs job; lockctl history job"))
-	d.expect(0, "^begun\nfurther\n$", "cd /run/ann; grep -q 'repeats its work' shared.log && grep -v ^lockersh: shared.log")
+	d.expect(0, "(?s)begun\n.*further\n.*shared.log may have lines of both runs", "cat /run/ann/shared.log")
 }
 
 // The long job adds 1 to a file, and is saved between its read and its write. A short job that adds 10 has waited longer than its next host.

@@ -43,6 +43,7 @@ func runAsChild(s *runState) (code int, err error) {
 	if err != nil {
 		return code, err
 	}
+	defer leaveOutputs()
 	var current atomic.Pointer[attempt]
 	signals := s.batch.notify(s, func() bool { return current.Load().work.Paused.Load() })
 	err = s.adoptSiteFailover(signals)

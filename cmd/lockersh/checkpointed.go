@@ -48,12 +48,7 @@ func prepareBatch(s *runState) (code int, err error) {
 			return exitUsage, err
 		}
 	}
-	if s.batch.restores() {
-		s.batch.OwnLog, err = appendOnly(outputs[len(outputs)-1])
-	}
-	if err != nil {
-		return exitInternal, fmt.Errorf("cannot append to the log: %w", err)
-	}
+	writesAtEnd.Store(s.batch.restores())
 	path, err := batch.Find()
 	if err != nil {
 		return exitUnavailable, err
@@ -110,16 +105,6 @@ func restorable(f *os.File) error {
 		return nil
 	}
 	return fmt.Errorf("%s is not a file, so a restart could not open it again: redirect the output of the command to a file, for example with >>LOG 2>&1", f.Name())
-}
-
-// appendOnly makes all writes to the log go to its end. A restored job no longer shares its offset with lockersh,
-// so each would overwrite the other's lines.
-func appendOnly(log *os.File) (changed bool, err error) {
-	flags, err := unix.FcntlInt(log.Fd(), unix.F_GETFL, 0)
-	if err == nil {
-		_, err = unix.FcntlInt(log.Fd(), unix.F_SETFL, flags|unix.O_APPEND)
-	}
-	return flags&unix.O_APPEND == 0, err
 }
 
 // notify catches the signals. With --checkpoint, SIGTERM is passed on as batch.Drain, which makes

@@ -50,6 +50,7 @@ func inherit(processes *job.Job, text []byte) {
 	var w will
 	err := w.decode(text)
 	if err == nil {
+		writesAtEnd.Store(w.Terms.Checkpoints.Restores)
 		j, log := w.Job(processes), w.Log.inherited()
 		hook := &lostHook{command: transport.FromUTF8(w.OnLostRun), commonFence: w.Common}
 		frontend := func(l *client.Locker) keep.Frontend {

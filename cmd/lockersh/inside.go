@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -197,7 +196,7 @@ func (s *runState) watchDeadlock(ctx context.Context) error {
 		return len(s.locker.Locks)-len(held) < s.wantedNames(h.inSlots())
 	})
 	if i < 0 {
-		fmt.Fprintf(os.Stderr, "lockersh: deadlock: %s; still waiting; use --fail-on-deadlock to end instead\n", cycle)
+		fmt.Fprintf(stderr, "lockersh: deadlock: %s; still waiting; use --fail-on-deadlock to end instead\n", cycle)
 		return nil
 	}
 	remedy := "take the lock in one call only"
@@ -213,7 +212,7 @@ func (s *runState) watchDeadlock(ctx context.Context) error {
 		case state != "" && state == last:
 			return fmt.Errorf("%w: %s; this lockersh runs inside that hold, and would wait forever: %s", client.ErrDeadlock, cycle, remedy)
 		case state == "" && !warned:
-			fmt.Fprintf(os.Stderr, "lockersh: deadlock: %s; this lockersh runs inside that hold, and would wait forever unless that hold ends first: %s\n", cycle, remedy)
+			fmt.Fprintf(stderr, "lockersh: deadlock: %s; this lockersh runs inside that hold, and would wait forever unless that hold ends first: %s\n", cycle, remedy)
 			warned = true
 		}
 		last = state

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/holding/batch"
 	"github.com/lockerd/lockerd/internal/host/netfs"
 )
 
@@ -38,6 +39,8 @@ type message struct {
 var (
 	// hasJob is set before the job starts. Until then, outlets behave like plain files, unless a file server could block them.
 	hasJob atomic.Bool
+	// writesAtEnd is set for a job that may be restored, and then writes to our files with an offset of its own.
+	writesAtEnd atomic.Bool
 	// unwritten counts the messages that are queued, or being written.
 	unwritten atomic.Int32
 )
@@ -113,7 +116,7 @@ func (m message) write() {
 
 func (o outlet) Write(text []byte) (int, error) {
 	switch {
-	case hasJob.Load(), len(netfs.Streams(o.fd)) > 0:
+	case hasJob.Load(), writesAtEnd.Load(), len(netfs.Streams(o.fd)) > 0:
 	case o == stdout:
 		return os.Stdout.Write(text)
 	default:
@@ -135,6 +138,16 @@ func (o outlet) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
+// leaveOutputs lets the caller's next command write behind the output of a job that has continued elsewhere.
+// It uses empty messages, so a file server that hangs delays our end no longer than any message.
+func leaveOutputs() {
+	for _, o := range []outlet{stdout, stderr} {
+		if writesAtEnd.Load() && batch.MayLag(o.fd) {
+			_, _ = o.Write(nil)
+		}
+	}
+}
+
 // flushMessages must be called before the process ends.
 func flushMessages() {
 	for until := time.Now().Add(flushTime); unwritten.Load() > 0 && time.Now().Before(until); {
@@ -144,8 +157,13 @@ func flushMessages() {
 
 // writeAll uses no os.File, which would end the process if the standard output or error is a broken pipe.
 func writeAll(fd int, text []byte) error {
+	write := syscall.Write
+	if writesAtEnd.Load() {
+		batch.CatchUp(fd) // an empty message does only this
+		write = batch.WriteAtEnd
+	}
 	for len(text) > 0 {
-		n, err := syscall.Write(fd, text)
+		n, err := write(fd, text)
 		if err != nil && err != syscall.EINTR {
 			return err
 		}

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"os"
 	"time"
 
 	"github.com/lockerd/lockerd/client"
@@ -51,7 +50,7 @@ func (s *runState) watchHolders(ctx context.Context, l *client.Locker, explains 
 // ignores --quiet, because a schedule would otherwise stop for good without a word.
 func (s *runState) reportStuck(ctx context.Context, l *client.Locker) {
 	if h, _, _ := s.stuckHolder(ctx, l); h != nil && explain.Stuck(*h) {
-		fmt.Fprintln(os.Stderr, "lockersh: not run:", stuckText(h))
+		fmt.Fprintln(stderr, "lockersh: not run:", stuckText(h))
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"math"
 	"os"
 	"path/filepath"
@@ -60,7 +61,9 @@ type Order struct {
 	// [Restart] then refuses the checkpoint if such a file has changed. The job stays frozen while they are read.
 	// It also records the job's [Position] in its other open files.
 	Fingerprint bool
-	// Log is the real path of a file that the job appends to only because the caller writes there too. It gets a Position at its end.
+	// Inherited has the outputs that the job has got from its caller: see Position.Inherited.
+	Inherited []fs.FileInfo
+	// Log is the real path of an inherited output that gets a Position at its end, although the job appends to it.
 	Log Path
 	// Whole says that the caller is the job's subreaper (prctl(2)), and has no other children. The checkpoint then
 	// fails if the job has a process outside of Target, which must be a [Tree].
@@ -356,7 +359,7 @@ func (o *Order) readFrozen(ctx context.Context, dump *criuProcess, mapped mapped
 		files.fingerprints, err = takeFingerprints(ctx, images, files.runtime)
 	}
 	if err == nil && o.Fingerprint {
-		files.positions, err = takePositions(images, files.runtime, o.Log)
+		files.positions, err = o.takePositions(images, files.runtime)
 	}
 	if err == nil && dump.frozen != nil && !o.keepsFrozen() {
 		err = dump.finish(ctx)

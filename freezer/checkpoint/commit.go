@@ -85,17 +85,19 @@ func hookDir(private *privateDir, file string) (dir *privateDir, remove func(), 
 	return dir, dir.remove, nil
 }
 
-// outputsToCut returns the positions, with their present paths, in the files that a job which repeats work only overwrites.
+// repeats reports whether the job has run since its checkpoint.
+func (p *Plan) repeats(m *Manifest) bool { return m.RanOn || p.Repeats }
+
+// outputsToCut returns the positions, with their present paths, in the files of its own that a job which repeats work only overwrites.
 // If the job has not run since its checkpoint, further bytes are those of another program, and stay.
 func (p *Plan) outputsToCut(images string, m *Manifest, relocations []Relocation) (outputs []Position, err error) {
-	repeats := m.RanOn || p.Repeats
-	if !repeats || len(m.Positions) == 0 {
+	if !p.repeats(m) || len(m.Positions) == 0 {
 		return nil, nil
 	}
 	uses, err := readFileUses(images)
 	for _, then := range m.Positions {
 		use, path := uses[string(then.Path)], relocate(string(then.Path), relocations)
-		isOutput := then.Log || use.overwritten && !use.appended
+		isOutput := !then.Inherited && use.overwritten && !use.appended
 		if isOutput && !use.read && !p.accepts(path) {
 			then.Path = Path(path)
 			outputs = append(outputs, then)

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/holding/batch"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 // Position is the place of a job in an open file. A job that has run on after its checkpoint may have given the
@@ -29,6 +30,11 @@ type Position struct {
 	Offset int64  `json:"offset"`        // at most Size
 	Sum    string `json:"sum,omitempty"` // of the bytes just before Offset; "" if the file was not readable
 	Log    bool   `json:"log,omitempty"` // see Order.Log
+	// Inherited says that the file belongs to the job's caller. A restart never cuts it. A job that was at its end, and
+	// repeats nothing, goes on at its present end.
+	Inherited bool `json:"inherited,omitempty"`
+	// Overtaken says that another process has moved the offset of the frozen job. So the job was at the end, although Size is larger.
+	Overtaken bool `json:"overtaken,omitempty"`
 	// Inodes is set only in the files of earlier releases, and has no effect.
 	Inodes [2]uint64 `json:"inodes,omitzero"`
 }
@@ -46,38 +52,42 @@ func (e *ChangedError) Error() string {
 	return fmt.Sprintf("the job had %q open, which %s since the checkpoint, so its result could be wrong", e.Path, e.how)
 }
 
-// openFileIDs returns the ids of the files for which the job has a descriptor.
-func openFileIDs(images string) ([]uint32, error) {
+// descriptor is a descriptor of a process.
+type descriptor struct{ pid, fd int }
+
+// openFiles returns one of the job's descriptors for the id of each open file.
+func openFiles(images string) (map[uint32]descriptor, error) {
 	processes, err := readImage[*pstree.PstreeEntry](filepath.Join(images, "pstree.img"))
 	if err != nil {
 		return nil, err
 	}
-	var ids []uint32
+	open := map[uint32]descriptor{}
 	for _, p := range processes {
 		table, err := readDescriptors(images, int32(p.GetPid()))
 		if err != nil {
 			return nil, err
 		}
-		ids = slices.AppendSeq(ids, maps.Values(table))
+		for fd, id := range table {
+			open[id] = descriptor{int(p.GetPid()), int(fd)}
+		}
 	}
-	slices.Sort(ids)
-	return slices.Compact(ids), nil
+	return open, nil
 }
 
 // takePositions describes the regular files that the frozen job has open, except for appending, and its log.
-func takePositions(images string, saved []RuntimeFile, log Path) (all []Position, err error) {
+func (o *Order) takePositions(images string, saved []RuntimeFile) (all []Position, err error) {
 	files, errFiles := namedFiles(images)
-	ids, errIDs := openFileIDs(images)
-	err = cmp.Or(errFiles, errIDs)
+	open, errOpen := openFiles(images)
+	err = cmp.Or(errFiles, errOpen)
 	if err != nil {
 		return nil, err
 	}
-	for _, id := range ids {
+	for _, id := range slices.Sorted(maps.Keys(open)) {
 		f := files[id]
 		path := f.GetName()
 		ofKernel := strings.HasPrefix(path, "/proc/") || strings.HasPrefix(path, "/sys/")
 		appends := f.GetFlags()&unix.O_APPEND != 0
-		hasPosition := f.GetFlags()&unix.O_PATH == 0 && (!appends || Path(path) == log)
+		hasPosition := f.GetFlags()&unix.O_PATH == 0 && (!appends || Path(path) == o.Log)
 		if f == nil || !hasPosition || ofKernel || isRecreated(path, saved) {
 			continue
 		}
@@ -86,12 +96,18 @@ func takePositions(images string, saved []RuntimeFile, log Path) (all []Position
 			offset = math.MaxInt64
 		}
 		p, err := positionIn(path, offset)
-		p.Log = appends
-		if err == nil {
-			all = append(all, p)
-		} else if !errors.Is(err, errNotRegular) {
+		if errors.Is(err, errNotRegular) {
+			continue
+		}
+		if err != nil {
 			return nil, err
 		}
+		p.Log, p.Inherited = appends, f.GetFlags()&unix.O_ACCMODE != unix.O_RDONLY && isAmong(path, o.Inherited)
+		if p.Inherited {
+			now, known := procfs.Of(open[id].pid).FDOffset(open[id].fd)
+			p.Overtaken = known && now > offset
+		}
+		all = append(all, p)
 	}
 	return all, nil
 }

@@ -117,7 +117,7 @@ func TestRestartCommitsWithItsImagesUnderNoexec(t *testing.T) {
 		t.Skip("this test needs to mount a file system: ", err)
 	}
 	t.Cleanup(func() { _ = syscall.Unmount(dir, syscall.MNT_DETACH) })
-	j := startScript(t, "exec 3>>log; echo old >&3; "+counting)
+	j := startScript(t, "exec 3>>log 4>own; echo old >&3; "+counting)
 	file, _ := j.save(t, func(o *Order) { o.Fingerprint, o.Log = true, Path(j.path("log")) })
 	j.kill()
 	runIn(t, j.dir, ">log; cp "+file+" "+dir+"/context")
@@ -126,8 +126,8 @@ func TestRestartCommitsWithItsImagesUnderNoexec(t *testing.T) {
 	if !errors.Is(err, syscall.ESTALE) {
 		t.Fatalf("with an emptied log: got %v, want a refusal", err)
 	}
-	runIn(t, j.dir, "(echo old; echo tail) >log")
+	runIn(t, j.dir, "(echo old; echo tail) | tee own >log")
 	restart(t, plan)
 	j.awaitProgress(t)
-	runIn(t, j.dir, "echo old | cmp - log")
+	runIn(t, j.dir, "grep tail log; test ! -s own")
 }

@@ -36,7 +36,7 @@ type Plan struct {
 	// It does not apply to a [Fingerprint].
 	Accept []string
 	// Repeats says that the job has run since the checkpoint, even without Manifest.RanOn. In both cases, each file with a [Position]
-	// that the job has open only for writing is cut back to its saved size, unless Accept names it.
+	// that the job has open only for writing is cut back to its saved size, unless the job has inherited it or Accept names it.
 	Repeats bool
 	// Commit, if not nil, is called when the processes are restored, and before their first step. Its error fails the
 	// restart. If the restart fails, and the job has certainly not run, undo is called unless it is nil.
@@ -60,7 +60,8 @@ type Plan struct {
 	// again at each boot, so it may be behind the job's old clock. Without root, the job always
 	// gets our clock: see [Job.Advice].
 	OurTime bool
-	// Streams are the standard streams for a job that was checkpointed with Order.Reconnect.
+	// Streams are the standard streams for a job that was checkpointed with Order.Reconnect. A job that repeats nothing
+	// also gets an output of these in the place of the same file: see Position.Inherited.
 	Streams [3]*os.File
 	// Timeout is how long CRIU may take to restore the processes. 0 means one minute, and one more
 	// second for each 10 MB of images.
@@ -239,6 +240,7 @@ func (p *Plan) start(ctx context.Context, private *privateDir, j *Job) (err erro
 	if err != nil {
 		return err
 	}
+	p.markInherited(m, relocations)
 	outputs, err := p.outputsToCut(private.images(), m, relocations)
 	if err != nil {
 		return err
@@ -279,6 +281,11 @@ func (p *Plan) start(ctx context.Context, private *privateDir, j *Job) (err erro
 		return err
 	}
 	defer closeStreams(o.streams)
+	shared, err := p.rejoin(private.images(), m, relocations)
+	if err != nil {
+		return err
+	}
+	o.streams = append(o.streams, shared...)
 	finish, err := p.awaitCommit(o, private, outputs)
 	if err != nil {
 		return err

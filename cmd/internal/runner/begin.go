@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"syscall"
 	"time"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
@@ -190,6 +189,7 @@ func (r *runner) continueWith(m *checkpoint.Manifest, repeats bool) {
 	}
 	r.say("the command continues from its checkpoint of %s, which was made on %s", m.Created.Format(time.RFC3339), m.Host)
 	r.tellDifferences(m)
+	r.continueOutputs(m, repeats)
 	old, _ := procfs.Of(r.root).Getenv(slotsVariable) // empty if the command has ended already
 	if now := os.Getenv(slotsVariable); old != "" && old != now {
 		r.say("the command now has the slots %q, and finds them in $%s; its %s is still %q", now, batch.SlotsVariable, slotsVariable, old)
@@ -202,10 +202,7 @@ func (r *runner) start() (code int, err error) {
 		return batch.ExitInternal, err
 	}
 	defer null.Close()
-	if r.OwnLog {
-		path, _ := os.Readlink(procfs.Self.FDPath(syscall.Stderr)) // without /proc, no checkpoint works
-		r.log = checkpoint.Path(path)
-	}
+	r.inheritOutputs()
 	_ = os.Unsetenv(batch.WarningsVariable)
 	if r.root, err = job.Spawn(r.argv, [3]*os.File{null, os.Stdout, os.Stderr}); err != nil {
 		return job.StartCode(err), err

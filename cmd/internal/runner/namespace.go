@@ -122,18 +122,14 @@ func (r *runner) restartHere(path string) (*checkpoint.Job, error) {
 	if repeats && r.MovesOnly {
 		return nil, errUsedUp
 	}
-	var log checkpoint.Path
-	if i := slices.IndexFunc(m.Positions, func(p checkpoint.Position) bool { return p.Log }); i >= 0 {
-		log = m.Positions[i].Path
-	} else { // our lines are no change, also if an earlier release has not appended them
-		accept = append(accept, procfs.Self.FDPath(unix.Stderr))
+	if !slices.ContainsFunc(m.Positions, func(p checkpoint.Position) bool { return p.Inherited || p.Log }) {
+		accept = append(accept, procfs.Self.FDPath(unix.Stderr)) // an earlier release may have written its lines over the job's
 	}
 	restored, err := checkpoint.Restart(context.Background(), checkpoint.Plan{
 		File: path, Trusted: r.Trust, KeepGroups: true, KeepSessions: true, LockTimeout: fileLockTimeout, CRIU: r.criu, Accept: accept,
-		Repeats: repeats, Commit: r.series.markRun,
+		Repeats: repeats, Commit: r.series.markRun, Streams: [3]*os.File{nil, os.Stdout, os.Stderr},
 	})
 	if err == nil {
-		r.log = log
 		r.continueWith(restored.Manifest, repeats)
 	}
 	return restored, err

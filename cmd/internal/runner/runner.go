@@ -44,9 +44,9 @@ import (
 type runner struct {
 	batch.Job
 	argv       []string
-	directory  string          // the working directory, without symbolic links; "" if it was removed
-	firstFence uint64          // the fence in the command's environment
-	log        checkpoint.Path // see checkpoint.Order.Log
+	directory  string // the working directory, without symbolic links; "" if it was removed
+	firstFence uint64 // the fence in the command's environment
+	outputs    outputs
 	criu       *checkpoint.CRIU
 	series     *series // nil without Dir
 	signals    chan os.Signal
@@ -85,8 +85,12 @@ type runner struct {
 }
 
 func (r *runner) say(format string, args ...any) {
-	text := fmt.Sprintf(format, args...)
-	fmt.Fprintln(os.Stderr, "lockersh: "+r.Lock+": "+strings.ReplaceAll(text, "\n", "; "))
+	line := "lockersh: " + r.Lock + ": " + strings.ReplaceAll(fmt.Sprintf(format, args...), "\n", "; ") + "\n"
+	if r.Dir != "" {
+		_, _ = batch.WriteAtEnd(unix.Stderr, []byte(line)) // there is no other place for an error
+	} else {
+		fmt.Fprint(os.Stderr, line)
+	}
 }
 
 // Run is the main function of a runner. See [batch.Name] for the arguments.
@@ -144,15 +148,18 @@ func (r *runner) run() (code int, err error) {
 	if err != nil {
 		return batch.ExitOS, err
 	}
+	var sig syscall.Signal
 	code, err = r.begin()
 	switch {
 	case r.inner != nil:
-		return exitAs(r.follow()), nil
+		code, sig = r.follow()
 	case r.root != 0:
-		return exitAs(r.attend()), nil
+		code, sig = r.attend()
+	default:
+		_ = r.listener.Close()
 	}
-	_ = r.listener.Close()
-	return code, err
+	r.leaveOutputs()
+	return exitAs(code, sig), err
 }
 
 // prepare makes this process ready to be the command's parent.
@@ -193,6 +200,7 @@ func (r *runner) attend() (code int, sig syscall.Signal) {
 	}()
 	r.watch()
 	stop()
+	r.repeatWarning()
 	return r.end()
 }
 

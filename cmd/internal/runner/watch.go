@@ -246,7 +246,7 @@ type attempt struct {
 // looks only in the series.
 func (r *runner) save(why syscall.Signal, from *commandRequest) {
 	o := checkpoint.Order{
-		Target: checkpoint.Tree(r.root), CRIU: r.criu, Compress: r.Compress, Whole: true, Log: r.log,
+		Target: checkpoint.Tree(r.root), CRIU: r.criu, Compress: r.Compress, Whole: true, Inherited: r.outputs.inherited,
 		Locks: []checkpoint.Lock{{Name: r.Lock}}, File: fmt.Sprintf("context.%d", r.root),
 	}
 	ctx := context.Background()

@@ -69,7 +69,6 @@ type Job struct {
 	Apart    bool          `json:"apart,omitempty"` // lockersh-checkpoint is the first process of a new pid namespace
 
 	MovesOnly bool `json:"moves_only,omitempty"` // --checkpoint-every 0: only a checkpoint that ends the command is kept, for one restore
-	OwnLog    bool `json:"own_log,omitempty"`    // the user has not opened the standard error for appending, so it counts as the command's output
 }
 
 // maxName is how many bytes the lock's name may take in a file name. A whole file name can have

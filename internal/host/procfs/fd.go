@@ -60,6 +60,13 @@ func parseFDInfo(text string) (flags uint64, mount int, ok bool) {
 	return flags, mount, flagsErr == nil && mountErr == nil && mount >= 0
 }
 
+// FDOffset returns the offset of a descriptor's open file.
+func (d Dir) FDOffset(fd int) (offset int64, ok bool) {
+	text, _ := d.read("fdinfo/"+strconv.Itoa(fd), maxFile)
+	offset, err := strconv.ParseInt(field(text, "pos"), 10, 64)
+	return offset, err == nil
+}
+
 // FDInode returns the inode number of a descriptor's file, without a call to its file system. Before Linux
 // 5.14, the result is "".
 func (d Dir) FDInode(fd int) string {
