@@ -28,7 +28,7 @@ var pure = []string{
 var pureFunctions = []string{
 	"time.UnixMilli", "regexp.MustCompile",
 	"maphash.Comparable", "maphash.MakeSeed", // only for fsm/index.go, where the seed decides no more than that of a map
-	"hosts.DepartureRecord", "hosts.GroupsBy", "hosts.UptimeIn", "liveness.KeyOf",
+	"hosts.DepartureRecord", "hosts.GroupsBy", "hosts.UptimeIn", "liveness.AwaitsSync", "liveness.KeyOf",
 	"tie.Abandoned", "tie.Judge", "transport.Excerpt", "transport.FromUTF8",
 }
 

@@ -73,6 +73,7 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 		peerwire.AskVoters:  inJSON(func(ctx context.Context, _ nothing) (map[string]bool, error) { return srv.voterIDs(ctx), nil }),
 		peerwire.AskDead:    inJSON(func(ctx context.Context, p fsm.Process) (nothing, error) { return nothing{}, n.Dead(ctx, p) }),
 		peerwire.AskAnchors: inJSON(srv.anchored),
+		peerwire.AskWrites:  inJSON(srv.answerWrites),
 		peerwire.AskInvite:  inJSON(func(_ context.Context, i peerwire.Invitation) (nothing, error) { return nothing{}, srv.invited(i) }),
 		peerwire.AskHealth:  inJSON(func(context.Context, nothing) (logState, error) { return srv.logState(), nil }),
 

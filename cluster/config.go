@@ -162,6 +162,11 @@ type Config struct {
 	// their processes.
 	Processes func(dead func(pidprobe.Process), warn func(error)) (Processes, error)
 
+	// Sync returns when the file servers have this host's pending writes to one file system. The device has the
+	// form MAJOR:MINOR, and "" means all file systems. Sync must also return when ctx ends. The node calls it before
+	// it reports the death of a job that writes to a network file system. If Sync is nil, the node reports at once.
+	Sync func(ctx context.Context, device string) error
+
 	// PidstatPort is the UDP port of the pidstatds on hosts without a node. The leader asks them
 	// whether processes there are alive, at most 100 times a second in all. Default 1752. If the port
 	// is negative, the leader does not ask, and a hold on such a host does not end with its process.

@@ -18,7 +18,8 @@ import (
 
 // Dead handles a client's report that a process has ended. If the process ran on this host, this node
 // checks the report. If gossip knows no live node on the process's host, Dead believes the report,
-// like the server of IPC::Locker. A hold then still stays if its ties show that a child may live.
+// like the server of IPC::Locker. A hold then still stays if its ties show that a child may live, or
+// if it has pending writes.
 //
 // Otherwise a node on that host has to check the report: the one whose name sorts first. If that node
 // is a server, Dead forwards the report to it. An agent cannot be asked, so Dead returns an error;
@@ -40,10 +41,14 @@ func (n *Node) Dead(ctx context.Context, p fsm.Process) error {
 		_, err := n.router.askServer(ctx, peerwire.AskDead, mustJSON(p))
 		return err
 	}
+	watched := own && n.liveness.Watching()
 	var list []liveness.Hold
 	err := n.server.view(ctx, func(m *fsm.Machine) {
 		holds, waits := m.ByProcess(p.Host, p.PID)
 		for _, h := range holds {
+			if watched && liveness.AwaitsSync(h) {
+				continue // the watch reports it after the sync
+			}
 			list = append(list, liveness.Hold{Process: h.Process, Fence: h.Fence})
 		}
 		for _, w := range waits {
@@ -56,7 +61,7 @@ func (n *Node) Dead(ctx context.Context, p fsm.Process) error {
 	if !own && hasNamesakes(list) {
 		return fmt.Errorf("cannot tell which process %d has ended: several boots or containers have the name %s", p.PID, p.Host)
 	}
-	gone := fsm.ProcessGone{Process: p, Unwatched: !own || !n.liveness.Watching()}
+	gone := fsm.ProcessGone{Process: p, Unwatched: !watched}
 	for _, c := range list {
 		switch {
 		case own && !n.liveness.Place().Lost(c.Process):

@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
+	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -21,8 +22,8 @@ func (n *Node) openGossip() (err error) {
 		ServerIDs: func() []string { return slices.Collect(maps.Keys(n.role.servers())) },
 		Deaths:    n.liveness.Pending,
 		Heard: func(gone fsm.ProcessGone) {
-			if lead := n.router.leading.Load(); lead != nil && lead.isNews(gone) {
-				lead.enqueue(fsm.Proposal{Command: gone}, func(fsm.Result, error) {})
+			if lead := n.router.leading.Load(); lead != nil {
+				lead.heardDeath(gone)
 			}
 		},
 	}
@@ -37,6 +38,16 @@ func (n *Node) openGossip() (err error) {
 	}
 	n.roster.gossip, err = gossip.Open(c)
 	return err
+}
+
+// heardDeath handles a report that gossip has carried. Its node may not have synced, so it ends no hold with pending writes.
+func (lead *leaderTerm) heardDeath(gone fsm.ProcessGone) {
+	lead.replica.View(func(m *fsm.Machine) {
+		gone.Fences = slices.DeleteFunc(gone.Fences, func(f fsm.Fence) bool { return liveness.AwaitsSync(m.Hold(f)) })
+	})
+	if lead.isNews(gone) {
+		lead.enqueue(fsm.Proposal{Command: gone}, func(fsm.Result, error) {})
+	}
 }
 
 // isNews reports whether the process still has a hold or waiter that the report names. A node that is

@@ -36,7 +36,7 @@ func (lead *leaderTerm) poll(ctx context.Context) {
 				_, err = lead.do(ctx, gone)
 			}
 			if err == nil && len(spared) > 0 {
-				err = errChildMayLive // so the polls ask about the process again
+				err = errSpared // so the polls ask about the process again
 			}
 			return err
 		},

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -19,6 +20,8 @@ func (n *Node) newLiveness() *liveness.Watch {
 		Log: n.log, Node: n.cfg.Name, Context: n.life.ctx, Run: n.life.run, Boot: n.cfg.SimulatedBoot,
 		AnchorWait: 1500 * time.Millisecond, // lockersh asks once a second
 		Unanchored: n.unanchored,
+		Writes:     n.writes,
+		Sync:       n.cfg.Sync,
 		Kept:       func(ctx context.Context, c fsm.KeptBy) { _, _ = n.Submit(ctx, c) }, // only an explanation is lost
 		Unsure: func(ctx context.Context, c fsm.Unsure) error {
 			res, err := n.Submit(ctx, c)
@@ -32,6 +35,28 @@ func (n *Node) newLiveness() *liveness.Watch {
 			return err
 		},
 	}, n.cfg.Host, n.self.host)
+}
+
+// writes asks the leader which of the holds must wait for a sync. An agent learns of no pin, and another server may lag.
+// A leader of an earlier release knows of none.
+func (n *Node) writes(ctx context.Context, fences []fsm.Fence) (list []liveness.Writes, err error) {
+	err = n.router.callLeader(ctx, func(own *leaderTerm, other *link) (err error) {
+		if own != nil {
+			list, err = n.server.answerWrites(ctx, fences)
+			return err
+		}
+		list, err = decoded[[]liveness.Writes](other.ask(ctx, peerwire.AskWrites, mustJSON(fences)))
+		return finalIfAnswered(err)
+	})
+	if isUnknownQuestion(err) {
+		return nil, nil
+	}
+	return list, err
+}
+
+func (srv *server) answerWrites(ctx context.Context, fences []fsm.Fence) (list []liveness.Writes, err error) {
+	err = srv.view(ctx, func(m *fsm.Machine) { list = liveness.WritesOf(m, fences) })
+	return list, err
 }
 
 // openLiveness begins to watch the processes of this host.

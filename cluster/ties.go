@@ -74,7 +74,7 @@ func (lead *leaderTerm) askSights(ctx context.Context, holds []*fsm.Hold) map[ti
 	return sights
 }
 
-var errChildMayLive = errors.New("the ties of the process show that a child may keep its lock")
+var errSpared = errors.New("a child or the pending writes of the process may keep its lock")
 
 // sparedQuery is the question of peerwire.AskSpared. See evidence.DeathReported for its meaning.
 type sparedQuery struct {

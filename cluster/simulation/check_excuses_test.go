@@ -105,7 +105,7 @@ var writeExcuses = []excuse{
 	{guarantees, "The hold is broken or reaches its time limit, or the host is forgotten", func(_ *fateJob, h *holdFate) bool {
 		return (h.forgotten || h.endedBy(fsm.CauseBroken, fsm.CauseLimit)) && !h.released
 	}},
-	bothKilled, lateMove, cloneIsReboot,
+	afterSync(bothKilled), afterSync(lateMove), cloneIsReboot,
 }
 
 // lossExcuses let the cluster take the lock from a job that has work left.
@@ -160,6 +160,9 @@ var stayExcuses = []excuse{
 		couldRelease := !j.reaperKilled && !j.shepherdKilled && !j.beside && !j.began.IsZero() && h == j.hold() || j.undisturbed()
 		isPolled := j.host.hasPidstatd() && j.host.boots == 1 // a pidstatd cannot tell two boots apart
 		return !hasNode(j) && !isPolled && !j.has("program") && !couldRelease
+	}},
+	{guarantees, "Its host has no node that could sync its writes", func(j *fateJob, h *holdFate) bool {
+		return h.pinnedByWrites && !hasNode(j) && (j.reaperKilled || j.shepherdKilled || !j.undisturbed())
 	}},
 	{"reference/libraries.md", "In these cases, the lock of an ended program stays held", func(j *fateJob, _ *holdFate) bool {
 		return j.has("program") && !hasNode(j) && !j.wrapper.endWasSeen()

@@ -33,7 +33,7 @@ func (h *fateHost) openNode(k *fateKernel, past []string) *simNode {
 	cfg := cluster.Config{
 		Name: h.name, Version: "test", Agent: h.kind == agentHost, Servers: h.peers, BootstrapExpect: len(h.peers), Stores: h.disk,
 		Clients: []net.Listener{tieListener{h.listen(simPort(h.name)), h.fates, n}}, Dial: n.dialer(h), HangupGrace: fateGrace,
-		Host: h.hostname, SimulatedBoot: k.boot.String(), Processes: k.open, PidstatPort: -1, Logger: testLogger(h.name),
+		Host: h.hostname, SimulatedBoot: k.boot.String(), Processes: k.open, Sync: k.sync, PidstatPort: -1, Logger: testLogger(h.name),
 		Simulation: &simhooks.Hooks{
 			Machine:   &datadir.Machine{Name: h.hostname, Boot: k.boot.ID(), Cards: h.cards},
 			PastBoots: past,

@@ -2,9 +2,12 @@ package simulation
 
 import (
 	"context"
+	"slices"
 	"time"
 
+	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
 // fateWrites are the writes of a command to its file server. While that is out of reach, they wait in the kernel,
@@ -14,6 +17,7 @@ type fateWrites struct {
 	opened  time.Time
 	seen    bool // the file was open so briefly that only one process has seen it
 	pending bool
+	synced  bool // the node of its host has synced after the death of the hold's process
 }
 
 const fateFile = "/nfs/data"
@@ -28,6 +32,41 @@ func (j *fateJob) settleWrites() {
 	}
 	outOfReach := h.filerHangs > 0 || h.brokenLinks() >= fateServers-1
 	w.pending = outOfReach && (w.pending || !w.opened.IsZero() && j.works())
+}
+
+// sync waits for the writes of all jobs, like sync(2).
+func (k *fateKernel) sync(ctx context.Context, _ string) error {
+	var killed []*fateJob
+	k.host.locked(func() {
+		for _, h := range k.host.holds {
+			if p := k.host.processOf(h.Process); h.stands() && p != nil && p.kernel == k && p.dead {
+				killed = append(killed, h.job)
+			}
+		}
+	})
+	isPending := func(j *fateJob) bool { return j.host == k.host && j.work.writes.pending }
+	for done := false; ctx.Err() == nil; _ = ctxtime.Sleep(ctx, tick) {
+		k.host.locked(func() {
+			done = !slices.ContainsFunc(k.host.allJobs, isPending)
+			for _, j := range killed {
+				j.work.writes.synced = j.work.writes.synced || done
+			}
+		})
+		if done {
+			return nil
+		}
+	}
+	return ctx.Err()
+}
+
+// afterSync limits an excuse. If --files has pinned the hold, it covers only the writes of processes that outlive the sync.
+func afterSync(e excuse) excuse {
+	applies := e.applies
+	e.applies = func(j *fateJob, h *holdFate) bool {
+		needsSync := j.has("files") && h.pinnedByWrites && h.cause == fsm.CauseProcessGone
+		return applies(j, h) && (!needsSync || j.work.writes.synced || j.host.clone != nil)
+	}
+	return e
 }
 
 func (j *fateJob) writesMustPin() bool {

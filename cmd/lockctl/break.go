@@ -220,7 +220,7 @@ func (b *breaker) watchNotices(ctx context.Context) (stop func() []string) {
 				if h.Ending == nil {
 					continue
 				}
-				stalled := explain.Silent(h) || h.KeptBy == explain.KeptByWrites
+				stalled := explain.Silent(h) || explain.AwaitsWrites(h)
 				wasStalled, known := told[h.Fence]
 				if known && stalled && !wasStalled || !known && len(told) < maxAdvice && (stalled || asked.Sub(began) > patience) {
 					told[h.Fence] = stalled
@@ -245,7 +245,7 @@ func (b *breaker) watchNotices(ctx context.Context) (stop func() []string) {
 }
 
 func nowHint(h api.Hold) string {
-	if h.KeptBy == explain.KeptByWrites && !explain.Silent(h) {
+	if explain.AwaitsWrites(h) && !explain.Silent(h) {
 		return "; it waits for a file server: --now frees the lock at once, but late writes may then damage the next holder's files"
 	}
 	if !explain.Silent(h) || explain.Stuck(h) {

@@ -57,6 +57,7 @@ func main() {
 	freezer.AtGuard()
 	checkpoint.AtStage()
 	executor.AtParent()
+	atSync()
 	// The log may be a pipe. The node must keep running if the reader of that pipe has ended.
 	signal.Ignore(syscall.SIGPIPE)
 	signals := make(chan os.Signal, 4)
@@ -173,6 +174,7 @@ func (o *options) cluster(ports listeners, log hclog.Logger) cluster.Config {
 		Logger:          log,
 		Host:            client.FQDN(),
 		PidstatPort:     int(ports.pidstatPort),
+		Sync:            syncInHelper,
 		Processes: func(dead func(pidprobe.Process), warn func(error)) (cluster.Processes, error) {
 			return pidprobe.NewWatcher(dead, warn)
 		},

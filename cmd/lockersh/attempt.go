@@ -181,7 +181,7 @@ func (a *attempt) Bequeath(terms holder.Terms) {
 }
 
 func (a *attempt) Ready() (writesTo string, f *keep.Failure) {
-	writesTo, f = a.refreshFiles(context.Background(), a.lock, a.signals)
+	writesTo, f = a.prepareFiles(context.Background(), a.lock, a.signals, &a.work.Warnings)
 	if f != nil {
 		return "", f
 	}

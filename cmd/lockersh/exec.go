@@ -59,7 +59,7 @@ func runInPlace(s *runState) (code int, err error) {
 	if err != nil {
 		return code, err
 	}
-	mount, f := s.refreshFiles(context.Background(), l, signals)
+	mount, f := s.prepareFiles(context.Background(), l, signals, nil)
 	if f != nil {
 		giveBack(l, f.RunStatus())
 		return f.Status, f.Err

@@ -181,7 +181,7 @@ func (s *runState) refreshForCaller(l *client.Locker, signals <-chan os.Signal, 
 		case <-ctx.Done():
 		}
 	}()
-	return s.refreshFiles(ctx, l, signals)
+	return s.prepareFiles(ctx, l, signals, nil)
 }
 
 // callerFrontend returns what --stdio does for its holder. mount is from refreshFiles.

@@ -30,7 +30,7 @@ var mistakes = []mistake{
 	},
 	{
 		"deserted-is-ended", "a program counts as ended although its child lacks the tie that has closed",
-		"cluster/internal/evidence/ties.go", "if v == tie.Ended {", "if v >= tie.Deserted {",
+		"cluster/internal/evidence/ties.go", "if v != tie.Ended {", "if v < tie.Deserted {",
 		simulation("program desk fork election kill-named time", 26, "UNPROTECTED"),
 	},
 	{

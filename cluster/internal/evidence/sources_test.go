@@ -2,11 +2,13 @@ package evidence
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/conn/tie"
+	"github.com/lockerd/lockerd/internal/rules/warning"
 )
 
 // In each scene, a process on the host w1 holds the lock with fence 1, and another host waits for that lock.
@@ -92,6 +94,18 @@ func TestTheEndOfOneProcessNeverOverrulesATie(t *testing.T) {
 			if s.table.Hold(1) == nil {
 				t.Errorf("%s has overruled %s:\n%s", judgeName, sourceName, &s.out)
 			}
+		}
+	}
+}
+
+func TestOnlyANodeOrARebootEndsAHoldWithPendingWrites(t *testing.T) {
+	for name, judge := range deathJudges {
+		s := pairScene(t)
+		s.apply(fsm.Ask{}, fsm.NoteWarning{Owner: s.table.Hold(1).Owner, Fence: 1, Turn: 1, Text: warning.Files("/nfs", []string{"0:53"})})
+		judge(s)
+		h, mayEnd := s.table.Hold(1), name == "a pidfd" || name == "a later boot"
+		if (h == nil) != mayEnd || h != nil && !strings.Contains(h.Unsure(), "run sync there") {
+			t.Errorf("%s: got the hold %+v\n%s", name, h, &s.out)
 		}
 	}
 }

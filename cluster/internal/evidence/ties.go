@@ -5,6 +5,7 @@ import (
 	"maps"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/conn/tie"
 )
@@ -84,7 +85,8 @@ func (e TiesSeen) apply(s *step) {
 }
 
 // DeathReported says that the process of some holds has ended. The report of a pidstatd, of DEAD_PID or of a
-// pidfd covers only that process, and not its children. The step sets Spared and Batch.
+// pidfd covers only that process, and not its children. And only a node can sync the pending writes of a hold.
+// The step sets Spared and Batch.
 type DeathReported struct {
 	ByNode  bool // a node watches the process, and has found no anchor
 	Holds   []*fsm.Hold
@@ -93,16 +95,27 @@ type DeathReported struct {
 
 func (e DeathReported) apply(s *step) {
 	for _, h := range e.Holds {
-		if !e.childMayLive(h) {
+		var doubt string // for a hold that nothing may ever end, so that people must be told
+		switch {
+		case !e.ByNode && liveness.AwaitsSync(h):
+			doubt = unsynced
+		case !e.childMayLive(h):
 			continue
+		case h.HadTies() && e.Reports[h.Fence].Sight.Open == tie.None:
+			doubt = "its ties were lost, so a child of it may still work"
 		}
 		s.out.Spared = append(s.out.Spared, h.Fence)
-		hasLostTies := h.HadTies() && e.Reports[h.Fence].Sight.Open == tie.None
-		if hasLostTies && h.Unsure() == "" { // nothing may ever show the end of the children, so people must be told
-			text := fmt.Sprintf("process %d has ended, but its ties were lost, so a child of it may still work", h.Process.PID)
-			s.out.Batch = append(s.out.Batch, fsm.Unsure{Fence: h.Fence, Process: h.Process, Text: text})
+		if doubt != "" && h.Unsure() == "" {
+			s.out.Batch = append(s.out.Batch, endedBut(h, doubt))
 		}
 	}
+}
+
+// unsynced is the doubt about a hold that awaits a sync.
+const unsynced = "no node on its host has confirmed its writes, so first run sync there"
+
+func endedBut(h *fsm.Hold, doubt string) fsm.Unsure {
+	return fsm.Unsure{Fence: h.Fence, Process: h.Process, Text: fmt.Sprintf("process %d has ended, but %s", h.Process.PID, doubt)}
 }
 
 // childMayLive reports whether the ties of a hold speak against the end of all its processes.
@@ -225,11 +238,17 @@ func appendConclusions(commands []fsm.Command, format uint64, h *fsm.Hold, v tie
 	case settled && h.KeptForChild():
 		commands = append(commands, fsm.KeptBy{Fence: h.Fence})
 	}
-	if v == tie.Ended && h.Unsure() != "" {
+	if v != tie.Ended {
+		return commands
+	}
+	if liveness.AwaitsSync(h) {
+		if doubt := endedBut(h, unsynced); h.Unsure() != doubt.Text {
+			commands = append(commands, doubt)
+		}
+		return commands
+	}
+	if h.Unsure() != "" {
 		commands = append(commands, fsm.Unsure{Fence: h.Fence, Process: h.Process})
 	}
-	if v == tie.Ended {
-		commands = append(commands, fsm.HangUp{Ask: h.Ask, Grace: fsm.Millis(r.Sight.Grace.Milliseconds())})
-	}
-	return commands
+	return append(commands, fsm.HangUp{Ask: h.Ask, Grace: fsm.Millis(r.Sight.Grace.Milliseconds())})
 }

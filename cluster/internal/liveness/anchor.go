@@ -33,6 +33,7 @@ func (l *Watch) Anchor(fence fsm.Fence, over func()) (lift func()) {
 	}
 	l.anchors[fence][a] = struct{}{}
 	delete(l.anchorless, fence)
+	l.forgetSync(fence)
 	return func() { l.removeAnchor(fence, a) }
 }
 

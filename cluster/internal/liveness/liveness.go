@@ -54,7 +54,8 @@ type watchedProcess struct {
 //
 // A report lists the fences that it ends, so that a late report cannot end a newer hold. A process
 // may die while it waits, and be granted the lock before the report arrives. Watch then reports
-// that hold too. A hold that has an anchor is left out of reports until the anchor closes.
+// that hold too. A hold that has an anchor is left out of reports until the anchor closes. A hold
+// with pending writes is then left out until this host has synced them (writes.go).
 //
 // Old clients name a process by its pid alone. Watch therefore looks up the start time of the
 // process as soon as it learns of a hold or a waiter. If two processes have the same pid one after
@@ -83,6 +84,8 @@ type Watch struct {
 	endedAnchors []*anchor                          // anchors whose holds have ended; unlock calls their over functions
 	anchorDue    map[fsm.Fence]time.Time            // see Config.AnchorWait
 	anchorless   map[fsm.Fence]bool                 // see Watch.noteAnchorless
+	syncs        map[fsm.Fence]*holdSync            // the holds of dead processes that wait for a sync, or have had it
+	nextCalls    map[string]*syncCall               // has each device with a running sync; nil if no further one is wanted
 }
 
 // Config is what a Watch needs from its node.
@@ -102,7 +105,12 @@ type Config struct {
 	// Report tells the cluster that a process has ended, and returns when the cluster has
 	// answered.
 	Report func(context.Context, fsm.ProcessGone) error
-	// Kept, if not nil, tells the cluster that only an anchor keeps a hold.
+	// Writes returns the result of [WritesOf] for a current table.
+	Writes func(context.Context, []fsm.Fence) ([]Writes, error)
+	// Sync returns when the file servers have this host's writes to a device, or to [AllDevices]. It also returns
+	// when its context ends. If Sync is nil, no report waits for writes.
+	Sync func(ctx context.Context, device string) error
+	// Kept, if not nil, tells the cluster that only an anchor or a sync keeps a hold.
 	Kept func(context.Context, fsm.KeptBy)
 	// Unsure, if not nil, tells the cluster whether this node can tell that a holder lives. It returns nil
 	// when the table has the text.
@@ -124,6 +132,8 @@ func New(c Config, hosts ...string) *Watch {
 		anchorDue:  make(map[fsm.Fence]time.Time),
 		anchorless: make(map[fsm.Fence]bool),
 		renewed:    make(map[fsm.Fence]bool),
+		syncs:      make(map[fsm.Fence]*holdSync),
+		nextCalls:  make(map[string]*syncCall),
 		anchors:    make(map[fsm.Fence]map[*anchor]struct{}),
 	}
 }
@@ -401,6 +411,7 @@ func (l *Watch) dropFence(f fsm.Fence) {
 		delete(l.told, f)
 		delete(w.fences, f)
 		delete(w.reported, f)
+		l.forgetSync(f)
 		l.dropIfUnused(w)
 	}
 }

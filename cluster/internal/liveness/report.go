@@ -40,9 +40,11 @@ func (l *Watch) report(w *watchedProcess) {
 				_ = ctxtime.Sleep(l.Context, reportPause)
 				continue
 			}
-			var err error
-			gone.Fences, err = l.Unanchored(l.Context, gone.Fences)
-			if err == nil && len(gone.Fences)+len(gone.Tickets) == 0 {
+			unanchored, err := l.Unanchored(l.Context, gone.Fences)
+			if err == nil {
+				l.forgetSyncsOfAnchored(gone.Fences, unanchored)
+			}
+			if err == nil && len(unanchored)+len(gone.Tickets) == 0 {
 				// The anchors of all remaining holds are at another node of this host. That node
 				// reports the death when they close. Keep checking anyway: if that node dies,
 				// this node has to make the report.
@@ -50,7 +52,10 @@ func (l *Watch) report(w *watchedProcess) {
 				continue
 			}
 			if err == nil {
-				l.noteReported(w, gone.Fences)
+				l.noteReported(w, unanchored)
+				gone.Fences, err = l.withoutUnsynced(w, unanchored)
+			}
+			if err == nil && len(gone.Fences)+len(gone.Tickets) > 0 {
 				err = l.Report(l.Context, gone)
 			}
 			if err != nil {
@@ -101,7 +106,7 @@ func (l *Watch) nextReport(w *watchedProcess) (fsm.ProcessGone, bool) {
 	defer l.mu.Unlock()
 	gone := fsm.ProcessGone{Process: w.process}
 	for f := range w.fences {
-		if len(gone.Fences) < MaxReport && l.anchors[f] == nil {
+		if len(gone.Fences) < MaxReport && l.anchors[f] == nil && !l.isSyncing(f) {
 			gone.Fences = append(gone.Fences, f)
 		}
 	}
@@ -151,7 +156,8 @@ func (l *Watch) dropReported(w *watchedProcess, gone fsm.ProcessGone) {
 	}
 }
 
-// Pending lists the deaths whose reports the cluster has not answered yet.
+// Pending lists the deaths whose reports the cluster has not answered yet. A node without a leader cannot learn which
+// holds have pending writes, so the receiver must leave those out: see [AwaitsSync].
 func (l *Watch) Pending() []fsm.ProcessGone {
 	l.mu.Lock()
 	defer l.mu.Unlock()

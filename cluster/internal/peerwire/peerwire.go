@@ -118,6 +118,7 @@ const (
 	AskDead        = 'd' // fsm.Process: a client reports that this process has ended
 	AskOwned       = 'c' // liveness.Place -> []liveness.Hold: Autounlock holds and waiters of processes at that place
 	AskAnchors     = 'n' // []fsm.Fence -> those of them that are anchored at the node
+	AskWrites      = 'W' // []fsm.Fence -> []liveness.Writes: those of them that end only after a sync
 	AskInvite      = 'v' // Invitation to form a new cluster
 	AskHealth      = 'h' // -> logState: the state of the disk and of the log
 	AskReport      = 'p' // name of a node -> api.Status

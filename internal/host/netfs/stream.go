@@ -19,8 +19,9 @@ type Stream struct {
 	ID     FileID
 	Writes bool // it is open for writing
 
-	fd    int
-	mount string // a mount point of its file system, or "" if we see none
+	fd     int
+	device uint64
+	mount  string // a mount point of its file system, or "" if we see none
 }
 
 // A FileID is the same for all descriptors of a file, in all processes. Before Linux 5.14, it
@@ -77,7 +78,7 @@ func stream(process procfs.Dir, fd int, find mountFinder) (s Stream, found bool)
 	if m == nil {
 		return Stream{}, false
 	}
-	s = Stream{fd: fd, mount: m.Point, Writes: flags&unix.O_ACCMODE != unix.O_RDONLY}
+	s = Stream{fd: fd, device: m.Dev, mount: m.Point, Writes: flags&unix.O_ACCMODE != unix.O_RDONLY}
 	number := process.FDInode(fd)
 	name, err := os.Readlink(process.FDPath(fd))
 	s.Name, s.ID = name, FileID(fmt.Sprintf("%d %q", m.Dev, cmp.Or(number, name)))

@@ -3,6 +3,7 @@ package explain
 import (
 	"strings"
 
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/internal/rules/warning"
 )
 
@@ -13,6 +14,12 @@ const (
 
 // KeptByWrites is the KeptBy of a hold whose flush takes long.
 const KeptByWrites = "writes that a file server has not confirmed"
+
+// KeptByHostsWrites is the KeptBy of a killed job whose node cannot sync its file systems alone.
+const KeptByHostsWrites = KeptByWrites + ", which may be those of any job on its host"
+
+// AwaitsWrites reports whether only a file server keeps a hold.
+func AwaitsWrites(h api.Hold) bool { return h.KeptBy == KeptByWrites || h.KeptBy == KeptByHostsWrites }
 
 // WritesTo names the cause of a pin, for a job that writes to this path on a network file system.
 func WritesTo(path string) string { return writesTo + path }

@@ -3,6 +3,7 @@ package work
 import (
 	"cmp"
 	"context"
+	"errors"
 	"strings"
 	"sync"
 	"time"
@@ -41,17 +42,27 @@ func (j *Job) lookForWriters(writers *netfs.Writers) {
 
 // Warnings joins the two sources of a hold's one warning.
 type Warnings struct {
-	mu           sync.Mutex
-	runner, risk warningPart
+	mu             sync.Mutex
+	runner, writes warningPart
 }
 
 type warningPart struct{ kind, text string }
 
 // NoteRisk shows in lockctl why that writes to the mount may arrive after the lock has moved.
 func (w *Warnings) NoteRisk(ctx context.Context, l *client.Locker, mount string) {
+	w.noteWrites(ctx, l, explain.LateWrites(mount))
+}
+
+// NoteFiles tells the node which devices it must sync if the job is killed. It is for a job without that risk.
+func (w *Warnings) NoteFiles(ctx context.Context, l *client.Locker, path string, devices []string) {
+	w.noteWrites(ctx, l, warning.Files(path, devices))
+}
+
+// noteWrites tries until the cluster has the caveat, or can never take it.
+func (w *Warnings) noteWrites(ctx context.Context, l *client.Locker, caveat string) {
 	for ctx.Err() == nil {
-		err := w.set(ctx, l, &w.risk, warningPart{warning.Caveat, explain.LateWrites(mount)})
-		if !worthRetrying(err) {
+		err := w.set(ctx, l, &w.writes, warningPart{warning.Caveat, caveat})
+		if !worthRetrying(err) || errors.Is(err, client.ErrRefused) {
 			return
 		}
 		_ = ctxtime.Sleep(ctx, reportInterval) // the loop's condition looks at ctx
@@ -62,7 +73,7 @@ func (w *Warnings) set(ctx context.Context, l *client.Locker, part *warningPart,
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	*part = to
-	return l.WarnOf(ctx, client.WarningKind(cmp.Or(w.runner.kind, w.risk.kind)), strings.Trim(w.runner.text+"; "+w.risk.text, "; "))
+	return l.WarnOf(ctx, client.WarningKind(cmp.Or(w.runner.kind, w.writes.kind)), strings.Trim(w.runner.text+"; "+w.writes.text, "; "))
 }
 
 // pinLookTime is how long a renewal waits for a look at the job's processes.

@@ -1,0 +1,49 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"os"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
+	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/host/netfs"
+	"github.com/lockerd/lockerd/internal/rules/warning"
+)
+
+// prepareFiles is refreshFiles for a hold of our own. It also notes the file systems of --files in the hold, so that
+// the node syncs them if the work ends without a flush. w is nil unless the hold can get further warnings.
+func (s *runState) prepareFiles(ctx context.Context, l *client.Locker, signals <-chan os.Signal, w *work.Warnings) (shared string, f *keep.Failure) {
+	shared, f = s.refreshFiles(ctx, l, signals)
+	acceptsRisk := s.locker.Lease > 0 || s.locker.Failover > 0 && s.opt.AcceptLateWrites
+	if f != nil || shared == "" || acceptsRisk {
+		return shared, f
+	}
+	ctx, stop := untilSignal(ctx, signals)
+	cmp.Or(w, new(work.Warnings)).NoteFiles(ctx, l, shared, s.fileDevices(ctx))
+	interruption := stop()
+	if interruption != nil {
+		return "", failure(exitCancelled, interruption)
+	}
+	err := checkStillHeld(l)
+	if err != nil {
+		return "", failure(exitLost, err)
+	}
+	return shared, nil
+}
+
+// fileDevices gives up if a file server has stopped answering since the refresh. The node then syncs all file systems.
+func (s *runState) fileDevices(ctx context.Context) []string {
+	ctx, cancel := context.WithTimeout(ctx, briefStall)
+	defer cancel()
+	var devices []string
+	err := netfs.Run(ctx, func(t *netfs.Task) (err error) {
+		devices, err = s.files.Devices(t)
+		return err
+	}, func(netfs.Progress) error { return nil })
+	if err != nil {
+		return []string{warning.UnknownDevice}
+	}
+	return devices
+}
