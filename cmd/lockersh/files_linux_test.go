@@ -34,6 +34,8 @@ func TestLockProtectsSharedFiles(t *testing.T) {
 		writer  = `"exec 3>nfs/data; $WORK"`
 		waiting = `2>said & job=$!; await grep -qs 'waiting for the file server' said; `
 		flushes = `lockersh --lock $A --files nfs "$WORK" 2>said` + begun + `hang; >end; await grep -q 'lasts until the file server' said; `
+		// The guest is no descendant of its parent, which would see its file too.
+		guest = `'umask 77; echo $LOCKER_TICKET >ticket; until test -e over; do sleep 0.05; done' & await test -s ticket; lockersh --ticket @ticket `
 		// A later job of the same kind has been seen, so this one has had its looks too.
 		looked = `(A=$B; lockersh --lock $A "sleep 1; exec 3>nfs/other; $WORK" & await says pinned); `
 	)
@@ -70,6 +72,12 @@ func TestLockProtectsSharedFiles(t *testing.T) {
 		{"streams", `lockersh --lock $A "$WORK" >nfs/out 2>nfs/err` + begun + looked + pins + finish, "0 0"},
 		{"slots", `lockersh --lock $A --slots 2 ` + writer + begun + looked + pins + finish, "0 0"},
 		{"whole pool", `lockctl slots $A 2 >&2; lockersh --lock $A ` + writer + begun + `await says pinned; ` + pins + finish, "1 0"},
+		{"guest of a whole pool", `lockctl slots $A 2 >&2; lockersh --lock $A --guests ` + guest + writer + begun + `await says pinned; ` + pins + finish + `>over`, "1 0"},
+		{"guest of slots", `lockersh --lock $A --slots 2 --guests ` + guest + writer + begun + looked + pins + finish + `>over`, "0 0"},
+		{"guest of a part", `lockctl slots $A 2 >&2; lockersh --lock $A --guests -- lockersh --ticket env --take 1 --guests ` + guest + writer + begun + looked + pins + finish + `>over`, "0 0"},
+		{"the node learns the file system", `ln -s nfs link; WHY="$LOCKCTL --admin ` + admin + ` why $A | grep -c '[a]fter a kill (file system $(mountpoint -d nfs))'"
+			for terms in --failover=off --exec --hold=1h --failover=1h --lease=1h; do lockersh --lock $A --files export --files link/new $terms "$WHY"; done; :`, "1 1 1 0 0"},
+		{"a script without a release", `sh -c 'lockersh --lock $A --files nfs --for $$; '"$WORK"` + begun + `why | grep -c 'after a kill'; ` + finish + `lockersh --lock $A echo free`, "1 0 free"},
 		{"shared", `lockersh --lock $A --shared ` + writer + begun + looked + pins + finish, "0 0"},
 		{"failover", `lockersh --lock $A --failover 1h ` + writer + begun + risks + `lockctl jobs $A | grep -ci warn; ` + finish, "0 0 0"},
 		{"lease", `lockersh --lock $A --lease 1h --files nfs "$WORK"` + begun + risks + finish, "0 0"},

@@ -181,6 +181,10 @@ func (s *attempts) useGrant(ctx context.Context, a Attempt, j Job, l *client.Loc
 	if failure == nil && terms.WritesPin() {
 		failure = s.awaitPin(ctx, l)
 	}
+	needsWholeHold := terms.WatchesWrites(true) && !terms.Writes.Watched
+	if failure == nil && needsWholeHold && !terms.Writes.Named {
+		terms.Writes.Watched = isUnderWholePool(ctx, &s.Request, l)
+	}
 	var hold *Hold
 	if failure == nil {
 		hold = NewHold(ctx, l, j.Anchor)
