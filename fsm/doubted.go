@@ -5,9 +5,12 @@ import (
 	"slices"
 )
 
-func (h *Hold) doubted() bool { return h.Stranded() || h.Unsure() != "" }
+func (h *Hold) doubted() bool {
+	awaitsHolder := h.Ending != nil && !h.reserved()
+	return h.Stranded() || h.Unsure() != "" || awaitsHolder
+}
 
-// Doubted returns the holds that are stranded or unsure, sorted by fence.
+// Doubted returns the holds that are stranded or unsure, or whose holders were told to end, sorted by fence.
 func (m *Machine) Doubted() (holds []*Hold) {
 	for _, c := range m.doubted {
 		holds = append(holds, m.lend(c))

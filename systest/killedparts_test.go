@@ -19,8 +19,9 @@ func TestAPinnedPartEndsWithTheJobThatKillsIt(t *testing.T) {
 	s.now("lockctl slots gpu 2", "exit 0")
 	pinned := "lockersh --failover 1h --no-accept-late-writes --files " + files
 	part, other := pinned+" --lock gpu --reentrant --take 1 -- ", pinned+" --lock db -- "
-	s.job(s.Bare[0], "old", "--lock gpu --replace --grace 0.2 -- "+part+part+other+`sh -c 'trap "" HUP TERM; echo runs; sleep 170'`)
+	s.job(s.Bare[0], "old", "-v --lock gpu --replace --grace 0.2 -- "+part+part+other+`sh -c 'trap "" HUP TERM; echo runs; sleep 170'`)
 	s.soon("cat old; lockctl why gpu", "runs\n.*pinned by writes.*pinned by writes")
+	s.soon("cat old", "the hold of an inner call is pinned by writes")
 	s.now("lockersh --lock gpu --replace --timeout 30 -- lockersh --lock db --timeout 30 true", "exit 0")
 	s.soon("cat old", "status 76")
 }

@@ -84,6 +84,7 @@ type Ending struct {
 	Left  int64  `json:"left_ms"`      // the hold ends within this time, even if the job goes on; 0 with awaits
 
 	Awaits string `json:"awaits,omitempty"` // if no time ends the hold: "guests", or its "command" if it is a guest or gives way
+	Late   bool   `json:"late,omitempty"`   // its job should have ended by now, and the hold still waits for it
 }
 
 // The values of Ending.Awaits.
@@ -124,6 +125,7 @@ type Waiter struct {
 	Take       uint32   `json:"take,omitempty"`       // the number of slots, or in other modes of locks
 	Takes      []uint32 `json:"takes,omitempty"`      // with amounts by name: the slots of each of Locks; 0 for the lock itself
 	Newest     bool     `json:"newest,omitempty"`
+	Immovable  bool     `json:"immovable,omitempty"` // its hold would not be movable, so it continues no saved job; earlier releases omit it
 	Reason     string   `json:"reason,omitempty"`
 }
 

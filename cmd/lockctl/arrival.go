@@ -1,9 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -11,6 +13,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/internal/holding/batch"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
+	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
@@ -167,7 +170,7 @@ func (a *arrival) fate(t api.Locks, history []api.Record, waited time.Duration) 
 		}
 	}
 	holder := slices.IndexFunc(t.Holds, func(h api.Hold) bool { return h.Movable && !otherJobs[h.Fence] })
-	waiter := slices.IndexFunc(t.Waiters, func(w api.Waiter) bool { return !w.Away && (a.from.Program == "" || w.Program == a.from.Program) })
+	waiter := slices.IndexFunc(t.Waiters, a.mayContinue)
 	switch {
 	case holder >= 0 && t.Holds[holder].Continues:
 		return continued(t.Holds[holder].Host, t.Holds[holder].Intruder)
@@ -183,6 +186,14 @@ func (a *arrival) fate(t api.Locks, history []api.Record, waited time.Duration) 
 		return "Is saved, and waits for its turn on " + plain(t.Waiters[waiter].Host), false
 	}
 	return "Is saved, and no other host waits for it", false
+}
+
+// mayContinue reports whether a waiter on another host looks like the saved job.
+func (a *arrival) mayContinue(w api.Waiter) bool {
+	program, _, _ := strings.Cut(a.run.Command, " ") // only the history has the name of a script
+	program = program[strings.LastIndex(program, "/")+1:]
+	sameUser := cmp.Or(w.User, ident.UserOf(w.Owner)) == a.run.User
+	return !w.Away && !w.Immovable && sameUser && w.Job == a.run.Job && w.Program == cmp.Or(a.from.Program, program)
 }
 
 // continued is the fate of a job that was restored on a host. intruder is as in [api.Hold].

@@ -27,6 +27,10 @@ func TestDrainTellsTheFateOfASavedJob(t *testing.T) {
 	}{
 		"only the drained host waits": {waiters: []api.Waiter{{Away: true}}, want: "no other host waits"},
 		"another job has the lock":    {holds: []api.Hold{{}}, waiters: []api.Waiter{{Host: "w3"}}, want: "its turn on w3"},
+		"a waiter has no checkpoints": {waiters: []api.Waiter{{Immovable: true}}, want: "no other host waits"},
+		"another user waits":          {waiters: []api.Waiter{{Owner: "w3_7_bob"}}, want: "no other host waits"},
+		"another named job waits":     {waiters: []api.Waiter{{Job: "other"}}, want: "no other host waits"},
+		"another program waits":       {waiters: []api.Waiter{{Program: "make"}}, want: "no other host waits"},
 		"a slow restore":              {holds: restoring, waited: time.Minute},
 		"an endless restore":          {holds: restoring, waited: time.Hour, want: "not reported", failed: true},
 		"continued":                   {holds: []api.Hold{{Host: "w3", Movable: true, Continues: true}}, next: refused, want: "continued on w3"},

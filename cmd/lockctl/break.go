@@ -211,7 +211,7 @@ func (b *breaker) watchNotices(ctx context.Context) (stop func() []string) {
 			case <-time.After(noticeLook):
 			}
 			asked := time.Now()
-			holds, err := b.holds(ctx)
+			holds, err := b.holdsAndGuests(ctx)
 			if err != nil {
 				continue
 			}
@@ -320,6 +320,22 @@ func (b *breaker) holds(ctx context.Context) (holds []api.Hold, _ error) {
 		}
 	}
 	return holds, nil
+}
+
+// holdsAndGuests adds the guests of the hold that --fence selects, because the break waits for them.
+func (b *breaker) holdsAndGuests(ctx context.Context) ([]api.Hold, error) {
+	if b.Fence == 0 {
+		return b.holds(ctx)
+	}
+	anyFence := *b
+	anyFence.Fence = 0
+	all, err := anyFence.holds(ctx)
+	slices.SortFunc(all, func(x, y api.Hold) int { return cmp.Compare(x.Fence, y.Fence) }) // parents first
+	within := map[uint64]bool{b.Fence: true}
+	for _, h := range all {
+		within[h.Fence] = within[h.Fence] || within[h.Under]
+	}
+	return slices.DeleteFunc(all, func(h api.Hold) bool { return !within[h.Fence] }), err
 }
 
 // confirm shows the holds on the terminal, and returns nil if the user agrees to break them.

@@ -155,7 +155,8 @@ func (a *attempt) Await(request client.Options) (*client.Locker, *keep.Failure) 
 func (a *attempt) Frontend(l *client.Locker) keep.Frontend {
 	a.hook = &lostHook{command: a.onLostRun(), commonFence: a.commonFence}
 	front := jobFrontend(l, &a.work, a.hook, a.files)
-	front.Signals, front.Outlook = notifyCancels(), a.outlookTeller(l)
+	front.Signals = notifyCancels()
+	a.addOutlook(&front, l, &a.work)
 	front.Errands = append(front.Errands, func(ctx context.Context) { a.will.releaseKilledParts(ctx, l, &a.work) })
 	if a.log != nil {
 		front.Errands = append(front.Errands, func(ctx context.Context) { a.log.announce(ctx, l) })

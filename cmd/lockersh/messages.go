@@ -19,6 +19,7 @@ import (
 
 var remedies = map[handoff.Kind]string{
 	handoff.Docker:     "use --docker, and call docker without sudo, -H or --context",
+	handoff.DockerExec: "use --docker, and docker run in place of docker exec",
 	handoff.Podman:     "call podman without --remote and CONTAINER_HOST, or use --docker and the docker command",
 	handoff.Bazel:      "call bazel with --batch",
 	handoff.Gradle:     "call gradle with --no-daemon",
@@ -41,7 +42,8 @@ func tellOfJob(t holder.Tell, names string, l *client.Locker, j *work.Job) {
 		say("the command was not saved in time to give way on the lock %s; ending it", names)
 	case holder.RestKeepsLock:
 		if rest := j.ForDriver().Running(); rest != "" {
-			say("the command was killed or cancelled; the lock %s lasts until the end of %s; --kill-rest would end such processes, and so does %s", names, rest, breakCommand(l))
+			say("the command was killed or cancelled; the lock %s lasts until the end of %s; --kill-rest would end such processes, and so does %s%s",
+				names, rest, breakCommand(l), beyondControl(j))
 		}
 	case holder.RestSurvives:
 		if rest := j.ForDriver().Running(); rest != "" {
@@ -73,6 +75,15 @@ func tellOfJob(t holder.Tell, names string, l *client.Locker, j *work.Job) {
 	case holder.ReleaseFailed:
 		reportUnreleased(names, t.Patience, t.Err)
 	}
+}
+
+// beyondControl qualifies advice to end a job's processes.
+func beyondControl(j *work.Job) string {
+	name := j.Job.PinnedBy()
+	if name == "" {
+		return ""
+	}
+	return "; but lockersh has no control of " + transport.Printable(name) + ", so root may have to end it"
 }
 
 // announceAttempt says why lockersh asks for the lock again.

@@ -1,39 +1,117 @@
 package main
 
 import (
+	"cmp"
+	"context"
+	"slices"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
 	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
 
 // This file has the line of --verbose that says what happens to the lock if this host falls silent.
 
-// outlookTeller returns keep.Frontend.Outlook, which prints each new answer.
-func (s *runState) outlookTeller(l *client.Locker) func(t holder.Terms, pinnedBy string) {
+// outlookInterval is the time between two looks of outlookTeller.watch.
+const outlookInterval = 2 * time.Second
+
+// An outlookTeller prints each new answer.
+type outlookTeller struct {
+	s     *runState
+	names string
+
+	mu    sync.Mutex
+	terms holder.Terms
+	told  string
+
+	pinnedBy, wouldPin, partPinnedBy string // see explain.Outlook
+}
+
+// newOutlookTeller returns nil if the user sees no such line.
+func (s *runState) newOutlookTeller(l *client.Locker) *outlookTeller {
 	inCluster := !s.opt.Local && l.Fence() != 0 // a server of IPC::Locker has no fences
 	if !s.opt.Verbose || !inCluster {
 		return nil
 	}
-	names, told := heldNames(l), ""
-	return func(t holder.Terms, pinnedBy string) {
-		line := s.outlook(t, pinnedBy).String()
-		if line != told {
-			told = line
-			s.notice("%s: %s", names, line)
-		}
+	return &outlookTeller{s: s, names: heldNames(l)}
+}
+
+// addOutlook adds the line to the frontend of a job below a shepherd.
+func (s *runState) addOutlook(front *keep.Frontend, l *client.Locker, j *work.Job) {
+	teller := s.newOutlookTeller(l)
+	if teller != nil {
+		front.Outlook = teller.setTerms
+		front.Errands = append(front.Errands, func(ctx context.Context) { teller.watch(ctx, l, j) })
 	}
 }
 
 // tellOutlook is for the modes without a shepherd, in which the answer never changes. writesTo is from refreshFiles.
 func (s *runState) tellOutlook(l *client.Locker, writesTo string) {
-	tell := s.outlookTeller(l)
-	if tell != nil {
-		tell(holder.Terms{Lease: s.locker.Lease, Writes: holder.Writes{Path: writesTo, Named: true}}, "")
+	teller := s.newOutlookTeller(l)
+	if teller != nil {
+		teller.setTerms(holder.Terms{Lease: s.locker.Lease, Writes: holder.Writes{Path: writesTo, Named: true}}, "")
 	}
+}
+
+func (t *outlookTeller) setTerms(terms holder.Terms, pinnedBy string) {
+	t.update(func() { t.terms, t.pinnedBy = terms, pinnedBy })
+}
+
+func (t *outlookTeller) update(change func()) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	change()
+	o := t.s.outlook(t.terms, t.pinnedBy)
+	o.WouldPin, o.PartPinnedBy = transport.ToUTF8(t.wouldPin), t.partPinnedBy
+	if line := o.String(); line != t.told {
+		t.told = line
+		t.s.notice("%s: %s", t.names, line)
+	}
+}
+
+// watch is the errand that looks for the pins of which the renewals know nothing.
+func (t *outlookTeller) watch(ctx context.Context, l *client.Locker, j *work.Job) {
+	movesInSilence := t.s.locker.Failover > 0 || t.s.locker.Lease > 0
+	for ctxtime.Sleep(ctx, outlookInterval) == nil {
+		var wouldPin, partPinnedBy string
+		var err error
+		if !movesInSilence {
+			wouldPin = cmp.Or(j.PinnedBy(), j.ForDriver().AskRelay().Pin)
+		}
+		if j.HasInnerCall() {
+			partPinnedBy, err = pinOfParts(ctx, l)
+		}
+		if err == nil && ctx.Err() == nil { // without an answer, the last line stands
+			t.update(func() { t.wouldPin, t.partPinnedBy = wouldPin, partPinnedBy })
+		}
+	}
+}
+
+// pinOfParts returns the cause of a pin among the holds of this host that are under the hold l, or "".
+func pinOfParts(ctx context.Context, l *client.Locker) (pinnedBy string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, explainTime)
+	defer cancel()
+	table, err := l.HostTable(ctx)
+	slices.SortFunc(table.Holds, func(a, b client.HoldInfo) int { return cmp.Compare(a.Fence, b.Fence) }) // parents first
+	within := map[uint64]bool{l.Fence(): true}
+	for _, h := range table.Holds {
+		if !within[h.Under] {
+			continue
+		}
+		within[h.Fence] = true
+		if h.Pinned {
+			return cmp.Or(h.PinnedBy, "its job"), err
+		}
+	}
+	return "", err
 }
 
 func (s *runState) outlook(t holder.Terms, pinnedBy string) explain.Outlook {

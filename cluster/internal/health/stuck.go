@@ -34,6 +34,6 @@ func (f *Facts) checkStuck(p *findings) {
 	}
 	if more := len(stuck) - maxListed; more > 0 {
 		severity, effect := urgency(stuck[maxListed])
-		p.add(severity, "stuck", "lockctl locks marks them", "%s for %d more unsure or stranded holds", effect, more)
+		p.add(severity, "stuck", "lockctl locks marks them", "%s for %d more stuck holds", effect, more)
 	}
 }

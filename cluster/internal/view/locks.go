@@ -129,6 +129,7 @@ func (v *View) Hold(i int) api.Hold {
 		} else if h.EndingTime() == 0 {
 			d.Ending.Awaits = api.AwaitsCommand
 		}
+		d.Ending.Late = outlastsNotice(h, d, now)
 	}
 	if s := h.Suspended; s != nil {
 		d.Suspended = &api.Suspension{By: transport.ToUTF8(s.By), Ago: int64(v.table.Age(s.At)), Context: s.Context, Ending: !s.Ended}
@@ -148,7 +149,8 @@ func (v *View) Waiter(i int) api.Waiter {
 		Locks: transport.ListToUTF8(w.Request.Locks), Owner: transport.ToUTF8(w.Request.Owner), Ticket: uint64(w.Ticket),
 		User: transport.ToUTF8(w.Request.User), Place: v.places[i], Away: v.table.Away[w.Ticket], Priority: w.Request.Priority, Deadlocked: v.cycles[w.Ticket] != nil,
 		Mode: w.Request.ShownMode().String(), Choice: choice, Program: transport.ToUTF8(Program(w.Request.Command)), Job: transport.ToUTF8(w.Request.Call.Name),
-		Host: w.Request.Process.Host, PID: w.Request.Process.PID, Waited: int64(v.table.Age(w.Since)), On: v.hostAround(w.Request.Process),
+		Immovable: !w.Request.Movable,
+		Host:      w.Request.Process.Host, PID: w.Request.Process.PID, Waited: int64(v.table.Age(w.Since)), On: v.hostAround(w.Request.Process),
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/lockerd/lockerd/cmd/internal/docker"
 	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
 // Kind says where a [Client] sends its work.
@@ -28,6 +29,7 @@ const (
 	Podman // as a client of its service
 	Bazel
 	Gradle
+	DockerExec // a Docker client whose work --docker can neither pause nor end
 )
 
 // Pins reports whether such a client keeps its hold from failing over. The work of ssh and kubectl is on
@@ -70,11 +72,15 @@ func Find(root int, relay string) (clients []Client) {
 			env[name] = value
 		}
 		hasRelay := reaches(env["DOCKER_HOST"], relay, strings.Fields(env[docker.RelaysVariable]))
-		if !handsOff(kind, dir.Args(), hasRelay, env["CONTAINER_HOST"]+env["CONTAINER_CONNECTION"] != "") {
+		args := dir.Args()
+		if !handsOff(kind, args, hasRelay, env["CONTAINER_HOST"]+env["CONTAINER_CONNECTION"] != "") {
 			continue
 		}
 		if kind == Gradle {
 			name = "gradle"
+		}
+		if kind == Docker && isExec(args) {
+			kind, name = DockerExec, explain.DockerExec
 		}
 		clients = append(clients, Client{kind, fmt.Sprintf("%s (%d)", name, pid)})
 	}
@@ -137,6 +143,23 @@ func handsOff(kind Kind, args []string, hasRelay, hasService bool) bool {
 			!slices.Contains(args, "--no-daemon") && !slices.Contains(args, "-Dorg.gradle.daemon=false")
 	}
 	return true
+}
+
+// dockerOptions are the options before the verb of Docker or Compose that have a value.
+const dockerOptions = "-H --host -c --context --config -l --log-level --tlscacert --tlscert --tlskey " +
+	"-f --file -p --project-name --project-directory --profile --env-file --ansi --parallel --progress"
+
+// isExec reports whether a client of Docker runs a command in an existing container.
+func isExec(args []string) bool {
+	for i := 1; i < len(args); i++ {
+		switch word := args[i]; {
+		case slices.Contains(strings.Fields(dockerOptions), word):
+			i++
+		case !strings.HasPrefix(word, "-") && word != "container" && word != "compose":
+			return word == "exec"
+		}
+	}
+	return false
 }
 
 // leadingOptions returns the options of a program, without those of the command that it runs. That

@@ -54,6 +54,7 @@ func FuzzDockerClientWithoutARelayAlwaysCounts(f *testing.F) {
 		for kind := Docker; kind <= Gradle; kind++ {
 			handsOff(kind, args, true, true)
 		}
+		isExec(args)
 		if !handsOff(Docker, args, false, false) {
 			t.Errorf("%q does not count", command)
 		}
@@ -75,6 +76,22 @@ func TestAnInnerRelayCountsIfItTalksToOurs(t *testing.T) {
 	} {
 		if reaches(c.host, c.relay, strings.Fields(c.chain)) != c.want {
 			t.Errorf("%+v: got the opposite", c)
+		}
+	}
+}
+
+func TestExecIsToldFromOtherVerbsOfDocker(t *testing.T) {
+	for command, want := range map[string]bool{
+		"docker exec db vacuum":                   true,
+		"docker -H tcp://db1 container exec db x": true,
+		"docker compose -f run exec db vacuum":    true,
+		"docker-compose compose exec db vacuum":   true,
+		"docker run image exec":                   false,
+		"docker --context exec run image":         false,
+		"docker":                                  false,
+	} {
+		if got := isExec(strings.Fields(command)); got != want {
+			t.Errorf("%s: got %v, want %v", command, got, want)
 		}
 	}
 }

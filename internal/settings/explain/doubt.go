@@ -6,13 +6,16 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 )
 
-// Stuck reports whether a hold may have outlived its job, and would then need a person to end it.
+// Stuck reports whether a hold may have outlived its job, or its job the notice, and would then need a person to end it.
 func Stuck(h api.Hold) bool {
+	if isLate(h) {
+		return true
+	}
 	return (h.Doubt != nil || h.Stranded || h.Unsure != "") && h.ReturnIn == 0 && !endsInTime(h) && h.Lease == 0 && (h.Failover == 0 || h.Pinned)
 }
 
 // Doubt says why a hold may have outlived its job, and which command helps. h.Doubt, h.ReturnIn,
-// h.Stranded or h.Unsure must be set.
+// h.Stranded, h.Unsure or h.Ending.Late must be set.
 func Doubt(h api.Hold) string {
 	if h.ReturnIn > 0 {
 		return "its program has closed its connection; the lock comes free in " + Duration(h.ReturnIn)
@@ -23,19 +26,38 @@ func Doubt(h api.Hold) string {
 	if h.Doubt == nil && h.Unsure != "" {
 		return unsure(h)
 	}
+	if h.Doubt == nil && isLate(h) {
+		return late(h)
+	}
 	if !Silent(h) && keptFor(h) == api.KeptForChild {
 		return fmt.Sprintf("its program or a child of it may still work on %s; end these processes there, and if the lock stays held, run %s",
-			Name(h.Host), BreakCommand(h.Fence, h.Lock))
+			Name(h.Host), freeCommand(h))
 	}
 	if !Silent(h) {
 		return fmt.Sprintf("the hold is unwatched: no node on %s would report the end of its job; if the job has ended, run %s",
-			Name(h.Host), BreakCommand(h.Fence, h.Lock))
+			Name(h.Host), freeCommand(h))
 	}
 	return silentHold(h)
 }
 
 // Silent reports whether the host of a hold has stopped answering.
 func Silent(h api.Hold) bool { return h.Doubt != nil && h.Doubt.State == api.HostSilent }
+
+func isLate(h api.Hold) bool { return h.Ending != nil && h.Ending.Late }
+
+func late(h api.Hold) string {
+	return fmt.Sprintf("its job has outlasted its notice; end its work on %s, which may need root; or run %s, and the next job may then run beside that work",
+		Name(h.Host), BreakNowCommand(h))
+}
+
+// freeCommand returns the command that ends a hold whose job has ended. After a plain break, the cluster
+// would wait for an answer of a guest.
+func freeCommand(h api.Hold) string {
+	if h.Under != 0 {
+		return BreakNowCommand(h)
+	}
+	return BreakCommand(h.Fence, h.Lock)
+}
 
 func stranded(h api.Hold) string {
 	stop := "end it there (a container with docker stop)"

@@ -34,3 +34,21 @@ func TestAdviceNamesTheChildThatKeepsAHold(t *testing.T) {
 		t.Errorf("got %q, want a warning of the child, and then the command", got)
 	}
 }
+
+// After a plain break, the cluster waits for an answer that a killed guest never gives.
+func TestAdviceForAKilledGuestDoesNotWait(t *testing.T) {
+	silent, unwatched := &api.Doubt{State: api.HostSilent}, &api.Doubt{State: api.HostUnwatched}
+	for _, h := range []api.Hold{
+		{Doubt: silent},
+		{Doubt: silent, Pinned: true, Failover: 1},
+		{Doubt: silent, KeptBy: KeptByChild},
+		{Doubt: unwatched},
+		{Doubt: unwatched, KeptBy: KeptByChild},
+		{Unsure: "w1 cannot tell"},
+	} {
+		h.Lock, h.Fence, h.Under = "db", 7, 6
+		if got := Doubt(h); !strings.HasSuffix(got, "lockctl break --now --fence 7 db") {
+			t.Errorf("got %q", got)
+		}
+	}
+}

@@ -93,7 +93,7 @@ func unsure(h api.Hold) string {
 	if h.Lease != 0 || h.Failover != 0 && !h.Pinned {
 		return text + "; if the job has ended, the lock comes free by itself"
 	}
-	return text + "; if the job has ended, run " + BreakCommand(h.Fence, h.Lock)
+	return text + "; if the job has ended, run " + freeCommand(h)
 }
 
 // ending says why a hold is ending, and what it waits for.
@@ -115,12 +115,14 @@ func ending(h api.Hold) string {
 		return fmt.Sprintf("the reservation is ending (%s): it lasts until its commands have ended", reason)
 	case e.Awaits == api.AwaitsGuests:
 		return "the job is over: the hold lasts until its guests have ended"
+	case e.Late && h.Doubt == nil && !h.Stranded:
+		return fmt.Sprintf("the hold is ending (%s), but %s", reason, late(h))
 	case e.Awaits == api.AwaitsCommand && h.Failover > 0 && !h.Pinned:
 		return fmt.Sprintf("the hold is ending (%s): it lasts until its command has ended, or until it fails over", reason)
 	case e.Awaits == api.AwaitsCommand && e.Cause == "replaced":
 		return fmt.Sprintf("the hold is ending (%s): it does not fail over, so it lasts until its job has ended and released it", reason)
 	case e.Awaits == api.AwaitsCommand:
-		return fmt.Sprintf("the hold is ending (%s): it lasts until its command has ended; if its host is dead, use %s", reason, BreakNowCommand(h))
+		return fmt.Sprintf("the hold is ending (%s): it lasts until its command has ended; if its job was killed or its host is dead, use %s", reason, BreakNowCommand(h))
 	}
 	return fmt.Sprintf("the hold is ending (%s): its job has at most %s left", reason, Duration(e.Left))
 }

@@ -7,28 +7,51 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 )
 
+// DockerExec begins the cause of a pin by a command in a container that is not the job's own.
+const DockerExec = "docker exec"
+
 // ifSilent says what becomes of a hold if its host falls silent, and which option of lockersh changes that.
 // The option is "" for a hold without a failover time or a lease.
 func ifSilent(h api.Hold) (fate, option string) {
-	pinned := func(reason string) string {
-		return "the hold is " + Pin(h.PinnedBy) + ": " + reason + ", so the lock does not fail over"
-	}
-	program, _, _ := strings.Cut(h.PinnedBy, " (")
-	isDockerClient := program == "docker" || program == "docker-compose"
 	switch {
-	case h.Pinned && isDockerClient:
-		return pinned("no pause stops its containers"), "lockersh --docker would let it move, if the job calls docker without sudo, -H or --context"
-	case h.Pinned && PathOfPin(h.PinnedBy) != "":
-		return pinned("no pause stops pending writes"), "lockersh --accept-late-writes would let it move, at the risk of damaged files"
 	case h.Pinned:
-		return pinned("its job has a process that cannot be paused"),
-			"if sudo has started that process, put sudo in front of lockersh; otherwise lockersh --lease would let the lock move, while that work may go on"
+		reason, option := pinCause(h.PinnedBy)
+		return "the hold is " + Pin(h.PinnedBy) + ": " + reason + ", so the lock does not fail over", option
 	case h.Failover > 0:
 		return "the lock fails over if its host is silent for " + Duration(h.Failover), "--failover sets that time"
 	case h.Lease > 0:
 		return "the lock comes free if its host is silent for " + Duration(h.Lease), "--lease sets that time"
 	}
 	return "the hold has no failover time, so the lock stays held if its host falls silent", ""
+}
+
+// pinCause says why the named part of a job pins its hold, and what would let the lock move.
+func pinCause(by string) (reason, option string) {
+	const (
+		byLease   = "lockersh --lease would let the lock move, while that work may go on; it takes the place of --failover"
+		inEngine  = "no pause stops its containers"
+		inDaemon  = "no pause stops the daemon that does its work"
+		instead   = " would let it move"
+		viaDocker = "lockersh --docker" + instead
+	)
+	program, _, _ := strings.Cut(by, " (")
+	switch {
+	case PathOfPin(by) != "":
+		return "no pause stops pending writes", "lockersh --accept-late-writes" + instead + ", at the risk of damaged files"
+	case strings.HasPrefix(program, DockerExec):
+		return "no pause stops a command in a container that the job has not started", viaDocker + ", if the job uses docker run in place of docker exec"
+	case program == "docker", program == "docker-compose":
+		return inEngine, viaDocker + ", if the job calls docker without sudo, -H or --context"
+	case strings.HasPrefix(program, "container "):
+		return "its engine cannot pause that container", byLease
+	case strings.HasPrefix(program, "podman"):
+		return inEngine, "podman without sudo, --remote and CONTAINER_HOST" + instead
+	case strings.HasPrefix(program, "bazel"):
+		return inDaemon, "bazel --batch" + instead
+	case program == "gradle":
+		return inDaemon, "gradle --no-daemon" + instead
+	}
+	return "its job has a process that cannot be paused", "if sudo has started that process, put sudo in front of lockersh; otherwise " + byLease
 }
 
 // pinAdvice adds the ways to end a pinned hold to ifSilent.
@@ -38,11 +61,16 @@ func pinAdvice(h api.Hold) string {
 	if h.RebootFrees {
 		return text + "reboot it, or " + switchOff
 	}
+	return text + switchOff + "; " + killedAdvice(h)
+}
+
+// killedAdvice says how to end a hold whose job was killed on a host without a node.
+func killedAdvice(h api.Hold) string {
 	check := "make sure that its work has ended"
 	if PathOfPin(h.PinnedBy) != "" {
 		check = "run sync there"
 	}
-	return text + switchOff + "; if only the job was killed, " + check + ", and then run " + BreakNowCommand(h)
+	return "if only the job was killed, " + check + ", and then run " + BreakNowCommand(h)
 }
 
 // An Outlook is a hold as its own lockersh knows it.
@@ -53,6 +81,9 @@ type Outlook struct {
 	ToMove string   // the option that lets a lock move in this mode of lockersh
 	ToPin  string   // the options that avoid the Risk
 
+	WouldPin     string // in a job without a failover time or a lease: the part that no pause would stop, or ""
+	PartPinnedBy string // the cause of the pin of an inner call's hold, or ""
+
 	Writes      bool // the job is known to write to a network file system
 	Inner       bool // the hold is a part of an outer job's hold, and ends with it unless it is pinned
 	Replaceable bool // a newer request ends the hold without an answer of its holder
@@ -61,6 +92,10 @@ type Outlook struct {
 // String says in one line what happens if the host falls silent.
 func (o Outlook) String() string {
 	fate, option := ifSilent(o.Hold)
+	if o.PartPinnedBy != "" && !o.Hold.Pinned {
+		reason, option := pinCause(o.PartPinnedBy)
+		return "the hold of an inner call is " + Pin(o.PartPinnedBy) + ": " + reason + ", so the lock does not fail over; in that call, " + option
+	}
 	if o.Inner && !o.Hold.Pinned {
 		fate, option = "if its host falls silent, this part moves or stays with the outer hold", "the options of the outer lockersh decide that"
 	}
@@ -82,6 +117,13 @@ func (o Outlook) String() string {
 	}
 	if o.Writes {
 		toMove += ", at the risk of damaged files"
+	}
+	if o.ToMove == "--failover" {
+		toMove += ", unless the job has work that no pause stops, as below sudo"
+	}
+	if o.WouldPin != "" {
+		reason, option := pinCause(o.WouldPin)
+		toMove = "--failover alone would not let it move, because of " + Name(o.WouldPin) + ": " + reason + "; " + option
 	}
 	return fate + "; " + cmp.Or(option, toMove)
 }

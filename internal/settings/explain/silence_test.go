@@ -43,9 +43,16 @@ func TestAPinByDockerNamesTheSafeOption(t *testing.T) {
 
 func TestAdviceGivesTheSafeWayFirstAndThePriceOfOthers(t *testing.T) {
 	for want, o := range map[string]Outlook{
-		"put sudo in front of lockersh.*--lease.*that work may go on": {Hold: api.Hold{Pinned: true, PinnedBy: "rsync (7)"}},
-		"--hold would.*even if the job still runs$":                   {ToMove: "--hold"},
-		"--failover would let it move$":                               {ToMove: "--failover"},
+		"put sudo in front of lockersh.*--lease.*that work may go on":   {Hold: api.Hold{Pinned: true, PinnedBy: "rsync (7)"}},
+		"--hold would.*even if the job still runs$":                     {ToMove: "--hold"},
+		"--failover would let it move, unless.*sudo$":                   {ToMove: "--failover"},
+		"--failover alone would not.*put sudo in front":                 {ToMove: "--failover", WouldPin: "rsync (7)"},
+		"docker run in place of docker exec$":                           {Hold: api.Hold{Pinned: true, PinnedBy: DockerExec + " (7)"}},
+		"exec in db.*docker run in place":                               {Hold: api.Hold{Pinned: true, PinnedBy: DockerExec + " in db"}},
+		"; bazel --batch would":                                         {Hold: api.Hold{Pinned: true, PinnedBy: "bazelisk (7)"}},
+		"; gradle --no-daemon would":                                    {Hold: api.Hold{Pinned: true, PinnedBy: "gradle (7)"}},
+		"; podman without sudo, --remote":                               {Hold: api.Hold{Pinned: true, PinnedBy: "podman (7)"}},
+		"^the hold of an inner call is pinned by writes.*not fail over": {Hold: api.Hold{Failover: 1000}, PartPinnedBy: WritesTo("/nfs")},
 	} {
 		if !regexp.MustCompile(want).MatchString(o.String()) {
 			t.Errorf("got %q, want %s", o.String(), want)

@@ -30,8 +30,13 @@ func silentHold(h api.Hold) string {
 		moves = "; this hold gives way by itself"
 	}
 	switch {
-	case endsInTime(h):
+	case endsInTime(h) && !isLate(h):
 		return text + moves + within(h.Ending.Left)
+	case Stuck(h) && h.Under != 0: // a living host without a node falls silent too, when its last job is killed
+		if h.Pinned {
+			text += ", and the hold is " + Pin(h.PinnedBy)
+		}
+		return text + "; if it is down, " + forgetAdvice(h.Host) + "; " + killedAdvice(h)
 	case Stuck(h) && h.Pinned:
 		return text + ", and the hold is " + Pin(h.PinnedBy) + "; if it is down, " + forgetAdvice(h.Host)
 	case Stuck(h) && keptFor(h) == api.KeptForChild: // the host may be up, and forget would free all its locks

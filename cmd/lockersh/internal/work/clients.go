@@ -81,6 +81,16 @@ func (j *Job) Abandoned() *handoff.Client { return j.clients.abandoned }
 
 func isShepherd(pid int) bool { return procfs.Of(pid).Name() == procfs.ShepherdName }
 
+// HasInnerCall reports whether another lockersh runs a command within the job.
+func (j *Job) HasInnerCall() bool {
+	for pid := range procfs.Below(j.root()) {
+		if isShepherd(pid) {
+			return true
+		}
+	}
+	return false
+}
+
 // EndedShepherds returns the shepherds of inner calls that have ended since the job was cut short. It returns none
 // while a process of the job is left, which may be their work. Call it after holder.EndErrands.
 func (j *Job) EndedShepherds() []int {
