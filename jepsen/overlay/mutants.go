@@ -379,7 +379,7 @@ func drift() Ticket {
 	{
 		Name: "forgotten-run", About: "the table forgets a run when it ends",
 		Check:    "each firing has one run",
-		Patches:  []Patch{{"fsm/run.go", "if h.Run == nil || exit == ExitNotRun {", "if h.Run == nil || h.Run.Once || exit == ExitNotRun {"}},
+		Patches:  []Patch{{"fsm/run.go", "if len(locks) == 0 || exit == ExitNotRun {", "if len(locks) == 0 || start.Once || exit == ExitNotRun {"}},
 		Workload: "once", Nodes: 3,
 	},
 	{
