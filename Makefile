@@ -48,9 +48,11 @@ PROGRAMS    := ./cmd/...
 export CGO_ENABLED := 0
 # Some tests run programs, and Go's cache of results does not notice when these change. make lint runs vet.
 TEST := $(GOTEST) -trimpath -vet=off -count=1
+# It gives the simulation a runtime in which each seed repeats exactly.
+REPEATABLE := go run -trimpath ./scripts/repeatable
 
 # The targets run ordinary commands, such as go build and go test. You can also type them by hand.
-.PHONY: build try check test test-all lint apidiff python ruff mypy declarations lint-node lint-java race system norace sim soak browser fuzz jepsen demo bench versus vulncheck sbom clean
+.PHONY: build try check test test-all lint apidiff python ruff mypy declarations lint-node lint-java race system norace sim simulate soak browser fuzz jepsen demo bench versus vulncheck sbom clean
 
 build: programs
 	go build -trimpath -o bin/tools/ ./scripts/manpages
@@ -127,14 +129,19 @@ norace:
 # Without the race detector, the random tests run all their rounds, and those of ./cluster use all
 # processors. No test here may depend on real time, because .ci/run gives them only idle processors.
 sim:
+	$(REPEATABLE) $(TEST) -timeout 80m -run Simulated ./cluster/simulation
 	$(TEST) -timeout 80m -run 'Simulated|Costs|AllOrders|SimpleModel|ClosesACycle|OldLogsReplay|IsReadBack|DoesNotGrowWithQueues|MistakesAreNoticed' \
-		./cluster ./cluster/simulation ./jepsen/mistakes ./fsm ./cluster/internal/evidence ./cluster/internal/view
+		./cluster ./jepsen/mistakes ./fsm ./cluster/internal/evidence ./cluster/internal/view
+
+# The simulation of fates alone, as the variables LOCKERD_SIM_* say. A failure prints this command.
+simulate:
+	$(REPEATABLE) $(TEST) -v -timeout 0 -run TestSimulatedFates ./cluster/simulation
 
 # The simulation of fates with fresh seeds. Each search uses one processor, and prints its failures and its summary.
 soak:
-	go test -trimpath -vet=off -c -o bin/soak/simulation.test ./cluster/simulation
+	$(REPEATABLE) go test -trimpath -vet=off -c -o bin/soak/simulation.test ./cluster/simulation
 	cd cluster/simulation && seq $(SEARCHES) | LOCKERD_SIM_TIME=$(TIME) xargs -P $(SEARCHES) -I {} sh -c \
-		'../../bin/soak/simulation.test -test.v -test.run TestSimulatedFates >$$0 2>&1; status=$$?; grep -Ev "=== |--- PASS|WARN lockerd" $$0; grep -q -- "--- .*/seed=" $$0 || { echo "no seed has run"; exit 1; }; exit $$status' ../../bin/soak/{}.log
+		'../../bin/soak/simulation.test -test.v -test.run TestSimulatedFates >$$0 2>&1; status=$$?; grep -Ev "=== |--- PASS|: trace |WARN lockerd" $$0; grep -q -- "--- .*/seed=" $$0 || { echo "no seed has run"; exit 1; }; exit $$status' ../../bin/soak/{}.log
 
 # The console in a real Chromium. With -v, the test says so if it is skipped.
 browser:

@@ -7,6 +7,7 @@
 // An excuse is an exception to a promise, and quotes the sentence of the manual that documents it.
 //
 //	search_test.go            the seeds, the goals that they must reach, and the summary
+//	repeat_test.go            what makes a seed repeat exactly
 //	plan_test.go              the generator: a seed gives a plan, which can be printed, read and shortened
 //	plan_options_test.go      the options of jobs
 //	plan_faults_test.go       the primitive faults

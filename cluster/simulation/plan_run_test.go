@@ -28,6 +28,7 @@ type fates struct {
 	ctx   context.Context // ends when the checks are over
 	tasks sync.WaitGroup
 	hosts []*fateHost
+	ticks int // of the judge
 
 	mu      sync.Mutex             // guards the fields below, and all that changes in hosts, processes and jobs
 	kernels map[string]*fateKernel // by boot, with the past ones
@@ -53,6 +54,7 @@ type fates struct {
 type fateFailure struct{ verdict, text, lock, events string }
 
 func runPlan(t *testing.T, plan fatePlan) (f *fates) {
+	defer fixOrder(t, plan.seed)()
 	nodetest.Bubble(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(context.Background())
 		f = &fates{
@@ -98,6 +100,7 @@ const tick = 200 * time.Millisecond
 func (f *fates) watchUntil(done func() bool) {
 	for over := false; !over; {
 		time.Sleep(tick)
+		f.collectGarbage()
 		f.locked(func() {
 			f.noteContact()
 			for _, j := range f.jobs {

@@ -8,15 +8,12 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"runtime"
-	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/test/testenv"
@@ -34,9 +31,7 @@ const (
 
 // TestSimulatedFates runs fixed seeds, unless the variables LOCKERD_SIM_* say otherwise: see docs/develop/testing.md.
 func TestSimulatedFates(t *testing.T) {
-	client.FQDN()                                   // may ask a name server, which must not happen in virtual time
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // the goroutines mostly wake each other
-	defer debug.SetGCPercent(debug.SetGCPercent(400))
+	prepareProcess(t)
 	s := &fateSearch{steps: holderSteps(t), seedsWith: make(map[string]int), shortens: os.Getenv("LOCKERD_SIM_SHORTEN") != "no"}
 	defer func() {
 		if s.seeds > 0 {
@@ -48,7 +43,7 @@ func TestSimulatedFates(t *testing.T) {
 		if err != nil {
 			t.Fatal("LOCKERD_SIM_STORY: ", err)
 		}
-		s.try(t, plan)
+		s.try(t, plan, "")
 		if s.faults < len(plan.faults) {
 			t.Logf("only %d of %d faults have found a job that they fit", s.faults, len(plan.faults))
 		}
@@ -78,7 +73,7 @@ func TestSimulatedFates(t *testing.T) {
 	began := time.Now()
 	for i := range max(count, 1) {
 		seed := max(first, 1) + i
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) { s.try(t, drawPlan(seed, focus)) })
+		s.trySeed(t, seed, focus)
 		hasReachedAll := mustReachAll && seed >= thoroughSeeds && len(s.missed()) == 0
 		if hasReachedAll || soak != 0 && time.Since(began) > soak {
 			return
@@ -91,7 +86,7 @@ func TestSimulatedFates(t *testing.T) {
 
 // The fixed seeds do not reach these stories.
 func TestRareFates(t *testing.T) {
-	client.FQDN()
+	prepareProcess(t)
 	for name, story := range map[string]string{
 		"a job with a long grace hears late of a break": `seed 477223669428 failover 10s grace 25s pidstat false power-switch true
 			job c at 2.924s on agent2 runs sudo for 46.357s with lock,slots dice 54
@@ -108,7 +103,7 @@ func TestRareFates(t *testing.T) {
 			plan, err := parsePlan(story)
 			nodetest.Must(t, err)
 			s := &fateSearch{seedsWith: make(map[string]int)}
-			s.try(t, plan)
+			s.try(t, plan, "")
 		})
 	}
 }
@@ -131,8 +126,19 @@ type fateSearch struct {
 	seedsWith           map[string]int // by the keys of fates.reached
 }
 
-func (s *fateSearch) try(t *testing.T, plan fatePlan) {
+func (s *fateSearch) trySeed(t *testing.T, seed uint64, focus []string) {
+	name, settings := fmt.Sprint("seed=", seed), fmt.Sprint("LOCKERD_SIM_SEED=", seed)
+	if len(focus) > 0 {
+		words := strings.Join(focus, " ")
+		name, settings = fmt.Sprintf("%s,focus=%s", name, words), fmt.Sprintf("%s LOCKERD_SIM_FOCUS='%s'", settings, words)
+	}
+	t.Run(name, func(t *testing.T) { s.try(t, drawPlan(seed, focus), settings) })
+}
+
+// try runs a plan. The settings are the variables that draw it, or empty for a story.
+func (s *fateSearch) try(t *testing.T, plan fatePlan, settings string) {
 	f := runPlan(t, plan)
+	t.Log(f.trace())
 	s.seeds, s.jobs, s.faults, s.simulated = s.seeds+1, s.jobs+len(f.allJobs), s.faults+f.struck, s.simulated+f.lasted
 	for what := range f.reached {
 		s.seedsWith[what]++
@@ -155,7 +161,14 @@ func (s *fateSearch) try(t *testing.T, plan fatePlan) {
 			return same
 		})
 	}
-	t.Errorf("LOCKERD_SIM_SEED=%d: %s: %s\n%s\nLOCKERD_SIM_STORY='\n%v'", plan.seed, failure.verdict, failure.text, failure.events, plan)
+	commands := fmt.Sprintf("LOCKERD_SIM_STORY='\n%v' make simulate", plan)
+	if settings != "" {
+		commands += fmt.Sprintf("\nor, with all jobs and faults:\n%s make simulate", settings)
+	}
+	if seedBubbles == nil {
+		commands += "\nThis run had no fixed order of goroutines, so the commands may take another course."
+	}
+	t.Errorf("seed %d: %s: %s\n%s\nTo repeat it:\n%s", plan.seed, failure.verdict, failure.text, failure.events, commands)
 }
 
 // tryOutlastedNotices draws jobs whose flush may outlast their notice. Few plans without a focus have one.
@@ -164,7 +177,7 @@ func (s *fateSearch) tryOutlastedNotices(t *testing.T) {
 	focus, err := parseFocus(words)
 	nodetest.Must(t, err)
 	for seed := range uint64(focusedSeeds) {
-		t.Run(fmt.Sprintf("focus=%s,seed=%d", words, seed+1), func(t *testing.T) { s.try(t, drawPlan(seed+1, focus)) })
+		s.trySeed(t, seed+1, focus)
 	}
 }
 

@@ -93,7 +93,7 @@ func patchesFor(t *testing.T, list []mistake) (patches []overlay.Patch) {
 // programs is a directory with the test programs of some packages.
 type programs string
 
-// build compiles the tests of the packages with all mistakes of the list.
+// build compiles the simulation, and the tests of the other packages, with all mistakes of the list.
 func build(t *testing.T, list []mistake, packages ...string) programs {
 	patches := patchesFor(t, list)
 	if t.Failed() {
@@ -104,17 +104,27 @@ func build(t *testing.T, list []mistake, packages ...string) programs {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	args, err := overlay.Write(t.Context(), tree, filepath.Join(dir, "overlay"), patches)
+	compile := func(cmd *exec.Cmd) {
+		cmd.Dir = tree
+		out, err := cmd.CombinedOutput()
+		if err != nil {
+			t.Fatalf("the mistakes do not compile: %v\n%s", err, out)
+		}
+	}
+	goTest := []string{"test", "-c", "-trimpath", "-vet=off", "-o", dir + "/"}
+	flags, err := overlay.Write(t.Context(), tree, filepath.Join(dir, "overlay"), patches)
 	if err != nil {
 		t.Fatal(err)
 	}
-	args = slices.Concat([]string{"test", "-c", "-trimpath", "-vet=off", "-o", dir + "/"}, args, []string{"-ldflags=-w"}, packages)
-	compile := exec.CommandContext(t.Context(), "go", args...)
-	compile.Dir = root
-	out, err := compile.CombinedOutput()
+	others := slices.DeleteFunc(slices.Clone(packages), func(pkg string) bool { return pkg == simulationPackage })
+	compile(exec.CommandContext(t.Context(), "go", slices.Concat(goTest, flags, []string{"-ldflags=-w"}, others)...))
+
+	command := slices.Concat([]string{"go"}, goTest, []string{"-ldflags=-w", simulationPackage})
+	cmd, err := overlay.Repeatable(t.Context(), tree, filepath.Join(dir, "overlay"), patches, command...)
 	if err != nil {
-		t.Fatalf("the mistakes do not compile: %v\n%s", err, out)
+		t.Fatal(err)
 	}
+	compile(cmd)
 	return programs(dir)
 }
 

@@ -25,9 +25,11 @@ type check struct {
 	env                []string
 }
 
-// spareSeeds is how many seeds may follow a remembered one. A seed does not fix the order of goroutines, and a change
-// of the simulation gives it another story.
+// spareSeeds is how many seeds may follow a remembered one. A change of the simulation or of the product gives a seed
+// another course.
 const spareSeeds = 100
+
+const simulationPackage = "./cluster/simulation"
 
 // simulation is the simulation of fates, which has failed at this seed. The focus names the options, faults and other
 // words that the generator may draw, so that few seeds are needed.
@@ -35,7 +37,7 @@ func simulation(focus string, seed int, verdict string) check {
 	env := []string{
 		"LOCKERD_SIM_FOCUS=" + focus, "LOCKERD_SIM_SHORTEN=no", fmt.Sprint("LOCKERD_SIM_SEED=", seed), fmt.Sprint("LOCKERD_SIM_SEEDS=", 1+spareSeeds),
 	}
-	return check{"./cluster/simulation", "TestSimulatedFates", verdict, env}
+	return check{simulationPackage, "TestSimulatedFates", verdict, env}
 }
 
 // search is the search of all orders of events.
@@ -72,7 +74,7 @@ func TestMistakesAreNoticed(t *testing.T) {
 }
 
 // failureLine matches the first line of a failed simulation. Its groups are the seed and the verdict.
-var failureLine = regexp.MustCompile(`LOCKERD_SIM_SEED=(\d+): ([A-Z]+(?: [A-Z]+\b)*).*`)
+var failureLine = regexp.MustCompile(`seed (\d+): ([A-Z]+(?: [A-Z]+\b)*).*`)
 
 var (
 	tryFile  = flag.String("file", "", "for TestTry: the file of a new mistake, relative to the module")

@@ -116,6 +116,8 @@ func (w *writer) module(path string) (string, error) {
 	return dir, nil
 }
 
+const allowLinknames = "-ldflags=-checklinkname=0"
+
 // finish writes the files that tell the command "go build" where the copies are. It returns
 // the arguments for this command.
 func (w *writer) finish() (args []string, err error) {
@@ -128,7 +130,7 @@ func (w *writer) finish() (args []string, err error) {
 		if err := os.WriteFile(file, b, 0o644); err != nil {
 			return nil, fmt.Errorf("write an overlay: %w", err)
 		}
-		args = append(args, "-overlay", file, "-ldflags=-checklinkname=0")
+		args = append(args, "-overlay", file, allowLinknames)
 	}
 	if len(w.modules) == 0 {
 		return args, nil
