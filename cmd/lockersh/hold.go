@@ -40,7 +40,9 @@ func (s *runState) holderTerms() holder.Terms {
 		Flushes: s.files.needFlush(), AcceptsLateWrites: s.opt.AcceptLateWrites, FirstProcess: os.Getpid() == 1,
 	}
 	if s.batch != nil {
-		t.Checkpoints = holder.Checkpoints{Restores: s.batch.restores(), Wait: s.batch.Wait, SavedStatus: 128 + int(batch.SaveAndEnd)}
+		t.Checkpoints = holder.Checkpoints{
+			Restores: s.batch.restores(), Wait: s.batch.Wait, SavedStatus: 128 + int(batch.SaveAndEnd), NotHereStatus: batch.ExitNotHere,
+		}
 	}
 	return t
 }

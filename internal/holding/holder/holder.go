@@ -70,7 +70,7 @@ func MovedTerms(failover, notice time.Duration) Terms {
 // ForShepherd is the start state of the shepherd when lockersh has been killed, or has left the job to it.
 // lossKnown says that lockersh had already begun to end the job after a loss.
 func ForShepherd(t Terms, lossKnown bool) *Holder {
-	t.Checkpoints = Checkpoints{}
+	t.Checkpoints = Checkpoints{NotHereStatus: t.Checkpoints.NotHereStatus}
 	return &Holder{terms: t, role: shepherd, lossKnown: lossKnown}
 }
 
@@ -127,6 +127,7 @@ func (Started) apply(s *step) {
 		// The end of lockersh has cut the job short. It has also closed the anchor of lockersh, and users
 		// would kill the shepherd next if the hold went on naming it.
 		s.rest.needsDecoy = true
+		s.beginRest() // the command may live on, as sudo does until its work has ended
 		s.cutShort(syscall.SIGTERM, true)
 		s.do(TakeAnchor{})
 	case s.anchored:

@@ -80,6 +80,8 @@ func (s *step) run() Run {
 	switch c, status := s.terms.Checkpoints, s.result.Status; {
 	case s.noRun:
 		return NotRun
+	case s.role == shepherd && status != 0 && status == c.NotHereStatus: // only lockersh gets the runner's reports
+		return NotRun
 	case c.Saved(status) && !s.givingWay.saving: // the job goes on later, and this status would count as a failure
 		return Postponed
 	}

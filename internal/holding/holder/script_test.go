@@ -91,7 +91,7 @@ func newPlayer(t *testing.T, start string, has func(string) bool) *player {
 		terms.Lease = 100 * time.Second
 	}
 	if has("checkpoint") {
-		terms.Checkpoints = Checkpoints{Restores: true, Wait: time.Minute, SavedStatus: savedStatus}
+		terms.Checkpoints = Checkpoints{Restores: true, Wait: time.Minute, SavedStatus: savedStatus, NotHereStatus: 171}
 	}
 	terms.Writes = Writes{Watched: terms.WatchesWrites(has("whole")), NoNode: !p.node}
 	if has("files") {

@@ -45,6 +45,8 @@ type Checkpoints struct {
 	Wait time.Duration
 	// SavedStatus is the runner's exit status after it has saved and ended the job.
 	SavedStatus int
+	// NotHereStatus is its exit status if this host cannot restore the job now.
+	NotHereStatus int
 }
 
 // Saved reports whether the runner's exit status says that the job was saved and ended.
