@@ -9,10 +9,11 @@ import (
 	"testing"
 )
 
-// deciding lists the packages that decide the fate of a lock or a job. A reader must be able to check their rules.
+// deciding lists the packages that decide the fate of a lock or a job, and the checker of the simulation. A reader must be able
+// to check their rules.
 var deciding = []string{
 	"fsm", "internal/holding/holder", "internal/holding/keep", "internal/holding/herd",
-	"cluster/internal/evidence", "job", "cmd/lockersh-docker",
+	"cluster/internal/evidence", "job", "cmd/lockersh-docker", "cluster/simulation",
 }
 
 func TestLongMixedConditionsHaveNamedParts(t *testing.T) {
@@ -22,7 +23,8 @@ func TestLongMixedConditionsHaveNamedParts(t *testing.T) {
 			t.Errorf("%s has no Go files: correct the list", dir)
 		}
 		for _, name := range all[dir] {
-			if strings.HasSuffix(name, "_test.go") {
+			isChecker := strings.HasPrefix(name, "cluster/simulation/check_")
+			if strings.HasSuffix(name, "_test.go") && !isChecker {
 				continue
 			}
 			for _, condition := range longMixedConditions(parse(t, name)) {

@@ -34,11 +34,18 @@ type compaction struct {
 
 // logWritten takes a snapshot when enough has been written since the last one.
 func (srv *server) logWritten(size int) {
+	if srv.compaction.written.Add(int64(size)) >= int64(srv.cfg.SnapshotBytes) {
+		srv.compactSoon(trailingLogs)
+	}
+}
+
+// compactSoon runs compact in the background, unless a snapshot is under way.
+func (srv *server) compactSoon(trailing uint64) {
 	c := &srv.compaction
-	if c.written.Add(int64(size)) >= int64(srv.cfg.SnapshotBytes) && c.running.CompareAndSwap(false, true) {
+	if c.running.CompareAndSwap(false, true) {
 		srv.life.run(func() {
 			defer c.running.Store(false)
-			srv.compact(trailingLogs)
+			srv.compact(trailing)
 		})
 	}
 }

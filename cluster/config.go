@@ -238,6 +238,14 @@ const (
 	maxExpect    = 9
 )
 
+// latestFormat is lower than fsm.LatestFormat only in a simulation of an upgrade.
+func (c *Config) latestFormat() uint64 {
+	if c.Simulation != nil {
+		return c.Simulation.Format
+	}
+	return fsm.LatestFormat
+}
+
 // withDefaults sets the defaults of empty fields, and checks the configuration.
 func (c Config) withDefaults() (Config, error) {
 	if c.Logger == nil {
@@ -262,7 +270,7 @@ func (c Config) withDefaults() (Config, error) {
 		c.SnapshotBytes = 64 << 20
 	}
 	if h := c.Simulation; h != nil {
-		c.machine, c.pastBoots, c.wallClock = h.Machine, h.PastBoots, h.WallClock
+		c.machine, c.pastBoots, c.wallClock, c.liveServers = h.Machine, h.PastBoots, h.WallClock, h.LiveServers
 	}
 	if c.wallClock == nil {
 		c.wallClock = time.Now

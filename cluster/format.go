@@ -91,7 +91,7 @@ func (srv *server) sharedFormat() (format uint64, behind []string) {
 	var nodes []fsm.Node
 	srv.replica.View(func(m *fsm.Machine) { format, nodes = m.Format(), m.Nodes() })
 	present, servers, names, own := format, srv.raftServers(), srv.roster.names(), srv.pending.Incarnation()
-	format = fsm.LatestFormat
+	format = srv.cfg.latestFormat()
 	srv.peers.mu.Lock()
 	defer srv.peers.mu.Unlock()
 	connected, connectedNames := make(map[string]bool), map[string]bool{srv.cfg.Name: true}

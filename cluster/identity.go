@@ -136,7 +136,7 @@ func (me *identity) pastBoots() ([]string, error) {
 func (me *identity) hello(watched liveness.Place) peerwire.Hello {
 	return peerwire.Hello{
 		Protocol: peerwire.Version, Cluster: me.clusterID(), ID: me.id, Name: me.cfg.Name,
-		Host: me.host, Agent: me.cfg.Agent, Version: me.cfg.Version, Format: fsm.LatestFormat, Place: watched,
+		Host: me.host, Agent: me.cfg.Agent, Version: me.cfg.Version, Format: me.cfg.latestFormat(), Place: watched,
 		Ports: me.anchorPorts(), Computer: me.computer, Watches: true, Marks: me.cfg.Agent,
 	}
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/orders"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
+	"github.com/lockerd/lockerd/cluster/internal/simhooks"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/rules/share"
 	"github.com/lockerd/lockerd/transport"
@@ -110,7 +111,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		return nil, errors.Join(err, n.Close(closing))
 	}
 	if cfg.Simulation != nil && n.server != nil {
-		cfg.Simulation.Opened(n.server.replica, n.leadingTerm)
+		cfg.Simulation.Opened(simhooks.Server{Replica: n.server.replica, LeadingTerm: n.leadingTerm, Compact: n.server.compactSoon})
 	}
 	return n, nil
 }

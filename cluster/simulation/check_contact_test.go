@@ -42,70 +42,122 @@ func (f *fates) cutHosts(from, to []*fateHost, andBack bool) (heal func()) {
 // brokenLinks counts the other servers with which the host cannot talk.
 func (h *fateHost) brokenLinks() (n int) {
 	for _, s := range h.hosts[:fateServers] {
-		if h.cuts[[2]string{h.name, s.name}]+h.cuts[[2]string{s.name, h.name}] > 0 {
+		if h.isCutFrom(s) {
 			n++
 		}
 	}
 	return n
 }
 
-// A timeline has the ticks at which something was so.
-type timeline []time.Time
-
-func (l *timeline) add(isSo bool) {
-	if isSo {
-		*l = append(*l, time.Now())
-	}
+func (h *fateHost) isCutFrom(other *fateHost) bool {
+	return len(h.cuts) > 0 && h.cuts[[2]string{h.name, other.name}]+h.cuts[[2]string{other.name, h.name}] > 0
 }
 
-// between returns for about how long it was so.
-func (l timeline) between(from, to time.Time) time.Duration {
-	first, _ := slices.BinarySearchFunc(l, from, time.Time.Compare)
-	end, _ := slices.BinarySearchFunc(l, to.Add(1), time.Time.Compare)
-	return time.Duration(end-first) * tick
-}
-
-func (l timeline) since(from time.Time) time.Duration { return l.between(from, time.Now()) }
-
-func (l timeline) inLast(d time.Duration) time.Duration { return l.since(time.Now().Add(-d)) }
-
-// contact is the history of a job or a host.
+// contact is the history of a job.
 type contact struct {
-	hindered timeline // a message may have been late
-	silent   timeline // the cluster may have had no sign of life, not even from the host's node
-	cutOff   timeline // the host has certainly reached no server
+	unreachable timeline // its way to the leader was broken
+	stood       timeline // its lockersh, its shepherd or its program was stopped
+	hindered    timeline // a message may have been late, for any cause
+	silent      timeline // it was hindered, and the node of its host could not vouch for it
+	cutOff      timeline // its host has certainly reached no server
 }
 
-// reconnectTime is how long a client or a node may need to find the leader after a fault.
-const reconnectTime = 6 * time.Second
+// hostContact is the history of a host.
+type hostContact struct {
+	away     timeline // its node was down, or cut off from the leader, or its disk hung
+	hindered timeline // it was away, or the cluster had an outage
+	anyCut   timeline // its way to some server was cut
+	silent   timeline // the cluster may have had no sign of life from it
+}
+
+// A way is a job's connection to a node, from the beginning of its dial.
+type way struct {
+	from   *fateProcess
+	to     *fateHost
+	closed bool
+}
+
+// openWay notes a dial. A cut delays the dial for less than a tick, so noteContact could miss that.
+func (j *fateJob) openWay(from *fateProcess, to *fateHost) *way {
+	w := &way{from: from, to: to}
+	j.task.ways = append(j.task.ways, w)
+	recovers := to.node != nil && to.away.affects(time.Now(), time.Now())
+	if j.host.isCutFrom(to) || recovers {
+		j.task.unreachable.add(true)
+		j.task.hindered.add(true)
+		j.task.silent.add(true)
+	}
+	return w
+}
+
+// hasBrokenWay reports whether one of the nodes that the job uses is out of its reach, or out of the leader's.
+func (j *fateJob) hasBrokenWay() bool {
+	t, h := j.task, j.host
+	t.ways = slices.DeleteFunc(t.ways, func(w *way) bool { return w.closed || w.from.dead })
+	if h.node != nil && h.away.isSo || h.brokenLinks() == fateServers {
+		return true
+	}
+	return slices.ContainsFunc(t.ways, func(w *way) bool { return h.isCutFrom(w.to) || w.to.away.isSo })
+}
+
+// isAway accepts a nil leader.
+func (h *fateHost) isAway(leader *fateHost) bool {
+	isCut := leader != nil && h.isCutFrom(leader)
+	isDown := h.node == nil || time.Since(h.nodeKilled) < tick
+	hasTrouble := isDown || isCut || h.diskHangs > 0 || h.joins
+	return h.kind != deskHost && hasTrouble
+}
+
+// hasOutage reports whether the cluster may be unable to commit. Raft takes its time to find a follower that has returned.
+func (f *fates) hasOutage(leader *fateHost) bool {
+	if leader == nil || leader.away.isSo || leader.node.LeadingTerm() != f.lastTerm {
+		return true
+	}
+	now := time.Now()
+	return !slices.ContainsFunc(f.hosts[:fateServers], func(s *fateHost) bool {
+		isKnown := !s.away.affects(now, now) || now.Sub(f.committed) < time.Second
+		return s != leader && !s.away.isSo && isKnown
+	})
+}
 
 func (f *fates) noteContact() {
-	outage, down, restarting := f.leader() == nil, 0, false
-	for _, s := range f.hosts[:fateServers] {
-		outage = outage || s.diskHangs > 0 || s.brokenLinks() > 0
-		restarting = restarting || time.Since(s.nodeKilled) < tick
-		if s.node == nil {
-			down++
-		}
+	leader := f.leader()
+	for _, h := range f.hosts {
+		h.away.add(h.isAway(leader))
+	}
+	outage := f.hasOutage(leader)
+	if leader != nil {
+		f.lastTerm = leader.node.LeadingTerm()
 	}
 	for _, h := range f.hosts {
-		broken := h.brokenLinks()
-		silent := outage || broken+down > 1
-		hindered := silent || broken > 0 || restarting || time.Since(h.nodeKilled) < tick
-		h.hindered.add(hindered || h.node == nil && h.kind != deskHost)
-		heard := h.node != nil && !silent
+		h.hindered.add(outage || h.away.isSo)
+		h.anyCut.add(h.brokenLinks() > 0)
+		vouches := h.kind != deskHost && !h.hindered.isSo
+		heard := vouches
 		for _, j := range f.jobs {
-			if j.host != h {
-				continue
+			if j.host == h {
+				j.noteContact(outage, vouches)
+				heard = heard || j.isHeard()
 			}
-			mute, vouched := j.isMute(), h.node != nil && broken == 0
-			j.task.hindered.add(hindered || mute || j.wrapper.stands() || j.shepherd.stands())
-			j.task.silent.add(silent || mute && !vouched)
-			j.task.cutOff.add(broken == fateServers)
-			heard = heard || !hindered && (!mute && j.holds() && hasHold(j) || j.wrapper.childIsTied())
 		}
 		h.silent.add(!heard)
 	}
+}
+
+func (j *fateJob) noteContact(outage, nodeVouches bool) {
+	t := j.task
+	t.unreachable.add(j.hasBrokenWay() || outage || t.delays > 0 || j.wrapper.noSockets > 0)
+	t.stood.add(j.wrapper.stands() || j.shepherd.stands())
+	t.hindered.add(t.unreachable.isSo || t.stood.isSo || j.isMute())
+	t.silent.add((t.unreachable.isSo || j.isMute()) && !nodeVouches)
+	t.cutOff.add(j.host.brokenLinks() == fateServers)
+	j.work.troubled.add(j.engineTrouble())
+}
+
+// isHeard reports whether the job shows the cluster that its host lives.
+func (j *fateJob) isHeard() bool {
+	pings := j.holds() && hasHold(j) && !j.isMute() && !j.has("for")
+	return !j.task.unreachable.isSo && pings || j.wrapper.childIsTied()
 }
 
 // isMute reports whether the job may have no process that can talk to the cluster.
@@ -113,6 +165,8 @@ func (j *fateJob) isMute() bool {
 	switch {
 	case j.task.delays > 0, j.wrapper.noSockets > 0:
 		return true
+	case j.reserves():
+		return j.holds() || !j.wrapper.runs()
 	case j.beside:
 		return !j.shepherd.runs()
 	case j.library:
@@ -127,9 +181,15 @@ func (j *fateJob) isMute() bool {
 
 // hinderedSince also counts the time that the job needs to recover.
 func (j *fateJob) hinderedSince(t time.Time) bool {
-	t = t.Add(-reconnectTime)
-	return j.task.hindered.since(t) > 0 || j.host.hindered.between(t, j.task.asked) > 0
+	return j.task.hindered.affects(t, time.Now())
 }
 
 // undisturbed reports whether the job has had a working cluster, and no signal, since it first asked.
 func (j *fateJob) undisturbed() bool { return !j.cutShort && !j.hinderedSince(j.task.asked) }
+
+// inheritContact lets a new job begin with the recent past of its host, whose node may still be recovering.
+func (j *fateJob) inheritContact() {
+	for _, l := range []*timeline{&j.task.unreachable, &j.task.hindered, &j.task.silent} {
+		*l = timeline{periods: slices.Clone(j.host.hindered.periods)}
+	}
+}

@@ -10,10 +10,12 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/holding/herd"
 	"github.com/lockerd/lockerd/internal/holding/herd/herdtest"
 )
 
-// An excuse is a sentence of the manual that makes an exception from a promise. Everything here needs f.mu.
+// An excuse is a sentence of the manual that makes an exception from a promise. It has the conditions and the times of
+// that sentence, and an entry in nearCases. Everything here needs f.mu.
 type excuse struct {
 	page, words string
 	applies     func(*fateJob, *holdFate) bool
@@ -21,91 +23,149 @@ type excuse struct {
 
 func (e excuse) String() string { return fmt.Sprintf("%s: %q", e.page, e.words) }
 
+// A charge has what the judge is about to hold against a job. Each list of excuses reads its own field.
+type charge struct {
+	refusal error
+	status  int
+	target  target
+	passed  *fateJob // an earlier waiter
+}
+
+// A target is the part of a job that its holder ends.
+type target int
+
+const (
+	commandOrProgram target = iota // or its container
+	restOfJob
+)
+
 const (
 	guarantees   = "reference/guarantees.md"
 	lockershPage = "reference/lockersh.md"
+	statusesPage = "reference/exit-statuses.md"
 )
 
-// overlapExcuses let work go on after the end of its hold.
+// reactionTime is how long a job in contact may take to hear of a loss, and to act on it.
+const reactionTime = 3 * time.Second
+
+// overlapExcuses let work go on after the end of its hold. One of them must apply for as long as it does.
 var overlapExcuses = []excuse{
 	{guarantees, "After a break, a time limit or a lease, a process may survive KILL", func(j *fateJob, h *holdFate) bool {
-		return h.endedBy(fsm.CauseBroken, fsm.CauseLimit, fsm.CauseLease) && j.onlySurvivorsRun()
+		if !j.onlySurvivorsRun() {
+			return false
+		}
+		waited := h.hasHadItsNotice() || h.released && j.hasAwaitedSurvivors(h)
+		mayRisk := h.endedBy(fsm.CauseBroken) || h.endedByOwnLimit()
+		return h.endedBy(fsm.CauseLease) || mayRisk && waited
 	}},
 	{guarantees, "The job calls sudo after it has lost contact, or up to 3 s before", func(j *fateJob, h *holdFate) bool {
-		untold := j.work.hasProcess(func(p *herdtest.Process, habit *habit) bool {
-			return p.Barred && j.task.hindered.between(habit.born.Add(-reconnectTime), habit.born.Add(pinTime)) > 0
-		})
-		return j.failover && !h.Pin.Pinned && untold && j.onlySurvivorsRun() && h.endedInSilence()
+		untold := j.work.hasProcess(func(p *herdtest.Process, habit *habit) bool { return p.Barred && j.couldNotPin(habit.born, h) })
+		return h.hasFailedOver() && untold && j.onlySurvivorsRun()
 	}},
 	{guarantees, "Docker's engine hangs at the deadline, and the user may not signal the container", func(j *fateJob, h *holdFate) bool {
-		untold := j.task.hindered.between(j.host.engineHung.Add(-reconnectTime), j.host.engineHung.Add(pinTime)) > 0
-		return j.failover && !h.Pin.Pinned && j.host.engineHangs > 0 && !j.maySignalContainer() && untold && j.onlySurvivorsRun() && h.endedInSilence()
+		outOfReach := j.host.engineHangs > 0 && !j.maySignalContainer() && j.work.container.exists()
+		return h.hasFailedOver() && outOfReach && j.couldNotPin(j.host.engineHung, h) && j.onlySurvivorsRun()
 	}},
 	{guarantees, "lockersh cannot run at the deadline of a failover or a lease", func(j *fateJob, h *holdFate) bool {
-		return (j.lease || j.failover && !h.Pin.Pinned) && h.endedInSilence() && (j.reaper().stands() || j.work.container.isSilent())
+		hasDeadline := h.hasFailedOver() || j.lease && h.endedInSilence()
+		isStopped := j.reaper().stands() || j.work.container.isSilent()
+		return !j.library && hasDeadline && isStopped
 	}},
-	{guarantees, "or is cut off and misses the notice", func(j *fateJob, h *holdFate) bool {
-		hasNotice := h.endedBy(fsm.CauseBroken, fsm.CauseLimit, fsm.CauseLease) || h.endedBy(fsm.CauseReplaced) && !j.request.Awaited
-		missed := j.hinderedSince(h.lost)
-		if h.endedBy(fsm.CauseLease) { // its own clock tells it
-			missed = j.wrapper.stoodSince(h.renewed) || j.shepherd.stoodSince(h.renewed) || j.wrapper.dead
-		}
-		return j.library && hasNotice && missed
+	{guarantees, "works on after the end of its [notice](libraries.md#notice), or is cut off and misses the notice", func(j *fateJob, h *holdFate) bool {
+		replaced := h.endedBy(fsm.CauseReplaced) && !j.request.Awaited
+		hasNotice := h.isBroken() || h.endedByOwnLimit() || replaced
+		missesNotice := hasNotice && h.hasHadItsNotice() && j.couldNotFollow(&j.task.hindered, h.toldToEnd())
+		missesLease := h.endedBy(fsm.CauseLease) && j.couldNotFollow(&j.task.stood, h.renewed.Add(j.terms.Lease*8/10)) // its own clock tells it
+		return j.library && (missesNotice || missesLease)
+	}},
+	{"reference/libraries.md", "The program's own release, and the end of a lease, free the lock in any case", func(j *fateJob, h *holdFate) bool {
+		return j.library && j.wrapper.dead && h.endedBy(fsm.CauseLease)
 	}},
 	{guarantees, "A job that is pinned or has no failover is broken or reaches its time limit, while lockersh is stopped or cut off", func(j *fateJob, h *holdFate) bool {
 		cannotPause := !j.failover || h.Pin.Pinned
-		return !j.library && cannotPause && h.endedBy(fsm.CauseBroken, fsm.CauseLimit) && j.hinderedSince(h.lost)
+		hasCause := h.isBroken() || h.endedByOwnLimit()
+		leaseIsOver := j.lease && time.Since(h.renewed) >= j.terms.Lease
+		return !j.library && cannotPause && hasCause && !leaseIsOver && h.hasHadItsNotice() && j.couldNotFollow(&j.task.hindered, h.toldToEnd())
 	}},
 	{guarantees, "of a program with a client library keep its lock after its death", func(j *fateJob, h *holdFate) bool {
 		tieCounts := j.wrapper.childIsTied() && h.HadTies()
-		return j.library && j.wrapper.dead && (hasNode(j) && !tieCounts || j.wrapper.tiesStolen())
+		isUnseen := hasNode(j) && !tieCounts || j.wrapper.tiesStolen()
+		return j.library && j.wrapper.dead && isUnseen
 	}},
-	{guarantees, "closes its library's connections, and then sends no ping for 14 s", func(j *fateJob, h *holdFate) bool {
-		return h.reportedDead && j.wrapper.tiesStolen() && j.task.hindered.inLast(settleTime) > fateGrace
-	}},
+	closedTies,
 	{"guides/hosts.md", "If it is only cut off, its jobs without a failover time run beside the next ones", func(j *fateJob, h *holdFate) bool {
 		return h.forgotten && (!j.failover || h.Pin.Pinned)
+	}},
+	{lockershPage, "That call ends with the outer job", func(j *fateJob, _ *holdFate) bool {
+		return j.isInner() && j.parent.overlapped && j.parent.works()
 	}},
 	bothKilled, lateMove, cloneIsReboot,
 }
 
+// pingPatience is the time of closedTies.
+const pingPatience = 14 * time.Second
+
 var (
+	closedTies = excuse{guarantees, "A program without a node closes its library's connections, and then sends no ping for 14 s", func(j *fateJob, h *holdFate) bool {
+		closed, t := j.wrapper.stolenAt, j.task
+		lacksNode := !hasNode(j) || j.host.hindered.affects(t.asked, h.endedOrNow())
+		patience := pingPatience
+		if j.wrapper.hasHungUp || t.unreachable.affects(closed, h.endedOrNow()) { // the simulation's --hangup-grace is shorter than that
+			patience = fateGrace
+		}
+		return j.wrapper.tiesStolen() && lacksNode && h.reportedDead && t.hindered.divide(closed, h.endedOrNow()).longestAffected >= patience
+	}}
 	bothKilled = excuse{guarantees, "are both gone, and the last of them was killed", func(j *fateJob, h *holdFate) bool {
 		anchored := slices.ContainsFunc(j.anchors, (*fateAnchor).isWatched) && h.reportedDead
-		stranded := j.work.container.exists() && (h.Stranded() || h.Details().Outside != "" && h.reportedDead) && !h.endedBy(fsm.CauseBroken, fsm.CauseLimit, fsm.CauseLease)
-		return !j.library && j.reaper() == nil && j.reaperKilled && !anchored && !stranded
+		isNoted := h.Stranded() || h.Details().Outside != "" && h.reportedDead
+		stranded := j.work.container.exists() && isNoted && !h.endedBy(fsm.CauseBroken, fsm.CauseLimit, fsm.CauseLease)
+		return !j.library && j.reaper() == nil && j.reaperKilled && !anchored && !stranded && j.hasOrdinaryEnd(h)
 	}}
 	lateMove = excuse{guarantees, "the other one does not reach a server within two seconds of the report", func(j *fateJob, h *holdFate) bool {
-		namesDead := h.reportedDead && j.host.processOf(h.Process).dead
-		return !j.library && namesDead && h.Orphaned() != nil && j.hinderedSince(h.lost.Add(-2*time.Second))
+		namesDead := h.reportedDead && !j.host.processOf(h.Process).lives()
+		return !j.library && namesDead && h.orphaned && j.task.hindered.affects(h.lost.Add(-2*time.Second), h.endedOrNow())
 	}}
 	cloneIsReboot = excuse{guarantees, "A clone of the host starts while its original is silent", func(j *fateJob, h *holdFate) bool {
 		c := j.host.clone
 		if c == nil || c.cards != j.host.cards || !h.reportedDead {
 			return false
 		}
-		met := slices.MaxFunc([]time.Time{c.booted, j.host.booted}, time.Time.Compare)
-		return j.host.hindered.between(met.Add(-reconnectTime), met.Add(3*time.Second)) > 0
+		met := later(c.booted, j.host.booted)
+		return j.host.hindered.affects(met, met.Add(3*time.Second))
 	}}
 )
 
 // writeExcuses let a write be pending after the end of its hold.
 var writeExcuses = []excuse{
 	{guarantees, "The job or its site has [accepted that risk]", func(j *fateJob, h *holdFate) bool {
-		return (j.lease || j.failover && j.terms.AcceptsLateWrites) && h.endedInSilence()
+		accepts := j.lease || j.failover && j.terms.AcceptsLateWrites
+		return accepts && h.endedInSilence()
 	}},
 	{guarantees, "lockersh has not seen its file before the contact was lost", func(j *fateJob, h *holdFate) bool {
-		opened := j.work.writes.opened
-		return j.failsOverUnpinned(h) && j.task.hindered.between(opened.Add(-reconnectTime), opened.Add(pinTime)) > 0
+		return j.failsOverUnpinned(h) && j.couldNotPin(j.work.writes.opened, h)
 	}},
 	{lockershPage, "pins the hold of a whole lock or pool, if the host has a node", func(j *fateJob, h *holdFate) bool {
-		isWhole := j.request.Slots == 0 && !j.request.Shared && (j.parent == nil || len(j.grant.Slots) == 0)
+		hasAllSlots := j.parent == nil || len(j.grant.Slots) == 0
+		isWhole := j.request.Slots == 0 && !j.request.Shared && hasAllSlots
 		return j.failsOverUnpinned(h) && (!isWhole || !hasNode(j))
 	}},
 	{guarantees, "The hold is broken or reaches its time limit, or the host is forgotten", func(_ *fateJob, h *holdFate) bool {
-		return (h.forgotten || h.endedBy(fsm.CauseBroken, fsm.CauseLimit)) && !h.released
+		isDue := h.endedBy(fsm.CauseBroken, fsm.CauseLimit) && h.hasHadItsNotice()
+		return (h.forgotten || isDue) && !h.released
 	}},
+	{guarantees, "and writes that are already under way still arrive", func(j *fateJob, _ *holdFate) bool { return j.overlapped }},
 	afterSync(bothKilled), afterSync(lateMove), cloneIsReboot,
+}
+
+// afterSync limits an excuse. If --files has pinned the hold, it covers only the writes of processes that outlive the sync.
+func afterSync(e excuse) excuse {
+	applies := e.applies
+	e.applies = func(j *fateJob, h *holdFate) bool {
+		needsSync := j.has("files") && h.pinnedByWrites && h.cause == fsm.CauseProcessGone
+		isSettled := !needsSync || j.work.writes.synced || j.host.clone != nil
+		return applies(j, h) && isSettled
+	}
+	return e
 }
 
 // lossExcuses let the cluster take the lock from a job that has work left.
@@ -114,8 +174,9 @@ var lossExcuses = []excuse{
 		return h.cause == fsm.CauseFailover && j.failover && j.wasSilentForTerm() && !j.deservesMoreTime()
 	}},
 	{guarantees, "The lease or the [time limit](#time-limits) runs out", func(j *fateJob, h *holdFate) bool {
-		byOwnClock := h.released && h.endedBy(fsm.CauseLimit)
-		return (h.cause == fsm.CauseLease || byOwnClock) && j.mayLoseLease() || (h.cause == fsm.CauseLimit || byOwnClock) && j.hasReachedLimit()
+		endsBy := func(c fsm.Cause) bool { return h.cause == c || h.released && h.endedBy(c) }
+		leaseEnds, limitEnds := endsBy(fsm.CauseLease) && j.mayLoseLease(), endsBy(fsm.CauseLimit) && j.hasReachedLimit()
+		return leaseEnds || limitEnds
 	}},
 	{guarantees, "A user [breaks the lock]", func(_ *fateJob, h *holdFate) bool { return h.cause == fsm.CauseBroken && h.broken }},
 	{guarantees, "[newer job replaces]", func(j *fateJob, h *holdFate) bool {
@@ -123,46 +184,76 @@ var lossExcuses = []excuse{
 	}},
 	parentHasEnded,
 	{guarantees, "The host is [forgotten or switched off]", func(j *fateJob, h *holdFate) bool {
-		return h.forgotten && j.host.silent.inLast(settleTime) > time.Second
+		return h.forgotten && j.host.silent.divideLast(settleTime).longestAffected > shortestRecovery+time.Second
 	}},
 	{lockershPage, "to a higher priority after this time", func(j *fateJob, h *holdFate) bool {
 		return h.cause == fsm.CausePreempted && j.has("preemptible") && j.hasHeldFor(fateMinRun) && j.mustMakeRoom()
 	}},
 	{lockershPage, "and to `lockctl drain --move`", func(j *fateJob, h *holdFate) bool {
-		return h.cause == fsm.CauseDrained && (j.has("preemptible") || j.saves) && j.host.drained
+		givesWay := j.has("preemptible") || j.saves
+		return h.cause == fsm.CauseDrained && givesWay && j.host.drained
 	}},
 }
 
 var parentHasEnded = excuse{guarantees, "The job or reservation of a ticket ends", func(j *fateJob, _ *holdFate) bool { return j.hasLostParent() }}
 
-// leftoverExcuses let a process outlast its job.
-var leftoverExcuses = []excuse{
-	{guarantees, "A command that ends by itself releases the lock", func(j *fateJob, _ *holdFate) bool {
-		return j.work.endedByItself && !j.terms.WaitAll && j.work.done()
+// endingExcuses let a holder end work whose hold has had no notice.
+var endingExcuses = []excuse{
+	{lockershPage, "A signal to the pid that `lockctl locks` now shows reaches the remaining processes", func(j *fateJob, _ *holdFate) bool {
+		return j.signalled
 	}},
+	{guarantees, "The same applies if lockersh is killed", func(j *fateJob, _ *holdFate) bool {
+		return j.cutShort && j.charge.target == commandOrProgram
+	}},
+	{lockershPage, "end its other processes instead of waiting for them", func(j *fateJob, _ *holdFate) bool {
+		isCutShort := j.cutShort || j.saves && !commandLives(j)
+		return isCutShort && j.herdTerms().Rest != herd.AwaitRest
+	}},
+	{lockershPage, "You can cancel a paused job", func(j *fateJob, _ *holdFate) bool {
+		return j.cutShort && j.failover && j.late()
+	}},
+	{lockershPage, "A lease kills the job in every longer outage", func(j *fateJob, _ *holdFate) bool { return j.mayLoseLease() }},
+	{lockershPage, "lose the lock when it has been held for this time", func(j *fateJob, _ *holdFate) bool { return j.hasReachedLimit() }},
 }
+
+var endsByItself = excuse{guarantees, "A command that ends by itself releases the lock", func(j *fateJob, _ *holdFate) bool {
+	return j.work.endedByItself && !j.terms.WaitAll && j.work.done()
+}}
+
+// leftoverExcuses let a process outlast its command.
+var leftoverExcuses = []excuse{endsByItself}
 
 // daemonExcuses do the same for a daemon.
 var daemonExcuses = []excuse{
+	endsByItself,
 	{guarantees, "A daemon, such as ssh-agent, does not keep the lock", func(j *fateJob, _ *holdFate) bool {
-		return !j.terms.WaitAll && !commandLives(j) && !j.work.tree.Herd.Lost
+		return !j.terms.WaitAll && j.work.commandEnded.Sub(j.began) >= herd.DaemonAge && !j.work.tree.Herd.Lost
+	}},
+	{guarantees, "The job has started a daemon that lockersh may not signal", func(j *fateJob, _ *holdFate) bool {
+		h := &j.work.tree.Herd
+		mustEnd := h.Lost || h.Aborted || h.Expired
+		return j.work.shape == rootDaemonShape && !j.terms.WaitAll && mustEnd
 	}},
 }
 
 // stayExcuses let a hold outlast its job, if lockctl why gives the reason.
 var stayExcuses = []excuse{
+	{guarantees, "The lock is reserved", func(j *fateJob, h *holdFate) bool {
+		return h.IsReservation() && j.reserves() && !j.undisturbed()
+	}},
 	{"guides/hosts.md", "tells the cluster that a host is down", func(j *fateJob, _ *holdFate) bool {
 		hadNode := slices.Contains(j.host.nodeBoots, j.wrapper.kernel.boot.ID())
 		rebootUnseen := j.host.kernel != j.wrapper.kernel && (!hadNode || j.host.clone != nil)
 		return j.host.kernel == nil || rebootUnseen
 	}},
 	{"reference/lockctl.md", "no node and no pidstatd tells the leader of the host's processes, so a killed job's lock may stay held", func(j *fateJob, h *holdFate) bool {
-		couldRelease := !j.reaperKilled && !j.shepherdKilled && !j.beside && !j.began.IsZero() && h == j.hold() || j.undisturbed()
+		hasReleaser := !j.reaperKilled && !j.shepherdKilled && !j.beside && !j.began.IsZero() && h == j.hold()
 		isPolled := j.host.hasPidstatd() && j.host.boots == 1 // a pidstatd cannot tell two boots apart
-		return !hasNode(j) && !isPolled && !j.has("program") && !couldRelease
+		return !hasNode(j) && !isPolled && !j.has("program") && !hasReleaser && !j.undisturbed()
 	}},
 	{guarantees, "Its host has no node that could sync its writes", func(j *fateJob, h *holdFate) bool {
-		return h.pinnedByWrites && !hasNode(j) && (j.reaperKilled || j.shepherdKilled || !j.undisturbed())
+		couldNotRelease := j.reaperKilled || j.shepherdKilled || !j.undisturbed()
+		return h.pinnedByWrites && !hasNode(j) && couldNotRelease
 	}},
 	{"reference/libraries.md", "In these cases, the lock of an ended program stays held", func(j *fateJob, _ *holdFate) bool {
 		return j.has("program") && !hasNode(j) && !j.wrapper.endWasSeen()
@@ -170,24 +261,14 @@ var stayExcuses = []excuse{
 	{"guides/containers.md", "The container is not in that unit, and runs on. The lock then stays held", func(j *fateJob, h *holdFate) bool {
 		return h.Stranded() && j.cutShort
 	}},
-	{"reference/checkpoint.md", "the cluster keeps it for the file, whatever happens to the hosts", func(_ *fateJob, h *holdFate) bool {
-		return h.Suspended != nil
-	}},
-}
-
-// guestExcuses let the cluster refuse a guest or an inner call.
-var guestExcuses = []excuse{
-	parentHasEnded,
-	{lockershPage, "but not on a drained host. See also [stopped slots]", func(j *fateJob, _ *holdFate) bool {
-		return !j.isInner() && (j.host.drained || j.hasStoppedSlots())
-	}},
-	{lockershPage, "A request that does not fit each lock that it names is refused", func(j *fateJob, _ *holdFate) bool {
-		return j.request.Take > 0 && int(j.request.Take) > len(j.parent.grant.Slots)
+	{"reference/checkpoint.md", "the cluster keeps it for the file, whatever happens to the hosts", func(j *fateJob, h *holdFate) bool {
+		return h.Suspended != nil && j.saved
 	}},
 }
 
 func allExcuses() []excuse {
-	all := slices.Concat(overlapExcuses, writeExcuses, lossExcuses, leftoverExcuses, daemonExcuses, stayExcuses, guestExcuses)
+	all := slices.Concat(overlapExcuses, writeExcuses, lossExcuses, endingExcuses, leftoverExcuses, daemonExcuses, stayExcuses,
+		refusalExcuses, passExcuses, waitExcuses, statusExcuses)
 	slices.SortFunc(all, func(a, b excuse) int { return cmp.Compare(a.String(), b.String()) })
 	return slices.CompactFunc(all, func(a, b excuse) bool { return a.words == b.words })
 }
@@ -196,16 +277,47 @@ func allExcuses() []excuse {
 func (f *fates) useExcuse(list []excuse, j *fateJob, h *holdFate) bool {
 	i := slices.IndexFunc(list, func(e excuse) bool { return e.applies(j, h) })
 	if i >= 0 {
-		f.reached[list[i].String()] = true
+		f.reached[list[i].words] = true
 	}
 	return i >= 0
 }
 
-// onlySurvivorsRun reports whether no signal of lockersh can stop the work that still runs.
+// onlySurvivorsRun reports whether no signal of lockersh can stop the work that still runs. sudo itself does no work.
 func (j *fateJob) onlySurvivorsRun() bool {
 	c := j.work.container
-	stoppable := j.work.hasProcess(func(p *herdtest.Process, _ *habit) bool { return p.Runs() && !p.Barred })
-	return !j.library && !stoppable && (!c.exists() || c.paused || j.engineTrouble())
+	stoppable := j.work.hasProcess(func(p *herdtest.Process, _ *habit) bool { return p.Runs() && !p.Barred && !p.Relays })
+	engineWasAway := j.engineTrouble() || j.work.troubled.inLast(j.terms.Grace+reactionTime) > 0
+	containerIsStoppable := c.exists() && !c.paused && !engineWasAway
+	return !j.library && !stoppable && !containerIsStoppable
+}
+
+// hasAwaitedSurvivors reports whether lockersh has given them their 5 s before its release.
+func (j *fateJob) hasAwaitedSurvivors(h *holdFate) bool {
+	w := &j.work
+	if w.container.exists() {
+		return j.engineTrouble() || h.ended.Sub(w.container.told) >= herd.KillPatience
+	}
+	return !w.killed.IsZero() && h.ended.Sub(w.killed) >= herd.KillPatience
+}
+
+// couldNotPin reports whether the job has never had the time to report a cause that has come up at some moment.
+func (j *fateJob) couldNotPin(since time.Time, h *holdFate) bool {
+	return j.task.hindered.divide(since, h.ended).longestClear <= pinTime
+}
+
+// couldNotFollow reports whether a hindrance has left the job too little time to end after it was told to.
+func (j *fateJob) couldNotFollow(hindrance *timeline, told time.Time) bool {
+	return hindrance.affects(told, time.Now()) && hindrance.divideSince(told).clear < j.terms.Grace+reactionTime
+}
+
+// hasOrdinaryEnd reports whether the hold of a job without lockersh has ended by an event that the manual lists. On
+// a host without a node, only a pidstatd or a waiter can report a death.
+func (j *fateJob) hasOrdinaryEnd(h *holdFate) bool {
+	if h.reportedDead {
+		hasNeighbour := j.hasRival(func(r *fateJob) bool { return r.host == j.host })
+		return hasNode(j) || j.host.hasPidstatd() || hasNeighbour
+	}
+	return h.hasFailedOver() || h.endedBy(fsm.CauseBroken, fsm.CauseLimit, fsm.CauseLease)
 }
 
 func (j *fateJob) failsOverUnpinned(h *holdFate) bool {
@@ -221,7 +333,8 @@ func (j *fateJob) mustMakeRoom() bool {
 	isRival := func(r *fateJob) bool { return r != j && r.lock == j.lock && r.parent == nil }
 	urgent, staying := 0, size(j)
 	for _, r := range j.host.allJobs {
-		mayBeQueued := r.waits() || r.began.IsZero() && !r.undisturbed() && !r.endedBefore(time.Now().Add(-forgetTime))
+		mayLinger := r.began.IsZero() && !r.undisturbed() && !r.endedBefore(time.Now().Add(-forgetTime))
+		mayBeQueued := r.waits() || mayLinger
 		if isRival(r) && r.request.Priority > j.request.Priority && mayBeQueued {
 			urgent += size(r)
 		}
@@ -236,7 +349,8 @@ func (j *fateJob) mustMakeRoom() bool {
 			return false
 		}
 	}
-	return urgent > 0 && (urgent+staying > fateSlots || j.hasStoppedSlots())
+	lacksRoom := urgent+staying > fateSlots || j.hasStoppedSlots() || j.hasHadCap()
+	return urgent > 0 && lacksRoom
 }
 
 // hasStoppedSlots reports whether an operator has ever stopped a slot of the job's pool.
@@ -247,10 +361,19 @@ func (j *fateJob) hasStoppedSlots() bool {
 	})
 }
 
-// wasSilentForTerm allows for the age of the last renewal, and for the time to reconnect.
+// hasHadCap reports whether an operator has ever stored a cap for the job's pool.
+func (j *fateJob) hasHadCap() bool {
+	_, stored := j.host.caps[j.lock]
+	return stored
+}
+
+// wasSilentForTerm reports whether the job has had no chance to renew since a renewal was due, a quarter into its term.
+// Its node is asked to vouch for it only in the last seconds.
 func (j *fateJob) wasSilentForTerm() bool {
-	term := j.terms.Failover
-	return j.task.silent.inLast(reconnectTime) > 0 && j.task.silent.inLast(2*term) >= term*3/4-reconnectTime
+	const vouchTime = 4 * time.Second
+	t, term := j.task, j.terms.Failover
+	isDue := time.Since(j.hold().confirmed) >= term-time.Millisecond
+	return isDue && t.hindered.divideLast(term*7/10).longestClear < time.Second && t.silent.divideLast(vouchTime).longestClear < time.Second
 }
 
 // deservesMoreTime reports whether each waiter has only just come, or has just returned from the same outage.
@@ -260,13 +383,15 @@ func (j *fateJob) deservesMoreTime() bool {
 		isNew := time.Since(r.task.asked) < 2500*time.Millisecond
 		wasAway := r.task.asked.Before(renewed) && r.task.cutOff.since(renewed) >= term && r.task.cutOff.inLast(term*7/10) > 0
 		wasWitness := r.task.cutOff.between(renewed, renewed.Add(term)) < term/4 // a drain may have delayed its grant
-		return !r.endedBefore(renewed) && !isNew && (!wasAway || wasWitness)
+		hasSeenSilence := !wasAway || wasWitness
+		return !r.endedBefore(renewed) && !isNew && hasSeenSilence
 	})
 }
 
+// mayLoseLease asks for a gap from the second quarter of the lease, when a renewal is due, to the end of the third.
 func (j *fateJob) mayLoseLease() bool {
 	abandoned := !j.wrapper.lives() // the shepherd gives a lease no more time
-	return j.lease && (abandoned || j.task.hindered.inLast(2*j.terms.Lease) >= j.terms.Lease/5)
+	return j.lease && (abandoned || j.task.hindered.divideLast(2*j.terms.Lease).longestAffected >= j.terms.Lease*4/10)
 }
 
 func (j *fateJob) hasReachedLimit() bool {
@@ -280,7 +405,11 @@ func (j *fateJob) hasHeldFor(d time.Duration) bool {
 
 func (j *fateJob) hasLostParent() bool {
 	p := j.parent
-	return p != nil && (p.ended || !p.hold().lost.IsZero() || p.hasLostParent())
+	if p == nil {
+		return false
+	}
+	hasEnded := p.ended && (p.releases || !p.reserves())
+	return hasEnded || !p.hold().lost.IsZero() || p.hasLostParent()
 }
 
 func TestExcusesOfFatesAreInTheManual(t *testing.T) {

@@ -25,7 +25,11 @@ func (f *fates) notice() time.Duration { return holder.Notice(max(f.grace, shipp
 // judgeProgress checks the states that must not last while a job is in contact. It needs f.mu.
 func (f *fates) judgeProgress(j *fateJob) {
 	h, w, inContact := j.hold(), &j.work, !j.hinderedSince(time.Now())
+	f.countLook(j, inContact)
 	limit := func(most time.Duration, isSo bool, complaint string) {
+		if !isSo && len(j.wrongSince) == 0 {
+			return
+		}
 		switch since, was := j.wrongSince[complaint]; {
 		case !isSo:
 			delete(j.wrongSince, complaint)
@@ -35,30 +39,60 @@ func (f *fates) judgeProgress(j *fateJob) {
 			f.fail(j.lock, complaint+" for %v", j, most)
 		}
 	}
-	keeps := (j.holds() || w.writes.pending) && h.stands() && h.lost.IsZero()
+	hasWork := j.holds() || w.writes.pending
+	keeps := hasWork && h.stands() && h.lost.IsZero()
+	couldResume := j.paused() && !j.engineTrouble()
 	steady, couldFailOver := keeps && inContact, j.failover && !h.Pin.Pinned
 	alone := !j.library && j.wrapper.lives() != j.shepherd.lives()
 	limit(pinTime, steady && couldFailOver && j.pins(), "UNPROTECTED: %s cannot be paused, and its hold could fail over")
 	limit(pinTime, steady && couldFailOver && j.writesMustPin(), "LATE WRITE: %s is seen writing, and its hold could fail over")
-	limit(settleTime, steady && (j.paused() && !j.engineTrouble() || h.Contact != fsm.ContactFresh), "STUCK: %s stays paused or late")
+	limit(settleTime, steady && (couldResume || h.Contact != fsm.ContactFresh), "STUCK: %s stays paused or late")
 	limit(settleTime, steady && alone && f.processOf(h.Process) != j.decoy, "STUCK: the hold of %s does not move to a decoy")
 	limit(settleTime, steady && alone && j.holds() && h.KeptBy() == "", "STUCK: the hold of %s does not name the rest of its job")
 	limit(settleTime, steady && j.lacksAnchor(), "UNPROTECTED: %s has no anchor beside its node")
 
+	now := time.Now()
 	leader, nodeIsAway := f.leader(), j.host.node == nil || j.host.brokenLinks() == fateServers
-	leaderWorks := leader != nil && leader.hindered.inLast(reconnectTime) == 0
+	leaderWorks := leader != nil && !leader.hindered.affects(now, now)
 	limit(settleTime, keeps && h.Contact == fsm.ContactWatched && nodeIsAway && leaderWorks, "STUCK: the leader vouches for %s without its node")
 
-	hostInContact := j.host.hindered.inLast(reconnectTime) == 0
+	hostInContact := !j.host.hindered.affects(now, now) && !j.task.unreachable.affects(now, now)
 	standsIn := w.stopStandIn != nil && !j.isMute() && j.stops == 0
-	limit(settleTime, keeps && hostInContact && standsIn && j.paused() && !j.engineTrouble(), "STUCK: %s is paused, although its shepherd reaches the cluster")
+	limit(settleTime, keeps && hostInContact && standsIn && couldResume, "STUCK: %s is paused, although its shepherd reaches the cluster")
 	spared := w.isSpared() && j.reaper().runs()
 	limit(settleTime, keeps && spared && w.tree.Herd.Paused && !w.pausedUnpinned, "KILLED: %s is paused in spite of a confirmed pin")
 
-	mustEnd := !h.lost.IsZero() && !(j.saves && h.cause.GivesWay())
+	isBeingSaved := j.saves && h.cause.GivesWay()
+	mustEnd := !h.lost.IsZero() && !isBeingSaved
 	limit(f.notice()+settleTime, inContact && mustEnd && j.works() && !j.onlySurvivorsRun(), "STUCK: %s has not followed the loss of its lock")
-	limit(settleTime, inContact && j.waits() && j.hasFreeWay(), "STUCK: %s waits for a free lock")
-	limit(2*f.term+f.notice(), inContact && j.waits() && j.waitsOnlyForSilence(), "STUCK: %s waits for a silent holder that should fail over")
+	limit(f.notice()+settleTime, inContact && j.keepsLockForNothing(), "STUCK: %s has no work left, and keeps its lock")
+
+	isFree, isOverdue := false, false
+	if inContact && j.waits() {
+		holds := j.obstacles()
+		isFree, isOverdue = len(holds) == 0, j.parent == nil && !slices.ContainsFunc(holds, (*holdFate).mayStay)
+	}
+	mustWait := (isFree || isOverdue) && f.useExcuse(waitExcuses, j, h)
+	limit(settleTime, isFree && !mustWait, "STUCK: %s waits for a free lock")
+	limit(2*f.term+f.notice(), isOverdue && !mustWait, "STUCK: %s waits for a silent holder that should fail over")
+}
+
+// countLook leaves out a reservation, which needs no contact.
+func (f *fates) countLook(j *fateJob, inContact bool) {
+	if j.reserves() && j.holds() {
+		return
+	}
+	f.looks++
+	if inContact {
+		f.looksInContact++
+	}
+}
+
+// keepsLockForNothing reports whether lockersh could release the hold of a command, and no guest needs it.
+func (j *fateJob) keepsLockForNothing() bool {
+	h := j.hold()
+	isOver := !j.library && j.ended && !j.work.writes.pending && !j.engineTrouble()
+	return isOver && h.stands() && h.Suspended == nil && j.reaper().runs()
 }
 
 // lacksAnchor reports whether a kill of the process that the hold names would free the lock at once.
@@ -67,30 +101,22 @@ func (j *fateJob) lacksAnchor() bool {
 	return !j.library && nodeRuns && !slices.ContainsFunc(j.anchors, func(a *fateAnchor) bool { return a.isWatched() && a.owner.lives() })
 }
 
-// obstacles returns the holds of the job's lock. It returns false if something else may keep the job waiting.
-func (j *fateJob) obstacles() (holds []*holdFate, complete bool) {
-	f := j.host.fates
-	for _, h := range f.holds {
+// obstacles returns the holds of the job's lock, and of the second one.
+func (j *fateJob) obstacles() (holds []*holdFate) {
+	for _, h := range j.host.holds {
 		if h.stands() && h.job.lock == j.lock {
 			holds = append(holds, h)
 		}
 	}
-	mayPause := j.host.lacksTasks > 0 || j.task.stoodAside || j.granted && j.host.filerHangs > 0
-	return holds, !mayPause && (f.unpauses == nil || f.closing)
+	return holds
 }
 
-func (j *fateJob) hasFreeWay() bool {
-	holds, complete := j.obstacles()
-	return complete && len(holds) == 0
-}
-
-func (j *fateJob) waitsOnlyForSilence() bool {
-	holds, complete := j.obstacles()
-	return complete && j.parent == nil && !slices.ContainsFunc(holds, func(h *holdFate) bool {
-		k := h.job
-		failsOver := k.terms.Failover == k.site.term && !h.Pin.Pinned && !h.Stranded() && h.Suspended == nil
-		return !(failsOver || k.lease && h.Suspended == nil) || k.host.brokenLinks() < fateServers
-	})
+// mayStay is false for a hold whose host is cut off, and which ends within the failover time of the site.
+func (h *holdFate) mayStay() bool {
+	j := h.job
+	failsOver := j.terms.Failover == j.site.term && !h.Pin.Pinned && !h.Stranded()
+	endsInSilence := (failsOver || j.lease) && h.Suspended == nil
+	return !endsInSilence || j.host.brokenLinks() < fateServers
 }
 
 // close follows the faults. Each job must now get its turn, and each lock must come free. An operator helps only where
@@ -139,19 +165,23 @@ func (f *fates) askWhy(h *holdFate) {
 	if n == nil {
 		return
 	}
-	why, err := n.Why(f.ctx, j.lock, "")
+	lock := ""
+	f.locked(func() { lock = h.Locks[0] })
+	why, err := n.Why(f.ctx, lock, "")
 	f.locked(func() {
 		i := slices.IndexFunc(why.Holders, func(o api.Holder) bool { return o.Fence == uint64(h.Fence) })
 		hasGuests := slices.ContainsFunc(why.Holders, func(o api.Holder) bool { return o.Under == uint64(h.Fence) })
 		isRecent := min(time.Since(j.vanished), time.Since(h.granted), time.Since(j.host.booted)) < settleTime+reconnectTime
-		endsInTime := (j.lease || j.has("hold") && h.Ending == nil || h.Ending != nil && h.EndingTime() > 0) && j.terms.Failover <= f.term
+		hasLimit, hasNotice := j.has("hold") && h.Ending == nil, h.Ending != nil && h.EndingTime() > 0
+		hasEnd := j.lease || hasLimit || hasNotice
+		endsInTime := hasEnd && j.terms.Failover <= f.term
 		if err != nil || i < 0 || hasGuests || isRecent || endsInTime {
 			return
 		}
 		told := why.Holders[i].Hold
 		mayStay := f.useExcuse(stayExcuses, j, h)
 		failsOver := told.Failover > 0 && !told.Pinned
-		hasReason := explain.Wait(told) != "" || told.Suspended != nil || told.Unsure != "" || failsOver
+		hasReason := explain.Wait(told) != "" || told.Suspended != nil || told.Unsure != "" || told.Reserved || failsOver
 		switchMayAct := f.powerSwitch && hasNode(j) && why.Queue > 0 && time.Since(j.vanished) < f.powerOffAfter()+settleTime
 		switch {
 		case !mayStay:
@@ -159,7 +189,7 @@ func (f *fates) askWhy(h *holdFate) {
 		case !hasReason:
 			f.fail(j.lock, "STUCK: %s has ended, and why gives no reason for its hold: %v", j, explain.States(told))
 		case switchMayAct:
-		case explain.Stuck(told), told.Suspended != nil, why.Queue == 0, j.terms.Failover > f.term, j.parent != nil:
+		case explain.Stuck(told), told.Suspended != nil, told.Reserved, why.Queue == 0, j.terms.Failover > f.term, j.parent != nil:
 			f.note(j.lock, "an operator frees the lock of %s", j)
 			f.breakHold(h, true)
 		}

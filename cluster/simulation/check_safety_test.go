@@ -2,13 +2,12 @@ package simulation
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/internal/replica"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/holding/holder"
@@ -19,23 +18,61 @@ type holdFate struct {
 	fsm.Hold // its latest state
 	job      *fateJob
 
-	granted, renewed time.Time
-	lost             time.Time   // when the table has first ended the hold, or told it to end
-	cause            fsm.Cause   // of the latest such event
-	causes           []fsm.Cause // of them all
-	over             bool
-	released         bool // by its holder
-	reportedDead     bool // that has caused its latest event
+	granted, renewed  time.Time
+	proposed          time.Time               // the entry of its latest renewal; the table counts from then
+	confirmed         time.Time               // likewise, but only while its holder was in contact: a respite can be dated back
+	lateness          time.Duration           // the longest time from the proposal of one of its events to the commit
+	lost              time.Time               // when the table has first ended the hold, or told it to end
+	cause             fsm.Cause               // of the latest such event
+	causes            map[fsm.Cause]time.Time // of them all, each with its first time
+	ended             time.Time
+	endedBySuspension bool
+	orphaned          bool // its process is reported dead, and it waits for a move
+	over              bool
+	released          bool // by its holder
+	reportedDead      bool // that has caused its latest event
 
 	pinnedByWrites    bool // at some time
 	broken, forgotten bool // by an operator
 }
 
+func newHoldFate(hold fsm.Hold, j *fateJob, proposed time.Time) *holdFate {
+	return &holdFate{Hold: hold, job: j, granted: time.Now(), renewed: time.Now(), proposed: proposed, confirmed: proposed, causes: map[fsm.Cause]time.Time{}}
+}
+
 func (h *holdFate) stands() bool { return h.job != nil && !h.over }
 
 func (h *holdFate) endedBy(causes ...fsm.Cause) bool {
-	return slices.ContainsFunc(h.causes, func(c fsm.Cause) bool { return slices.Contains(causes, c) })
+	return slices.ContainsFunc(causes, func(c fsm.Cause) bool { return !h.causes[c].IsZero() })
 }
+
+func (h *holdFate) addCause(c fsm.Cause, at time.Time) { h.causes[c] = cmp.Or(h.causes[c], at) }
+
+// isBroken and endedByOwnLimit are false if that has only happened to the parent of a guest.
+func (h *holdFate) isBroken() bool { return h.endedBy(fsm.CauseBroken) && h.broken }
+
+func (h *holdFate) endedByOwnLimit() bool {
+	return h.endedBy(fsm.CauseLimit) && h.job.hasReachedLimit()
+}
+
+// toldToEnd returns the first event that gives a notice. A job that only has to give way may go on until then.
+func (h *holdFate) toldToEnd() time.Time {
+	told := time.Now()
+	for _, c := range []fsm.Cause{fsm.CauseBroken, fsm.CauseLimit, fsm.CauseReplaced} {
+		told = earlier(told, cmp.Or(h.causes[c], told))
+	}
+	return told
+}
+
+// hasHadItsNotice allows for the time that an entry takes to reach the judge, and for the holder's own clock.
+func (h *holdFate) hasHadItsNotice() bool {
+	return h.ended.Sub(earlier(h.toldToEnd(), cmp.Or(h.lost, h.ended))) >= h.job.request.Notice-h.lateness
+}
+
+func (h *holdFate) endedOrNow() time.Time { return cmp.Or(h.ended, time.Now()) }
+
+// hasFailedOver reports whether the table has relied on a pause.
+func (h *holdFate) hasFailedOver() bool { return h.job.failover && !h.Pin.Pinned && h.endedInSilence() }
 
 // endedInSilence reports whether the table has relied on the holder's clock.
 func (h *holdFate) endedInSilence() bool { return !h.released && !h.reportedDead }
@@ -58,7 +95,8 @@ func (h judgedHistory) Apply(m *fsm.Machine, index uint64, appended time.Time, e
 		if index <= f.judged || f.ctx.Err() != nil {
 			return
 		}
-		f.judged = index
+		f.judged, f.committed, f.proposed = index, time.Now(), appended
+		f.noteCommands(e)
 		err := m.Check()
 		if err != nil {
 			f.fail("", "INCONSISTENT: the table is wrong after entry %d: %v", index, err)
@@ -80,6 +118,7 @@ func (h judgedHistory) Apply(m *fsm.Machine, index uint64, appended time.Time, e
 				h.follow(m.Hold(fence))
 			}
 		}
+		f.judgeCaps(e, o)
 		for _, event := range o.Events {
 			if p := f.processOf(event.Process); p != nil && event.Kind != fsm.EventRenewed {
 				p.job.pass("entry", event.Kind.String())
@@ -93,6 +132,33 @@ func (h judgedHistory) Apply(m *fsm.Machine, index uint64, appended time.Time, e
 
 // The functions whose names begin with judge need f.mu.
 
+// noteCommands follows the operator's commands.
+func (f *fates) noteCommands(e fsm.Entry) {
+	for _, p := range e.Proposals {
+		switch c := p.Command.(type) {
+		case fsm.SetSlots:
+			f.caps[c.Lock] = c.PerUser
+		case fsm.UseFormat:
+			if f.upgradeAt > 0 && c.Format > releasedFormat {
+				f.reached["site upgrade"] = true
+			}
+		}
+	}
+}
+
+// judgeCaps leaves an entry out if it changes a cap, because a grant may have come first.
+func (f *fates) judgeCaps(e fsm.Entry, o fsm.Outcome) {
+	changesCap := slices.ContainsFunc(e.Proposals, func(p fsm.Proposal) bool {
+		_, sets := p.Command.(fsm.SetSlots)
+		return sets
+	})
+	for _, event := range o.Events {
+		if h := f.holds[event.Fence]; h != nil && event.Kind == fsm.EventGranted && !changesCap {
+			f.judgeCap(h)
+		}
+	}
+}
+
 // findCause looks at the commands, because the event of a hold that was ending repeats the cause of its notice.
 func (h *holdFate) findCause(e fsm.Entry) {
 	h.reportedDead = h.Orphaned() != nil || h.ReturnBy() != 0
@@ -105,11 +171,15 @@ func (h *holdFate) findCause(e fsm.Entry) {
 
 func (h *holdFate) follow(now *fsm.Hold) {
 	if now.Renewed != h.Renewed {
-		h.renewed = time.Now()
+		h.renewed, h.proposed = time.Now(), h.job.host.proposed
+		if now.Contact == fsm.ContactFresh && !h.job.hinderedSince(time.Now()) {
+			h.confirmed = h.proposed
+		}
 	}
 	if now.Pin.Pinned != h.Pin.Pinned {
 		h.job.host.note(h.job.lock, "  table: %s pinned: %v", h.job, now.Pin.Pinned)
 	}
+	h.orphaned = now.Orphaned() != nil
 	h.Hold, h.pinnedByWrites = *now, h.pinnedByWrites || strings.Contains(now.PinnedBy(), fateFile)
 }
 
@@ -117,7 +187,7 @@ func (h *holdFate) follow(now *fsm.Hold) {
 func (f *fates) judgeEvent(e fsm.Event) (losers []*holdFate) {
 	if e.Kind == fsm.EventGranted {
 		j := f.processOf(e.Process).job
-		f.holds[e.Fence], j.granted = &holdFate{Hold: *e.Hold, job: j, granted: time.Now(), renewed: time.Now()}, true
+		f.holds[e.Fence], j.granted = newHoldFate(*e.Hold, j, f.proposed), true
 	}
 	h := f.holds[e.Fence]
 	if h == nil {
@@ -135,12 +205,18 @@ func (f *fates) judgeEvent(e fsm.Event) (losers []*holdFate) {
 	f.reached[fmt.Sprint("cause ", e.Cause)] = true
 	isFirst := h.lost.IsZero()
 	status, hasStatus := e.Exit.Status()
-	h.cause, h.causes, h.over = e.Cause, append(h.causes, e.Cause), e.Kind == fsm.EventReleased
+	h.cause, h.over = e.Cause, e.Kind == fsm.EventReleased
+	h.lateness = max(h.lateness, time.Since(f.proposed)+tick)
+	h.endedBySuspension = h.endedBySuspension || e.Kind == fsm.EventSuspended
+	h.addCause(e.Cause, time.Now())
+	if h.over {
+		h.ended = time.Now()
+	}
 	switch { // the event repeats the cause of an earlier notice
-	case h.over && j.lease && time.Since(h.renewed) >= j.terms.Lease:
-		h.causes = append(h.causes, fsm.CauseLease)
-	case h.over && j.has("hold") && time.Since(h.granted) >= j.request.HoldLimit+j.request.Notice:
-		h.causes = append(h.causes, fsm.CauseLimit)
+	case h.over && j.lease && time.Since(h.proposed) >= j.terms.Lease-time.Millisecond:
+		h.addCause(fsm.CauseLease, time.Now())
+	case h.over && j.has("hold") && time.Since(h.granted) >= j.request.HoldLimit+j.request.Notice-tick:
+		h.addCause(fsm.CauseLimit, h.granted.Add(j.request.HoldLimit))
 	}
 	h.released, h.reportedDead = j.releases && h.over, h.reportedDead || e.Cause == fsm.CauseProcessGone
 	if isFirst && e.Cause != fsm.CauseOwner {
@@ -156,7 +232,7 @@ func (f *fates) judgeEvent(e fsm.Event) (losers []*holdFate) {
 		f.judgeStatus(j, int(status))
 	}
 	f.judgeWork(j)
-	if isFirst && j.holds() && !j.writtenOff && !j.saved {
+	if isFirst && j.holds() && !j.overlapped && !j.saved {
 		return []*holdFate{h}
 	}
 	return nil
@@ -189,115 +265,30 @@ func (f *fates) judgeRelease(j *fateJob, exit fsm.Exit) {
 	}
 }
 
-// judgeBeginning checks that the work of a job is still wanted, and that its turn has come.
-func (f *fates) judgeBeginning(j *fateJob) {
-	switch {
-	case slices.ContainsFunc(j.task.runs, func(run *fateJob) bool { return run.finished }):
-		f.fail(j.lock, "RAN AGAIN: %s begins, although one of %v has finished its work", j, j.task.runs)
-	case j.task.cancelled:
-		f.fail(j.lock, "RAN AGAIN: %s begins, although its user has cancelled it", j)
-	case j.moved, j.hold().over:
-	case j.hasRival(j.isDoneBy):
-		f.fail(j.lock, "RAN AGAIN: %s begins, although another job has done its work", j)
-	case j.hasRival(j.mustWaitFor):
-		f.fail(j.lock, "OVERTAKEN: %s begins before an earlier waiter", j)
-	}
-}
-
-// hasRival looks at all other jobs that the lock has had.
-func (j *fateJob) hasRival(condition func(*fateJob) bool) bool {
-	return slices.ContainsFunc(j.host.allJobs, func(r *fateJob) bool { return r.lock == j.lock && r.task != j.task && condition(r) })
-}
-
-// isOlderThan is true only if neither a fault nor the drift of clocks can hide the order from the cluster.
-func (j *fateJob) isOlderThan(other *fateJob) bool {
-	asked := j.task.asked
-	margin := 50*time.Millisecond + time.Since(asked)/9
-	if j.task.lackedTasks && other.task.lackedTasks && j.host == other.host { // one clock has measured both ages
-		margin = min(margin, time.Second/2)
-	}
-	return other.task.asked.Sub(asked) > margin && !j.hinderedSince(asked)
-}
-
-// isDoneBy has the rules of --once and --newest.
-func (j *fateJob) isDoneBy(r *fateJob) bool {
-	o := &j.request
-	if r.began.IsZero() || r.fence() > j.fence() {
-		return false
-	}
-	couldReport := !r.cutShort && !r.library && !r.lease && r.host.kernel == r.wrapper.kernel && !r.toldOfLoss &&
-		(r.hold().lost.IsZero() || r.hold().cause == fsm.CauseProcessGone)
-	counts := r.finished && couldReport && r.request.Retry || !o.Retry && !r.request.Retry && r.undisturbed()
-	superseded := o.Newest && r.request.Newest && len(j.task.runs) == 0 && j.isOlderThan(r)
-	return o.Once > 0 && r.request.Once > 0 && counts || superseded
-}
-
-// mustWaitFor has the rule of first come, first served, for requests of a whole lock.
-func (j *fateJob) mustWaitFor(r *fateJob) bool {
-	whole := func(j *fateJob) bool { return j.parent == nil && j.request.Slots == 0 && !j.request.Shared }
-	inQueue := r.waits() && !r.granted && !r.skipped && !r.task.stoodAside && !r.host.drained && !r.moved && r.undisturbed()
-	if r.task.lackedTasks { // it has its place again when all such jobs have had time to return
-		othersWereGone := !j.hasRival(func(o *fateJob) bool { return !o.task.lackedTasks && !o.endedBefore(r.task.lastLack) })
-		inQueue = inQueue && j.task.lackedTasks && j.host == r.host && othersWereGone && j.request.WaitLimit == 0
-	}
-	isBack := len(r.task.runs) == 0 || time.Since(r.task.runs[len(r.task.runs)-1].vanished) > time.Second
-	mayPass := j.request.Priority > r.request.Priority || j.request.Newest || !j.undisturbed()
-	return whole(j) && whole(r) && inQueue && isBack && !mayPass && r.isOlderThan(j)
-}
-
-// judgeRefusal checks that a job which gives up before its start has a reason.
-func (f *fates) judgeRefusal(j *fateJob, err error) {
-	o, hasReason := &j.request, false
-	switch {
-	case !j.undisturbed(), errors.Is(err, errNoTasks):
-		hasReason = true
-	case j.granted && errors.Is(err, client.ErrLost):
-		hasReason = !j.hold().lost.IsZero() || j.hasReachedLimit() || j.hasLostParent() || j.isSuperseded()
-	case errors.Is(err, client.ErrSkipped):
-		hasReason = j.hasRival(func(r *fateJob) bool {
-			hasRun := r.finished || !r.began.IsZero() && !o.Retry
-			return r.request.Once > 0 && (hasRun || r.granted && !o.Retry || !r.undisturbed())
-		})
-	case errors.Is(err, client.ErrReplaced), errors.Is(err, client.ErrLost):
-		hasReason = j.isSuperseded()
-	case errors.Is(err, client.ErrBusy), errors.Is(err, client.ErrTimeout):
-		hasReason = o.Try || o.WaitLimit > 0
-	}
-	// A client may give a grant back before its job has heard of it, and then ask again.
-	cameTooLate := errors.Is(err, client.ErrStale) && j.hasLostParent() && !j.hasStandingHold()
-	isRefusedGuest := j.parent != nil && (!j.granted || cameTooLate)
-	hasReason = hasReason || isRefusedGuest && f.useExcuse(guestExcuses, j, j.hold())
-	if !hasReason {
-		f.fail(j.lock, "NOT RUN: %s has given up without a reason: %v", j, err)
-	}
-}
-
-func (j *fateJob) hasStandingHold() bool {
-	for _, h := range j.host.holds {
-		if h.job == j && h.stands() {
-			return true
-		}
-	}
-	return false
-}
-
-func (j *fateJob) isSuperseded() bool {
-	return j.request.Newest && j.hasRival(func(r *fateJob) bool { return r.request.Newest && !r.isOlderThan(j) })
-}
-
 // judgeEnding checks that the holder ends its work only for a reason.
-func (f *fates) judgeEnding(j *fateJob, what string) {
-	if !j.holds() {
+func (f *fates) judgeEnding(j *fateJob, part target, what string) {
+	h := j.hold()
+	mustBeSaved := j.saves && h.stands() && h.cause.GivesWay()
+	hasNotice := !h.lost.IsZero() && !mustBeSaved
+	if !j.holds() || hasNotice {
 		return
 	}
-	h := j.hold()
-	byItself := j.cutShort || j.mayLoseLease() || j.hasReachedLimit() || j.work.endedByItself || j.saves && !commandLives(j)
+	j.charge.target = part
+	excused := f.useExcuse(endingExcuses, j, h)
 	switch {
-	case byItself:
-	case h.lost.IsZero():
-		f.fail(j.lock, "KILLED: %s still has its lock, and %s", j, what)
-	case j.saves && h.stands() && h.cause.GivesWay():
+	case excused:
+	case mustBeSaved:
 		f.fail(j.lock, "KILLED: %s should be saved to give way, but %s", j, what)
+	default:
+		f.fail(j.lock, "KILLED: %s still has its lock, and %s", j, what)
+	}
+}
+
+// judgeKillOfSudo checks that the work below sudo was asked to stop. Nothing can reach it afterwards.
+func (f *fates) judgeKillOfSudo(j *fateJob) {
+	w := &j.work
+	if w.tree.Find(belowSudo) != nil && !w.sudoHasRelayed && j.stops == 0 {
+		f.fail(j.lock, "UNPROTECTED: the sudo of %s is killed before it has passed a signal on", j)
 	}
 }
 
@@ -309,8 +300,9 @@ func (f *fates) judgeNews(h *fateHandle, t holder.Tell) {
 	}
 	f.note(j.lock, "%s has lost its lock: %s", j, cmp.Or(t.Loss.Cause, holder.CauseLease))
 	j.toldOfLoss = true
-	if hold := j.hold(); hold.stands() && slices.Contains([]string{"", holder.CauseLimit, holder.CauseLease}, t.Loss.Cause) {
-		hold.causes = append(hold.causes, fsm.CauseLimit) // by the job's own clock
+	byOwnClock := map[string]fsm.Cause{"": fsm.CauseLease, holder.CauseLease: fsm.CauseLease, holder.CauseLimit: fsm.CauseLimit}
+	if cause, found := byOwnClock[t.Loss.Cause]; found && j.hold().stands() {
+		j.hold().addCause(cause, time.Now())
 	}
 	h.losses++
 	if t.Loss.Cause == holder.CauseSuspended {
@@ -335,32 +327,56 @@ func (f *fates) judgeExit(j *fateJob, status int) {
 	}
 }
 
-// judgeStatus checks that 0 means finished work, and the reverse. A command that a user has signalled chooses its
-// status itself, and a loss may overtake the end of the work.
+// judgeStatus checks that 0 means finished work, and the reverse.
 func (f *fates) judgeStatus(j *fateJob, status int) {
+	j.charge.status = status
+	excused := (status == 0) == j.hasSucceeded() || f.useExcuse(statusExcuses, j, j.hold())
 	switch {
 	case status == 0 && j.began.IsZero():
 		f.fail(j.lock, "WRONG STATUS: %s reports success, but has not started", j)
 	case status == 0 && j.work.writes.pending && !j.holds():
 		f.fail(j.lock, "WRONG STATUS: %s reports success, but its writes are pending", j)
-	case j.cutShort, j.saved:
-	case status == 0 && !j.finished:
+	case excused:
+	case status == 0:
 		f.fail(j.lock, "WRONG STATUS: %s reports success, but has not finished its work", j)
-	case status != 0 && j.finished && !j.toldOfLoss:
+	default:
 		f.fail(j.lock, "WRONG STATUS: %s has finished its work, but reports %d", j, status)
 	}
+}
+
+// statusExcuses let the status of the charge differ from the result of the work.
+var statusExcuses = []excuse{
+	{statusesPage, "A program that runs a command ends with that command's status", func(j *fateJob, _ *holdFate) bool {
+		return j.charge.status == 0 && j.signalled && j.work.obeyed && !j.flushFailed
+	}},
+	{lockershPage, "lockersh names the cause, and ends with [a status of its own]", func(j *fateJob, h *holdFate) bool {
+		saysLost := j.charge.status == holder.StatusLost || j.charge.status == holder.StatusGaveWay
+		return saysLost && (j.toldOfLoss || !h.lost.IsZero())
+	}},
+	{statusesPage, "the command was saved, and the cluster [keeps its lock]", func(j *fateJob, h *holdFate) bool {
+		return j.charge.status == holder.StatusSuspended && j.saved && h.endedBySuspension
+	}},
+	{lockershPage, "A cancelled lockersh may exit earlier, but the lock stays", func(j *fateJob, _ *holdFate) bool {
+		return j.charge.status == 128+int(syscall.SIGTERM) && j.task.cancelled && j.terms.Flushes
+	}},
+	{lockershPage, "the [containers](../guides/containers.md) that the command starts, and attaches to or waits for, are part of the job", func(j *fateJob, _ *holdFate) bool {
+		return j.charge.status == 128+int(syscall.SIGTERM) && j.cutShort && j.has("docker")
+	}},
+	{lockershPage, "So sudo always gets a signal and the grace", func(j *fateJob, _ *holdFate) bool { // in place of a kill
+		return j.charge.status == 128+int(syscall.SIGKILL) && j.cutShort && j.work.sudoIsTold
+	}},
 }
 
 // judgeWork checks that all work has the protection of a hold. It is called after each change of a job or of the table.
 func (f *fates) judgeWork(j *fateJob) {
 	h := j.hold()
-	if j.writtenOff || j.began.IsZero() {
+	if j.began.IsZero() {
 		return
 	}
 	switch {
 	case h.over && j.works():
-		j.writtenOff = f.useExcuse(overlapExcuses, j, h) || j.isInner() && j.parent.writtenOff
-		if !j.writtenOff {
+		j.overlapped = f.useExcuse(overlapExcuses, j, h)
+		if !j.overlapped {
 			f.fail(j.lock, "UNPROTECTED: %s works, and its hold has ended: %v", j, h.cause)
 		}
 	case h.over && j.work.writes.pending:
@@ -370,13 +386,30 @@ func (f *fates) judgeWork(j *fateJob) {
 		}
 	case j.works():
 		for _, other := range f.jobs {
-			if other != j && other.lock == j.lock && other.works() && hasHold(other) && j.excludes(other) {
+			if other != j && other.lock == j.lock && other.usesLock() && j.excludes(other) {
 				f.fail(j.lock, "TWO JOBS: %s works beside %s", j, other)
 			}
 		}
 	}
 	if h.stands() && !j.library && j.holds() {
 		f.judgeReadiness(j, h)
+	}
+}
+
+// usesLock reports whether the job works under its hold, or keeps the lock for its guests.
+func (j *fateJob) usesLock() bool { return hasHold(j) && (j.works() || j.offersTicket()) }
+
+// judgeCap checks a new hold against the cap of its pool. The cap counts no parts, and no holds that may fail over.
+func (f *fates) judgeCap(granted *holdFate) {
+	j, slots := granted.job, uint32(0)
+	for _, h := range f.holds {
+		counts := h.stands() && h.job.parent == nil && h.Contact == fsm.ContactFresh
+		if counts && h.job.lock == j.lock && h.UserName() == granted.UserName() {
+			slots += h.job.request.Take
+		}
+	}
+	if limit := f.caps[j.lock]; limit > 0 && slots > limit && j.parent == nil && !j.moved {
+		f.fail(j.lock, "OVERTAKEN: the user of %s gets %d slots, but has a cap of %d", j, slots, limit)
 	}
 }
 
@@ -411,9 +444,10 @@ func (j *fateJob) excludes(other *fateJob) bool {
 		switch {
 		case a == b:
 		case a.takesSlots() && b.takesSlots():
-			return slices.ContainsFunc(a.grant.Slots, func(slot uint32) bool { return slices.Contains(b.grant.Slots, slot) })
+			return overlap(a.grant.Slots, b.grant.Slots)
 		default:
-			return i == 0 && !(a.request.Shared && b.request.Shared)
+			bothShared := a.request.Shared && b.request.Shared
+			return i == 0 && !bothShared && overlap(a.hold().Locks, b.hold().Locks)
 		}
 	}
 	return false

@@ -13,9 +13,12 @@
 //	plan_faults_test.go       the primitive faults
 //	plan_run_test.go          one run of a plan, and the moments of its faults
 //	check_safety_test.go      the promises about what must never happen
+//	check_requests_test.go    the promises to a job that has not begun
 //	check_progress_test.go    the promises about what must happen in time
 //	check_excuses_test.go     the exceptions that the manual makes
 //	check_contact_test.go     the network, and when each job was out of contact
+//	check_timeline_test.go    the periods of such a history
+//	near_cases_test.go        for each excuse, a case that it covers, and similar ones that it must not
 //	model_*_test.go           the models
 //
 // docs/develop/testing.md says how to run the search, and how to read a failure.

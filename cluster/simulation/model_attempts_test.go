@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"time"
 
@@ -73,7 +74,7 @@ func (p *fateProcess) prepareAttempt(o *client.Options) (_ keep.Attempt, failure
 		if !j.shepherd.lives() {
 			j.shepherd, j.work, j.grant = p.kernel.spawn(j), fateWork{}, client.Grant{}
 		}
-		a.fateHandle, o.User, o.Simulated = j.newHandle(p), j.id, p.client(j.shepherd)
+		a.fateHandle, o.User, o.Simulated = j.newHandle(p), j.owner, p.client(j.shepherd)
 		if j.saves {
 			o.Hooks.GiveWay = func(why client.Loss) { offer(a.giveWay, why) }
 		}
@@ -85,7 +86,7 @@ func (p *fateProcess) prepareAttempt(o *client.Options) (_ keep.Attempt, failure
 func (j *fateJob) passOn() {
 	next := j.host.newJob(j.holderKind, j.plan, j.host, j.parent)
 	j.wrapper, next.wrapper = next.wrapper, j.wrapper
-	next.task, next.rng, next.cutShort = j.task, j.rng, j.task.cancelled
+	next.task, next.rng, next.cutShort, next.signalled = j.task, j.rng, j.task.cancelled, j.task.cancelled
 	j.wrapper.job, next.wrapper.job = j, next
 	j.exit(j.wrapper)
 }
@@ -140,7 +141,10 @@ func (a *fateAttempt) Ready() (writesTo string, _ *keep.Failure) {
 	return fateFile, nil
 }
 
-var errNoStart = errors.New("the job is late or cancelled, or has lost its shepherd")
+var (
+	errLate       = errors.New("the deadline has passed before the start")
+	errNoShepherd = errors.New("the shepherd has ended before the start")
+)
 
 func (a *fateAttempt) Start(giveBack func(status int)) (failure *keep.Failure) {
 	j, ticket := a.job, a.lock.Ticket()
@@ -149,8 +153,13 @@ func (a *fateAttempt) Start(giveBack func(status int)) (failure *keep.Failure) {
 			return false
 		}
 		failure = j.findTasks()
-		if j.late() || j.task.cancelled || !j.shepherd.lives() {
-			failure = failureOf(errNoStart)
+		switch {
+		case j.task.cancelled:
+			failure = failureOf(context.Canceled)
+		case !j.shepherd.lives():
+			failure = failureOf(errNoShepherd)
+		case j.late():
+			failure = failureOf(errLate)
 		}
 		if failure == nil {
 			j.work.handle, j.ticket = a.fateHandle, ticket

@@ -62,13 +62,9 @@ func (c fateCommand) work() {
 	if j.terms.WaitAll { // the command leaves its work to a daemon
 		j.wrapper.do(c.ended.set)
 	}
-	select {
-	case <-c.told:
+	if j.awaitEnd(c.told) {
 		status = 128 + int(syscall.SIGTERM)
 		time.Sleep(between(j.rng, 0, j.terms.Grace))
-	case <-time.After(j.plan.length):
-	case <-j.finishes:
-	case <-j.host.ctx.Done():
 	}
 	j.wrapper.do(func() {
 		j.ended, j.finished, c.result.Status = true, status == 0, status
@@ -96,7 +92,7 @@ func (j *fateJob) endBeside() {
 // tellToStop passes a loss on to the process that works.
 func (c fateCommand) tellToStop() {
 	c.process.do(func() {
-		c.job.host.judgeEnding(c.job, "is told to stop")
+		c.job.host.judgeEnding(c.job, commandOrProgram, "is told to stop")
 		c.told.set()
 	})
 }

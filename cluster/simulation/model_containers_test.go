@@ -19,7 +19,7 @@ type fateContainer struct {
 
 	started, running, paused, finished bool
 	endAt                              time.Time // it exits then, or as soon as it runs after that time
-	killAt                             time.Time // zero until the relay is told to end it
+	told, killAt                       time.Time // zero until the relay is told to end it
 	seenEnded                          bool      // the channel ended is closed
 }
 
@@ -118,8 +118,8 @@ func (j *fateJob) endContainer(final bool) {
 	case !c.started && final:
 		c.discard()
 	case c.started:
-		j.host.judgeEnding(j, "has a container that is told to end")
-		c.killAt = time.Now().Add(j.terms.Grace)
+		j.host.judgeEnding(j, commandOrProgram, "has a container that is told to end")
+		c.told, c.killAt = time.Now(), time.Now().Add(j.terms.Grace)
 		if stopped := time.Now().Add(between(j.rng, 0, 2*j.terms.Grace)); stopped.Before(c.endAt) {
 			c.endAt = stopped
 		}

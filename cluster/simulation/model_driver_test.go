@@ -116,7 +116,11 @@ func (h *fateHandle) NoteAbandoned() bool    { return h.job.request.Guests } // 
 
 func (h *fateHandle) Running() (names []string) {
 	h.process.do(func() {
-		for _, p := range h.job.work.processes() {
+		tree := h.job.work.tree
+		if tree == nil {
+			return
+		}
+		for _, p := range tree.Herd.Workers(tree.Tree()) {
 			names = append(names, fmt.Sprint("process ", p.PID))
 		}
 	})

@@ -40,11 +40,12 @@ const (
 // fateHost is a computer. Its addresses in the network are its name, a colon and a port.
 type fateHost struct {
 	*fates
-	name    string
-	kind    hostKind
-	address string            // of a server's client port, as clients list it
-	disk    *raftstore.Stores // of a server
-	rate    float64           // of the clock that its holders read
+	name        string
+	kind        hostKind
+	peerAddress string
+	address     string            // of a server's client port, as clients list it
+	disk        *raftstore.Stores // of a server
+	rate        float64           // of the clock that its holders read
 
 	// A clone has the host name of its original, and may have its network cards too.
 	hostname, cards string
@@ -52,9 +53,10 @@ type fateHost struct {
 	clone *fateHost
 
 	// These count the faults that last.
-	engineHangs, filerHangs, diskHangs, cannotRestore, lacksTasks, nodeKills int
+	engineHangs, filerHangs, filerIsFull, diskHangs, cannotRestore, lacksTasks, nodeKills int
 
-	contact
+	hostContact
+	joins      bool      // it replaces a server, and has no vote yet
 	drained    bool      // at some time
 	engineHung time.Time // since when
 
@@ -70,7 +72,7 @@ type fateHost struct {
 func (f *fates) startHosts() {
 	rng := rand.New(rand.NewPCG(f.seed, 1))
 	for i, name := range fateHostNames {
-		h := &fateHost{fates: f, name: name, hostname: name, cards: name, kind: hostKind(i / 3)}
+		h := &fateHost{fates: f, name: name, peerAddress: peerPort(name), hostname: name, cards: name, kind: hostKind(i / 3)}
 		h.rate = pickOne(rng, []float64{0.95, 1, 1, 1.05})
 		if h.kind == serverHost {
 			h.address, h.disk = fmt.Sprintf("192.0.2.%d:1751", i+1), nodetest.NewStores(name)
@@ -91,6 +93,7 @@ type hangingLog struct {
 }
 
 func (l hangingLog) StoreLogs(logs []*raft.Log) error {
+	l.host.lag()
 	for {
 		hangs := false
 		l.host.locked(func() { hangs = l.host.diskHangs > 0 && l.host.node != nil && l.host.ctx.Err() == nil })
@@ -130,8 +133,8 @@ func (f *fates) endHosts() {
 func (f *fates) leader() (leader *fateHost) {
 	term := uint64(0)
 	for _, h := range f.hosts[:fateServers] {
-		if n := h.node; n != nil && n.leadingTerm() > term {
-			leader, term = h, n.leadingTerm()
+		if n := h.node; n != nil && n.LeadingTerm() > term {
+			leader, term = h, n.LeadingTerm()
 		}
 	}
 	return leader
@@ -144,6 +147,13 @@ func (f *fates) leadingNode() (n *simNode) {
 		}
 	})
 	return n
+}
+
+// lag is the ordinary latency. It runs without f.mu.
+func (f *fates) lag() {
+	if f.latency > 0 {
+		time.Sleep(f.latency)
+	}
 }
 
 func (h *fateHost) String() string { return h.name }
@@ -223,7 +233,7 @@ func (h *fateHost) killNode() {
 	}
 	h.node, h.nodeKilled = nil, time.Now()
 	close(n.dead)
-	h.net.Kill(peerPort(h.name))
+	h.net.Kill(h.peerAddress)
 	h.net.Kill(simPort(h.name))
 	h.tasks.Go(func() {
 		_ = n.Close(context.Background()) // it can say goodbye to nobody
@@ -244,6 +254,7 @@ func (f *fates) switchOff(_ context.Context, name string) error {
 			f.fail("", "KILLED: %s is switched off without need", h)
 		}
 		f.after(settleTime, h.powerOff())
+		f.noteContact()
 	})
 	return nil
 }

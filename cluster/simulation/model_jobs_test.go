@@ -22,6 +22,7 @@ type fateTask struct {
 	contact
 	asked  time.Time
 	runs   []*fateJob
+	ways   []*way
 	delays int // how many faults hold its messages back
 
 	waiting     context.Context // ends when lockersh gets SIGTERM
@@ -36,6 +37,7 @@ type fateTask struct {
 type fateJob struct {
 	*holderKind
 	id     string
+	owner  string // in the usual form, which has the name of a user
 	lock   string
 	host   *fateHost
 	plan   plannedJob
@@ -54,7 +56,8 @@ type fateJob struct {
 	stops      int      // how many faults have stopped all its processes
 	lastConn   net.Conn // of its latest message
 	fileOpened latch
-	finishes   latch                // a program ends its work early
+	finishes   latch // a program ends its work early
+	charge     charge
 	wrongSince map[string]time.Time // see judgeProgress
 
 	ticket         string       // for its guests
@@ -69,7 +72,9 @@ type fateJob struct {
 	noRun          bool         // its runner has not restored it
 	reported       bool         // the end of its log has gone to the cluster
 	cutShort       bool         // a fault has killed or signalled one of its processes
-	writtenOff     bool         // the manual says that it may work beside the next job
+	signalled      bool         // a user's signal has gone to its command, or to the rest of its processes
+	flushFailed    bool         // the file server has refused its writes
+	overlapped     bool         // it has worked after the end of its hold, with an excuse
 	reaperKilled   bool         // a fault has killed the last of lockersh and the shepherd
 	shepherdKilled bool         // so no process can go on with a release after lockersh
 	releases       bool         // it has sent its release
@@ -100,13 +105,11 @@ func (j *fateJob) runProgram() error {
 		j.grant = client.Grant{Fence: h.Fence(), Slots: h.SlotsOf(j.lock), Since: j.wrapper.kernel.uptime()}
 		j.begin()
 	})
-	select {
-	case <-h.Context().Done():
-		j.wrapper.do(func() { f.judgeEnding(j, fmt.Sprint("is told to stop: ", context.Cause(h.Context()))) })
+	if j.awaitEnd(h.Context().Done()) {
+		j.wrapper.do(func() {
+			f.judgeEnding(j, commandOrProgram, fmt.Sprint("is told to stop: ", context.Cause(h.Context())))
+		})
 		time.Sleep(between(j.rng, 0, j.terms.Grace))
-	case <-time.After(j.plan.length):
-	case <-j.finishes:
-	case <-f.ctx.Done():
 	}
 	j.wrapper.do(func() { j.ended, j.wrapper.child = true, nil })
 	return h.Unlock()
@@ -123,16 +126,17 @@ func (j *fateJob) fence() fsm.Fence { return fsm.Fence(j.grant.Fence) }
 func (f *fates) startPlanned(plan plannedJob, tries int) {
 	kind, _ := newHolderKind(f.fateSettings, strings.Split(plan.options, ","))
 	h := f.hosts[slices.Index(fateHostNames, plan.host)]
-	if kind.has("stdio") && h.kind == deskHost { // the model lacks its ties
+	needsNode := kind.has("for") || kind.has("stdio") // the model lacks the ties of --stdio
+	if needsNode && h.kind == deskHost {
 		h = f.hostsOf(agentHost)[0]
 	}
 	var parent *fateJob
 	for _, p := range f.jobs {
 		switch {
-		case p.lock != plan.lock, !p.works():
-		case kind.has("ticket") && p.ticket != "" && p.request.Guests:
+		case p.lock != plan.lock:
+		case kind.has("ticket") && p.offersTicket():
 			parent = p
-		case kind.isInner() && commandRuns(p) && !p.saves && !p.saved && !p.moved:
+		case kind.isInner() && p.works() && commandRuns(p) && !p.saves && !p.saved && !p.moved:
 			parent, h = p, p.host
 		}
 	}
@@ -143,6 +147,21 @@ func (f *fates) startPlanned(plan plannedJob, tries int) {
 	case tries > 1:
 		f.after(f.term/10, func() { f.startPlanned(plan, tries-1) })
 	}
+}
+
+func (j *fateJob) offersTicket() bool {
+	if j.reserves() {
+		return j.holds()
+	}
+	return j.works() && j.ticket != "" && j.request.Guests
+}
+
+// locks lists the locks that the job asks for.
+func (j *fateJob) locks() []string {
+	if j.has("all") || j.has("choice") {
+		return []string{j.lock, j.lock + "-second"}
+	}
+	return []string{j.lock}
 }
 
 func (k *holderKind) isInner() bool { return k.has("reentrant") }
@@ -176,9 +195,12 @@ func (f *fates) newJob(kind *holderKind, plan plannedJob, h *fateHost, parent *f
 		task: &fateTask{asked: time.Now()}, rng: rand.New(rand.NewPCG(plan.dice, 0)),
 		over: make(chan struct{}), fileOpened: make(latch), finishes: make(latch), wrongSince: make(map[string]time.Time),
 	}
+	j.owner = fmt.Sprintf("%s_1_user%d", j.id, plan.dice/7%2)
+	j.inheritContact()
 	j.task.waiting, j.task.stopWaiting = context.WithCancel(f.ctx)
 	if kind.isInner() { // it takes a part of the outer job's slots, or another lock
-		if len(parent.grant.Slots) == 0 {
+		kind.terms.Guest = len(parent.grant.Slots) > 0
+		if !kind.terms.Guest {
 			j.lock += "-inner"
 		}
 		parent.work.fork(herdtest.Process{Stubborn: true}, habit{endAt: time.Now().Add(plan.length + f.term)})
@@ -196,6 +218,10 @@ func (f *fates) newJob(kind *holderKind, plan plannedJob, h *fateHost, parent *f
 
 func (j *fateJob) launch() {
 	switch {
+	case j.reserves():
+		j.runIn(j.wrapper, j.runReserve)
+	case j.has("for"):
+		j.runIn(j.shepherd, j.runFor)
 	case j.beside:
 		j.runIn(j.shepherd, j.runBeside)
 	case j.library:
@@ -285,7 +311,7 @@ func (j *fateJob) holds() bool { return !j.began.IsZero() && !j.ended }
 // works reports whether some of the job's work runs now. The child of a program works until it ends.
 func (j *fateJob) works() bool {
 	switch {
-	case !j.holds():
+	case !j.holds(), j.reserves():
 		return false
 	case j.library:
 		return j.wrapper.runs() || j.wrapper.child != nil
@@ -315,13 +341,14 @@ func (j *fateJob) killProcess(p *fateProcess) {
 	}
 	hasHeir := j.wrapper.lives() && j.shepherd.lives() && (p == j.shepherd || j.work.will != nil)
 	j.cutShort, j.reaperKilled = true, p != j.decoy && !hasHeir
+	j.signalled = j.signalled || p == j.decoy
 	j.shepherdKilled = j.shepherdKilled || p == j.shepherd
 	j.exit(p)
 }
 
 // terminate is SIGTERM for lockersh.
 func (j *fateJob) terminate() {
-	j.cutShort, j.task.cancelled = true, true
+	j.cutShort, j.signalled, j.task.cancelled = true, true, true
 	j.task.stopWaiting()
 	if k := j.work.handle; k != nil {
 		offer[os.Signal](k.signals, syscall.SIGTERM)
@@ -333,8 +360,10 @@ func (j *fateJob) terminate() {
 // endWith lets all work end by itself. The command has this status, unless it was told to end.
 func (j *fateJob) endWith(status int) {
 	j.finishes.set()
-	for _, h := range j.work.habits {
-		h.endAt = time.Now()
+	for pid, h := range j.work.habits {
+		if j.work.shape != sudoShape || pid != herdtest.Command {
+			h.endAt = time.Now()
+		}
 		if !h.told && h.status == 0 {
 			h.status = status
 		}

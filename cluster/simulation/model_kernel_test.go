@@ -110,10 +110,11 @@ type fateProcess struct {
 	conns     []net.Conn
 	dials     int
 	stops     int // how many faults have stopped it
-	resumed   time.Time
 	noSockets int // how many faults keep it from opening a connection
 
 	ties          []*fateTie
+	hasHungUp     bool            // it has closed its other connections too
+	stolenAt      time.Time       // when the program has first closed its ties
 	estate, child *fateGeneration // what a new child would inherit, and what its living child has; either may be nil
 }
 
@@ -162,16 +163,12 @@ func (p *fateProcess) stop() (resume func()) {
 		p.stops--
 		if p.stops == 0 {
 			close(p.stopped)
-			p.stopped, p.resumed = nil, time.Now()
+			p.stopped = nil
 		}
 	}
 }
 
 func (p *fateProcess) stands() bool { return p.lives() && !p.runs() }
-
-func (p *fateProcess) stoodSince(t time.Time) bool {
-	return p.stands() || p != nil && p.resumed.After(t)
-}
 
 func (p *fateProcess) resetConns() {
 	for _, c := range p.conns {
@@ -245,18 +242,22 @@ func (h *fateHost) serverAt(server string) *fateHost {
 func (p *fateProcess) dial(ctx context.Context, server string) (net.Conn, error) {
 	h, from, refused := p.kernel.host, "", false
 	anchor, _ := ctx.Value(anchorKey{}).(*fateAnchor)
+	var w *way
 	p.do(func() {
 		if anchor != nil && h.node != nil { // a real server would name the ports of that node
 			server = fateSocket
 		}
 		p.dials++
+		w = p.job.openWay(p, h.serverAt(server))
 		from, refused = fmt.Sprint(p.address(), "-", p.dials), p.noSockets > 0 && h.ctx.Err() == nil
 	})
-	if refused {
-		return nil, syscall.EMFILE
+	var c net.Conn
+	err := error(syscall.EMFILE)
+	if !refused {
+		c, err = h.net.Dial(ctx, from, simPort(w.to.name))
 	}
-	c, err := h.net.Dial(ctx, from, simPort(h.serverAt(server).name))
 	if err != nil {
+		h.locked(func() { w.closed = true })
 		return nil, err
 	}
 	var node *simNode
@@ -266,13 +267,14 @@ func (p *fateProcess) dial(ctx context.Context, server string) (net.Conn, error)
 			_ = c.Close()
 		}
 	})
-	return &fateConn{Conn: c, process: p, anchor: anchor, node: node}, nil
+	return &fateConn{Conn: c, process: p, way: w, anchor: anchor, node: node}, nil
 }
 
 // fateConn is a connection that blocks while its process is stopped.
 type fateConn struct {
 	net.Conn
 	process *fateProcess
+	way     *way
 	anchor  *fateAnchor // nil unless the connection may become one
 	node    *simNode    // of its own host, when it was opened
 	copied  bool        // it has become the anchor, so Close leaves it open
@@ -282,6 +284,7 @@ func (c *fateConn) NetConn() net.Conn { return c.Conn }
 
 func (c *fateConn) Read(b []byte) (int, error) {
 	defer c.process.awaitTurn()
+	defer c.process.kernel.host.lag()
 	return c.Conn.Read(b)
 }
 
@@ -304,6 +307,7 @@ func (c *fateConn) Write(b []byte) (int, error) {
 
 func (c *fateConn) Close() error {
 	c.process.awaitTurn()
+	c.process.kernel.host.locked(func() { c.way.closed = true })
 	if c.copied {
 		return c.SetReadDeadline(time.Now()) // this ends the client's reader
 	}

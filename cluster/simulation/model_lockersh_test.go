@@ -21,9 +21,12 @@ func (j *fateJob) holdOptions(p *fateProcess) client.Options {
 	if j.library {
 		named = j.wrapper
 	}
-	r := &j.request
+	r, locks := &j.request, []string{j.lock}
+	if j.has("choice") && j.grant.Locks != nil {
+		locks = j.grant.Locks
+	}
 	return client.Options{
-		Simulated: p.client(named), Hosts: j.host.servers(), Locks: []string{j.lock}, User: j.id,
+		Simulated: p.client(named), Hosts: j.host.servers(), Locks: locks, User: j.owner,
 		Autounlock: true, HoldLimit: r.HoldLimit, Lease: r.Lease, Failover: r.Failover, Notice: r.Notice, Once: r.Once,
 	}
 }
@@ -31,10 +34,7 @@ func (j *fateJob) holdOptions(p *fateProcess) client.Options {
 // askOptions returns the options of the job's request.
 func (j *fateJob) askOptions(p *fateProcess) client.Options {
 	o, own := j.request, j.holdOptions(p)
-	o.Simulated, o.Hosts, o.Locks, o.User, o.Record = own.Simulated, own.Hosts, own.Locks, own.User, j.parent == nil
-	if o.All {
-		o.Locks = append(o.Locks, j.plan.lock+"-second")
-	}
+	o.Simulated, o.Hosts, o.Locks, o.User, o.Record = own.Simulated, own.Hosts, j.locks(), own.User, j.parent == nil && !j.reserves()
 	switch parent := j.parent; {
 	case parent == nil:
 	case !j.isInner():

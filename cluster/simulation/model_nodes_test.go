@@ -12,7 +12,6 @@ import (
 	"github.com/lockerd/lockerd/cluster"
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/cluster/internal/replica"
 	"github.com/lockerd/lockerd/cluster/internal/simhooks"
 	"github.com/lockerd/lockerd/fsm"
 )
@@ -20,8 +19,8 @@ import (
 // simNode is one run of a host's lockerd.
 type simNode struct {
 	*cluster.Node
-	dead        chan struct{} // closed when the node is killed
-	leadingTerm func() uint64 // of a server; 0 unless it leads
+	simhooks.Server               // zero for an agent
+	dead            chan struct{} // closed when the node is killed
 }
 
 func peerPort(host string) string { return host + ":1" }
@@ -35,17 +34,19 @@ func (h *fateHost) openNode(k *fateKernel, past []string) *simNode {
 		Clients: []net.Listener{tieListener{h.listen(simPort(h.name)), h.fates, n}}, Dial: n.dialer(h), HangupGrace: fateGrace,
 		Host: h.hostname, SimulatedBoot: k.boot.String(), Processes: k.open, Sync: k.sync, PidstatPort: -1, Logger: testLogger(h.name),
 		Simulation: &simhooks.Hooks{
-			Machine:   &datadir.Machine{Name: h.hostname, Boot: k.boot.ID(), Cards: h.cards},
-			PastBoots: past,
-			WallClock: func() time.Time { return time.Now().Add(nodetest.ClockError(h.name)) },
-			Opened: func(r *replica.Replica, leadingTerm func() uint64) {
-				n.leadingTerm = leadingTerm
-				r.Exclusive(func(*fsm.Machine) { r.History = judgedHistory{r.History, h.fates} })
+			Machine:     &datadir.Machine{Name: h.hostname, Boot: k.boot.ID(), Cards: h.cards},
+			PastBoots:   past,
+			WallClock:   func() time.Time { return time.Now().Add(nodetest.ClockError(h.name)) },
+			LiveServers: h.liveServers,
+			Format:      h.knownFormat(),
+			Opened: func(s simhooks.Server) {
+				n.Server = s
+				s.Replica.Exclusive(func(*fsm.Machine) { s.Replica.History = judgedHistory{s.Replica.History, h.fates} })
 			},
 		},
 	}
 	if h.kind == serverHost {
-		cfg.PeerListener = h.listen(peerPort(h.name))
+		cfg.PeerListener = h.listen(h.peerAddress)
 	}
 	if h.powerSwitch {
 		cfg.PowerOff = cluster.PowerOff{After: h.powerOffAfter(), Run: h.switchOff}
@@ -67,13 +68,30 @@ func (h *fateHost) listen(address string) net.Listener {
 
 // dialer connects to other nodes until the node is killed.
 func (n *simNode) dialer(h *fateHost) func(context.Context, string) (net.Conn, error) {
-	dial := h.net.Dialer(peerPort(h.name))
+	dial := h.net.Dialer(h.peerAddress)
 	return func(ctx context.Context, address string) (net.Conn, error) {
 		if latch(n.dead).isSet() {
 			return nil, syscall.ENETDOWN
 		}
-		return dial(ctx, address)
+		c, err := dial(ctx, address)
+		if err != nil {
+			return nil, err
+		}
+		return laggingConn{c, h.fates}, nil
 	}
+}
+
+// laggingConn adds the latency of a round trip to each answer.
+type laggingConn struct {
+	net.Conn
+	fates *fates
+}
+
+func (c laggingConn) NetConn() net.Conn { return c.Conn }
+
+func (c laggingConn) Read(b []byte) (int, error) {
+	defer c.fates.lag()
+	return c.Conn.Read(b)
 }
 
 func testLogger(name string) hclog.Logger {

@@ -40,6 +40,9 @@ func (p *fateProcess) dialTie(ctx context.Context, server string) (net.Conn, err
 			from += "-local"
 		}
 		h.ties[from] = t
+		if time.Since(p.job.task.asked) < tick { // the first request waits a moment for the ties
+			p.job.openWay(p, h.serverAt(server)).closed = true
+		}
 	})
 	c, err := h.net.Dial(ctx, from, simPort(h.serverAt(server).name))
 	if err != nil {
@@ -172,13 +175,14 @@ func (p *fateProcess) startChild() (end func()) {
 // childIsTied reports whether some node can still see the child of a program.
 func (p *fateProcess) childIsTied() bool {
 	return p.child != nil && slices.ContainsFunc(p.ties, func(t *fateTie) bool {
-		open := !t.stolen && t.node != nil && !latch(t.node.dead).isSet() && p.kernel.host.hindered.since(t.opened) == 0
+		open := !t.stolen && t.node != nil && !latch(t.node.dead).isSet() && p.kernel.host.anyCut.since(t.opened) == 0
 		return open && slices.Contains(p.child.ties, net.Conn(t))
 	})
 }
 
 // stealTies closes the ties behind the back of the library.
 func (p *fateProcess) stealTies() {
+	p.stolenAt = cmp.Or(p.stolenAt, time.Now())
 	for _, t := range p.ties {
 		t.stolen = true
 		_ = t.Conn.Close()
@@ -186,7 +190,7 @@ func (p *fateProcess) stealTies() {
 }
 
 func (p *fateProcess) tiesStolen() bool {
-	return slices.ContainsFunc(p.ties, func(t *fateTie) bool { return t.stolen })
+	return !p.stolenAt.IsZero()
 }
 
 // endWasSeen reports whether a node that still runs has seen the end of a program and all its children.

@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"syscall"
@@ -16,16 +17,17 @@ import (
 
 // A shape says which processes a command has.
 const (
-	singleShape = "single" // one process, which dies of SIGTERM
-	makeShape   = "make"   // the command has a child that needs some time to clean up
-	trapShape   = "trap"   // the command exits with 0 at SIGTERM, and leaves a child that ignores that signal
-	daemonShape = "daemon" // the command starts a daemon that ignores SIGTERM
-	sudoShape   = "sudo"   // the command passes SIGTERM on to a child that nobody else may signal
-	dockerShape = "docker" // the command waits for a container
+	singleShape     = "single"      // one process, which dies of SIGTERM
+	makeShape       = "make"        // the command has a child that needs some time to clean up
+	trapShape       = "trap"        // the command exits with 0 at SIGTERM, and leaves a child that ignores that signal
+	daemonShape     = "daemon"      // the command starts a daemon that ignores SIGTERM
+	sudoShape       = "sudo"        // the command passes SIGTERM on to a child that nobody else may signal, and ends with that child
+	rootDaemonShape = "sudo-daemon" // the command starts a daemon that nobody may signal
+	dockerShape     = "docker"      // the command waits for a container
 )
 
 // fateShapes lacks dockerShape, which follows from an option.
-var fateShapes = []string{singleShape, makeShape, trapShape, daemonShape, sudoShape}
+var fateShapes = []string{singleShape, makeShape, trapShape, daemonShape, sudoShape, rootDaemonShape}
 
 // fateWork is the command of a lockersh, with all that it starts.
 type fateWork struct {
@@ -37,8 +39,14 @@ type fateWork struct {
 	relayUntil time.Duration // the deadline of the container
 	writes     fateWrites
 
-	endedByItself  bool // the command has
-	pausedUnpinned bool // the present pause has begun without a confirmed pin of a process
+	troubled       timeline // see engineTrouble
+	commandEnded   time.Time
+	killed         time.Time // when the herd has sent its first SIGKILL to a process that it cannot reach
+	endedByItself  bool      // the command has
+	obeyed         bool      // the command has exited with 0 after SIGTERM
+	pausedUnpinned bool      // the present pause has begun without a confirmed pin of a process
+
+	sudoIsTold, sudoHasSignal, sudoHasRelayed bool // see relaySignal
 
 	events    []herd.Event // for a reaper that is stopped
 	timer     *time.Timer
@@ -58,6 +66,8 @@ type habit struct {
 	cleanup time.Duration // if it is not 0, the process catches SIGTERM, and exits after this time
 	told    bool          // it has caught SIGTERM
 	stopped bool          // by the user
+	daemon  bool          // it has left its parent and its session
+	counted bool          // the herd has found that out
 
 	excused bool // the manual says that it may outlast the lock
 }
@@ -95,23 +105,27 @@ func (j *fateJob) startCommand() {
 	command := &habit{born: now, endAt: end}
 	if j.saves && j.host.cannotRestore > 0 {
 		j.task.stoodAside = true
-		j.noRun, command.endAt, command.status = true, now, holder.StatusTempFail
+		j.noRun, command.endAt, command.status = true, now, notHereStatus
 	}
 	w.habits = map[int]*habit{herdtest.Command: command}
-	catches := w.shape == trapShape || w.shape == sudoShape
-	w.tree = herdtest.New(j.herdTerms(), herdtest.Process{Stubborn: catches}, j.noteAction)
+	isSudo := w.shape == sudoShape
+	catches := w.shape == trapShape || isSudo
+	w.tree = herdtest.New(j.herdTerms(), herdtest.Process{Stubborn: catches, Untraceable: isSudo, Process: herd.Process{Relays: isSudo}}, j.noteAction)
 	switch w.shape {
 	case makeShape:
 		w.fork(herdtest.Process{Stubborn: true}, habit{endAt: end, cleanup: cleanup})
 	case trapShape:
 		command.cleanup = cleanup / 2
 		w.fork(herdtest.Process{Stubborn: true}, habit{endAt: end})
-	case daemonShape:
-		w.tree.Fork(herdtest.Reaper, herdtest.Process{Stubborn: true}, true)
-		w.habits[w.tree.LastPID] = &habit{born: now, endAt: end.Add(time.Second)}
+	case daemonShape, rootDaemonShape:
+		w.tree.Fork(herdtest.Reaper, herdtest.Process{Stubborn: true, Process: herd.Process{Barred: w.shape == rootDaemonShape}}, true)
+		w.habits[w.tree.LastPID] = &habit{born: now, endAt: end.Add(time.Second), daemon: true}
 	case sudoShape:
-		command.cleanup = cleanup
-		w.fork(herdtest.Process{Process: herd.Process{Barred: true}}, habit{endAt: end})
+		command.endAt = now.Add(forever)
+		if j.plan.dice%3 == 0 { // the work ignores SIGTERM
+			cleanup = 0
+		}
+		w.fork(herdtest.Process{Process: herd.Process{Barred: true}}, habit{endAt: end, cleanup: cleanup})
 	case dockerShape:
 		command.endAt = now.Add(forever)
 		j.startRelay(end)
@@ -135,15 +149,40 @@ func (j *fateJob) noteAction(a herd.Action) {
 	if p == nil || !ends || h.excused {
 		return
 	}
-	j.host.judgeEnding(j, fmt.Sprint("gets ", herdtest.Describe(a)))
+	target := restOfJob
+	if p.PID == herdtest.Command {
+		target = commandOrProgram
+	}
+	j.host.judgeEnding(j, target, fmt.Sprint("gets ", herdtest.Describe(a)))
 	switch {
-	case a.Signal == syscall.SIGKILL, h.cleanup == 0, h.told:
-	case w.shape == sudoShape:
-		for _, each := range w.habits {
-			each.told, each.endAt = true, time.Now().Add(h.cleanup)
-		}
+	case a.Signal == syscall.SIGKILL && p.Relays:
+		j.host.judgeKillOfSudo(j)
+	case a.Signal == syscall.SIGKILL && p.Barred:
+		w.killed = cmp.Or(w.killed, time.Now())
+	case a.Signal == syscall.SIGKILL, p.Barred:
+	case p.Relays:
+		w.sudoIsTold, w.sudoHasSignal = true, true
 	default:
+		h.tell()
+	}
+}
+
+// tell is SIGTERM for a process that may catch it.
+func (h *habit) tell() {
+	if h.cleanup > 0 && !h.told {
 		h.told, h.endAt = true, time.Now().Add(h.cleanup)
+	}
+}
+
+// belowSudo is the pid of the work of sudoShape.
+const belowSudo = herdtest.Command + 1
+
+// relaySignal lets sudo pass SIGTERM on. It can do so only while it runs, and its own death sends nothing (sudo(8)).
+func (w *fateWork) relaySignal() {
+	sudo := w.tree.Find(herdtest.Command)
+	if w.sudoHasSignal && sudo != nil && sudo.Runs() {
+		w.sudoHasSignal, w.sudoHasRelayed = false, true
+		w.habits[belowSudo].tell()
 	}
 }
 
@@ -222,14 +261,20 @@ func (j *fateJob) treeClock(t time.Time) time.Duration { return time.Hour + t.Su
 
 func (j *fateJob) endProcessesWhenDue() {
 	w := &j.work
+	w.relaySignal()
 	for _, p := range slices.Backward(slices.Clone(w.tree.All)) {
 		h := w.habits[p.PID]
 		if !p.Runs() || time.Now().Before(h.endAt) {
 			continue
 		}
 		w.tree.Exit(p, syscall.WaitStatus(h.status<<8))
+		if w.shape == sudoShape && p.PID == belowSudo {
+			sudo := w.habits[herdtest.Command]
+			sudo.endAt, sudo.status, sudo.told = time.Now(), h.status, h.told
+		}
 		if p.PID == herdtest.Command {
 			j.finished, w.endedByItself = !h.told && h.status == 0, !h.told && h.status < 128 && !w.tree.Herd.Lost
+			w.obeyed = h.told && h.status == 0
 		}
 		if h.status == savedStatus {
 			w.killAll()
@@ -237,17 +282,27 @@ func (j *fateJob) endProcessesWhenDue() {
 	}
 }
 
-// excuseLeftovers finds the processes that keep no lock. They end a second later.
+// excuseLeftovers finds the processes that keep no lock. They end a second later. But root's daemon stays, so that
+// a lockersh which waited for it would be stuck.
 func (j *fateJob) excuseLeftovers() {
 	w := &j.work
+	if !commandLives(j) {
+		w.commandEnded = cmp.Or(w.commandEnded, time.Now())
+	}
 	for _, p := range w.tree.All {
 		h, excuses := w.habits[p.PID], leftoverExcuses
-		if w.shape == daemonShape && p.PID == herdtest.Command+1 {
-			excuses = daemonExcuses
+		if h.daemon {
+			excuses, h.counted = daemonExcuses, h.counted || slices.Contains(w.tree.Herd.Daemons, p.Session)
 		}
-		isNew := !h.excused && j.host.useExcuse(excuses, j, j.hold())
-		if isNew {
-			h.excused, h.endAt = true, time.Now().Add(time.Second)
+		if h.excused || w.commandEnded.IsZero() {
+			continue
+		}
+		h.excused = j.host.useExcuse(excuses, j, j.hold())
+		switch {
+		case h.excused && h.counted && p.Barred:
+			h.endAt = time.Now().Add(forever)
+		case h.excused:
+			h.endAt = time.Now().Add(time.Second)
 		}
 	}
 }
@@ -289,7 +344,7 @@ func (w *fateWork) result() holder.Result {
 		r.Status = 128 + int(h.Status.Signal())
 	}
 	if h.Stuck {
-		r.Survivors = len(w.tree.All)
+		r.Survivors = len(h.Workers(w.tree.Tree()))
 	}
 	return r
 }

@@ -3,9 +3,9 @@ package simulation
 import (
 	"context"
 	"slices"
+	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
@@ -59,16 +59,6 @@ func (k *fateKernel) sync(ctx context.Context, _ string) error {
 	return ctx.Err()
 }
 
-// afterSync limits an excuse. If --files has pinned the hold, it covers only the writes of processes that outlive the sync.
-func afterSync(e excuse) excuse {
-	applies := e.applies
-	e.applies = func(j *fateJob, h *holdFate) bool {
-		needsSync := j.has("files") && h.pinnedByWrites && h.cause == fsm.CauseProcessGone
-		return applies(j, h) && (!needsSync || j.work.writes.synced || j.host.clone != nil)
-	}
-	return e
-}
-
 func (j *fateJob) writesMustPin() bool {
 	known := j.has("files") || j.work.writes.seen && hasNode(j)
 	return known && j.failover && !j.terms.AcceptsLateWrites
@@ -89,5 +79,11 @@ func (h *fateHandle) AwaitWrites(ctx context.Context) (holder.WritesSeen, bool) 
 
 func (h *fateHandle) flush(ctx context.Context) holder.Flushed {
 	h.process.await(ctx, func() bool { return !h.job.work.writes.pending })
-	return holder.Flushed{}
+	var flushed holder.Flushed
+	h.process.do(func() {
+		if j := h.job; j.host.filerIsFull > 0 && !j.work.writes.opened.IsZero() {
+			j.flushFailed, flushed.Err = true, syscall.ENOSPC
+		}
+	})
+	return flushed
 }

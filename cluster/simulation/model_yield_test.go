@@ -73,7 +73,7 @@ func (b blow) restart(suspended fsm.Fence, h *fateHost) {
 		return
 	}
 	process := fsm.Process{Host: h.name, Boot: j.shepherd.kernel.boot.String(), PID: j.shepherd.pid, Start: 1}
-	res, err := n.Submit(b.ctx, fsm.Resume{Fence: suspended, ContextID: "id", By: operator, Owner: j.id, Process: process, Autounlock: true})
+	res, err := n.Submit(b.ctx, fsm.Resume{Fence: suspended, ContextID: "id", By: operator, Owner: j.owner, Process: process, Autounlock: true})
 	b.locked(func() {
 		if err != nil || res.Code != fsm.Granted || !j.wrapper.runs() || !j.shepherd.runs() || j.cutShort {
 			j.kill()

@@ -38,7 +38,8 @@ var fateFaults []fateFault
 var faultsOfOption = map[string][]string{
 	"program": {"fork", "fork", "kill-named", "close-ties", "hang-up"}, "docker": {"stop-relay", "kill-with-relay", "hang-engine"},
 	"failover": {"cut", "cut", "stop-job", "move"}, "exec": {"stop-shepherd"}, "stdio": {"break"},
-	"files": {"hang-filer", "hang-filer", "break"}, "writes": {"hang-filer", "open-file"}, "slots": {"stop-slot", "move"},
+	"for": {"break", "kill-named"}, "reserve": {"break", "finish"},
+	"files": {"hang-filer", "hang-filer", "fill-filer", "break"}, "writes": {"hang-filer", "open-file"}, "slots": {"stop-slot", "cap", "move"},
 	"checkpoint": {"drain", "drain", "no-restore"}, "preemptible": {"drain"},
 }
 
@@ -65,7 +66,7 @@ func init() { // the faults start jobs, which refer to the list
 		{"kill-shepherd", isCommand, func(b blow) { b.job.killProcess(b.job.shepherd) }},
 		{"kill-named", hasHold, func(b blow) { b.job.killProcess(b.processOf(b.job.hold().Process)) }},
 		{"kill-command", commandLives, func(b blow) {
-			b.job.cutShort = true
+			b.job.cutShort, b.job.signalled = true, true
 			b.job.order(herd.Order{Signal: syscall.SIGKILL})
 		}},
 		{"kill-job", anyJob, func(b blow) { b.job.kill() }},
@@ -79,7 +80,7 @@ func init() { // the faults start jobs, which refer to the list
 		// What the work does.
 		{"finish", (*fateJob).holds, func(b blow) { b.job.endWith(0) }},
 		{"fail", commandLives, func(b blow) { b.job.endWith(1) }},
-		{"end-command", commandLives, func(b blow) { b.job.work.habits[herdtest.Command].endAt = time.Now() }},
+		{"end-command", func(j *fateJob) bool { return commandLives(j) && j.work.shape != sudoShape }, func(b blow) { b.job.work.habits[herdtest.Command].endAt = time.Now() }},
 		{"call-sudo", commandRuns, func(b blow) { b.fork(herdtest.Process{Process: herd.Process{Barred: true}}) }},
 		{"debugger", commandRuns, func(b blow) { b.fork(herdtest.Process{Observed: true}) }},
 		{"open-file", func(j *fateJob) bool { return j.has("writes") && commandRuns(j) }, func(b blow) { b.job.work.writes.from = time.Now() }},
@@ -89,6 +90,7 @@ func init() { // the faults start jobs, which refer to the list
 
 		// Hosts and their services.
 		{"hang-filer", anyJob, func(b blow) { b.trouble("its file server hangs", &b.host.filerHangs) }},
+		{"fill-filer", anyJob, func(b blow) { b.trouble("its file server is full", &b.host.filerIsFull) }},
 		{"hang-engine", hasRelay, func(b blow) {
 			if b.host.engineHangs == 0 {
 				b.host.engineHung = time.Now()
@@ -109,6 +111,7 @@ func init() { // the faults start jobs, which refer to the list
 				b.lasts += between(b.rng, 0, 2*time.Second)
 			}
 		}},
+		{"snapshot", anyJob, blow.takeSnapshots},
 		{"reboot", anyJob, func(b blow) { b.until(b.host.powerOff()) }},
 		{"lose-host", func(j *fateJob) bool { return j.host.kind != serverHost }, func(b blow) { b.host.powerOff() }},
 		{"clone", func(j *fateJob) bool { return j.host.kind == agentHost && j.host.clone == nil }, blow.startClone},
@@ -126,6 +129,8 @@ func init() { // the faults start jobs, which refer to the list
 			slot := fsm.PoolSlots{Lock: b.job.lock, Slots: []uint32{b.rng.Uint32N(fateSlots)}}
 			b.stopGrants(fsm.UnpauseSlots(slot), fsm.PauseSlots{PoolSlots: slot, By: operator})
 		}},
+		{"cap", func(j *fateJob) bool { return j.request.Slots > 0 }, blow.storeCap},
+		{"replace-server", func(j *fateJob) bool { return !j.host.replaces }, blow.replaceServer},
 		{"move", canMove, blow.move},
 	}
 }
@@ -155,6 +160,7 @@ func (b blow) until(undo func()) {
 	b.after(b.lasts, func() {
 		undo()
 		b.updateJobs()
+		b.noteContact()
 	})
 	b.updateJobs()
 }
@@ -218,6 +224,7 @@ func (b blow) fork(traits herdtest.Process) {
 func (b blow) hangUp() {
 	p := b.job.wrapper
 	p.stealTies()
+	p.hasHungUp = true
 	for _, c := range p.conns {
 		_ = c.Close()
 	}
@@ -239,7 +246,7 @@ func (b blow) restartNode(h *fateHost) {
 func (b blow) startClone() {
 	h := b.host
 	name := "clone-of-" + h.name
-	h.clone = &fateHost{fates: b.fates, name: name, hostname: h.name, cards: pickOne(b.rng, []string{h.cards, h.cards, name}), kind: agentHost, rate: 1}
+	h.clone = &fateHost{fates: b.fates, name: name, peerAddress: peerPort(name), hostname: h.name, cards: pickOne(b.rng, []string{h.cards, h.cards, name}), kind: agentHost, rate: 1}
 	b.note("", "a clone of %s runs for %v, with the network cards of %s", h, b.lasts, h.clone.cards)
 	h.clone.powerOn()
 	b.until(func() { h.clone.powerOff() })
@@ -281,6 +288,13 @@ func (b blow) stopGrants(undo fsm.Command, commands ...fsm.Command) {
 		_ = ctxtime.Sleep(b.ctx, b.lasts)
 		b.submit(undo)
 	})
+}
+
+// storeCap limits each user of a pool for a while.
+func (b blow) storeCap() {
+	lock := b.job.lock
+	limit := fsm.SetSlots{Lock: lock, Count: fateSlots, PerUser: 1 + b.rng.Uint32N(fateSlots-1), By: operator}
+	b.stopGrants(fsm.SetSlots{Lock: lock, By: operator}, limit)
 }
 
 // submit repeats an operator's command until a leader answers. It runs without f.mu.

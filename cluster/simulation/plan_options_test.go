@@ -24,6 +24,8 @@ const (
 	fateMinRun = 3 * time.Second
 	// savedStatus is the runner's exit status after a checkpoint.
 	savedStatus = 128 + 41
+	// notHereStatus is its status if the host cannot restore the job now.
+	notHereStatus = 128 + 43
 	// lockOption is the one that every job has.
 	lockOption = "lock"
 )
@@ -43,6 +45,8 @@ type holderKind struct {
 
 func (k *holderKind) has(option string) bool { return slices.Contains(k.options, option) }
 
+func (k *holderKind) reserves() bool { return k.has("reserve") }
+
 // A fateOption has the name of lockersh's flag, if there is one. The generator crosses it with all others, as far as
 // packages conflicts and request allow. The function set is nil if the models ask for the option by its name.
 type fateOption struct {
@@ -55,6 +59,8 @@ var fateOptions = []fateOption{
 	{"program", func(k *holderKind) { k.library = true }},
 	{"exec", func(k *holderKind) { k.library, k.beside = true, true }},
 	{"stdio", func(k *holderKind) { k.library, k.beside = true, true }},
+	{"for", func(k *holderKind) { k.library, k.beside, k.request.KeepOnClose = true, true, true }},
+	{"reserve", func(k *holderKind) { k.library = true }},
 	{"failover", func(k *holderKind) { k.request.Failover = k.site.term }},
 	{"long-failover", func(k *holderKind) { k.request.Failover = shippedTerm }},
 	{"lease", func(k *holderKind) { k.request.Lease = k.site.term }},
@@ -69,14 +75,17 @@ var fateOptions = []fateOption{
 	{"priority", func(k *holderKind) { k.request.Priority = 1 }},
 	{"preemptible", func(k *holderKind) { k.request.PreemptAfter = fateMinRun }},
 	{"checkpoint", func(k *holderKind) {
-		k.saves, k.request.Movable, k.terms.Checkpoints = true, true, holder.Checkpoints{Restores: true, SavedStatus: savedStatus}
+		k.saves, k.request.Movable = true, true
+		k.terms.Checkpoints = holder.Checkpoints{Restores: true, SavedStatus: savedStatus, NotHereStatus: notHereStatus}
 	}},
 	{"shared", func(k *holderKind) { k.request.Shared = true }},
 	{"slots", func(k *holderKind) { k.request.Slots, k.request.Take = fateSlots, 1 }},
 	{"take", func(k *holderKind) { k.request.Slots, k.request.Take = fateSlots, 2 }},
 	{"all", func(k *holderKind) { k.request.All = true }}, // it takes a second lock too
+	{"choice", nil}, // it takes that second lock if the first is busy
+	{"job", func(k *holderKind) { k.request.Job.Name, k.request.Job.Reports = "nightly", true }},
 	{"guests", func(k *holderKind) { k.request.Guests = true }},
-	{"ticket", func(k *holderKind) { k.request.Ticket = "of the parent" }},
+	{"ticket", func(k *holderKind) { k.request.Ticket, k.terms.Guest = "of the parent", true }},
 	{"reentrant", nil}, // the command of another job starts it
 	{"wait-all", func(k *holderKind) { k.terms.WaitAll = true }},
 	{"kill-rest", nil},
@@ -92,12 +101,14 @@ var impliedFlags = map[string]string{"program": "stdio", "long-failover": "failo
 // undrawnFlags are the other flags of lockersh.
 const undrawnFlags = "" +
 	// These change only messages, statuses, names or the way to the servers.
-	"job success-status log log-direct reason local verbose quiet name busy-status on-lost on-lost-run fence-fd print-env " +
+	"success-status log log-direct reason local verbose quiet name busy-status on-lost on-lost-run fence-fd print-env " +
 	"dhost port path connect-delay nonblock wait conflict-exit-code exclusive command locklist json ignore-defaults debug help version " +
 	// The seed sets these times for all jobs.
 	"grace notice min-run " +
+	// Each job with --for calls this.
+	"release " +
 	// The simulation has no model for these.
-	"for release fail-on-deadlock checkpointable checkpoint-every checkpoint-zstd checkpoint-trust checkpoint-setuid checkpoint-accept checkpoint-wait"
+	"fail-on-deadlock checkpointable checkpoint-every checkpoint-zstd checkpoint-trust checkpoint-setuid checkpoint-accept checkpoint-wait"
 
 func TestFatesKnowEachFlagOfLockersh(t *testing.T) {
 	text, err := os.ReadFile("../../cmd/lockersh/internal/options/help.go")
@@ -139,6 +150,10 @@ func newHolderKind(site fateSettings, options []string) (*holderKind, error) {
 		t.Grace = min(t.Grace, holdtime.Terms{Lease: t.Lease}.LeaseGrace())
 	}
 	o.Notice, o.Awaited = holder.Notice(t.Grace), o.Replace && !k.has("program") && (!k.has("stdio") || k.has("files"))
+	if k.reserves() {
+		o.Notice = 0
+	}
+	o.Job.Arguments = []string{"work"} // the default would differ between two commands that repeat a seed
 	conflict := conflicts.Check(func(flag string) bool {
 		return slices.ContainsFunc(options, func(name string) bool { return name == flag || impliedFlags[name] == flag })
 	})
@@ -147,7 +162,19 @@ func newHolderKind(site fateSettings, options []string) (*holderKind, error) {
 
 // checkModel has the limits that neither table of conflicts knows.
 func (k *holderKind) checkModel() error {
+	const plain = "lock hold timeout try priority connect-tries "
+	for option, others := range map[string]string{
+		"reserve": plain + "reserve slots take all",
+		"for":     plain + "for slots take all shared choice newest",
+		"choice":  plain + "choice for exec stdio failover long-failover lease wait-all kill-rest docker files writes accept-late-writes job",
+	} {
+		if k.has(option) && allAmong(strings.Fields(others), k.options...) != nil {
+			return fmt.Errorf("%s goes only with: %s", option, others)
+		}
+	}
 	switch {
+	case k.has("job") && k.has("exec"):
+		return errors.New("--exec reports no status")
 	case k.has("program"):
 		return allAmong(slices.Collect(maps.Keys(k.programOptions(""))), k.options...)
 	case k.has("reentrant"): // the times of the outer job cover it

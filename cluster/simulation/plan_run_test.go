@@ -7,10 +7,12 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/lockerd/lockerd/cluster"
+	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
@@ -39,16 +41,24 @@ type fates struct {
 	traps   map[string]*trap    // by lock
 	ahead   int                 // how many parts of the plan are not over
 
-	unpauses []fsm.Command // for all grant stops so far
-	closing  bool          // all faults are over, and the jobs finish their work early
+	unpauses []fsm.Command                 // for all grant stops so far
+	caps     map[string]uint32             // by pool; 0 if it has had a cap, and has none now
+	newcomer atomic.Pointer[gossip.Member] // the server that replaces another one
+	replaces bool                          // the replacement of a server has begun
+	upgraded bool                          // the nodes that start now know the latest format
+	closing  bool                          // all faults are over, and the jobs finish their work early
 
-	judged  uint64 // the index of the last log entry that the judge has seen
-	holds   map[fsm.Fence]*holdFate
-	story   []storyLine
-	failure *fateFailure    // the first one
-	reached map[string]bool // goals and excuses
-	struck  int             // the number of faults
-	lasted  time.Duration
+	judged              uint64    // the index of the last log entry that the judge has seen
+	proposed, committed time.Time // that entry
+	lastTerm            uint64    // of the latest leader
+	holds               map[fsm.Fence]*holdFate
+	story               []storyLine
+	failure             *fateFailure    // the first one
+	reached             map[string]bool // goals and excuses
+	struck              int             // the number of faults
+	lasted              time.Duration
+
+	looks, looksInContact int // how often the judge has looked at the progress of a job
 }
 
 type fateFailure struct{ verdict, text, lock, events string }
@@ -60,7 +70,7 @@ func runPlan(t *testing.T, plan fatePlan) (f *fates) {
 		f = &fates{
 			t: t, net: pipenet.New(), fateSettings: plan.fateSettings, epoch: time.Now(), ctx: ctx,
 			kernels: map[string]*fateKernel{}, ties: map[string]*fateTie{}, cuts: map[[2]string]int{}, traps: map[string]*trap{},
-			holds: map[fsm.Fence]*holdFate{}, reached: map[string]bool{},
+			holds: map[fsm.Fence]*holdFate{}, reached: map[string]bool{}, caps: map[string]uint32{}, upgraded: plan.upgradeAt == 0,
 		}
 		f.net.UserTimeout = transport.ClientSilence
 		f.startHosts()
@@ -104,6 +114,7 @@ func (f *fates) watchUntil(done func() bool) {
 		f.locked(func() {
 			f.noteContact()
 			for _, j := range f.jobs {
+				f.judgeWork(j)
 				f.judgeProgress(j)
 				if f.closing && j.holds() && time.Since(j.began) > time.Second {
 					j.endWith(0)
@@ -124,6 +135,9 @@ func (f *fates) begin(plan fatePlan) {
 	}
 	for _, chain := range chains {
 		f.setTrap(chain, nil)
+	}
+	if !f.upgraded {
+		f.after(f.upgradeAt, f.upgrade)
 	}
 	for i, j := range plan.jobs {
 		f.after(j.at+time.Duration(i+1)*time.Microsecond, func() { f.startPlanned(j, 20) })

@@ -34,6 +34,9 @@ type fateSettings struct {
 	grace       time.Duration // --grace, from which the notice follows
 	pidstat     bool          // the leader asks the pidstatds
 	powerSwitch bool
+
+	latency   time.Duration // of each answer in the network, and of each write to a disk
+	upgradeAt time.Duration // until then, the nodes know only the format of the last release
 }
 
 type plannedJob struct {
@@ -132,6 +135,10 @@ func drawPlan(seed uint64, focus []string) fatePlan {
 	if g.focused(full.moments) == nil {
 		d.moments = append(d.moments, slices.Repeat([]string{anyTime}, len(d.moments))...)
 	}
+	g.latency = pickOne(g.rng, []time.Duration{0, 0, 500 * time.Microsecond, 5 * time.Millisecond})
+	if g.rng.IntN(5) == 0 && len(focus) == 0 {
+		g.upgradeAt = between(g.rng, time.Second, 3*g.term)
+	}
 	mostFaults := 2 + g.rng.IntN(4)
 	for i := range 5 + g.rng.IntN(8) {
 		lock, begin := string(rune('a'+i)), between(g.rng, 0, g.term)
@@ -212,7 +219,7 @@ func (g *generator) drawJobs(lock string, at time.Duration, d fateDeck) {
 	}
 	for range 2 + g.rng.IntN(4) {
 		options := add([]string{lockOption})
-		if slices.Contains(options, "guests") {
+		if slices.Contains(options, "guests") || slices.Contains(options, "reserve") {
 			for range 1 + g.rng.IntN(3) {
 				add([]string{lockOption, "ticket"})
 			}
@@ -233,9 +240,12 @@ func (g *generator) drawHosts(d fateDeck) (hosts []string) {
 }
 
 func (g *generator) maybeAdd(options []string, name string, percent int) []string {
+	if g.rng.IntN(100) >= percent || slices.Contains(options, name) {
+		return options
+	}
 	more := append(slices.Clone(options), name)
 	_, err := newHolderKind(g.fateSettings, more)
-	if g.rng.IntN(100) >= percent || err != nil || slices.Contains(options, name) {
+	if err != nil {
 		return options
 	}
 	return more
@@ -319,6 +329,11 @@ func (s *fateSettings) line() planLine {
 	return planLine{"seed", &s.seed, "failover", &s.term, "grace", &s.grace, "pidstat", &s.pidstat, "power-switch", &s.powerSwitch}
 }
 
+// siteLine may be left out.
+func (s *fateSettings) siteLine() planLine {
+	return planLine{"site", "latency", &s.latency, "upgrade-at", &s.upgradeAt}
+}
+
 func (j *plannedJob) line() planLine {
 	return planLine{"job", &j.lock, "at", &j.at, "on", &j.host, "runs", &j.shape, "for", &j.length, "with", &j.options, "dice", &j.dice}
 }
@@ -359,6 +374,9 @@ func (l planLine) read(words []string) (err error) {
 
 func (p fatePlan) String() string {
 	text := p.line().String()
+	if p.latency != 0 || p.upgradeAt != 0 {
+		text += p.siteLine().String()
+	}
 	for _, j := range p.jobs {
 		text += j.line().String()
 	}
@@ -373,6 +391,8 @@ func parsePlan(text string) (p fatePlan, err error) {
 	for line := range strings.Lines(text) {
 		switch words := strings.Fields(line); {
 		case len(words) == 0:
+		case words[0] == "site":
+			err = p.siteLine().read(words)
 		case words[0] == "job":
 			var j plannedJob
 			err = j.line().read(words)

@@ -98,6 +98,31 @@ func TestRareFates(t *testing.T) {
 			job g at 42.389s on desk1 runs single for 1m27.851s with lock,slots,guests,failover dice 600
 			job g at 42.389s on desk1 runs sudo for 2m32.371s with lock,ticket,slots,hold,connect-tries,failover dice 880
 			job g at 42.389s on desk1 runs trap for 1m58.638s with lock,ticket,slots,failover dice 907`,
+		"lockersh is killed after a failed restore": `seed 930000000041 failover 10s grace 10s pidstat true power-switch true
+			job e at 9.669s on desk2 runs sudo for 26.175s with lock,lease,preemptible,checkpoint dice 979
+			job f at 575ms on desk2 runs trap for 47.531s with lock,writes,checkpoint,failover dice 482
+			fault e after 8.368s at step 4 is kill-lockersh for 11.298s dice 549
+			fault f after 631ms at time 1 is no-restore for 14.442s dice 273`,
+		"a waiter times out at the instant of a release": `seed 930000000175 failover 10s grace 10s pidstat true power-switch true
+			job g at 2.471s on server3 runs trap for 1m38.582s with lock,preemptible,timeout,slots,writes,hold,failover dice 813
+			job g at 7.047s on server2 runs make for 1m16.141s with lock,preemptible,timeout,priority dice 909
+			job g at 9.051s on desk1 runs make for 1.155s with lock,preemptible,writes,timeout,failover dice 393`,
+		"two calls with --try have no order": `seed 940000000438 failover 10s grace 1s pidstat true power-switch false
+			job b at 2.592s on desk2 runs make for 24.489s with lock,preemptible,try,checkpoint,files,failover dice 321
+			job b at 6.88s on desk2 runs make for 1m25.788s with lock,preemptible,checkpoint,files,try dice 441
+			job b at 8.164s on desk2 runs make for 1.062s with lock,preemptible,checkpoint,try,hold,failover dice 149
+			fault b after 2.685s at time 1 is kill-job for 23.156s dice 228`,
+		"lockersh is killed, and the work below sudo ignores its signal": `seed 1 failover 10s grace 10s pidstat true power-switch false
+			job a at 1s on agent1 runs sudo for 1m with lock dice 3
+			fault a after 5s at time 1 is kill-lockersh for 1s dice 3`,
+		"a job is replaced before it has heard of its grant": `seed 6 failover 10s grace 1s pidstat false power-switch true
+			job f at 6.032s on agent2 runs single for 1m46.814s with lock,replace dice 278
+			job f at 13.512s on agent2 runs single for 39.101s with lock,failover,replace dice 956
+			fault f after 6.032s at starting 1 is stop-job for 38.936s dice 385`,
+		"a job with a lease is cut off while another one waits": `seed 1 failover 10s grace 10s pidstat true power-switch false
+			job a at 1s on agent1 runs trap for 2m with lock,lease dice 1
+			job a at 2s on agent2 runs single for 20s with lock dice 2
+			fault a after 1.5s at time 1 is cut for 60s dice 3`,
 	} {
 		t.Run(name, func(t *testing.T) {
 			plan, err := parsePlan(story)
@@ -121,9 +146,10 @@ type fateSearch struct {
 	steps    []string // the events and actions of package holder
 	shortens bool
 
-	seeds, jobs, faults int
-	simulated           time.Duration
-	seedsWith           map[string]int // by the keys of fates.reached
+	seeds, jobs, faults   int
+	looks, looksInContact int
+	simulated             time.Duration
+	seedsWith             map[string]int // by the keys of fates.reached
 }
 
 func (s *fateSearch) trySeed(t *testing.T, seed uint64, focus []string) {
@@ -140,6 +166,7 @@ func (s *fateSearch) try(t *testing.T, plan fatePlan, settings string) {
 	f := runPlan(t, plan)
 	t.Log(f.trace())
 	s.seeds, s.jobs, s.faults, s.simulated = s.seeds+1, s.jobs+len(f.allJobs), s.faults+f.struck, s.simulated+f.lasted
+	s.looks, s.looksInContact = s.looks+f.looks, s.looksInContact+f.looksInContact
 	for what := range f.reached {
 		s.seedsWith[what]++
 	}
@@ -215,6 +242,9 @@ func (s *fateSearch) goals() (list []string) {
 			list = append(list, fmt.Sprint("cause ", cause))
 		}
 	}
+	if releasedFormat < fsm.LatestFormat {
+		list = append(list, "site upgrade")
+	}
 	return append(list, "cause power-switch")
 }
 
@@ -223,7 +253,9 @@ func (s *fateSearch) missed() []string {
 }
 
 func (s *fateSearch) String() string {
-	text := fmt.Sprintf("%d seeds, %.3g simulated days, %d jobs, %d faults. The lists count the seeds that have reached each item.", s.seeds, s.simulated.Hours()/24, s.jobs, s.faults)
+	text := fmt.Sprintf("%d seeds, %.3g simulated days, %d jobs, %d faults.", s.seeds, s.simulated.Hours()/24, s.jobs, s.faults)
+	text += fmt.Sprintf("\nThe jobs were in contact, and their progress was judged, for %d %% of their time.", 100*s.looksInContact/max(s.looks, 1))
+	text += "\nThe lists count the seeds that have reached each item."
 	last := ""
 	for _, goal := range slices.Sorted(slices.Values(s.goals())) {
 		group, name, _ := strings.Cut(goal, " ")
@@ -234,7 +266,7 @@ func (s *fateSearch) String() string {
 	}
 	text += "\nexcuse, by its words in the manual:"
 	for _, e := range allExcuses() {
-		text += fmt.Sprintf("\n%6d  %v", s.seedsWith[e.String()], e)
+		text += fmt.Sprintf("\n%6d  %v", s.seedsWith[e.words], e)
 	}
 	return text
 }

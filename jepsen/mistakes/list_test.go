@@ -227,6 +227,26 @@ var mistakes = []mistake{
 		"internal/holding/herd/end.go", "grace <= 0 || s.Held || s.late", "grace <= 0",
 		ownTest("./internal/holding/herd", "TestScripts"),
 	},
+	{
+		"lease-without-deadline", "the shepherd does not kill a job at the end of its lease",
+		"internal/holding/herd/pause.go", "s.Expired = true\n\t\ts.lose()", "",
+		simulation("lease stop-lockersh time", 1, "UNPROTECTED"),
+	},
+	{
+		"sudo-killed-first", "sudo is killed before it can pass a signal on",
+		"internal/holding/herd/relays.go", "p.Relays && !s.due(s.relays.killAt[p.PID])", "false",
+		simulation("failover sudo cut break", 1, "UNPROTECTED"),
+	},
+	{
+		"root-daemon-keeps-lock", "a daemon that no signal reaches keeps the lock after a loss",
+		"internal/holding/herd/census.go", "claimed[pid] && process.Barred", "false",
+		simulation("replace sudo-daemon finish", 1, "STUCK"),
+	},
+	{
+		"guest-leaves-survivors", "a guest gives its survivors up at the limit of its parent",
+		"internal/holding/holder/draining.go", " && !s.terms.Guest", "",
+		simulation("reserve hold sudo snapshot", 1, "UNPROTECTED"),
+	},
 
 	// The attempts of a job.
 	{

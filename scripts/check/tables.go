@@ -26,6 +26,7 @@ var hiddenInputs = map[string]string{
 	"jepsen/mistakes/build_test.go":                     "",
 	"jepsen/overlay/overlay.go":                         "",
 	"jepsen/overlay/overlay_test.go":                    "",
+	"jepsen/overlay/repeatable_test.go":                 "",
 	"jepsen/run/patch_test.go":                          "",
 	"systest/election_test.go":                          "client",
 	"systest/planted_test.go":                           "",

@@ -5,15 +5,25 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
+	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/cluster/internal/replica"
 )
 
 // Hooks belong to one node.
 type Hooks struct {
-	Machine   *datadir.Machine
-	PastBoots []string // they replace the earlier boots in the data directory
-	WallClock func() time.Time
+	Machine     *datadir.Machine
+	PastBoots   []string // they replace the earlier boots in the data directory
+	WallClock   func() time.Time
+	LiveServers func() []gossip.Member // it replaces gossip
+	Format      uint64                 // the latest format that the node admits to know
 
-	// Opened is called when a server has started. The function leadingTerm returns 0 unless the server leads.
-	Opened func(r *replica.Replica, leadingTerm func() uint64)
+	Opened func(Server) // called when a server has started
+}
+
+// Server is the inside of a running server.
+type Server struct {
+	Replica     *replica.Replica
+	LeadingTerm func() uint64 // returns 0 unless the server leads
+	// Compact begins a snapshot, after which this many entries stay in the log.
+	Compact func(trailing uint64)
 }
