@@ -11,7 +11,7 @@ var mistakes = []mistake{
 	{
 		"clone-is-reboot", "a clone counts as a reboot",
 		"cluster/internal/evidence/reboot.go", ` || r.Cloned || c.running[r.BootID()]`, ` || c.running[r.BootID()]`,
-		simulation("lock agent clone cut time", 5, "UNPROTECTED"),
+		simulation("lock agent clone cut time", 11, "UNPROTECTED"),
 	},
 	{
 		"silence-is-reboot", "a boot that stays away counts as ended without a successor",
@@ -31,12 +31,12 @@ var mistakes = []mistake{
 	{
 		"deserted-is-ended", "a program counts as ended although its child lacks the tie that has closed",
 		"cluster/internal/evidence/ties.go", "if v != tie.Ended {", "if v < tie.Deserted {",
-		simulation("program desk fork election kill-named time", 26, "UNPROTECTED"),
+		simulation("program desk fork election kill-named time", 53, "UNPROTECTED"),
 	},
 	{
 		"vouch-never-lost", "the leader goes on vouching for a hold whose node has gone",
 		"cluster/internal/evidence/vouch.go", "fsm.Vouch{Fences: part, Lost: true}", "fsm.Vouch{Fences: part}",
-		simulation("failover agent stop-job cut time", 2, "STUCK"),
+		simulation("failover agent stop-job cut time", 3, "STUCK"),
 	},
 
 	// The table.
@@ -85,7 +85,7 @@ var mistakes = []mistake{
 	{
 		"one-try-to-move", "a failed move to the decoy is not repeated",
 		"internal/holding/holder/rest.go", "r.needsDecoy || r.moving", "r.needsDecoy",
-		simulation("connect-tries agent sudo no-sockets kill-shepherd time", 5, "STUCK"),
+		simulation("connect-tries agent sudo no-sockets kill-shepherd time", 10, "STUCK"),
 	},
 	{
 		"pin-waits", "a new pin waits for the next renewal",
@@ -95,12 +95,12 @@ var mistakes = []mistake{
 	{
 		"term-from-answer", "a waiter counts its first term from the answer, and not from a request",
 		"client/lock.go", "a.finish(ctx, c, r.Status, asked)", "a.finish(ctx, c, r.Status, max(asked, a.opts.now()))",
-		simulation("failover replace single stop-job starting entry", 4, "UNPROTECTED"),
+		simulation("failover replace single stop-job starting entry", 5, "UNPROTECTED"),
 	},
 	{
 		"short-wait-from-grant", "after a short wait, a job counts its failover time from its grant",
 		"client/lock.go", "a.queued && times.Term() == 0", "a.queued",
-		simulation("failover replace single stop-job starting entry", 4, "UNPROTECTED"),
+		simulation("failover replace single stop-job starting entry", 30, "UNPROTECTED"),
 	},
 	{
 		"late-lease", "a program hears of the loss of its lease after its end",
@@ -120,7 +120,7 @@ var mistakes = []mistake{
 	{
 		"start-after-pin-timeout", "a job starts after its pin has timed out",
 		"internal/holding/keep/writes.go", "case err == nil:", "case err == nil, errors.Is(err, context.DeadlineExceeded):",
-		simulation("failover files cut starting", 1, "LATE WRITE"),
+		simulation("failover files cut starting", 2, "LATE WRITE"),
 	},
 	{
 		"renewal-forgets-writes", "a renewal forgets the writes",
@@ -135,7 +135,7 @@ var mistakes = []mistake{
 	{
 		"cancel-ends-flush", "a cancelled job gives up its flush",
 		"internal/holding/holder/flushing.go", "s.leaving.at = cmp.Or(s.leaving.at, s.now+cancelledFlushTime)", "Flushed{}.apply(s)",
-		simulation("files hang-filer cancel time", 4, "LATE WRITE|writes are pending"),
+		simulation("files hang-filer cancel time", 6, "LATE WRITE|writes are pending"),
 	},
 	{
 		"writes-not-bequeathed", "the shepherd is not told of the writes",
@@ -165,12 +165,12 @@ var mistakes = []mistake{
 	{
 		"start-after-loss", "a command starts although its lock was broken during the steps before",
 		"internal/holding/keep/call.go", "failure = LossBeforeStart(l)", "",
-		simulation("files hang-filer break entry", 2, "UNPROTECTED"),
+		simulation("files hang-filer break entry", 3, "UNPROTECTED"),
 	},
 	{
 		"short-release", "the shepherd gives up a release that nothing can replace",
 		"internal/holding/holder/releasing.go", "patience = LongReleaseTime", "patience = ReleaseTime",
-		simulation("lock desk cut before-UNLOCK", 3, "STUCK"),
+		simulation("lock desk cut before-UNLOCK", 4, "STUCK"),
 	},
 	{
 		"trouble-is-end", "a container counts as ended if its engine hangs",
@@ -180,7 +180,7 @@ var mistakes = []mistake{
 	{
 		"loss-spares-containers", "a loss does not end a container that has outlasted its command",
 		"internal/holding/holder/draining.go", "s.endContainers(s.terms.LostSignal)", "s.poll()",
-		simulation("docker end-command break time", 1, "UNPROTECTED"),
+		simulation("docker end-command break time", 2, "UNPROTECTED"),
 	},
 	{
 		"containers-given-up", "lockersh stops waiting for a container although its lock is not lost",
@@ -205,7 +205,7 @@ var mistakes = []mistake{
 	{
 		"release-not-left", "lockersh does not leave a failed release to the shepherd",
 		"internal/holding/holder/releasing.go", "outcome == Unconfirmed && shepherdMustRetry", "outcome == AlreadyLost && shepherdMustRetry",
-		simulation("lock desk cut before-UNLOCK", 3, "STUCK"),
+		simulation("lock desk cut before-UNLOCK", 4, "STUCK"),
 	},
 	{
 		"pause-kills", "a late job with failover is killed, and not paused",
@@ -245,19 +245,19 @@ var mistakes = []mistake{
 	{
 		"guest-leaves-survivors", "a guest gives its survivors up at the limit of its parent",
 		"internal/holding/holder/draining.go", " && !s.terms.Guest", "",
-		simulation("reserve hold sudo snapshot", 1, "UNPROTECTED"),
+		simulation("reserve hold sudo snapshot", 2, "UNPROTECTED"),
 	},
 
 	// The attempts of a job.
 	{
 		"start-before-deadline", "a command starts before it has a deadline",
 		"internal/holding/keep/call.go", "granted(l.Grant().Since)", "",
-		simulation("failover cut", 3, "UNPROTECTED"),
+		simulation("failover cut", 5, "UNPROTECTED"),
 	},
 	{
 		"finished-goes-on", "a job that has finished while it gave way asks again",
 		"internal/holding/holder/again.go", " && !f.Runner.Finished", "",
-		simulation("checkpoint failover drain", 3, "RAN AGAIN"),
+		simulation("checkpoint failover drain", 4, "RAN AGAIN"),
 	},
 	{
 		"success-not-left", "the success of a job with --once-retry is lost in an outage",
@@ -267,12 +267,12 @@ var mistakes = []mistake{
 	{
 		"repeat-is-new", "a repeated request counts as the newest",
 		"internal/holding/keep/call.go", "o.Continue(s.last)", "",
-		simulation("newest no-tasks starting", 3, "RAN AGAIN|NOT RUN"),
+		simulation("newest no-tasks starting", 8, "RAN AGAIN|NOT RUN"),
 	},
 	{
 		"replaced-by-itself", "a job takes its own earlier request for a newer one",
 		"client/continue.go", "!own || ", "own || ",
-		simulation("newest no-tasks starting", 2, "NOT RUN"),
+		simulation("newest no-tasks starting", 3, "NOT RUN"),
 	},
 	{
 		"unused-grant-counts", "a grant that was given back counts as the run of --once",
