@@ -60,7 +60,7 @@ func TestPythonLibrary(t *testing.T) {
 				d.env = append(d.env, "PYTHON="+os.Getenv(c.variable))
 			}
 			d.use(start(t, farm.Options{}).Nodes[0])
-			for _, files := range []string{"test_[a-k]*.py", "test_l*.py", "test_[m-z]*.py"} { // each command has a time limit
+			for _, files := range []string{"test_[a-k]*.py", "test_l*.py", "test_[m-r]*.py", "test_[s-z]*.py"} { // each command has a time limit
 				d.expect(0, `Ran [1-9]\d+ tests`, c.command+files)
 			}
 		})
@@ -145,6 +145,7 @@ func TestPythonWithTLS(t *testing.T) {
 	d.use(d.start(farm.Options{}).Nodes[0])
 	d.expect(0, "Ran 5 tests", useCertificate+unittest+"-k killed_holder -k loss_is_raised test_lock")
 	d.expect(0, "Ran 3 tests", useCertificate+unittest+"test_shortage.Descriptors")
+	d.expect(0, `Ran [1-9]\d* tests`, useCertificate+unittest+"test_reuse.Connections")
 
 	d.use(d.start(farm.Options{Args: []string{"--plaintext", "off"}}).Nodes[0])
 	const lock = `"$PYTHON" -c 'import lockerd; print(lockerd.Lock("a").acquire())'`
@@ -156,6 +157,13 @@ func TestPythonWithTLS(t *testing.T) {
 	d.expect(1, `lockerd.Error: cannot load the certificate from .*client.key`, useCertificate+"IPCLOCKER_TLS_CERT=client.key "+lock)
 	d.expect(0, "", "lockctl keygen >other.key; lockctl keygen --cert other.key >other.pem")
 	d.expect(1, `lockerd.Error: .*CERTIFICATE_VERIFY_FAILED`, useCertificate+"IPCLOCKER_TLS_CA=other.pem "+lock)
+	// The connection of the first lock is still open, but has the old certificate.
+	d.expect(1, `(?s)first.*lockerd.Error: .*TLS`, useCertificate+`"$PYTHON" -c 'import lockerd, os, sys
+lockerd._IDLE_TIME = lockerd._REUSE_TIME = lockerd._ALARM_TIME = 600
+lock = lockerd.Lock("b")
+lock(print)("first", file=sys.stderr)
+os.rename("other.pem", "client.pem")
+lock.acquire()'`)
 }
 
 func TestPythonStatesItsUser(t *testing.T) {

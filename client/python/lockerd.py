@@ -115,6 +115,12 @@ _SHORT_PATIENCE = 5  # the same with timeout=0; enough for an election
 _DOUBT_AFTER = 5  # how long nobody must have answered for a process before wait() warns
 _LOCAL_POLL = 0.02  # the time between two looks at the processes of this host
 _LENDER_POLL = 10  # the time between two checks of the hold of an outer lockersh
+_IDLE_TIME = 2  # how long a connection or a thread waits for the next request
+_REUSE_TIME = 30  # an older connection serves no further request, so that the server judges its client again
+_FRESH_TIME = 0.1  # a connection whose last request is older must greet again before it gets a LOCK
+_NAP_TIME = 0.02  # how long a new holder's thread waits only for the release, before it watches the connection
+_ALARM_TIME = 0.1  # how long a release waits for the hold's server to wake that thread: see _Connection.set_alarm
+_LOOKUP_TIME = 1  # how long the answers of DNS, passwd(5) and the like count without a new lookup
 _TICK = 1  # the longest sleep of any thread
 _CONFIRM_TIME = 1  # with once: after this time, a RENEW confirms that the work has begun
 _NOTICE = 20  # how long the next holder waits for a holder that has been told to stop
@@ -127,6 +133,11 @@ def _lease_clock() -> float:
     """Returns a time that also advances while the host sleeps."""
     clock = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
     return time.monotonic() if clock is None else time.clock_gettime(clock)
+
+
+def _lookup_period() -> int:
+    """Returns a number that changes after _LOOKUP_TIME. A cache with it in the key expires by itself."""
+    return int(time.time() / _LOOKUP_TIME)
 
 
 def _time_to_ping(pong: str, asked: float) -> float:
@@ -195,7 +206,16 @@ def _account() -> tuple[str, str]:
 
 
 def _login_name() -> str:
-    return os.environ.get("USER", "").strip() or os.environ.get("LOGNAME", "").strip() or _account()[0]
+    return os.environ.get("USER", "").strip() or os.environ.get("LOGNAME", "").strip() or _account_name()
+
+
+def _account_name() -> str:
+    return _name_of(os.geteuid() if os.name == "posix" else 0, _lookup_period())
+
+
+@functools.lru_cache(maxsize=1)
+def _name_of(uid: int, period: int) -> str:
+    return _account()[0]
 
 
 @functools.lru_cache(maxsize=1)
@@ -211,14 +231,18 @@ def _describe_job(reports: bool, scheduled: bool = False) -> str:
     text = f"login {listed or _user_name()}\n"
     if not reports:
         return text
-    words = _words()
+    return f"{text}reports 1\nattended {not scheduled and os.isatty(2):d}\n{_describe_command(_words())}"
+
+
+@functools.lru_cache(maxsize=1)
+def _describe_command(words: tuple[bytes, ...]) -> str:
     digest = hashlib.sha256(b"\0".join(words)).hexdigest()[:16]
     script = re.sub("[^!-~]", "?", os.path.basename(words[0]).decode("latin-1"))[:100]
-    return f"{text}reports 1\nattended {os.isatty(2) and not scheduled:d}\ndigest {digest}\ncommand python {script}\n"
+    return f"digest {digest}\ncommand python {script}\n"
 
 
-def _words() -> list[bytes]:
-    return [os.fsencode(word) for word in getattr(sys, "argv", None) or [""]]
+def _words() -> tuple[bytes, ...]:
+    return tuple(map(os.fsencode, getattr(sys, "argv", None) or [""]))
 
 
 def _describe_call(locks: tuple[str, ...], age: float) -> str:
@@ -228,8 +252,9 @@ def _describe_call(locks: tuple[str, ...], age: float) -> str:
     except OSError:  # it has been removed
         directory = ""
     # With -c, only the interpreter's own words tell two programs apart.
-    code = getattr(sys, "orig_argv", [])[1:] if _words()[0] == b"-c" else []
-    facts = ascii([sorted(locks), socket.gethostname(), directory, _words(), code])
+    words = list(_words())
+    code = getattr(sys, "orig_argv", [])[1:] if words[0] == b"-c" else []
+    facts = ascii([sorted(locks), socket.gethostname(), directory, words, code])
     return f"call {hashlib.sha256(facts.encode()).hexdigest()[:16]} {max(int(age * 1000), 0)}\n"
 
 
@@ -263,8 +288,11 @@ def _read(path: str) -> str:
 def _hostname() -> str:
     """Returns the name that the other clients give this host. It does not ask DNS."""
     host = socket.gethostname().strip(".") or "localhost"
-    if "." in host:
-        return host
+    return host if "." in host else _with_domain(host, _lookup_period())
+
+
+@functools.lru_cache(maxsize=1)
+def _with_domain(host: str, period: int) -> str:
     domains = re.findall(r"(?m)^[ \t]*(?:domain|search)[ \t]+(\S+)", _read("/etc/resolv.conf"))
     domain = domains[-1].strip(".") if domains else ""
     if domain:
@@ -280,11 +308,20 @@ def _hostname() -> str:
 def _process() -> str:
     """Returns the request lines that distinguish this process from a later one with its pid, or "" without /proc."""
     try:
-        start = _unshift(int(_read("/proc/self/stat").rpartition(")")[2].split()[19]))
-    except (ValueError, IndexError):
+        with open("/proc/self/stat", "rb", buffering=0) as f:  # half the system calls of _read
+            return _describe_process(os.getpid(), int(f.read(4096).rpartition(b")")[2].split()[19]))
+    except (OSError, ValueError, IndexError):
         return ""
+
+
+@functools.lru_cache(maxsize=1)
+def _describe_process(pid: int, start: int) -> str:
+    """A process that continues from a checkpoint keeps its pid and this cache, but has a new start time."""
+    since_boot = _unshift(start)
     boot, namespace = _boot()
-    return f"start {start}\nboot {boot}/{namespace}\n" if boot else ""
+    if not boot:
+        raise ValueError("no boot id")  # an exception is not cached
+    return f"start {since_boot}\nboot {boot}/{namespace}\n"
 
 
 def _boot() -> tuple[str, int]:
@@ -347,12 +384,14 @@ def _has_ended(pid: int, start: str) -> bool:
 _END_TIME = 2 if sys.platform == "linux" else 0.02  # how long a thread may take to end; Linux shows when it has ended
 _FORK_POLL = 0.0005
 _MAX_ENDING = 64
+_MAX_SPARES = 16
 
 # A thread first enters itself, and then looks for the other side. There is no mutex, which a fork could leave locked.
 _forking: set[int] = set()  # the threads that are about to fork
 _in_openssl: set[int] = set()
 _ending: dict[int, float] = {}  # by the kernel's id of the thread: since when
 _started: set[object] = set()  # a token for each thread, from before its start until it is in _ending
+_spares: list[_Spare] = []
 
 
 def _start_thread(function: Callable[..., object], *args: object) -> None:
@@ -364,6 +403,50 @@ def _start_thread(function: Callable[..., object], *args: object) -> None:
     except BaseException:
         _started.discard(token)
         raise
+
+
+class _Spare:
+    """A thread that has done its work, and waits for more during _IDLE_TIME."""
+
+    def __init__(self) -> None:
+        self._work: dict[None, Callable[[], object] | None] = {}  # the first entry counts: a function, or None for the end
+        self._bell = _thread.allocate_lock()
+        self._bell.acquire()
+
+    def offer(self, function: Callable[[], object]) -> bool:
+        """Reports whether the thread has taken the work. After an exception, it may still do the work later."""
+        taken = self._work.setdefault(None, function) is function
+        if taken:
+            self._bell.release()
+        return taken
+
+    def wait(self) -> Callable[[], object] | None:
+        _spares.append(self)
+        if not self._bell.acquire(timeout=_IDLE_TIME):
+            with contextlib.suppress(ValueError):  # another thread is making an offer
+                _spares.remove(self)
+        return self._work.setdefault(None, None)
+
+
+def _start_work(function: Callable[[], object]) -> None:
+    """Runs a function in a spare thread, or else in a new one. A new one becomes a spare afterwards."""
+    if _is_green() or _is_uwsgi_master() or sys.is_finalizing():  # greenlets are cheap
+        _start_thread(function)
+        return
+    with contextlib.suppress(IndexError):
+        while not _spares.pop().offer(function):
+            pass
+        return
+    _start_thread(_work_on, [function])
+
+
+def _work_on(first: list[Callable[[], object]]) -> None:
+    """The list lets the thread forget its first function, and with that the program's objects."""
+    function: Callable[[], object] | None = first.pop()
+    while function:
+        function()
+        del function
+        function = _Spare().wait() if len(_spares) < _MAX_SPARES and not _is_green() else None
 
 
 def _run_thread(token: object, function: Callable[..., object], *args: object) -> None:
@@ -384,7 +467,7 @@ def _delaying_forks() -> Iterator[None]:
     me = _thread.get_ident()
     try:
         _in_openssl.add(me)
-        for _ in _until(lambda: not _forking - {me}, time.monotonic() + _END_TIME + _TICK):
+        for _ in _until(lambda: not _forking - {me}, time.monotonic() + _END_TIME + _TICK) if _forking else ():
             _in_openssl.discard(me)
             time.sleep(_FORK_POLL)
             _in_openssl.add(me)
@@ -433,6 +516,7 @@ def _forget_threads() -> None:
     _in_openssl.clear()
     _ending.clear()
     _started.clear()
+    _spares.clear()
 
 
 # ---- _toml.py: The syntax of client.toml.
@@ -537,10 +621,14 @@ class _Toml:
 _SYSTEM_CONFIG = "/etc/lockerd/client.toml"
 _MAX_CONFIG = 1 << 16
 _MAX_LEARNED = 64  # addresses for one cluster
+_MAX_RECENT = 64
 _MAX_CLUSTERS = 1024  # with learned addresses
 _TLS_KEYS = ("tls-cert", "tls-key", "tls-ca")
 _CREDENTIAL_KEYS = ("key-file", *_TLS_KEYS)
 _CONFIG_KEYS = ("servers", "http", *_CREDENTIAL_KEYS)
+_CREDENTIAL_VARIABLES = {key: "IPCLOCKER_" + key.upper().replace("-", "_") for key in _CREDENTIAL_KEYS}
+_VARIABLES = ("HOME", "LOCKERD_CLIENT_CONFIG", "IPCLOCKER_HOST", "IPCLOCKER_PORT", *_CREDENTIAL_VARIABLES.values())
+_SETTLE_TIME = 2  # a file system may give two changes within this time the same timestamp
 _EXPORT_ADVICE = (
     'run "lockctl keygen --cert KEYFILE --any-user >client.pem", and name that file in IPCLOCKER_TLS_CERT, _KEY and _CA,'
     " or in tls-cert, tls-key and tls-ca of client.toml"
@@ -548,7 +636,27 @@ _EXPORT_ADVICE = (
 _Address = Union[str, Tuple[str, int]]  # the path of a UNIX socket, or a host and a port
 _contexts: dict[_Tls, tuple[object, ssl.SSLContext]] = {}  # each with the version of its files
 _learned: dict[object, list[_Address]] = {}  # see _Cluster.learn; a list is replaced, never changed
+_recent: dict[object, tuple[_Cluster, dict[str, _Version | None]]] = {}  # see _recent_cluster
 _relisted: dict[object, list[_Address]] = {}  # see _Cluster.read_again; likewise
+
+
+class _Version(NamedTuple):
+    """What changes with the content of a file."""
+
+    inode: int
+    size: int
+    changed_ns: int
+
+
+def _version(path: str) -> _Version | None:
+    """Returns None for a file that is missing or out of reach."""
+    try:
+        status = os.stat(path)
+    except OSError as e:
+        if e.filename != path:  # it comes from a signal handler
+            raise
+        return None
+    return _Version(status.st_ino, status.st_size, status.st_ctime_ns)
 
 
 class _Tls(NamedTuple):
@@ -562,7 +670,7 @@ class _Tls(NamedTuple):
         """Reads the files again if they have changed, so that a long job survives a rotation of the key."""
         seen, context = _contexts.get(self, (None, None))
         try:
-            versions = [(s.st_ino, s.st_size, s.st_ctime_ns) for s in map(os.stat, self)]
+            versions = [_version(path) for path in dict.fromkeys(self)]
             if context is None or versions != seen:
                 context = self._load()
                 _contexts[self] = versions, context
@@ -609,7 +717,7 @@ class _Cluster(NamedTuple):
 
     def listed(self) -> list[_Address]:
         """Returns the servers as the source last named them."""
-        return _relisted.get(self.origin(), self.servers)
+        return _relisted.get(self.origin(), self.servers) if _relisted else self.servers
 
     def read_again(self) -> None:
         """Takes over the servers that the file names now. A file that is wrong or names none may be half written."""
@@ -621,7 +729,7 @@ class _Cluster(NamedTuple):
 
     def learned(self) -> list[_Address]:
         """Returns the further nodes that stopping servers have named, the latest first."""
-        return _learned.get((*self.listed(), self.tls), [])
+        return _learned.get((*self.listed(), self.tls), []) if _learned else []
 
     def learn(self, moved: str) -> None:
         """Notes the addresses of a line "moved" for all requests of this process, which may outlast the listed servers."""
@@ -648,7 +756,7 @@ def _find_cluster(option: str | Sequence[str] | None) -> _Cluster:
             hosts, source = listed, path
         if files:
             credentials, credentials_source = files, path
-    variables = {key: _variable("IPCLOCKER_" + key.upper().replace("-", "_")) for key in _CREDENTIAL_KEYS}
+    variables = {key: _variable(name) for key, name in _CREDENTIAL_VARIABLES.items()}
     if any(variables.values()):
         credentials, credentials_source = variables, "IPCLOCKER_KEY_FILE or IPCLOCKER_TLS_*"
 
@@ -673,6 +781,36 @@ def _find_cluster(option: str | Sequence[str] | None) -> _Cluster:
     cluster = _Cluster(_servers(hosts, port, source), source, tls, os.path.abspath(source) if source in paths else "", port)
     _relisted.pop(cluster.origin(), None)  # the file may have returned to an earlier list
     return cluster
+
+
+def _recent_cluster(option: str | Sequence[str] | None) -> _Cluster | None:
+    """Returns the result of _remember_cluster, for _LOOKUP_TIME at most, unless the environment or a file has changed.
+
+    It swallows no exception of a signal handler, so it may run in the program's threads.
+    """
+    known = _recent.get(_circumstances(option))
+    return known[0] if known and all(_version(path) == version for path, version in known[1].items()) else None
+
+
+def _remember_cluster(option: str | Sequence[str] | None) -> _Cluster:
+    """Like _find_cluster, and keeps the result for _recent_cluster."""
+    key, settled = _circumstances(option), time.time_ns() - _SETTLE_TIME * 10**9
+    versions = {path: _version(path) for path in _config_places()}
+    cluster = _find_cluster(option)
+    credentials = [*(cluster.tls or ()), *filter(None, map(_variable, _CREDENTIAL_VARIABLES.values()))]
+    versions.update({path: _version(path) for path in credentials})
+    if len(_recent) > _MAX_RECENT:
+        _recent.clear()
+    if key == _circumstances(option) and all(version.changed_ns < settled for version in versions.values() if version):
+        _recent[key] = cluster, versions
+    return cluster
+
+
+def _circumstances(option: str | Sequence[str] | None) -> object:
+    """Returns a key for all that decides the cluster, except the files."""
+    hosts = option if option is None or isinstance(option, str) else tuple(option)
+    user = os.geteuid() if os.name == "posix" else 0
+    return (hosts, user, _lookup_period(), *map(os.environ.get, _VARIABLES))
 
 
 def _is_configured(option: str | Sequence[str] | None) -> bool:
@@ -716,11 +854,15 @@ def _port(text: str, source: str) -> int:
     return 1751
 
 
-def _config_files() -> list[str]:
+def _config_places() -> list[str]:
     if named := _variable("LOCKERD_CLIENT_CONFIG"):
         return [] if named.lower() == "off" else [_expand_home(named)]
-    paths = [_SYSTEM_CONFIG, _expand_home("~/.config/lockerd/client.toml")]
-    return [path for path in paths if os.path.isabs(path) and os.path.lexists(path)]
+    return [path for path in (_SYSTEM_CONFIG, _expand_home("~/.config/lockerd/client.toml")) if os.path.isabs(path)]
+
+
+def _config_files() -> list[str]:
+    """A file that the variable names must exist."""
+    return [path for path in _config_places() if _variable("LOCKERD_CLIENT_CONFIG") or os.path.lexists(path)]
 
 
 def _read_config(path: str) -> tuple[list[str], dict[str, str]]:
@@ -758,8 +900,10 @@ def _read_config(path: str) -> tuple[list[str], dict[str, str]]:
 _MAX_LINE = 1 << 20  # the answer to WHY describes dozens of requests, in JSON
 _MAX_LISTED = 1 << 22  # holds of one lock
 _MAX_NAMES = 64
+_NO_SIGNAL = getattr(socket, "MSG_NOSIGNAL", 0)
 # A retry cannot help after these errors. After all others, another server or a later request may succeed.
 _FINAL_ERRORS = ("refused", "bad_request", "no_user", "too_long", "unsupported", "replaced", "skipped", "stale")
+_ALARM = b"proto 2\n"  # every server answers this line, and the answer is no reply
 _connections: set[_Connection] = set()  # the connections that the child of a fork closes
 
 
@@ -815,10 +959,21 @@ class _Reply:
         return kind(f"the server refuses the lock {name}: {self.text}")
 
 
+def _identity(address: _Address, cluster: _Cluster) -> tuple[ssl.SSLContext | None, object]:
+    """Returns the certificate of a new connection, and all else that a server learns only once, at the connect."""
+    context = None
+    if cluster.tls and not isinstance(address, str):
+        with _delaying_forks():
+            context = cluster.tls.context()
+    user = (os.geteuid(), os.getegid(), os.getgroups()) if os.name == "posix" else ()
+    return context, (address, user)
+
+
 class _Connection:
     """A connection to one server. No method blocks, and every failure is an OSError.
 
-    The first reply, "version", ends the server's greeting.
+    The first reply, "version", ends the server's greeting. A further request on the connection begins with a
+    greeting too: see restart.
     """
 
     def __init__(self, address: _Address, cluster: _Cluster) -> None:
@@ -827,21 +982,25 @@ class _Connection:
         self.waits_for = ""  # the holder, once this server has queued our request
         self.cause = ""  # from the line "lost"
         self.ending = ""  # the cause in the line "ending"
-        self.asked = 0.0  # the time of the last request, by _lease_clock
+        self.asked = 0.0  # the time of the last request, by _lease_clock; 0 before the first
         self.events = selectors.EVENT_WRITE
-        self._tls: _Session | None = None
-        if cluster.tls and not isinstance(address, str):
-            with _delaying_forks():
-                self._tls = _Session(cluster.tls.context())
+        self.opened = time.monotonic()
+        self.identity = _identity(address, cluster)
+        self.spoiled = False  # it must carry no further request
+        self._tls = _Session(self.identity[0]) if self.identity[0] else None
         self._input, self._output = b"", b"proto 2\nFEATURES\nVERSION\n"
         self._unsent = b""  # the output as it goes over the wire
         self._status = _Reply()
         self._connected = self._is_lockerd = self._greeted = False
         self._sought: Sequence[int] = ()  # see ask_holds
         self._lists = False  # see ask_holders
+        self._adopted = False  # the server may still report on the holds of earlier requests
+        self._fence = ""  # in the latest answer
+        self._alarm: bytes | None = None  # as it goes over the wire; empty once it has been sent
+        self._sleeper: object = None  # see lend_to
         self._closing = threading.RLock()
         self.socket = _connect(address, self._prepare)
-        self._inode = os.fstat(self.socket.fileno()).st_ino if os.name == "posix" else 0
+        self._inode = _inode_of(self.socket)
         _connections.add(self)
 
     def close(self) -> None:
@@ -849,6 +1008,13 @@ class _Connection:
         self.socket.close()
         if locked:
             self._closing.release()
+        _connections.discard(self)
+
+    def abandon(self) -> None:
+        """Closes a connection that no thread has been watching. The program may have closed its descriptor meanwhile."""
+        if not self._has_descriptor():
+            self.socket.detach()
+        self.socket.close()
         _connections.discard(self)
 
     def disown(self) -> None:
@@ -863,10 +1029,11 @@ class _Connection:
                 os.dup2(unconnected.fileno(), self.socket.fileno(), inheritable=False)
 
     def _has_descriptor(self) -> bool:
-        """A child that learns late of its fork may have closed the descriptor, and used its number for another file."""
+        """A daemon, or a child that learns late of its fork, may have closed the descriptor and used its number again."""
         try:
-            return os.fstat(self.socket.fileno()).st_ino == self._inode
-        except OSError:
+            return self._inode == _inode_of(self.socket)
+        except OSError as e:
+            _raise_if_from_handler(e)
             return False
 
     def _prepare(self, sock: socket.socket) -> None:
@@ -882,14 +1049,74 @@ class _Connection:
         self._lists = True
         return "holders 1\nWHY\n"
 
-    def shutdown(self, how: int) -> None:
-        """SHUT_RD wakes the thread that polls this connection, and tells the server nothing."""
+    def is_sound(self) -> bool:
+        """Reports whether nothing has gone wrong with the last request or its hold."""
+        return not (self.spoiled or self.cause or self.ending)
+
+    def adopt(self, cluster: _Cluster) -> bool:
+        """Prepares an idle connection for a LOCK, and reports whether the server has left it open and in silence."""
+        self._cluster, self._adopted, self._fence, self.waits_for = cluster, True, "", ""
+        try:
+            return self._has_descriptor() and not self.read()
+        except OSError:
+            return False
+
+    def restart(self) -> None:
+        """Makes the connection like a new one.
+
+        The server answers in order, so the lines before the next "version" are for earlier requests. That line
+        also shows that the way to the server is still open. Every request sends all other lasting settings itself.
+        """
+        self._greeted, self._status, self.asked = False, _Reply(), 0
+        self._output += b"lease 0\nfence 0\nVERSION\n"
+
+    def lend_to(self, sleeper: object) -> None:
+        """Lets one request's callers use wake. With None, no call of wake has any effect after this one."""
+        locked = self._closing.acquire(timeout=_TICK)
+        self._sleeper = sleeper
+        if locked:
+            self._closing.release()
+        else:
+            self.spoiled = True
+
+    def reclaim(self) -> bool:
+        """Ends lend_to, and reports whether the connection can carry another request."""
+        self.lend_to(None)
+        if not self._has_descriptor():
+            self.spoiled = True
+            self.abandon()
+        return not self.spoiled
+
+    def set_alarm(self) -> None:
+        """Prepares the bytes with which wake gets an answer from the server.
+
+        That needs no further descriptor. The bytes are encrypted here, because a signal handler may interrupt wake.
+        """
+        if self._alarm is None and not self._output and not self._unsent:
+            self._alarm = self._tls.encrypt(_ALARM)[1] if self._tls else _ALARM
+
+    def wake(self, sleeper: object, gently: bool) -> None:
+        """Ends the poll of another thread: gently by the alarm, or else by SHUT_RD, which tells the server nothing."""
         with self._closing:
+            if self._sleeper is not sleeper or (gently and not self._alarm) or not self._has_descriptor():
+                return
+            was_spoiled, self.spoiled = self.spoiled, True
             try:
-                self.socket.shutdown(how)
+                if not gently:
+                    self.socket.shutdown(socket.SHUT_RD)
+                elif alarm := self._alarm:
+                    self._alarm = b""
+                    self.spoiled = self.socket.send(alarm, _NO_SIGNAL) < len(alarm) or was_spoiled
             except OSError as e:
-                if e.errno is None:  # it comes from a signal handler
-                    raise
+                _raise_if_from_handler(e)
+
+    def _clear_alarm(self) -> bytes:
+        """Returns what must be sent before anything else. TLS numbers its records, so it cannot skip one."""
+        if not self._closing.acquire(timeout=_TICK):
+            raise OSError("the connection is blocked")
+        alarm, self._alarm = self._alarm, None
+        self._closing.release()
+        return alarm if alarm and self._tls else b""
 
     def require(self, feature: str) -> None:
         if feature not in self.features:
@@ -924,27 +1151,26 @@ class _Connection:
                 return None
 
     def _parse(self, word: str, text: str) -> _Reply | None:
-        status = self._status
         if word == "moved":
             self._cluster.learn(text)
             raise OSError("the server is stopping")
-        if word.startswith("HTTP/") and not self._greeted:
-            raise _Refusal("this is an HTTP port; name the port for locks, by default 1751")
-        if word == "proto":
-            self._is_lockerd = True
-        elif word == "features":
-            self.features = text.split()
-        elif word == "version" and not self._greeted:
-            if not self._is_lockerd:
-                raise _Refusal("it has no fences; is it a server of IPC::Locker?")
-            self._greeted = True
-            return _Reply(word)
+        if not self._greeted:
+            return self._parse_greeting(word, text)
+        status = self._status
+        if not word:
+            if status.locked is not None:
+                self._status = _Reply()
+                return status
+        elif word == "owner":
+            status.owner = _printable(text)
+        elif word == "locked":
+            status.locked = text == "1"
+        elif word == "lockname" and len(status.names) < _MAX_NAMES:
+            status.names.append(text)
+        elif word == "fence" and re.fullmatch("[0-9]{1,20}", text):
+            status.fence, self._fence = int(text), text
         elif word == "error":
             status.error, status.text = text.partition(" ")[0], _printable(text)
-            if not self._greeted:
-                raise (_Refusal if status.error in _FINAL_ERRORS else OSError)(status.text)
-        elif not self._greeted:
-            pass
         elif word == "hold" and self._sought:
             hold = _parse_hold(text)
             if hold.fence in self._sought:
@@ -963,6 +1189,8 @@ class _Connection:
         elif word == "print_waiting":
             self.waits_for = _printable(text)
             return _Reply(word)
+        elif word in ("lost", "ending") and self._adopted and text.partition(" ")[0] != self._fence:
+            pass
         elif word == "lost":
             self.cause = _printable("".join(text.split()[1:2])) or "unknown"
         elif word == "ending":
@@ -975,20 +1203,25 @@ class _Connection:
             status.behind = text == "1"
         elif word == "cancelled_by":
             status.cancelled_by = _printable(text)
-        elif word == "owner":
-            status.owner = _printable(text)
-        elif word == "locked":
-            status.locked = text == "1"
-        elif word == "lockname" and len(status.names) < _MAX_NAMES:
-            status.names.append(text)
-        elif word == "fence" and re.fullmatch("[0-9]{1,20}", text):
-            status.fence = int(text)
         elif word == "watcher" and len(status.watchers) < _MAX_NAMES:
             if match := re.fullmatch(r"(\S+) (?:unix (/.*)|tcp \[?([0-9.]+|[\w.%]*:[\w:.%]*)\]?:([0-9]{1,5}))", text):
                 status.watchers[match[2] or (match[3], int(match[4]))] = match[1]
-        elif not word and status.locked is not None:
-            self._status = _Reply()
-            return status
+        return None
+
+    def _parse_greeting(self, word: str, text: str) -> _Reply | None:
+        if word == "version":
+            if not self._is_lockerd:
+                raise _Refusal("it has no fences; is it a server of IPC::Locker?")
+            self._greeted = True
+            return _Reply(word)
+        if word == "proto":
+            self._is_lockerd = True
+        elif word == "features":
+            self.features = text.split()
+        elif word == "error":
+            raise (_Refusal if text.partition(" ")[0] in _FINAL_ERRORS else OSError)(_printable(text))
+        elif word.startswith("HTTP/"):
+            raise _Refusal("this is an HTTP port; name the port for locks, by default 1751")
         return None
 
     def _transfer(self) -> bool:
@@ -1012,12 +1245,14 @@ class _Connection:
 
     def _flush(self) -> None:
         if self._tls:
-            self._output, records = self._tls.encrypt(self._output)
-            self._unsent += records
+            self._output, wire = self._tls.encrypt(self._output)
         else:
-            self._output, self._unsent = b"", self._unsent + self._output
+            self._output, wire = b"", self._output
+        if wire and self._alarm is not None:
+            self._unsent += self._clear_alarm()
+        self._unsent += wire
         while self._unsent:
-            sent = self.socket.send(self._unsent, getattr(socket, "MSG_NOSIGNAL", 0))
+            sent = self.socket.send(self._unsent, _NO_SIGNAL)
             if not sent:  # gevent's answer if the socket is full
                 raise BlockingIOError
             self._unsent = self._unsent[sent:]
@@ -1033,7 +1268,8 @@ class _Session:
         import ssl
 
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-        self._tls = context.wrap_bio(self._incoming, self._outgoing)
+        with _delaying_forks():
+            self._tls = context.wrap_bio(self._incoming, self._outgoing)
         self._secured = False
         self._failure: OSError | None = None  # waits until the caller has got the text that came before it
 
@@ -1041,6 +1277,8 @@ class _Session:
         """Returns the text that must wait for the handshake, and the bytes to send."""
         if self._failure:
             raise self._failure
+        if self._secured and not text and not self._outgoing.pending:
+            return b"", b""
         with _delaying_forks(), _tls_errors():
             self._shake_hands()
             while text:
@@ -1083,6 +1321,16 @@ def _tls_errors() -> Iterator[None]:
         if re.search("ALERT|VERIFY|VERSION", reason):
             raise _Refusal(f"TLS: {reason}; does the node have the key or the authority of our certificate?") from None
         raise
+
+
+def _inode_of(sock: socket.socket) -> int:
+    return os.fstat(sock.fileno()).st_ino if os.name == "posix" else 0
+
+
+def _raise_if_from_handler(error: OSError) -> None:
+    """Is for the program's threads, where a signal handler may raise TimeoutError."""
+    if error.errno is None:
+        raise error
 
 
 def _connect(address: _Address, prepare: Callable[[socket.socket], None]) -> socket.socket:
@@ -1147,11 +1395,99 @@ def _word(what: str, text: object) -> str:
     return text
 
 
+# ---- _idle.py: The connections that wait for the next request: see "Idle connections of Python" in docs/design/clients.md.
+
+_MAX_IDLE = 16
+
+
+class _Idle:
+    """The idle connections of this process. While it has any, a thread closes each after _IDLE_TIME."""
+
+    def __init__(self) -> None:
+        self._conns: dict[_Connection, float] = {}  # each with the end of its time, the latest last
+        self._mutex = threading.Lock()  # nothing blocks under it, so it also suits greenlets
+        self._swept = self._ended = False
+
+    def keep(self, conn: _Connection) -> None:
+        """Takes over a connection whose request is over, and closes it unless it can serve another."""
+        with self._mutex:
+            now = time.monotonic()
+            has_room = len(self._conns) < _MAX_IDLE and not self._ended and not _is_uwsgi_master()
+            if has_room and conn.is_sound() and now < conn.opened + _REUSE_TIME and self._start_sweeper():
+                self._conns[conn] = now + _IDLE_TIME
+                return
+        conn.close()
+
+    def take(self, address: _Address, cluster: _Cluster) -> _Connection | None:
+        """Returns the latest connection that a server would treat like a new one."""
+        if not self._conns:
+            return None
+        identity = _identity(address, cluster)
+        while True:
+            with self._mutex:
+                conn = next((conn for conn in reversed(self._conns) if conn.identity == identity), None)
+                if not conn:
+                    return None
+                is_fresh = time.monotonic() < self._conns.pop(conn)  # the sweeper may have been unable to run
+            if is_fresh and conn.adopt(cluster):
+                return conn
+            conn.abandon()
+
+    def close(self, until: float = math.inf) -> None:
+        """Closes the connections whose time ends before this one."""
+        with self._mutex:
+            due = [conn for conn, end in self._conns.items() if end <= until]
+            for conn in due:
+                del self._conns[conn]
+        for conn in due:
+            conn.abandon()
+
+    def end(self) -> None:
+        """The interpreter would close the sockets' numbers, even if those belong to other files by then."""
+        self._ended = True
+        self.close()
+
+    def leave_parent(self) -> None:
+        """Only for the child of a fork, in which the mutex may be locked for ever."""
+        conns, self._conns, self._mutex, self._swept = self._conns, {}, threading.Lock(), False
+        for conn in conns:
+            conn.abandon()
+
+    def _start_sweeper(self) -> bool:
+        try:
+            if not self._swept:
+                _start_thread(self._sweep, os.getpid())
+        except RuntimeError:  # there are too many threads, or the program is ending
+            return False
+        self._swept = True
+        return True
+
+    def _sweep(self, pid: int) -> None:
+        try:
+            while pid == os.getpid():  # a greenlet survives a fork
+                self.close(time.monotonic())
+                with self._mutex:
+                    self._swept = bool(self._conns)
+                    if not self._swept:
+                        return
+                    seconds = min(self._conns.values()) - time.monotonic()
+                time.sleep(min(max(seconds, 0), _TICK))
+        except (KeyboardInterrupt, SystemExit):  # see _Request.run
+            self._swept = False
+            self.close()
+            raise
+
+
+_idle = _Idle()
+
+
 # ---- _search.py: The search for a server that answers.
 
 _T = TypeVar("_T")
 _CLOSED = "connection refused: lockerd is down, or has closed its port for lack of a majority; see lockctl status"
+_NUMERIC_HOST = re.compile(r"[0-9]+(\.[0-9]+){3}|.*:.*")
 _failures: dict[_Address, float] = {}  # when each server last failed
+_lookups: dict[_Address, tuple[float, list[_Address]]] = {}  # the latest addresses of each name, with their time
 _readings: dict[object, _Background[None]] = {}  # the latest reading of each client.toml, by pid and origin
 
 
@@ -1202,8 +1538,9 @@ class _Name:
 
     def __init__(self, server: _Address) -> None:
         self.server = server
-        self._literal = isinstance(server, str) or bool(re.fullmatch(r"[0-9]+(\.[0-9]+){3}|.*:.*", server[0]))
-        self.addresses = [server] if self._literal else []
+        self._literal = isinstance(server, str) or bool(_NUMERIC_HOST.fullmatch(server[0]))
+        found, addresses = _lookups.get(server, (-math.inf, []))
+        self.addresses = [server] if self._literal else addresses if time.monotonic() < found + _LOOKUP_TIME else []
         self.lookup: _Background[None] | None = None
         self.problem = ""
 
@@ -1226,6 +1563,9 @@ class _Name:
                 families.setdefault(family, []).append((_socket.getnameinfo(cast(Any, address), numeric)[0], port))
             # The families alternate, so that a broken one costs a single step (RFC 8305).
             self.addresses = [a for row in itertools.zip_longest(*families.values()) for a in row if a]
+            if len(_lookups) > _MAX_CLUSTERS:
+                _lookups.clear()
+            _lookups[self.server] = time.monotonic(), self.addresses
         except OSError as e:
             self.problem = f"{host}: {e}"
 
@@ -1234,14 +1574,18 @@ class _Names:
     """The servers that the user has listed, and those that the cluster has named since."""
 
     def __init__(self, cluster: _Cluster) -> None:
-        self.listed = [_Name(server) for server in cluster.listed()]
+        self._servers = cluster.listed()
+        self.listed = [_Name(server) for server in self._servers]
         self._cluster = cluster
         self._learned: dict[_Address, _Name] = {}
 
     def all(self) -> list[_Name]:
-        known = {name.server: name for name in self.listed}
-        self.listed = [known.get(server) or _Name(server) for server in self._cluster.listed()]
-        self._learned = {server: self._learned.get(server) or _Name(server) for server in self._cluster.learned()}
+        listed, learned = self._cluster.listed(), self._cluster.learned()
+        if listed is not self._servers:
+            known = {name.server: name for name in self.listed}
+            self._servers, self.listed = listed, [known.get(server) or _Name(server) for server in listed]
+        if learned or self._learned:
+            self._learned = {server: self._learned.get(server) or _Name(server) for server in learned}
         return [*self.listed, *self._learned.values()]
 
     def is_learned(self, address: _Address) -> bool:
@@ -1341,6 +1685,9 @@ class _Search:
     For a LOCK, only the answer to the latest copy counts. Each copy takes over the hold or the waiter,
     and a server withdraws an unanswered copy when its connection closes. That would end a hold that
     an earlier answer has reported. So a server with an outdated answer is asked again.
+
+    A used connection may replace the first new one. Until its server greets again, it proves nothing about that
+    server: if it fails or stays silent, the same address gets a new connection.
     """
 
     def __init__(
@@ -1351,6 +1698,8 @@ class _Search:
         final: Sequence[str] = ("lost",),  # the errors that count as an answer
         is_lock: bool = False,
         names: list[_Name] | None = None,
+        takes_idle: bool = False,
+        own: _Connection | None = None,  # the hold's connection, which the search takes over
     ) -> None:
         self.sent = 0
         self._servers, self._text, self._check, self._is_lock = servers, text, check, is_lock
@@ -1359,6 +1708,8 @@ class _Search:
         self._ready: list[_Connection] = []  # these have greeted, and have not been asked
         self._outdated: list[_Connection] = []  # these stay open, because they may keep our place in the queue
         self._latest: _Connection | None = None
+        self._takes_idle, self._own = takes_idle, own
+        self._unproven: _Connection | None = None  # the used connection, until its greeting
         self._tried: set[_Address] = set()  # in this round
         self._next_dial = self._next_send = 0.0
         self._answer_delay, self._pause = _STAGGER, 0.02
@@ -1374,6 +1725,8 @@ class _Search:
         give_up = time.monotonic() + patience
         self._patient_until = (time.monotonic() + min(give_up, deadline)) / 2
         try:
+            if self._own:
+                self._reuse(self._own, at_once=True)
             self._resolve()
             while True:
                 self._check()
@@ -1406,10 +1759,15 @@ class _Search:
     def _dial(self) -> None:
         now = time.monotonic()
         resolving = [name for name in self._names if name.is_pending() and not name.addresses]
-        taken = self._tried | {conn.address for conn in self._open}
+        taken = self._tried | {conn.address for conn in self._open if conn is not self._unproven}
         untried = [a for name in self._names for a in name.addresses if a not in taken]
         if untried:
             address = min(untried, key=self._servers.home.rank)
+            conn = _idle.take(address, self._servers.cluster) if self._takes_idle else None
+            self._takes_idle = False
+            if conn:
+                self._reuse(conn, at_once=_lease_clock() < conn.asked + _FRESH_TIME)
+                return
             self._tried.add(address)
             try:
                 self._open[_Connection(address, self._servers.cluster)] = now + _CONNECT_TIME
@@ -1433,6 +1791,26 @@ class _Search:
         for name in self._names:
             name.refresh()
 
+    def _reuse(self, conn: _Connection, at_once: bool) -> None:
+        """at_once saves a round trip. But a LOCK that gets no answer must be withdrawn, even if it has reached no server."""
+        now = time.monotonic()
+        conn.restart()
+        self._unproven, self._open[conn], self._next_dial = conn, now + _CONNECT_TIME, now + _STAGGER
+        if at_once:
+            self._send(conn)
+        if conn is self._latest:
+            self._open[conn], self._next_send = now + _CONNECT_TIME, now + _STAGGER
+
+    def _greet(self, conn: _Connection) -> None:
+        if conn is self._unproven:
+            self._unproven = None
+            self._tried.add(conn.address)
+        if conn is self._latest:
+            self._open[conn], self._next_send = time.monotonic() + _ANSWER_TIME, self._overdue(conn.address, self._answer_delay)
+        elif not conn.asked:
+            self._ready.append(conn)
+            self._open[conn] = math.inf
+
     def _overdue(self, address: _Address, delay: float) -> float:
         """Returns when to try the next server too."""
         now = time.monotonic()
@@ -1455,8 +1833,7 @@ class _Search:
         try:
             while reply := conn.read():
                 if reply.kind == "version":
-                    self._ready.append(conn)
-                    self._open[conn] = math.inf
+                    self._greet(conn)
                 elif reply.kind == "alive":  # the cluster is busy, and a further copy would only add load
                     promised = time.monotonic() + float(reply.text)
                     self._open[conn] = promised + _ANSWER_TIME
@@ -1479,7 +1856,8 @@ class _Search:
 
     def _win(self, winner: _Connection) -> _Connection:
         for conn in itertools.takewhile(lambda conn: conn is not winner, self._open):
-            _note_failure(conn.address)
+            if conn is not self._unproven:
+                _note_failure(conn.address)
         del self._open[winner]
         self._servers.home.note_answer(winner.address)
         return winner
@@ -1491,13 +1869,15 @@ class _Search:
             self._ready.remove(conn)
         if conn is self._latest:
             self._latest, self._next_send = None, 0
-        if self._tried:  # otherwise the pause between two rounds is running
+        if self._tried or conn is self._unproven:  # otherwise the pause between two rounds is running
             self._next_dial = 0
-        self._note(conn.address, error)
+        if conn is not self._unproven:
+            self._note(conn.address, error)
 
     def _note(self, address: _Address, error: OSError) -> None:
         if error.errno in (errno.EMFILE, errno.ENFILE):
             self._servers.lacks_descriptor = True
+            _idle.close()
         else:
             _note_failure(address)
         problem = f"{_show(address)}: {error}"
@@ -2309,6 +2689,8 @@ class _Request:
         self._renewed = 0.0  # the start of the lease, by _lease_clock
         self._tolerance = _PROBE_TIME
         self._conn: _Connection | None = None
+        self._bell = threading.Lock()  # see _nap
+        self._bell.acquire()
         self._disconnected = -math.inf  # when a connection has last failed, by time.monotonic
         self._anchor: _Connection | None = None
         self._next_anchor = 0.0  # after a failure, children go without an anchor until this time
@@ -2344,9 +2726,13 @@ class _Request:
         """Unlike holds, this is also true while a holder with notice ends its work."""
         return bool(self.fence) and self._in_cluster and self.is_wanted()
 
-    def interrupt(self) -> None:
+    def interrupt(self, gently: bool) -> None:
+        """Wakes the thread. The gentle way spares the connection of a hold, but may need an answer of its server."""
+        if self._bell.locked():
+            with contextlib.suppress(RuntimeError):  # another thread has just rung it
+                self._bell.release()
         if conn := self._conn:
-            conn.shutdown(socket.SHUT_RD)
+            conn.wake(self, gently and bool(self.fence))
 
     def run(self) -> None:
         self.running = True  # before the first check of is_wanted: see is_settled
@@ -2366,6 +2752,7 @@ class _Request:
                 self._check()
                 self._obtain()
             self._wake()
+            self._nap()
             self._lose(self._watch_lender(self.lender) if self.lender else self._keep())
         except _Unwanted:
             pass
@@ -2377,6 +2764,11 @@ class _Request:
             else:
                 self.error = e
                 self._wake()
+
+    def _nap(self) -> None:
+        """A short hold ends here, where the release wakes the thread without the server. A loss is seen afterwards."""
+        self._bell.acquire(timeout=max(0, min(_NAP_TIME, self.terms.notice / 100, self._expires - _lease_clock())))
+        self._check()
 
     def _finish(self) -> None:
         if not self.fence:
@@ -2406,7 +2798,23 @@ class _Request:
         if old:
             old.close()
         if conn:
+            conn.lend_to(self)
             self.tie.renew(self._disconnected)
+
+    def _reclaim(self) -> _Connection | None:
+        """Takes the connection away from the request, unless it is spoiled."""
+        conn = self._conn
+        if not conn or not conn.reclaim():
+            return None
+        self._conn = None
+        return conn
+
+    def _pass_on(self, conn: _Connection) -> None:
+        """Leaves a connection to later requests, after the answer that has ended this one."""
+        if any(outer.saved for outer in self._outers) or sys.is_finalizing():  # a connection would prevent a checkpoint
+            conn.close()
+        else:
+            _idle.keep(conn)
 
     def _user(self, host: str) -> str:
         return _word("user", self.terms.user or _default_owner(host))
@@ -2517,9 +2925,8 @@ class _Request:
         reply: _Reply | None
         while True:
             try:
-                conn, reply = _Search(self.servers, self._lock_text, self._check, _FINAL_ERRORS, is_lock=True).run(
-                    patience, deadline
-                )
+                search = _Search(self.servers, self._lock_text, self._check, _FINAL_ERRORS, is_lock=True, takes_idle=True)
+                conn, reply = search.run(patience, deadline)
             except Unavailable:
                 if not self._conn or not self._conn.is_alive():
                     raise
@@ -2538,6 +2945,8 @@ class _Request:
             raise reply.refusal(name)
         if not reply.locked:
             self._in_cluster = False
+            if own := self._reclaim():
+                self._pass_on(own)
             state = "kept for an earlier request of" if reply.behind else "held by"
             raise Busy(f"{name} is {state} {reply.owner or 'another owner'}")
         if not reply.fence or not reply.names or not (self.terms.ticket or set(reply.names) <= set(call.choice.names)):
@@ -2658,10 +3067,11 @@ class _Request:
     def _suspect(self, conn: _Connection) -> None:
         """Notes a late answer. The timeout grows, so that the clients of a slow cluster do not add to its load."""
         _note_failure(conn.address)
-        self._disconnected = time.monotonic()
+        conn.spoiled, self._disconnected = True, time.monotonic()
         self._tolerance = min(2 * self._tolerance, _ANSWER_TIME)
 
     def _drop(self, conn: _Connection) -> None:
+        conn.spoiled = True
         self._check()  # interrupt() also looks like a failure of the connection
         _note_failure(conn.address)
         self._disconnected = time.monotonic()
@@ -2734,6 +3144,8 @@ class _Request:
                 tolerance = max(self._tolerance, self.servers.home.patience(conn.address))
                 due = conn.asked + min(tolerance, interval / 2) if pending else min(renew, heard + pause)
                 if now < due:
+                    conn.set_alarm()
+                    self._check()  # a release before the alarm was set has woken nobody
                     _poll([conn], min(due - now, self._lease_left(), math.inf if self.cause else self._expires - now))
                 elif pending:
                     self._suspect(conn)
@@ -2776,17 +3188,21 @@ class _Request:
             target += "\nexit none"  # the work has never begun, so it is no run
         final = ("lost",) if self.fence else _FINAL_ERRORS  # a server that refuses the LOCK refuses its withdrawal too
         text = f"{self._settings}{target}\nUNLOCK\n"
-        conn, reply = _Search(self.servers, lambda _: text, lambda: self._spare_descriptor(text), final).run(patience)
-        conn.close()
+        own = None if sys.is_finalizing() else self._reclaim()  # the request's thread may have been stopped at any point
+        conn, reply = _Search(self.servers, lambda _: text, lambda: self._spare_descriptor(text), final, own=own).run(patience)
         # The cause "owner" means that an earlier copy of this UNLOCK has ended the hold.
         if reply.error == "lost" and conn.cause != "owner":
             self.cause = conn.cause or "unknown"
             self.lost.set()
+        if reply.error or not self.fence:
+            conn.close()
+        else:
+            self._pass_on(conn)
 
     def _spare_descriptor(self, release: str = "") -> None:
         """At the limit on open files, sends the release on the hold's own connection, and closes that.
 
-        After interrupt(), that connection cannot bring the answer. So the search repeats the release with the free
+        That connection is spoiled, and cannot bring the answer. So the search repeats the release with the free
         descriptor. If another thread takes the descriptor first, only the confirmation is late.
         """
         if self.servers.lacks_descriptor and self._conn:
@@ -2902,6 +3318,7 @@ def _leave_parent() -> list[_Family]:
     _forget_threads()
     _inherited.extend(_requests)
     _requests.clear()
+    _idle.leave_parent()
     while _connections:
         _connections.pop().disown()
     families = _disown_ties()
@@ -2941,6 +3358,12 @@ def _watch_workers() -> None:
         _log.warning("lockerd: in this Python, only forked workers keep the lock of a killed holder; run it under lockersh")
     elif os.name == "posix":
         config[__name__] = _Bequest()
+
+
+@atexit.register
+def _close_idle() -> None:
+    _notice_fork()
+    _idle.end()
 
 
 def _watch_children() -> None:
@@ -3395,7 +3818,7 @@ class _Use:
                     self._fail(Busy(f"{self.call.name} is in use by another thread or task that shares this Lock"))
                 _watch_workers()
                 request = self.request = _Request(self, inside)
-                _start_thread(request.run)
+                _start_work(request.run)
                 yield from _until(lambda: self.ended or request.fence or request.error, math.inf)
         if self.ended or not self.request:
             self._fail(Error(f"release() was called while acquire() waited for {self.call.name}"))
@@ -3411,12 +3834,15 @@ class _Use:
         self._turns.failed[self.caller] = next(_serials)
 
     def releasing(self) -> Iterator[float]:
-        self._notify()
-        request, name = self.request, self.call.name
+        self._notify(gently=True)
+        request, name, began = self.request, self.call.name, time.monotonic()
         if not request:
             return
         if not sys.is_finalizing():
-            yield from _until(request.is_settled, time.monotonic() + _PATIENCE)
+            yield from _until(request.is_settled, began + min(_ALARM_TIME, _PATIENCE))
+            if not request.is_settled():
+                request.interrupt(gently=False)
+            yield from _until(request.is_settled, began + _PATIENCE)
         elif not request.is_settled():  # the interpreter has stopped all other threads
             request.give_back(_SHORT_PATIENCE)
             request.running = False
@@ -3428,10 +3854,10 @@ class _Use:
         if request.cause and not request.reserved:
             raise Lost(f"the lock {name} was lost before its release: {request.cause}")
 
-    def _notify(self) -> None:
+    def _notify(self, gently: bool = False) -> None:
         self._turns.uses.pop(self, None)
         if self.request and not self.request.is_wanted():
-            self.request.interrupt()
+            self.request.interrupt(gently)
         self.wake()
         self._turns.wake_first()
 
@@ -3797,7 +4223,8 @@ class Lock:
         )
         self._terms.check(self._wish())
         self._timeout, self._on_lost, self._reentrant, self._blocking = timeout, on_lost, reentrant, blocking
-        self._cluster = _call_in_thread(lambda: _find_cluster(servers))
+        servers = servers if servers is None or isinstance(servers, str) else list(servers)  # an iterator works only once
+        self._cluster = _recent_cluster(servers) or _call_in_thread(lambda: _remember_cluster(servers))
         self._turns: _Turns = _Turns()
 
     def __repr__(self) -> str:
@@ -4037,7 +4464,7 @@ def _exit_status(exception: object) -> int:
 #   _lock, _uses, _blocks, _barrier,            what the program wants; runs in the program's threads
 #   _decorator, _holders
 #   _children, _request, _tie, _outer, _terms   one thread for each request, which makes the cluster agree with that
-#   _search, _connection                        finding a server, and the wire protocol
+#   _search, _idle, _connection                 finding a server, and the wire protocol
 #   _config, _toml, _host, _threads, _times,    the configuration, and helpers
 #   _errors
 #

@@ -22,7 +22,7 @@ import time
 import unittest
 from unittest import mock
 
-from support import PATIENCE, Case, modules_with, private, wait_for
+from support import PATIENCE, Case, modules_with, private, tuned, wait_for
 
 from lockerd import Busy, Lock
 
@@ -62,6 +62,26 @@ class Greenlets(Case):
         self.break_lock()
         self.assertTrue(told.wait(PATIENCE))
         self.assertIs(private("_caller")(), threading.current_thread())
+
+    def test_greenlets_reuse_a_connection_also_after_a_long_hold(self) -> None:
+        proxy, counts = self.proxy(), []
+        with tuned(_STAGGER=PATIENCE, _ALARM_TIME=PATIENCE, _IDLE_TIME=PATIENCE, _TIE_WAIT=PATIENCE):
+            for seconds in (0, 0, 0.1, 0):
+                with Lock(self.name, servers=proxy.address):
+                    time.sleep(seconds)
+                counts.append(proxy.accepted)
+        private("_idle").close()
+        self.assertEqual(len(set(counts)), 1)
+
+    def test_child_of_a_program_with_an_idle_connection_takes_locks(self) -> None:
+        with tuned(_IDLE_TIME=PATIENCE):
+            Lock(self.name)(os.getpid)()
+        child = os.fork()
+        if not child:
+            Lock(self.name)(time.sleep)(1.2)  # until the copies of the parent's greenlets have woken
+            os._exit(0)
+        self.assertEqual(os.waitpid(child, 0)[1], 0)
+        self.assertEqual(Lock(self.name, 0)(self.table)(), ["hold"])
 
     def test_server_by_name(self) -> None:
         with Lock(self.name, 10, servers=self.proxy().address.replace("127.0.0.1", "localhost")) as lock:

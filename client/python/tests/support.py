@@ -116,6 +116,7 @@ class Proxy:
         self._hang_at, self._delay = hang_at, delay
         self._says = says  # to the client, when the proxy begins to hang
         self.locks = 0
+        self._clients, self._forgotten, self._late = set(), set(), None
         self._listener = socket.create_server(path, family=socket.AF_UNIX) if path else socket.create_server(("127.0.0.1", 0))
         self.address = path or f"127.0.0.1:{self._listener.getsockname()[1]}"
         in_thread(self._accept)
@@ -125,18 +126,44 @@ class Proxy:
         self._listener.shutdown(socket.SHUT_RDWR)
         self._listener.close()
 
+    def say(self, text: bytes, before: bytes = b""):
+        """Sends a text to all clients now, or to one just before the node gets a request with these bytes."""
+        if before:
+            self._late = text, before
+        for client in () if before else self._clients.copy():
+            with contextlib.suppress(OSError):
+                client.sendall(text)
+
+    def hang_up(self):
+        for client in self._clients.copy():
+            with contextlib.suppress(OSError):
+                client.shutdown(socket.SHUT_RDWR)
+        wait_for(lambda: self.finished == self.accepted)
+
+    def forget(self):
+        """Drops all further data of the present connections, as a firewall does after a restart."""
+        self._forgotten |= self._clients
+
     def _accept(self):
         while True:
             client, _ = self._listener.accept()
             self.accepted += 1
+            self._clients.add(client)
             threading.Thread(target=self._copy, args=(client,), daemon=True).start()
 
     def _copy(self, client):
         with client, connect() as node, contextlib.suppress(OSError):
+            if client.family != socket.AF_UNIX:
+                client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             data = True
             while data:
                 source = select.select([client, node], [], [])[0][0]
                 data = source.recv(65536)
+                if client in self._forgotten:
+                    continue
+                if self._late and self._late[1] in data:
+                    client.sendall(self._late[0])
+                    self._late = None
                 self.locks += data.count(b"\nLOCK\n")
                 if self._hang_at and self._hang_at in data:
                     self._hang_at = None
@@ -146,4 +173,5 @@ class Proxy:
                 self.running.wait()
                 time.sleep(self._delay())
                 (node if source is client else client).sendall(data)
+        self._clients.discard(client)
         self.finished += 1

@@ -17,6 +17,9 @@ class Servers(Case):
     def setUp(self):
         super().setUp()
         private("_failures").clear()
+        brief = tuned(_IDLE_TIME=0.1)  # many tests wait for the end of all connections
+        brief.__enter__()
+        self.addCleanup(brief.__exit__, None, None, None)
 
     def resume(self, proxy):
         proxy.running.set()

@@ -13,6 +13,7 @@ from support import PATIENCE, Case
 GREETING = b"proto 2 test\nfeatures jobs\nversion 1\n\n"
 GRANT = "locked 1\nlockname a\nfence 7\n\n\n"
 NO_NODE = "locked 0\nerror elsewhere\n\n\n"
+PATIENT = {"_STAGGER": 1000, "_ALARM_TIME": 1000, "_IDLE_TIME": 1000, "_REUSE_TIME": 1000}
 FORK = "os.fork() or (sys.stdin.read(), os._exit(0))"
 WORKER = "import multiprocessing; w = multiprocessing.get_context('{}').Process(target=os.getpid); w.start()"
 
@@ -40,6 +41,17 @@ class Tie(Case):
         self.conn = conn
         return request
 
+    def serve_again(self, verb: str, answer: str) -> str:
+        """Like serve, on the connection of the last request. It also answers the lines that begin a further request."""
+        request = ""
+        with self.conn.makefile() as lines:
+            while not request.endswith(f"\n{verb}\n"):
+                line = lines.readline() or self.fail(f"no {verb} in {request}")
+                self.conn.sendall({"proto 2\n": b"proto 2 test\n", "VERSION\n": b"version 1\n\n"}.get(line, b""))
+                request += line
+        self.conn.sendall(answer.encode())
+        return request
+
     def take_tie(self, mark: int = 1111) -> Tuple[socket.socket, str]:
         """Returns the next tie and its key."""
         tie, request = self.accept("VERSION")
@@ -51,7 +63,7 @@ class Tie(Case):
     def holder(self, work: str, has_child: bool = False) -> Tuple[subprocess.Popen, socket.socket]:
         holder = self.program(f"""
             import signal, subprocess, support
-            with support.tuned(_PING_INTERVAL=1000, _SHORT_PATIENCE=1000, _CONNECT_TIME=1000, _TIE_WAIT=1000):
+            with support.tuned(_PING_INTERVAL=1000, _SHORT_PATIENCE=1000, _CONNECT_TIME=1000, _TIE_WAIT=1000, **{PATIENT}):
                 lock = lockerd.Lock("a", servers="127.0.0.1:{self.server.getsockname()[1]}")
                 lock.acquire()
                 {work}
@@ -109,7 +121,7 @@ class Tie(Case):
     def test_child_of_a_fork_in_c_has_ties_and_ids_of_its_own(self) -> None:
         fork = "import ctypes, time; lock.release(); print(flush=True); time.sleep(0.1); ctypes.PyDLL(None).fork()"
         holder, _ = self.holder(f"print(flush=True); {fork} or (lock.acquire(), sys.stdin.read(), os._exit(0))")
-        self.serve("UNLOCK", "locked 0\n\n\n")
+        self.serve_again("UNLOCK", "locked 0\n\n\n")
         _, key = self.take_tie()
         self.assertNotEqual(key, self.key)
         self.assertNotIn(f"\npid {holder.pid}\n", self.greeting)
@@ -150,17 +162,18 @@ class Tie(Case):
 
     def test_child_of_an_earlier_hold_keeps_no_later_one(self) -> None:
         holder, _ = self.holder(f"{FORK}; print(flush=True); lock.release(); lock.acquire()", has_child=True)
-        self.serve("UNLOCK", "locked 0\n\n\n")
+        self.conn = self.hold_conn
+        self.serve_again("UNLOCK", "locked 0\n\n\n")
         tie, key = self.take_tie()
         self.assertEqual(tie.recv(99), b"whole\n")
-        self.assertIn(f"\nrequest {key}", self.serve("LOCK", GRANT))
+        self.assertIn(f"\nrequest {key}", self.serve_again("LOCK", GRANT))
         self.assertNotEqual(key, self.key)
         holder.kill()
         self.assertEqual(tie.recv(1), b"")
 
     def test_kill_during_the_release_still_counts(self) -> None:
         holder, tie = self.holder("print(flush=True); lock.release()")
-        self.serve("UNLOCK", "")
+        self.serve_again("UNLOCK", "")
         self.assert_silent(tie)
         holder.kill()
         self.assertEqual(tie.recv(1), b"")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import atexit
 import multiprocessing.context
 import multiprocessing.reduction
 import os
@@ -10,6 +11,7 @@ import weakref
 
 from ._connection import _connections
 from ._errors import _log
+from ._idle import _idle
 from ._request import _Request, _requests
 from ._threads import _begin_fork, _end_fork, _forget_threads
 from ._tie import _disown_ties, _Family, _ties_for_worker
@@ -57,6 +59,7 @@ def _leave_parent() -> list[_Family]:
     _forget_threads()
     _inherited.extend(_requests)
     _requests.clear()
+    _idle.leave_parent()
     while _connections:
         _connections.pop().disown()
     families = _disown_ties()
@@ -96,6 +99,12 @@ def _watch_workers() -> None:
         _log.warning("lockerd: in this Python, only forked workers keep the lock of a killed holder; run it under lockersh")
     elif os.name == "posix":
         config[__name__] = _Bequest()
+
+
+@atexit.register
+def _close_idle() -> None:
+    _notice_fork()
+    _idle.end()
 
 
 def _watch_children() -> None:

@@ -6,10 +6,12 @@ import contextlib
 import os
 import re
 import socket
+import time
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, Sequence, Tuple, Union
 
 from ._errors import Error
 from ._host import _expand_home, _login_name
+from ._times import _lookup_period
 from ._toml import _Toml
 
 if TYPE_CHECKING:
@@ -18,10 +20,14 @@ if TYPE_CHECKING:
 _SYSTEM_CONFIG = "/etc/lockerd/client.toml"
 _MAX_CONFIG = 1 << 16
 _MAX_LEARNED = 64  # addresses for one cluster
+_MAX_RECENT = 64
 _MAX_CLUSTERS = 1024  # with learned addresses
 _TLS_KEYS = ("tls-cert", "tls-key", "tls-ca")
 _CREDENTIAL_KEYS = ("key-file", *_TLS_KEYS)
 _CONFIG_KEYS = ("servers", "http", *_CREDENTIAL_KEYS)
+_CREDENTIAL_VARIABLES = {key: "IPCLOCKER_" + key.upper().replace("-", "_") for key in _CREDENTIAL_KEYS}
+_VARIABLES = ("HOME", "LOCKERD_CLIENT_CONFIG", "IPCLOCKER_HOST", "IPCLOCKER_PORT", *_CREDENTIAL_VARIABLES.values())
+_SETTLE_TIME = 2  # a file system may give two changes within this time the same timestamp
 _EXPORT_ADVICE = (
     'run "lockctl keygen --cert KEYFILE --any-user >client.pem", and name that file in IPCLOCKER_TLS_CERT, _KEY and _CA,'
     " or in tls-cert, tls-key and tls-ca of client.toml"
@@ -29,7 +35,27 @@ _EXPORT_ADVICE = (
 _Address = Union[str, Tuple[str, int]]  # the path of a UNIX socket, or a host and a port
 _contexts: dict[_Tls, tuple[object, ssl.SSLContext]] = {}  # each with the version of its files
 _learned: dict[object, list[_Address]] = {}  # see _Cluster.learn; a list is replaced, never changed
+_recent: dict[object, tuple[_Cluster, dict[str, _Version | None]]] = {}  # see _recent_cluster
 _relisted: dict[object, list[_Address]] = {}  # see _Cluster.read_again; likewise
+
+
+class _Version(NamedTuple):
+    """What changes with the content of a file."""
+
+    inode: int
+    size: int
+    changed_ns: int
+
+
+def _version(path: str) -> _Version | None:
+    """Returns None for a file that is missing or out of reach."""
+    try:
+        status = os.stat(path)
+    except OSError as e:
+        if e.filename != path:  # it comes from a signal handler
+            raise
+        return None
+    return _Version(status.st_ino, status.st_size, status.st_ctime_ns)
 
 
 class _Tls(NamedTuple):
@@ -43,7 +69,7 @@ class _Tls(NamedTuple):
         """Reads the files again if they have changed, so that a long job survives a rotation of the key."""
         seen, context = _contexts.get(self, (None, None))
         try:
-            versions = [(s.st_ino, s.st_size, s.st_ctime_ns) for s in map(os.stat, self)]
+            versions = [_version(path) for path in dict.fromkeys(self)]
             if context is None or versions != seen:
                 context = self._load()
                 _contexts[self] = versions, context
@@ -90,7 +116,7 @@ class _Cluster(NamedTuple):
 
     def listed(self) -> list[_Address]:
         """Returns the servers as the source last named them."""
-        return _relisted.get(self.origin(), self.servers)
+        return _relisted.get(self.origin(), self.servers) if _relisted else self.servers
 
     def read_again(self) -> None:
         """Takes over the servers that the file names now. A file that is wrong or names none may be half written."""
@@ -102,7 +128,7 @@ class _Cluster(NamedTuple):
 
     def learned(self) -> list[_Address]:
         """Returns the further nodes that stopping servers have named, the latest first."""
-        return _learned.get((*self.listed(), self.tls), [])
+        return _learned.get((*self.listed(), self.tls), []) if _learned else []
 
     def learn(self, moved: str) -> None:
         """Notes the addresses of a line "moved" for all requests of this process, which may outlast the listed servers."""
@@ -129,7 +155,7 @@ def _find_cluster(option: str | Sequence[str] | None) -> _Cluster:
             hosts, source = listed, path
         if files:
             credentials, credentials_source = files, path
-    variables = {key: _variable("IPCLOCKER_" + key.upper().replace("-", "_")) for key in _CREDENTIAL_KEYS}
+    variables = {key: _variable(name) for key, name in _CREDENTIAL_VARIABLES.items()}
     if any(variables.values()):
         credentials, credentials_source = variables, "IPCLOCKER_KEY_FILE or IPCLOCKER_TLS_*"
 
@@ -154,6 +180,36 @@ def _find_cluster(option: str | Sequence[str] | None) -> _Cluster:
     cluster = _Cluster(_servers(hosts, port, source), source, tls, os.path.abspath(source) if source in paths else "", port)
     _relisted.pop(cluster.origin(), None)  # the file may have returned to an earlier list
     return cluster
+
+
+def _recent_cluster(option: str | Sequence[str] | None) -> _Cluster | None:
+    """Returns the result of _remember_cluster, for _LOOKUP_TIME at most, unless the environment or a file has changed.
+
+    It swallows no exception of a signal handler, so it may run in the program's threads.
+    """
+    known = _recent.get(_circumstances(option))
+    return known[0] if known and all(_version(path) == version for path, version in known[1].items()) else None
+
+
+def _remember_cluster(option: str | Sequence[str] | None) -> _Cluster:
+    """Like _find_cluster, and keeps the result for _recent_cluster."""
+    key, settled = _circumstances(option), time.time_ns() - _SETTLE_TIME * 10**9
+    versions = {path: _version(path) for path in _config_places()}
+    cluster = _find_cluster(option)
+    credentials = [*(cluster.tls or ()), *filter(None, map(_variable, _CREDENTIAL_VARIABLES.values()))]
+    versions.update({path: _version(path) for path in credentials})
+    if len(_recent) > _MAX_RECENT:
+        _recent.clear()
+    if key == _circumstances(option) and all(version.changed_ns < settled for version in versions.values() if version):
+        _recent[key] = cluster, versions
+    return cluster
+
+
+def _circumstances(option: str | Sequence[str] | None) -> object:
+    """Returns a key for all that decides the cluster, except the files."""
+    hosts = option if option is None or isinstance(option, str) else tuple(option)
+    user = os.geteuid() if os.name == "posix" else 0
+    return (hosts, user, _lookup_period(), *map(os.environ.get, _VARIABLES))
 
 
 def _is_configured(option: str | Sequence[str] | None) -> bool:
@@ -197,11 +253,15 @@ def _port(text: str, source: str) -> int:
     return 1751
 
 
-def _config_files() -> list[str]:
+def _config_places() -> list[str]:
     if named := _variable("LOCKERD_CLIENT_CONFIG"):
         return [] if named.lower() == "off" else [_expand_home(named)]
-    paths = [_SYSTEM_CONFIG, _expand_home("~/.config/lockerd/client.toml")]
-    return [path for path in paths if os.path.isabs(path) and os.path.lexists(path)]
+    return [path for path in (_SYSTEM_CONFIG, _expand_home("~/.config/lockerd/client.toml")) if os.path.isabs(path)]
+
+
+def _config_files() -> list[str]:
+    """A file that the variable names must exist."""
+    return [path for path in _config_places() if _variable("LOCKERD_CLIENT_CONFIG") or os.path.lexists(path)]
 
 
 def _read_config(path: str) -> tuple[list[str], dict[str, str]]:

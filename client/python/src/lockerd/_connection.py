@@ -27,8 +27,10 @@ if TYPE_CHECKING:
 _MAX_LINE = 1 << 20  # the answer to WHY describes dozens of requests, in JSON
 _MAX_LISTED = 1 << 22  # holds of one lock
 _MAX_NAMES = 64
+_NO_SIGNAL = getattr(socket, "MSG_NOSIGNAL", 0)
 # A retry cannot help after these errors. After all others, another server or a later request may succeed.
 _FINAL_ERRORS = ("refused", "bad_request", "no_user", "too_long", "unsupported", "replaced", "skipped", "stale")
+_ALARM = b"proto 2\n"  # every server answers this line, and the answer is no reply
 _connections: set[_Connection] = set()  # the connections that the child of a fork closes
 
 
@@ -84,10 +86,21 @@ class _Reply:
         return kind(f"the server refuses the lock {name}: {self.text}")
 
 
+def _identity(address: _Address, cluster: _Cluster) -> tuple[ssl.SSLContext | None, object]:
+    """Returns the certificate of a new connection, and all else that a server learns only once, at the connect."""
+    context = None
+    if cluster.tls and not isinstance(address, str):
+        with _delaying_forks():
+            context = cluster.tls.context()
+    user = (os.geteuid(), os.getegid(), os.getgroups()) if os.name == "posix" else ()
+    return context, (address, user)
+
+
 class _Connection:
     """A connection to one server. No method blocks, and every failure is an OSError.
 
-    The first reply, "version", ends the server's greeting.
+    The first reply, "version", ends the server's greeting. A further request on the connection begins with a
+    greeting too: see restart.
     """
 
     def __init__(self, address: _Address, cluster: _Cluster) -> None:
@@ -96,21 +109,25 @@ class _Connection:
         self.waits_for = ""  # the holder, once this server has queued our request
         self.cause = ""  # from the line "lost"
         self.ending = ""  # the cause in the line "ending"
-        self.asked = 0.0  # the time of the last request, by _lease_clock
+        self.asked = 0.0  # the time of the last request, by _lease_clock; 0 before the first
         self.events = selectors.EVENT_WRITE
-        self._tls: _Session | None = None
-        if cluster.tls and not isinstance(address, str):
-            with _delaying_forks():
-                self._tls = _Session(cluster.tls.context())
+        self.opened = time.monotonic()
+        self.identity = _identity(address, cluster)
+        self.spoiled = False  # it must carry no further request
+        self._tls = _Session(self.identity[0]) if self.identity[0] else None
         self._input, self._output = b"", b"proto 2\nFEATURES\nVERSION\n"
         self._unsent = b""  # the output as it goes over the wire
         self._status = _Reply()
         self._connected = self._is_lockerd = self._greeted = False
         self._sought: Sequence[int] = ()  # see ask_holds
         self._lists = False  # see ask_holders
+        self._adopted = False  # the server may still report on the holds of earlier requests
+        self._fence = ""  # in the latest answer
+        self._alarm: bytes | None = None  # as it goes over the wire; empty once it has been sent
+        self._sleeper: object = None  # see lend_to
         self._closing = threading.RLock()
         self.socket = _connect(address, self._prepare)
-        self._inode = os.fstat(self.socket.fileno()).st_ino if os.name == "posix" else 0
+        self._inode = _inode_of(self.socket)
         _connections.add(self)
 
     def close(self) -> None:
@@ -118,6 +135,13 @@ class _Connection:
         self.socket.close()
         if locked:
             self._closing.release()
+        _connections.discard(self)
+
+    def abandon(self) -> None:
+        """Closes a connection that no thread has been watching. The program may have closed its descriptor meanwhile."""
+        if not self._has_descriptor():
+            self.socket.detach()
+        self.socket.close()
         _connections.discard(self)
 
     def disown(self) -> None:
@@ -132,10 +156,11 @@ class _Connection:
                 os.dup2(unconnected.fileno(), self.socket.fileno(), inheritable=False)
 
     def _has_descriptor(self) -> bool:
-        """A child that learns late of its fork may have closed the descriptor, and used its number for another file."""
+        """A daemon, or a child that learns late of its fork, may have closed the descriptor and used its number again."""
         try:
-            return os.fstat(self.socket.fileno()).st_ino == self._inode
-        except OSError:
+            return self._inode == _inode_of(self.socket)
+        except OSError as e:
+            _raise_if_from_handler(e)
             return False
 
     def _prepare(self, sock: socket.socket) -> None:
@@ -151,14 +176,74 @@ class _Connection:
         self._lists = True
         return "holders 1\nWHY\n"
 
-    def shutdown(self, how: int) -> None:
-        """SHUT_RD wakes the thread that polls this connection, and tells the server nothing."""
+    def is_sound(self) -> bool:
+        """Reports whether nothing has gone wrong with the last request or its hold."""
+        return not (self.spoiled or self.cause or self.ending)
+
+    def adopt(self, cluster: _Cluster) -> bool:
+        """Prepares an idle connection for a LOCK, and reports whether the server has left it open and in silence."""
+        self._cluster, self._adopted, self._fence, self.waits_for = cluster, True, "", ""
+        try:
+            return self._has_descriptor() and not self.read()
+        except OSError:
+            return False
+
+    def restart(self) -> None:
+        """Makes the connection like a new one.
+
+        The server answers in order, so the lines before the next "version" are for earlier requests. That line
+        also shows that the way to the server is still open. Every request sends all other lasting settings itself.
+        """
+        self._greeted, self._status, self.asked = False, _Reply(), 0
+        self._output += b"lease 0\nfence 0\nVERSION\n"
+
+    def lend_to(self, sleeper: object) -> None:
+        """Lets one request's callers use wake. With None, no call of wake has any effect after this one."""
+        locked = self._closing.acquire(timeout=_TICK)
+        self._sleeper = sleeper
+        if locked:
+            self._closing.release()
+        else:
+            self.spoiled = True
+
+    def reclaim(self) -> bool:
+        """Ends lend_to, and reports whether the connection can carry another request."""
+        self.lend_to(None)
+        if not self._has_descriptor():
+            self.spoiled = True
+            self.abandon()
+        return not self.spoiled
+
+    def set_alarm(self) -> None:
+        """Prepares the bytes with which wake gets an answer from the server.
+
+        That needs no further descriptor. The bytes are encrypted here, because a signal handler may interrupt wake.
+        """
+        if self._alarm is None and not self._output and not self._unsent:
+            self._alarm = self._tls.encrypt(_ALARM)[1] if self._tls else _ALARM
+
+    def wake(self, sleeper: object, gently: bool) -> None:
+        """Ends the poll of another thread: gently by the alarm, or else by SHUT_RD, which tells the server nothing."""
         with self._closing:
+            if self._sleeper is not sleeper or (gently and not self._alarm) or not self._has_descriptor():
+                return
+            was_spoiled, self.spoiled = self.spoiled, True
             try:
-                self.socket.shutdown(how)
+                if not gently:
+                    self.socket.shutdown(socket.SHUT_RD)
+                elif alarm := self._alarm:
+                    self._alarm = b""
+                    self.spoiled = self.socket.send(alarm, _NO_SIGNAL) < len(alarm) or was_spoiled
             except OSError as e:
-                if e.errno is None:  # it comes from a signal handler
-                    raise
+                _raise_if_from_handler(e)
+
+    def _clear_alarm(self) -> bytes:
+        """Returns what must be sent before anything else. TLS numbers its records, so it cannot skip one."""
+        if not self._closing.acquire(timeout=_TICK):
+            raise OSError("the connection is blocked")
+        alarm, self._alarm = self._alarm, None
+        self._closing.release()
+        return alarm if alarm and self._tls else b""
 
     def require(self, feature: str) -> None:
         if feature not in self.features:
@@ -193,27 +278,26 @@ class _Connection:
                 return None
 
     def _parse(self, word: str, text: str) -> _Reply | None:
-        status = self._status
         if word == "moved":
             self._cluster.learn(text)
             raise OSError("the server is stopping")
-        if word.startswith("HTTP/") and not self._greeted:
-            raise _Refusal("this is an HTTP port; name the port for locks, by default 1751")
-        if word == "proto":
-            self._is_lockerd = True
-        elif word == "features":
-            self.features = text.split()
-        elif word == "version" and not self._greeted:
-            if not self._is_lockerd:
-                raise _Refusal("it has no fences; is it a server of IPC::Locker?")
-            self._greeted = True
-            return _Reply(word)
+        if not self._greeted:
+            return self._parse_greeting(word, text)
+        status = self._status
+        if not word:
+            if status.locked is not None:
+                self._status = _Reply()
+                return status
+        elif word == "owner":
+            status.owner = _printable(text)
+        elif word == "locked":
+            status.locked = text == "1"
+        elif word == "lockname" and len(status.names) < _MAX_NAMES:
+            status.names.append(text)
+        elif word == "fence" and re.fullmatch("[0-9]{1,20}", text):
+            status.fence, self._fence = int(text), text
         elif word == "error":
             status.error, status.text = text.partition(" ")[0], _printable(text)
-            if not self._greeted:
-                raise (_Refusal if status.error in _FINAL_ERRORS else OSError)(status.text)
-        elif not self._greeted:
-            pass
         elif word == "hold" and self._sought:
             hold = _parse_hold(text)
             if hold.fence in self._sought:
@@ -232,6 +316,8 @@ class _Connection:
         elif word == "print_waiting":
             self.waits_for = _printable(text)
             return _Reply(word)
+        elif word in ("lost", "ending") and self._adopted and text.partition(" ")[0] != self._fence:
+            pass
         elif word == "lost":
             self.cause = _printable("".join(text.split()[1:2])) or "unknown"
         elif word == "ending":
@@ -244,20 +330,25 @@ class _Connection:
             status.behind = text == "1"
         elif word == "cancelled_by":
             status.cancelled_by = _printable(text)
-        elif word == "owner":
-            status.owner = _printable(text)
-        elif word == "locked":
-            status.locked = text == "1"
-        elif word == "lockname" and len(status.names) < _MAX_NAMES:
-            status.names.append(text)
-        elif word == "fence" and re.fullmatch("[0-9]{1,20}", text):
-            status.fence = int(text)
         elif word == "watcher" and len(status.watchers) < _MAX_NAMES:
             if match := re.fullmatch(r"(\S+) (?:unix (/.*)|tcp \[?([0-9.]+|[\w.%]*:[\w:.%]*)\]?:([0-9]{1,5}))", text):
                 status.watchers[match[2] or (match[3], int(match[4]))] = match[1]
-        elif not word and status.locked is not None:
-            self._status = _Reply()
-            return status
+        return None
+
+    def _parse_greeting(self, word: str, text: str) -> _Reply | None:
+        if word == "version":
+            if not self._is_lockerd:
+                raise _Refusal("it has no fences; is it a server of IPC::Locker?")
+            self._greeted = True
+            return _Reply(word)
+        if word == "proto":
+            self._is_lockerd = True
+        elif word == "features":
+            self.features = text.split()
+        elif word == "error":
+            raise (_Refusal if text.partition(" ")[0] in _FINAL_ERRORS else OSError)(_printable(text))
+        elif word.startswith("HTTP/"):
+            raise _Refusal("this is an HTTP port; name the port for locks, by default 1751")
         return None
 
     def _transfer(self) -> bool:
@@ -281,12 +372,14 @@ class _Connection:
 
     def _flush(self) -> None:
         if self._tls:
-            self._output, records = self._tls.encrypt(self._output)
-            self._unsent += records
+            self._output, wire = self._tls.encrypt(self._output)
         else:
-            self._output, self._unsent = b"", self._unsent + self._output
+            self._output, wire = b"", self._output
+        if wire and self._alarm is not None:
+            self._unsent += self._clear_alarm()
+        self._unsent += wire
         while self._unsent:
-            sent = self.socket.send(self._unsent, getattr(socket, "MSG_NOSIGNAL", 0))
+            sent = self.socket.send(self._unsent, _NO_SIGNAL)
             if not sent:  # gevent's answer if the socket is full
                 raise BlockingIOError
             self._unsent = self._unsent[sent:]
@@ -302,7 +395,8 @@ class _Session:
         import ssl
 
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-        self._tls = context.wrap_bio(self._incoming, self._outgoing)
+        with _delaying_forks():
+            self._tls = context.wrap_bio(self._incoming, self._outgoing)
         self._secured = False
         self._failure: OSError | None = None  # waits until the caller has got the text that came before it
 
@@ -310,6 +404,8 @@ class _Session:
         """Returns the text that must wait for the handshake, and the bytes to send."""
         if self._failure:
             raise self._failure
+        if self._secured and not text and not self._outgoing.pending:
+            return b"", b""
         with _delaying_forks(), _tls_errors():
             self._shake_hands()
             while text:
@@ -352,6 +448,16 @@ def _tls_errors() -> Iterator[None]:
         if re.search("ALERT|VERIFY|VERSION", reason):
             raise _Refusal(f"TLS: {reason}; does the node have the key or the authority of our certificate?") from None
         raise
+
+
+def _inode_of(sock: socket.socket) -> int:
+    return os.fstat(sock.fileno()).st_ino if os.name == "posix" else 0
+
+
+def _raise_if_from_handler(error: OSError) -> None:
+    """Is for the program's threads, where a signal handler may raise TimeoutError."""
+    if error.errno is None:
+        raise error
 
 
 def _connect(address: _Address, prepare: Callable[[socket.socket], None]) -> socket.socket:

@@ -11,6 +11,7 @@ import socket
 import sys
 
 from ._errors import Error
+from ._times import _lookup_period
 
 _HOST_NAMESPACE = 4026531836  # the kernel's PROC_PID_INIT_INO
 _TICK_NS = 10**7  # the unit of start times in /proc
@@ -45,7 +46,16 @@ def _account() -> tuple[str, str]:
 
 
 def _login_name() -> str:
-    return os.environ.get("USER", "").strip() or os.environ.get("LOGNAME", "").strip() or _account()[0]
+    return os.environ.get("USER", "").strip() or os.environ.get("LOGNAME", "").strip() or _account_name()
+
+
+def _account_name() -> str:
+    return _name_of(os.geteuid() if os.name == "posix" else 0, _lookup_period())
+
+
+@functools.lru_cache(maxsize=1)
+def _name_of(uid: int, period: int) -> str:
+    return _account()[0]
 
 
 @functools.lru_cache(maxsize=1)
@@ -61,14 +71,18 @@ def _describe_job(reports: bool, scheduled: bool = False) -> str:
     text = f"login {listed or _user_name()}\n"
     if not reports:
         return text
-    words = _words()
+    return f"{text}reports 1\nattended {not scheduled and os.isatty(2):d}\n{_describe_command(_words())}"
+
+
+@functools.lru_cache(maxsize=1)
+def _describe_command(words: tuple[bytes, ...]) -> str:
     digest = hashlib.sha256(b"\0".join(words)).hexdigest()[:16]
     script = re.sub("[^!-~]", "?", os.path.basename(words[0]).decode("latin-1"))[:100]
-    return f"{text}reports 1\nattended {os.isatty(2) and not scheduled:d}\ndigest {digest}\ncommand python {script}\n"
+    return f"digest {digest}\ncommand python {script}\n"
 
 
-def _words() -> list[bytes]:
-    return [os.fsencode(word) for word in getattr(sys, "argv", None) or [""]]
+def _words() -> tuple[bytes, ...]:
+    return tuple(map(os.fsencode, getattr(sys, "argv", None) or [""]))
 
 
 def _describe_call(locks: tuple[str, ...], age: float) -> str:
@@ -78,8 +92,9 @@ def _describe_call(locks: tuple[str, ...], age: float) -> str:
     except OSError:  # it has been removed
         directory = ""
     # With -c, only the interpreter's own words tell two programs apart.
-    code = getattr(sys, "orig_argv", [])[1:] if _words()[0] == b"-c" else []
-    facts = ascii([sorted(locks), socket.gethostname(), directory, _words(), code])
+    words = list(_words())
+    code = getattr(sys, "orig_argv", [])[1:] if words[0] == b"-c" else []
+    facts = ascii([sorted(locks), socket.gethostname(), directory, words, code])
     return f"call {hashlib.sha256(facts.encode()).hexdigest()[:16]} {max(int(age * 1000), 0)}\n"
 
 
@@ -113,8 +128,11 @@ def _read(path: str) -> str:
 def _hostname() -> str:
     """Returns the name that the other clients give this host. It does not ask DNS."""
     host = socket.gethostname().strip(".") or "localhost"
-    if "." in host:
-        return host
+    return host if "." in host else _with_domain(host, _lookup_period())
+
+
+@functools.lru_cache(maxsize=1)
+def _with_domain(host: str, period: int) -> str:
     domains = re.findall(r"(?m)^[ \t]*(?:domain|search)[ \t]+(\S+)", _read("/etc/resolv.conf"))
     domain = domains[-1].strip(".") if domains else ""
     if domain:
@@ -130,11 +148,20 @@ def _hostname() -> str:
 def _process() -> str:
     """Returns the request lines that distinguish this process from a later one with its pid, or "" without /proc."""
     try:
-        start = _unshift(int(_read("/proc/self/stat").rpartition(")")[2].split()[19]))
-    except (ValueError, IndexError):
+        with open("/proc/self/stat", "rb", buffering=0) as f:  # half the system calls of _read
+            return _describe_process(os.getpid(), int(f.read(4096).rpartition(b")")[2].split()[19]))
+    except (OSError, ValueError, IndexError):
         return ""
+
+
+@functools.lru_cache(maxsize=1)
+def _describe_process(pid: int, start: int) -> str:
+    """A process that continues from a checkpoint keeps its pid and this cache, but has a new start time."""
+    since_boot = _unshift(start)
     boot, namespace = _boot()
-    return f"start {start}\nboot {boot}/{namespace}\n" if boot else ""
+    if not boot:
+        raise ValueError("no boot id")  # an exception is not cached
+    return f"start {since_boot}\nboot {boot}/{namespace}\n"
 
 
 def _boot() -> tuple[str, int]:

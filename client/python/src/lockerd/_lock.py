@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Callable, NamedTuple, Sequence, TypeVar, 
 
 from ._blocks import _Block, _calling_frame, _TrackedExit
 from ._children import _notice_fork
-from ._config import _find_cluster
+from ._config import _recent_cluster, _remember_cluster
 from ._connection import _encode
 from ._decorator import _decorate
 from ._errors import Error
@@ -148,7 +148,8 @@ class Lock:
         )
         self._terms.check(self._wish())
         self._timeout, self._on_lost, self._reentrant, self._blocking = timeout, on_lost, reentrant, blocking
-        self._cluster = _call_in_thread(lambda: _find_cluster(servers))
+        servers = servers if servers is None or isinstance(servers, str) else list(servers)  # an iterator works only once
+        self._cluster = _recent_cluster(servers) or _call_in_thread(lambda: _remember_cluster(servers))
         self._turns: _Turns = _Turns()
 
     def __repr__(self) -> str:

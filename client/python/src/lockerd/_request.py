@@ -10,7 +10,7 @@ import math
 import operator
 import os
 import random
-import socket
+import sys
 import threading
 import time
 from typing import Callable, Protocol, TypeVar
@@ -18,6 +18,7 @@ from typing import Callable, Protocol, TypeVar
 from ._connection import _FINAL_ERRORS, _Connection, _connections, _Hold, _poll, _Reply, _word
 from ._errors import Busy, Deadlock, Error, Lost, Unavailable, _log
 from ._host import _describe_call, _describe_job, _hostname, _is_uwsgi_master, _process, _user_name
+from ._idle import _idle
 from ._outer import _find_loan, _lockersh_holds, _Outer
 from ._search import _Background, _Name, _note_failure, _Search, _Servers, _Unwanted
 from ._terms import _MAX_INSIDE, _Call
@@ -28,6 +29,7 @@ from ._times import (
     _CONFIRM_TIME,
     _LENDER_POLL,
     _MAX_REST,
+    _NAP_TIME,
     _PATIENCE,
     _PING_INTERVAL,
     _PROBE_TIME,
@@ -107,6 +109,8 @@ class _Request:
         self._renewed = 0.0  # the start of the lease, by _lease_clock
         self._tolerance = _PROBE_TIME
         self._conn: _Connection | None = None
+        self._bell = threading.Lock()  # see _nap
+        self._bell.acquire()
         self._disconnected = -math.inf  # when a connection has last failed, by time.monotonic
         self._anchor: _Connection | None = None
         self._next_anchor = 0.0  # after a failure, children go without an anchor until this time
@@ -142,9 +146,13 @@ class _Request:
         """Unlike holds, this is also true while a holder with notice ends its work."""
         return bool(self.fence) and self._in_cluster and self.is_wanted()
 
-    def interrupt(self) -> None:
+    def interrupt(self, gently: bool) -> None:
+        """Wakes the thread. The gentle way spares the connection of a hold, but may need an answer of its server."""
+        if self._bell.locked():
+            with contextlib.suppress(RuntimeError):  # another thread has just rung it
+                self._bell.release()
         if conn := self._conn:
-            conn.shutdown(socket.SHUT_RD)
+            conn.wake(self, gently and bool(self.fence))
 
     def run(self) -> None:
         self.running = True  # before the first check of is_wanted: see is_settled
@@ -164,6 +172,7 @@ class _Request:
                 self._check()
                 self._obtain()
             self._wake()
+            self._nap()
             self._lose(self._watch_lender(self.lender) if self.lender else self._keep())
         except _Unwanted:
             pass
@@ -175,6 +184,11 @@ class _Request:
             else:
                 self.error = e
                 self._wake()
+
+    def _nap(self) -> None:
+        """A short hold ends here, where the release wakes the thread without the server. A loss is seen afterwards."""
+        self._bell.acquire(timeout=max(0, min(_NAP_TIME, self.terms.notice / 100, self._expires - _lease_clock())))
+        self._check()
 
     def _finish(self) -> None:
         if not self.fence:
@@ -204,7 +218,23 @@ class _Request:
         if old:
             old.close()
         if conn:
+            conn.lend_to(self)
             self.tie.renew(self._disconnected)
+
+    def _reclaim(self) -> _Connection | None:
+        """Takes the connection away from the request, unless it is spoiled."""
+        conn = self._conn
+        if not conn or not conn.reclaim():
+            return None
+        self._conn = None
+        return conn
+
+    def _pass_on(self, conn: _Connection) -> None:
+        """Leaves a connection to later requests, after the answer that has ended this one."""
+        if any(outer.saved for outer in self._outers) or sys.is_finalizing():  # a connection would prevent a checkpoint
+            conn.close()
+        else:
+            _idle.keep(conn)
 
     def _user(self, host: str) -> str:
         return _word("user", self.terms.user or _default_owner(host))
@@ -315,9 +345,8 @@ class _Request:
         reply: _Reply | None
         while True:
             try:
-                conn, reply = _Search(self.servers, self._lock_text, self._check, _FINAL_ERRORS, is_lock=True).run(
-                    patience, deadline
-                )
+                search = _Search(self.servers, self._lock_text, self._check, _FINAL_ERRORS, is_lock=True, takes_idle=True)
+                conn, reply = search.run(patience, deadline)
             except Unavailable:
                 if not self._conn or not self._conn.is_alive():
                     raise
@@ -336,6 +365,8 @@ class _Request:
             raise reply.refusal(name)
         if not reply.locked:
             self._in_cluster = False
+            if own := self._reclaim():
+                self._pass_on(own)
             state = "kept for an earlier request of" if reply.behind else "held by"
             raise Busy(f"{name} is {state} {reply.owner or 'another owner'}")
         if not reply.fence or not reply.names or not (self.terms.ticket or set(reply.names) <= set(call.choice.names)):
@@ -456,10 +487,11 @@ class _Request:
     def _suspect(self, conn: _Connection) -> None:
         """Notes a late answer. The timeout grows, so that the clients of a slow cluster do not add to its load."""
         _note_failure(conn.address)
-        self._disconnected = time.monotonic()
+        conn.spoiled, self._disconnected = True, time.monotonic()
         self._tolerance = min(2 * self._tolerance, _ANSWER_TIME)
 
     def _drop(self, conn: _Connection) -> None:
+        conn.spoiled = True
         self._check()  # interrupt() also looks like a failure of the connection
         _note_failure(conn.address)
         self._disconnected = time.monotonic()
@@ -532,6 +564,8 @@ class _Request:
                 tolerance = max(self._tolerance, self.servers.home.patience(conn.address))
                 due = conn.asked + min(tolerance, interval / 2) if pending else min(renew, heard + pause)
                 if now < due:
+                    conn.set_alarm()
+                    self._check()  # a release before the alarm was set has woken nobody
                     _poll([conn], min(due - now, self._lease_left(), math.inf if self.cause else self._expires - now))
                 elif pending:
                     self._suspect(conn)
@@ -574,17 +608,21 @@ class _Request:
             target += "\nexit none"  # the work has never begun, so it is no run
         final = ("lost",) if self.fence else _FINAL_ERRORS  # a server that refuses the LOCK refuses its withdrawal too
         text = f"{self._settings}{target}\nUNLOCK\n"
-        conn, reply = _Search(self.servers, lambda _: text, lambda: self._spare_descriptor(text), final).run(patience)
-        conn.close()
+        own = None if sys.is_finalizing() else self._reclaim()  # the request's thread may have been stopped at any point
+        conn, reply = _Search(self.servers, lambda _: text, lambda: self._spare_descriptor(text), final, own=own).run(patience)
         # The cause "owner" means that an earlier copy of this UNLOCK has ended the hold.
         if reply.error == "lost" and conn.cause != "owner":
             self.cause = conn.cause or "unknown"
             self.lost.set()
+        if reply.error or not self.fence:
+            conn.close()
+        else:
+            self._pass_on(conn)
 
     def _spare_descriptor(self, release: str = "") -> None:
         """At the limit on open files, sends the release on the hold's own connection, and closes that.
 
-        After interrupt(), that connection cannot bring the answer. So the search repeats the release with the free
+        That connection is spoiled, and cannot bring the answer. So the search repeats the release with the free
         descriptor. If another thread takes the descriptor first, only the confirmation is late.
         """
         if self.servers.lacks_descriptor and self._conn:

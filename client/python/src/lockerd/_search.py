@@ -18,12 +18,26 @@ from ._config import _MAX_CLUSTERS, _Address, _Cluster
 from ._connection import _Connection, _poll, _Refusal, _Reply, _show
 from ._errors import Error, Unavailable, _log
 from ._host import _is_green
+from ._idle import _idle
 from ._threads import _start_thread
-from ._times import _ANSWER_TIME, _CONNECT_TIME, _HOME_PATIENCE, _HOME_PAUSE, _READ_TIME, _STAGGER, _TICK
+from ._times import (
+    _ANSWER_TIME,
+    _CONNECT_TIME,
+    _FRESH_TIME,
+    _HOME_PATIENCE,
+    _HOME_PAUSE,
+    _LOOKUP_TIME,
+    _READ_TIME,
+    _STAGGER,
+    _TICK,
+    _lease_clock,
+)
 
 _T = TypeVar("_T")
 _CLOSED = "connection refused: lockerd is down, or has closed its port for lack of a majority; see lockctl status"
+_NUMERIC_HOST = re.compile(r"[0-9]+(\.[0-9]+){3}|.*:.*")
 _failures: dict[_Address, float] = {}  # when each server last failed
+_lookups: dict[_Address, tuple[float, list[_Address]]] = {}  # the latest addresses of each name, with their time
 _readings: dict[object, _Background[None]] = {}  # the latest reading of each client.toml, by pid and origin
 
 
@@ -74,8 +88,9 @@ class _Name:
 
     def __init__(self, server: _Address) -> None:
         self.server = server
-        self._literal = isinstance(server, str) or bool(re.fullmatch(r"[0-9]+(\.[0-9]+){3}|.*:.*", server[0]))
-        self.addresses = [server] if self._literal else []
+        self._literal = isinstance(server, str) or bool(_NUMERIC_HOST.fullmatch(server[0]))
+        found, addresses = _lookups.get(server, (-math.inf, []))
+        self.addresses = [server] if self._literal else addresses if time.monotonic() < found + _LOOKUP_TIME else []
         self.lookup: _Background[None] | None = None
         self.problem = ""
 
@@ -98,6 +113,9 @@ class _Name:
                 families.setdefault(family, []).append((_socket.getnameinfo(cast(Any, address), numeric)[0], port))
             # The families alternate, so that a broken one costs a single step (RFC 8305).
             self.addresses = [a for row in itertools.zip_longest(*families.values()) for a in row if a]
+            if len(_lookups) > _MAX_CLUSTERS:
+                _lookups.clear()
+            _lookups[self.server] = time.monotonic(), self.addresses
         except OSError as e:
             self.problem = f"{host}: {e}"
 
@@ -106,14 +124,18 @@ class _Names:
     """The servers that the user has listed, and those that the cluster has named since."""
 
     def __init__(self, cluster: _Cluster) -> None:
-        self.listed = [_Name(server) for server in cluster.listed()]
+        self._servers = cluster.listed()
+        self.listed = [_Name(server) for server in self._servers]
         self._cluster = cluster
         self._learned: dict[_Address, _Name] = {}
 
     def all(self) -> list[_Name]:
-        known = {name.server: name for name in self.listed}
-        self.listed = [known.get(server) or _Name(server) for server in self._cluster.listed()]
-        self._learned = {server: self._learned.get(server) or _Name(server) for server in self._cluster.learned()}
+        listed, learned = self._cluster.listed(), self._cluster.learned()
+        if listed is not self._servers:
+            known = {name.server: name for name in self.listed}
+            self._servers, self.listed = listed, [known.get(server) or _Name(server) for server in listed]
+        if learned or self._learned:
+            self._learned = {server: self._learned.get(server) or _Name(server) for server in learned}
         return [*self.listed, *self._learned.values()]
 
     def is_learned(self, address: _Address) -> bool:
@@ -213,6 +235,9 @@ class _Search:
     For a LOCK, only the answer to the latest copy counts. Each copy takes over the hold or the waiter,
     and a server withdraws an unanswered copy when its connection closes. That would end a hold that
     an earlier answer has reported. So a server with an outdated answer is asked again.
+
+    A used connection may replace the first new one. Until its server greets again, it proves nothing about that
+    server: if it fails or stays silent, the same address gets a new connection.
     """
 
     def __init__(
@@ -223,6 +248,8 @@ class _Search:
         final: Sequence[str] = ("lost",),  # the errors that count as an answer
         is_lock: bool = False,
         names: list[_Name] | None = None,
+        takes_idle: bool = False,
+        own: _Connection | None = None,  # the hold's connection, which the search takes over
     ) -> None:
         self.sent = 0
         self._servers, self._text, self._check, self._is_lock = servers, text, check, is_lock
@@ -231,6 +258,8 @@ class _Search:
         self._ready: list[_Connection] = []  # these have greeted, and have not been asked
         self._outdated: list[_Connection] = []  # these stay open, because they may keep our place in the queue
         self._latest: _Connection | None = None
+        self._takes_idle, self._own = takes_idle, own
+        self._unproven: _Connection | None = None  # the used connection, until its greeting
         self._tried: set[_Address] = set()  # in this round
         self._next_dial = self._next_send = 0.0
         self._answer_delay, self._pause = _STAGGER, 0.02
@@ -246,6 +275,8 @@ class _Search:
         give_up = time.monotonic() + patience
         self._patient_until = (time.monotonic() + min(give_up, deadline)) / 2
         try:
+            if self._own:
+                self._reuse(self._own, at_once=True)
             self._resolve()
             while True:
                 self._check()
@@ -278,10 +309,15 @@ class _Search:
     def _dial(self) -> None:
         now = time.monotonic()
         resolving = [name for name in self._names if name.is_pending() and not name.addresses]
-        taken = self._tried | {conn.address for conn in self._open}
+        taken = self._tried | {conn.address for conn in self._open if conn is not self._unproven}
         untried = [a for name in self._names for a in name.addresses if a not in taken]
         if untried:
             address = min(untried, key=self._servers.home.rank)
+            conn = _idle.take(address, self._servers.cluster) if self._takes_idle else None
+            self._takes_idle = False
+            if conn:
+                self._reuse(conn, at_once=_lease_clock() < conn.asked + _FRESH_TIME)
+                return
             self._tried.add(address)
             try:
                 self._open[_Connection(address, self._servers.cluster)] = now + _CONNECT_TIME
@@ -305,6 +341,26 @@ class _Search:
         for name in self._names:
             name.refresh()
 
+    def _reuse(self, conn: _Connection, at_once: bool) -> None:
+        """at_once saves a round trip. But a LOCK that gets no answer must be withdrawn, even if it has reached no server."""
+        now = time.monotonic()
+        conn.restart()
+        self._unproven, self._open[conn], self._next_dial = conn, now + _CONNECT_TIME, now + _STAGGER
+        if at_once:
+            self._send(conn)
+        if conn is self._latest:
+            self._open[conn], self._next_send = now + _CONNECT_TIME, now + _STAGGER
+
+    def _greet(self, conn: _Connection) -> None:
+        if conn is self._unproven:
+            self._unproven = None
+            self._tried.add(conn.address)
+        if conn is self._latest:
+            self._open[conn], self._next_send = time.monotonic() + _ANSWER_TIME, self._overdue(conn.address, self._answer_delay)
+        elif not conn.asked:
+            self._ready.append(conn)
+            self._open[conn] = math.inf
+
     def _overdue(self, address: _Address, delay: float) -> float:
         """Returns when to try the next server too."""
         now = time.monotonic()
@@ -327,8 +383,7 @@ class _Search:
         try:
             while reply := conn.read():
                 if reply.kind == "version":
-                    self._ready.append(conn)
-                    self._open[conn] = math.inf
+                    self._greet(conn)
                 elif reply.kind == "alive":  # the cluster is busy, and a further copy would only add load
                     promised = time.monotonic() + float(reply.text)
                     self._open[conn] = promised + _ANSWER_TIME
@@ -351,7 +406,8 @@ class _Search:
 
     def _win(self, winner: _Connection) -> _Connection:
         for conn in itertools.takewhile(lambda conn: conn is not winner, self._open):
-            _note_failure(conn.address)
+            if conn is not self._unproven:
+                _note_failure(conn.address)
         del self._open[winner]
         self._servers.home.note_answer(winner.address)
         return winner
@@ -363,13 +419,15 @@ class _Search:
             self._ready.remove(conn)
         if conn is self._latest:
             self._latest, self._next_send = None, 0
-        if self._tried:  # otherwise the pause between two rounds is running
+        if self._tried or conn is self._unproven:  # otherwise the pause between two rounds is running
             self._next_dial = 0
-        self._note(conn.address, error)
+        if conn is not self._unproven:
+            self._note(conn.address, error)
 
     def _note(self, address: _Address, error: OSError) -> None:
         if error.errno in (errno.EMFILE, errno.ENFILE):
             self._servers.lacks_descriptor = True
+            _idle.close()
         else:
             _note_failure(address)
         problem = f"{_show(address)}: {error}"

@@ -23,6 +23,12 @@ _SHORT_PATIENCE = 5  # the same with timeout=0; enough for an election
 _DOUBT_AFTER = 5  # how long nobody must have answered for a process before wait() warns
 _LOCAL_POLL = 0.02  # the time between two looks at the processes of this host
 _LENDER_POLL = 10  # the time between two checks of the hold of an outer lockersh
+_IDLE_TIME = 2  # how long a connection or a thread waits for the next request
+_REUSE_TIME = 30  # an older connection serves no further request, so that the server judges its client again
+_FRESH_TIME = 0.1  # a connection whose last request is older must greet again before it gets a LOCK
+_NAP_TIME = 0.02  # how long a new holder's thread waits only for the release, before it watches the connection
+_ALARM_TIME = 0.1  # how long a release waits for the hold's server to wake that thread: see _Connection.set_alarm
+_LOOKUP_TIME = 1  # how long the answers of DNS, passwd(5) and the like count without a new lookup
 _TICK = 1  # the longest sleep of any thread
 _CONFIRM_TIME = 1  # with once: after this time, a RENEW confirms that the work has begun
 _NOTICE = 20  # how long the next holder waits for a holder that has been told to stop
@@ -35,6 +41,11 @@ def _lease_clock() -> float:
     """Returns a time that also advances while the host sleeps."""
     clock = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
     return time.monotonic() if clock is None else time.clock_gettime(clock)
+
+
+def _lookup_period() -> int:
+    """Returns a number that changes after _LOOKUP_TIME. A cache with it in the key expires by itself."""
+    return int(time.time() / _LOOKUP_TIME)
 
 
 def _time_to_ping(pong: str, asked: float) -> float:

@@ -18,8 +18,8 @@ from ._errors import Busy, Deadlock, Error, Lost, Unavailable, _log
 from ._host import _is_green, _is_uwsgi_master
 from ._request import _Request, _requests
 from ._terms import _MAX_INSIDE, _Call
-from ._threads import _await_last_thread, _start_thread
-from ._times import _PATIENCE, _SHORT_PATIENCE, _TICK, _until
+from ._threads import _await_last_thread, _start_work
+from ._times import _ALARM_TIME, _PATIENCE, _SHORT_PATIENCE, _TICK, _until
 
 _serials = itertools.count(1)
 
@@ -116,7 +116,7 @@ class _Use:
                     self._fail(Busy(f"{self.call.name} is in use by another thread or task that shares this Lock"))
                 _watch_workers()
                 request = self.request = _Request(self, inside)
-                _start_thread(request.run)
+                _start_work(request.run)
                 yield from _until(lambda: self.ended or request.fence or request.error, math.inf)
         if self.ended or not self.request:
             self._fail(Error(f"release() was called while acquire() waited for {self.call.name}"))
@@ -132,12 +132,15 @@ class _Use:
         self._turns.failed[self.caller] = next(_serials)
 
     def releasing(self) -> Iterator[float]:
-        self._notify()
-        request, name = self.request, self.call.name
+        self._notify(gently=True)
+        request, name, began = self.request, self.call.name, time.monotonic()
         if not request:
             return
         if not sys.is_finalizing():
-            yield from _until(request.is_settled, time.monotonic() + _PATIENCE)
+            yield from _until(request.is_settled, began + min(_ALARM_TIME, _PATIENCE))
+            if not request.is_settled():
+                request.interrupt(gently=False)
+            yield from _until(request.is_settled, began + _PATIENCE)
         elif not request.is_settled():  # the interpreter has stopped all other threads
             request.give_back(_SHORT_PATIENCE)
             request.running = False
@@ -149,10 +152,10 @@ class _Use:
         if request.cause and not request.reserved:
             raise Lost(f"the lock {name} was lost before its release: {request.cause}")
 
-    def _notify(self) -> None:
+    def _notify(self, gently: bool = False) -> None:
         self._turns.uses.pop(self, None)
         if self.request and not self.request.is_wanted():
-            self.request.interrupt()
+            self.request.interrupt(gently)
         self.wake()
         self._turns.wake_first()
 

@@ -1,0 +1,97 @@
+"""The connections that wait for the next request: see "Idle connections of Python" in docs/design/clients.md."""
+
+from __future__ import annotations
+
+import math
+import os
+import threading
+import time
+
+from ._config import _Address, _Cluster
+from ._connection import _Connection, _identity
+from ._host import _is_uwsgi_master
+from ._threads import _start_thread
+from ._times import _IDLE_TIME, _REUSE_TIME, _TICK
+
+_MAX_IDLE = 16
+
+
+class _Idle:
+    """The idle connections of this process. While it has any, a thread closes each after _IDLE_TIME."""
+
+    def __init__(self) -> None:
+        self._conns: dict[_Connection, float] = {}  # each with the end of its time, the latest last
+        self._mutex = threading.Lock()  # nothing blocks under it, so it also suits greenlets
+        self._swept = self._ended = False
+
+    def keep(self, conn: _Connection) -> None:
+        """Takes over a connection whose request is over, and closes it unless it can serve another."""
+        with self._mutex:
+            now = time.monotonic()
+            has_room = len(self._conns) < _MAX_IDLE and not self._ended and not _is_uwsgi_master()
+            if has_room and conn.is_sound() and now < conn.opened + _REUSE_TIME and self._start_sweeper():
+                self._conns[conn] = now + _IDLE_TIME
+                return
+        conn.close()
+
+    def take(self, address: _Address, cluster: _Cluster) -> _Connection | None:
+        """Returns the latest connection that a server would treat like a new one."""
+        if not self._conns:
+            return None
+        identity = _identity(address, cluster)
+        while True:
+            with self._mutex:
+                conn = next((conn for conn in reversed(self._conns) if conn.identity == identity), None)
+                if not conn:
+                    return None
+                is_fresh = time.monotonic() < self._conns.pop(conn)  # the sweeper may have been unable to run
+            if is_fresh and conn.adopt(cluster):
+                return conn
+            conn.abandon()
+
+    def close(self, until: float = math.inf) -> None:
+        """Closes the connections whose time ends before this one."""
+        with self._mutex:
+            due = [conn for conn, end in self._conns.items() if end <= until]
+            for conn in due:
+                del self._conns[conn]
+        for conn in due:
+            conn.abandon()
+
+    def end(self) -> None:
+        """The interpreter would close the sockets' numbers, even if those belong to other files by then."""
+        self._ended = True
+        self.close()
+
+    def leave_parent(self) -> None:
+        """Only for the child of a fork, in which the mutex may be locked for ever."""
+        conns, self._conns, self._mutex, self._swept = self._conns, {}, threading.Lock(), False
+        for conn in conns:
+            conn.abandon()
+
+    def _start_sweeper(self) -> bool:
+        try:
+            if not self._swept:
+                _start_thread(self._sweep, os.getpid())
+        except RuntimeError:  # there are too many threads, or the program is ending
+            return False
+        self._swept = True
+        return True
+
+    def _sweep(self, pid: int) -> None:
+        try:
+            while pid == os.getpid():  # a greenlet survives a fork
+                self.close(time.monotonic())
+                with self._mutex:
+                    self._swept = bool(self._conns)
+                    if not self._swept:
+                        return
+                    seconds = min(self._conns.values()) - time.monotonic()
+                time.sleep(min(max(seconds, 0), _TICK))
+        except (KeyboardInterrupt, SystemExit):  # see _Request.run
+            self._swept = False
+            self.close()
+            raise
+
+
+_idle = _Idle()
