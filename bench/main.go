@@ -36,25 +36,42 @@ type options struct {
 	lockerd  string            // path of the program
 	baseline string            // path of another build of lockerd, or empty
 	peers    map[string]string // maps the name of another product to the path of its program
+
+	libraries bool   // measure the libraries of all languages instead
+	python    string // their interpreter
+	source    string // their source tree
 }
 
 func main() {
 	// Signals after the first one are ignored, so that they cannot interrupt the cleanup.
 	ctx, _ := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
-	o, err := parse(os.Args[1:])
-	if errors.Is(err, pflag.ErrHelp) {
-		return
-	}
-	if err == nil {
-		err = o.run(ctx, os.Stdout)
-	}
-	if err == nil && o.baseline != "" && o.servers >= 3 { // fewer servers cannot lose their leader
-		err = o.compareRecovery(ctx, os.Stdout)
-	}
-	if err != nil {
+	err := versus(ctx)
+	if err != nil && !errors.Is(err, pflag.ErrHelp) {
 		fmt.Fprintln(os.Stderr, "versus:", strings.ReplaceAll(err.Error(), "\n", "; "))
 		os.Exit(1)
 	}
+}
+
+func versus(ctx context.Context) error {
+	if os.Getenv(driverVariable) != "" {
+		return driveGo(ctx, os.Stdin, os.Stdout)
+	}
+	o, err := parse(os.Args[1:])
+	if err != nil {
+		return err
+	}
+	var disk unix.Statfs_t
+	if unix.Statfs(os.TempDir(), &disk) == nil && disk.Type == unix.TMPFS_MAGIC {
+		fmt.Fprintf(os.Stderr, "versus: %s is in memory, so no server waits for a disk; try TMPDIR=/var/tmp\n", os.TempDir())
+	}
+	if o.libraries {
+		return o.compareLibraries(ctx, os.Stdout)
+	}
+	err = o.run(ctx, os.Stdout)
+	if err == nil && o.baseline != "" && o.servers >= 3 { // fewer servers cannot lose their leader
+		err = o.compareRecovery(ctx, os.Stdout)
+	}
+	return err
 }
 
 func parse(args []string) (*options, error) {
@@ -75,7 +92,10 @@ func parse(args []string) (*options, error) {
 		}
 		return err
 	})
-	f.BoolVar(&o.alone, "alone", false, "with --keys or --baseline: leave out the other products")
+	f.BoolVar(&o.libraries, "libraries", false, "measure the libraries for Go, Python, Java and Node instead; --clients then counts threads (default 1,16)")
+	f.StringVar(&o.python, "python", "python3", "with --libraries: the `program` that runs Python")
+	f.StringVar(&o.source, "source", ".", "with --libraries: the `directory` of lockerd's source")
+	f.BoolVar(&o.alone, "alone", false, "with --keys, --baseline or --libraries: leave out the other products")
 	f.StringVar(&o.out, "out", "versus.svg", "write the chart to this `file`")
 	f.StringVar(&o.lockerd, "lockerd", "", "`path` of lockerd (default: beside this program)")
 	for _, p := range peers {
@@ -94,7 +114,27 @@ func parse(args []string) (*options, error) {
 	if o.length <= 0 || slices.Min(append(o.clients, o.servers, o.rounds, o.waiters)) < 1 {
 		return nil, errors.New("--servers, --rounds, --for, --clients and --waiters must be greater than 0")
 	}
+	if o.libraries {
+		err := o.checkLibraries(f.Changed("clients"))
+		if err != nil {
+			return nil, err
+		}
+	}
 	return &o, o.findPeers()
+}
+
+func (o *options) checkLibraries(hasClients bool) error {
+	if o.keys || o.line || o.baseline != "" || o.peers["redis"] != "" {
+		return errors.New("--libraries excludes --keys, --line, --baseline and --redis")
+	}
+	if !hasClients {
+		o.clients = []int{1, 16}
+	}
+	_, err := os.Stat(o.driverFile("pairs.py"))
+	if err != nil {
+		return fmt.Errorf("%w; run versus in lockerd's source, or name that with --source", err)
+	}
+	return nil
 }
 
 // findPeers checks the options for the other products (the peers). If the command line names no
@@ -103,9 +143,9 @@ func (o *options) findPeers() error {
 	if o.servers > 1 && o.peers["redis"] != "" {
 		return errors.New("--redis needs --servers 1: servers of Redis do not agree on their locks")
 	}
-	withItself := o.keys || o.baseline != ""
+	withItself := o.keys || o.baseline != "" || o.libraries
 	if o.alone && (!withItself || len(o.peers) > 0) {
-		return errors.New("--alone compares lockerd only with itself: give --keys or --baseline, and no path of another product")
+		return errors.New("--alone compares lockerd only with itself: give --keys, --baseline or --libraries, and no path of another product")
 	}
 	if o.alone || len(o.peers) > 0 {
 		return nil
@@ -130,10 +170,6 @@ func (o *options) findPeers() error {
 
 // run starts the servers, measures them, and removes them.
 func (o *options) run(ctx context.Context, out io.Writer) (err error) {
-	var disk unix.Statfs_t
-	if unix.Statfs(os.TempDir(), &disk) == nil && disk.Type == unix.TMPFS_MAGIC {
-		fmt.Fprintf(os.Stderr, "versus: %s is in memory, so no server waits for a disk; try TMPDIR=/var/tmp\n", os.TempDir())
-	}
 	// Keep package client from using the user's own key, which the clusters that we start would not
 	// accept.
 	for _, name := range []string{"KEY_FILE", "TLS_CERT", "TLS_KEY", "TLS_CA"} {
