@@ -250,7 +250,7 @@
 // Wait.Continues, unless they have PreemptAfter or are guests. The mark puts them before all waiters without a mark. So they are first however
 // the hold ends, also by a failover. If the job has finished, they only learn its status, and release the lock.
 //
-// Other work gets the lock if no such waiter can take it. The hold that follows an unfinished run is therefore always recorded as a run.
+// Other work gets the lock if no such waiter can take it. Each hold in the middle of a saved job is therefore recorded as a run.
 // When the job says that it has continued, the owner of the last other run since its own becomes its Detail.Intruder.
 //
 // # Failover

@@ -56,7 +56,7 @@ import (
 // And it adds Acquire.Anchors, and refuses a plain Break of a saved job that may still run.
 // And it adds [RenewHolds], with Result.Left.
 // Format 12 adds the tagged fields from tag 64 to tag 79.
-// It also adds Wait.Continues, Detail.Intruder and Detail.StartedOver, and records any hold that follows an unfinished run.
+// It also adds Wait.Continues, Run.Begun, Detail.Intruder and Detail.StartedOver, and records any hold in the middle of a saved job.
 const LatestFormat = 12
 
 // formatMiddleTags is the first format with the tags from firstMiddleTag to lastMiddleTag.

@@ -150,7 +150,7 @@ func (m *Machine) confirm(run *Start) *Start {
 	return &Start{At: run.At, Once: true, Sure: true, Late: run.Late}
 }
 
-// Run records an ended hold that had a [Start], or that followed an unfinished run. It is never changed.
+// Run records an ended hold that had a [Start], or that came in the middle of a saved job. It is never changed.
 type Run struct {
 	Start
 	Fence Fence
@@ -160,6 +160,7 @@ type Run struct {
 	Took  Millis
 	Cause Cause
 	Exit  Exit
+	Begun bool   // a [NoteCheckpoint] has shown that its command was started or restored; false before format 12
 	By    string // as in the hold's EventReleased; empty before FormatQueues
 
 	// These fields are zero before FormatResults.
@@ -352,6 +353,7 @@ func (m *Machine) record(h *Hold, cause Cause, by string, exit Exit) {
 	if m.format >= FormatResults {
 		run.User, run.Job = h.Details().User, h.Details().Job
 	}
+	run.Begun = m.format >= formatSequels && h.Details().CheckpointTurn != 0
 	if exit.unstarted() {
 		run.Start = Start{At: run.At}
 	}

@@ -53,6 +53,9 @@ func (s *Snapshot) appendRun(b []byte, run *Run) []byte {
 	if s.format >= FormatResults {
 		b = appendFields(appendString(b, run.User), run.Job, (*Job).fields)
 	}
+	if s.format >= formatSequels {
+		b = appendBool(b, run.Begun)
+	}
 	return b
 }
 
@@ -66,6 +69,9 @@ func (r *reader) run(format uint64) *Run {
 	}
 	if format >= FormatResults {
 		run.User, run.Job = r.text(MaxOwner, "user name"), readFields(r, (*Job).fields)
+	}
+	if format >= formatSequels {
+		run.Begun = r.bool()
 	}
 	return run
 }

@@ -9,7 +9,7 @@ import (
 
 // This file has the rules for a job that goes on from a checkpoint under a later hold: see Sequels in the package comment.
 
-// formatSequels is the first format with Wait.Continues, Detail.Intruder and Detail.StartedOver.
+// formatSequels is the first format with Wait.Continues, Run.Begun, Detail.Intruder and Detail.StartedOver.
 const formatSequels = 12
 
 // sequelLead puts a waiter with Continues before all ordinary ranks, and behind those of [Wait.urgency].
@@ -41,14 +41,27 @@ func (r *Run) unfinished() bool {
 	return r.Job.Resumes && cutShort && !r.succeeded()
 }
 
-// lastOf returns the latest run of a series, or nil.
+// lastOf returns the latest run of a series that has changed the job's state, or nil. A refusal of its checkpoint has not.
 func lastOf(runs []*Run, s series) *Run {
 	for _, r := range slices.Backward(runs) {
-		if s != (series{}) && r.series() == s {
+		if s == (series{}) || r.series() != s {
+			continue
+		}
+		if r.Begun || r.unfinished() || r.succeeded() {
 			return r
 		}
 	}
 	return nil
+}
+
+// savedSeries returns the jobs that the runs have left unfinished.
+func savedSeries(runs []*Run) (saved []series) {
+	for _, r := range runs {
+		if r.unfinished() && lastOf(runs, r.series()) == r {
+			saved = append(saved, r.series())
+		}
+	}
+	return saved
 }
 
 // mayContinue reports whether the request can become the sequel of a job that has the lock whole.
@@ -85,15 +98,10 @@ func (l *lock) waitersOf(job series) (list []*claim) {
 }
 
 // openSeries returns the jobs whose work under a lock has begun, and has not ended. It may list one twice.
-func (m *Machine) openSeries(l *lock) (open []series) {
+func (m *Machine) openSeries(l *lock) []series {
+	open := savedSeries(m.Runs(l.name))
 	if l.holders.head != nil {
 		open = append(open, l.holders.head.claim.hold.series())
-	}
-	runs := m.Runs(l.name)
-	for _, r := range runs {
-		if r.unfinished() && lastOf(runs, r.series()) == r {
-			open = append(open, r.series())
-		}
 	}
 	return open
 }
@@ -146,19 +154,13 @@ func (m *Machine) advanceIn(l *lock) (moved []*claim) {
 	return moved
 }
 
-// awaitsSequel reports whether the last run of a lock has left its job unfinished.
-func (m *Machine) awaitsSequel(lock string) bool {
-	h := m.histories.byName[lock]
-	return h != nil && len(h.runs) > 0 && h.runs[len(h.runs)-1].unfinished()
-}
-
 // interruptedLocks returns those locks of a hold without a [Start] that it has had in the middle of a saved job.
 func (m *Machine) interruptedLocks(h *Hold) (locks []string) {
 	if m.format < formatSequels {
 		return nil
 	}
 	for _, name := range h.Locks {
-		if m.awaitsSequel(name) && !h.Details().Reserved {
+		if len(savedSeries(m.Runs(name))) > 0 && !h.Details().Reserved {
 			locks = append(locks, name)
 		}
 	}
@@ -183,12 +185,12 @@ func (m *Machine) noteBeginning(h *Hold, d *Detail) {
 // intruder returns the owner of the last other run since the one that h continues, or "".
 func intruder(runs []*Run, h *Hold) string {
 	job := h.series()
-	// The job's other failures may be refusals of its checkpoint, which leave it as it was.
-	decisive := slices.DeleteFunc(slices.Clone(runs), func(r *Run) bool { return !r.unfinished() && !r.succeeded() })
-	own := lastOf(decisive, job)
+	own := lastOf(runs, job)
+	isAlike := func(r *Run) bool { return r.Job.Resumes && r.UserName() == h.UserName() }
 	if own != nil && own.unfinished() {
 		for _, r := range slices.Backward(runs[slices.Index(runs, own):]) {
-			if r.series() != job {
+			mayBeOwn := r.series() == job || isAlike(r) && r.Job.Digest == 0 // an earlier release states no digest
+			if !mayBeOwn {
 				return r.Owner
 			}
 		}
@@ -199,8 +201,7 @@ func intruder(runs []*Run, h *Hold) string {
 		return ""
 	}
 	last := runs[len(runs)-1]
-	mayBeOwn := last.Job.Resumes && last.UserName() == h.UserName()
-	if mayBeOwn {
+	if isAlike(last) {
 		return ""
 	}
 	return last.Owner

@@ -37,7 +37,10 @@ func (t *twin) record(h Hold, cause Cause, by string, exit Exit) {
 	if h.Run == nil && t.format >= 12 && !h.Details().Reserved {
 		h.Run = &Start{At: h.Began}
 		h.Locks = slices.DeleteFunc(slices.Clone(h.Locks), func(name string) bool {
-			return len(t.runs[name]) == 0 || !twinUnfinished(t.runs[name][len(t.runs[name])-1])
+			return !slices.ContainsFunc(t.lastRuns(name), func(r Run) bool {
+				last, ran := t.lastRunOf(r.Job, name)
+				return ran && twinUnfinished(last)
+			})
 		})
 	}
 	if h.Run == nil || cause == CauseUndelivered || exit == ExitNotRun {
@@ -56,7 +59,7 @@ func (t *twin) record(h Hold, cause Cause, by string, exit Exit) {
 	for _, name := range h.Locks {
 		t.runs[name] = append(t.runs[name], Run{
 			Start: *h.Run, Fence: h.Fence, Owner: h.Owner, ID: h.ID, Host: h.Process.Host, Took: elapsed(h.Run.At, Moment{t.now, t.unix}), Cause: cause, By: by, Exit: exit,
-			User: user, Job: h.Details().Job,
+			User: user, Job: h.Details().Job, Begun: t.format >= 12 && h.Details().CheckpointTurn != 0,
 		})
 	}
 	t.skip()

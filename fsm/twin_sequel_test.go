@@ -7,10 +7,14 @@ func twinUnfinished(r Run) bool {
 	return r.Job.Resumes && r.Job.Judge(r.Cause, r.Exit) != VerdictSucceeded && (!known || r.Cause.Interrupts())
 }
 
+func twinCounts(r Run) bool {
+	return r.Begun || twinUnfinished(r) || r.Job.Judge(r.Cause, r.Exit) == VerdictSucceeded
+}
+
 // lastRunOf returns the latest run of a job with checkpoints. All such jobs of a script have one user.
 func (t *twin) lastRunOf(job Job, lock string) (last Run, found bool) {
 	for _, r := range t.lastRuns(lock) {
-		if job.Resumes && r.Job == job {
+		if job.Resumes && r.Job == job && twinCounts(r) {
 			last, found = r, true
 		}
 	}
@@ -58,7 +62,7 @@ func (t *twin) beginning(h Hold, continues bool) (intruder string, startedOver b
 		other, saved := "", false
 		for _, r := range t.lastRuns(lock) {
 			switch isOwn := job.Resumes && r.Job == job; {
-			case isOwn && (twinUnfinished(r) || r.Job.Judge(r.Cause, r.Exit) == VerdictSucceeded):
+			case isOwn && twinCounts(r):
 				other, saved = "", twinUnfinished(r)
 			case !saved && r.Job.Resumes && r.UserName() == h.UserName():
 				other = ""
