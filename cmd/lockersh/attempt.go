@@ -154,6 +154,7 @@ func (a *attempt) Await(request client.Options) (*client.Locker, *keep.Failure) 
 // Frontend adds what only lockersh does: it gets the user's signals, announces the log, and talks to the runner.
 func (a *attempt) Frontend(l *client.Locker) keep.Frontend {
 	a.hook = &lostHook{command: a.onLostRun(), commonFence: a.commonFence}
+	a.expectNeighbours(l.Grant())
 	front := jobFrontend(l, &a.work, a.hook, a.files)
 	front.Signals = notifyCancels()
 	a.addOutlook(&front, l, &a.work)

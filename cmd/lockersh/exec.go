@@ -59,6 +59,7 @@ func runInPlace(s *runState) (code int, err error) {
 	if err != nil {
 		return code, err
 	}
+	s.expectNeighbours(l.Grant())
 	mount, f := s.prepareFiles(context.Background(), l, signals, nil)
 	if f != nil {
 		giveBack(l, f.RunStatus())

@@ -49,6 +49,33 @@ func newJobFiles(paths []string, log *jobLog, quiet bool) jobFiles {
 	return f
 }
 
+// expectNeighbours is called at the grant g, before anything copies the files.
+func (s *runState) expectNeighbours(g client.Grant) {
+	if len(s.files.Paths) == 0 {
+		return
+	}
+	if !keep.IsWhole(&s.locker, g) || len(g.Locks) < len(s.locker.Locks) { // another job may get another of the names
+		s.files.Neighbours = netfs.NeighboursFromNow()
+	}
+}
+
+// neighboursOfProcess is expectNeighbours for --release, which need not repeat the terms of the hold.
+func (s *runState) neighboursOfProcess() *netfs.Neighbours {
+	l, err := client.New(s.locker)
+	if err != nil {
+		return nil // the release reports it
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), explainTime)
+	defer cancel()
+	holds, err := holders(ctx, l, s.locker.Locks)
+	isPart := func(h client.HoldInfo) bool { return h.Mode != "exclusive" }
+	isChoice := len(s.locker.Locks) > 1 && !s.locker.All
+	if err != nil || isChoice || slices.ContainsFunc(holds, isPart) {
+		return new(netfs.Neighbours)
+	}
+	return nil
+}
+
 // needFlush reports whether writes may be pending when the work has ended.
 func (f jobFiles) needFlush() bool {
 	return f.owed || len(f.Paths) > 0 || slices.ContainsFunc(f.Streams, func(s netfs.Stream) bool { return s.Writes })
@@ -80,7 +107,7 @@ func (w *will) files(log *jobLog) jobFiles {
 		paths = append(paths, transport.FromUTF8(path))
 	}
 	f := newJobFiles(paths, log, true)
-	f.owed = w.Flushes
+	f.owed, f.Neighbours = w.Flushes, w.Neighbours
 	return f
 }
 
@@ -127,6 +154,9 @@ func (s *runState) flushForProcess() error {
 	files.Streams = netfs.Streams(fds...)
 	if !files.needFlush() {
 		return nil
+	}
+	if len(files.Paths) > 0 {
+		files.Neighbours = s.neighboursOfProcess()
 	}
 	err := files.flush(context.Background()).Err
 	if err != nil {
@@ -181,6 +211,7 @@ func (s *runState) refreshForCaller(l *client.Locker, signals <-chan os.Signal, 
 		case <-ctx.Done():
 		}
 	}()
+	s.expectNeighbours(l.Grant())
 	return s.prepareFiles(ctx, l, signals, nil)
 }
 

@@ -62,6 +62,15 @@ func TestLockProtectsSharedFiles(t *testing.T) {
 		{"a refused write before an inner refresh", `mkdir export/d; mount -t tmpfs -o size=4k full export/d; echo >export/d/all; truncate -s 1M export/d/f
 			echo 'import mmap, os; mmap.mmap(os.open("nfs/d/f", os.O_RDWR), 0)[-1] = 1' >write
 			lockersh --lock $A --files nfs "python3 write; lockersh --lock $A --reentrant --files nfs true"; echo $?; umount -l export/d`, "74"},
+		{"a refused write before a neighbour's refresh", `mkdir export/d; mount -t tmpfs -o size=4k full export/d; echo >export/d/all; truncate -s 1M export/d/f
+			echo 'import mmap, os; mmap.mmap(os.open("nfs/d/f", os.O_RDWR), 0)[-1] = 1' >write
+			lockersh --lock $A --slots 2 --files nfs "python3 write; $WORK"` + begun + `take --slots 2 --files nfs; ` + finish + `umount -l export/d`, "74"},
+		{"busy files", `stale; >nfs/a; >nfs/b; echo 'import fcntl, os, signal, subprocess, sys
+signal.signal(signal.SIGIO, signal.SIG_IGN)
+for name in "ab": fcntl.fcntl(os.open("nfs/" + name, os.O_RDWR), fcntl.F_SETLEASE, fcntl.F_WRLCK)
+print(subprocess.call(sys.argv[1:]))' >lease
+			python3 lease lockersh --lock $A --files nfs $SIZE 2>said; grep -c 'could not refresh 2 files' said; wc -l <said
+			python3 lease lockersh --lock $A --quiet --files nfs/a true 2>&1`, "4 0 1 1 0"},
 		{"removed by the job", `mkdir nfs/d; cd nfs/d; lockersh --lock $A --files . rmdir ../d; echo $?`, "0"},
 
 		{"pin from the start", `lockersh --lock $A --slots 2 --files nfs/new/file "$WORK"` + begun + pins + finish, "1 0"},

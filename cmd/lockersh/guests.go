@@ -56,6 +56,7 @@ func (s *runState) runInside(ctx context.Context, h outerHold, g *client.Grant) 
 		}
 		s.notice(undivided + "not all nodes of the cluster are upgraded")
 	}
+	s.expectNeighbours(*g)
 	mount, f := s.refreshFiles(context.Background(), nil, nil)
 	if f != nil {
 		return f.Status, f.Err

@@ -34,6 +34,7 @@ func (w *will) releaseKilledParts(working context.Context, l *client.Locker, j *
 		var files netfs.Files
 		if path := explain.PathOfPin(transport.FromUTF8(h.PinnedBy)); path != "" {
 			files.Paths = []string{path}
+			files.Neighbours = netfs.NeighboursFromNow() // nobody would hear of an error that this flush uses up
 		}
 		onlyPinKeepsIt := h.Pinned && !h.RebootFrees && h.KeptFor != api.KeptForOutside
 		concernsUs := files.Paths != nil || h.Under != 0 // any other pin may stand for work outside the job

@@ -112,6 +112,7 @@ func lockForProcess(s *runState) (code int, err error) {
 	default:
 		return exitUnavailable, unwatched(s.opt.Process, anchorErr)
 	}
+	s.expectNeighbours(l.Grant())
 	mount, f := s.prepareFiles(context.Background(), l, signals, nil)
 	if f != nil {
 		return f.Status, f.Err

@@ -76,18 +76,30 @@ func (s *runState) refreshFully(ctx context.Context, l *client.Locker) (shared s
 func (s *runState) runRefresh(ctx context.Context, slow func(netfs.Progress) error) (string, error) {
 	files := s.files.withHelpers()
 	files.KeepErrors = len(s.outer) > 0 // an earlier error then belongs to the outer job, and must not vanish
-	var shared string
+	var result netfs.Refreshed
 	err := netfs.Run(ctx, func(t *netfs.Task) (err error) {
 		if !files.KeepErrors {
 			forgetEarlierFailures(ctx, files.Streams, t)
 		}
-		shared, err = files.Refresh(t)
+		result, err = files.Refresh(t)
 		return err
 	}, slow)
 	if err != nil {
 		return "", err
 	}
-	return shared, nil
+	s.tellOfSkipped(result)
+	return result.Shared, nil
+}
+
+func (s *runState) tellOfSkipped(r netfs.Refreshed) {
+	if r.Skipped == 0 {
+		return
+	}
+	count := "1 file that is busy or unreadable,"
+	if r.Skipped > 1 {
+		count = fmt.Sprint(r.Skipped, " files that are busy or unreadable, such as")
+	}
+	s.notice("--files could not refresh %s %s; the job may see old data there", count, transport.Printable(r.Example))
 }
 
 func checkStillHeld(l *client.Locker) error {

@@ -165,7 +165,7 @@ func (s *attempts) ask(ctx context.Context, a Attempt, o client.Options, gatherT
 func (s *attempts) useGrant(ctx context.Context, a Attempt, j Job, l *client.Locker, granted func(since time.Duration)) (facts holder.Facts, failure *Failure) {
 	terms, front := s.Terms, a.Frontend(l)
 	terms.Guest = s.Request.Ticket != "" || s.Request.Divide != 0
-	terms.Writes.Watched = terms.WatchesWrites(isWhole(&s.Request, l.Grant()))
+	terms.Writes.Watched = terms.WatchesWrites(IsWhole(&s.Request, l.Grant()))
 	j.bequeath = a.Bequeath
 	giveBack := func(status int) { GiveBack(ctx, l, status, front.Tell) }
 	failure = a.Wake()

@@ -20,8 +20,8 @@ const pinPause = 500 * time.Millisecond
 // parentQuestionTime is how long the start of a guest waits for the question about its parent.
 const parentQuestionTime = 2 * time.Second
 
-// isWhole reports whether a hold excludes all other jobs from one of its locks.
-func isWhole(o *client.Options, g client.Grant) bool {
+// IsWhole reports whether a hold excludes all other jobs from one of its locks.
+func IsWhole(o *client.Options, g client.Grant) bool {
 	takesSlots := func(name string) bool {
 		_, hasAmount := o.Amounts[name]
 		asksForSlots := hasAmount || o.Slots > 0

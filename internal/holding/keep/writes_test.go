@@ -29,7 +29,7 @@ func TestOnlyWholeHoldsAreWatched(t *testing.T) {
 		"slots by name":           {amount, pool, false},
 		"the slots of a parent":   {client.Options{Ticket: "ticket"}, pool, false},
 	} {
-		if got := isWhole(&c.request, c.grant); got != c.whole {
+		if got := IsWhole(&c.request, c.grant); got != c.whole {
 			t.Errorf("%s: got %v", name, got)
 		}
 	}

@@ -7,6 +7,8 @@
 //   - A host that is cut off sends its pending writes when it returns, even for a killed process. So the
 //     lock of such a job must not fail over: see [Writers].
 //
+// The refresh and the flush must cost other jobs nothing. They take no delegations, and spare [Neighbours].
+//
 // A call on such a file system may block for as long as its server is away. Only a function that says
 // "never asks a server" is safe in a goroutine that has other duties. A [Task] runs the others.
 //

@@ -1,10 +1,16 @@
 package netfs
 
 import (
+	"time"
+
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/host/procfs"
 )
+
+// noDelegation makes NFS 4.1 and later ask for no delegation (nfs4_map_atomic_open_share). The server would have to
+// recall it before another host may write.
+const noDelegation = unix.O_DIRECT
 
 // look examines a file. It follows no symbolic link at the end of the path, and mounts nothing there.
 func look(path string, e effort) (inode, error) {
@@ -25,15 +31,36 @@ func statx(dir int, path string, e effort) (inode, error) {
 	switch e {
 	case cached:
 		flags |= unix.AT_STATX_DONT_SYNC
-	case current:
+	case current, currentOnceOpened:
 		flags |= unix.AT_STATX_FORCE_SYNC
 	}
+	return statxWith(dir, path, flags)
+}
+
+func statxWith(dir int, path string, flags int) (inode, error) {
 	var s unix.Statx_t
 	err := uninterrupted(func() error { return unix.Statx(dir, path, flags, unix.STATX_BASIC_STATS, &s) })
 	if s.Attributes&unix.STATX_ATTR_AUTOMOUNT != 0 { // another file system begins here, and has no number yet
 		s.Dev_major, s.Dev_minor = 0, 0
 	}
-	return inode{unix.Mkdev(s.Dev_major, s.Dev_minor), uint32(s.Mode) & unix.S_IFMT, int64(s.Size)}, err
+	id, mode := identity{unix.Mkdev(s.Dev_major, s.Dev_minor), s.Ino}, uint32(s.Mode)
+	return inode{id, mode & unix.S_IFMT, mode &^ unix.S_IFMT, s.Uid, int64(s.Size), time.Unix(s.Ctime.Sec, int64(s.Ctime.Nsec))}, err
+}
+
+// lookThrough examines the target of a link in /proc, as far as this host knows it.
+func lookThrough(link string) (inode, error) {
+	return statxWith(unix.AT_FDCWD, link, unix.AT_STATX_DONT_SYNC)
+}
+
+// lookUpAgain makes NFS fetch a file's attributes while its directory is locked, so that no unlink(2) can find the
+// file in use. It reports whether the next look is current.
+//
+// link(2) must know whether its new name exists, so it asks the server about a cached name (LOOKUP_EXCL in
+// nfs_do_lookup_revalidate). It can create nothing, because the old name is a directory on another mount.
+func lookUpAgain(path string) bool {
+	err := uninterrupted(func() error { return unix.Link("/proc", path) })
+	isUncached := err == unix.EXDEV || err == unix.EROFS
+	return err == unix.EEXIST || isUncached
 }
 
 // lookOpen examines an open file, as far as this host knows it.

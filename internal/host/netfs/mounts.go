@@ -22,6 +22,8 @@ func isNetwork(kind string) bool {
 	return false
 }
 
+func isNFS(kind string) bool { return kind == "nfs" || kind == "nfs4" }
+
 // isLocal reports whether a type is known to keep its files on this host, or to be read-only. This decides
 // for [Files.Paths], where doubt counts as a network.
 func isLocal(kind string) bool {

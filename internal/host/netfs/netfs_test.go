@@ -41,8 +41,8 @@ func size(t *testing.T, path string) int64 {
 
 func refresh(t *testing.T, f Files) (mount string, visits int, err error) {
 	task := &Task{ctx: t.Context()}
-	mount, err = f.Refresh(task)
-	return mount, task.progress.Files, err
+	r, err := f.Refresh(task)
+	return r.Shared, task.progress.Files, err
 }
 
 func TestTreeIsRefreshedWithOneVisitForEachFile(t *testing.T) {

@@ -46,10 +46,14 @@ ends_with() {
 	[ $status = "$1" ] || wrong "the status should be $1: $(<said)"
 }
 
-step_status() {
-	folder "${versions[@]/#/status}"
+fill_disk() {
 	busybox fallocate -l $(($(stat -f -c '%a * %S' /export) - 200000)) /export/fill || abort "cannot fill the disk"
 	as s1 / dd if=/dev/zero of=/export/fill.rest bs=4k count=2000 2>/dev/null
+}
+
+step_status() {
+	folder "${versions[@]/#/status}"
+	fill_disk
 	for version in "${versions[@]}"; do
 		ends_with 74 "its output meets a full disk" 'lockersh --lock status "printf %09000d 1; :" >>own'
 		ends_with 74 "a file of its tree does" 'lockersh --lock status --files . "printf %09000d 1 >data; :"'

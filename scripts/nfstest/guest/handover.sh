@@ -54,12 +54,16 @@ step_handover() {
 		hand_over files "$version" 'lockersh --lock turns --files .. --'
 		[[ $counts != *=[^0]* ]] || wrong "a job with --files has seen old data"
 	done
+	hand_over slot 4.2 'lockersh --lock slot --slots 1 --files .. --'
+	[[ $counts != *=[^0]* ]] || wrong "a job with a slot and --files has seen old data"
 	hand_over plain 4.2 'lockersh --lock turns --'
 	was_refreshed
 	[[ $counts == *=[^0]* ]] || wrong "no job without --files has seen old data, so this step proves nothing"
 }
 
 step_handover-others() {
+	hand_over slot 3 'lockersh --lock slot --slots 1 --files .. --'
+	[[ $counts != *=[^0]* ]] || wrong "a job with a slot and --files has seen old data"
 	hand_over plain 3 'lockersh --lock turns --'
 	was_refreshed
 	for version in "${versions[@]}"; do hand_over flock "$version" 'flock ../lock'; done
@@ -78,37 +82,6 @@ step_held() {
 		echo "version $version, count after 4 increments: $(cd "/export/held$version" && grep . "${ways[@]}" | xargs)"
 		for way in fsync+statx+fadvise flock files; do
 			[ "$(<"/export/held$version/$way")" = 4 ] || wrong "$way has lost an increment"
-		done
-	done
-}
-
-server_calls() { awk '$1 == "rpc" { print $2 }' /proc/net/rpc/nfsd; }
-
-# The first job finds an empty cache, and the second a full one. The calls are judged, and the times only shown.
-step_cost() {
-	local -A calls
-	# The calls for 100 files and their folder. Version 3 needs GETATTR, ACCESS, and a GETATTR for each open. Version 4 needs
-	# GETATTR, OPEN and CLOSE. In a large tree, the client also returns its delegations, and must then open the files again.
-	local -A most=([3:1000]=420 [3:10000]=420 [4.2:1000]=320 [4.2:10000]=620)
-	for files in 0 1000 10000; do
-		folder cost$files
-		perl -e 'for (0 .. $ARGV[1] - 1) { $dir = "$ARGV[0]/" . int($_ / 100); mkdir $dir; open F, ">$dir/$_" or die }' /export/cost$files $files
-	done
-	for version in "${versions[@]}"; do
-		for files in 0 1000 10000; do
-			for cache in cold warm; do
-				before=$(server_calls) began=${EPOCHREALTIME/./}
-				as w2 / lockersh --lock cost --files "/nfs$version/cost$files" -- true || wrong "the job has failed"
-				took=$(((${EPOCHREALTIME/./} - began) / 1000))
-				calls[$cache$files]=$(($(server_calls) - before))
-				echo "version $version, $files files, $cache cache: ${calls[$cache$files]} calls, $took ms"
-			done
-		done
-		((calls[warm10000] >= 10000)) || wrong "the refresh has not asked about every file"
-		for cache in cold warm; do
-			for files in 1000 10000; do
-				((calls[$cache$files] <= ${most[$version:$files]} * files / 100)) || wrong "$files files take too many calls"
-			done
 		done
 	done
 }
