@@ -1,14 +1,10 @@
 package checkpoint
 
 import (
-	"fmt"
 	"io/fs"
-	"os"
 	"slices"
 	"strings"
 	"syscall"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/host/procfs"
 )
@@ -20,42 +16,7 @@ func idOf(info fs.FileInfo) fileID {
 	return fileID{uint64(st.Dev), st.Ino}
 }
 
-// mapping is a file that a process has mapped with MAP_SHARED.
-type mapping struct {
-	link     string // leads to the file, from the process's directory in /proc
-	id       fileID
-	path     string // as in proc_pid_maps(5), so it may end in " (deleted)"
-	writable bool
-}
-
-// sharedMappings returns nothing for a process that has ended.
-func sharedMappings(pid int) (all []mapping) {
-	text, _ := os.ReadFile(procfs.Of(pid).Path("maps"))
-	for line := range strings.Lines(string(text)) {
-		if m, ok := parseMapping(line); ok {
-			all = append(all, m)
-		}
-	}
-	return all
-}
-
-// parseMapping reads a line of proc_pid_maps(5). ok is false for other mappings than shared files.
-func parseMapping(line string) (m mapping, ok bool) {
-	head, path, isFile := strings.Cut(strings.TrimSuffix(line, "\n"), " /")
-	if !isFile || !strings.Contains(head, "s ") {
-		return m, false
-	}
-	var from, to, offset, inode uint64
-	var major, minor uint32
-	var rights string
-	if _, err := fmt.Sscanf(head, "%x-%x %s %x %x:%x %d", &from, &to, &rights, &offset, &major, &minor, &inode); err != nil {
-		return m, false
-	}
-	return mapping{
-		link: fmt.Sprintf("map_files/%x-%x", from, to), id: fileID{unix.Mkdev(major, minor), inode},
-		path: "/" + path, writable: strings.Contains(rights, "w"),
-	}, true
-}
+func mappedID(m procfs.Mapping) fileID { return fileID{m.Device, m.Inode} }
 
 // shmUsers returns a pid for each file that is shared memory of a process, apart from the given ones.
 func shmUsers(all table, except []process) map[fileID]int {
@@ -64,8 +25,8 @@ func shmUsers(all table, except []process) map[fileID]int {
 		if slices.ContainsFunc(except, func(p process) bool { return p.pid == pid }) {
 			continue
 		}
-		for _, m := range sharedMappings(pid) {
-			users[m.id] = pid
+		for _, m := range procfs.Of(pid).SharedMappings() {
+			users[mappedID(m)] = pid
 		}
 	}
 	return users
@@ -84,8 +45,8 @@ func checkMemfds(root int) error {
 	}
 	pids, err := Processes(root)
 	for _, pid := range pids {
-		for _, m := range sharedMappings(pid) {
-			name, isMemfd := strings.CutPrefix(strings.TrimSuffix(m.path, " (deleted)"), "/memfd:")
+		for _, m := range procfs.Of(pid).SharedMappings() {
+			name, isMemfd := strings.CutPrefix(strings.TrimSuffix(m.Path, " (deleted)"), "/memfd:")
 			if isMemfd && name != "" {
 				return fail(Env, syscall.EOPNOTSUPP, "process %d has mapped the memfd %q, and CRIU cannot save that in a user namespace, "+
 					"such as that of a continued job: checkpoints work again when the job has closed the memfd", pid, name)

@@ -88,23 +88,23 @@ func openMappedFiles(members []process) (found mappedFiles) {
 	seen := map[fileID]*mappedFile{}
 	var names map[fileID]string
 	for _, p := range members {
-		for _, m := range sharedMappings(p.pid) {
-			if !m.writable || !inShmDir(m.path) && !javaCounters.MatchString(m.path) {
+		for _, m := range procfs.Of(p.pid).SharedMappings() {
+			if !m.Writable || !inShmDir(m.Path) && !javaCounters.MatchString(m.Path) {
 				continue
 			}
-			path := m.path
+			path := m.Path
 			if inShmDir(path) {
 				if names == nil {
 					names = shmNames()
 				}
-				path = names[m.id] // a file without any name is saved by CRIU
+				path = names[mappedID(m)] // a file without any name is saved by CRIU
 			}
-			if seen[m.id] == nil && path != "" && len(found) < maxRuntimeFiles {
+			if seen[mappedID(m)] == nil && path != "" && len(found) < maxRuntimeFiles {
 				if f := openMappedFile(p.pid, m, path); f != nil {
-					seen[m.id], found = f, append(found, f)
+					seen[mappedID(m)], found = f, append(found, f)
 				}
 			}
-			if f := seen[m.id]; f != nil && strings.HasSuffix(m.path, " (deleted)") {
+			if f := seen[mappedID(m)]; f != nil && strings.HasSuffix(m.Path, " (deleted)") {
 				f.renamed = true
 			}
 		}
@@ -127,8 +127,8 @@ func shmNames() map[fileID]string {
 // openMappedFile opens the file of a mapping. It returns nil unless that is a regular file with the
 // given path. Root opens the link in /proc, so the job's user cannot substitute another file. That user
 // may not follow such links (proc_pid_map_files(5)), and opens the path.
-func openMappedFile(pid int, m mapping, path string) *mappedFile {
-	link := procfs.Of(pid).Path(m.link)
+func openMappedFile(pid int, m procfs.Mapping, path string) *mappedFile {
+	link := procfs.Of(pid).Path(m.Link)
 	if rootless() {
 		link = path
 	}
@@ -140,7 +140,7 @@ func openMappedFile(pid int, m mapping, path string) *mappedFile {
 	named, errNamed := os.Lstat(path)
 	_, mount, ok := procfs.Self.FDInfo(int(handle.Fd()))
 	if errOpened != nil || errNamed != nil || !ok || !info.Mode().IsRegular() || !os.SameFile(info, named) ||
-		rootless() && idOf(info).inode != m.id.inode {
+		rootless() && idOf(info).inode != mappedID(m).inode {
 		closeAll(handle)
 		return nil
 	}

@@ -3,8 +3,11 @@ package netfs
 import (
 	"os"
 	"os/exec"
+	"slices"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/host/procfs"
 )
@@ -48,6 +51,25 @@ func TestOpenFilesOfOtherProcessesAreFound(t *testing.T) {
 	got, err := openedBy(procfs.Of(cmd.Process.Pid), 1, nil)
 	if got != want.identity || err != nil {
 		t.Errorf("got %v, %v; want %v", got, err, want.identity)
+	}
+	if !findOpenFiles(want.device).mayInclude(want.identity) {
+		t.Error("the file counts as closed")
+	}
+}
+
+func TestMappedFileCountsAsOpen(t *testing.T) {
+	path := t.TempDir() + "/table"
+	put(t, path, "rows")
+	f, err := os.OpenFile(path, os.O_RDWR, 0)
+	check(t, err)
+	memory, err := unix.Mmap(int(f.Fd()), 0, 4, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	check(t, err, f.Close())
+	defer unix.Munmap(memory)
+	want, err := look(path, cached)
+	check(t, err)
+	mapped := procfs.Self.SharedMappings()
+	if !slices.ContainsFunc(mapped, func(m procfs.Mapping) bool { return m.Device == want.device }) {
+		t.Skip("this file system shows another device in /proc/self/maps than stat(2) does, unlike NFS")
 	}
 	if !findOpenFiles(want.device).mayInclude(want.identity) {
 		t.Error("the file counts as closed")

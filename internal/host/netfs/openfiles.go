@@ -33,6 +33,9 @@ func findOpenFiles(device uint64) openFiles {
 	seen := make(map[identity]bool)
 	for _, pid := range pids {
 		process := procfs.Of(pid)
+		for _, m := range process.SharedMappings() { // a mapping keeps its file open without a descriptor
+			seen[identity{m.Device, m.Inode}] = true
+		}
 		fds, _ := process.FDs()
 		for _, fd := range fds {
 			id, err := openedBy(process, fd, elsewhere)
