@@ -49,9 +49,9 @@ func (p *program) breakCommand() *cobra.Command {
 		Use:   "break LOCK...",
 		Short: "End the current hold of a lock",
 		Long: `break ends the current holds of the named locks, and returns when they have ended. The
-next waiters get the locks. A lockersh first gets time to end its job. Other holders lose
-the lock at once, and their jobs may still run. With --fence, only the hold with this
-fence is broken, so that you cannot break a later hold by mistake.
+next waiters get the locks. A lockersh, or a library with a notice, first gets time to end
+its job. Other holders lose the lock at once, and their jobs may still run. With --fence,
+only the hold with this fence is broken, so that you cannot break a later hold by mistake.
 
 With --host or --user, only the holds of that host or user are broken: all of them, if you
 name no lock. For a host that is down, use lockctl forget. On a terminal, break asks before
