@@ -114,3 +114,20 @@ func TestPackageForPython(t *testing.T) {
 	d.expect(0, "", `"$PYTHON" -m pip --isolated --disable-pip-version-check install --no-index --no-cache-dir --target site dist/*.whl`)
 	d.expect(0, exported, `PYTHONPATH=site "$PYTHON" export.py`)
 }
+
+func TestPackagesTakeAnyVersion(t *testing.T) {
+	testenv.Slow(t)
+	t.Parallel()
+	needInterpreters(t, "node", "npm", "javac")
+	d := pythonDesk(t, "setuptools, wheel, pip")
+	script := must1(filepath.Abs("../scripts/dist-clients"))(t)
+	for _, c := range []struct{ version, node, java, python string }{
+		{"1.0.0-early", "1.0.0-early", "1.0.0-early", "1.0.0+early"},
+		{"v1.2.3-rc1-4-gabc", "1.2.3-rc1-4-gabc", "v1.2.3-rc1-4-gabc", "1.2.3rc1.post4+gabc"},
+		{"2027.01~site:1", "2027.1.0+site.1", "2027.01~site-1", "2027.1+site.1"},
+		{"nightly", "0.0.0+nightly", "nightly", "0+nightly"},
+	} {
+		want := "dist/lockerd-" + c.node + ".tgz\ndist/lockerd-" + c.java + ".jar\ndist/lockerd-" + c.python + "-py3-none-any.whl\n"
+		d.expect(0, "^"+regexp.QuoteMeta(want)+"$", "'"+script+"' dist '"+c.version+"' node java python")
+	}
+}
