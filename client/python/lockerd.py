@@ -192,6 +192,11 @@ def _is_uwsgi_master() -> bool:
     return worker_id is not None and worker_id() == 0
 
 
+def _may_leave_threads() -> bool:
+    """Reports whether a thread may go on after a call. A uWSGI worker without threads would run it only in requests."""
+    return not _is_uwsgi_master() and bool(getattr(sys.modules.get("uwsgi"), "has_threads", True))
+
+
 def _account() -> tuple[str, str]:
     """Returns the name and the home directory of this user in passwd(5)."""
     try:
@@ -986,7 +991,7 @@ class _Connection:
         self.events = selectors.EVENT_WRITE
         self.opened = time.monotonic()
         self.identity = _identity(address, cluster)
-        self.spoiled = False  # it must carry no further request
+        self.spoiled = False  # it must carry no further request; this never becomes False again
         self._tls = _Session(self.identity[0]) if self.identity[0] else None
         self._input, self._output = b"", b"proto 2\nFEATURES\nVERSION\n"
         self._unsent = b""  # the output as it goes over the wire
@@ -997,10 +1002,11 @@ class _Connection:
         self._adopted = False  # the server may still report on the holds of earlier requests
         self._fence = ""  # in the latest answer
         self._alarm: bytes | None = None  # as it goes over the wire; empty once it has been sent
+        self._alarm_is_cut = False  # wake may have sent only a part of an alarm
         self._sleeper: object = None  # see lend_to
         self._closing = threading.RLock()
         self.socket = _connect(address, self._prepare)
-        self._inode = _inode_of(self.socket)
+        self._mark = _mark_of(self.socket)
         _connections.add(self)
 
     def close(self) -> None:
@@ -1031,7 +1037,7 @@ class _Connection:
     def _has_descriptor(self) -> bool:
         """A daemon, or a child that learns late of its fork, may have closed the descriptor and used its number again."""
         try:
-            return self._inode == _inode_of(self.socket)
+            return self._mark == _mark_of(self.socket)
         except OSError as e:
             _raise_if_from_handler(e)
             return False
@@ -1051,7 +1057,7 @@ class _Connection:
 
     def is_sound(self) -> bool:
         """Reports whether nothing has gone wrong with the last request or its hold."""
-        return not (self.spoiled or self.cause or self.ending)
+        return not (self.spoiled or self._alarm_is_cut or self.cause or self.ending)
 
     def adopt(self, cluster: _Cluster) -> bool:
         """Prepares an idle connection for a LOCK, and reports whether the server has left it open and in silence."""
@@ -1085,7 +1091,7 @@ class _Connection:
         if not self._has_descriptor():
             self.spoiled = True
             self.abandon()
-        return not self.spoiled
+        return not (self.spoiled or self._alarm_is_cut)
 
     def set_alarm(self) -> None:
         """Prepares the bytes with which wake gets an answer from the server.
@@ -1100,13 +1106,14 @@ class _Connection:
         with self._closing:
             if self._sleeper is not sleeper or (gently and not self._alarm) or not self._has_descriptor():
                 return
-            was_spoiled, self.spoiled = self.spoiled, True
             try:
                 if not gently:
+                    self.spoiled = True
                     self.socket.shutdown(socket.SHUT_RD)
                 elif alarm := self._alarm:
+                    was_cut, self._alarm_is_cut = self._alarm_is_cut, True
                     self._alarm = b""
-                    self.spoiled = self.socket.send(alarm, _NO_SIGNAL) < len(alarm) or was_spoiled
+                    self._alarm_is_cut = self.socket.send(alarm, _NO_SIGNAL) < len(alarm) or was_cut
             except OSError as e:
                 _raise_if_from_handler(e)
 
@@ -1323,8 +1330,11 @@ def _tls_errors() -> Iterator[None]:
         raise
 
 
-def _inode_of(sock: socket.socket) -> int:
-    return os.fstat(sock.fileno()).st_ino if os.name == "posix" else 0
+def _mark_of(sock: socket.socket) -> object:
+    """Returns what tells a socket from a later file with its number. On macOS and FreeBSD, a TCP socket's inode may be 0."""
+    if os.name != "posix":
+        return None
+    return os.fstat(sock.fileno()).st_ino or sock.getsockname()
 
 
 def _raise_if_from_handler(error: OSError) -> None:
@@ -1412,9 +1422,10 @@ class _Idle:
         """Takes over a connection whose request is over, and closes it unless it can serve another."""
         with self._mutex:
             now = time.monotonic()
-            has_room = len(self._conns) < _MAX_IDLE and not self._ended and not _is_uwsgi_master()
-            if has_room and conn.is_sound() and now < conn.opened + _REUSE_TIME and self._start_sweeper():
-                self._conns[conn] = now + _IDLE_TIME
+            end = min(now + _IDLE_TIME, conn.opened + _REUSE_TIME)
+            has_room = len(self._conns) < _MAX_IDLE and not self._ended and _may_leave_threads()
+            if has_room and conn.is_sound() and now < end and self._start_sweeper():
+                self._conns[conn] = end
                 return
         conn.close()
 

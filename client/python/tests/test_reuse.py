@@ -4,8 +4,11 @@ import contextlib
 import json
 import os
 import pathlib
+import socket
+import sys
 import tempfile
 import time
+import types
 import unittest
 from unittest import mock
 
@@ -92,6 +95,43 @@ class Connections(ReuseCase):
             self.use()
             self.use()
         self.assertEqual(self.opened(), 1)
+
+    def test_connection_that_grows_old_while_idle_serves_no_further_request(self) -> None:
+        private("_idle").close()
+        with tuned(_REUSE_TIME=0.3):
+            self.use()
+            time.sleep(0.3)
+            self.use()
+        self.assertEqual(self.opened(), 2)
+
+    def test_worker_of_uwsgi_keeps_a_connection_only_with_threads(self) -> None:
+        for has_threads, opened in ((1, 0), (0, 1)):
+            with mock.patch.dict(sys.modules, uwsgi=types.SimpleNamespace(worker_id=lambda: 1, has_threads=has_threads)):
+                self.use()
+                self.use()
+            self.assertEqual(self.opened(), opened)
+        wait_for(lambda: self.way.finished == self.way.accepted)
+
+    def test_alarm_does_not_hide_a_fault_that_another_thread_finds(self) -> None:
+        (conn,) = private("_idle")._conns
+        conn.lend_to(self)
+        conn.set_alarm()
+
+        def send(data: bytes, flags: int) -> int:
+            conn.spoiled = True
+            return len(data)
+
+        with mock.patch.object(socket.socket, "send", side_effect=send):
+            conn.wake(self, True)
+        self.assertEqual((conn.reclaim(), conn.is_sound()), (False, False))
+
+    def test_connection_with_half_an_alarm_serves_no_further_request(self) -> None:
+        (conn,) = private("_idle")._conns
+        conn.lend_to(self)
+        conn.set_alarm()
+        with mock.patch.object(socket.socket, "send", return_value=1):
+            conn.wake(self, True)
+        self.assertEqual((conn.reclaim(), conn.is_sound()), (False, False))
 
     def test_connection_that_the_server_has_closed_is_no_failure(self) -> None:
         self.way.hang_up()
@@ -258,11 +298,21 @@ class Processes(ReuseCase):
                 print(port() == first, flush=True)""")
             self.assertEqual(program.communicate(timeout=PATIENCE)[0], "False\nTrue\n")
 
+    def test_socket_without_an_inode_is_used_again(self) -> None:
+        private("_idle").close()
+        with mock.patch.object(os, "fstat", return_value=os.stat_result([0] * 10)):
+            self.use()
+            self.use()
+        self.assertEqual(self.opened(), 1)
+
     def test_daemon_that_closes_all_descriptors_keeps_its_new_files(self) -> None:
         use = "lockerd.Lock(name)(os.getpid)()"
-        for then in (use, "support.private('_idle').close()", "pass"):
+        close = "support.private('_idle').close()"
+        no_inodes = "real = os.fstat; os.fstat = lambda fd: os.stat_result((real(fd)[0], 0, *real(fd)[2:]))"
+        for first, then in (("pass", use), ("pass", close), ("pass", "pass"), (no_inodes, use), (no_inodes, close)):
             program = self.patient_program(f"""
             import atexit, socket
+            {first}
             {use}
             os.closerange(3, 100)
             pairs = [socket.socketpair() for _ in range(4)]
@@ -273,7 +323,7 @@ class Processes(ReuseCase):
             {then}
             support.private("_close_idle")()
             check()""")
-            self.assertEqual(program.communicate(timeout=PATIENCE)[0], "True\n", then)
+            self.assertEqual(program.communicate(timeout=PATIENCE)[0], "True\n", (first, then))
 
     @unittest.skipUnless(os.path.isdir("/proc/self/fd"), "it needs /proc")
     def test_hold_costs_one_descriptor(self) -> None:

@@ -61,6 +61,8 @@ def work(task: str) -> None:
         note(task, "begin")
         time.sleep(PATIENCE if task == "stay" else 0.3)
         note(task, "end")
+    if SERVER == "uwsgi" and lockerd._idle._conns:
+        note("idle", "kept")
 
 
 def application(environ: Any, respond: Any) -> List[bytes]:
@@ -108,6 +110,7 @@ def check(submit: Callable[[str], object]) -> None:
     wait_for("a holder", lambda: notes("stay"))
     os.kill(int(notes("stay")[0].split()[1]), signal.SIGKILL)
     take_turns("second")  # this needs the server's new worker too
+    assert not notes("idle"), f"{SERVER}: a worker without threads keeps a connection, which nothing would close"
 
 
 def fork_after_releases() -> None:

@@ -32,6 +32,11 @@ def _is_uwsgi_master() -> bool:
     return worker_id is not None and worker_id() == 0
 
 
+def _may_leave_threads() -> bool:
+    """Reports whether a thread may go on after a call. A uWSGI worker without threads would run it only in requests."""
+    return not _is_uwsgi_master() and bool(getattr(sys.modules.get("uwsgi"), "has_threads", True))
+
+
 def _account() -> tuple[str, str]:
     """Returns the name and the home directory of this user in passwd(5)."""
     try:

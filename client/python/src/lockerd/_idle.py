@@ -9,7 +9,7 @@ import time
 
 from ._config import _Address, _Cluster
 from ._connection import _Connection, _identity
-from ._host import _is_uwsgi_master
+from ._host import _may_leave_threads
 from ._threads import _start_thread
 from ._times import _IDLE_TIME, _REUSE_TIME, _TICK
 
@@ -28,9 +28,10 @@ class _Idle:
         """Takes over a connection whose request is over, and closes it unless it can serve another."""
         with self._mutex:
             now = time.monotonic()
-            has_room = len(self._conns) < _MAX_IDLE and not self._ended and not _is_uwsgi_master()
-            if has_room and conn.is_sound() and now < conn.opened + _REUSE_TIME and self._start_sweeper():
-                self._conns[conn] = now + _IDLE_TIME
+            end = min(now + _IDLE_TIME, conn.opened + _REUSE_TIME)
+            has_room = len(self._conns) < _MAX_IDLE and not self._ended and _may_leave_threads()
+            if has_room and conn.is_sound() and now < end and self._start_sweeper():
+                self._conns[conn] = end
                 return
         conn.close()
 
