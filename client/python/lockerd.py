@@ -171,10 +171,20 @@ def _duration(what: str, seconds: float | None) -> float:
     return math.ceil((seconds or 0) * 1000) / 1000
 
 
-# ---- _host.py: Facts about this host, its processes and the user.
+# ---- _threads.py: The threads of this client, which a fork must not catch with a lock that the child would need.
 
-_HOST_NAMESPACE = 4026531836  # the kernel's PROC_PID_INIT_INO
-_TICK_NS = 10**7  # the unit of start times in /proc
+_END_TIME = 2 if sys.platform == "linux" else 0.02  # how long a thread may take to end; Linux shows when it has ended
+_NAME_TIME = 0.1  # a lookup that takes longer has read its files, and waits for the network without a lock
+_FORK_POLL = 0.0005
+_MAX_ENDING = 64
+_MAX_SPARES = 16
+
+# A thread first enters itself, and then looks for the other side. There is no mutex, which a fork could leave locked.
+_forking: set[int] = set()  # the threads that are about to fork
+_delaying: dict[int, float] = {}  # the threads that delay forks: until when
+_ending: dict[int, float] = {}  # by the kernel's id of the thread: since when
+_started: set[object] = set()  # a token for each thread, from before its start until it is in _ending
+_spares: list[_Spare] = []
 
 
 def _is_green() -> bool:
@@ -197,12 +207,148 @@ def _may_leave_threads() -> bool:
     return not _is_uwsgi_master() and bool(getattr(sys.modules.get("uwsgi"), "has_threads", True))
 
 
+def _start_thread(function: Callable[..., object], *args: object) -> None:
+    """Unlike Thread.start, this is atomic: after an exception, the thread either runs or does not exist."""
+    token = object()
+    try:
+        _started.add(token)
+        _thread.start_new_thread(_run_thread, (token, function, *args))
+    except BaseException:
+        _started.discard(token)
+        raise
+
+
+class _Spare:
+    """A thread that has done its work, and waits for more during _IDLE_TIME."""
+
+    def __init__(self) -> None:
+        self._work: dict[None, Callable[[], object] | None] = {}  # the first entry counts: a function, or None for the end
+        self._bell = _thread.allocate_lock()
+        self._bell.acquire()
+
+    def offer(self, function: Callable[[], object]) -> bool:
+        """Reports whether the thread has taken the work. After an exception, it may still do the work later."""
+        taken = self._work.setdefault(None, function) is function
+        if taken:
+            self._bell.release()
+        return taken
+
+    def wait(self) -> Callable[[], object] | None:
+        _spares.append(self)
+        if not self._bell.acquire(timeout=_IDLE_TIME):
+            with contextlib.suppress(ValueError):  # another thread is making an offer
+                _spares.remove(self)
+        return self._work.setdefault(None, None)
+
+
+def _start_work(function: Callable[[], object]) -> None:
+    """Runs a function in a spare thread, or else in a new one. A new one becomes a spare afterwards."""
+    if _is_green() or _is_uwsgi_master() or sys.is_finalizing():  # greenlets are cheap
+        _start_thread(function)
+        return
+    with contextlib.suppress(IndexError):
+        while not _spares.pop().offer(function):
+            pass
+        return
+    _start_thread(_work_on, [function])
+
+
+def _work_on(first: list[Callable[[], object]]) -> None:
+    """The list lets the thread forget its first function, and with that the program's objects."""
+    function: Callable[[], object] | None = first.pop()
+    while function:
+        function()
+        del function
+        function = _Spare().wait() if len(_spares) < _MAX_SPARES and not _is_green() else None
+
+
+def _run_thread(token: object, function: Callable[..., object], *args: object) -> None:
+    try:
+        function(*args)
+    finally:
+        if not _is_green() and hasattr(threading, "get_native_id"):
+            with _delaying_forks():
+                _ending[threading.get_native_id()] = time.monotonic()
+            if len(_ending) > _MAX_ENDING:
+                _drop_ended()
+        _started.discard(token)
+
+
+@contextlib.contextmanager
+def _delaying_forks(seconds: float = math.inf) -> Iterator[None]:
+    """Keeps other threads from forking during the block, or during its first seconds."""
+    me = _thread.get_ident()
+    if me in _delaying:  # a signal handler or a finalizer has interrupted such a block
+        yield
+        return
+    try:
+        _delaying[me] = time.monotonic() + seconds
+        for _ in _until(lambda: not _forking - {me}, time.monotonic() + _END_TIME + _TICK) if _forking else ():
+            _delaying.pop(me, None)
+            time.sleep(_FORK_POLL)
+            _delaying[me] = time.monotonic() + seconds
+        yield
+    finally:
+        _delaying.pop(me, None)
+
+
+def _drop_ended() -> None:
+    for thread, since in _ending.copy().items():
+        is_gone = sys.platform == "linux" and not os.path.exists(f"/proc/self/task/{thread}")
+        if is_gone or time.monotonic() > since + _END_TIME:
+            _ending.pop(thread, None)
+
+
+def _await_quiet_threads() -> None:
+    """Waits until no other thread delays forks, or is ending."""
+
+    def are_quiet() -> bool:
+        _drop_ended()
+        me, now = _thread.get_ident(), time.monotonic()
+        return all(thread == me or end < now for thread, end in _delaying.copy().items()) and not _ending
+
+    for _ in _until(are_quiet, time.monotonic() + _END_TIME + _TICK):
+        time.sleep(_FORK_POLL)
+
+
+def _await_last_thread(is_needed: Callable[[], object]) -> None:
+    """Waits until all threads of this client have ended, or until is_needed says that one has further work."""
+    for _ in _until(lambda: not _started or is_needed(), time.monotonic() + _PATIENCE):
+        time.sleep(_FORK_POLL)
+    _await_quiet_threads()
+
+
+def _begin_fork() -> None:
+    _forking.add(_thread.get_ident())
+    _await_quiet_threads()
+
+
+def _end_fork() -> None:
+    _forking.discard(_thread.get_ident())
+
+
+def _forget_threads() -> None:
+    """Is for the child of a fork."""
+    _forking.clear()
+    _delaying.clear()
+    _ending.clear()
+    _started.clear()
+    _spares.clear()
+
+
+# ---- _host.py: Facts about this host, its processes and the user.
+
+_HOST_NAMESPACE = 4026531836  # the kernel's PROC_PID_INIT_INO
+_TICK_NS = 10**7  # the unit of start times in /proc
+
+
 def _account() -> tuple[str, str]:
     """Returns the name and the home directory of this user in passwd(5)."""
     try:
-        import pwd
-
-        entry = pwd.getpwuid(os.geteuid())
+        with _delaying_forks():
+            import pwd
+        with _delaying_forks(_NAME_TIME):
+            entry = pwd.getpwuid(os.geteuid())
     except ImportError:
         return "", ""
     except KeyError:
@@ -343,8 +489,6 @@ def _in_container() -> bool:
 
 def _is_born_here(birth: str) -> bool:
     """Reports whether a birth is that of a process in our pid namespace: see internal/rules/birth."""
-    import hashlib  # it is slow to load, and rarely needed
-
     boot, namespace = _boot()
     own, host = (hashlib.sha256(f"{boot}/{n}".encode()).hexdigest()[:16] for n in (namespace, _HOST_NAMESPACE))
     return birth.partition(".")[2] in (own, f"{host}.{namespace}")
@@ -382,146 +526,6 @@ def _has_ended(pid: int, start: str) -> bool:
     except (ProcessLookupError, PermissionError) as e:
         return isinstance(e, ProcessLookupError)
     return False
-
-
-# ---- _threads.py: The threads of this client, which a fork must not catch inside OpenSSL.
-
-_END_TIME = 2 if sys.platform == "linux" else 0.02  # how long a thread may take to end; Linux shows when it has ended
-_FORK_POLL = 0.0005
-_MAX_ENDING = 64
-_MAX_SPARES = 16
-
-# A thread first enters itself, and then looks for the other side. There is no mutex, which a fork could leave locked.
-_forking: set[int] = set()  # the threads that are about to fork
-_in_openssl: set[int] = set()
-_ending: dict[int, float] = {}  # by the kernel's id of the thread: since when
-_started: set[object] = set()  # a token for each thread, from before its start until it is in _ending
-_spares: list[_Spare] = []
-
-
-def _start_thread(function: Callable[..., object], *args: object) -> None:
-    """Unlike Thread.start, this is atomic: after an exception, the thread either runs or does not exist."""
-    token = object()
-    try:
-        _started.add(token)
-        _thread.start_new_thread(_run_thread, (token, function, *args))
-    except BaseException:
-        _started.discard(token)
-        raise
-
-
-class _Spare:
-    """A thread that has done its work, and waits for more during _IDLE_TIME."""
-
-    def __init__(self) -> None:
-        self._work: dict[None, Callable[[], object] | None] = {}  # the first entry counts: a function, or None for the end
-        self._bell = _thread.allocate_lock()
-        self._bell.acquire()
-
-    def offer(self, function: Callable[[], object]) -> bool:
-        """Reports whether the thread has taken the work. After an exception, it may still do the work later."""
-        taken = self._work.setdefault(None, function) is function
-        if taken:
-            self._bell.release()
-        return taken
-
-    def wait(self) -> Callable[[], object] | None:
-        _spares.append(self)
-        if not self._bell.acquire(timeout=_IDLE_TIME):
-            with contextlib.suppress(ValueError):  # another thread is making an offer
-                _spares.remove(self)
-        return self._work.setdefault(None, None)
-
-
-def _start_work(function: Callable[[], object]) -> None:
-    """Runs a function in a spare thread, or else in a new one. A new one becomes a spare afterwards."""
-    if _is_green() or _is_uwsgi_master() or sys.is_finalizing():  # greenlets are cheap
-        _start_thread(function)
-        return
-    with contextlib.suppress(IndexError):
-        while not _spares.pop().offer(function):
-            pass
-        return
-    _start_thread(_work_on, [function])
-
-
-def _work_on(first: list[Callable[[], object]]) -> None:
-    """The list lets the thread forget its first function, and with that the program's objects."""
-    function: Callable[[], object] | None = first.pop()
-    while function:
-        function()
-        del function
-        function = _Spare().wait() if len(_spares) < _MAX_SPARES and not _is_green() else None
-
-
-def _run_thread(token: object, function: Callable[..., object], *args: object) -> None:
-    try:
-        function(*args)
-    finally:
-        if not _is_green() and hasattr(threading, "get_native_id"):
-            with _delaying_forks():
-                _ending[threading.get_native_id()] = time.monotonic()
-            if len(_ending) > _MAX_ENDING:
-                _drop_ended()
-        _started.discard(token)
-
-
-@contextlib.contextmanager
-def _delaying_forks() -> Iterator[None]:
-    """Keeps other threads from forking during the block."""
-    me = _thread.get_ident()
-    try:
-        _in_openssl.add(me)
-        for _ in _until(lambda: not _forking - {me}, time.monotonic() + _END_TIME + _TICK) if _forking else ():
-            _in_openssl.discard(me)
-            time.sleep(_FORK_POLL)
-            _in_openssl.add(me)
-        yield
-    finally:
-        _in_openssl.discard(me)
-
-
-def _drop_ended() -> None:
-    for thread, since in _ending.copy().items():
-        is_gone = sys.platform == "linux" and not os.path.exists(f"/proc/self/task/{thread}")
-        if is_gone or time.monotonic() > since + _END_TIME:
-            _ending.pop(thread, None)
-
-
-def _await_quiet_threads() -> None:
-    """Waits until no thread is inside OpenSSL, or is ending."""
-
-    def are_quiet() -> bool:
-        _drop_ended()
-        return not _in_openssl and not _ending
-
-    for _ in _until(are_quiet, time.monotonic() + _END_TIME + _TICK):
-        time.sleep(_FORK_POLL)
-
-
-def _await_last_thread(is_needed: Callable[[], object]) -> None:
-    """Waits until all threads of this client have ended, or until is_needed says that one has further work."""
-    for _ in _until(lambda: not _started or is_needed(), time.monotonic() + _PATIENCE):
-        time.sleep(_FORK_POLL)
-    _await_quiet_threads()
-
-
-def _begin_fork() -> None:
-    _forking.add(_thread.get_ident())
-    _await_quiet_threads()
-
-
-def _end_fork() -> None:
-    _forking.discard(_thread.get_ident())
-
-
-def _forget_threads() -> None:
-    """Is for the child of a fork."""
-    _forking.clear()
-    _in_openssl.clear()
-    _ending.clear()
-    _started.clear()
-    _spares.clear()
 
 
 # ---- _toml.py: The syntax of client.toml.
@@ -677,7 +681,9 @@ class _Tls(NamedTuple):
         try:
             versions = [_version(path) for path in dict.fromkeys(self)]
             if context is None or versions != seen:
-                context = self._load()
+                login = _login_name()
+                with _delaying_forks():
+                    context = self._load(login)
                 _contexts[self] = versions, context
         except OSError as e:
             if context is None:  # otherwise a file is being replaced, and the old certificate may still work
@@ -685,7 +691,7 @@ class _Tls(NamedTuple):
                 raise Error(f"cannot load the certificate from {files}: {e}; {_EXPORT_ADVICE}") from None
         return context
 
-    def _load(self) -> ssl.SSLContext:
+    def _load(self, login: str) -> ssl.SSLContext:
         import ssl
 
         def no_password() -> NoReturn:
@@ -699,7 +705,7 @@ class _Tls(NamedTuple):
         # During a rotation, a node has several keys. ALPN tells it which ones we can verify.
         names = [name for ca in context.get_ca_certs() for name in _subject(ca, "commonName")]
         if keys := [name.split()[-1] for name in names if name.startswith("lockerd server authority ")]:
-            user = "lockerd-user-" + os.fsencode(_login_name()).hex()  # counts only if the certificate has no name
+            user = "lockerd-user-" + os.fsencode(login).hex()  # counts only if the certificate has no name
             protocols = [*("lockerd-key-" + key for key in keys), user]
             context.set_alpn_protocols([protocol for protocol in protocols if len(protocol) <= 255])
         return context
@@ -852,7 +858,7 @@ def _servers(lists: Sequence[str], port: str, source: str) -> list[_Address]:
 def _port(text: str, source: str) -> int:
     if re.fullmatch("[0-9]{1,20}", text) and 1 <= int(text) <= 65535:
         return int(text)
-    with contextlib.suppress(OSError):
+    with contextlib.suppress(OSError), _delaying_forks():  # it holds its lock to the end
         return socket.getservbyname(text or "lockerd", "tcp")
     if text:
         raise ValueError(f"{source}: port {text!r} is neither a number from 1 to 65535 nor a service of /etc/services")
@@ -966,10 +972,7 @@ class _Reply:
 
 def _identity(address: _Address, cluster: _Cluster) -> tuple[ssl.SSLContext | None, object]:
     """Returns the certificate of a new connection, and all else that a server learns only once, at the connect."""
-    context = None
-    if cluster.tls and not isinstance(address, str):
-        with _delaying_forks():
-            context = cluster.tls.context()
+    context = cluster.tls.context() if cluster.tls and not isinstance(address, str) else None
     user = (os.geteuid(), os.getegid(), os.getgroups()) if os.name == "posix" else ()
     return context, (address, user)
 
@@ -1350,7 +1353,8 @@ def _connect(address: _Address, prepare: Callable[[socket.socket], None]) -> soc
     if isinstance(address, str):
         family, target = socket.AF_UNIX, address
     else:
-        family, _, _, _, target = _socket.getaddrinfo(address[0].encode(), address[1], 0, 0, 0, socket.AI_NUMERICHOST)[0]
+        with _delaying_forks():
+            family, _, _, _, target = _socket.getaddrinfo(address[0].encode(), address[1], 0, 0, 0, socket.AI_NUMERICHOST)[0]
     sock = socket.socket(family)
     try:
         sock.setblocking(False)
@@ -1567,7 +1571,8 @@ class _Name:
         host, port = cast(Tuple[str, int], self.server)
         try:
             # Bytes avoid the import of a codec. eventlet takes only a str, and has other names for the arguments.
-            found = socket.getaddrinfo(host if _is_green() else host.encode(), port, 0, socket.SOCK_STREAM)
+            with _delaying_forks(0 if _is_green() else _NAME_TIME):  # a fork must not switch to other greenlets
+                found = socket.getaddrinfo(host if _is_green() else host.encode(), port, 0, socket.SOCK_STREAM)
             numeric = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV  # keeps the zone of an IPv6 address
             families: dict[int, list[_Address]] = {}
             for family, _, _, _, address in found:
@@ -2254,7 +2259,8 @@ def _drop_dead(generations: list[_Generation]) -> None:
 
 
 def _inheritable_copy(descriptor: int) -> int:
-    import fcntl
+    with _delaying_forks():
+        import fcntl
 
     try:
         return fcntl.fcntl(descriptor, fcntl.F_DUPFD, _FIRST_INHERITED)
@@ -4070,7 +4076,8 @@ class _NamedContext(Protocol):
 
 
 def _decorate(lock: _NamedContext, function: Callable[..., Any]) -> Callable[..., Any]:
-    import inspect
+    with _delaying_forks():
+        import inspect
 
     if inspect.isasyncgenfunction(function):
         raise TypeError('a Lock cannot decorate an asynchronous generator; use "async with" in its body')

@@ -1,4 +1,4 @@
-"""A child must not inherit a lock that one of the client's threads has taken inside OpenSSL."""
+"""A child must not inherit a lock that another thread has taken in an import, in a lookup or inside OpenSSL."""
 
 import sys
 import unittest
@@ -7,6 +7,57 @@ from support import Case
 
 
 class Forks(Case):
+    def test_child_of_any_moment_of_the_first_lock_takes_its_own(self) -> None:
+        # Each import and lookup pauses with a lock, and the main thread forks just then.
+        program = self.program("""
+            import _socket, queue, signal, socket, support, threading, time, types
+            parent, moments, mutex = os.getpid(), queue.SimpleQueue(), threading.Lock()
+            def pausing(function):
+                def call(*args):
+                    with mutex:
+                        if os.getpid() == parent and not seen & {(function, args[0])}:
+                            seen.add((function, args[0]))
+                            moments.put(args[0])
+                            time.sleep(0.02)
+                    return function(*args)
+                return call
+            seen = set()
+            socket.getservbyname = pausing(socket.getservbyname)
+            _socket.getaddrinfo = pausing(_socket.getaddrinfo)
+            late = {"pwd", "fcntl", "inspect"}
+            for module in late:
+                sys.modules.pop(module, None)
+            find = pausing(lambda module: None)
+            sys.meta_path.insert(0, types.SimpleNamespace(find_spec=lambda module, *_: find(module) if module in late else None))
+            def use():
+                lockerd.Lock(name, servers="127.0.0.1")  # it only looks up the port
+                lockerd.Lock(f"{name}.{os.getpid()}", servers=support.NODE.replace("127.0.0.1", "localhost"))(os.getpid)()
+            with support.tuned(_END_TIME=support.PATIENCE, _NAME_TIME=support.PATIENCE):
+                support.in_thread(use).add_done_callback(lambda done: moments.put(done.exception()))
+                children = {}
+                while moment := moments.get():
+                    children[moment] = os.fork()
+                    if not children[moment]:
+                        signal.alarm(20)
+                        use()
+                        os._exit(0)
+            print({"lockerd", "pwd", "inspect"} - set(children), [m for m, pid in children.items() if os.waitpid(pid, 0)[1]])""")
+        self.assertEqual(program.stdout.readline(), "set() []\n")
+
+    def test_fork_waits_neither_for_a_name_server_nor_for_its_own_thread(self) -> None:
+        program = self.program("""
+            import signal, socket, support, threading
+            asked = threading.Event()
+            socket.getaddrinfo = lambda *_: (asked.set(), threading.Event().wait())
+            signal.alarm(support.PATIENCE)
+            with support.tuned(_END_TIME=2 * support.PATIENCE):
+                support.in_thread(lockerd.Lock(name, servers="localhost:1").acquire)
+                asked.wait()
+                with support.private("_delaying_forks")():  # as in a signal handler
+                    os.fork() or os._exit(0)
+            print("forked", flush=True)""")
+        self.assertEqual(program.stdout.readline(), "forked\n")
+
     def test_fork_waits_for_a_thread_inside_openssl(self) -> None:
         program = self.program("""
             import support, threading, time

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, Sequence, Tuple, Un
 
 from ._errors import Error
 from ._host import _expand_home, _login_name
+from ._threads import _delaying_forks
 from ._times import _lookup_period
 from ._toml import _Toml
 
@@ -71,7 +72,9 @@ class _Tls(NamedTuple):
         try:
             versions = [_version(path) for path in dict.fromkeys(self)]
             if context is None or versions != seen:
-                context = self._load()
+                login = _login_name()
+                with _delaying_forks():
+                    context = self._load(login)
                 _contexts[self] = versions, context
         except OSError as e:
             if context is None:  # otherwise a file is being replaced, and the old certificate may still work
@@ -79,7 +82,7 @@ class _Tls(NamedTuple):
                 raise Error(f"cannot load the certificate from {files}: {e}; {_EXPORT_ADVICE}") from None
         return context
 
-    def _load(self) -> ssl.SSLContext:
+    def _load(self, login: str) -> ssl.SSLContext:
         import ssl
 
         def no_password() -> NoReturn:
@@ -93,7 +96,7 @@ class _Tls(NamedTuple):
         # During a rotation, a node has several keys. ALPN tells it which ones we can verify.
         names = [name for ca in context.get_ca_certs() for name in _subject(ca, "commonName")]
         if keys := [name.split()[-1] for name in names if name.startswith("lockerd server authority ")]:
-            user = "lockerd-user-" + os.fsencode(_login_name()).hex()  # counts only if the certificate has no name
+            user = "lockerd-user-" + os.fsencode(login).hex()  # counts only if the certificate has no name
             protocols = [*("lockerd-key-" + key for key in keys), user]
             context.set_alpn_protocols([protocol for protocol in protocols if len(protocol) <= 255])
         return context
@@ -246,7 +249,7 @@ def _servers(lists: Sequence[str], port: str, source: str) -> list[_Address]:
 def _port(text: str, source: str) -> int:
     if re.fullmatch("[0-9]{1,20}", text) and 1 <= int(text) <= 65535:
         return int(text)
-    with contextlib.suppress(OSError):
+    with contextlib.suppress(OSError), _delaying_forks():  # it holds its lock to the end
         return socket.getservbyname(text or "lockerd", "tcp")
     if text:
         raise ValueError(f"{source}: port {text!r} is neither a number from 1 to 65535 nor a service of /etc/services")

@@ -17,8 +17,7 @@ from typing import TYPE_CHECKING, Any, Callable, Iterator, NamedTuple, Sequence
 
 from ._config import _Address, _Cluster, _subject
 from ._errors import Cancelled, Error, Replaced, Skipped, Stale
-from ._host import _is_green
-from ._threads import _delaying_forks
+from ._threads import _delaying_forks, _is_green
 from ._times import _TICK, _lease_clock
 
 if TYPE_CHECKING:
@@ -88,10 +87,7 @@ class _Reply:
 
 def _identity(address: _Address, cluster: _Cluster) -> tuple[ssl.SSLContext | None, object]:
     """Returns the certificate of a new connection, and all else that a server learns only once, at the connect."""
-    context = None
-    if cluster.tls and not isinstance(address, str):
-        with _delaying_forks():
-            context = cluster.tls.context()
+    context = cluster.tls.context() if cluster.tls and not isinstance(address, str) else None
     user = (os.geteuid(), os.getegid(), os.getgroups()) if os.name == "posix" else ()
     return context, (address, user)
 
@@ -472,7 +468,8 @@ def _connect(address: _Address, prepare: Callable[[socket.socket], None]) -> soc
     if isinstance(address, str):
         family, target = socket.AF_UNIX, address
     else:
-        family, _, _, _, target = _socket.getaddrinfo(address[0].encode(), address[1], 0, 0, 0, socket.AI_NUMERICHOST)[0]
+        with _delaying_forks():
+            family, _, _, _, target = _socket.getaddrinfo(address[0].encode(), address[1], 0, 0, 0, socket.AI_NUMERICHOST)[0]
     sock = socket.socket(family)
     try:
         sock.setblocking(False)

@@ -9,6 +9,7 @@ import sys
 from typing import Any, Callable, Protocol
 
 from ._errors import _log
+from ._threads import _delaying_forks
 
 # The classes of work that runs beside its caller: the module, the name, and whether the work goes on.
 _CONCURRENT: tuple[tuple[str, str, Callable[[Any], object]], ...] = (
@@ -32,7 +33,8 @@ class _NamedContext(Protocol):
 
 
 def _decorate(lock: _NamedContext, function: Callable[..., Any]) -> Callable[..., Any]:
-    import inspect
+    with _delaying_forks():
+        import inspect
 
     if inspect.isasyncgenfunction(function):
         raise TypeError('a Lock cannot decorate an asynchronous generator; use "async with" in its body')

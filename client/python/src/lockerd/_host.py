@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import _thread
 import functools
 import hashlib
 import os
@@ -11,38 +10,20 @@ import socket
 import sys
 
 from ._errors import Error
+from ._threads import _NAME_TIME, _delaying_forks
 from ._times import _lookup_period
 
 _HOST_NAMESPACE = 4026531836  # the kernel's PROC_PID_INIT_INO
 _TICK_NS = 10**7  # the unit of start times in /proc
 
 
-def _is_green() -> bool:
-    """Reports whether gevent or eventlet has turned threads into greenlets. Unlike threads, these go on in a forked child."""
-    return _thread.start_new_thread.__module__.startswith(("gevent", "eventlet"))
-
-
-def _is_uwsgi_master() -> bool:
-    """Reports whether this process will fork workers in C.
-
-    Without --enable-threads, the master forks while it has the interpreter's lock. If another thread waits for that
-    lock, the worker waits for that thread, which it does not have. So no thread of ours may outlast its purpose there.
-    """
-    worker_id = getattr(sys.modules.get("uwsgi"), "worker_id", None)
-    return worker_id is not None and worker_id() == 0
-
-
-def _may_leave_threads() -> bool:
-    """Reports whether a thread may go on after a call. A uWSGI worker without threads would run it only in requests."""
-    return not _is_uwsgi_master() and bool(getattr(sys.modules.get("uwsgi"), "has_threads", True))
-
-
 def _account() -> tuple[str, str]:
     """Returns the name and the home directory of this user in passwd(5)."""
     try:
-        import pwd
-
-        entry = pwd.getpwuid(os.geteuid())
+        with _delaying_forks():
+            import pwd
+        with _delaying_forks(_NAME_TIME):
+            entry = pwd.getpwuid(os.geteuid())
     except ImportError:
         return "", ""
     except KeyError:
@@ -183,8 +164,6 @@ def _in_container() -> bool:
 
 def _is_born_here(birth: str) -> bool:
     """Reports whether a birth is that of a process in our pid namespace: see internal/rules/birth."""
-    import hashlib  # it is slow to load, and rarely needed
-
     boot, namespace = _boot()
     own, host = (hashlib.sha256(f"{boot}/{n}".encode()).hexdigest()[:16] for n in (namespace, _HOST_NAMESPACE))
     return birth.partition(".")[2] in (own, f"{host}.{namespace}")

@@ -9,8 +9,7 @@ import time
 
 from ._config import _Address, _Cluster
 from ._connection import _Connection, _identity
-from ._host import _may_leave_threads
-from ._threads import _start_thread
+from ._threads import _may_leave_threads, _start_thread
 from ._times import _IDLE_TIME, _REUSE_TIME, _TICK
 
 _MAX_IDLE = 16

@@ -17,12 +17,12 @@ from typing import Callable, Protocol, TypeVar
 
 from ._connection import _FINAL_ERRORS, _Connection, _connections, _Hold, _poll, _Reply, _word
 from ._errors import Busy, Deadlock, Error, Lost, Unavailable, _log
-from ._host import _describe_call, _describe_job, _hostname, _is_uwsgi_master, _process, _user_name
+from ._host import _describe_call, _describe_job, _hostname, _process, _user_name
 from ._idle import _idle
 from ._outer import _find_loan, _lockersh_holds, _Outer
 from ._search import _Background, _Name, _note_failure, _Search, _Servers, _Unwanted
 from ._terms import _MAX_INSIDE, _Call
-from ._threads import _await_last_thread
+from ._threads import _await_last_thread, _is_uwsgi_master
 from ._tie import _Tie
 from ._times import (
     _ANSWER_TIME,

@@ -17,9 +17,8 @@ from typing import Any, Callable, Generic, Sequence, Tuple, TypeVar, cast
 from ._config import _MAX_CLUSTERS, _Address, _Cluster
 from ._connection import _Connection, _poll, _Refusal, _Reply, _show
 from ._errors import Error, Unavailable, _log
-from ._host import _is_green
 from ._idle import _idle
-from ._threads import _start_thread
+from ._threads import _NAME_TIME, _delaying_forks, _is_green, _start_thread
 from ._times import (
     _ANSWER_TIME,
     _CONNECT_TIME,
@@ -106,7 +105,8 @@ class _Name:
         host, port = cast(Tuple[str, int], self.server)
         try:
             # Bytes avoid the import of a codec. eventlet takes only a str, and has other names for the arguments.
-            found = socket.getaddrinfo(host if _is_green() else host.encode(), port, 0, socket.SOCK_STREAM)
+            with _delaying_forks(0 if _is_green() else _NAME_TIME):  # a fork must not switch to other greenlets
+                found = socket.getaddrinfo(host if _is_green() else host.encode(), port, 0, socket.SOCK_STREAM)
             numeric = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV  # keeps the zone of an IPv6 address
             families: dict[int, list[_Address]] = {}
             for family, _, _, _, address in found:

@@ -1,33 +1,55 @@
-"""The threads of this client, which a fork must not catch inside OpenSSL.
+"""The threads of this client, which a fork must not catch with a lock that the child would need.
 
-OpenSSL has locks of its own, and takes them without the interpreter's lock. It also takes one while a thread
-ends, after the thread's last line of Python. A child that inherited a locked one would hang at its first connection.
+Imports, the C library's lookups of names, and OpenSSL all have locks of their own, and hold them without the
+interpreter's lock. A child that inherited a locked one would hang. So each such call is inside _delaying_forks.
+OpenSSL also takes a lock while a thread ends, after the thread's last line of Python.
 """
 
 from __future__ import annotations
 
 import _thread
 import contextlib
+import math
 import os
 import sys
 import threading
 import time
 from typing import Callable, Iterator
 
-from ._host import _is_green, _is_uwsgi_master
 from ._times import _IDLE_TIME, _PATIENCE, _TICK, _until
 
 _END_TIME = 2 if sys.platform == "linux" else 0.02  # how long a thread may take to end; Linux shows when it has ended
+_NAME_TIME = 0.1  # a lookup that takes longer has read its files, and waits for the network without a lock
 _FORK_POLL = 0.0005
 _MAX_ENDING = 64
 _MAX_SPARES = 16
 
 # A thread first enters itself, and then looks for the other side. There is no mutex, which a fork could leave locked.
 _forking: set[int] = set()  # the threads that are about to fork
-_in_openssl: set[int] = set()
+_delaying: dict[int, float] = {}  # the threads that delay forks: until when
 _ending: dict[int, float] = {}  # by the kernel's id of the thread: since when
 _started: set[object] = set()  # a token for each thread, from before its start until it is in _ending
 _spares: list[_Spare] = []
+
+
+def _is_green() -> bool:
+    """Reports whether gevent or eventlet has turned threads into greenlets. Unlike threads, these go on in a forked child."""
+    return _thread.start_new_thread.__module__.startswith(("gevent", "eventlet"))
+
+
+def _is_uwsgi_master() -> bool:
+    """Reports whether this process will fork workers in C.
+
+    Without --enable-threads, the master forks while it has the interpreter's lock. If another thread waits for that
+    lock, the worker waits for that thread, which it does not have. So no thread of ours may outlast its purpose there.
+    """
+    worker_id = getattr(sys.modules.get("uwsgi"), "worker_id", None)
+    return worker_id is not None and worker_id() == 0
+
+
+def _may_leave_threads() -> bool:
+    """Reports whether a thread may go on after a call. A uWSGI worker without threads would run it only in requests."""
+    return not _is_uwsgi_master() and bool(getattr(sys.modules.get("uwsgi"), "has_threads", True))
 
 
 def _start_thread(function: Callable[..., object], *args: object) -> None:
@@ -98,18 +120,21 @@ def _run_thread(token: object, function: Callable[..., object], *args: object) -
 
 
 @contextlib.contextmanager
-def _delaying_forks() -> Iterator[None]:
-    """Keeps other threads from forking during the block."""
+def _delaying_forks(seconds: float = math.inf) -> Iterator[None]:
+    """Keeps other threads from forking during the block, or during its first seconds."""
     me = _thread.get_ident()
+    if me in _delaying:  # a signal handler or a finalizer has interrupted such a block
+        yield
+        return
     try:
-        _in_openssl.add(me)
+        _delaying[me] = time.monotonic() + seconds
         for _ in _until(lambda: not _forking - {me}, time.monotonic() + _END_TIME + _TICK) if _forking else ():
-            _in_openssl.discard(me)
+            _delaying.pop(me, None)
             time.sleep(_FORK_POLL)
-            _in_openssl.add(me)
+            _delaying[me] = time.monotonic() + seconds
         yield
     finally:
-        _in_openssl.discard(me)
+        _delaying.pop(me, None)
 
 
 def _drop_ended() -> None:
@@ -120,11 +145,12 @@ def _drop_ended() -> None:
 
 
 def _await_quiet_threads() -> None:
-    """Waits until no thread is inside OpenSSL, or is ending."""
+    """Waits until no other thread delays forks, or is ending."""
 
     def are_quiet() -> bool:
         _drop_ended()
-        return not _in_openssl and not _ending
+        me, now = _thread.get_ident(), time.monotonic()
+        return all(thread == me or end < now for thread, end in _delaying.copy().items()) and not _ending
 
     for _ in _until(are_quiet, time.monotonic() + _END_TIME + _TICK):
         time.sleep(_FORK_POLL)
@@ -149,7 +175,7 @@ def _end_fork() -> None:
 def _forget_threads() -> None:
     """Is for the child of a fork."""
     _forking.clear()
-    _in_openssl.clear()
+    _delaying.clear()
     _ending.clear()
     _started.clear()
     _spares.clear()

@@ -21,9 +21,8 @@ from typing import Any, NamedTuple
 from ._config import _Address, _Cluster
 from ._connection import _Connection, _poll, _Reply, _show
 from ._errors import Error, _log
-from ._host import _is_uwsgi_master
 from ._search import _Name, _Names
-from ._threads import _start_thread
+from ._threads import _delaying_forks, _is_uwsgi_master, _start_thread
 from ._times import _CONNECT_TIME, _STAGGER, _TICK
 
 _MAX_TIES = 8  # for one family
@@ -113,7 +112,8 @@ def _drop_dead(generations: list[_Generation]) -> None:
 
 
 def _inheritable_copy(descriptor: int) -> int:
-    import fcntl
+    with _delaying_forks():
+        import fcntl
 
     try:
         return fcntl.fcntl(descriptor, fcntl.F_DUPFD, _FIRST_INHERITED)

@@ -15,10 +15,9 @@ from typing import Callable, Iterator, NoReturn
 from ._blocks import _acts_for, _Block, _caller
 from ._children import _watch_workers
 from ._errors import Busy, Deadlock, Error, Lost, Unavailable, _log
-from ._host import _is_green, _is_uwsgi_master
 from ._request import _Request, _requests
 from ._terms import _MAX_INSIDE, _Call
-from ._threads import _await_last_thread, _start_work
+from ._threads import _await_last_thread, _is_green, _is_uwsgi_master, _start_work
 from ._times import _ALARM_TIME, _PATIENCE, _SHORT_PATIENCE, _TICK, _until
 
 _serials = itertools.count(1)
