@@ -47,6 +47,8 @@ class Config(unittest.TestCase):
         self.assertEqual(self.servers("option:1"), [("option", 1)])
 
     def test_user_from_a_directory_has_a_name_and_a_home(self) -> None:
+        private("_name_of").cache_clear()
+        self.addCleanup(private("_name_of").cache_clear)
         self.own.write_text('servers = "own:1"')
         entry = mock.Mock(pw_name="ann lee", pw_dir=os.environ["HOME"])
         os.environ["HOME"] = "/"
