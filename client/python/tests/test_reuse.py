@@ -298,6 +298,19 @@ class Processes(ReuseCase):
                 print(port() == first, flush=True)""")
             self.assertEqual(program.communicate(timeout=PATIENCE)[0], "False\nTrue\n")
 
+    def test_idle_threads_end_before_the_interpreter(self) -> None:
+        # Up to Python 3.13, a thread that woke later would abort a program that has no free descriptor.
+        program = self.patient_program("""
+            import atexit
+            support.private("_Tie").begin = lambda *_: ""  # as for a reservation
+            with support.tuned(_TICK=support.PATIENCE):
+                lockerd.Lock(name)(os.getpid)()
+                support.wait_for(lambda: support.private("_spares"))
+                time.sleep(0.1)  # both threads fall asleep
+                atexit._run_exitfuncs()
+                print(len(sys._current_frames()))""")
+        self.assertEqual(program.communicate(timeout=PATIENCE)[0], "1\n")
+
     def test_socket_without_an_inode_is_used_again(self) -> None:
         private("_idle").close()
         with mock.patch.object(os, "fstat", return_value=os.stat_result([0] * 10)):

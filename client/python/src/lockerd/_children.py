@@ -13,7 +13,7 @@ from ._connection import _connections
 from ._errors import _log
 from ._idle import _idle
 from ._request import _Request, _requests
-from ._threads import _begin_fork, _end_fork, _forget_threads
+from ._threads import _begin_fork, _end_fork, _end_idle_threads, _forget_threads
 from ._tie import _disown_ties, _Family, _ties_for_worker
 
 _MAX_PASSED = 100  # anchors for one worker, and as many descriptors of ties; a fork server takes about 250
@@ -105,6 +105,7 @@ def _watch_workers() -> None:
 def _close_idle() -> None:
     _notice_fork()
     _idle.end()
+    _end_idle_threads()
 
 
 def _watch_children() -> None:

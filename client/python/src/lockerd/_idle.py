@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import _thread
 import math
 import os
 import threading
@@ -9,7 +10,7 @@ import time
 
 from ._config import _Address, _Cluster
 from ._connection import _Connection, _identity
-from ._threads import _may_leave_threads, _start_thread
+from ._threads import _is_green, _may_leave_threads, _rest, _start_thread
 from ._times import _IDLE_TIME, _REUSE_TIME, _TICK
 
 _MAX_IDLE = 16
@@ -79,6 +80,8 @@ class _Idle:
         return True
 
     def _sweep(self, pid: int) -> None:
+        bell = _thread.allocate_lock()
+        bell.acquire()
         try:
             while pid == os.getpid():  # a greenlet survives a fork
                 self.close(time.monotonic())
@@ -86,8 +89,11 @@ class _Idle:
                     self._swept = bool(self._conns)
                     if not self._swept:
                         return
-                    seconds = min(self._conns.values()) - time.monotonic()
-                time.sleep(min(max(seconds, 0), _TICK))
+                    seconds = min(max(min(self._conns.values()) - time.monotonic(), 0), _TICK)
+                if _is_green():
+                    time.sleep(seconds)
+                else:
+                    _rest(bell, seconds)
         except (KeyboardInterrupt, SystemExit):  # see _Request.run
             self._swept = False
             self.close()

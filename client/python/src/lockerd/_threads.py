@@ -30,6 +30,8 @@ _delaying: dict[int, float] = {}  # the threads that delay forks: until when
 _ending: dict[int, float] = {}  # by the kernel's id of the thread: since when
 _started: set[object] = set()  # a token for each thread, from before its start until it is in _ending
 _spares: list[_Spare] = []
+_resting: set[_thread.LockType] = set()  # the bells of the threads in _rest
+_exiting = [False]
 
 
 def _is_green() -> bool:
@@ -63,6 +65,33 @@ def _start_thread(function: Callable[..., object], *args: object) -> None:
         raise
 
 
+def _rest(bell: _thread.LockType, seconds: float) -> None:
+    """Lets an idle thread sleep until its locked bell is released, at most until the program exits."""
+    try:
+        _resting.add(bell)
+        if not _exiting[0]:
+            bell.acquire(timeout=seconds)
+    finally:
+        _resting.discard(bell)
+
+
+def _ring(bell: _thread.LockType) -> None:
+    with contextlib.suppress(RuntimeError):  # it has rung already
+        bell.release()
+
+
+def _end_idle_threads() -> None:
+    """Is for the exit. Python ends a thread that wakes later by pthread_exit, which aborts without a free descriptor."""
+    _exiting[0] = True
+    bells = _resting.copy()
+    for bell in bells:
+        _ring(bell)
+    for _ in _until(lambda: not _resting, time.monotonic() + _TICK):
+        time.sleep(_FORK_POLL)
+    if bells:
+        _await_quiet_threads()
+
+
 class _Spare:
     """A thread that has done its work, and waits for more during _IDLE_TIME."""
 
@@ -75,12 +104,13 @@ class _Spare:
         """Reports whether the thread has taken the work. After an exception, it may still do the work later."""
         taken = self._work.setdefault(None, function) is function
         if taken:
-            self._bell.release()
+            _ring(self._bell)
         return taken
 
     def wait(self) -> Callable[[], object] | None:
         _spares.append(self)
-        if not self._bell.acquire(timeout=_IDLE_TIME):
+        _rest(self._bell, _IDLE_TIME)
+        if not self._work:
             with contextlib.suppress(ValueError):  # another thread is making an offer
                 _spares.remove(self)
         return self._work.setdefault(None, None)
@@ -179,3 +209,4 @@ def _forget_threads() -> None:
     _ending.clear()
     _started.clear()
     _spares.clear()
+    _resting.clear()
