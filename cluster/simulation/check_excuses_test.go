@@ -262,7 +262,7 @@ var stayExcuses = []excuse{
 		return h.Stranded() && j.cutShort
 	}},
 	{"reference/checkpoint.md", "the cluster keeps it for the file, whatever happens to the hosts", func(j *fateJob, h *holdFate) bool {
-		return h.Suspended != nil && j.saved
+		return h.Suspended != nil && (j.saved || j.moved) // a restart that fails leaves the lock with the file
 	}},
 }
 

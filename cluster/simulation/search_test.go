@@ -119,6 +119,10 @@ func TestRareFates(t *testing.T) {
 			job f at 6.032s on agent2 runs single for 1m46.814s with lock,replace dice 278
 			job f at 13.512s on agent2 runs single for 39.101s with lock,failover,replace dice 956
 			fault f after 6.032s at starting 1 is stop-job for 38.936s dice 385`,
+		"a saved job is killed at its restart": `seed 1 failover 10s grace 10s pidstat true power-switch false
+			job a at 1s on agent1 runs single for 1m with lock,failover dice 1
+			fault a after 3s at time 1 is move for 8s dice 1
+			fault a after 1s at entry 1 is kill-job for 1s dice 1`,
 		"a job with a lease is cut off while another one waits": `seed 1 failover 10s grace 10s pidstat true power-switch false
 			job a at 1s on agent1 runs trap for 2m with lock,lease dice 1
 			job a at 2s on agent2 runs single for 20s with lock dice 2
