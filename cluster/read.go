@@ -173,6 +173,12 @@ func (lead *leaderTerm) readIndex(ctx context.Context) (readIndex, error) {
 	return readIndex{index: index, now: lead.now()}, err
 }
 
+// The first rounds of verifyLeader may only collect answers to earlier heartbeats. Later rounds follow a pause.
+const (
+	quickRounds = 3
+	roundPause  = time.Millisecond
+)
+
 // verifyLeader asks a quorum to confirm that this node still leads in this term. An answer counts
 // only if its request was sent after verifyLeader was called.
 //
@@ -184,8 +190,11 @@ func (lead *leaderTerm) verifyLeader() error {
 	}
 	defer lead.server.verifying.Done()
 	asked := lead.server.trans.Ask()
-	for {
-		// Each round waits for the answers of a quorum, so this is no busy loop.
+	for round := 0; ; round++ {
+		// Raft also counts the answer of a learner. While the voters are silent, the rounds would follow without a pause.
+		if round >= quickRounds {
+			time.Sleep(roundPause)
+		}
 		if err := lead.raft.VerifyLeader().Error(); err != nil {
 			return err
 		}

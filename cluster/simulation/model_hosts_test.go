@@ -149,8 +149,14 @@ func (f *fates) leadingNode() (n *simNode) {
 	return n
 }
 
+// mostLags is far more than the reads and writes between two ticks.
+const mostLags = 1_000_000
+
 // lag is the ordinary latency. It runs without f.mu.
 func (f *fates) lag() {
+	if f.lags.Add(1) > mostLags { // without latency, no time would ever pass again
+		panic(fmt.Sprintf("seed %d: STUCK: a busy loop uses the network or a disk; GOTRACEBACK=all shows it", f.seed))
+	}
 	if f.latency > 0 {
 		time.Sleep(f.latency)
 	}

@@ -30,7 +30,8 @@ type fates struct {
 	ctx   context.Context // ends when the checks are over
 	tasks sync.WaitGroup
 	hosts []*fateHost
-	ticks int // of the judge
+	ticks int          // of the judge
+	lags  atomic.Int64 // since the last tick
 
 	mu      sync.Mutex             // guards the fields below, and all that changes in hosts, processes and jobs
 	kernels map[string]*fateKernel // by boot, with the past ones
@@ -110,6 +111,7 @@ const tick = 200 * time.Millisecond
 func (f *fates) watchUntil(done func() bool) {
 	for over := false; !over; {
 		time.Sleep(tick)
+		f.lags.Store(0)
 		f.collectGarbage()
 		f.locked(func() {
 			f.noteContact()

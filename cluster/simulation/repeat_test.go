@@ -19,6 +19,9 @@ var seedBubbles func(seed uint64)
 // ticksPerCollection bounds the garbage of a long run.
 const ticksPerCollection = 500
 
+// mostMemory starts the collector in a run that has gone wrong. No other run comes near it.
+const mostMemory = 2 << 30
+
 // prepareProcess sets the runtime up for the runs of a test.
 func prepareProcess(t *testing.T) {
 	client.FQDN()                       // may ask a name server, which must not happen in virtual time
@@ -28,7 +31,9 @@ func prepareProcess(t *testing.T) {
 		percent = -1
 	}
 	percent = debug.SetGCPercent(percent)
+	limit := debug.SetMemoryLimit(mostMemory)
 	t.Cleanup(func() {
+		debug.SetMemoryLimit(limit)
 		runtime.GOMAXPROCS(processors)
 		debug.SetGCPercent(percent)
 	})
