@@ -41,13 +41,17 @@ func (r *Run) unfinished() bool {
 	return r.Job.Resumes && cutShort && !r.succeeded()
 }
 
-// lastOf returns the latest run of a series that has changed the job's state, or nil. A refusal of its checkpoint has not.
+// didNothing reports whether the command could not be started, or a job with checkpoints has failed before it began,
+// as by a refusal of its checkpoint. A client without a digest is too old to say when it begins.
+func (r *Run) didNothing() bool {
+	failedAtOnce := !r.Begun && !r.unfinished() && !r.succeeded()
+	return r.Exit.unstarted() || r.series() != series{} && failedAtOnce
+}
+
+// lastOf returns the latest run of a series that did something, or nil.
 func lastOf(runs []*Run, s series) *Run {
 	for _, r := range slices.Backward(runs) {
-		if s == (series{}) || r.series() != s {
-			continue
-		}
-		if r.Begun || r.unfinished() || r.succeeded() {
+		if s != (series{}) && r.series() == s && !r.didNothing() {
 			return r
 		}
 	}
@@ -184,6 +188,7 @@ func (m *Machine) noteBeginning(h *Hold, d *Detail) {
 
 // intruder returns the owner of the last other run since the one that h continues, or "".
 func intruder(runs []*Run, h *Hold) string {
+	runs = slices.DeleteFunc(slices.Clone(runs), (*Run).didNothing)
 	job := h.series()
 	own := lastOf(runs, job)
 	isAlike := func(r *Run) bool { return r.Job.Resumes && r.UserName() == h.UserName() }

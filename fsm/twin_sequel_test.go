@@ -8,7 +8,7 @@ func twinUnfinished(r Run) bool {
 }
 
 func twinCounts(r Run) bool {
-	return r.Begun || twinUnfinished(r) || r.Job.Judge(r.Cause, r.Exit) == VerdictSucceeded
+	return r.Exit != Unstarted(127) && (!r.Job.Resumes || r.Begun || twinUnfinished(r) || r.Job.Judge(r.Cause, r.Exit) == VerdictSucceeded)
 }
 
 // lastRunOf returns the latest run of a job with checkpoints. All such jobs of a script have one user.
@@ -62,11 +62,12 @@ func (t *twin) beginning(h Hold, continues bool) (intruder string, startedOver b
 		other, saved := "", false
 		for _, r := range t.lastRuns(lock) {
 			switch isOwn := job.Resumes && r.Job == job; {
-			case isOwn && twinCounts(r):
+			case !twinCounts(r):
+			case isOwn:
 				other, saved = "", twinUnfinished(r)
 			case !saved && r.Job.Resumes && r.UserName() == h.UserName():
 				other = ""
-			case !isOwn:
+			default:
 				other = r.Owner
 			}
 		}

@@ -129,6 +129,15 @@ func TestNoJobRunsUnnoticedInTheMiddleOfASavedOne(t *testing.T) {
 	d.eventually(`(?s)another job, w2_\d+_ann, has had the lock since.*status 0`, "cat /run/ann/four.log")
 	d.eventually(`(?s) 0, continued after w2_\d+_ann .*exit 0, continued after w2_\d+_ann`, asAnn("w2", "lockctl runs sum; lockctl history sum"))
 
+	// A job that repeats work overwrites a log that is not opened for appending, so the name comes again at the end.
+	loud := "lockersh --lock loud --checkpoint ckpt --checkpoint-every 1 -- sh -c '" + untilFile("last") + "; seq 5000'"
+	d.expect(0, "", startAsAnn("w1", "loud", "{ "+loud+" & echo $! >pid; wait; lockersh --lock loud true; "+loud+"; } >out 2>&1"))
+	d.eventually(`loud.*\.ckpt`, "ls /run/ann/ckpt")
+	d.expect(0, "", asAnn("w1", "kill -KILL $(cat pid)"))
+	d.eventually("another job", "cat /run/ann/out")
+	d.expect(0, "", "touch /run/ann/last")
+	d.eventually(`(?s)\n5000\n.*has repeated work.*another job, w1_`, "cat /run/ann/out")
+
 	begin("w1", "five")
 	d.expect(0, "", asAnn("w1", "kill -KILL $(cat pid)"))
 	d.expect(0, "", startAsAnn("w2", "six", long))

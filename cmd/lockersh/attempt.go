@@ -34,6 +34,8 @@ type attempt struct {
 	hook        *lostHook
 	reports     *work.Reports // nil without --checkpoint
 	stopSignals func()
+
+	intrusion atomic.Pointer[string] // the line of nameIntruder, or nil
 }
 
 // runAsChild takes the lock for the command's shepherd, runs the command and releases the lock. Like
@@ -252,6 +254,7 @@ func (a *attempt) End(exit holder.Exit) holder.Runner {
 		return holder.Runner{}
 	}
 	defer a.reports.Close()
+	a.repeatIntrusion()
 	facts := a.reports.Facts(exit.Status)
 	a.call.unrestored = facts.CannotRestore
 	facts.Terminated = a.batch.terminated.Load()

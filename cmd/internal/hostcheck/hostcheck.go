@@ -222,6 +222,8 @@ func Preflight(ctx context.Context) Result {
 		return Missing(getRight, "not tried")
 	case errors.Is(err, unix.ENOEXEC):
 		return Missing("set TMPDIR to a directory that allows programs", "the temporary directories are mounted with noexec")
+	case errors.Is(err, unix.ENOENT): // the text names the missing program or file
+		return Missing("provide what is missing, and run this check again", "%v", err)
 	case err != nil:
 		return Missing("see `criu check` for what the kernel lacks", "%v", err)
 	default:

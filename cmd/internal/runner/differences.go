@@ -10,6 +10,9 @@ import (
 const inNamespaces = "sudo and other set-user-id programs gain no rights in the job, and other owners and groups appear as nobody (65534), " +
 	"so that tar, cp -p and rsync -a get them wrong"
 
+// filesStay is the warning for a job that repeats work.
+const filesStay = "its files do not go back in time; check its result if it appends, renames or removes files"
+
 // foretell says at a job's first checkpoint what will differ if it continues.
 func (r *runner) foretell(m *checkpoint.Manifest) {
 	if os.Geteuid() != 0 && !r.Setuid {
@@ -23,7 +26,7 @@ func (r *runner) foretell(m *checkpoint.Manifest) {
 // tellDifferences says what a job that has just been restored has lost.
 func (r *runner) tellDifferences(m *checkpoint.Manifest) {
 	if r.warnings.facts.Repeats {
-		r.say("the job repeats its work since then, but its files do not go back in time; check its result if it appends, renames or removes files")
+		r.say("the job repeats its work since then, but " + filesStay)
 	}
 	host, _ := os.Hostname()
 	boot, _ := checkpoint.Boot()

@@ -57,6 +57,7 @@ func (r *runner) warnOfMixedOutput(path string) {
 // repeatWarning is for the command's end. A command that repeats work may have overwritten our lines in the log.
 func (r *runner) repeatWarning() {
 	if r.outputs.mixedLog != "" {
+		r.say("the job has repeated work after a checkpoint, and " + filesStay)
 		r.warnOfMixedOutput(r.outputs.mixedLog)
 	}
 }

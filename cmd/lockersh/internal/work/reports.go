@@ -86,6 +86,9 @@ func (r *Reports) cannotRestore(status int) bool {
 // NoRun gives holder.JobEnded.NoRun for a runner that has ended with this status.
 func (r *Reports) NoRun(status int) bool { return r.latest().NoRun || r.cannotRestore(status) }
 
+// Repeats reports whether the job was restored from a checkpoint after which it had run on.
+func (r *Reports) Repeats() bool { return r.latest().Repeats }
+
 // Facts returns what the runner has reported before it ended with this status.
 func (r *Reports) Facts(status int) holder.Runner {
 	last, cannotRestore := r.latest(), r.cannotRestore(status)
