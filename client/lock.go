@@ -368,7 +368,7 @@ func (a *attempt) finish(ctx context.Context, c *conn, st transport.Status, aske
 		case transport.WordRefused:
 			// An earlier try was granted without an answer, and that hold has been told to end since.
 			if cause := causeOfEnding(st.Fault.Text); cause != "" && a.needsWithdrawal {
-				err = fmt.Errorf("%w before its grant had arrived (cause: %s)", ErrLost, transport.Printable(cause))
+				err = fmt.Errorf("%w: %w (cause: %s)", ErrRefused, request.ErrGrantEnded, transport.Printable(cause))
 			}
 		case transport.WordNoLeader, transport.WordStopping, transport.WordTimeout:
 			a.noteUnanswered(c) // the request may be in the log, and the server may fail to undo it

@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/rules/request"
 )
 
 // This file has the promises to a job that has not begun: it gets its turn, in its order, and gives up only for a reason.
@@ -238,12 +239,12 @@ var refusalExcuses = []excuse{
 		return j.isRefusedWith(client.ErrSkipped) && (hasUnusedGrant(j) || j.hasRival(hasUnusedGrant))
 	}},
 	{statusesPage, "has come, and the command was not run", func(j *fateJob, _ *holdFate) bool {
-		return j.isRefusedWith(client.ErrReplaced, client.ErrLost) && j.isSuperseded()
+		return j.isRefusedWith(client.ErrReplaced, client.ErrLost, request.ErrGrantEnded) && j.isSuperseded()
 	}},
 	{statusesPage, "the [lock was lost](lockersh.md#when-the-lock-is-lost), also to a newer job", func(j *fateJob, _ *holdFate) bool {
 		isLost := j.hasHad(func(h *holdFate) bool { return !h.lost.IsZero() })
 		timeIsOver := j.granted && (j.mayLoseLease() || j.hasReachedLimit())
-		return j.isRefusedWith(client.ErrLost, client.ErrStale, errLate) && (isLost || timeIsOver)
+		return j.isRefusedWith(client.ErrLost, client.ErrStale, errLate, request.ErrGrantEnded) && (isLost || timeIsOver)
 	}},
 	{lockershPage, "A job pauses when no server has answered for three quarters of its failover time", func(j *fateJob, _ *holdFate) bool {
 		term := j.terms.Failover
@@ -261,7 +262,7 @@ var refusalExcuses = []excuse{
 	}},
 	{statusesPage, "the ticket is stale", func(j *fateJob, _ *holdFate) bool {
 		isStale := j.isRefusedWith(client.ErrStale) && !j.hasHad((*holdFate).stands)
-		isRefused := isStale || j.isRefusedWith(client.ErrLost) || !j.granted
+		isRefused := isStale || j.isRefusedWith(client.ErrLost, request.ErrGrantEnded) || !j.granted
 		return isRefused && j.hasLostParent()
 	}},
 	{lockershPage, "but not on a drained host. See also [stopped slots]", func(j *fateJob, _ *holdFate) bool {

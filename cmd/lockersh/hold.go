@@ -20,6 +20,7 @@ import (
 	"github.com/lockerd/lockerd/internal/holding/batch"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/rules/request"
 	"github.com/lockerd/lockerd/job"
 )
 
@@ -103,7 +104,7 @@ func exitStatus(err error) int {
 	switch {
 	case err == nil:
 		return 0
-	case errors.Is(err, client.ErrLost), errors.Is(err, client.ErrStale):
+	case errors.Is(err, client.ErrLost), errors.Is(err, client.ErrStale), errors.Is(err, request.ErrGrantEnded):
 		return exitLost
 	case errors.Is(err, client.ErrReplaced):
 		return exitReplaced

@@ -1,11 +1,17 @@
 package main
 
 import (
+	"errors"
 	"net"
 	"path/filepath"
+	"reflect"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -56,4 +62,48 @@ func fakeServer(t *testing.T, answer func(transport.Request) []byte) string {
 // granted returns the answer that the requester holds its locks with fence 7.
 func granted(q transport.Request) []byte {
 	return transport.Status{Owner: q.User, Locked: true, Locks: q.Locks, Fence: 7}.Append(nil, 2)
+}
+
+// The holder's scripts and the simulation pass the terms on without an encoding.
+func TestWillHasAllTerms(t *testing.T) {
+	for _, field := range reflect.VisibleFields(reflect.TypeFor[holder.Terms]()) {
+		if !field.IsExported() || field.Tag.Get("json") == "-" {
+			t.Errorf("the shepherd does not get %s", field.Name)
+		}
+	}
+	var sent, got will
+	sent.Checkpoints = holder.Checkpoints{Restores: true, NotHereStatus: 171}
+	err := got.decode(sent.encode())
+	if err != nil || got.Checkpoints != sent.Checkpoints {
+		t.Errorf("got %+v, %v; want %+v", got.Checkpoints, err, sent.Checkpoints)
+	}
+}
+
+// The first LOCK is granted, but its answer is lost, and the hold is broken before the second one.
+func TestGrantThatEndsUnheardIsALossOnlyForLockersh(t *testing.T) {
+	table := fsm.New()
+	ask := fsm.Acquire{Owner: "ann", Locks: []string{"a"}, Extras: fsm.Extras{Notice: 1000}}
+	var refusal string
+	for _, c := range []fsm.Command{fsm.UseFormat{Format: fsm.LatestFormat}, ask, fsm.Break{Locks: ask.Locks, By: "root"}, ask} {
+		refusal = table.Apply(fsm.Entry{Proposals: []fsm.Proposal{{Command: c}}}).Results[0].Reason
+	}
+	var asked atomic.Bool
+	server := fakeServer(t, func(q transport.Request) []byte {
+		if q.Verb != transport.VerbLock {
+			return transport.Status{Owner: q.User, Locks: q.Locks}.Append(nil, 2)
+		}
+		isRepeat := asked.Swap(true)
+		if !isRepeat {
+			return nil
+		}
+		return transport.Status{Fault: &transport.Fault{Word: transport.WordRefused, Text: refusal}}.Append(nil, 2)
+	})
+	l, err := client.New(client.Options{Hosts: []string{server}, Locks: ask.Locks})
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = l.Lock(t.Context())
+	if !errors.Is(err, client.ErrRefused) || errors.Is(err, client.ErrLost) || exitStatus(err) != exitLost {
+		t.Errorf("got %v, with the status %d; want a refusal with the status %d", err, exitStatus(err), exitLost)
+	}
 }

@@ -33,8 +33,8 @@ type Terms struct {
 	AcceptsLateWrites bool
 	// Writes are the only terms that change while the job runs: see [Bequeath].
 	Writes Writes
-	// Checkpoints concern only lockersh, which alone talks to the runner.
-	Checkpoints Checkpoints `json:"-"`
+	// Checkpoints mostly concern lockersh, which alone talks to the runner: see [ForShepherd].
+	Checkpoints Checkpoints `json:",omitzero"`
 }
 
 // Checkpoints describe the runner of a job that can be saved. The zero value stands for any other job.

@@ -11,6 +11,10 @@ import (
 	"fmt"
 )
 
+// ErrGrantEnded is beside client.ErrRefused in the error of a request that was granted without an answer, and whose hold
+// has been told to end since. For lockersh that is a loss. The libraries keep client.ErrLost for work that has run.
+var ErrGrantEnded = errors.New("the hold had ended before its grant arrived")
+
 // Limits of a request. Times are in milliseconds, and sizes in bytes.
 const (
 	MaxLocks    = 64
