@@ -13,6 +13,7 @@ var portedPrograms = []string{"cmd/lockersh", "cmd/pidwatch", "cmd/pidstat", "cm
 // the files that it names in full. Without an entry, its tests run for every change, and
 // TestTablesFitTheCheckout fails.
 var hiddenInputs = map[string]string{
+	"bench/libraries_test.go":                           "client/python client/node client/java",
 	"client/manual_test.go":                             "client/admin client/lockertest",
 	"cluster/internal/adminhttp/deploy_test.go":         "",
 	"cluster/internal/console/browsertest/desk_test.go": "cmd/lockerd cmd/lockctl cmd/lockersh",
