@@ -273,9 +273,8 @@ func unknownVariables(fs *pflag.FlagSet, environ []string) []string {
 // reads LOCKERD_TOKEN, and clients read LOCKERD_CLIENT_CONFIG. The tests read LOCKERD_REQUIRE_*. The
 // others are set for hooks, for the command of lockctl freeze, or for the command of lockersh --checkpoint.
 var otherVariables = map[string]bool{
-	"CRIU": true, "CLIENT_CONFIG": true, "TOKEN": true, "REQUIRE_CRIU": true, "REQUIRE_CHROMIUM": true, "REQUIRE_INTERPRETERS": true, "REQUIRE_PROGRAMS": true,
-	"REQUIRE_REPEATABLE": true,
-	"ORDER":              true, "ACTION": true, "TARGETS": true, "HOOK_RUN": true, "CHECKPOINT_SOCKET": true,
+	"CRIU": true, "CLIENT_CONFIG": true, "TOKEN": true, "REQUIRE_CRIU": true, "REQUIRE_CHROMIUM": true, "REQUIRE_INTERPRETERS": true, "REQUIRE_PROGRAMS": true, "REQUIRE_REPEATABLE": true,
+	"ORDER": true, "ACTION": true, "TARGETS": true, "HOOK_RUN": true, "CHECKPOINT_SOCKET": true,
 }
 
 // fillDefaults fills in the defaults that depend on the host, the user and the environment.
