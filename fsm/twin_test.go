@@ -472,7 +472,7 @@ func (t *twin) resume(ask Ask, c Resume) Result {
 	}
 	t.event(EventReleased, e)
 	t.grant(Wait{Ask: ask, Request: Acquire{
-		Owner: c.Owner, User: user, ID: c.ID, Mode: h.Mode, Slots: h.Slots, Limit: c.Limit, Lease: c.Lease, Process: c.Process, Autounlock: c.Autounlock,
+		Owner: c.Owner, User: user, Job: Job{Digest: h.Details().Job.Digest}, ID: c.ID, Mode: h.Mode, Slots: h.Slots, Limit: c.Limit, Lease: c.Lease, Process: c.Process, Autounlock: c.Autounlock,
 	}}, h.Locks, false, h.Details())
 	resumed := &t.holds[len(t.holds)-1]
 	resumed.Resumed, resumed.Run = h.Suspended, h.Run
