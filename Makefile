@@ -30,7 +30,7 @@ STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.10.0
 CYCLONEDX   := github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0
 APIDIFF     := golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5
-RELEASE     := 44c0e16a
+RELEASE     := fdda7bc4
 GOTEST      ?= go test
 FUZZTIME    ?= 3s
 # For make soak. Without the question mark, because GNU time reads its format from the variable TIME.

@@ -85,21 +85,6 @@ func (c *Call) began(granted Millis) Millis {
 	return granted - min(granted, Millis(c.Age))
 }
 
-// withoutImpliedName makes an implied name count like a given one, as it does below formatSameJob.
-func withoutImpliedName(c Command) Command {
-	switch v := c.(type) {
-	case Acquire:
-		if v.ImpliedName {
-			v.ImpliedName = false
-			return v
-		}
-	case GiveUp:
-		v.ImpliedName = false
-		return v
-	}
-	return c
-}
-
 // withoutCalls drops the fields that need FormatCalls, if the command can do without them.
 func withoutCalls(c Command) Command {
 	switch v := c.(type) {

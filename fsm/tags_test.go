@@ -2,7 +2,13 @@ package fsm
 
 import (
 	"errors"
+	"os"
+	"path/filepath"
 	"reflect"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
 	"testing"
 )
 
@@ -36,7 +42,7 @@ func TestNoTaggedFieldIsSkipped(t *testing.T) {
 }
 
 func TestFieldsNeedTheLatestFormatOfTheirTags(t *testing.T) {
-	for written, want := range map[string]uint64{"": 0, "\x01\x0f": 7, "\x10\x5f": 8, "\x01\xff": 8, "\x60": 9, "\x9f\xff": 9, "\xa0": 10, "\xdf\xff": 10, "\xe0": 11, "\xfe\xff": 11, "\x3f\x50": 8, "\x40": 12, "\x4f\xfe": 12} {
+	for written, want := range map[string]uint64{"": 0, "\x01\x0d": 7, "\x01\xff": 8, "\x60\xff": 9, "\xa0": 10, "\xe0\x10": 11, "\x40\xf8": 12} {
 		var list tags
 		set := true
 		for _, tag := range []byte(written) {
@@ -45,5 +51,35 @@ func TestFieldsNeedTheLatestFormatOfTheirTags(t *testing.T) {
 		if list.format != want {
 			t.Errorf("the tags %v need format %d, want %d", []byte(written), list.format, want)
 		}
+	}
+}
+
+// A field whose tag has no format would reach nodes that cannot read it.
+func TestEachTagIsListedOnce(t *testing.T) {
+	files, err := filepath.Glob("*.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	function, field := regexp.MustCompile(`(?ms)^func [^\n]*\w\(t \*tags[,)].*?^}`), regexp.MustCompile(`\bt\.\w+\((\w+),`)
+	var used []byte
+	for _, file := range slices.DeleteFunc(files, func(name string) bool { return strings.HasSuffix(name, "_test.go") }) {
+		source, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, call := range field.FindAllStringSubmatch(strings.Join(function.FindAllString(string(source), -1), "\n"), -1) {
+			tag, err := strconv.ParseUint(call[1], 10, 8)
+			if err != nil {
+				t.Fatalf("%s: write the tag of %s as a number", file, call[0])
+			}
+			used = append(used, byte(tag))
+		}
+	}
+	listed := slices.Concat(tagsByFormat[:]...)
+	slices.Sort(listed)
+	slices.Sort(used)
+	used = slices.Compact(used)
+	if !slices.Equal(listed, used) {
+		t.Errorf("tagsByFormat has\n%v\nbut the fields have\n%v", listed, used)
 	}
 }

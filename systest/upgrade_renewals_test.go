@@ -17,12 +17,12 @@ import (
 const (
 	// releasedWithFormat10 is the last release that needs a command for each renewal.
 	releasedWithFormat10 = "a74ae548"
-	releasedWithFormat11 = "44c0e16a"
+	releasedWithFormat12 = "fdda7bc4"
 )
 
 func TestJobsRenewThroughoutARollingUpgrade(t *testing.T) {
 	t.Run("format10", func(t *testing.T) { renewThroughoutUpgrade(t, releasedWithFormat10, "format10") })
-	t.Run("format11", func(t *testing.T) { renewThroughoutUpgrade(t, releasedWithFormat11, "format11") })
+	t.Run("format12", func(t *testing.T) { renewThroughoutUpgrade(t, releasedWithFormat12, "format12") })
 }
 
 // Each node has a job of the released lockersh and one of today's, and a rival waits for each lock. The agent is
