@@ -28,6 +28,7 @@ import (
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/freezer/checkpoint/executor"
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/host/settle"
 	"github.com/lockerd/lockerd/internal/product"
 	"github.com/lockerd/lockerd/internal/settings/local"
 	"github.com/lockerd/lockerd/internal/settings/timespan"
@@ -57,7 +58,7 @@ func main() {
 	freezer.AtGuard()
 	checkpoint.AtStage()
 	executor.AtParent()
-	atSync()
+	settle.AtHelper()
 	// The log may be a pipe. The node must keep running if the reader of that pipe has ended.
 	signal.Ignore(syscall.SIGPIPE)
 	signals := make(chan os.Signal, 4)
@@ -174,7 +175,7 @@ func (o *options) cluster(ports listeners, log hclog.Logger) cluster.Config {
 		Logger:          log,
 		Host:            client.FQDN(),
 		PidstatPort:     int(ports.pidstatPort),
-		Sync:            syncInHelper,
+		Sync:            settle.Helper.Sync,
 		Processes: func(dead func(pidprobe.Process), warn func(error)) (cluster.Processes, error) {
 			return pidprobe.NewWatcher(dead, warn)
 		},

@@ -1,6 +1,7 @@
 package netfs
 
 import (
+	"errors"
 	"fmt"
 
 	"golang.org/x/sys/unix"
@@ -13,27 +14,49 @@ import (
 const syncRounds = 2
 
 // Sync returns when the server of one file system has answered all writes that this host has made before. The device
-// has the form MAJOR:MINOR, and "" means all file systems. That needs no rights, while one device needs a mount that
+// has the form MAJOR:MINOR, or is [AllDevices]. The latter needs no rights, while one device needs a mount that
 // this process can open.
 //
 // Not even SIGKILL ends the wait, and a process keeps its files open until its last thread has ended.
 func Sync(device string) error {
-	if device == "" {
+	if device == AllDevices {
 		return syncAll()
 	}
-	fd, err := openDevice(device)
+	fd, err := openDevice(device, unix.O_RDONLY)
 	if err != nil {
-		return err
+		return markUnanswered(err)
 	}
 	defer unix.Close(fd)
 	for range syncRounds {
 		err := unix.Syncfs(fd)
 		// A write that the server has refused is no longer pending. Other errors may mean that the call was forbidden.
 		if err != nil && err != unix.ENOSPC && err != unix.EDQUOT {
-			return fmt.Errorf("syncfs: %w", err)
+			return fmt.Errorf("syncfs: %w", markUnanswered(err))
 		}
 	}
 	return nil
+}
+
+// Ask returns when the server of a file system has answered a new call, which follows the earlier ones on its connection.
+// It needs a mount that this process can reach, but no right to read it. NFS caches no result of statfs(2).
+func Ask(device string) error {
+	fd, err := openDevice(device, unix.O_PATH)
+	if err == nil {
+		defer unix.Close(fd)
+		err = uninterrupted(func() error { return unix.Fstatfs(fd, new(unix.Statfs_t)) })
+	}
+	if errors.Is(err, unix.ESTALE) { // only the server can say so
+		return nil
+	}
+	return markUnanswered(err)
+}
+
+// markUnanswered adds [ErrNoAnswer] to the errors of the mount options soft and softerr, and of SMB.
+func markUnanswered(err error) error {
+	if errors.Is(err, unix.EIO) || errors.Is(err, unix.ETIMEDOUT) || errors.Is(err, unix.EHOSTDOWN) {
+		return fmt.Errorf("%w: %w", ErrNoAnswer, err)
+	}
+	return err
 }
 
 func syncAll() error {
@@ -47,7 +70,7 @@ func syncAll() error {
 }
 
 // openDevice opens any mount of a file system. A read-only one will do, because syncfs(2) acts on the super block.
-func openDevice(device string) (fd int, err error) {
+func openDevice(device string, flags int) (fd int, err error) {
 	mounts, err := procfs.Self.Mounts()
 	if err != nil {
 		return -1, err
@@ -57,7 +80,7 @@ func openDevice(device string) (fd int, err error) {
 		if deviceName(m.Dev) != device {
 			continue
 		}
-		fd, err = openMount(m)
+		fd, err = openMount(m, flags)
 		if err == nil {
 			return fd, nil
 		}
@@ -65,8 +88,8 @@ func openDevice(device string) (fd int, err error) {
 	return -1, err
 }
 
-func openMount(m procfs.Mount) (fd int, err error) {
-	fd, err = open(m.Point, unix.O_RDONLY)
+func openMount(m procfs.Mount, flags int) (fd int, err error) {
+	fd, err = open(m.Point, flags)
 	if err != nil {
 		return -1, failure(m.Point, err)
 	}

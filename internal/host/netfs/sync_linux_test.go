@@ -13,7 +13,7 @@ func TestSyncOpensOnlyTheWantedFileSystem(t *testing.T) {
 	if err := unix.Stat("/proc", &want); err != nil {
 		t.Fatal(err)
 	}
-	fd, err := openDevice(deviceName(uint64(want.Dev)))
+	fd, err := openDevice(deviceName(uint64(want.Dev)), unix.O_RDONLY)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -25,7 +25,7 @@ func TestSyncOpensOnlyTheWantedFileSystem(t *testing.T) {
 		t.Error("a file system without a mount counts as synced")
 	}
 	_, id, _ := procfs.Self.FDInfo(fd)
-	if _, err := openMount(procfs.Mount{ID: id, Point: "/"}); err == nil {
+	if _, err := openMount(procfs.Mount{ID: id, Point: "/"}, unix.O_RDONLY); err == nil {
 		t.Error("a covered mount counts as open")
 	}
 }
