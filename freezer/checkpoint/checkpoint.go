@@ -262,7 +262,7 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 	if dump, err = startCRIU(private, o.CRIU.Path, args, o.keepsFrozen() || o.Fingerprint || mapped.needFreeze()); err != nil {
 		return nil, err
 	}
-	warnings, err := o.awaitImages(ctx, dump)
+	warnings, err := o.awaitImages(ctx, dump, root)
 	if err != nil {
 		return nil, err
 	}
@@ -323,7 +323,7 @@ func (o *Order) run(ctx context.Context, private *privateDir) (r *Report, err er
 }
 
 // awaitImages waits until CRIU has written the images, and returns the warnings in its log.
-func (o *Order) awaitImages(ctx context.Context, dump *criuProcess) (warnings []string, err error) {
+func (o *Order) awaitImages(ctx context.Context, dump *criuProcess, root int) (warnings []string, err error) {
 	if dump.frozen != nil {
 		err = dump.waitFrozen(ctx)
 	} else {
@@ -340,7 +340,7 @@ func (o *Order) awaitImages(ctx context.Context, dump *criuProcess) (warnings []
 			return nil, err
 		}
 	}
-	return nil, log.toError().prefix(fmt.Sprintf("checkpoint %v", o.Target))
+	return nil, log.toError().nameInherited(root).prefix(fmt.Sprintf("checkpoint %v", o.Target))
 }
 
 // frozenFiles is the state of the job's files at the moment of its images.

@@ -33,6 +33,7 @@ func TestCRIULogErrorsAreExplained(t *testing.T) {
 		{"(00.01) Error (criu/files-reg.c:1): Can't lookup mount=23 for fd=1 path=/a/log\n", Env, syscall.EOPNOTSUPP, "redirect this stream inside the job's container or service"},
 		{"(00.01) Error (criu/files-reg.c:1): Can't lookup mount=23 for fd=-3 path=/bin/x\n", Env, syscall.EOPNOTSUPP, "start the job and the checkpoint where both see the same mounts"},
 		{"(00.01) Error (compel/src/lib/infect.c:1): Unseizable non-zombie 4711 found, state S, err -1/10\n", Temp, syscall.EBUSY, "end that program, or try again"},
+		{"(00.01) Error (criu/files-ext.c:1): Can't dump file 7 of that type [20666] (chr 10:229)\n", Perm, syscall.EINVAL, "start the job with 7>&-"},
 		{"", Perm, syscall.EINVAL, "did not say why"},
 	} {
 		path := filepath.Join(t.TempDir(), "log")
