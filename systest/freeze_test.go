@@ -181,6 +181,7 @@ func TestFreezeOnNodes(t *testing.T) {
 	t.Run("processes", s.with((*site).processes))
 	t.Run("cgroups", s.with((*site).cgroupsOnNodes))
 	t.Run("refused", s.with((*site).refused))
+	t.Run("own_output", s.with((*site).ownOutput))
 	t.Run("without_command", s.with((*site).withoutCommand))
 	t.Run("lock", s.with((*site).underLock))
 	t.Run("reports", s.with((*site).reports))
@@ -500,6 +501,22 @@ func (s *site) otherUsers() {
 	code, out, errs := s.lockctl("n1", "--admin", n.Admin(), "orders").runApart()
 	if code != 0 {
 		s.t.Errorf("lockctl orders: exit status %d, want 0: %s%s", code, out, errs)
+	}
+}
+
+// ownOutput tests freezes whose log is on the volume of n1.
+func (s *site) ownOutput() {
+	const refusal = "redirect it to another file system\n1\n"
+	for words, want := range map[string]string{
+		"--node n1,n2 $0 -- echo copied >$0/log 2>&1": refusal,
+		"--node n1 $0/ 2>$0/log":                      refusal,
+		"--all-nodes --dry-run $0 >$0/log 2>&1":       refusal,
+		"--node n2 $0 -- echo copied >$0/log 2>&1":    "copied\n0\n",
+	} {
+		_, out, errs := s.shell("n1").program("sh", "-c", "lockctl fsfreeze "+words+"; echo $? >>$0/log; cat $0/log; rm $0/log", s.data).runApart()
+		if !strings.HasSuffix(out, want) {
+			s.t.Errorf("%s: got %q, want %q", words, out+errs, want)
+		}
 	}
 }
 

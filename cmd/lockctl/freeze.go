@@ -22,6 +22,7 @@ type freezeOptions struct {
 	lock    string
 	verbose bool
 	dryRun  bool
+	mounts  []string // of fsfreeze
 }
 
 func (f *freezeOptions) flags(c *cobra.Command) {
@@ -139,6 +140,7 @@ are frozen at the same time, so copies of their devices are consistent with each
 					return fmt.Errorf("%s: the directory is on the nodes: give its absolute path (and write -- before a command)", m)
 				}
 			}
+			f.mounts = mounts
 			return p.runFreeze(cmd, &f, api.FSFreezeSpec{Mounts: mounts}.On(f.nodes...), command)
 		},
 	}
@@ -165,6 +167,10 @@ func (p *program) runFreeze(cmd *cobra.Command, f *freezeOptions, req api.OrderR
 	}
 	req.All, req.TimeoutMS, req.Attached = f.all, f.timeout.milliseconds(), len(command) > 0
 	if err := p.useAdminSocket(cmd); err != nil {
+		return err
+	}
+	err := p.checkOwnOutput(cmd.Context(), f)
+	if err != nil {
 		return err
 	}
 	if f.dryRun {

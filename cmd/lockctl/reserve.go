@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cmd/internal/amounts"
 	"github.com/lockerd/lockerd/cmd/internal/ticket"
 	"github.com/lockerd/lockerd/getopt"
@@ -61,6 +62,7 @@ and lockctl unreserve ends it. Of several names, reserve takes any one.`,
 			for _, line := range warnings {
 				fmt.Fprintln(p.errs, "lockctl:", line)
 			}
+			p.noteSlotName(cmd.Context(), o.Locks)
 			if file != "" {
 				return p.reserveInFile(cmd.Context(), o, file)
 			}
@@ -79,6 +81,25 @@ and lockctl unreserve ends it. Of several names, reserve takes any one.`,
 	f.StringVar(&file, "ticket-file", "", "keep the ticket in this `file`; return at once if the file's ticket still holds")
 	f.Int32Var(&o.Priority, "priority", 0, "queue as if the request had come `N` minutes earlier")
 	return c
+}
+
+// noteSlotName warns of the first name such as gpu[0], unless the cluster knows such a lock and no such pool.
+func (p *program) noteSlotName(ctx context.Context, locks []string) {
+	ctx, cancel := context.WithTimeout(ctx, hintTime)
+	defer cancel()
+	for _, name := range transport.ListToUTF8(locks) {
+		pool, advice := slotAdvice("pause", api.PauseRequest{Scope: api.ScopeLock, Name: name})
+		if pool == "" {
+			continue
+		}
+		isLock, _ := p.knowsLock(ctx, name) // after an error, the warning stays
+		isPool, _ := p.knowsLock(ctx, pool)
+		if isPool || !isLock {
+			fmt.Fprintf(p.errs, "lockctl: %s means a lock with exactly this name, and reserves no slot; for any one slot, run lockctl reserve --take 1 %s; %s\n",
+				plain(name), explain.Argument(pool), advice)
+			return
+		}
+	}
 }
 
 func (p *program) reserve(ctx context.Context, o client.Options, keep func(client.Reservation) error) (err error) {

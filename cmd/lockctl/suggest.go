@@ -12,11 +12,21 @@ import (
 
 const releaseHint = "did you mean break? It ends the holder's job. For a reservation, use unreserve; for a lock of your shell, lockersh --release"
 
+const (
+	holdersHint = "lockctl why LOCK shows the holders of a lock, and lockctl locks shows all"
+	lockHint    = "to run a command under a lock, use lockersh --lock NAME -- COMMAND; lockctl reserve holds one without a process, and lockctl locks lists them"
+)
+
 // otherWords has hints for the words that users know from other tools. Aliases would be dangerous:
 // a user who types "unlock" may not want to end a job.
 var otherWords = map[string]string{
 	"list":    "did you mean locks?",
 	"ls":      "did you mean locks?",
+	"holders": holdersHint,
+	"holder":  holdersHint,
+	"owner":   holdersHint,
+	"lock":    lockHint,
+	"acquire": lockHint,
 	"unlock":  releaseHint,
 	"release": releaseHint,
 	"pools":   "did you mean slots?",

@@ -16,6 +16,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -43,6 +44,9 @@ func (o *options) runBarrier(ctx context.Context, stdin io.Reader, stdout, stder
 	list, err := readProcesses(o.words, stdin, cmp.Or(o.host, "localhost"))
 	if err != nil {
 		return complain(stderr, usageError{err})
+	}
+	if o.host == "" {
+		list.warnOfMissingHost(stderr)
 	}
 	b := client.Barrier{Processes: list.order, Any: o.any}
 	if o.port != "" {
@@ -203,6 +207,25 @@ func (l *processList) addOne(word, host string) error {
 	}
 	l.order, l.typed[p] = append(l.order, p), word
 	return nil
+}
+
+// warnOfMissingHost warns of a list such as "w1:7 8", which "echo w1:$(pgrep job)" writes. It names the first
+// bare pid that follows a process of another host, and does not exist here.
+func (l *processList) warnOfMissingHost(stderr io.Writer) {
+	here, _ := os.Hostname() // without it, only localhost means this host
+	host := "localhost"      // the last one that the list has named
+	for _, p := range l.order {
+		if strings.Contains(l.typed[p], ":") {
+			host = p.Host
+			continue
+		}
+		isRemote := !strings.EqualFold(host, "localhost") && !ident.MeansHost(host, here)
+		if isRemote && pidprobe.Check(pidprobe.Process{PID: p.PID}) == pidprobe.Dead {
+			fmt.Fprintf(stderr, "pidwatch: a bare pid means this host, which has no process %d, so it counts as ended; give each pid its host, as in %v or localhost:%[1]d\n",
+				p.PID, client.Process{Host: host, PID: p.PID})
+			return
+		}
+	}
 }
 
 // without returns a line for each process that is not in ended.

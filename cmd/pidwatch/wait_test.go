@@ -115,3 +115,23 @@ func TestSilentPidstatdGetsAWarning(t *testing.T) {
 		t.Errorf("got %q, want a warning with the remedy", line)
 	}
 }
+
+func TestAbsentBarePidAfterARemoteOneGetsOneWarning(t *testing.T) {
+	live, dead := startSleep(t), startSleep(t)
+	end(dead)
+	pids := strings.NewReplacer("LIVE", pidOf(live), "DEAD", pidOf(dead))
+	for text, want := range map[string]string{
+		"w1:7 DEAD": "w1:DEAD or localhost:DEAD", "w1:7 w2:7\nLIVE\nDEAD 2000000000": "w2:DEAD",
+		"DEAD w1:7": "", "w1:7 LIVE": "", "w1:7 localhost:DEAD": "", "w1:7 localhost:LIVE DEAD": "",
+	} {
+		list, err := readProcesses([]string{pids.Replace(text)}, nil, "localhost")
+		if err != nil {
+			t.Fatal(err)
+		}
+		var said strings.Builder
+		list.warnOfMissingHost(&said)
+		if strings.Count(said.String(), "\n") != min(1, len(want)) || !strings.Contains(said.String(), pids.Replace(want)) {
+			t.Errorf("%q: got %q, want %q", text, said.String(), want)
+		}
+	}
+}

@@ -7,9 +7,11 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
+
+	"github.com/lockerd/lockerd/transport"
 )
 
-// warnOfBackground warns of a shell text that ends by putting work into the background. Under flock(1), such work
+// warnOfBackground warns of a shell text that leaves work in the background. Under flock(1), such work
 // inherits the lock. An option that says what becomes of the work shows that the user knows.
 func (s *Options) warnOfBackground(goos string, r *raw, fs *pflag.FlagSet, words []string) {
 	if fs.Changed("wait-all") || r.killRest.always || r.reentrant { // with --reentrant, an outer hold may cover the work
@@ -19,10 +21,11 @@ func (s *Options) warnOfBackground(goos string, r *raw, fs *pflag.FlagSet, words
 		words = s.job.Argv
 	}
 	text := inlineScript(words)
+	if leavesRedirectedWork(text) && splitsRedirection(goos, words[0]) {
+		s.warn("%s takes &> for & and >, so that work runs on without the lock; write >FILE 2>&1 instead, or >>FILE 2>&1 to append", transport.Excerpt(words[0]))
+		return
+	}
 	if !endsInBackground(text) {
-		if endsInBackground(asDashReadsIt(text)) && isDash(words[0]) {
-			s.warn("the shell is dash, which takes &> for & and >, so that work runs on without the lock; write >FILE 2>&1 instead")
-		}
 		return
 	}
 	remedy := "give --wait-all"
@@ -32,7 +35,7 @@ func (s *Options) warnOfBackground(goos string, r *raw, fs *pflag.FlagSet, words
 	case r.exec:
 		remedy += " instead of --exec"
 	}
-	s.warn("the command ends with &, so that work runs on without the lock; to hold the lock until it ends, %s; if you mean it, give --no-wait-all", remedy)
+	s.warn("the command starts work with & and does not wait, so that work runs on without the lock; to hold the lock until it ends, %s; if you mean it, give --no-wait-all", remedy)
 }
 
 // inlineScript returns the text that a shell runs with -c among its options, or "". It knows more spellings than
@@ -55,53 +58,90 @@ func inlineScript(words []string) string {
 	return text
 }
 
-// asDashReadsIt spells out that "&>" is no redirection in dash: it ends one command, and begins an empty one.
-func asDashReadsIt(text string) string { return strings.ReplaceAll(text, "&>", "& : >") }
-
-// isDash reports whether a shell is dash, as /bin/sh is on Debian and Ubuntu.
-func isDash(shell string) bool {
+// splitsRedirection reports whether a shell reads "&>" as "&" and ">". So does dash, which is /bin/sh on Debian and Ubuntu.
+func splitsRedirection(goos, shell string) bool {
 	path, err := exec.LookPath(shell)
 	if err == nil {
 		path, err = filepath.EvalSymlinks(path)
 	}
-	return err == nil && filepath.Base(path) == "dash"
+	name := filepath.Base(path)
+	return err == nil && (lists("dash posh yash", name) || goos == "freebsd" && name == "sh")
+}
+
+// leavesRedirectedWork reports whether a text has an "&>" without a later wait.
+func leavesRedirectedWork(text string) (leaves bool) {
+	const mark = "\x00" // no argument contains it
+	// Without its "()", the body of a function is read like other commands.
+	steps, _ := shellSteps(strings.NewReplacer("&>", "& "+mark+" >", "()", ";").Replace(text))
+	for i, step := range steps {
+		switch {
+		case step.name() == mark && i > 0 && steps[i-1].background:
+			leaves = true
+		case step.name() == "wait":
+			leaves = false
+		}
+	}
+	return leaves
 }
 
 // endsInBackground reports whether a shell has nothing to wait for after its last "&". It returns false
-// at syntax that it does not know, and after a trap, which may wait.
-func endsInBackground(text string) bool {
-	var command []string
-	background := false
-	endCommand := func() {
-		endsAtOnce := len(command) == 0 || lists("done fi esac } disown exit : true", command[0])
-		background, command = background && endsAtOnce, nil
+// at syntax that it does not know, and with a trap, which may wait.
+func endsInBackground(text string) (background bool) {
+	steps, complete := shellSteps(text)
+	for _, step := range steps {
+		if slices.Contains(step.words, "trap") {
+			return false
+		}
+		endsAtOnce := step.name() == "" || lists("done fi esac } disown exit : true echo printf logger", step.name())
+		background = step.background || background && endsAtOnce
 	}
+	return background && complete
+}
+
+// shellStep is a simple command of a shell text.
+type shellStep struct {
+	words      []string
+	background bool // "&" follows it
+}
+
+// name returns the step's program or builtin, or "" if it only sets variables.
+func (s shellStep) name() string {
+	for _, word := range s.words {
+		if !isAssignment(word) && !slices.Contains(prefixes, word) {
+			return word
+		}
+	}
+	return ""
+}
+
+// shellSteps splits a shell text. complete is false if it has stopped at syntax that it does not know.
+func shellSteps(text string) (steps []shellStep, complete bool) {
+	var words []string
+	endStep := func(background bool) { steps, words = append(steps, shellStep{words, background}), nil }
 	for {
 		text = strings.TrimLeft(text, " \t")
 		begins := func(prefix string) bool { return strings.HasPrefix(text, prefix) }
-		expectsCommand := len(command) == 0 || slices.Contains(prefixes, command[len(command)-1])
+		expectsCommand := len(words) == 0 || slices.Contains(prefixes, words[len(words)-1])
 		size := 1
 		switch {
-		case text == "":
-			endCommand()
-			return background
 		case begins("#"):
 			size = strings.IndexByte(text+"\n", '\n')
 		case begins("\\\n"):
 			size = 2
 		case slices.ContainsFunc([]string{"&&", "|&", ";&"}, begins):
-			endCommand()
+			endStep(false)
 			size = 2
 		case begins("&") && !begins("&>"):
-			background, command = true, nil
-		case strings.Contains(";|\n)", text[:1]), begins("(") && expectsCommand:
-			endCommand()
+			endStep(true)
+		case slices.ContainsFunc([]string{";", "|", "\n", ")"}, begins), begins("(") && expectsCommand:
+			endStep(false)
 		default:
 			size = wordSize(text)
-			if size == 0 || text[:size] == "trap" {
-				return false
+			if size == 0 {
+				endStep(false)
+				return steps, text == ""
 			}
-			command = append(command, text[:size])
+			words = append(words, text[:size])
 		}
 		text = text[size:]
 	}

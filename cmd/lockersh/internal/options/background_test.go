@@ -15,14 +15,15 @@ func TestTextThatEndsInTheBackgroundGetsAWarning(t *testing.T) {
 	for warns, lines := range map[bool][]string{
 		true: {
 			"secret &", "secret&", "secret·&", "-c·secret &", "sh·-c·secret &", "--·bash·-c·secret &\n", "--quiet·secret &", "--exec·secret &",
-			"nohup secret >log 2>&1 &", "secret &>log &", "a && secret | b & # later", "(secret &)", "{ secret & }", "secret & disown",
+			"nohup secret >log 2>&1 &", "-c·secret &>log &", "a && secret | b & # later", "(secret &)", "{ secret & }", "secret & disown",
+			"secret & echo $! >pid", `secret & p=$!; printf "%s" $p >pid`, "nohup secret & echo $! >pid && logger started",
 			"secret & exit 0", "secret & true", "for i in 1 2; do secret $i & done", "if a; then (secret &); fi", "a & wait; secret &", "--kill-rest·secret &",
 			"--·bash·-e·-c·secret &", "--·bash·-euo·pipefail·-c·secret &", "--·bash·--norc·-c·-x·--·secret &", "--·sh·-ce·secret &",
 		},
 		false: {
 			"job", "a && b", "a & b & wait", "for i in 1 2; do job & done; wait", "server & client", "job & wait $!; exit", "job 2>&1", "job >&-",
 			"-c·job &>log", "a |& b", "echo '&'", `echo \&`, `curl "a?b&"`, "job # &", "--·echo·&", "(job &) | cat", "x=$(job &)", "echo $((1 & 2))",
-			"trap wait EXIT; job &", "f() { job & }", "cat <<E\njob &", "server & echo $! >pid", "perl·-e·print $&", "case a in a) job ;& esac",
+			"trap wait EXIT; job &", "f() { job & }", "cat <<E\njob &", "job & echo $! >pid; wait", "job & p=$!; A=1 client", "server & echo hello | client", "perl·-e·print $&", "case a in a) job ;& esac",
 			"--wait-all·job &", "--no-wait-all·job &", "--kill-rest=always·job &", "--reentrant·job &",
 			"--·bash·-e·script·-c·job &", "--·bash·-e·-c·job·&", "--·bash·-o·noclobber·job &", "--·bash·-c·-o",
 		},
@@ -48,7 +49,10 @@ func TestRedirectionThatDashTakesForAnAmpersandGetsAWarning(t *testing.T) {
 	t.Setenv("PATH", dir)
 	t.Setenv("SHELL", dir+"/sh")
 	for warns, lines := range map[bool][]string{
-		true:  {"-c·job &>log", "sh·-c·job&>>log", "--·dash·-c·cd x && job &> /dev/null"},
+		true: {
+			"-c·job &>log", "sh·-c·job&>>log", "--·dash·-c·cd x && job &> /dev/null", "-c·job &>>log || echo failed", "-c·job &>log; mail ann <log",
+			"-c·if job &>log; then next; fi", "-c·trap 'rm x' EXIT; job &>log", "-c·f() { job &>log; }; f", "-c·job &>log <<E\ntext\nE", "-c·(a; b) &>log && c",
+		},
 		false: {"bash·-c·job &>log", "-c·echo '&>'", `-c·echo \&>log`, "-c·job &>log; wait", "-c·job >log 2>&1", "-c·a &&>log b", "-c·job # &>log"},
 	} {
 		for _, line := range lines {

@@ -17,7 +17,7 @@ func advise(err error, args []string) error {
 		return missing
 	}
 	if strings.HasPrefix(err.Error(), "unknown option --ttl") {
-		return errors.New("there is no --ttl, because a lock lasts as long as its job; use --hold to limit the job, or --failover to free the lock of a dead host")
+		return errors.New("there is no --ttl, because a lock lasts as long as its job; use --lease for a TTL that lockersh renews, --failover to free the lock of a dead host, or --hold to limit the job")
 	}
 	return suggest.Or(err, ", see lockersh -h")
 }
@@ -27,5 +27,13 @@ func (s *Options) warnOfNoWait(r *raw, fs *pflag.FlagSet) {
 	word := getopt.Spelling(fs.Lookup("wait-all"))
 	if strings.EqualFold(strings.ReplaceAll(word, "-", ""), "nowait") && !r.try && !r.quiet {
 		s.warn("%s is short for --no-wait-all, so lockersh still waits for a busy lock; use --try to give up at once", word)
+	}
+}
+
+// warnOfSlot warns of --slot. In lockctl it names one slot, but here it is a released abbreviation of --slots.
+func (s *Options) warnOfSlot(fs *pflag.FlagSet) {
+	word, _, _ := strings.Cut(getopt.Spelling(fs.Lookup("slots")), "=")
+	if strings.EqualFold(strings.TrimLeft(word, "-"), "slot") {
+		s.warn("%s is short for --slots, so it states the size of the pool, and chooses no slot; write --slots for the size, or --take 1 for any one slot", word)
 	}
 }

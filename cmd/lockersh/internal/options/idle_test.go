@@ -46,6 +46,7 @@ func FuzzCommandGetsAtMostOneLine(f *testing.F) {
 		programNames(words, literal)
 		firstProgram(words, literal)
 		endsInBackground(line)
+		leavesRedirectedWork(line)
 		s.warnOfIdleShell(words, literal)
 		if strings.Contains(strings.Join(s.Warnings, "\n"), "\n") {
 			t.Errorf("got %q", s.Warnings)

@@ -18,6 +18,7 @@ type nameList struct {
 	lists   int    // how many values of --lock have several names
 	literal bool   // --name was given
 	dashed  string // a value of --lock that begins with a dash
+	path    string // a name of --lock that begins with ./ or ../
 	empty   bool   // a value of --lock was empty
 }
 
@@ -50,6 +51,9 @@ func (f lockFlag) Set(value string) error {
 		f.names.lists++
 	}
 	for _, name := range names {
+		if !f.literal && (strings.HasPrefix(name, "./") || strings.HasPrefix(name, "../")) {
+			f.names.path = name
+		}
 		if !slices.Contains(f.names.list, name) {
 			f.names.list = append(f.names.list, name)
 		}
@@ -61,6 +65,10 @@ func (f lockFlag) Set(value string) error {
 func (s *Options) warnOfNames(r *raw) {
 	if r.locks.dashed != "" {
 		s.warn("%s is read as the name of the lock; is a variable empty? If the name is right, use --name", getopt.Quote(r.locks.dashed))
+	}
+	if r.locks.path != "" {
+		s.warn("--lock %s is a name and not a file, so a job with another path to that file can run at the same time; "+
+			"give all these jobs one fixed name, or use --name if this one is right", transport.Excerpt(r.locks.path))
 	}
 	if r.locks.empty && s.locker.All {
 		s.warn("one --lock is empty, so --all means only %s; is a variable not set?", transport.Printable(strings.Join(s.locker.Locks, ":")))

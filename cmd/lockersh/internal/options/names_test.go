@@ -87,3 +87,19 @@ func TestListsThatBecomeOneChoiceGetAWarning(t *testing.T) {
 		}
 	}
 }
+
+func TestRelativePathAndSlotGetOneWarningWithAWayOut(t *testing.T) {
+	for args, want := range map[string]string{
+		"--lock ./report": "use --name", "-xn --quiet --lock=../bin/report": "use --name", "--all --lock db:./report": "use --name",
+		"--name ./report": "", "--lock /srv/report": "", "--lock team/report": "", "--lock .report": "",
+		"--lock gpu --slot 1": "write --slots", "--lock gpu -Slot=2": "write --slots", "--lock gpu --slots 1": "",
+	} {
+		s, err := parseArgs(strings.Fields(args + " job"))
+		if err != nil {
+			t.Fatalf("%s: %v", args, err)
+		}
+		if len(s.Warnings) != min(1, len(want)) || !strings.Contains(strings.Join(s.Warnings, ""), want) {
+			t.Errorf("%s: got the warnings %q, want %q", args, s.Warnings, want)
+		}
+	}
+}
