@@ -96,7 +96,7 @@ func (f Files) refreshTree(t *tree) error {
 	drop := forget
 	switch {
 	case f.sparesNeighbours(t.mount):
-		return refreshWarily(t)
+		return refreshWarily(t, findOpenFiles)
 	case f.KeepErrors, f.Neighbours != nil:
 		drop = dropPages
 	}
@@ -106,7 +106,7 @@ func (f Files) refreshTree(t *tree) error {
 // flushTree opens every file too, because stat(2) reports no errors, and sends no pending writes on Ceph and Lustre.
 func (f Files) flushTree(t *tree) error {
 	if f.sparesNeighbours(t.mount) {
-		return f.Neighbours.flushWarily(t)
+		return f.Neighbours.flushWarily(t, procfs.Self)
 	}
 	return t.walk(treatment{regular: file.sync})
 }

@@ -21,20 +21,27 @@ import (
 //
 // So a wary walk opens a file only for a reason. The zero value is for a process that has not seen the grant.
 type Neighbours struct {
-	// FailedWrites is procfs.Dir.FailedNFSWrites at the grant, or nil.
+	// FailedWrites has procfs.NFSMount.FailedWrites of each mount point at the grant, or is nil.
 	FailedWrites map[string]uint64
 }
 
 // NeighboursFromNow is called at the grant. It never asks a server.
 func NeighboursFromNow() *Neighbours {
-	failed, _ := procfs.Self.FailedNFSWrites() // without the counts, the flush opens every file
+	mounts, err := procfs.Self.NFSMounts()
+	if err != nil {
+		return new(Neighbours) // without the counts, the flush opens every file
+	}
+	failed := make(map[string]uint64)
+	for point, m := range mounts {
+		failed[point] = m.FailedWrites
+	}
 	return &Neighbours{failed}
 }
 
 // refreshWarily opens only the files that may be open already. NFS drops the stale pages of all others by itself,
 // once it has their new attributes (nfs_update_inode).
-func refreshWarily(t *tree) error {
-	opened := sync.OnceValue(func() openFiles { return findOpenFiles(t.root.device) })
+func refreshWarily(t *tree, find func(device uint64) openFiles) error {
+	opened := sync.OnceValue(func() openFiles { return find(t.root.device) })
 	return t.walk(treatment{effort: current, wary: true, regular: func(f file) error {
 		if f.othersMayWrite() || opened().mayInclude(f.identity) {
 			return f.withOpen(dropPages)
@@ -43,15 +50,24 @@ func refreshWarily(t *tree) error {
 	}})
 }
 
-// flushWarily opens files only if the server has refused a write of this host.
-func (n *Neighbours) flushWarily(t *tree) error {
-	err := t.walk(treatment{wary: true, regular: file.send})
-	counts, _ := procfs.Self.FailedNFSWrites()
-	now, isCounted := counts[t.mount.Point]
+// flushWarily opens files only if the server has refused a write of this host, or delegates times. With such a
+// delegation, a look starts the writes, but does not wait for them (nfs_getattr). self is the directory of this process.
+func (n *Neighbours) flushWarily(t *tree, self procfs.Dir) error {
+	send := file.send
+	mounts, _ := self.NFSMounts()
+	if mounts[t.mount.Point].DelegatesTimes {
+		send = func(f file) error {
+			_, usedUp := f.closeOrSync() // an error that stays may be older than the grant, so the counts decide
+			return usedUp
+		}
+	}
+	err := t.walk(treatment{wary: true, regular: send})
+	mounts, _ = self.NFSMounts()
+	now, isCounted := mounts[t.mount.Point]
 	before := n.FailedWrites[t.mount.Point] // an automounter may have mounted it since
-	check := file.peek
+	check := func(f file) error { return cmp.Or(f.closeOrSync()) }
 	switch {
-	case isCounted && now == before:
+	case isCounted && now.FailedWrites == before:
 		return err
 	case !isCounted, n.FailedWrites == nil:
 		check = file.sync // otherwise one old error would fail every later job
@@ -59,17 +75,23 @@ func (n *Neighbours) flushWarily(t *tree) error {
 	return cmp.Or(t.walk(treatment{wary: true, regular: check}), err)
 }
 
-// peek returns the error of a refused write, and leaves it for the other jobs, any of which may have made that write.
-// close(2) does so for a descriptor that may write (nfs_file_flush).
-func (f file) peek() error {
+// closeOrSync waits for the file's pending writes, and returns the error of a refused one. If it can, it leaves that
+// error for the other jobs, any of which may have made the write. close(2) does so for a descriptor that may write.
+//
+// Under a write delegation that reserves space, close(2) neither waits nor reports (nfs4_file_flush). So its success
+// proves nothing, and a sync follows.
+func (f file) closeOrSync() (left, usedUp error) {
 	fd, err := f.open(unix.O_WRONLY)
 	switch {
 	case err == nil:
-		return unix.Close(fd)
-	case f.isOurs(): // the job may have made it read-only
-		return f.sync()
+		left = unix.Close(fd)
+	case !f.isOurs(): // the job may have made one of its own files read-only
+		return nil, nil
 	}
-	return nil
+	if left != nil {
+		return left, nil
+	}
+	return nil, f.sync()
 }
 
 func (f file) isOurs() bool { return int(f.owner) == os.Geteuid() }

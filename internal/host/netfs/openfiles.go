@@ -25,6 +25,10 @@ func findOpenFiles(device uint64) openFiles {
 	if err != nil || !seesWholeHost(pids) {
 		return openFiles{}
 	}
+	return openFilesOf(pids, device)
+}
+
+func openFilesOf(pids []int, device uint64) openFiles {
 	mounts, _ := procfs.Self.Mounts() // they only save looks
 	elsewhere := make(map[int]bool)
 	for _, m := range mounts {

@@ -1,11 +1,16 @@
 package netfs
 
 import (
+	"errors"
+	"os"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/test/testfs"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
 func TestSyncOpensOnlyTheWantedFileSystem(t *testing.T) {
@@ -27,5 +32,78 @@ func TestSyncOpensOnlyTheWantedFileSystem(t *testing.T) {
 	_, id, _ := procfs.Self.FDInfo(fd)
 	if _, err := openMount(procfs.Mount{ID: id, Point: "/"}, unix.O_RDONLY); err == nil {
 		t.Error("a covered mount counts as open")
+	}
+}
+
+func read(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	check(t, err)
+	return string(text)
+}
+
+// changeMapped leaves a dirty page that begins with 2.
+func changeMapped(t *testing.T, path string) {
+	t.Helper()
+	file, err := os.OpenFile(path, os.O_RDWR, 0)
+	check(t, err)
+	page, err := unix.Mmap(int(file.Fd()), 0, 1, unix.PROT_WRITE, unix.MAP_SHARED)
+	check(t, err, file.Close())
+	t.Cleanup(func() { _ = unix.Munmap(page) })
+	page[0] = '2'
+}
+
+// withPendingWrite returns a mount with a file whose text is 1 on the server, and 2 on this host.
+func withPendingWrite(t *testing.T) (host *testfs.Mount, onServer string) {
+	t.Helper()
+	export := t.TempDir()
+	put(t, export+"/f", "1")
+	host = testfs.NewWith(t, export, t.TempDir(), "kernel_cache")
+	changeMapped(t, host.Point+"/f")
+	return host, export + "/f"
+}
+
+func deviceAt(t *testing.T, path string) string {
+	t.Helper()
+	found, err := look(path, cached)
+	check(t, err)
+	return DeviceName(found.device)
+}
+
+func TestSyncSendsPendingWrites(t *testing.T) {
+	for _, all := range []bool{false, true} {
+		host, onServer := withPendingWrite(t)
+		device := AllDevices
+		if !all {
+			device = deviceAt(t, host.Point)
+		}
+		check(t, Sync(device))
+		// On FUSE, a sync may only start the write. Without one, the kernel would keep the page for 30 s.
+		pace := testwait.Pace{Limit: 20 * time.Second, Every: time.Millisecond}
+		pace.Until(t, "the write", func() bool { return read(t, onServer) == "2" })
+	}
+}
+
+func TestAskWaitsForTheServer(t *testing.T) {
+	host := testfs.New(t, t.TempDir(), t.TempDir())
+	device := deviceAt(t, host.Point)
+	check(t, Ask(device)) // fills the caches
+	host.Hang()
+	answered := make(chan error, 1)
+	go func() { answered <- Ask(device) }()
+	select {
+	case err := <-answered:
+		t.Fatalf("got %v from a server that hangs", err)
+	case <-time.After(200 * time.Millisecond):
+	}
+	host.Resume()
+	check(t, <-answered)
+}
+
+func TestOnlyATimeoutCountsAsUnanswered(t *testing.T) {
+	for cause, want := range map[error]bool{unix.EIO: true, unix.ETIMEDOUT: true, unix.EACCES: false, unix.ENOTCONN: false, nil: false} {
+		if got := markUnanswered(failure("/nfs", cause)); errors.Is(got, ErrNoAnswer) != want {
+			t.Errorf("%v: got %v", cause, got)
+		}
 	}
 }

@@ -8,14 +8,14 @@ import (
 
 const mountStats = "device proc mounted on /proc with fstype proc\n" +
 	"device filer:/ mounted on /my\\040data with fstype nfs4 statvers=1.1\n" +
-	"\topts:\trw,vers=4.2\n\tper-op statistics\n" +
+	"\topts:\trw,vers=4.2\n\tnfsv4:\tbm0=0xfdffbfff,bm1=0x40f9be3e,bm2=0x760803,acl=0x3,sessions\n\tper-op statistics\n" +
 	"\t        READ: 9 9 0 1 2 3 4 5 7\n\t       WRITE: 9 9 0 1 2 3 4 5 2\n\t      COMMIT: 9 9 0 1 2 3 4 5 1\n" +
 	"\tLAYOUTCOMMIT: 9 9 0 1 2 3 4 5 7\n\n" +
 	"device filer:/a mounted on /healthy with fstype nfs statvers=1.1\n\t       WRITE: 9 9 0 1 2 3 4 5 0\n\n" +
 	"device filer:/b mounted on /old-kernel with fstype nfs statvers=1.1\n\t       WRITE: 9 9 0 1 2 3 4 5\n"
 
 func TestFailedWritesAreCountedForEachMount(t *testing.T) {
-	got, want := parseFailedWrites(mountStats), map[string]uint64{"/my data": 3, "/healthy": 0}
+	got, want := parseNFSMounts(mountStats), map[string]NFSMount{"/my data": {3, true}, "/healthy": {}}
 	if !maps.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
@@ -24,7 +24,7 @@ func TestFailedWritesAreCountedForEachMount(t *testing.T) {
 func FuzzParseFailedWrites(f *testing.F) {
 	f.Add(mountStats)
 	f.Fuzz(func(t *testing.T, text string) {
-		got := parseFailedWrites(text)
+		got := parseNFSMounts(text)
 		if len(got) > strings.Count(text, " mounted on ") {
 			t.Errorf("more counts than mounts: %v", got)
 		}
