@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"cmp"
+	"math"
 	"slices"
 )
 
@@ -31,29 +32,58 @@ func (m *Machine) hasWaiters(h *Hold) bool {
 // would be a list of bad states. It calls view once for each short piece of them, and the table may change in between.
 // It misses no hold that lasts through the review.
 func Review(view func(func(*Machine)), now Millis) (found []Finding) {
-	var hosts Hosts
-	var left int
-	view(func(m *Machine) { hosts, left = m.records, len(m.holds.claims) })
-	// Most hosts are watched, and a search among the others is faster.
-	hosts = slices.DeleteFunc(slices.Clone(hosts), func(r *Host) bool { return r.State.watches() })
-	piece := make([]Finding, 0, reviewPiece)
-	// The end of a hold moves the last row into its place. So rows only move down, and the review goes the same way.
+	return review(view, now, func(*Hold, Standing, Hosts) bool { return true })
+}
+
+// ReviewTroubles is [Review] without the limited and the unproven holds. These never need a person, and a table may
+// consist of them. It counts the unproven holds that have no [Hosts.Doubt]. If holds end meanwhile, that count is approximate.
+func ReviewTroubles(view func(func(*Machine)), now Millis) (found []Finding, unproven int) {
+	found = review(view, now, func(h *Hold, s Standing, hosts Hosts) bool {
+		if s == StandingUnproven && hosts.Doubt(h) == nil {
+			unproven++
+		}
+		return s.NeedsPerson(true)
+	})
+	return found, unproven
+}
+
+// inPieces calls read for each row of a list, and view once for each short piece of the rows. It misses no claim that lasts
+// through the call, but may read one twice. After each piece, it calls between, which delays no grant.
+func inPieces(view func(func(*Machine)), rows func(*Machine) int, read func(m *Machine, row int32), between func()) {
+	left := math.MaxInt
+	// The end of a claim moves the last row into its place. So rows only move down, and the reading goes the same way.
 	readPiece := func(m *Machine) {
-		end := min(left, len(m.holds.claims))
+		end := min(left, rows(m))
 		left = max(0, end-reviewPiece)
-		for row := int32(left); row < int32(end); row++ {
-			h := m.holds.at(row)
-			s := h.Standing(hosts, max(now, m.now))
-			if !s.Well() {
-				m.holds.lend(row)
-				piece = append(piece, Finding{h, s, m.hasWaiters(h)})
-			}
+		for row := left; row < end; row++ {
+			read(m, int32(row))
 		}
 	}
 	for left > 0 {
 		view(readPiece)
-		found, piece = append(found, piece...), piece[:0]
+		between()
 	}
+}
+
+func (m *Machine) holdRows() int { return len(m.holds.claims) }
+func (m *Machine) waitRows() int { return len(m.waits.claims) }
+
+// review returns those results of Review that lists accepts.
+func review(view func(func(*Machine)), now Millis, lists func(*Hold, Standing, Hosts) bool) (found []Finding) {
+	var hosts Hosts
+	view(func(m *Machine) { hosts = m.records })
+	// Most hosts are watched, and a search among the others is faster.
+	hosts = slices.DeleteFunc(slices.Clone(hosts), func(r *Host) bool { return r.State.watches() })
+	piece := make([]Finding, 0, reviewPiece)
+	inPieces(view, (*Machine).holdRows, func(m *Machine, row int32) {
+		h := m.holds.at(row)
+		s := h.Standing(hosts, max(now, m.now))
+		isListed := !s.Well() && lists(h, s, hosts)
+		if isListed {
+			m.holds.lend(row)
+			piece = append(piece, Finding{h, s, m.hasWaiters(h)})
+		}
+	}, func() { found, piece = append(found, piece...), piece[:0] })
 	slices.SortFunc(found, func(a, b Finding) int { return cmp.Compare(a.Hold.Fence, b.Hold.Fence) })
 	return slices.CompactFunc(found, func(a, b Finding) bool { return a.Hold.Fence == b.Hold.Fence })
 }

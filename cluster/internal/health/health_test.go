@@ -107,7 +107,7 @@ func TestEachTroubleIsFoundAndExplained(t *testing.T) {
 		{"stuck", api.Warning, "lockctl restart", holdThatIs(fsm.StandingSuspended, true)},
 		{"stuck", api.Warning, "its work has ended, and then run lockctl break --now --fence 7 /", holdThatIs(fsm.StandingUnconfirmed, true)},
 		{"stuck", api.Notice, "jobs on n7 are past their failover time", holdThatIs(fsm.StandingOverdue, true)},
-		{"unwatched", api.Notice, "(unproven holds: 1)", holdThatIs(fsm.StandingUnproven, true)},
+		{"unwatched", api.Notice, "(unproven holds: 1)", func(f *Facts) { f.Holds.Unproven = 1 }},
 		{"stuck", api.Notice, "the next request would wait", holdThatIs(fsm.StandingStranded, false)},
 		{"server", api.Warning, "replaces it when it has been silent for 1m0s", func(f *Facts) { f.ReplaceAfter, f.Servers[1].Reachable = time.Minute, false }},
 		{"server", api.Warning, "enough servers are there", func(f *Facts) {

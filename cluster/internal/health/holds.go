@@ -14,30 +14,28 @@ import (
 type Holds struct {
 	Backdrop fsm.Table
 	Findings []fsm.Finding
+	Unproven int // see fsm.ReviewTroubles
 }
 
 // HoldsOf reviews a table, and delays no grant for long. The parameter now is the replicated time.
 func HoldsOf(table func(func(*fsm.Machine)), now fsm.Millis) (h Holds) {
 	table(func(m *fsm.Machine) { h.Backdrop = view.Backdrop(m, now) })
-	h.Findings = fsm.Review(table, now)
+	h.Findings, h.Unproven = fsm.ReviewTroubles(table, now)
 	return h
 }
 
 // checkHolds only chooses the words for the standings of holds. Everybody sees its messages, and lock rules may hide
 // the names of a lock, its owner and its work.
 func (f *Facts) checkHolds(p *findings) {
-	var wanted, unwanted, stopped, overdue, unproven []fsm.Finding
+	var wanted, unwanted, stopped, overdue []fsm.Finding
 	for _, v := range f.Holds.Findings {
 		inDoubt := f.Holds.Backdrop.Hosts.Doubt(v.Hold) != nil
 		switch s := v.Standing; {
-		case s == fsm.StandingLimited:
-		case inDoubt && (s == fsm.StandingSilent || s == fsm.StandingOverdue || s == fsm.StandingUnproven): // see checkHosts
+		case inDoubt && (s == fsm.StandingSilent || s == fsm.StandingOverdue): // see checkHosts
 		case s == fsm.StandingStopped:
 			stopped = append(stopped, v)
 		case s == fsm.StandingOverdue:
 			overdue = append(overdue, v)
-		case s == fsm.StandingUnproven:
-			unproven = append(unproven, v)
 		case v.Wanted:
 			wanted = append(wanted, v)
 		default:
@@ -57,9 +55,9 @@ func (f *Facts) checkHolds(p *findings) {
 		p.add(api.Notice, "stuck", "lockctl jobs names them; the next jobs can take these locks",
 			"jobs on %s are past their failover time (holds: %d)", hostsOf(overdue), len(overdue))
 	}
-	if len(unproven) > 0 {
+	if f.Holds.Unproven > 0 {
 		p.add(api.Notice, "unwatched", "take such locks with autounlock, a lease or a time limit; lockctl why says so of each",
-			"the cluster cannot tell whether some holders live, so only a long wait would reveal their death (unproven holds: %d)", len(unproven))
+			"the cluster cannot tell whether some holders live, so only a long wait would reveal their death (unproven holds: %d)", f.Holds.Unproven)
 	}
 }
 
