@@ -128,6 +128,8 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 
 		peerwire.AskMayBackUp: inJSON(func(context.Context, nothing) (nothing, error) { return nothing{}, nil }), // see mayAsk
 
+		peerwire.AskService: inJSON(srv.readService),
+
 		peerwire.AskHistory: inJSON(srv.readHistory),
 		peerwire.AskJobs:    inJSON(srv.listJobs),
 		peerwire.AskRecords: inJSON(srv.history.Scan),

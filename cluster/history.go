@@ -12,6 +12,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
@@ -24,6 +25,9 @@ const (
 	// noteWait is how long an administrator's command waits for its record. The node keeps sending the
 	// record after that.
 	noteWait = 2 * time.Second
+
+	// maxServiceLocks limits the locks whose running jobs a reading of the metrics counts.
+	maxServiceLocks = 1000
 )
 
 func newHistory(cfg *Config) *history.Store {
@@ -121,6 +125,7 @@ func (n webNode) Runs() *history.Runs {
 	r.Waits, r.Holds = n.server.history.Durations()
 	n.server.replica.View(func(m *fsm.Machine) { r.Schedules = m.Schedules() })
 	r.Pools = history.StoredPools(n.server.replica.Exclusive)
+	r.Services, r.MoreServices = view.ServiceCounts(n.server.replica.View, n.server.replica.Now(), maxServiceLocks)
 	r.Trouble, _ = n.server.historyReader().Jobs(n.life.ctx, history.JobQuery{Prefix: true, Failed: true, Trouble: true}) // such a query cannot fail
 	return r
 }

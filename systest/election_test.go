@@ -50,65 +50,94 @@ func TestServicesOfTheGuideElectOneLeader(t *testing.T) {
 	e, a, b := newServiceSite(t, f), f.Nodes[1].Machine, f.Nodes[2].Machine
 	const stopped, killed, lost = `^(0|143)$`, `^137$`, `^(1|76)$`
 
+	const (
+		healthy   = `^OK: .* has 1 running .*, and 1 on standby\.\nstatus 0`
+		noStandby = `^NOT OK: \S+ has 0 of 1 on standby\.\nstatus 1`
+		drained   = `^NOT OK: \S+ has 0 of 1 on standby\.\n.* its host is drained.*\nstatus 1`
+		young     = `^NOT OK: \S+ has 0 of 1 running [^,]*\n.* has had the lock for only .*\nstatus 1`
+		nobody    = `^NOT OK: \S+ has 0 of 1 running .*\n  nobody holds .*\nstatus 1`
+	)
+
+	e.expectChecks(nobody)
 	e.start(a)
 	e.awaitLeader(a)
+	e.expectChecks(noStandby)
 	e.standBy(b)
-	e.expectChecks(true)
+	e.expectChecks(healthy)
+	for _, s := range e.services {
+		e.monitor.run("lockctl locks "+s.name).expect(0, "waits .* exclusive, standby ")
+		e.monitor.run("lockctl why "+s.name).expect(0, " exclusive, standby ")
+		nobodyShell(t, a).run("lockctl expect --standbys 1 "+s.name).expect(0, "^OK") // through an agent
+	}
 
 	t.Log("a standby stops")
 	e.signal(b, syscall.SIGTERM)
 	e.expectEnd(b, stopped)
-	e.expectChecks(true)
+	e.expectChecks(noStandby)
 	e.standBy(b)
+	e.expectChecks(healthy)
+
+	t.Log("a standby's host is drained")
+	admin := rootShell(t, f.Nodes[0].Machine)
+	admin.run("lockctl drain "+b.Name).expect(0, "")
+	e.expectChecks(drained)
+	admin.run("lockctl resume --node "+b.Name).expect(0, "")
+	e.expectChecks(healthy)
 
 	t.Log("the leader stops")
 	e.signal(a, syscall.SIGTERM)
 	e.expectEnd(a, `^0$`)
 	e.awaitLeader(b)
+	e.expectChecks(noStandby)
 	e.standBy(a)
-	e.expectChecks(true)
+	e.expectChecks(healthy)
 
-	t.Log("the leader is killed")
-	e.signal(b, syscall.SIGKILL)
-	e.expectEnd(b, killed)
+	t.Log("each new leader crashes, and is restarted")
+	for _, leader := range []*testhost.Host{b, a, b} {
+		e.signal(leader, syscall.SIGKILL)
+		e.expectEnd(leader, killed)
+		e.awaitQueue(0)
+		e.standBy(leader)
+		e.expectChecksAtAge("1m", young)
+	}
 	e.awaitLeader(a)
-	e.standBy(b)
-	e.expectChecks(false)
-	e.dismiss()
+	e.expectChecks(healthy)
 
 	t.Log("a standby is killed")
 	e.signal(b, syscall.SIGKILL)
 	e.expectEnd(b, killed)
-	e.awaitQueue(0)
+	e.expectChecks(noStandby)
 	e.standBy(b)
-	e.expectChecks(false)
-	e.dismiss()
+	e.expectChecks(healthy)
 
 	t.Log("the leader's host is cut off")
 	must(t, f.Cut(a))
 	e.awaitLeader(b)
 	e.expectEnd(a, lost)
+	e.expectChecks(noStandby)
 	must(t, f.Heal(a))
 	e.standBy(a)
-	e.expectChecks(false)
+	e.expectChecks(healthy)
+	e.expectJobs(1, "FAILED")
 
-	t.Log("a clean stop closes the failure")
+	t.Log("a clean stop closes the past failures")
 	e.signal(b, syscall.SIGTERM)
 	e.expectEnd(b, `^0$`)
 	e.awaitLeader(a)
 	e.standBy(b)
-	e.expectChecks(true)
+	e.expectChecks(healthy)
+	e.expectJobs(0, "^OK")
 
 	t.Log("the leader's host dies")
 	must(t, f.Cut(a)) // a dead kernel closes no connections
 	a.PowerOff()
 	e.awaitLeader(b)
-	e.expectChecks(false)
+	e.expectChecks(noStandby)
 
 	t.Log("the last replica stops")
 	e.signal(b, syscall.SIGTERM)
 	e.expectEnd(b, `^0$`)
-	e.expectChecks(true)
+	e.expectChecks(nobody)
 	for _, s := range e.services {
 		e.findLeader(s).expect(1, "^there is no leader\n$")
 		if fences := s.steps(t); !slices.IsSorted(fences) {
@@ -118,9 +147,18 @@ func TestServicesOfTheGuideElectOneLeader(t *testing.T) {
 
 	t.Log("the cluster is down")
 	f.Nodes[0].Kill()
-	if out := e.monitor.run(commandsBelow(t, electionPage, "Monitor the service")[0]); out.status() == 0 {
-		t.Errorf("the checks pass without a server:\n%s", out.output())
+	for _, check := range e.checks() {
+		e.monitor.run(check).expect(69, "no answer")
 	}
+}
+
+func TestSampleAlertsOfAService(t *testing.T) {
+	testenv.NeedProgram(t, "promtool")
+	t.Parallel()
+	dir := t.TempDir()
+	must(t, os.WriteFile(filepath.Join(dir, "rules.yml"), []byte(codeBlocks(t, "../docs/guides/alerts.md", "yaml")[0]), 0o600))
+	must(t, os.WriteFile(filepath.Join(dir, "test.yml"), must1(os.ReadFile("testdata/service-alerts.test.yml"))(t), 0o600))
+	program(t, "promtool", "test", "rules", filepath.Join(dir, "test.yml"))
 }
 
 func newServiceSite(t *testing.T, f *farm.Farm) *serviceSite {
@@ -183,12 +221,12 @@ func (e *serviceSite) awaitQueue(length int) {
 	}
 }
 
-func (e *serviceSite) dismiss() {
+// expectJobs asks for the open failures.
+func (e *serviceSite) expectJobs(status int, want string) {
 	e.t.Helper()
 	for _, s := range e.services {
-		e.monitor.run("lockctl dismiss "+s.name).expect(0, "Dismissed")
+		e.monitor.run("lockctl jobs --check --lock "+s.name).expect(status, want)
 	}
-	e.expectChecks(true)
 }
 
 func (e *serviceSite) signal(h *testhost.Host, signal syscall.Signal) {
@@ -215,14 +253,18 @@ func (e *serviceSite) awaitLeader(h *testhost.Host) {
 	e.t.Helper()
 	for _, s := range e.services {
 		testwait.Within(e.t, time.Minute, "a new leader of "+s.name, func() error {
-			fences := slices.DeleteFunc(s.steps(e.t), func(fence int) bool { return fence <= s.fence })
-			if len(fences) < 3 {
-				return fmt.Errorf("it has taken %d steps", len(fences))
+			fences := s.steps(e.t)
+			last := fences[max(0, len(fences)-3):]
+			if len(last) < 3 || last[0] != last[2] || last[0] <= s.fence {
+				return fmt.Errorf("the last steps have the fences %v", last)
 			}
-			s.fence = fences[0]
+			found := e.findLeader(s).output()
+			if found != fmt.Sprintf("%s:8080 leads with fence %d\n", h.Name, last[0]) {
+				return fmt.Errorf("the fence %d works, and the lookup says %q", last[0], found)
+			}
+			s.fence = last[0]
 			return nil
 		})
-		e.findLeader(s).expect(0, fmt.Sprintf("^%s:8080 leads with fence %d\n$", regexp.QuoteMeta(h.Name), s.fence))
 	}
 }
 
@@ -230,17 +272,22 @@ func (e *serviceSite) findLeader(s *service) *shellRun {
 	return e.monitor.run(`python3 "$1/find-$2"`, e.bin, s.name)
 }
 
-// expectChecks runs the guide's two checks. The cluster must be healthy, and the services have an open failure unless ok.
-func (e *serviceSite) expectChecks(ok bool) {
+func (e *serviceSite) checks() []string {
+	return strings.Split(strings.TrimSpace(commandsBelow(e.t, electionPage, "Monitor the service")[0]), "\n")
+}
+
+// expectChecks runs the guide's two checks, with a short --min-age. The cluster must be healthy.
+func (e *serviceSite) expectChecks(want string) {
 	e.t.Helper()
-	checks := strings.Split(commandsBelow(e.t, electionPage, "Monitor the service")[0], "\n")
+	e.expectChecksAtAge("1s", want)
+}
+
+func (e *serviceSite) expectChecksAtAge(age, want string) {
+	e.t.Helper()
+	checks := e.checks()
 	e.monitor.until(monitorPace, checks[0]+" && echo passed", "\npassed\n")
 	for _, s := range e.services {
-		check := e.monitor.run(strings.ReplaceAll(checks[1], "scheduler", s.name))
-		if ok {
-			check.want(0, "OK: .*\n")
-		} else {
-			check.want(1, "(?s).*FAILED.*")
-		}
+		check := strings.NewReplacer("scheduler", s.name, "--min-age 1m", "--min-age "+age).Replace(checks[1])
+		e.monitor.until(monitorPace, check+" && echo status 0 || echo status $?", want)
 	}
 }

@@ -140,6 +140,7 @@ type Waiter struct {
 	Take       uint32   `json:"take,omitempty"`       // the number of slots, or in other modes of locks
 	Takes      []uint32 `json:"takes,omitempty"`      // with amounts by name: the slots of each of Locks; 0 for the lock itself
 	Newest     bool     `json:"newest,omitempty"`
+	Standby    bool     `json:"standby,omitempty"`   // it waits to replace the running job: see lockersh --standby
 	Immovable  bool     `json:"immovable,omitempty"` // it names a program, but its hold would not be movable, so it continues no saved job; earlier releases omit it
 	Reason     string   `json:"reason,omitempty"`
 }

@@ -25,7 +25,7 @@ func (p *program) addCompletions(root *cobra.Command) {
 	servers := p.completion(nodeNames("server"))
 	arguments := map[string]cobra.CompletionFunc{
 		"locks": firstOnly(locks), "why": firstOnly(locks), "runs": firstOnly(locks), "history": firstOnly(locks),
-		"jobs": firstOnly(locks), "logs": firstOnly(locks),
+		"jobs": firstOnly(locks), "expect": firstOnly(locks), "logs": firstOnly(locks),
 		"usage": firstOnly(locks), "slots": firstOnly(locks), "pause": firstOnly(locks), "reserve": locks,
 		"break": busy, "cancel": busy, "unreserve": busy, "resume": firstOnly(p.completion(pausedNames(api.ScopeLock))),
 		"forget": firstOnly(hosts), "drain": firstOnly(nodes), "transfer": firstOnly(servers), "remove": firstOnly(servers),

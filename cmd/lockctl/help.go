@@ -67,7 +67,7 @@ func (p *program) addCommands(root *cobra.Command) {
 		}
 	}
 	group("Daily commands",
-		p.statusCommand(), p.jobsCommand(), p.logsCommand(), p.dismissCommand(), p.locksCommand(), p.whyCommand(), p.runsCommand(), p.historyCommand(), p.watchCommand(), p.consoleCommand())
+		p.statusCommand(), p.jobsCommand(), p.expectCommand(), p.logsCommand(), p.dismissCommand(), p.locksCommand(), p.whyCommand(), p.runsCommand(), p.historyCommand(), p.watchCommand(), p.consoleCommand())
 	group("Commands for ending and holding back jobs",
 		p.breakCommand(), p.cancelCommand(), p.unscheduleCommand(), p.pauseCommand(), p.resumeCommand(), p.pausesCommand())
 	group("Commands for pools and reservations",

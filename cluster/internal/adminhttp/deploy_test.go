@@ -15,6 +15,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/health"
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
+	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -59,5 +60,8 @@ func TestAlertsAndDashboardUseMetricsThatExist(t *testing.T) {
 
 func (*adminFake) Runs() *history.Runs {
 	trouble := api.Job{Lock: "nightly", Open: []api.OpenFailure{{Last: api.Record{User: "ann"}}}, Overdue: true, OverdueHost: "h", Stuck: "unsure"}
-	return &history.Runs{Schedules: []fsm.Schedule{{Lock: "nightly", Runs: 2}}, Pools: []history.Pool{{Lock: "gpu"}}, Trouble: api.Jobs{Jobs: []api.Job{trouble}}}
+	return &history.Runs{
+		Schedules: []fsm.Schedule{{Lock: "nightly", Runs: 2}}, Pools: []history.Pool{{Lock: "gpu"}}, Trouble: api.Jobs{Jobs: []api.Job{trouble}},
+		Services: []*view.ServiceCount{{Lock: "scheduler", Job: "scheduler"}},
+	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/history"
+	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -36,6 +37,11 @@ var (
 	jobStuck       = runSeries("job_stuck", "1 if only a person can end a hold whose job may be over; absent otherwise.", "lock")
 	jobsOmitted    = runSeries("jobs_omitted", "Jobs in trouble that have no series, because there are too many or this scraper may not list them.")
 
+	jobRunning     = runSeries("job_running", "Holds of a named job that are known to run, as in lockctl expect; absent if the job has neither a hold nor a standby.", "lock", "name", "user")
+	jobStandbys    = runSeries("job_standbys", "Standbys of a named job that could take over.", "lock", "name", "user")
+	jobAge         = runSeries("job_running_seconds", "The age of the oldest hold in lockerd_job_running, or 0. It stays low in a crash loop.", "lock", "name", "user")
+	runningOmitted = runSeries("job_running_omitted", "At least so many named jobs have no lockerd_job_running, because there are too many or this scraper may not list them.")
+
 	poolSlots    = runSeries("pool_slots", "The stored count of a pool's slots.", "lock")
 	poolUsed     = runSeries("pool_slots_used", "Slots of a pool that are held or reserved. After the count was lowered, this may exceed it.", "lock")
 	poolWaiters  = runSeries("pool_waiters", "Requests that wait for a pool.", "lock")
@@ -50,7 +56,7 @@ func (p *webPort) runMetrics(r *http.Request) prometheus.Collector {
 	if node, ok := p.node.(interface{ Runs() *history.Runs }); ok {
 		c.Runs = node.Runs()
 	}
-	if c.Runs == nil || len(c.Schedules)+len(c.Pools)+len(c.Trouble.Jobs) == 0 {
+	if c.Runs == nil || len(c.Schedules)+len(c.Pools)+len(c.Trouble.Jobs)+len(c.Services) == 0 {
 		return c
 	}
 	who := connected(r)
@@ -62,6 +68,8 @@ func (p *webPort) runMetrics(r *http.Request) prometheus.Collector {
 	pools := slices.DeleteFunc(slices.Clone(c.Pools), func(v history.Pool) bool { return hidden(v.Lock) })
 	c.namedPools = pools[:min(len(pools), maxLockLabels)]
 	c.namedJobs = slices.DeleteFunc(slices.Clone(c.Trouble.Jobs), func(j api.Job) bool { return hidden(transport.FromUTF8(j.Lock)) })
+	services := slices.DeleteFunc(slices.Clone(c.Services), func(s *view.ServiceCount) bool { return hidden(s.Lock) })
+	c.namedServices = services[:min(len(services), maxLockLabels)]
 	list := slices.DeleteFunc(slices.Clone(c.Schedules), func(s fsm.Schedule) bool { return hidden(s.Lock) })
 	// Names that have run only once cannot push a regular job out.
 	slices.SortFunc(list, func(a, b fsm.Schedule) int { return cmp.Or(cmp.Compare(b.Runs, a.Runs), cmp.Compare(a.Lock, b.Lock)) })
@@ -71,9 +79,10 @@ func (p *webPort) runMetrics(r *http.Request) prometheus.Collector {
 
 type runCollector struct {
 	*history.Runs
-	named      []fsm.Schedule
-	namedPools []history.Pool
-	namedJobs  []api.Job
+	named         []fsm.Schedule
+	namedPools    []history.Pool
+	namedJobs     []api.Job
+	namedServices []*view.ServiceCount
 }
 
 // Describe implements prometheus.Collector.
@@ -90,6 +99,7 @@ func (c runCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 	c.collectPools(ch)
 	c.collectJobs(ch)
+	c.collectServices(ch)
 	ch <- prometheus.MustNewConstMetric(onceOmitted, prometheus.GaugeValue, float64(len(c.Schedules)-len(c.named)))
 	for _, s := range c.named {
 		seconds := func(desc *prometheus.Desc, ms fsm.Millis) {
@@ -113,6 +123,16 @@ func (c runCollector) collectPools(ch chan<- prometheus.Metric) {
 		gauge(poolUsed, float64(p.Used))
 		gauge(poolWaiters, float64(p.Waiting))
 		gauge(poolWait, float64(p.LongestWait)/1000)
+	}
+}
+
+func (c runCollector) collectServices(ch chan<- prometheus.Metric) {
+	ch <- prometheus.MustNewConstMetric(runningOmitted, prometheus.GaugeValue, float64(c.MoreServices+len(c.Services)-len(c.namedServices)))
+	for _, s := range c.namedServices {
+		labels := transport.ListToUTF8([]string{s.Lock, s.Job, s.User})
+		ch <- prometheus.MustNewConstMetric(jobRunning, prometheus.GaugeValue, float64(s.Running), labels...)
+		ch <- prometheus.MustNewConstMetric(jobStandbys, prometheus.GaugeValue, float64(s.Standbys), labels...)
+		ch <- prometheus.MustNewConstMetric(jobAge, prometheus.GaugeValue, float64(s.Age)/1000, labels...)
 	}
 }
 

@@ -131,6 +131,7 @@ func (p *webPort) routes() http.Handler {
 	m.HandleFunc("GET /v1/members", p.members)
 	m.HandleFunc("GET /v1/locks", p.locks)
 	m.HandleFunc("GET /v1/why", p.why)
+	m.HandleFunc("GET /v1/service", p.service)
 	m.HandleFunc("GET /v1/history", p.readHistory(httpWait, historyPage))
 	m.HandleFunc("GET /v1/jobs", p.readHistory(httpWait, p.jobs))
 	m.HandleFunc("GET /v1/output", p.readHistory(httpWait, p.output))

@@ -125,7 +125,7 @@ func TestAnotherUserReadsNoOutputThroughAnyRoute(t *testing.T) {
 	paths := strings.Fields("/ /console/lock /console/search /console/pools /console/hosts /console/host /console/graph /console/jobs /console/job")
 	for path, methods := range doc.Paths {
 		// The fake node has no answer for these. They come from the table, which never has the output.
-		if methods["get"] != nil && !strings.Contains("/v1/events /v1/why /v1/hosts /readyz", path) {
+		if methods["get"] != nil && !strings.Contains("/v1/events /v1/why /v1/service /v1/hosts /readyz", path) {
 			paths = append(paths, path)
 		}
 	}

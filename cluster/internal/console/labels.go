@@ -51,6 +51,9 @@ func (p *page) waitLabels(q *fsm.Acquire) []string {
 	if q.Mode == fsm.Shared {
 		labels = append(labels, "shared")
 	}
+	if q.Standby {
+		labels = append(labels, "standby")
+	}
 	if terms.Newest {
 		labels = append(labels, "gives way to a newer request")
 	}

@@ -51,6 +51,7 @@ func verdictOf(s api.Status) verdict {
 type overviewPage struct {
 	Failures some[jobRow]
 	Waits    some[waitRow]
+	Standbys int // the healthy standbys, which Waits leaves out
 	Orders   []orderRow
 	Pauses   some[pauseRow]
 	Settle   span
@@ -70,8 +71,11 @@ type waitRow struct {
 
 func (c *Console) overview(ctx context.Context, p *page) any {
 	var holders []*party
+	counted := p.table
+	counted.Waits = p.table.CountedWaits()
 	b := overviewPage{
-		Waits: describe(queuesOf(p.table), topWaits, func(q *queue) waitRow {
+		Standbys: len(p.table.Waits) - len(counted.Waits),
+		Waits: describe(queuesOf(counted), topWaits, func(q *queue) waitRow {
 			r := waitRow{Lock: q.name, Waiters: len(q.waits), Next: p.waiter(q.waits[0]), Holders: describe(q.holds, topHolders, p.holder), Blocked: p.blocked(q.name)}
 			r.Longest, holders = span(p.table.Age(q.since)), append(holders, r.Holders.Rows...)
 			return r

@@ -1,14 +1,18 @@
 package history
 
-import "github.com/lockerd/lockerd/cluster/api"
-
-import "github.com/lockerd/lockerd/fsm"
+import (
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/view"
+	"github.com/lockerd/lockerd/fsm"
+)
 
 // Runs is the input for the metrics of jobs.
 type Runs struct {
 	Waits, Holds Histogram
 	Schedules    []fsm.Schedule
 	Pools        []Pool
+	Services     []*view.ServiceCount
+	MoreServices int      // the locks with named jobs that Services leaves out
 	Trouble      api.Jobs // the jobs that need attention
 }
 

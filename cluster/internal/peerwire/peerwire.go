@@ -125,6 +125,7 @@ const (
 	AskHolds       = 'x' // access.HoldQuery -> []access.Hold
 	AskToken       = 'z' // access.TokenQuery -> whether the token is revoked
 	AskWhy         = 'y' // StatusQuery with one lock -> api.Why
+	AskService     = 'V' // view.ServiceQuery -> api.Service
 	AskLocksOn     = 'L' // name of a host -> api.Locks
 	AskObstacles   = 'O' // []view.Concern -> a list of view.Obstacle for each
 	AskFormat      = 'a' // -> the format that the cluster uses

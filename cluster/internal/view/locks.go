@@ -151,8 +151,8 @@ func (v *View) Waiter(i int) api.Waiter {
 		Locks: transport.ListToUTF8(w.Request.Locks), Owner: transport.ToUTF8(w.Request.Owner), Ticket: uint64(w.Ticket),
 		User: transport.ToUTF8(w.Request.User), Place: v.places[i], Away: v.table.Away[w.Ticket], Priority: w.Request.Priority, Deadlocked: v.cycles[w.Ticket] != nil,
 		Mode: w.Request.ShownMode().String(), Choice: choice, Program: transport.ToUTF8(Program(w.Request.Command)), Job: transport.ToUTF8(w.Request.Call.Name),
-		Immovable: w.Request.Command != "" && !w.Request.Movable,
-		Host:      w.Request.Process.Host, PID: w.Request.Process.PID, Waited: int64(v.table.Age(w.Since)), On: v.hostAround(w.Request.Process),
+		Immovable: w.Request.Command != "" && !w.Request.Movable, Standby: w.Request.Standby,
+		Host: w.Request.Process.Host, PID: w.Request.Process.PID, Waited: int64(v.table.Age(w.Since)), On: v.hostAround(w.Request.Process),
 	}
 }
 

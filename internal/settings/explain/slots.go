@@ -75,6 +75,9 @@ func Wish(w api.Waiter) string {
 	if w.Newest {
 		text += ", newest"
 	}
+	if w.Standby {
+		text += ", standby"
+	}
 	return text
 }
 

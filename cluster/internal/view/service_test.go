@@ -1,0 +1,102 @@
+package view
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/lockerd/lockerd/fsm"
+)
+
+func tableAfter(t *testing.T, commands ...fsm.Command) *fsm.Machine {
+	t.Helper()
+	m := fsm.New()
+	for _, c := range append([]fsm.Command{fsm.UseFormat{Format: fsm.LatestFormat}}, commands...) {
+		err := fsm.Validate(c)
+		if err != nil {
+			t.Fatal(err)
+		}
+		m.Apply(fsm.Entry{Proposals: []fsm.Proposal{{Command: c}}})
+	}
+	return m
+}
+
+func replicaOn(host, name string) fsm.Acquire {
+	a := fsm.Acquire{Owner: host + "_1_ann", Locks: []string{name}, Call: fsm.Call{Name: name, Digest: 1}, Block: true, Standby: true}
+	a.Process, a.Autounlock, a.Notice = fsm.Process{Host: host, PID: 1}, true, 20_000
+	return a
+}
+
+func TestServiceCountsOnlyWhatIsKnownToWork(t *testing.T) {
+	type pair = func(leader, standby *fsm.Acquire)
+	also := func(a *fsm.Acquire, lock string) { a.Locks, a.Choice = append(a.Locks, lock), fsm.All }
+	for name, c := range map[string]struct {
+		change            pair
+		then              fsm.Command
+		query             ServiceQuery
+		running, standbys int
+		why               string
+	}{
+		"healthy":            {running: 1, standbys: 1},
+		"old enough":         {query: ServiceQuery{MinAge: 5000}, running: 1, standbys: 1},
+		"too young":          {query: ServiceQuery{MinAge: 5001}, standbys: 1, why: "for only 5"},
+		"its user":           {query: ServiceQuery{User: []byte("ann")}, running: 1, standbys: 1},
+		"another user":       {query: ServiceQuery{User: []byte("bob")}, why: "its user is ann"},
+		"another job":        {change: func(l, _ *fsm.Acquire) { l.Call.Name = "backup" }, standbys: 1, why: "its job is backup"},
+		"no name":            {change: func(l, _ *fsm.Acquire) { l.Call.Name = "" }, standbys: 1, why: "no job name"},
+		"unproven":           {change: func(l, _ *fsm.Acquire) { l.Autounlock = false }, standbys: 1, why: "nothing watches"},
+		"only a lease":       {change: func(l, _ *fsm.Acquire) { l.Autounlock, l.Lease = false, 15_000 }, running: 1, standbys: 1},
+		"broken":             {then: fsm.Break{Locks: []string{"web"}, By: "root"}, standbys: 1, why: "is ending"},
+		"leftovers":          {then: fsm.KeptBy{Fence: 1, Text: "sleep (7)"}, standbys: 1, why: "sleep (7)"},
+		"a child":            {then: fsm.NoteChild{Fence: 1}, standbys: 1, why: "child"},
+		"an ordinary waiter": {change: func(_, s *fsm.Acquire) { s.Standby = false }, running: 1, why: "--standby"},
+		"drained":            {then: fsm.Pause{Scope: fsm.ScopeHost, Name: "b", By: "root"}, running: 1, why: "drained"},
+		"paused":             {then: fsm.Pause{Scope: fsm.ScopeLock, Name: "web", By: "root"}, running: 1, why: "held back"},
+		"a second lock":      {change: func(l, s *fsm.Acquire) { also(l, "db"); also(s, "db") }, running: 1, standbys: 1},
+		"a free lock":        {change: func(_, s *fsm.Acquire) { also(s, "db") }, running: 1, standbys: 1},
+		"a busy lock":        {change: func(_, s *fsm.Acquire) { also(s, "busy") }, running: 1, why: "another job has it"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			leader, standby := replicaOn("a", "web"), replicaOn("b", "web")
+			if c.change != nil {
+				c.change(&leader, &standby)
+			}
+			commands := []fsm.Command{leader, fsm.Acquire{Owner: "cyd", Locks: []string{"busy"}}, standby}
+			if c.then != nil {
+				commands = append(commands, c.then)
+			}
+			m, q := tableAfter(t, commands...), c.query
+			q.Lock, q.Job = []byte("web"), []byte("web")
+			s, err := Service(m, 5000, q)
+			if err != nil || s.Running != c.running || s.Standbys != c.standbys || !strings.Contains(fmt.Sprint(s.OtherHolds, s.OtherWaiters), c.why) {
+				t.Errorf("got %+v, %v; want %d running, %d standbys, and the reason %q", s, err, c.running, c.standbys, c.why)
+			}
+			counts, _ := ServiceCounts(func(f func(*fsm.Machine)) { f(m) }, 5000, 10)
+			for _, got := range counts {
+				isSameQuestion := got.Lock == "web" && got.Job == "web" && q.User == nil && q.MinAge == 0
+				if isSameQuestion && (got.Running != c.running || got.Standbys != c.standbys || int(got.Age) != 5000*c.running) {
+					t.Errorf("the metrics disagree: %+v", got)
+				}
+			}
+		})
+	}
+}
+
+func TestServiceIsUnknownInAnEarlierFormat(t *testing.T) {
+	s, err := Service(fsm.New(), 0, ServiceQuery{Lock: []byte("web"), Job: []byte("web")})
+	if err == nil {
+		t.Errorf("got %+v, want an error", s)
+	}
+}
+
+func TestManyJobsPushNoServiceOutOfTheCounts(t *testing.T) {
+	var commands []fsm.Command
+	for i := range 600 {
+		commands = append(commands, replicaOn("a", fmt.Sprint("job", i)))
+	}
+	m := tableAfter(t, append(commands, replicaOn("a", "web"), replicaOn("b", "web"))...)
+	list, more := ServiceCounts(func(f func(*fsm.Machine)) { f(m) }, 0, 2)
+	if len(list) != 2 || list[0].Job != "web" || list[1].Job != "job0" || more != 599 {
+		t.Errorf("got %d jobs and %d more, want web, job0 and 599 more", len(list), more)
+	}
+}

@@ -1,0 +1,22 @@
+package explain
+
+import "github.com/lockerd/lockerd/cluster/api"
+
+// NotRunning says why the job of a hold is not known to run. Its advice names only the given lock, because lock
+// rules may hide the hold's other locks.
+func NotRunning(h api.Hold, lock string) string {
+	h.Lock = lock
+	switch {
+	case h.Reserved:
+		return "it is a reservation"
+	case h.NeedsPerson || h.Doubt != nil || h.ReturnIn > 0:
+		return Doubt(h)
+	case !runsCommand(h):
+		return "its command has ended, but the lock is kept by " + Name(h.KeptBy)
+	case h.Ending != nil || h.Standing == api.StandingEnding:
+		return "its hold is ending"
+	case h.Lease != 0 || h.Failover != 0:
+		return "nothing shows that its job still runs; see lockctl why " + Argument(lock)
+	}
+	return "nothing watches its holder; give it a lease or a failover time"
+}
