@@ -99,11 +99,16 @@ type logState struct {
 
 	DiskHangs bool `json:"disk_hangs,omitempty"` // it answers, but cannot vote
 
+	Unreached []string `json:"unreached,omitempty"` // ids of the voters to which it has no link
+
 	behind bool // set by the leader: see passGuard
 }
 
 func (srv *server) logState() logState {
-	return logState{LowDisk: srv.space.IsLow(), Last: srv.raft.LastIndex(), Applied: srv.raft.AppliedIndex(), DiskHangs: srv.diskHangs()}
+	return logState{
+		LowDisk: srv.space.IsLow(), Last: srv.raft.LastIndex(), Applied: srv.raft.AppliedIndex(), DiskHangs: srv.diskHangs(),
+		Unreached: srv.unreachedVoters(),
+	}
 }
 
 // survey asks each server for its logState. Servers that do not answer within surveyTime are missing

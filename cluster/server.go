@@ -58,6 +58,7 @@ type server struct {
 	trans         *raftnet.Transport
 	elections     raftnet.Elections
 	bootstrapWait atomic.Value // a string: why this server has no cluster yet
+	addressTaken  atomic.Bool  // see watchAddress
 
 	disk       *raftstore.Disk
 	closers    []func() error // close the files, once all goroutines have ended
@@ -128,6 +129,7 @@ func (srv *server) start(mux *transport.Mux, control *access.Control) error {
 	if srv.roster.gossip != nil {
 		run(srv.bootstrapCluster)
 		run(srv.watchPredecessor)
+		run(srv.watchAddress)
 		if srv.cfg.storesNames() {
 			run(srv.keepNames)
 		}

@@ -25,8 +25,10 @@ func (n *Node) Report(ctx context.Context, digest bool) (api.Status, error) {
 		Term: n.router.leader().Term, Servers: n.serverStatus(ctx),
 		Executors: n.cfg.Executor != nil,
 	}
+	var unreached map[string][]string
 	if lead := n.router.leading.Load(); lead != nil {
 		lead.addLags(ctx, s.Servers)
+		unreached = lead.server.surveyMesh(ctx)
 	}
 	atLeader, leaderSilent := n.consultLeader(ctx, s.Servers)
 	for _, v := range s.Servers {
@@ -35,6 +37,7 @@ func (n *Node) Report(ctx context.Context, digest bool) (api.Status, error) {
 		}
 	}
 	f := n.facts(s.Servers)
+	f.Unreached = unreached
 	f.AtLeader, f.LeaderSilent = atLeader, leaderSilent && f.NoLeader == nil
 	if n.roster.gossip != nil {
 		f.Joined.Servers, f.Joined.Stale, f.Joined.Known = n.roster.gossip.Joined(ctx)
@@ -106,6 +109,9 @@ func (srv *server) describe(s *api.Status, f *health.Facts) {
 	f.Outdated, f.Reports[srv.self.id] = s.Outdated, srv.ownReport()
 	f.Former, f.Crowded = srv.formerNodes(), srv.peers.crowded()
 	f.ReplaceAfter, f.Expect = srv.cfg.ReplaceAfter, srv.cfg.BootstrapExpect
+	if srv.addressTaken.Load() {
+		f.TakenAddress = srv.self.addr
+	}
 	srv.addRefused(f)
 	srv.annotate(f.Members)
 	if srv.raft.LastIndex() == 0 {
@@ -148,7 +154,7 @@ func (n *Node) Members(ctx context.Context) ([]api.Member, error) {
 		for _, s := range n.serverStatus(ctx) {
 			m := api.Member{Name: s.Name, ID: s.ID, Kind: "server", Peer: s.Addr, Voter: s.Voter, Leader: s.Leader}
 			if s.ID == n.self.id {
-				m.Keys = n.access.KeyIDs()
+				m.Host, m.Keys = n.self.host, n.access.KeyIDs()
 			}
 			if s.Reachable {
 				list = append(list, m)

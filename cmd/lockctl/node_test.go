@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
@@ -51,7 +52,7 @@ func TestLockctlReadsARealNode(t *testing.T) {
 		}
 		t.Cleanup(func() { c.Close() })
 		c.SetDeadline(time.Now().Add(20 * time.Second))
-		io.WriteString(c, "user "+user+"\nlock a\nblock 1\ntimeout 0\nLOCK\n")
+		io.WriteString(c, "user "+user+"\nlock a\nblock 1\ntimeout 0\nhostname "+client.FQDN()+"\nLOCK\n")
 		return bufio.NewReader(c)
 	}
 	// until reads answers up to the first line that contains the given text.
@@ -97,6 +98,10 @@ func TestLockctlReadsARealNode(t *testing.T) {
 	ask("drain n2 --wait", 1, `n2 is neither a live node nor the host of one .*; did you mean n1\?`)
 	ask("drain --host n2", 0, `Paused: host n2\. Still held: 0`)
 	ask("resume --node N2", 0, `Resumed: host n2`)
+	ask("drain n1", 0, `Still held: 1\. Waiting: 1`)
+	ask("resume --node n1", 0)
+	ask("drain --host N1", 0, `Paused: host n1\.`) // as earlier releases stored the drain of this node
+	ask("resume --node n1", 0, `Resumed: host n1\.`)
 	ask("resume a", 1, `no grants are held back for the lock "a"`)
 	ask("pause * --reason upkeep", 0, `Paused: locks \*\. Still held: 1\. Waiting: 1`)
 	ask("pauses", 0, `locks \* +\S+@\S+ +\S+ +1 +1 +upkeep`)

@@ -1,10 +1,12 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"net"
+	"strings"
 	"time"
 
 	"github.com/lockerd/lockerd/internal/conn/keys"
@@ -87,16 +89,8 @@ func ServeProofs(ln net.Listener, id, addr string) {
 // The proof includes the address. Otherwise an agent could announce its own address for a server,
 // forward all traffic to the real server, and cut that server off later.
 func (a *Control) Prove(ctx context.Context, dial DialFunc, id, addr string) error {
-	ctx, cancel := context.WithTimeout(ctx, proofTime)
-	defer cancel()
-	conn, err := dial(ctx, addr)
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	want := proof(id, addr)
-	got, err := io.ReadAll(io.LimitReader(conn, int64(len(want))))
+	got, err := readProof(ctx, dial, addr, len(want))
 	switch {
 	case string(got) == want:
 		return nil
@@ -106,4 +100,30 @@ func (a *Control) Prove(ctx context.Context, dial DialFunc, id, addr string) err
 		return io.ErrUnexpectedEOF
 	}
 	return a.Refuse(At(addr), Gossip, "announce a server", "gossip says that the server %s is at this address, but the server there has another id or address", id)
+}
+
+// maxProof is more than the size of any proof, in bytes.
+const maxProof = 1024
+
+// ServerAt returns the id of the server that answers at an address. dial is as for [Control.Prove].
+func ServerAt(ctx context.Context, dial DialFunc, addr string) (string, error) {
+	got, err := readProof(ctx, dial, addr, maxProof)
+	words := strings.Fields(string(got))
+	if len(words) != 2 || string(got) != proof(words[0], words[1]) {
+		return "", cmp.Or(err, io.ErrUnexpectedEOF)
+	}
+	return words[0], nil
+}
+
+// readProof returns at most limit bytes from the [ServeProofs] at an address.
+func readProof(ctx context.Context, dial DialFunc, addr string, limit int) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, proofTime)
+	defer cancel()
+	conn, err := dial(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	return io.ReadAll(io.LimitReader(conn, int64(limit)))
 }

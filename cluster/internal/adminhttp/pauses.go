@@ -47,6 +47,9 @@ func (p *webPort) pause(w http.ResponseWriter, r *http.Request) {
 		fail(w, http.StatusBadRequest, err)
 		return
 	}
+	if verb == "resume" && c.Scope == fsm.ScopeHost {
+		c.Name = p.drainedName(ctx, c.Name, fsm.LowerHost(transport.FromUTF8(req.Name)))
+	}
 	c.By = orderedBy(who)
 	got, err := p.changePause(ctx, c, verb == "resume")
 	p.log.Info(verb, "scope", c.Scope.String(), "name", transport.Excerpt(c.Name), "reason", transport.Excerpt(c.Reason), "who", who.String(), "from", who.From, "error", err)
@@ -192,6 +195,19 @@ func (p *webPort) readPause(ctx context.Context, req api.PauseRequest) (fsm.Paus
 	return c, fsm.Validate(c)
 }
 
+// drainedName returns the name of the drain that a resume ends. That is the typed name of a node if the node's
+// host was unknown at the time of the drain.
+func (p *webPort) drainedName(ctx context.Context, host, typed string) string {
+	t, _ := p.node.Table(ctx, false) // changePause reports an error
+	isDrained := func(name string) bool {
+		return slices.ContainsFunc(t.Pauses, func(v fsm.Paused) bool { return v.Scope == fsm.ScopeHost && v.Name == name })
+	}
+	if isDrained(typed) && !isDrained(host) {
+		return typed
+	}
+	return host
+}
+
 // changePause begins the pause c, or ends it if end is true. It returns a description of the pause.
 func (p *webPort) changePause(ctx context.Context, c fsm.Pause, end bool) (api.Pause, error) {
 	t, err := p.tableOfFormat(ctx, fsm.FormatPauses)
@@ -217,6 +233,10 @@ func (p *webPort) changePause(ctx context.Context, c fsm.Pause, end bool) (api.P
 	case i >= 0:
 		t.Pauses = t.Pauses[i : i+1]
 	default:
+		t, err = p.node.Table(ctx, false) // a job may have got its lock just before the pause
+		if err != nil {
+			return api.Pause{}, fmt.Errorf("the grants are held back, but the holds cannot be counted: %w", err)
+		}
 		t.Pauses = fsm.Pauses{{Pause: c, Since: t.Now}}
 	}
 	return view.Pauses(t).Pauses[0], nil

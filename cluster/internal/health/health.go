@@ -88,6 +88,9 @@ type Facts struct {
 	Refused  map[string]string // why this server refuses nodes of its cluster, by their names
 	WrongKey []string          // addresses from which gossip comes that this server cannot decrypt
 
+	Unreached    map[string][]string // on the leader: the voters to which each server has no link, all by id
+	TakenAddress string              // the advertised address of this server, if another server answers there
+
 	ReplaceAfter time.Duration // see cluster.Config
 	Expect       int           // the number of voters that the cluster was set up for
 }
@@ -174,6 +177,7 @@ func (f *Facts) Problems() []api.Problem {
 	f.checkLimits(&p)
 	f.checkServers(&p)
 	f.checkVotes(&p)
+	f.checkMesh(&p)
 	f.checkJoin(&p)
 	f.checkRefused(&p)
 	f.checkHosts(&p)
@@ -258,6 +262,10 @@ func (f *Facts) checkMembers(p *findings) {
 	if len(f.Foreign) > 0 && (f.NoLeader == nil || len(f.Strangers) == 0) { // otherwise checkNode has named them
 		p.add(api.Warning, "clusters", "two clusters could both grant a lock: stop those servers, or correct their --join",
 			"servers of another cluster are in the gossip: %s", listed(f.Foreign))
+	}
+	if f.TakenAddress != "" {
+		p.add(api.Warning, "clusters", "two clusters could both grant a lock: stop one of the two servers, or correct --advertise",
+			"another server answers at this server's address %s", f.TakenAddress)
 	}
 	if len(f.Former) > 0 {
 		p.add(api.Warning, "clusters", "their jobs may run under locks that this cluster does not know: end these jobs, and restart lockerd there; a server also needs an empty --data-dir",

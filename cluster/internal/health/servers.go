@@ -80,6 +80,18 @@ func (f *Facts) checkServers(p *findings) {
 	}
 }
 
+// checkMesh warns of voters that the leader reaches, but that do not reach each other.
+func (f *Facts) checkMesh(p *findings) {
+	counts := func(s api.ServerStatus) bool { return s.Voter && s.Reachable }
+	for _, from := range f.Servers {
+		unreached := f.servers(func(to api.ServerStatus) bool { return counts(to) && slices.Contains(f.Unreached[from.ID], to.ID) })
+		if counts(from) && len(unreached) > 0 {
+			p.add(api.Warning, "server", "wait, and stop no server, because an election may fail; if this lasts, check the firewall and the routes between their peer ports",
+				"server %s cannot reach %s", cmp.Or(from.Name, from.ID), listed(unreached))
+		}
+	}
+}
+
 func (p *findings) addBehind(s api.ServerStatus, name string) {
 	severity := api.Notice // every new server begins so
 	if s.Voter {
