@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/internal/rules/holdtime"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -36,12 +37,14 @@ func (o *Options) pin() transport.Pin {
 	return pinReport(o.now(), o.Hooks.Pinned != nil && o.Hooks.Pinned())
 }
 
-// pinnedBy asks Hooks.PinnedBy.
-func (o *Options) pinnedBy(p transport.Pin) string {
-	if !p.Pinned || o.Hooks.PinnedBy == nil {
-		return ""
+// describePin adds the answers of Hooks.PinnedBy and Hooks.PinKind to a renewal that pins.
+func (o *Options) describePin(q *transport.Request) {
+	if q.Pin.Pinned && o.Hooks.PinnedBy != nil {
+		q.Processes = oneLine(o.Hooks.PinnedBy(), '?', transport.MaxProcesses)
 	}
-	return oneLine(o.Hooks.PinnedBy(), '?', transport.MaxProcesses)
+	if q.Pin.Pinned && o.Hooks.PinKind != nil {
+		q.Facts = &fact.Facts{Pin: PinKind(oneLine(string(o.Hooks.PinKind()), '?', fact.MaxKind))}
+	}
 }
 
 // StandIn renews a hold with Options.Failover for a Locker that cannot, for example because its

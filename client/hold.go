@@ -196,7 +196,7 @@ func (h *hold) renewal() *transport.Request {
 	q.Locks, q.Fence, q.ID = h.Locks, h.Fence, h.ID
 	q.Start, q.Boot = h.process().start, h.l.boot
 	q.Pin, q.StandIn = h.l.opts.pin(), h.standIn
-	q.Processes = h.l.opts.pinnedBy(q.Pin)
+	h.l.opts.describePin(&q)
 	if h.l.opts.Failover == 0 {
 		q.Notice = min(h.l.opts.Notice, transport.MaxNotice) // a server that loses the leader sends us elsewhere in time
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -59,13 +60,7 @@ func (l *Locker) Move(ctx context.Context, pid int) error {
 // example "cc1 (4711), sleep (4712)". Users see the text in [Locker.Why]. KeptBy cuts it to 512 bytes.
 // An empty text removes the last one, and so does [Locker.Move]. The errors are those of Move.
 func (l *Locker) KeptBy(ctx context.Context, text string) error {
-	h, err := l.liveHold("knows only one process of a hold")
-	if err != nil {
-		return err
-	}
-	q := l.newRequest(transport.VerbKeptBy)
-	q.Processes = oneLine(text, '?', transport.MaxProcesses)
-	return h.amend(ctx, q)
+	return l.KeptFor(ctx, fact.KeptLeftovers, text)
 }
 
 // oneLine replaces the control characters of a text, and cuts the text to so many bytes.

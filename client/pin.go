@@ -10,7 +10,7 @@ import (
 // begin while the hold can still fail over: otherwise the cluster learns of a pin only within a few seconds.
 // Hooks.Pinned must already be true, or the next renewal removes the pin.
 //
-// It does nothing without Options.Failover. Hooks.PinnedBy runs in the caller's goroutine. The errors are
+// It does nothing without Options.Failover. Hooks.PinnedBy and Hooks.PinKind run in the caller's goroutine. The errors are
 // those of [Locker.Move].
 func (l *Locker) ConfirmPin(ctx context.Context) error {
 	if l.opts.Failover == 0 {
@@ -25,6 +25,7 @@ func (l *Locker) ConfirmPin(ctx context.Context) error {
 	pin := pinReport(l.opts.now(), true)
 	// As a stand-in, the request leaves the news of the hold to the monitor's connection.
 	q := l.newRequest(transport.VerbRenew)
-	q.ID, q.Pin, q.Processes, q.StandIn = h.ID, pin, l.opts.pinnedBy(pin), true
+	q.ID, q.Pin, q.StandIn = h.ID, pin, true
+	l.opts.describePin(&q)
 	return h.amendWith(ctx, transport.FeatureFailover, q)
 }

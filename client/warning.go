@@ -28,13 +28,21 @@ func (l *Locker) Warn(ctx context.Context, text string) error {
 
 // WarnOf is [Locker.Warn] with a kind. A cluster with nodes of earlier releases keeps only the text.
 func (l *Locker) WarnOf(ctx context.Context, kind WarningKind, text string) error {
+	return l.sendWarning(ctx, l.warningRequest(kind, text))
+}
+
+func (l *Locker) warningRequest(kind WarningKind, text string) transport.Request {
+	q := l.newRequest(transport.VerbKeptBy)
+	q.Processes, q.Warning = oneLine(text, ' ', transport.MaxProcesses), uint64(Clock().Microseconds())
+	q.WarningKind = oneLine(string(kind), '?', warning.MaxKind)
+	return q
+}
+
+func (l *Locker) sendWarning(ctx context.Context, q transport.Request) error {
 	h, err := l.liveHold("keeps no warnings")
 	if err != nil {
 		return err
 	}
-	q := l.newRequest(transport.VerbKeptBy)
-	q.Processes, q.Warning = oneLine(text, ' ', transport.MaxProcesses), uint64(Clock().Microseconds())
-	q.WarningKind = oneLine(string(kind), '?', warning.MaxKind)
 	err = h.amendWith(ctx, transport.FeatureStay, q)
 	if !errors.Is(err, ErrUnsupported) {
 		return err

@@ -39,7 +39,11 @@ func (n *Node) Renew(ctx context.Context, c fsm.Renew) (fsm.Result, error) {
 	if c.Attach {
 		return n.Submit(ctx, c)
 	}
-	b, place := n.joinBundle(c.Short())
+	stored := c
+	if c.PinKind != "" && n.role.format() < fsm.FormatOf(c) { // the short form must match a hold without the kind
+		stored.PinKind = ""
+	}
+	b, place := n.joinBundle(stored.Short())
 	select {
 	case <-b.done:
 	case <-n.life.ctx.Done():

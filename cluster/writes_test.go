@@ -14,7 +14,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/rules/warning"
+	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/pidprobe"
 )
@@ -100,7 +100,8 @@ func (h *writingHost) killProcess(p fsm.Process) {
 // take takes a lock as lockersh does. The lock "seen" is pinned by writes, and "sudo" by a process. Devices stand for --files.
 func (h *writingHost) take(p fsm.Process, lock string, devices ...string) fsm.Fence {
 	request := fsm.Acquire{Owner: lock, ID: fsm.RequestID{1}, Locks: []string{lock}, Process: p, Autounlock: true}
-	pinnedBy := map[string]string{"seen": explain.WritesTo("/nfs/f"), "sudo": "sudo (7)"}[lock]
+	pinnedBy := map[string]string{"seen": "any words", "sudo": explain.WritesTo("(7)")}[lock] // no text may decide
+	pinKind := map[string]fact.Pin{"seen": fact.PinWrites, "sudo": fact.PinProcess}[lock]
 	if pinnedBy != "" {
 		request.Failover, request.Notice = 60_000, 10_000
 	}
@@ -109,9 +110,13 @@ func (h *writingHost) take(p fsm.Process, lock string, devices ...string) fsm.Fe
 		h.t.Fatalf("%s: got %+v, %v", lock, res, err)
 	}
 	if pinnedBy != "" {
-		_, err = h.Submit(h.t.Context(), fsm.Renew{Owner: lock, Fence: res.Fence, Pin: fsm.Pin{Turn: 1, Pinned: true}, PinnedBy: pinnedBy})
+		_, err = h.Submit(h.t.Context(), fsm.Renew{Owner: lock, Fence: res.Fence, Pin: fsm.Pin{Turn: 1, Pinned: true}, PinnedBy: pinnedBy, PinKind: pinKind})
 	} else if devices != nil {
-		_, err = h.Submit(h.t.Context(), fsm.NoteWarning{Owner: lock, Fence: res.Fence, Turn: 1, Text: warning.Files("/nfs", devices)})
+		writes := fact.Writes{Kind: fact.WritesNamed}
+		for _, device := range devices {
+			writes.Mounts = append(writes.Mounts, fact.NewMount(device, "filer:/export"))
+		}
+		_, err = h.Submit(h.t.Context(), fsm.NoteWarning{Owner: lock, Fence: res.Fence, Turn: 1, Writes: &writes})
 	}
 	nodetest.Must(h.t, err)
 	time.Sleep(time.Second)

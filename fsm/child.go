@@ -1,10 +1,9 @@
 package fsm
 
+import "github.com/lockerd/lockerd/internal/rules/fact"
+
 // formatChild is the first format with [NoteChild].
 const formatChild = 10
-
-// releasedChildText stands for a [NoteChild] in earlier formats, so it must not change.
-const releasedChildText = "a child or daemon of its program"
 
 // NoteChild says that the program of a hold has left it, while a child of that program may still work. It takes
 // the place of a [KeptBy], has the same result, and lasts as long. Below format 10, [ForFormat] turns it into one.
@@ -18,7 +17,7 @@ func (m *Machine) noteChild(c NoteChild) Result { return m.noteKeptBy(KeptBy{Fen
 
 // KeptForChild reports whether a [NoteChild] applies to the hold.
 func (h *Hold) KeptForChild() bool {
-	return h.Detail != nil && h.Detail.Child || h.KeptBy() == releasedChildText
+	return h.Facts().Kept == fact.KeptChild
 }
 
 func (h *Hold) setChild(child bool) {

@@ -3,6 +3,8 @@ package fsm
 import (
 	"encoding/binary"
 	"fmt"
+
+	"github.com/lockerd/lockerd/internal/rules/fact"
 )
 
 // Flags of requests and of holds.
@@ -141,8 +143,11 @@ func appendCommand(b []byte, kind byte, c Command) []byte {
 		if kind != kindRenew {
 			b = appendPin(b, c.Pin)
 		}
-		if kind == kindRenewPinnedBy {
+		if kind == kindRenewPinnedBy || kind == kindRenewPinKind {
 			b = appendString(b, c.PinnedBy)
+		}
+		if kind == kindRenewPinKind {
+			b = appendString(b, string(c.PinKind))
 		}
 		return b
 	case Withdraw:
@@ -174,7 +179,7 @@ func (r *reader) command(kind byte) (c Command) {
 		return c
 	case kindRelease, kindReleaseExit:
 		return r.release(kind)
-	case kindRenew, kindRenewPin, kindRenewPinnedBy:
+	case kindRenew, kindRenewPin, kindRenewPinnedBy, kindRenewPinKind:
 		return r.renew(kind)
 	case kindWithdraw:
 		return Withdraw{Ask: r.ask()}
@@ -206,8 +211,11 @@ func (r *reader) renew(kind byte) Renew {
 	if kind != kindRenew {
 		c.Pin = r.pin()
 	}
-	if kind == kindRenewPinnedBy {
+	if kind == kindRenewPinnedBy || kind == kindRenewPinKind {
 		c.PinnedBy = r.text(MaxKeptBy, "list of processes")
+	}
+	if kind == kindRenewPinKind {
+		c.PinKind = fact.Pin(r.text(fact.MaxKind, "kind of pin"))
 	}
 	if c.kind() != kind {
 		r.fail("a renewal without the pin or the processes that its kind announces")

@@ -1,6 +1,10 @@
 package fsm
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/lockerd/lockerd/internal/rules/fact"
+)
 
 // script turns bytes into entries. So both a fuzzer and a random number generator can drive the
 // table. There are only a few names, owners and processes, so that requests conflict.
@@ -101,6 +105,12 @@ func (s *script) command() Command {
 		case 2:
 			if s.table.format >= formatCheckpoints && s.next(3) == 0 {
 				return NoteCheckpoint{Owner: s.owner(), Fence: h.Fence, Turn: uint64(1 + s.next(5)), Saved: uint64(s.next(3)), Continues: s.next(2) == 0}
+			}
+			if s.table.format >= formatFacts && s.next(3) == 0 {
+				return KeptBy{Fence: h.Fence, Text: s.owner(), Kind: fact.KeptWrites}
+			}
+			if s.table.format >= formatFacts && s.next(3) == 0 {
+				return NoteWarning{Owner: h.Owner, Fence: h.Fence, Turn: 1, Writes: &fact.Writes{Kind: fact.WritesSeen, Mounts: []fact.Mount{fact.NewMount("0:53", s.owner())}}}
 			}
 			if s.table.format >= formatWarning && s.next(2) == 0 {
 				return NoteWarning{Owner: s.owner(), Fence: h.Fence, Turn: uint64(1 + s.next(5)), Text: []string{"", "full"}[s.next(2)]}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
+	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/internal/rules/request"
 )
 
@@ -58,10 +59,17 @@ type KeptBy struct {
 	Owner string
 	Fence Fence
 	Text  string
+	Kind  fact.Kept `json:",omitempty"` // what Text names, for programs; it is dropped below format 13
 }
 
-func (Move) kind() byte   { return kindMove }
-func (KeptBy) kind() byte { return kindKeptBy }
+func (Move) kind() byte { return kindMove }
+
+func (c KeptBy) kind() byte {
+	if c.Kind != "" {
+		return kindKeptByKind
+	}
+	return kindKeptBy
+}
 
 func (c Move) validate() error {
 	switch {
@@ -77,7 +85,8 @@ func (c KeptBy) validate() error {
 	if c.Fence == 0 {
 		return errFence
 	}
-	return cmp.Or(checkText("owner", c.Owner, MaxOwner), checkText("list of processes", c.Text, MaxKeptBy))
+	return cmp.Or(checkText("owner", c.Owner, MaxOwner), checkText("list of processes", c.Text, MaxKeptBy),
+		checkText("kind of processes", string(c.Kind), fact.MaxKind))
 }
 
 // evict takes a hold away from its holder. A hold without a Notice ends at once, and the caller must
@@ -138,7 +147,7 @@ func (m *Machine) move(c Move) Result {
 	h.Process, h.Autounlock = m.intern(c.Process), h.Autounlock || h.Stranded()
 	h.forgetDeath()
 	if m.format >= formatRepeatedMoves && h.Process == cl.hold.Process && !cl.hold.Stranded() {
-		h.setKeptBy(cl.hold.KeptBy())
+		h.setKept(cl.hold.stated().Kept, cl.hold.KeptBy())
 	}
 	m.replaceHold(cl, &h)
 	m.events = append(m.events, m.holdEvent(EventRenewed, &h))
@@ -156,7 +165,7 @@ func (m *Machine) noteKeptBy(c KeptBy, isChild bool) Result {
 		return notHeld
 	}
 	h := *cl.hold
-	h.setKeptBy(c.Text)
+	h.setKept(c.Kind, c.Text)
 	h.setChild(isChild)
 	m.replaceHold(cl, &h)
 	return Result{Fence: h.Fence, Locks: h.Locks}

@@ -20,7 +20,7 @@ func (m *Machine) renewHold(cl *claim, ask Ask, c Renew) *Hold {
 	updated.refresh(m.now)
 	updated.setReturnBy(0)
 	if updated.Failover != 0 && c.Pin.Turn > updated.Pin.Turn && !updated.Stranded() {
-		updated.setPin(c.Pin, c.PinnedBy)
+		updated.setPinOfKind(c.Pin, c.PinKind, c.PinnedBy)
 	}
 	updated.Resumed, updated.Run = nil, m.confirm(updated.Run)
 	if !c.Attach && isPlainRenewal(cl.hold, &updated) {

@@ -1,10 +1,6 @@
 package fsm
 
-import (
-	"strings"
-
-	"github.com/lockerd/lockerd/internal/rules/warning"
-)
+import "github.com/lockerd/lockerd/internal/rules/fact"
 
 // Standing says why a hold is fine, or else what is wrong with it. It affects no grant, and is not stored.
 type Standing uint8
@@ -163,7 +159,7 @@ func (list Hosts) sightOf(h *Hold) (answers, watches bool) {
 
 func (s HostState) watches() bool { return s == HostConnected || s == HostPolled }
 
-func (h *Hold) keptByWrites() bool { return strings.HasPrefix(h.KeptBy(), warning.KeptByWritesText) }
+func (h *Hold) keptByWrites() bool { return h.Facts().Kept == fact.KeptWrites }
 
 // OutlastsNotice reports whether the job of an ending hold should have ended by now. A job that gives way may
 // take its time to save itself, but the processes that survive its command may not.
@@ -171,9 +167,7 @@ func (h *Hold) OutlastsNotice(now Millis) bool {
 	if h.Ending == nil || h.reserved() {
 		return false
 	}
-	isOutside := h.Stranded() || strings.HasPrefix(h.KeptBy(), warning.WithCommandText)
-	hasSurvivors := h.KeptBy() != "" && !isOutside && !h.KeptForChild() && !h.keptByWrites()
-	if h.GivingWay() && !hasSurvivors {
+	if h.GivingWay() && !h.Facts().Kept.BySurvivors() {
 		return false
 	}
 	due := h.Ending.At + h.Notice

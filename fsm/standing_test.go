@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/rules/warning"
+	"github.com/lockerd/lockerd/internal/rules/fact"
 )
 
 const (
@@ -40,7 +40,7 @@ var traits = map[string]func(h *Hold, host *Host){
 	"stranded":    func(h *Hold, _ *Host) { h.strand(0) },
 	"child":       func(h *Hold, _ *Host) { h.setChild(true) },
 	"leftovers":   func(h *Hold, _ *Host) { h.setKeptBy("flash (7)") },
-	"writes":      func(h *Hold, _ *Host) { h.setKeptBy(warning.KeptByWritesText) },
+	"writes":      func(h *Hold, _ *Host) { h.setKept(fact.KeptWrites, "the filer") },
 	"suspended":   func(h *Hold, _ *Host) { h.Suspended = new(Suspension) },
 	"reserved":    func(h *Hold, _ *Host) { h.Detail.Reserved = true },
 	"awaited":     func(h *Hold, _ *Host) { h.Detail.Awaited = true },

@@ -1,6 +1,9 @@
 package fsm
 
-import "github.com/lockerd/lockerd/internal/rules/request"
+import (
+	"github.com/lockerd/lockerd/internal/rules/fact"
+	"github.com/lockerd/lockerd/internal/rules/request"
+)
 
 // MaxHoldReason is the largest size of [Terms].Reason, in bytes.
 const MaxHoldReason = request.MaxReason
@@ -95,6 +98,8 @@ type Detail struct {
 
 	WarningKind string `json:",omitempty"` // see [NoteWarning]; needs format 10
 	Intruder    string `json:",omitempty"` // the owner of the last other hold of its whole lock since the run that it continues; needs format 12
+
+	Stated *fact.Facts `json:",omitempty"` // never changed in place; see [Hold.Facts]; needs format 13
 }
 
 // Details returns the hold's Detail, or the zero value.

@@ -1,5 +1,7 @@
 package fsm
 
+import "github.com/lockerd/lockerd/internal/rules/fact"
+
 // trouble has the fields of a hold that are zero while its job is well. A Hold points to them, which
 // saves a tenth of its memory. The setters are for a Hold that is not in the table yet.
 type trouble struct {
@@ -29,17 +31,21 @@ func (h *Hold) setKeptBy(text string) {
 
 func (h *Hold) setDue(at Millis) { h.setTrouble(trouble{h.Orphaned(), h.KeptBy(), at, h.PinnedBy()}) }
 
-func (h *Hold) setPin(p Pin, by string) {
+func (h *Hold) setPin(p Pin, by string) { h.setPinOfKind(p, "", by) }
+
+func (h *Hold) setPinOfKind(p Pin, kind fact.Pin, by string) {
 	if !p.Pinned {
-		by = ""
+		kind, by = "", ""
 	}
 	h.Pin = p
+	h.setPinKind(kind)
 	h.setTrouble(trouble{h.Orphaned(), h.KeptBy(), h.Due(), by})
 }
 
 // forgetDeath clears Orphaned, KeptBy, KeptForChild, ReturnBy, Unsure and Stranded.
 func (h *Hold) forgetDeath() {
 	h.setTrouble(trouble{due: h.Due(), pinnedBy: h.PinnedBy()})
+	h.setKept("", "")
 	h.setReturnBy(0)
 	h.setUnsure("")
 	h.setStranded(false)

@@ -42,7 +42,7 @@ func (s *script) addRenewHolds(c Command) Command {
 	for range s.next(4) {
 		if h := s.hold(); h != nil {
 			pin := Pin{Turn: h.Pin.Turn + uint64(s.next(2)), Pinned: h.Pin.Pinned != (s.next(4) == 0)}
-			all.Renewals = append(all.Renewals, Renew{Owner: h.Owner, Fence: h.Fence, Pin: pin, PinnedBy: h.PinnedBy()}.Short())
+			all.Renewals = append(all.Renewals, Renew{Owner: h.Owner, Fence: h.Fence, Pin: pin, PinnedBy: h.PinnedBy(), PinKind: h.stated().Pin}.Short())
 		}
 	}
 	return all
@@ -55,7 +55,7 @@ func (t *twin) renewHolds(c RenewHolds) (r Result) {
 	for i, v := range c.Renewals {
 		renewed := false
 		if h := t.hold(v.Fence); h != nil && h.Ending == nil {
-			long := Renew{Owner: h.Owner, Fence: h.Fence, Pin: v.Pin, PinnedBy: h.PinnedBy()}
+			long := Renew{Owner: h.Owner, Fence: h.Fence, Pin: v.Pin, PinnedBy: h.PinnedBy(), PinKind: h.stated().Pin}
 			renewed = long.Short() == v && t.run(Ask{}, long).Code == Done
 		}
 		if !renewed {

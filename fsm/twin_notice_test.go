@@ -93,11 +93,11 @@ func (t *twin) move(c Move) Result {
 	case h.Process.Host != c.Process.Host || h.Process.Boot != c.Process.Boot:
 		return Result{Code: Refused}
 	}
-	rest, repeated := h.KeptBy(), t.format >= 11 && h.Process == c.Process && !h.Stranded()
+	kind, rest, repeated := h.stated().Kept, h.KeptBy(), t.format >= 11 && h.Process == c.Process && !h.Stranded()
 	h.Process, h.Autounlock = c.Process, h.Autounlock || h.Stranded()
 	h.forgetDeath()
 	if repeated {
-		h.setKeptBy(rest)
+		h.setKept(kind, rest)
 	}
 	t.event(EventRenewed, holdEvent(*h))
 	return Result{Fence: h.Fence, Locks: h.Locks}
@@ -111,7 +111,7 @@ func (t *twin) keptBy(c KeptBy) Result {
 	case h == nil || h.Suspended != nil || h.reserved() || c.Owner != "" && h.Owner != c.Owner:
 		return Result{Code: NotHeld, Fence: c.Fence}
 	}
-	h.setKeptBy(c.Text)
+	h.setKept(c.Kind, c.Text)
 	return Result{Fence: h.Fence, Locks: h.Locks}
 }
 
@@ -145,6 +145,9 @@ func (t *twin) noteWarning(c NoteWarning) Result {
 	if d := h.Details(); c.Turn > d.WarningTurn {
 		d.Warning, d.WarningTurn, d.WarningKind = c.Text, c.Turn, c.Kind
 		h.Detail = &d
+	}
+	if c.Writes != nil {
+		h.addWrites(*c.Writes)
 	}
 	return Result{Fence: h.Fence, Locks: h.Locks}
 }

@@ -1,6 +1,10 @@
 package fsm
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/lockerd/lockerd/internal/rules/fact"
+)
 
 // addOutages adds the commands and fields of FormatOutages.
 func (s *script) addOutages(c Command) Command {
@@ -13,6 +17,9 @@ func (s *script) addOutages(c Command) Command {
 		return c
 	case Renew:
 		c.PinnedBy = [...]string{"", "sudo", "su"}[s.next(3)]
+		if s.table.format >= formatFacts {
+			c.PinKind = [...]fact.Pin{"", fact.PinProcess, fact.PinWrites}[s.next(3)]
+		}
 		return c
 	case Vouch:
 		switch pauses := s.table.pauses; {

@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/internal/rules/request"
 )
 
@@ -94,7 +95,8 @@ func (c Renew) validate() error {
 	if c.Fence == 0 {
 		return errFence
 	}
-	return cmp.Or(checkText("owner", c.Owner, MaxOwner), checkText("list of processes", c.PinnedBy, MaxKeptBy))
+	return cmp.Or(checkText("owner", c.Owner, MaxOwner), checkText("list of processes", c.PinnedBy, MaxKeptBy),
+		checkText("kind of pin", string(c.PinKind), fact.MaxKind))
 }
 
 func (c NodeJoin) validate() error {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/internal/rules/warning"
 )
 
@@ -22,10 +23,16 @@ type NoteWarning struct {
 	Turn  uint64
 	Text  string
 	Kind  string `json:",omitempty"` // a word for programs, such as "unsaved"; it is dropped below format 10
+
+	// Writes, if not nil, is added to the writes of [Hold.Facts], whatever the Turn. It is dropped below format 13.
+	Writes *fact.Writes `json:",omitempty"`
 }
 
 func (c NoteWarning) kind() byte {
-	if c.Kind != "" {
+	switch {
+	case c.Writes != nil:
+		return kindNoteWarningWrites
+	case c.Kind != "":
 		return kindNoteWarningKind
 	}
 	return kindNoteWarning
@@ -47,7 +54,8 @@ func (c NoteWarning) validate() error {
 	case c.Turn == 0:
 		return errors.New("a warning needs a turn")
 	}
-	return cmp.Or(checkText("owner", c.Owner, MaxOwner), checkText("warning", c.Text, MaxKeptBy), checkText("kind of warning", c.Kind, maxWarningKind))
+	return cmp.Or(checkText("owner", c.Owner, MaxOwner), checkText("warning", c.Text, MaxKeptBy), checkText("kind of warning", c.Kind, maxWarningKind),
+		checkWrites(c.Writes))
 }
 
 func (m *Machine) noteWarning(c NoteWarning) Result {
@@ -59,6 +67,11 @@ func (m *Machine) noteWarning(c NoteWarning) Result {
 	if c.Turn > d.WarningTurn {
 		d.Warning, d.WarningTurn, d.WarningKind = c.Text, c.Turn, c.Kind
 		h.Detail = &d
+	}
+	if c.Writes != nil {
+		h.addWrites(*c.Writes)
+	}
+	if h.Detail != cl.hold.Detail {
 		m.replaceHold(cl, &h)
 	}
 	return Result{Fence: h.Fence, Locks: h.Locks}
@@ -67,11 +80,13 @@ func (m *Machine) noteWarning(c NoteWarning) Result {
 // Warning returns the Text of the latest [NoteWarning]. It is empty if the hold has outlived its holder,
 // who can then no longer remove it.
 func (h *Hold) Warning() string {
-	if h.Detail == nil || h.Suspended != nil || h.Detail.Reserved || h.Detail.Stranded {
+	if h.Detail == nil || h.outlivesHolder() {
 		return ""
 	}
 	return h.Detail.Warning
 }
+
+func (h *Hold) outlivesHolder() bool { return h.Suspended != nil || h.reserved() || h.Stranded() }
 
 // WarningKind returns the Kind of [Hold.Warning], also if an older holder has stated none. It is empty without a warning.
 func (h *Hold) WarningKind() string {

@@ -1,15 +1,11 @@
 package transport
 
-import (
-	"strings"
+import "strings"
 
-	"github.com/lockerd/lockerd/internal/rules/warning"
-)
-
-func warningKind(rest []byte) (string, *Fault) {
+func kindWord(key string, rest []byte, most int) (string, *Fault) {
 	kind := firstWord(rest)
-	if len(kind) > warning.MaxKind || strings.Trim(kind, "abcdefghijklmnopqrstuvwxyz_") != "" {
-		return "", Faultf(WordBadRequest, "warning_kind needs a word of at most %d small letters, not %s", warning.MaxKind, quote(kind))
+	if len(kind) > most || strings.Trim(kind, "abcdefghijklmnopqrstuvwxyz_") != "" {
+		return "", Faultf(WordBadRequest, "%s needs a word of at most %d small letters, not %s", key, most, quote(kind))
 	}
 	return kind, nil
 }

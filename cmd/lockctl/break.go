@@ -20,6 +20,7 @@ import (
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cmd/internal/columns"
+	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -261,7 +262,7 @@ func nowHint(h api.Hold) string {
 	if stopsItself || h.Reserved {
 		return hint
 	}
-	if explain.PathOfPin(h.PinnedBy) != "" {
+	if explain.Facts(h).Pin == fact.PinWrites {
 		return "; its pending writes may then damage the next holder's files, even if its job has ended: switch the host off" + hint
 	}
 	return "; waiting does not end its job, which may then run beside the next holder: end it on its host" + hint

@@ -226,7 +226,7 @@ func (p *program) printForgotten(t api.Locks, req api.ForgetRequest) {
 // lateWrites warns of the holds whose host can do harm even after their jobs have ended.
 func lateWrites(holds []api.Hold) (lines []string) {
 	for _, h := range holds {
-		if path := explain.PathOfPin(h.PinnedBy); path != "" {
+		if path := explain.Facts(h).PinPath(); path != "" {
 			lines = append(lines, fmt.Sprintf("%s: if %s returns, its pending writes to %s can damage the next holder's files: make sure that it is switched off",
 				names(h.Locks), plain(h.Host), plain(path)))
 		}

@@ -19,6 +19,7 @@ import (
 	"github.com/lockerd/lockerd/internal/host/netfs"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/host/threads"
+	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -139,7 +140,7 @@ func (f jobFiles) flush(ctx context.Context) holder.Flushed {
 func (f jobFiles) flushUnder(l *client.Locker) func(context.Context) holder.Flushed {
 	return func(ctx context.Context) holder.Flushed {
 		note := time.AfterFunc(netfs.SlowTime, func() {
-			_ = l.KeptBy(ctx, explain.KeptByWrites) // it is only for people
+			_ = l.KeptFor(ctx, fact.KeptWrites, explain.KeptByWrites) // only an explanation is lost
 		})
 		defer note.Stop()
 		return f.flush(ctx)

@@ -62,6 +62,7 @@ func jobFrontend(l *client.Locker, j *work.Job, hook *lostHook, files jobFiles) 
 		ReportOutput: func(patience time.Duration) { log.report(l, patience) },
 		Flush:        files.flushUnder(l),
 		NoteRisk:     func(ctx context.Context, path string) { j.Warnings.NoteRisk(ctx, l, path) },
+		NoteMounts:   func(ctx context.Context) { j.NoteMounts(ctx, l) },
 		Errands:      []func(context.Context){j.Watch},
 	}
 	if !files.needFlush() { // otherwise the flush finds that out, and may take any time

@@ -2,10 +2,9 @@ package main
 
 import (
 	"context"
-	"strings"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/internal/rules/warning"
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -24,7 +23,7 @@ func (s *runState) warnOfOuterFailover(g *client.Grant, mount string) {
 	defer cancel()
 	holds, _ := holders(ctx, l, g.Locks) // a warning is not worth a failure of the command
 	for _, h := range holds {
-		knowsOfWrites := explain.PathOfPin(h.PinnedBy) != "" || strings.Contains(h.Warning, warning.LateWritesText)
+		knowsOfWrites := explain.Facts(api.Hold(h)).Writes.Kind != ""
 		if h.Fence == g.Fence && h.Failover > 0 && !knowsOfWrites {
 			s.notice("the outer hold can fail over while writes to %s are pending; give --files to the outer lockersh too", transport.Printable(mount))
 			return

@@ -12,6 +12,7 @@ import (
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/host/netfs"
 	"github.com/lockerd/lockerd/internal/rules/birth"
+	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
@@ -32,8 +33,12 @@ func (w *will) releaseKilledParts(working context.Context, l *client.Locker, j *
 	for _, h := range table.Holds {
 		wasInJob := slices.Contains(ended, int(h.PID)) && birth.Parse(h.Birth).In(pidprobe.Here())
 		var files netfs.Files
-		if path := explain.PathOfPin(transport.FromUTF8(h.PinnedBy)); path != "" {
-			files.Paths = []string{path}
+		path := explain.Facts(api.Hold(h)).PinPath()
+		if path == fact.UnknownPath {
+			continue
+		}
+		if path != "" {
+			files.Paths = []string{transport.FromUTF8(path)}
 			files.Neighbours = netfs.NeighboursFromNow() // nobody would hear of an error that this flush uses up
 		}
 		onlyPinKeepsIt := h.Pinned && !h.RebootFrees && h.KeptFor != api.KeptForOutside

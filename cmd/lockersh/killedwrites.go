@@ -9,7 +9,7 @@ import (
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
 	"github.com/lockerd/lockerd/internal/holding/keep"
 	"github.com/lockerd/lockerd/internal/host/netfs"
-	"github.com/lockerd/lockerd/internal/rules/warning"
+	"github.com/lockerd/lockerd/internal/rules/fact"
 )
 
 // prepareFiles is refreshFiles for a hold of our own. It also notes the file systems of --files in the hold, so that
@@ -21,7 +21,7 @@ func (s *runState) prepareFiles(ctx context.Context, l *client.Locker, signals <
 		return shared, f
 	}
 	ctx, stop := untilSignal(ctx, signals)
-	cmp.Or(w, new(work.Warnings)).NoteFiles(ctx, l, shared, s.fileDevices(ctx))
+	cmp.Or(w, new(work.Warnings)).NoteFiles(ctx, l, shared, s.fileMounts(ctx))
 	interruption := stop()
 	if interruption != nil {
 		return "", failure(exitCancelled, interruption)
@@ -33,17 +33,17 @@ func (s *runState) prepareFiles(ctx context.Context, l *client.Locker, signals <
 	return shared, nil
 }
 
-// fileDevices gives up if a file server has stopped answering since the refresh. The node then syncs all file systems.
-func (s *runState) fileDevices(ctx context.Context) []string {
+// fileMounts returns none if a file server has stopped answering since the refresh. The node then syncs all file systems.
+func (s *runState) fileMounts(ctx context.Context) []fact.Mount {
 	ctx, cancel := context.WithTimeout(ctx, briefStall)
 	defer cancel()
-	var devices []string
+	var mounts []fact.Mount
 	err := netfs.Run(ctx, func(t *netfs.Task) (err error) {
-		devices, err = s.files.Devices(t)
+		mounts, err = s.files.Mounts(t)
 		return err
 	}, func(netfs.Progress) error { return nil })
 	if err != nil {
-		return []string{warning.UnknownDevice}
+		return nil
 	}
-	return devices
+	return mounts
 }

@@ -20,8 +20,8 @@ import (
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
 	"github.com/lockerd/lockerd/internal/host/atomicfile"
+	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/internal/rules/jsonname"
-	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -90,8 +90,9 @@ func adoptMoved(j *work.Job, socket string, notice time.Duration) (holder.Exit, 
 	for _, name := range h.Locks {
 		w.Locks = append(w.Locks, transport.ToUTF8(jsonname.Decode(name)))
 	}
-	w.Writes.Path = explain.PathOfPin(jsonname.Decode(h.PinnedBy)) // a pin by writes lasts as long as the job
-	adoption := w.Open()                                           // this ignores the files of this host, which may name another cluster
+	earlier := fact.Facts{}.OrTexts(fact.Texts{PinnedBy: jsonname.Decode(h.PinnedBy)})
+	w.Writes.Path = cmp.Or(jsonname.Decode(h.WritesTo), earlier.PinPath()) // a pin by writes lasts as long as the job
+	adoption := w.Open()                                                   // this ignores the files of this host, which may name another cluster
 	bequeath := func() { j.Bequeath(w.encode()) }
 	return adoption.RunMoved(context.Background(), j.ForDriver(), bequeath, func(l *client.Locker) keep.Frontend {
 		front := jobFrontend(l, j, &lostHook{}, jobFiles{})

@@ -14,6 +14,7 @@ import (
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
+	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -33,6 +34,7 @@ type outlookTeller struct {
 	told  string
 
 	pinnedBy, wouldPin, partPinnedBy string // see explain.Outlook
+	partPinKind                      fact.Pin
 }
 
 // newOutlookTeller returns nil if the user sees no such line.
@@ -70,7 +72,7 @@ func (t *outlookTeller) update(change func()) {
 	defer t.mu.Unlock()
 	change()
 	o := t.s.outlook(t.terms, t.pinnedBy)
-	o.WouldPin, o.PartPinnedBy = transport.ToUTF8(t.wouldPin), t.partPinnedBy
+	o.WouldPin, o.PartPinnedBy, o.PartPinKind = transport.ToUTF8(t.wouldPin), t.partPinnedBy, t.partPinKind
 	if line := o.String(); line != t.told {
 		t.told = line
 		t.s.notice("%s: %s", t.names, line)
@@ -82,21 +84,22 @@ func (t *outlookTeller) watch(ctx context.Context, l *client.Locker, j *work.Job
 	movesInSilence := t.s.locker.Failover > 0 || t.s.locker.Lease > 0
 	for ctxtime.Sleep(ctx, outlookInterval) == nil {
 		var wouldPin, partPinnedBy string
+		var partPinKind fact.Pin
 		var err error
 		if !movesInSilence {
 			wouldPin = cmp.Or(j.PinnedBy(), j.ForDriver().AskRelay().Pin)
 		}
 		if j.HasInnerCall() {
-			partPinnedBy, err = pinOfParts(ctx, l)
+			partPinKind, partPinnedBy, err = pinOfParts(ctx, l)
 		}
 		if err == nil && ctx.Err() == nil { // without an answer, the last line stands
-			t.update(func() { t.wouldPin, t.partPinnedBy = wouldPin, partPinnedBy })
+			t.update(func() { t.wouldPin, t.partPinnedBy, t.partPinKind = wouldPin, partPinnedBy, partPinKind })
 		}
 	}
 }
 
 // pinOfParts returns the cause of a pin among the holds of this host that are under the hold l, or "".
-func pinOfParts(ctx context.Context, l *client.Locker) (pinnedBy string, err error) {
+func pinOfParts(ctx context.Context, l *client.Locker) (kind fact.Pin, pinnedBy string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, explainTime)
 	defer cancel()
 	table, err := l.HostTable(ctx)
@@ -108,10 +111,10 @@ func pinOfParts(ctx context.Context, l *client.Locker) (pinnedBy string, err err
 		}
 		within[h.Fence] = true
 		if h.Pinned {
-			return cmp.Or(h.PinnedBy, "its job"), err
+			return explain.Facts(api.Hold(h)).Pin, cmp.Or(h.PinnedBy, "its job"), err
 		}
 	}
-	return "", err
+	return "", "", err
 }
 
 func (s *runState) outlook(t holder.Terms, pinnedBy string) explain.Outlook {

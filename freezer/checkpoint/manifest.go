@@ -103,6 +103,8 @@ type Lock struct {
 	Fence uint64 `json:"fence,omitempty"`
 	// PinnedBy names what kept the hold from failing over, in the words of lockctl why.
 	PinnedBy string `json:"pinned_by,omitempty"`
+	// WritesTo is the path, if writes to a network file system did that. Earlier releases omit it.
+	WritesTo string `json:"writes_to,omitempty"`
 }
 
 // Part describes one member of the context file, which is a tar archive.

@@ -94,8 +94,8 @@ func (s *session) execute(q *transport.Request) bool {
 		if q.Outside != 0 {
 			return s.amend(q, fsm.NoteOutside{Owner: q.User, Fence: fsm.Fence(q.Fence), Turn: q.Outside, Text: q.Processes})
 		}
-		if q.Warning != 0 {
-			return s.amend(q, fsm.NoteWarning{Owner: q.User, Fence: fsm.Fence(q.Fence), Turn: q.Warning, Text: q.Processes, Kind: q.WarningKind})
+		if q.Warning != 0 || q.Stated().Writes.Kind != "" {
+			return s.amend(q, warningCommand(q))
 		}
 		if q.SignOff {
 			return s.amend(q, fsm.NoteExit{Owner: q.User, Fence: fsm.Fence(q.Fence)})
@@ -106,7 +106,7 @@ func (s *session) execute(q *transport.Request) bool {
 		if c := q.Checkpoint; c.Turn != 0 {
 			return s.amend(q, fsm.NoteCheckpoint{Owner: q.User, Fence: fsm.Fence(q.Fence), Turn: c.Turn, Saved: c.Saved, Continues: c.Continues, Repeats: c.Repeats})
 		}
-		return s.amend(q, fsm.KeptBy{Owner: q.User, Fence: fsm.Fence(q.Fence), Text: q.Processes})
+		return s.amend(q, fsm.KeptBy{Owner: q.User, Fence: fsm.Fence(q.Fence), Text: q.Processes, Kind: q.Stated().Kept})
 	case transport.VerbFail:
 		return s.noteFailure(q)
 	case transport.VerbOutput:
@@ -123,6 +123,14 @@ func (s *session) execute(q *transport.Request) bool {
 		return s.anchor(q)
 	}
 	return true
+}
+
+func warningCommand(q *transport.Request) fsm.NoteWarning {
+	c := fsm.NoteWarning{Owner: q.User, Fence: fsm.Fence(q.Fence), Turn: q.Warning, Text: q.Processes, Kind: q.WarningKind}
+	if w := q.Stated().Writes; w.Kind != "" {
+		c.Writes = &w
+	}
+	return c
 }
 
 // flushIfFull sends the queued replies if they have reached maxReply bytes. It reports whether
@@ -338,7 +346,7 @@ func (s *session) renew(q *transport.Request) bool {
 	if s.flush() != nil {
 		return false
 	}
-	c := fsm.Renew{Owner: q.User, Fence: fsm.Fence(q.Fence), Pin: fsm.Pin(q.Pin), PinnedBy: q.Processes}
+	c := fsm.Renew{Owner: q.User, Fence: fsm.Fence(q.Fence), Pin: fsm.Pin(q.Pin), PinnedBy: q.Processes, PinKind: q.Stated().Pin}
 	if q.StandIn {
 		return s.standIn(q, c)
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/conn/tie"
-	"github.com/lockerd/lockerd/internal/rules/warning"
+	"github.com/lockerd/lockerd/internal/rules/fact"
 )
 
 // In each scene, a process on the host w1 holds the lock with fence 1, and another host waits for that lock.
@@ -101,7 +101,7 @@ func TestTheEndOfOneProcessNeverOverrulesATie(t *testing.T) {
 func TestOnlyANodeOrARebootEndsAHoldWithPendingWrites(t *testing.T) {
 	for name, judge := range deathJudges {
 		s := pairScene(t)
-		s.apply(fsm.Ask{}, fsm.NoteWarning{Owner: s.table.Hold(1).Owner, Fence: 1, Turn: 1, Text: warning.Files("/nfs", []string{"0:53"})})
+		s.apply(fsm.Ask{}, fsm.NoteWarning{Owner: s.table.Hold(1).Owner, Fence: 1, Turn: 1, Text: fact.FilesText(fact.Writes{}), Writes: &fact.Writes{Kind: fact.WritesNamed}})
 		judge(s)
 		h, mayEnd := s.table.Hold(1), name == "a pidfd" || name == "a later boot"
 		if (h == nil) != mayEnd || h != nil && !strings.Contains(h.Unsure(), "run sync there") {

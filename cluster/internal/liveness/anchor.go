@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
+	"github.com/lockerd/lockerd/internal/rules/fact"
 )
 
 // An anchor is a client connection that a process and all its descendants inherit. The connection
@@ -133,7 +134,7 @@ func (l *Watch) explainAnchored(w *watchedProcess) {
 			kept := l.fences[f] == w && l.anchors[f] != nil
 			l.mu.Unlock()
 			if kept && l.Context.Err() == nil {
-				l.Kept(l.Context, fsm.KeptBy{Fence: f, Text: text})
+				l.Kept(l.Context, fsm.KeptBy{Fence: f, Text: text, Kind: fact.KeptLeftovers})
 			}
 		})
 	}

@@ -3,12 +3,11 @@ package liveness
 import (
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
-	"github.com/lockerd/lockerd/internal/rules/warning"
+	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
@@ -24,27 +23,25 @@ const syncPause = time.Second
 // Writes says where a hold may have pending writes.
 type Writes struct {
 	Fence   fsm.Fence
-	Devices []string `json:",omitempty"` // none if the holder has not named them all
+	Facts   fact.Writes `json:",omitzero"`  // zero in the answer of a server of format 12
+	Devices []string    `json:",omitempty"` // none if the holder has not named them all
 }
 
 // AwaitsSync reports whether a hold may have pending writes that keep its lock. h may be nil.
-func AwaitsSync(h *fsm.Hold) bool {
-	if h == nil {
-		return false
-	}
-	_, hasFiles := warning.DevicesOf(h.Warning())
-	return hasFiles || strings.HasPrefix(h.PinnedBy(), warning.WritesPinText)
-}
+func AwaitsSync(h *fsm.Hold) bool { return h != nil && h.Facts().Writes.KeepLock() }
 
-// WritesOf lists those of the holds that await a sync. The path of a pin names no device, because it is only the
-// first file that the job was seen to write.
+// WritesOf lists those of the holds that await a sync.
 func WritesOf(m *fsm.Machine, fences []fsm.Fence) (list []Writes) {
 	for _, f := range fences {
 		h := m.Hold(f)
-		if AwaitsSync(h) {
-			devices, _ := warning.DevicesOf(h.Warning())
-			list = append(list, Writes{f, devices})
+		if !AwaitsSync(h) {
+			continue
 		}
+		w := Writes{Fence: f, Facts: h.Facts().Writes}
+		if w.Facts.Kind == fact.WritesNamed {
+			w.Devices = w.Facts.Devices()
+		}
+		list = append(list, w)
 	}
 	return list
 }
@@ -162,7 +159,7 @@ func (l *Watch) explainSync(ctx context.Context, f fsm.Fence, text string) (stop
 	l.Run(func() {
 		err := ctxtime.Sleep(ctx, explainAfter)
 		if err == nil && l.Kept != nil {
-			l.Kept(ctx, fsm.KeptBy{Fence: f, Text: text})
+			l.Kept(ctx, fsm.KeptBy{Fence: f, Text: text, Kind: fact.KeptWrites})
 		}
 	})
 	return stop

@@ -50,6 +50,7 @@ type TaskHold struct {
 	// The hold's failover time, and its notice before a break. A suspended hold has those that it will get back.
 	Failover, Notice time.Duration
 	PinnedBy         string // what keeps the hold from failing over, or ""
+	WritesTo         string // the path, if writes to a network file system do that
 }
 
 // Holds returns the holds of a lock. If lock is "", it returns the holds of this host's
@@ -64,7 +65,7 @@ func (l *TaskLocks) Holds(ctx context.Context, lock string) ([]TaskHold, error) 
 		i := TaskHold{
 			Fence: uint64(h.Fence), Locks: h.Locks, Owner: h.Owner, Mode: h.Mode.String(),
 			Host: h.Process.Host, PID: int(h.Process.PID), Start: h.Process.Start, Here: l.Table.Place().Counts(h.Process) || l.Table.Place().Outlived(h.Process),
-			Over: l.Table.Place().Outlived(h.Process), Resumed: h.Resumed != nil, PinnedBy: h.PinnedBy(),
+			Over: l.Table.Place().Outlived(h.Process), Resumed: h.Resumed != nil, PinnedBy: h.PinnedBy(), WritesTo: h.Facts().PinPath(),
 		}
 		failover, notice := h.Failover, h.Notice
 		if s := h.Suspended; s != nil {

@@ -69,6 +69,7 @@ type Hold struct {
 	// The hold's failover time, and its notice before a break. A suspended hold has those that it will get back.
 	Failover, Notice time.Duration
 	PinnedBy         string // what keeps the hold from failing over, or ""
+	WritesTo         string // the path, if writes to a network file system do that
 }
 
 // Locks is the lock table.

@@ -53,7 +53,7 @@ func (x *Executor) prepareCheckpoint(ctx context.Context, order uint64, s Checkp
 	// table keeps a suspended hold for the file.
 	for _, h := range holds {
 		for _, name := range h.Locks {
-			o.Locks = append(o.Locks, checkpoint.Lock{Name: name, Owner: h.Owner, Mode: h.Mode, Fence: h.Fence, PinnedBy: h.PinnedBy})
+			o.Locks = append(o.Locks, checkpoint.Lock{Name: name, Owner: h.Owner, Mode: h.Mode, Fence: h.Fence, PinnedBy: h.PinnedBy, WritesTo: h.WritesTo})
 		}
 	}
 	return func(ctx context.Context) (string, error) {

@@ -67,6 +67,7 @@ func describeResumed(ctx context.Context, locks Locks, saved checkpoint.Lock, fe
 			continue
 		}
 		moved := &batch.MovedHold{Owner: jsonname.Encode(h.Owner), Fence: fence, Failover: h.Failover, PinnedBy: jsonname.Encode(saved.PinnedBy)}
+		moved.WritesTo = jsonname.Encode(saved.WritesTo)
 		for _, name := range h.Locks {
 			moved.Locks = append(moved.Locks, jsonname.Encode(name))
 		}

@@ -39,4 +39,5 @@ type MovedHold struct {
 	Fence    uint64
 	Failover time.Duration
 	PinnedBy string // what pinned the hold when the job was saved, or ""
+	WritesTo string // the path, if writes pinned it; earlier releases omit it
 }

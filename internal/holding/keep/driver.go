@@ -24,6 +24,9 @@ type Frontend struct {
 	TrySaving    func()
 	WarnRunner   func()
 
+	// NoteMounts, if not nil, is an errand that begins at holder.ConfirmPin. It tells the cluster where the job writes.
+	NoteMounts func(context.Context)
+
 	// Outlook, if not nil, gets the terms and the cause of a pin, at the start and whenever they may have changed.
 	// The renewals call it too, so it must return soon. The calls never overlap.
 	Outlook func(terms holder.Terms, pinnedBy string)
@@ -238,6 +241,9 @@ func (d *driver) perform(action holder.Action) (answer holder.Event) {
 		d.job.setTerms(a.Terms)
 	case holder.ConfirmPin:
 		d.errands.running.Go(func() { _ = d.hold.lock.ConfirmPin(d.errands.ctx) })
+		if d.front.NoteMounts != nil {
+			d.errands.running.Go(func() { d.front.NoteMounts(d.errands.ctx) })
+		}
 	case holder.NoteRisk:
 		d.errands.running.Go(func() { d.front.NoteRisk(d.errands.ctx, a.Path) })
 	case holder.Tell:

@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -52,6 +53,7 @@ func (j Job) followRenewals(hooks *client.Hooks) (granted func(since time.Durati
 		shared <- deadline
 	}
 	hooks.PinnedBy = j.pinnedBy
+	hooks.PinKind = func() fact.Pin { return PinKind(j.terms.get()) }
 	hooks.Pinned = func() bool {
 		pinned := j.pinnedBy() != ""
 		deadline := <-shared
@@ -120,6 +122,14 @@ func (j Job) pinnedBy() string {
 	}
 	j.terms.noteUnpausable(part)
 	return part
+}
+
+// PinKind returns the kind of the pin, if a hold with these terms has one.
+func PinKind(t holder.Terms) fact.Pin {
+	if t.WritesPin() {
+		return fact.PinWrites
+	}
+	return fact.PinProcess
 }
 
 // Running names the job's containers and processes for a message, or returns "".

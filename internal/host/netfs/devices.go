@@ -5,6 +5,9 @@ import (
 	"slices"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/rules/fact"
 )
 
 // deviceName has the form of proc_pid_mountinfo(5).
@@ -12,8 +15,17 @@ func deviceName(device uint64) string {
 	return fmt.Sprintf("%d:%d", unix.Major(device), unix.Minor(device))
 }
 
-// Devices names the file systems that [Files.Flush] would wait for, as [Sync] takes them.
-func (f Files) Devices(t *Task) (devices []string, err error) {
+func nameOf(m procfs.Mount) fact.Mount { return fact.NewMount(deviceName(m.Dev), m.Source) }
+
+func appendNew(mounts []fact.Mount, m fact.Mount) []fact.Mount {
+	if slices.Contains(mounts, m) {
+		return mounts
+	}
+	return append(mounts, m)
+}
+
+// Mounts names the file systems that [Files.Flush] would wait for.
+func (f Files) Mounts(t *Task) (mounts []fact.Mount, err error) {
 	for _, path := range f.Paths {
 		root, err := resolve(path, t.Visit)
 		if err != nil {
@@ -24,14 +36,13 @@ func (f Files) Devices(t *Task) (devices []string, err error) {
 			return nil, err
 		}
 		if !local {
-			devices = append(devices, deviceName(m.Dev))
+			mounts = appendNew(mounts, nameOf(m))
 		}
 	}
 	for _, s := range f.Streams {
 		if s.Writes {
-			devices = append(devices, deviceName(s.device))
+			mounts = appendNew(mounts, s.system)
 		}
 	}
-	slices.Sort(devices)
-	return slices.Compact(devices), nil
+	return mounts, nil
 }

@@ -231,7 +231,7 @@ func TestOnlyAWriterOfItsOwnFileIsFound(t *testing.T) {
 		check(t, cmd.Start())
 		testwait.Until(t, "the start", func() bool { return procfs.Of(cmd.Process.Pid).Name() == "sleep" })
 		host.Hang()
-		got := w.Find(os.Getpid())
+		got, _ := w.Find(os.Getpid())
 		host.Resume()
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/rules/fact"
 )
 
 // A Stream is an open file on a network file system.
@@ -20,7 +21,7 @@ type Stream struct {
 	Writes bool // it is open for writing
 
 	fd     int
-	device uint64
+	system fact.Mount
 	mount  string // a mount point of its file system, or "" if we see none
 }
 
@@ -78,7 +79,7 @@ func stream(process procfs.Dir, fd int, find mountFinder) (s Stream, found bool)
 	if m == nil {
 		return Stream{}, false
 	}
-	s = Stream{fd: fd, device: m.Dev, mount: m.Point, Writes: flags&unix.O_ACCMODE != unix.O_RDONLY}
+	s = Stream{fd: fd, system: nameOf(*m), mount: m.Point, Writes: flags&unix.O_ACCMODE != unix.O_RDONLY}
 	number := process.FDInode(fd)
 	name, err := os.Readlink(process.FDPath(fd))
 	s.Name, s.ID = name, FileID(fmt.Sprintf("%d %q", m.Dev, cmp.Or(number, name)))

@@ -1,9 +1,11 @@
 package netfs
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/rules/fact"
 )
 
 // Writers finds the processes of a job that write to a network file system. It reads only /proc, and never
@@ -16,12 +18,12 @@ type Writers struct {
 	mounts mountCache
 }
 
-// Find returns the path of a file that a descendant of the process root has open for writing, or "".
-// On a host without a network file system, it makes one system call.
-func (w *Writers) Find(root int) (path string) {
+// Find returns the path of a file that a descendant of the process root has open for writing, or "". It also returns the
+// file systems of all such files. On a host without a network file system, it makes one system call.
+func (w *Writers) Find(root int) (path string, mounts []fact.Mount) {
 	ours := w.mounts.get()
 	if len(ours) == 0 {
-		return ""
+		return "", nil
 	}
 	// A container has its own numbers for the same mounts, and may have inherited files of ours.
 	namespace, _ := procfs.Self.Namespace("mnt")
@@ -38,9 +40,9 @@ func (w *Writers) Find(root int) (path string) {
 		}
 		for s := range byNamespace[namespace].writtenBy(process) {
 			if !slices.Contains(w.Ignored, s.ID) {
-				return s.Name
+				path, mounts = cmp.Or(path, s.Name), appendNew(mounts, s.system)
 			}
 		}
 	}
-	return ""
+	return path, mounts
 }

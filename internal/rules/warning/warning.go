@@ -34,13 +34,3 @@ func KindOf(stated, text string) string {
 	}
 	return Other
 }
-
-// These begin the text that says what keeps a hold. Like WritesPinText, they must never change.
-const (
-	KeptByWritesText = "writes that a file server has not confirmed"
-	WithCommandText  = "its command and "
-)
-
-// WritesPinText begins the cause of a pin if that is a job's writes to a network file system. A path
-// follows. The lock table stores the cause, and programs decide by these words, so they must never change.
-const WritesPinText = "writes to "

@@ -6,15 +6,15 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/internal/rules/warning"
+	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/transport"
 )
 
 // WithCommand begins the KeptBy of a hold whose command still runs.
-const WithCommand = warning.WithCommandText
+const WithCommand = fact.WithCommandText
 
 // KeptByChild is the KeptBy of a hold whose program has left it, while its ties do not show that all its processes have ended.
-const KeptByChild = "a child or daemon of its program"
+const KeptByChild = fact.ChildText
 
 // Name takes a name as the HTTP API sends it, and returns it in a form that is safe to print.
 func Name(s string) string { return transport.Printable(transport.FromUTF8(s)) }

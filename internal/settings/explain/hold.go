@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/internal/rules/warning"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -112,17 +113,19 @@ func runsCommand(h api.Hold) bool {
 	return h.Suspended == nil && !h.Stranded && (h.KeptBy == "" || keptFor(h) == api.KeptForOutside)
 }
 
-// keptFor returns h.KeptFor. Nodes of earlier releases omit it, and only their words tell it.
-func keptFor(h api.Hold) string {
+func keptFor(h api.Hold) fact.Kept { return Facts(h).Kept }
+
+// Facts returns the facts of a hold, also from the answer of an earlier release. The path is in the form of
+// transport.ToUTF8.
+func Facts(h api.Hold) fact.Facts {
+	f := fact.Facts{Kept: fact.Kept(h.KeptFor)}
 	switch {
-	case h.KeptFor != "" || h.KeptBy == "":
-		return h.KeptFor
-	case h.Stranded || strings.HasPrefix(h.KeptBy, WithCommand):
-		return api.KeptForOutside
-	case h.KeptBy == KeptByChild:
-		return api.KeptForChild
+	case h.Stranded:
+		f.Kept = fact.KeptOutside
+	case f.Kept == fact.KeptLeftovers && h.KeptBy != "": // nodes of format 12 have this word for writes too
+		f.Kept = ""
 	}
-	return api.KeptForLeftovers
+	return f.OrTexts(fact.Texts{KeptBy: h.KeptBy, PinnedBy: h.PinnedBy, Warning: h.Warning})
 }
 
 // places says where the user's own requests wait, or returns "".

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/rules/fact"
 )
 
 // DockerExec begins the cause of a pin by a command in a container that is not the job's own.
@@ -15,7 +16,7 @@ const DockerExec = "docker exec"
 func ifSilent(h api.Hold) (fate, option string) {
 	switch {
 	case h.Pinned:
-		reason, option := pinCause(h.PinnedBy)
+		reason, option := pinCause(Facts(h).Pin, h.PinnedBy)
 		return "the hold is " + Pin(h.PinnedBy) + ": " + reason + ", so the lock does not fail over", option
 	case h.Failover > 0:
 		return "the lock fails over if its host is silent for " + Duration(h.Failover), "--failover sets that time"
@@ -26,7 +27,7 @@ func ifSilent(h api.Hold) (fate, option string) {
 }
 
 // pinCause says why the named part of a job pins its hold, and what would let the lock move.
-func pinCause(by string) (reason, option string) {
+func pinCause(kind fact.Pin, by string) (reason, option string) {
 	const (
 		byLease   = "lockersh --lease would let the lock move, while that work may go on; it takes the place of --failover"
 		inEngine  = "no pause stops its containers"
@@ -36,7 +37,7 @@ func pinCause(by string) (reason, option string) {
 	)
 	program, _, _ := strings.Cut(by, " (")
 	switch {
-	case PathOfPin(by) != "":
+	case kind == fact.PinWrites:
 		return "no pause stops pending writes", "lockersh --accept-late-writes" + instead + ", at the risk of damaged files"
 	case strings.HasPrefix(program, DockerExec):
 		return "no pause stops a command in a container that the job has not started", viaDocker + ", if the job uses docker run in place of docker exec"
@@ -67,7 +68,7 @@ func pinAdvice(h api.Hold) string {
 // killedAdvice says how to end a hold whose job was killed on a host without a node.
 func killedAdvice(h api.Hold) string {
 	check := "make sure that its work has ended"
-	if PathOfPin(h.PinnedBy) != "" {
+	if Facts(h).Writes.KeepLock() {
 		check = "run sync there"
 	}
 	return "if only the job was killed, " + check + ", and then run " + BreakNowCommand(h)
@@ -75,7 +76,7 @@ func killedAdvice(h api.Hold) string {
 
 // An Outlook is a hold as its own lockersh knows it.
 type Outlook struct {
-	Hold   api.Hold // with Failover, Lease, Pinned and PinnedBy
+	Hold   api.Hold // with Failover, Lease, Pinned, PinnedBy and PinKind
 	Limit  int64    // of --hold, in milliseconds, or 0
 	Risk   string   // the path for [LateWrites], or ""
 	ToMove string   // the option that lets a lock move in this mode of lockersh
@@ -83,6 +84,7 @@ type Outlook struct {
 
 	WouldPin     string // in a job without a failover time or a lease: the part that no pause would stop, or ""
 	PartPinnedBy string // the cause of the pin of an inner call's hold, or ""
+	PartPinKind  fact.Pin
 
 	Writes      bool // the job is known to write to a network file system
 	Inner       bool // the hold is a part of an outer job's hold, and ends with it unless it is pinned
@@ -93,7 +95,7 @@ type Outlook struct {
 func (o Outlook) String() string {
 	fate, option := ifSilent(o.Hold)
 	if o.PartPinnedBy != "" && !o.Hold.Pinned {
-		reason, option := pinCause(o.PartPinnedBy)
+		reason, option := pinCause(o.PartPinKind, o.PartPinnedBy)
 		return "the hold of an inner call is " + Pin(o.PartPinnedBy) + ": " + reason + ", so the lock does not fail over; in that call, " + option
 	}
 	if o.Inner && !o.Hold.Pinned {
@@ -122,7 +124,7 @@ func (o Outlook) String() string {
 		toMove += ", unless the job has work that no pause stops, as below sudo"
 	}
 	if o.WouldPin != "" {
-		reason, option := pinCause(o.WouldPin)
+		reason, option := pinCause(fact.PinProcess, o.WouldPin)
 		toMove = "--failover alone would not let it move, because of " + Name(o.WouldPin) + ": " + reason + "; " + option
 	}
 	return fate + "; " + cmp.Or(option, toMove)

@@ -12,8 +12,8 @@ import (
 
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/internal/rules/holdtime"
-	"github.com/lockerd/lockerd/internal/rules/warning"
 	"github.com/lockerd/lockerd/internal/test/loadgen"
 )
 
@@ -155,7 +155,7 @@ func (j *job) lockSince(ctx context.Context, sent time.Time) error {
 func (j *job) renewal(sent time.Time) fsm.Renew {
 	c := fsm.Renew{Owner: j.request.Owner, Fence: j.fence, Pin: fsm.Pin{Turn: uint64(sent.Sub(j.host.booted).Microseconds()), Pinned: j.pins}}
 	if j.pins {
-		c.PinnedBy = warning.WritesPinText + "/nfs/projects/results"
+		c.PinKind, c.PinnedBy = fact.PinWrites, fact.WritesPinText+"/nfs/projects/results"
 	}
 	return c
 }

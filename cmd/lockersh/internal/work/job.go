@@ -31,6 +31,7 @@ type Job struct {
 	Outputs []netfs.FileID
 
 	writesFound atomic.Pointer[chan string] // nil unless AwaitWrites wants an answer
+	seenWrites  seenWrites
 	pin         pinLook
 	clients     clients
 }

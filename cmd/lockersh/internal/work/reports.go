@@ -165,7 +165,7 @@ func (r *Reports) passReport(ctx context.Context, l *client.Locker, w *Warnings,
 		}
 	}
 	if now.Warning != passed.Warning {
-		err := w.set(ctx, l, &w.runner, warningPart{warning.KindOf(now.WarningKind, now.Warning), now.Warning})
+		err := w.setRunner(ctx, l, warningPart{warning.KindOf(now.WarningKind, now.Warning), now.Warning})
 		if worthRetrying(err) {
 			now.Warning = passed.Warning
 		}

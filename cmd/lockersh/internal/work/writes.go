@@ -6,12 +6,14 @@ import (
 	"errors"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/host/netfs"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
+	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/internal/rules/warning"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 )
@@ -29,14 +31,53 @@ func (j *Job) AwaitWrites(ctx context.Context) (holder.WritesSeen, bool) {
 }
 
 func (j *Job) lookForWriters(writers *netfs.Writers) {
-	found := j.writesFound.Load()
-	if found == nil {
+	found, news := j.writesFound.Load(), j.seenWrites.news.Load()
+	if found == nil && news == nil {
 		return
 	}
-	path := writers.Find(j.root())
-	if path != "" {
+	path, mounts := writers.Find(j.root())
+	if path == "" {
+		return
+	}
+	j.seenWrites.add(fact.Writes{Kind: fact.WritesSeen, Path: path, Mounts: mounts})
+	if found != nil {
 		j.writesFound.Store(nil)
 		*found <- path
+	}
+}
+
+// seenWrites passes the results of all looks from [Job.Watch] to [Job.NoteMounts].
+type seenWrites struct {
+	all  atomic.Pointer[fact.Writes]
+	news atomic.Pointer[chan struct{}] // nil unless NoteMounts runs
+}
+
+func (s *seenWrites) add(w fact.Writes) {
+	before := cmp.Or(s.all.Load(), new(fact.Writes))
+	now := before.With(w)
+	s.all.Store(&now)
+	hasGrown := len(now.Mounts) > len(before.Mounts) || now.Incomplete != before.Incomplete
+	if news := s.news.Load(); news != nil && hasGrown {
+		select {
+		case *news <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// NoteMounts tells the node of each file system that the job is seen to write, until ctx ends. Call it after
+// [Job.AwaitWrites] has found the first one.
+func (j *Job) NoteMounts(ctx context.Context, l *client.Locker) {
+	news := make(chan struct{}, 1)
+	j.seenWrites.news.Store(&news)
+	defer j.seenWrites.news.Store(nil)
+	for {
+		insist(ctx, func() error { return l.NoteWrites(ctx, *j.seenWrites.all.Load(), "", "") })
+		select {
+		case <-news:
+		case <-ctx.Done():
+			return
+		}
 	}
 }
 
@@ -50,18 +91,28 @@ type warningPart struct{ kind, text string }
 
 // NoteRisk shows in lockctl why that writes to the mount may arrive after the lock has moved.
 func (w *Warnings) NoteRisk(ctx context.Context, l *client.Locker, mount string) {
-	w.noteWrites(ctx, l, explain.LateWrites(mount))
+	w.noteWrites(ctx, l, fact.Writes{Kind: fact.WritesRisked, Path: mount}, explain.LateWrites(mount))
 }
 
-// NoteFiles tells the node which devices it must sync if the job is killed. It is for a job without that risk.
-func (w *Warnings) NoteFiles(ctx context.Context, l *client.Locker, path string, devices []string) {
-	w.noteWrites(ctx, l, warning.Files(path, devices))
+// NoteFiles tells the node which file systems it must sync if the job is killed. It is for a job without that risk.
+func (w *Warnings) NoteFiles(ctx context.Context, l *client.Locker, path string, mounts []fact.Mount) {
+	writes := fact.Writes{Kind: fact.WritesNamed, Path: path, Mounts: mounts}
+	w.noteWrites(ctx, l, writes, fact.FilesText(writes))
 }
 
-// noteWrites tries until the cluster has the caveat, or can never take it.
-func (w *Warnings) noteWrites(ctx context.Context, l *client.Locker, caveat string) {
+func (w *Warnings) noteWrites(ctx context.Context, l *client.Locker, writes fact.Writes, caveat string) {
+	insist(ctx, func() error {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.writes = warningPart{warning.Caveat, caveat}
+		return l.NoteWrites(ctx, writes, w.kind(), w.text())
+	})
+}
+
+// insist sends a note until the cluster has it, or can never take it.
+func insist(ctx context.Context, send func() error) {
 	for ctx.Err() == nil {
-		err := w.set(ctx, l, &w.writes, warningPart{warning.Caveat, caveat})
+		err := send()
 		if !worthRetrying(err) || errors.Is(err, client.ErrRefused) {
 			return
 		}
@@ -69,12 +120,19 @@ func (w *Warnings) noteWrites(ctx context.Context, l *client.Locker, caveat stri
 	}
 }
 
-func (w *Warnings) set(ctx context.Context, l *client.Locker, part *warningPart, to warningPart) error {
+func (w *Warnings) setRunner(ctx context.Context, l *client.Locker, to warningPart) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	*part = to
-	return l.WarnOf(ctx, client.WarningKind(cmp.Or(w.runner.kind, w.writes.kind)), strings.Trim(w.runner.text+"; "+w.writes.text, "; "))
+	w.runner = to
+	return l.WarnOf(ctx, w.kind(), w.text())
 }
+
+// kind needs w.mu, like text.
+func (w *Warnings) kind() client.WarningKind {
+	return client.WarningKind(cmp.Or(w.runner.kind, w.writes.kind))
+}
+
+func (w *Warnings) text() string { return strings.Trim(w.runner.text+"; "+w.writes.text, "; ") }
 
 // pinLookTime is how long a renewal waits for a look at the job's processes.
 const pinLookTime = 500 * time.Millisecond

@@ -1,0 +1,56 @@
+package client
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/lockerd/lockerd/internal/rules/fact"
+	"github.com/lockerd/lockerd/transport"
+)
+
+type (
+	// KeptKind tells programs what keeps a hold: "leftovers", "cut_short" or "writes".
+	KeptKind = fact.Kept
+	// PinKind tells programs what pins a hold: "process" or "writes".
+	PinKind = fact.Pin
+	// Writes describes a job's writes to network file systems. Its Kind is "named" if Mounts has all file systems
+	// that the lock protects, "seen" if there may be others, and "risked" if the lock need not wait for the writes.
+	Writes = fact.Writes
+	// Mount names a file system by its Device (MAJOR:MINOR) and its Source, as in proc_pid_mountinfo(5).
+	Mount = fact.Mount
+)
+
+// KeptFor is [Locker.KeptBy] with a kind. A cluster with nodes of earlier releases keeps only the text.
+func (l *Locker) KeptFor(ctx context.Context, kind KeptKind, text string) error {
+	h, err := l.liveHold("knows only one process of a hold")
+	if err != nil {
+		return err
+	}
+	q := l.newRequest(transport.VerbKeptBy)
+	q.Processes = oneLine(text, '?', transport.MaxProcesses)
+	q.Facts = &fact.Facts{Kept: KeptKind(oneLine(string(kind), '?', fact.MaxKind))}
+	return h.amend(ctx, q)
+}
+
+// NoteWrites tells the cluster where the job writes. If the job is killed, its lock then moves only after the node of
+// its host has synced these file systems. Each call adds to the earlier ones.
+//
+// Unless text is empty, NoteWrites also sets the hold's warning, as [Locker.WarnOf] does. A cluster with nodes of
+// earlier releases keeps only that warning.
+func (l *Locker) NoteWrites(ctx context.Context, w Writes, kind WarningKind, text string) error {
+	stated := Writes{Kind: w.Kind, Path: oneLine(w.Path, '?', fact.MaxPath), Incomplete: w.Incomplete}
+	for _, m := range w.Mounts {
+		stated.Mounts = append(stated.Mounts, fact.NewMount(m.Device, m.Source))
+	}
+	stated = Writes{}.With(stated)
+	err := stated.Check()
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrRefused, err)
+	}
+	q := l.warningRequest(kind, text)
+	q.Facts = &fact.Facts{Writes: stated}
+	if text == "" {
+		q.Warning = 1 // the lowest turn replaces no warning
+	}
+	return l.sendWarning(ctx, q)
+}
