@@ -52,7 +52,7 @@ func (s sudoScene) reserve(lock string) (ticket string) {
 	return strings.TrimSpace(string(text))
 }
 
-// In each of these jobs, KILL is the first signal for the user's own processes.
+// In most of these jobs, KILL is the first signal for the user's own processes.
 func TestWorkBelowSudoIsAlwaysAskedToStop(t *testing.T) {
 	needJobPrograms(t)
 	t.Parallel()
@@ -63,10 +63,14 @@ func TestWorkBelowSudoIsAlwaysAskedToStop(t *testing.T) {
 		"paused": "--failover 6", "lease": "--lease 6", "graceless": "--grace 0", "deadly": "--on-lost KILL",
 		"exec": "--exec --grace 0", "killed": "",
 	}
-	s := newSudoScene(t, slices.Collect(maps.Keys(options))...)
+	stubborn := map[string]string{"stubborn": "", "stubborn-exec": "--exec"} // only sudo can kill these workers
+	s := newSudoScene(t, slices.AppendSeq(slices.Collect(maps.Keys(options)), maps.Keys(stubborn))...)
 	jobs := make(map[string]*testjob.Job)
 	for lock, option := range options {
 		jobs[lock] = s.work(lock, "--lock $LOCK "+option, "exec sudo -n worker 1")
+	}
+	for lock, option := range stubborn {
+		jobs[lock] = s.work(lock, "--lock $LOCK --grace 0.2 "+option, "exec sudo -n worker 1 stubborn")
 	}
 	awaitEnd := func(locks ...string) {
 		for _, lock := range locks {
@@ -74,7 +78,13 @@ func TestWorkBelowSudoIsAlwaysAskedToStop(t *testing.T) {
 		}
 	}
 	must(t, jobs["killed"].Signal(syscall.SIGKILL, testjob.Lockersh))
-	s.now("lockctl break graceless deadly exec", "exit 0")
+	s.now("lockctl break graceless deadly exec stubborn stubborn-exec", "exit 0")
+	for lock := range stubborn {
+		s.now("lockersh --timeout 60 --lock "+lock+" true", "exit 0")
+		if _, alive := jobs[lock].Workers(); alive > 0 {
+			t.Errorf("the worker of %s has run beside the next holder", lock)
+		}
+	}
 	awaitEnd("killed", "graceless", "deadly", "exec")
 
 	must(t, s.Cut(s.Bare[0]))
@@ -85,13 +95,13 @@ func TestWorkBelowSudoIsAlwaysAskedToStop(t *testing.T) {
 	awaitEnd("paused")
 }
 
-func TestWorkBelowSudoThatIgnoresItsSignal(t *testing.T) {
+func TestWorkBelowSudoThatGetsNoSignal(t *testing.T) {
 	needJobPrograms(t)
 	t.Parallel()
 	if !inside(t, syscall.CLONE_NEWNET) {
 		return
 	}
-	const deaf = "sudo -n worker 1 stubborn"
+	const deaf = "sudo -n /bin/sh -c '/run/jobs/bin/worker 1; true'" // sudo signals only the shell
 	s := newSudoScene(t, "daemon", "late", "board", "bench")
 	late := s.work("late", "-v --lock late --replace --grace 0.2 --failover off", deaf)
 	s.awaitOutput(late, "--failover alone would not let it move, because of worker")

@@ -15,7 +15,7 @@
 //   - After a pause, all processes run as before. A process that somebody else had stopped stays stopped.
 //   - A process with a Watcher gets SIGSTOP only if the lock could move, or for an outer job.
 //   - A job that is ended during a pause takes no further step. Only its relays run again ([Process.Relays]).
-//   - A relay gets SIGKILL only after a signal that it passes on.
+//   - A relay gets SIGKILL only after a signal that it passes on, and after SIGALRM.
 //   - A job that has lost its lock is over only when all its processes have ended. That includes its daemons,
 //     as far as a signal reaches them.
 package herd

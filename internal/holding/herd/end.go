@@ -213,6 +213,7 @@ func (s *step) killWhenDue() {
 	// A running parent must not see its child die, and go on to its next step. But the end of a
 	// stopped parent can orphan a process group, which the kernel then continues (_exit(2)).
 	all := s.workers()
+	s.alarmRelays(all)
 	workers := s.withoutSparedRelays(all)
 	if s.Held {
 		slices.Reverse(workers)

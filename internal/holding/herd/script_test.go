@@ -238,15 +238,15 @@ func TestKillOfTheWrapperIsNoSuccessBelowSudo(t *testing.T) {
 
 func TestWorkBelowSudoIsNotStuckDuringItsGrace(t *testing.T) {
 	const grace = time.Minute
-	h := newHost(herd.Terms{LostSignal: syscall.SIGTERM, Grace: grace, Pause: true}, herdtest.Process{Process: herd.Process{Relays: true}}, func(herd.Action) {})
+	h := newHost(herd.Terms{LostSignal: syscall.SIGTERM, Grace: grace, Pause: true}, herdtest.Process{Process: herd.Process{Relays: true}, Stubborn: true}, func(herd.Action) {})
 	for _, line := range []string{"fork 2 barred", "late", "lose"} {
 		h.play(t, strings.Fields(line))
 	}
-	h.Wait(grace - time.Second)
+	h.Wait(grace + herd.AlarmTime)
 	early := h.Herd.Stuck
 	h.Wait(2 * time.Second)
 	if early || !h.Herd.Stuck {
-		t.Errorf("stuck before the end of the grace: %v; after it: %v", early, h.Herd.Stuck)
+		t.Errorf("stuck before sudo could kill it: %v; afterwards: %v", early, h.Herd.Stuck)
 	}
 }
 

@@ -185,7 +185,7 @@ func (s *simulation) checkProcesses() {
 			s.require(!s.cutShort || s.Herd.Rest == herd.LeaveRest || p.Session != herdtest.Reaper, "the job is over, and the worker %d is left", p.PID)
 			s.require(!p.Seized, "the job is over, and %d is seized", p.PID)
 		case !withinReach:
-		case s.asked[p.PID] != 0 && (s.deadBy == 0 || s.Clock <= max(s.deadBy+s.Herd.Grace, s.asked[p.PID])+herd.RelayTime):
+		case s.asked[p.PID] != 0 && (s.deadBy == 0 || s.Clock <= max(s.deadBy+s.Herd.Grace, s.asked[p.PID])+herd.RelayTime+herd.AlarmTime):
 		case s.deadBy != 0 && s.Clock > s.deadBy+200*time.Millisecond:
 			s.require(false, "%d has not been killed", p.PID)
 		case s.mustPause():
