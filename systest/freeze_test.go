@@ -513,7 +513,8 @@ func (s *site) ownOutput() {
 		"--all-nodes --dry-run $0 >$0/log 2>&1":       refusal,
 		"--node n2 $0 -- echo copied >$0/log 2>&1":    "copied\n0\n",
 	} {
-		_, out, errs := s.shell("n1").program("sh", "-c", "lockctl fsfreeze "+words+"; echo $? >>$0/log; cat $0/log; rm $0/log", s.data).runApart()
+		script := "lockctl fsfreeze --timeout 10 " + words + "; echo $? >>$0/log; cat $0/log; rm $0/log"
+		_, out, errs := s.shell("n1").program(append(s.wrap("n1"), "sh", "-c", script, s.data)...).runApart()
 		if !strings.HasSuffix(out, want) {
 			s.t.Errorf("%s: got %q, want %q", words, out+errs, want)
 		}
