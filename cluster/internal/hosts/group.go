@@ -152,7 +152,8 @@ func InDoubt(view func(func(*fsm.Machine))) []api.Host {
 	left := Left{}
 	view(func(m *fsm.Machine) {
 		if slices.ContainsFunc(m.Hosts(), func(r *fsm.Host) bool { return r.State >= fsm.HostUnwatched }) {
-			records, tallies = m.Hosts(), m.Origins()
+			records = m.Hosts()
+			tallies = slices.DeleteFunc(m.Origins(), func(u fsm.Tally) bool { return hasHungUp(m, u) })
 			now := m.NowAt(fsm.Millis(time.Now().UnixMilli()))
 			for _, u := range tallies {
 				if r := records.Find(u.Origin); r != nil && r.State == fsm.HostSilent && u.SelfFreeing == u.Holds {
@@ -164,4 +165,19 @@ func InDoubt(view func(func(*fsm.Machine))) []api.Host {
 	return slices.DeleteFunc(list(records, tallies, left), func(h api.Host) bool {
 		return h.Unwatched == 0 && (h.State != api.HostSilent || h.Holds == 0)
 	})
+}
+
+// hasHungUp reports whether an origin is silent, and all its holds are about to end by a [fsm.HangUp]. A host without
+// a node falls silent whenever its last program ends.
+func hasHungUp(m *fsm.Machine, u fsm.Tally) bool {
+	r := m.Hosts().Find(u.Origin)
+	if r == nil || r.State != fsm.HostSilent || u.Bound > 0 {
+		return false
+	}
+	for h := range m.HoldsFrom(u.Origin) {
+		if h.ReturnBy() == 0 {
+			return false
+		}
+	}
+	return true
 }
