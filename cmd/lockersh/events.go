@@ -24,6 +24,8 @@ type event struct {
 	Slots   []uint32            `json:"slots,omitzero"`
 	Pools   map[string][]uint32 `json:"pools,omitempty"`
 	Ticket  string              `json:"ticket,omitempty"`
+	Hold    string              `json:"hold,omitempty"`
+	Outer   string              `json:"outer,omitempty"`
 	Cause   string              `json:"cause,omitempty"`
 	By      string              `json:"by,omitempty"`
 	Message string              `json:"message,omitempty"`
@@ -43,9 +45,10 @@ func emitError(err error) {
 	}
 }
 
-// granted describes a grant. The ticket is that of --guests.
-func (s *runState) granted(g client.Grant, ticket string) event {
+// granted describes a grant. The ticket is that of --guests, and hold is the token for insideVariable.
+func (s *runState) granted(g client.Grant, ticket, hold string) event {
 	e := event{Event: "granted", Fence: s.jobFence(g.Fence), Slots: append([]uint32{}, g.Slots...), Pools: map[string][]uint32{}}
+	e.Hold, e.Outer = hold, s.lender
 	for _, name := range g.Locks {
 		e.Names = append(e.Names, transport.ToUTF8(name))
 		if slots := g.SlotsOf(name); len(slots) > 0 {

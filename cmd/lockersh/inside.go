@@ -27,35 +27,58 @@ type outerHold struct {
 
 	common uint64 // see runState.jobFence
 	saved  bool   // the job may be saved to disk, and a connection to the cluster would prevent that
+
+	// Only the holds of insideVariable have these fields.
+	token       string
+	replaceable bool
+}
+
+func newOuterHold(h outer.Hold) outerHold {
+	return outerHold{Outer: h.Outer, pid: h.PID, mode: h.Mode, owner: h.Owner, common: h.Common, saved: h.Saved}
 }
 
 // outerHolds reads a value of holdsVariable.
 func outerHolds(value string) (list []outerHold) {
 	for _, h := range outer.Current(value) {
-		list = append(list, outerHold{h.Outer, h.PID, h.Mode, h.Owner, h.Common, h.Saved})
+		list = append(list, newOuterHold(h))
 	}
 	return list
 }
 
 // holdsValue returns the value of holdsVariable for the process pid, which runs under the hold l.
 func (s *runState) holdsValue(l *client.Locker, pid int) string {
-	own := outerHold{transport.Outer{Fence: l.Fence(), ID: l.Grant().ID}, pid, s.mode(len(l.Slots()) > 0 && l.Grant().Takes == nil), l.User(), s.jobFence(l.Fence()), s.batch != nil}
+	var words []string
+	for _, h := range append(slices.Clone(s.outer), s.ownHold(l, pid)) {
+		words = append(words, h.words()...)
+	}
+	return strings.Join(words, " ")
+}
+
+// ownHold returns the hold l as the inner calls of the process pid see it.
+func (s *runState) ownHold(l *client.Locker, pid int) outerHold {
+	own := outerHold{
+		Outer: transport.Outer{Fence: l.Fence(), ID: l.Grant().ID}, pid: pid, mode: s.mode(len(l.Slots()) > 0 && l.Grant().Takes == nil),
+		owner: l.User(), common: s.jobFence(l.Fence()), saved: s.batch != nil,
+	}
 	if l.Grant().Takes != nil && (s.locker.Amounts != nil || s.opt.Ticket != "" || s.locker.Divide != 0) || s.opt.Ticket != "" && own.mode == exclusive {
 		own.mode = mixed
 	}
-	var words []string
-	for _, h := range append(slices.Clone(s.outer), own) {
-		if h.Fence != 0 { // a server of IPC::Locker gives no fences
-			words = append(words, fmt.Sprintf("%v/%d/%s/%s", h.Outer, h.pid, h.mode, h.owner))
-			if h.common != h.Fence {
-				words = append(words, fmt.Sprint("common=", h.common))
-			}
-			if h.saved {
-				words = append(words, "saved")
-			}
-		}
+	return own
+}
+
+// words returns the hold's part of holdsVariable.
+func (h outerHold) words() []string {
+	if h.Fence == 0 { // a server of IPC::Locker gives no fences
+		return nil
 	}
-	return strings.Join(words, " ")
+	words := []string{fmt.Sprintf("%v/%d/%s/%s", h.Outer, h.pid, h.mode, h.owner)}
+	if h.common != h.Fence {
+		words = append(words, fmt.Sprint("common=", h.common))
+	}
+	if h.saved {
+		words = append(words, "saved")
+	}
+	return words
 }
 
 const exclusive = "exclusive"
@@ -169,6 +192,7 @@ func reenter(s *runState) (code int, err error) {
 		case g == nil:
 			continue
 		}
+		s.lender = h.token
 		return s.runInside(ctx, h, g)
 	}
 	return s.runLocked()

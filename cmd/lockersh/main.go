@@ -161,7 +161,7 @@ func (s *runState) runLocked() (code int, err error) {
 // ended records a failed call, prints why lockersh ends, as --quiet and --verbose allow, and returns the exit status.
 func (s *runState) ended(code int, err error) int {
 	if s.opt.Stdio {
-		reportDenial(err)
+		s.reportDenial(err)
 	}
 	s.reportFailure(code, err)
 	if code == job.CodeNotFound && err == nil {

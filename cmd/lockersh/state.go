@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"os"
 	"strings"
 	"time"
 
@@ -34,6 +35,8 @@ type runState struct {
 	// The hooks of the client send to these channels.
 	queued   chan int
 	deadlock chan string
+
+	lender string // the token of the caller's own hold, if --reentrant uses one: see insideVariable
 }
 
 func newRunState(opt options.Options) *runState {
@@ -45,7 +48,14 @@ func newRunState(opt options.Options) *runState {
 	if !opt.List {
 		s.outer = outerHolds(job.Getenv(holdsVariable))
 	}
+	if opt.Stdio {
+		s.outer = append(s.outer, callerHolds(os.Getenv(insideVariable))...)
+		s.outer = s.outer[max(0, len(s.outer)-transport.MaxInside):]
+	}
 	for _, h := range s.outer {
+		if h.replaceable && s.locker.Replace { // a program may replace its own work, but the cluster spares the holds of Inside
+			continue
+		}
 		s.locker.Inside = append(s.locker.Inside, h.Outer)
 	}
 	return s

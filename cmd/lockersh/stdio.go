@@ -77,7 +77,7 @@ func holdForCaller(s *runState) (code int, err error) {
 		return exitLost, fmt.Errorf("process %d, which has started lockersh, has ended", caller.PID)
 	}
 	s.tellOutlook(l, mount)
-	emit(s.granted(l.Grant(), l.Ticket()))
+	emit(s.granted(l.Grant(), l.Ticket(), tokenOf(s.ownHold(l, s.locker.PID), s.locker.Replace)))
 	return keep.RunForCaller(context.Background(), hold, in.ended, in.result, s.callerFrontend(l, signals, mount)).Status, nil
 }
 
@@ -85,7 +85,7 @@ func holdForCaller(s *runState) (code int, err error) {
 func (s *runState) lendToCaller(g client.Grant) int {
 	defer job.Release(leaveCallersGroup())
 	in := readInput()
-	emit(s.granted(g, ""))
+	emit(s.granted(g, "", s.lender))
 	<-in.ended
 	emit(event{Event: "released"})
 	return 0
@@ -146,9 +146,9 @@ func (s *runState) tellCaller(t holder.Tell) {
 }
 
 // reportDenial tells the caller why it does not get the lock, unless err is nil.
-func reportDenial(err error) {
+func (s *runState) reportDenial(err error) {
 	if err != nil {
-		emit(event{Event: "denied", Cause: denialCause(err), Message: err.Error()})
+		emit(event{Event: "denied", Outer: s.lender, Cause: denialCause(err), Message: err.Error()})
 	}
 }
 

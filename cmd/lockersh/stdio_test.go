@@ -20,12 +20,12 @@ func TestStdioHoldsTheLockUntilItsInputEnds(t *testing.T) {
 	const granted = `start --lock $A; event granted; `
 	script := startNode(t)
 	for _, c := range []struct{ name, script, out string }{
-		{"grant", granted + `cat events; busy; finish; busy`, `\{"event":"granted","name":"\S+/A","names":\["\S+/A"\],"fence":\d+,"slots":\[\]\} 75 0 granted released 0`},
+		{"grant", granted + `cat events; busy; finish; busy`, `\{"event":"granted","name":"\S+/A","names":\["\S+/A"\],"fence":\d+,"slots":\[\],"hold":"[\w-]+"\} 75 0 granted released 0`},
 		{"wait", `take; start --lock $A --priority 5; event waiting; drop 3>&-; event granted; finish`, "0 waiting granted released"},
 		{"try", `take; start --lock $A --try; summary`, "75 denied busy"},
 		{"timeout", `take; start --lock $A --timeout 1; summary`, "75 waiting denied busy"},
 		{"end of input during the wait", `take; start --lock $A; event waiting; finish; queued || echo withdrawn`, "81 waiting denied cancelled withdrawn"},
-		{"slots", `start --lock $A --slots 4 --take 2; event granted; cat events; finish`, `.*"slots":\[0,1\],"pools":\{"\S+/A":\[0,1\]\}\} 0 granted released`},
+		{"slots", `start --lock $A --slots 4 --take 2; event granted; cat events; finish`, `.*"slots":\[0,1\],"pools":\{"\S+/A":\[0,1\]\},"hold":"[\w-]+"\} 0 granted released`},
 		{"once", `start --lock $A --once 1h; event granted; finish; start --lock $A --once 1h; summary`, "0 granted released 0 denied skipped"},
 		{
 			"status", `run() { start --lock $A --once 1h --once-retry; event granted; printf "$1" >&3; finish; }
