@@ -60,7 +60,7 @@ func TestPythonLibrary(t *testing.T) {
 				d.env = append(d.env, "PYTHON="+os.Getenv(c.variable))
 			}
 			d.use(start(t, farm.Options{}).Nodes[0])
-			for _, files := range []string{"test_[a-k]*.py", "test_l*.py", "test_[m-r]*.py", "test_[s-z]*.py"} { // each command has a time limit
+			for _, files := range []string{"test_[a-e]*.py", "test_[f-k]*.py", "test_l*.py", "test_[m-r]*.py", "test_[s-z]*.py"} { // each command has a time limit
 				d.expect(0, `Ran [1-9]\d+ tests`, c.command+files)
 			}
 		})
@@ -135,6 +135,7 @@ func TestPythonWorkersKeepTheLockWithoutANode(t *testing.T) {
 	sh := d.shell().on(f.Bare[0])
 	sh.attr.Pdeathsig = 0 // the processes end with their host
 	sh.run(useCertificate+unittest+"-k killed_holder test_lock").expect(0, "")
+	sh.run(useCertificate+unittest+"-k closed_descriptors -k forked_daemon -k blocked_later test_daemons").expect(0, "Ran 3 tests")
 }
 
 func TestPythonWithTLS(t *testing.T) {
@@ -145,6 +146,7 @@ func TestPythonWithTLS(t *testing.T) {
 	d.use(d.start(farm.Options{}).Nodes[0])
 	d.expect(0, "Ran 5 tests", useCertificate+unittest+"-k killed_holder -k loss_is_raised test_lock")
 	d.expect(0, "Ran 3 tests", useCertificate+unittest+"test_shortage.Descriptors")
+	d.expect(0, "Ran 1 test", useCertificate+unittest+"-k former_user test_daemons")
 	d.expect(0, `Ran [1-9]\d* tests`, useCertificate+unittest+"test_reuse.Connections")
 
 	d.use(d.start(farm.Options{Args: []string{"--plaintext", "off"}}).Nodes[0])
@@ -176,6 +178,11 @@ func TestPythonStatesItsUser(t *testing.T) {
 	const fromInit = "LOCKERD_CLIENT_CONFIG=lockerd-cluster/client/client.toml "
 	d.expect(0, "", fromInit+lock)
 	d.expect(1, "lockerd.Error: .*refused", "USER=bob "+fromInit+lock)
+	d.expect(1, "(?s)first.*lockerd.Error: .*refused", fromInit+`"$PYTHON" -uc 'import lockerd, os
+lock = lockerd.Lock("ml/x")
+lock(print)("first")
+os.environ["USER"] = "bob"
+lock.acquire()'`)
 	d.expect(0, "", "lockctl keygen --cert client.key --any-user >client.pem; "+useCertificate+lock)
 	d.expect(1, "lockerd.Error: .*refused", "lockctl keygen --cert client.key --name bob >client.pem; "+useCertificate+lock)
 }

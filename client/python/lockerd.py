@@ -40,11 +40,12 @@ import math
 import multiprocessing
 import multiprocessing.context
 import multiprocessing.reduction
-import operator
 import os
 import random
 import re
+import select
 import selectors
+import signal
 import socket
 import struct
 import sys
@@ -129,11 +130,12 @@ _MAX_NOTICE = 3600
 _MIN_LEASE = 2  # leaves time for an election between two renewals
 _RESERVE_LEASE = 30  # ends a reservation whose requester has died before it could pass the ticket on
 
+_CLOCK = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
+
 
 def _lease_clock() -> float:
     """Returns a time that also advances while the host sleeps."""
-    clock = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
-    return time.monotonic() if clock is None else time.clock_gettime(clock)
+    return time.monotonic() if _CLOCK is None else time.clock_gettime(_CLOCK)
 
 
 def _lookup_period() -> int:
@@ -167,9 +169,99 @@ def _wait_limit(timeout: float | None) -> float | None:
 
 def _duration(what: str, seconds: float | None) -> float:
     """Returns 0 for None. It rounds up to milliseconds, so that a tiny time does not become "none"."""
-    if seconds is not None and (isinstance(seconds, bool) or not 0 < seconds <= 1e9):
+    if seconds is None:
+        return 0.0
+    if isinstance(seconds, bool) or not 0 < seconds <= 1e9:
         raise ValueError(f"{what} must be None, or above 0 and at most 1e9 seconds, not {seconds!r}")
-    return math.ceil((seconds or 0) * 1000) / 1000
+    return math.ceil(seconds * 1000) / 1000
+
+
+# ---- _descriptors.py: The descriptors of this client. A daemon may close them all, and get their numbers again for files of its own.
+
+# Python has no name for this option, which gives a socket's unique id. SPARC and PA-RISC have other numbers.
+_SO_COOKIE = 57 if sys.platform == "linux" and not os.uname().machine.startswith(("sparc", "parisc")) else 0
+
+
+def _file_mark(number: int) -> tuple[int, int]:
+    """Returns what tells a pipe or a socket from a later file with its number."""
+    status = os.fstat(number)
+    return status.st_dev, status.st_ino
+
+
+def _mark_of(sock: socket.socket) -> object:
+    """Like _file_mark. Unlike fstat, getsockopt lets no other thread run, so it is cheaper and its answer is fresher."""
+    if _SO_COOKIE:
+        try:
+            return sock.getsockopt(socket.SOL_SOCKET, _SO_COOKIE, 8)
+        except OSError as e:  # the kernel is older than 4.12, or the number is no socket any more
+            _raise_if_from_handler(e)
+    if os.name != "posix":
+        return None
+    mark = _file_mark(sock.fileno())
+    return mark if mark[1] else sock.getsockname()  # on macOS and FreeBSD, a TCP socket's inode may be 0
+
+
+def _raise_if_from_handler(error: OSError) -> None:
+    """Is for the program's threads, where a signal handler may raise TimeoutError."""
+    if error.errno is None:
+        raise error
+
+
+def _raise_closed() -> NoReturn:
+    raise OSError(errno.EBADF, "the program has closed the client's descriptor")
+
+
+class _Descriptor:
+    """An end of a pipe, or a copy of a socket. No garbage collector closes it, so it stays open in a child."""
+
+    def __init__(self, number: int) -> None:
+        self.number, self._mark = number, _file_mark(number)
+
+    def is_ours(self) -> bool:
+        try:
+            return _file_mark(self.number) == self._mark
+        except OSError as e:
+            _raise_if_from_handler(e)
+            return False
+
+    def fileno(self) -> int:
+        """Returns the number after a check, or raises OSError."""
+        if not self.is_ours():
+            _raise_closed()
+        return self.number
+
+    def close(self) -> None:
+        if self.is_ours():
+            os.close(self.number)
+
+
+# ---- _signals.py: The signal masks of this client's threads.
+
+_HAS_MASKS = hasattr(signal, "pthread_sigmask")
+# A thread causes these signals itself, and faulthandler must still see them.
+_FAULTS = ("SIGABRT", "SIGBUS", "SIGFPE", "SIGILL", "SIGSEGV", "SIGSYS", "SIGTRAP")
+_PROGRAMS_SIGNALS = signal.valid_signals() - {getattr(signal, name, None) for name in _FAULTS}
+
+
+def _block_signals() -> None:
+    if _HAS_MASKS:
+        signal.pthread_sigmask(signal.SIG_BLOCK, _PROGRAMS_SIGNALS)
+
+
+def _blocked_signals() -> set[int]:
+    return set(signal.pthread_sigmask(signal.SIG_BLOCK, ())) if _HAS_MASKS else set()
+
+
+def _block_like_program(blocked: set[int]) -> None:
+    """Prepares a thread for the program's code, whose child processes would inherit our mask.
+
+    The thread blocks these signals and, on Linux, those that the main thread blocks now.
+    """
+    main = 0
+    with contextlib.suppress(OSError, IndexError), open("/proc/self/status", "rb") as status:
+        main = int(re.findall(rb"\nSigBlk:\s*([0-9a-f]+)", status.read())[0], 16)
+    if _HAS_MASKS:
+        signal.pthread_sigmask(signal.SIG_SETMASK, blocked | {n for n in _PROGRAMS_SIGNALS if main >> (n - 1) & 1})
 
 
 # ---- _threads.py: The threads of this client, which a fork must not catch with a lock that the child would need.
@@ -231,9 +323,12 @@ def _rest(bell: _thread.LockType, seconds: float) -> None:
         _resting.discard(bell)
 
 
-def _ring(bell: _thread.LockType) -> None:
-    with contextlib.suppress(RuntimeError):  # it has rung already
-        bell.release()
+def _ring(bell: _thread.LockType | threading.Lock) -> None:
+    try:
+        if bell.locked():
+            bell.release()
+    except RuntimeError:  # another thread has just rung it
+        pass
 
 
 def _end_idle_threads() -> None:
@@ -295,6 +390,8 @@ def _work_on(first: list[Callable[[], object]]) -> None:
 
 def _run_thread(token: object, function: Callable[..., object], *args: object) -> None:
     try:
+        if not _is_green():  # a greenlet shares the mask of the program's thread
+            _block_signals()
         function(*args)
     finally:
         if not _is_green() and hasattr(threading, "get_native_id"):
@@ -313,14 +410,31 @@ def _delaying_forks(seconds: float = math.inf) -> Iterator[None]:
         yield
         return
     try:
-        _delaying[me] = time.monotonic() + seconds
-        for _ in _until(lambda: not _forking - {me}, time.monotonic() + _END_TIME + _TICK) if _forking else ():
-            _delaying.pop(me, None)
-            time.sleep(_FORK_POLL)
-            _delaying[me] = time.monotonic() + seconds
+        _delay_forks(me, seconds)
         yield
     finally:
         _delaying.pop(me, None)
+
+
+def _without_forks(function: Callable[[bytes], None], data: bytes) -> None:
+    """Is a cheaper _delaying_forks, for each record of TLS."""
+    me = _thread.get_ident()
+    if me in _delaying:
+        function(data)
+        return
+    try:
+        _delay_forks(me, math.inf)
+        function(data)
+    finally:
+        _delaying.pop(me, None)
+
+
+def _delay_forks(me: int, seconds: float) -> None:
+    _delaying[me] = time.monotonic() + seconds
+    for _ in _until(lambda: not _forking - {me}, time.monotonic() + _END_TIME + _TICK) if _forking else ():
+        _delaying.pop(me, None)
+        time.sleep(_FORK_POLL)
+        _delaying[me] = time.monotonic() + seconds
 
 
 def _drop_ended() -> None:
@@ -372,6 +486,7 @@ def _forget_threads() -> None:
 
 _HOST_NAMESPACE = 4026531836  # the kernel's PROC_PID_INIT_INO
 _TICK_NS = 10**7  # the unit of start times in /proc
+_BLANK = re.compile("[\x00-\x20\x7f]")  # it would split a word of the protocol
 
 
 def _account() -> tuple[str, str]:
@@ -386,6 +501,18 @@ def _account() -> tuple[str, str]:
     except KeyError:
         return str(os.geteuid()), ""
     return entry.pw_name, entry.pw_dir
+
+
+def _environment_key(names: tuple[bytes, ...]) -> object:
+    """Returns a key that changes with these variables. os.environ.get costs two exceptions for each missing one."""
+    data = getattr(os.environ, "_data", None) if os.name == "posix" else None
+    return tuple(map(data.get, names) if isinstance(data, dict) else map(os.environ.get, map(bytes.decode, names)))
+
+
+def _current_user() -> object:
+    """Returns a key for all that decides which files this process may read, and for whom the servers take it."""
+    ids = (os.geteuid(), os.getegid(), *os.getgroups()) if os.name == "posix" else ()
+    return ids, _environment_key((b"USER", b"LOGNAME"))
 
 
 def _login_name() -> str:
@@ -405,7 +532,7 @@ def _name_of(uid: int, period: int) -> str:
 def _listed_name(uid: int) -> str:
     """Returns the name of this user in passwd(5) as one word, or "" if there is none."""
     name = _account()[0]
-    return re.sub("[\x00-\x20\x7f]", "_", name) if name != str(uid) else ""
+    return _BLANK.sub("_", name) if name != str(uid) else ""
 
 
 def _describe_job(reports: bool, scheduled: bool = False) -> str:
@@ -418,32 +545,38 @@ def _describe_job(reports: bool, scheduled: bool = False) -> str:
 
 
 @functools.lru_cache(maxsize=1)
-def _describe_command(words: tuple[bytes, ...]) -> str:
+def _describe_command(argv: tuple[str, ...]) -> str:
+    words = list(map(os.fsencode, argv))
     digest = hashlib.sha256(b"\0".join(words)).hexdigest()[:16]
     script = re.sub("[^!-~]", "?", os.path.basename(words[0]).decode("latin-1"))[:100]
     return f"digest {digest}\ncommand python {script}\n"
 
 
-def _words() -> tuple[bytes, ...]:
-    return tuple(map(os.fsencode, getattr(sys, "argv", None) or [""]))
+def _words() -> tuple[str, ...]:
+    return tuple(getattr(sys, "argv", None) or [""])
 
 
-def _describe_call(locks: tuple[str, ...], age: float) -> str:
+def _describe_call(locks: tuple[str, ...], host: str, age: float) -> str:
     """Returns the setting by which the cluster knows a repetition of this call, which began age seconds ago."""
     try:
         directory = os.getcwd()
     except OSError:  # it has been removed
         directory = ""
+    return f"call {_call_digest(locks, host, directory, _words())} {max(int(age * 1000), 0)}\n"
+
+
+@functools.lru_cache(maxsize=64)
+def _call_digest(locks: tuple[str, ...], host: str, directory: str, argv: tuple[str, ...]) -> str:
     # With -c, only the interpreter's own words tell two programs apart.
-    words = list(_words())
+    words = list(map(os.fsencode, argv))
     code = getattr(sys, "orig_argv", [])[1:] if words[0] == b"-c" else []
-    facts = ascii([sorted(locks), socket.gethostname(), directory, words, code])
-    return f"call {hashlib.sha256(facts.encode()).hexdigest()[:16]} {max(int(age * 1000), 0)}\n"
+    facts = ascii([sorted(locks), host, directory, words, code])
+    return hashlib.sha256(facts.encode()).hexdigest()[:16]
 
 
 def _user_name() -> str:
     """Returns _login_name as one word of the protocol."""
-    return re.sub("[\x00-\x20\x7f]", "_", _login_name())
+    return _BLANK.sub("_", _login_name())
 
 
 def _expand_home(path: str) -> str:
@@ -470,7 +603,11 @@ def _read(path: str) -> str:
 
 def _hostname() -> str:
     """Returns the name that the other clients give this host. It does not ask DNS."""
-    host = socket.gethostname().strip(".") or "localhost"
+    return _full_name(socket.gethostname())
+
+
+def _full_name(kernel_name: str) -> str:
+    host = kernel_name.strip(".") or "localhost"
     return host if "." in host else _with_domain(host, _lookup_period())
 
 
@@ -491,16 +628,16 @@ def _with_domain(host: str, period: int) -> str:
 def _process() -> str:
     """Returns the request lines that distinguish this process from a later one with its pid, or "" without /proc."""
     try:
-        with open("/proc/self/stat", "rb", buffering=0) as f:  # half the system calls of _read
-            return _describe_process(os.getpid(), int(f.read(4096).rpartition(b")")[2].split()[19]))
+        entry = os.stat("/proc/self")
+        return _describe_process(os.getpid(), entry.st_ino, entry.st_ctime_ns)
     except (OSError, ValueError, IndexError):
         return ""
 
 
 @functools.lru_cache(maxsize=1)
-def _describe_process(pid: int, start: int) -> str:
-    """A process that continues from a checkpoint keeps its pid and this cache, but has a new start time."""
-    since_boot = _unshift(start)
+def _describe_process(pid: int, inode: int, created: int) -> str:
+    """A process that continues from a checkpoint keeps its pid and this cache, but has a new directory in /proc."""
+    since_boot = _unshift(int(_read("/proc/self/stat").rpartition(")")[2].split()[19]))
     boot, namespace = _boot()
     if not boot:
         raise ValueError("no boot id")  # an exception is not cached
@@ -669,13 +806,14 @@ _CREDENTIAL_KEYS = ("key-file", *_TLS_KEYS)
 _CONFIG_KEYS = ("servers", "http", *_CREDENTIAL_KEYS)
 _CREDENTIAL_VARIABLES = {key: "IPCLOCKER_" + key.upper().replace("-", "_") for key in _CREDENTIAL_KEYS}
 _VARIABLES = ("HOME", "LOCKERD_CLIENT_CONFIG", "IPCLOCKER_HOST", "IPCLOCKER_PORT", *_CREDENTIAL_VARIABLES.values())
+_ENCODED_VARIABLES = tuple(map(str.encode, _VARIABLES))
 _SETTLE_TIME = 2  # a file system may give two changes within this time the same timestamp
 _EXPORT_ADVICE = (
     'run "lockctl keygen --cert KEYFILE --any-user >client.pem", and name that file in IPCLOCKER_TLS_CERT, _KEY and _CA,'
     " or in tls-cert, tls-key and tls-ca of client.toml"
 )
 _Address = Union[str, Tuple[str, int]]  # the path of a UNIX socket, or a host and a port
-_contexts: dict[_Tls, tuple[object, ssl.SSLContext]] = {}  # each with the version of its files
+_contexts: dict[object, tuple[object, str, ssl.SSLContext]] = {}  # by files and user; with the files' versions and the login
 _learned: dict[object, list[_Address]] = {}  # see _Cluster.learn; a list is replaced, never changed
 _recent: dict[object, tuple[_Cluster, dict[str, _Version | None]]] = {}  # see _recent_cluster
 _relisted: dict[object, list[_Address]] = {}  # see _Cluster.read_again; likewise
@@ -707,16 +845,18 @@ class _Tls(NamedTuple):
     key: str
     ca: str
 
-    def context(self) -> ssl.SSLContext:
+    def context(self, user: object) -> ssl.SSLContext:
         """Reads the files again if they have changed, so that a long job survives a rotation of the key."""
-        seen, context = _contexts.get(self, (None, None))
+        seen, login, context = _contexts.get((self, user), (None, "", None))
         try:
             versions = [_version(path) for path in dict.fromkeys(self)]
             if context is None or versions != seen:
-                login = _login_name()
+                login = login or _login_name()
                 with _delaying_forks():
                     context = self._load(login)
-                _contexts[self] = versions, context
+                if len(_contexts) > _MAX_CLUSTERS:
+                    _contexts.clear()
+                _contexts[self, user] = versions, login, context
         except OSError as e:
             if context is None:  # otherwise a file is being replaced, and the old certificate may still work
                 files = ", ".join(dict.fromkeys(self))
@@ -754,6 +894,11 @@ class _Cluster(NamedTuple):
     file: str = ""  # the absolute path of source, if that is a file
     port: str = ""  # for the hosts of that file that name none
     guessed: bool = False  # nothing names a server, so the list has the default port of this host
+    user: object = None  # a request stays with the _current_user of its start, so that it can still release its lock
+
+    def for_current_user(self) -> _Cluster:
+        user = _current_user()
+        return self if user == self.user else self._replace(user=user)
 
     def origin(self) -> object:
         """Returns a key that is equal for clusters that always have the same servers."""
@@ -812,19 +957,19 @@ def _find_cluster(option: str | Sequence[str] | None) -> _Cluster:
         if not all(credentials.get(key) for key in _TLS_KEYS):
             raise Error(f"{credentials_source} asks for TLS, but Python has no TLS without a certificate; {_EXPORT_ADVICE}")
         tls = _Tls(*[os.path.abspath(credentials[key]) for key in _TLS_KEYS])
-        tls.context()
+        tls.context(_current_user())
 
     port = re.sub("^tcp://.*:", "", os.environ.get("IPCLOCKER_PORT", "").strip())  # from Kubernetes
     if option is not None:
         hosts, source = [option] if isinstance(option, str) else list(option), "the option servers"
     elif port.startswith("/"):
-        return _Cluster([port], "IPCLOCKER_PORT", tls)
+        return _Cluster([port], "IPCLOCKER_PORT", tls, user=_current_user())
     elif os.environ.get("IPCLOCKER_HOST", "").strip():
         hosts, source = [os.environ["IPCLOCKER_HOST"]], "IPCLOCKER_HOST"
     port = "" if port.startswith("/") else port
     file = os.path.abspath(source) if source in paths else ""
     guessed = option is None and not (file or port or os.environ.get("IPCLOCKER_HOST", "").strip())
-    cluster = _Cluster(_servers(hosts, port, source), source, tls, file, port, guessed)
+    cluster = _Cluster(_servers(hosts, port, source), source, tls, file, port, guessed, _current_user())
     _relisted.pop(cluster.origin(), None)  # the file may have returned to an earlier list
     return cluster
 
@@ -855,8 +1000,7 @@ def _remember_cluster(option: str | Sequence[str] | None) -> _Cluster:
 def _circumstances(option: str | Sequence[str] | None) -> object:
     """Returns a key for all that decides the cluster, except the files."""
     hosts = option if option is None or isinstance(option, str) else tuple(option)
-    user = os.geteuid() if os.name == "posix" else 0
-    return (hosts, user, _lookup_period(), *map(os.environ.get, _VARIABLES))
+    return (hosts, _current_user(), _lookup_period(), _environment_key(_ENCODED_VARIABLES))
 
 
 def _is_configured(option: str | Sequence[str] | None) -> bool:
@@ -946,6 +1090,8 @@ def _read_config(path: str) -> tuple[list[str], dict[str, str]]:
 _MAX_LINE = 1 << 20  # the answer to WHY describes dozens of requests, in JSON
 _MAX_LISTED = 1 << 22  # holds of one lock
 _MAX_NAMES = 64
+_MAX_RECORD = 1 << 14  # the text in one record of TLS
+_FENCE = re.compile("[0-9]{1,20}")
 _NO_SIGNAL = getattr(socket, "MSG_NOSIGNAL", 0)
 # A retry cannot help after these errors. After all others, another server or a later request may succeed.
 _FINAL_ERRORS = ("refused", "bad_request", "no_user", "too_long", "unsupported", "replaced", "skipped", "stale")
@@ -1005,10 +1151,9 @@ class _Reply:
         return kind(f"the server refuses the lock {name}: {self.text}")
 
 
-def _identity(address: _Address, cluster: _Cluster) -> tuple[ssl.SSLContext | None, object]:
+def _identity(address: _Address, cluster: _Cluster, user: object) -> tuple[ssl.SSLContext | None, object]:
     """Returns the certificate of a new connection, and all else that a server learns only once, at the connect."""
-    context = cluster.tls.context() if cluster.tls and not isinstance(address, str) else None
-    user = (os.geteuid(), os.getegid(), os.getgroups()) if os.name == "posix" else ()
+    context = cluster.tls.context(cluster.user) if cluster.tls and not isinstance(address, str) else None
     return context, (address, user)
 
 
@@ -1028,10 +1173,12 @@ class _Connection:
         self.asked = 0.0  # the time of the last request, by _lease_clock; 0 before the first
         self.events = selectors.EVENT_WRITE
         self.opened = time.monotonic()
-        self.identity = _identity(address, cluster)
+        self.identity = _identity(address, cluster, _current_user())
         self.spoiled = False  # it must carry no further request; this never becomes False again
         self._tls = _Session(self.identity[0]) if self.identity[0] else None
         self._input, self._output = b"", b"proto 2\nFEATURES\nVERSION\n"
+        self._lines: list[str] = []  # the complete lines before _input, the next one last
+        self._drained = False  # the last recv has emptied the socket, and read has not returned None since
         self._unsent = b""  # the output as it goes over the wire
         self._status = _Reply()
         self._connected = self._is_lockerd = self._greeted = False
@@ -1049,21 +1196,24 @@ class _Connection:
 
     def close(self) -> None:
         locked = self._closing.acquire(timeout=_TICK)  # an exception from a signal handler can leave it locked
-        self.socket.close()
+        self.abandon()
         if locked:
             self._closing.release()
-        _connections.discard(self)
 
     def abandon(self) -> None:
-        """Closes a connection that no thread has been watching. The program may have closed its descriptor meanwhile."""
-        if not self._has_descriptor():
-            self.socket.detach()
+        """Closes a connection that no other thread uses."""
+        self.detach_if_closed()
         self.socket.close()
         _connections.discard(self)
+
+    def detach_if_closed(self) -> None:
+        """Keeps the socket and its finalizer from closing a later file with its number."""
+        if not self.has_descriptor() and self.socket.fileno() >= 0:
+            self.socket.detach()
 
     def disown(self) -> None:
         """Drops the copy of the connection that the child of a fork has got."""
-        if not self._has_descriptor():
+        if not self.has_descriptor():
             self.socket.detach()
         elif not _is_green():
             self.socket.close()
@@ -1072,13 +1222,19 @@ class _Connection:
             with socket.socket(socket.AF_UNIX) as unconnected:
                 os.dup2(unconnected.fileno(), self.socket.fileno(), inheritable=False)
 
-    def _has_descriptor(self) -> bool:
+    def has_descriptor(self) -> bool:
         """A daemon, or a child that learns late of its fork, may have closed the descriptor and used its number again."""
         try:
             return self._mark == _mark_of(self.socket)
         except OSError as e:
             _raise_if_from_handler(e)
             return False
+
+    def _checked(self) -> socket.socket:
+        """Returns the socket for one system call."""
+        if not self.has_descriptor():
+            _raise_closed()
+        return self.socket
 
     def _prepare(self, sock: socket.socket) -> None:
         """Sets further options of a TCP socket, before it connects."""
@@ -1098,10 +1254,10 @@ class _Connection:
         return not (self.spoiled or self._alarm_is_cut or self.cause or self.ending)
 
     def adopt(self, cluster: _Cluster) -> bool:
-        """Prepares an idle connection for a LOCK, and reports whether the server has left it open and in silence."""
+        """Prepares an idle connection for a request, and reports whether the server has left it open and in silence."""
         self._cluster, self._adopted, self._fence, self.waits_for = cluster, True, "", ""
         try:
-            return self._has_descriptor() and not self.read()
+            return not self.read()
         except OSError:
             return False
 
@@ -1111,7 +1267,7 @@ class _Connection:
         The server answers in order, so the lines before the next "version" are for earlier requests. That line
         also shows that the way to the server is still open. Every request sends all other lasting settings itself.
         """
-        self._greeted, self._status, self.asked = False, _Reply(), 0
+        self._greeted, self._status, self.asked, self._lists = False, _Reply(), 0, False
         self._output += b"lease 0\nfence 0\nVERSION\n"
 
     def lend_to(self, sleeper: object) -> None:
@@ -1126,9 +1282,6 @@ class _Connection:
     def reclaim(self) -> bool:
         """Ends lend_to, and reports whether the connection can carry another request."""
         self.lend_to(None)
-        if not self._has_descriptor():
-            self.spoiled = True
-            self.abandon()
         return not (self.spoiled or self._alarm_is_cut)
 
     def set_alarm(self) -> None:
@@ -1142,7 +1295,7 @@ class _Connection:
     def wake(self, sleeper: object, gently: bool) -> None:
         """Ends the poll of another thread: gently by the alarm, or else by SHUT_RD, which tells the server nothing."""
         with self._closing:
-            if self._sleeper is not sleeper or (gently and not self._alarm) or not self._has_descriptor():
+            if self._sleeper is not sleeper or (gently and not self._alarm) or not self.has_descriptor():
                 return
             try:
                 if not gently:
@@ -1181,19 +1334,24 @@ class _Connection:
         self.asked = _lease_clock()
         self._output += _encode(text)
 
-    def read(self) -> _Reply | None:
-        """Returns the next reply, or None if the caller must poll first."""
+    def read(self, eager: bool = True) -> _Reply | None:
+        """Returns the next reply, or None if the caller must poll first.
+
+        Without eager, it skips a recv that would probably find nothing, and leaves it to the call after the poll.
+        """
         while True:
-            line, newline, rest = self._input.partition(b"\n")
-            if newline:
-                self._input = rest
-                word, _, text = line.decode("utf-8", "surrogateescape").partition(" ")
+            while self._lines:
+                word, _, text = self._lines.pop().partition(" ")
                 if reply := self._parse(word, text):
                     return reply
-            elif len(line) > _MAX_LINE:
+            if len(self._input) > _MAX_LINE:
                 raise OSError("the server sent a line that is too long")
-            elif not self._transfer():
+            if not self._transfer(eager):
+                self._drained = False
                 return None
+            lines, newline, self._input = self._input.rpartition(b"\n")
+            if newline:
+                self._lines = lines.decode("utf-8", "surrogateescape").split("\n")[::-1]
 
     def _parse(self, word: str, text: str) -> _Reply | None:
         if word == "moved":
@@ -1212,7 +1370,7 @@ class _Connection:
             status.locked = text == "1"
         elif word == "lockname" and len(status.names) < _MAX_NAMES:
             status.names.append(text)
-        elif word == "fence" and re.fullmatch("[0-9]{1,20}", text):
+        elif word == "fence" and _FENCE.fullmatch(text):
             status.fence, self._fence = int(text), text
         elif word == "error":
             status.error, status.text = text.partition(" ")[0], _printable(text)
@@ -1269,17 +1427,25 @@ class _Connection:
             raise _Refusal("this is an HTTP port; name the port for locks, by default 1751")
         return None
 
-    def _transfer(self) -> bool:
+    def _transfer(self, eager: bool) -> bool:
         """Connects, sends and receives as far as possible. Reports whether there is new input."""
+        if self._drained and not (eager or self._output or self._unsent or (self._tls and self._tls.has_news())):
+            self.events = selectors.EVENT_READ
+            return False
         if not self._connected:
             if not _poll([self], 0):
                 return False
-            if code := self.socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+            if code := self._checked().getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
                 raise OSError(code, os.strerror(code))
             self._connected = True
         try:
+            asks = bool(self._output)
             self._flush()
-            data = self.socket.recv(4096)
+            if asks and not eager and not self._output:  # output that remains waits for the handshake
+                self.events = selectors.EVENT_READ
+                return False
+            data = self._checked().recv(4096)
+            self._drained = len(data) < 4096
             if not data:
                 raise OSError("the server closed the connection")
             self._input += self._tls.decrypt(data) if self._tls else data
@@ -1297,7 +1463,7 @@ class _Connection:
             self._unsent += self._clear_alarm()
         self._unsent += wire
         while self._unsent:
-            sent = self.socket.send(self._unsent, _NO_SIGNAL)
+            sent = self._checked().send(self._unsent, _NO_SIGNAL)
             if not sent:  # gevent's answer if the socket is full
                 raise BlockingIOError
             self._unsent = self._unsent[sent:]
@@ -1316,32 +1482,57 @@ class _Session:
         with _delaying_forks():
             self._tls = context.wrap_bio(self._incoming, self._outgoing)
         self._secured = False
+        self._text = b""  # what _write has left, or _read has got
         self._failure: OSError | None = None  # waits until the caller has got the text that came before it
+
+    def has_news(self) -> bool:
+        """Reports whether encrypt has work or a failure even without a text."""
+        return bool(self._failure or not self._secured or self._outgoing.pending)
 
     def encrypt(self, text: bytes) -> tuple[bytes, bytes]:
         """Returns the text that must wait for the handshake, and the bytes to send."""
         if self._failure:
             raise self._failure
-        if self._secured and not text and not self._outgoing.pending:
+        if not text and not self.has_news():
             return b"", b""
-        with _delaying_forks(), _tls_errors():
-            self._shake_hands()
-            while text:
-                text = text[self._tls.write(text) :]
-        return text, self._outgoing.read()
+        self._text = text
+        self._run(self._write, text)
+        return self._text, self._outgoing.read()
 
     def decrypt(self, data: bytes) -> bytes:
-        text = b""
-        self._incoming.write(data)
+        self._text = b""
         try:
-            with _delaying_forks(), _tls_errors():
-                self._shake_hands()
-                while part := self._tls.read():
-                    text += part
-                raise OSError("the server closed the connection")
+            self._run(self._read, data)
         except OSError as e:
             self._failure = e
-        return text
+        return self._text
+
+    def _write(self, text: bytes) -> None:
+        self._shake_hands()
+        while text:
+            self._text = text = text[self._tls.write(text) :]
+
+    def _read(self, data: bytes) -> None:
+        self._incoming.write(data)
+        self._shake_hands()
+        while self._incoming.pending:
+            part = self._tls.read(_MAX_RECORD)
+            if not part:
+                raise OSError("the server closed the connection")
+            self._text += part
+
+    def _run(self, step: Callable[[bytes], None], data: bytes) -> None:
+        """Ends the step if TLS needs more input, and explains the errors of a wrong set-up."""
+        try:
+            _without_forks(step, data)
+        except OSError as e:
+            import ssl
+
+            reason = getattr(e, "reason", None) or ""
+            if re.search("ALERT|VERIFY|VERSION", reason):
+                raise _Refusal(f"TLS: {reason}; does the node have the key or the authority of our certificate?") from None
+            if not isinstance(e, ssl.SSLWantReadError):
+                raise
 
     def _shake_hands(self) -> None:
         if not self._secured:
@@ -1350,35 +1541,6 @@ class _Session:
             if not {"lockerd-server", "lockerd-agent"} & set(_subject(self._tls.getpeercert(), "organizationalUnitName")):
                 raise _Refusal("TLS: its certificate has neither OU=lockerd-server nor OU=lockerd-agent")
             self._secured = True
-
-
-@contextlib.contextmanager
-def _tls_errors() -> Iterator[None]:
-    """Ends the block if TLS needs more input, and explains the errors of a wrong set-up."""
-    import ssl
-
-    try:
-        yield
-    except ssl.SSLWantReadError:
-        pass
-    except ssl.SSLError as e:
-        reason = getattr(e, "reason", None) or ""
-        if re.search("ALERT|VERIFY|VERSION", reason):
-            raise _Refusal(f"TLS: {reason}; does the node have the key or the authority of our certificate?") from None
-        raise
-
-
-def _mark_of(sock: socket.socket) -> object:
-    """Returns what tells a socket from a later file with its number. On macOS and FreeBSD, a TCP socket's inode may be 0."""
-    if os.name != "posix":
-        return None
-    return os.fstat(sock.fileno()).st_ino or sock.getsockname()
-
-
-def _raise_if_from_handler(error: OSError) -> None:
-    """Is for the program's threads, where a signal handler may raise TimeoutError."""
-    if error.errno is None:
-        raise error
 
 
 def _connect(address: _Address, prepare: Callable[[socket.socket], None]) -> socket.socket:
@@ -1414,10 +1576,20 @@ def _poll(conns: list[_Connection], seconds: float) -> bool:
     if not conns:
         time.sleep(seconds)
         return False
-    with getattr(selectors, "PollSelector", selectors.SelectSelector)() as selector:  # these need no descriptor
-        for conn in conns:
-            selector.register(conn.socket, conn.events)
-        return bool(selector.select(seconds))
+    try:
+        if hasattr(select, "poll") and not _is_green():
+            poll = select.poll()
+            for conn in conns:
+                poll.register(conn.socket, select.POLLIN if conn.events == selectors.EVENT_READ else select.POLLOUT)
+            return bool(poll.poll(seconds * 1000))
+        with getattr(selectors, "PollSelector", selectors.SelectSelector)() as selector:  # these need no descriptor
+            for conn in conns:
+                selector.register(conn.socket, conn.events)
+            return bool(selector.select(seconds))
+    except (KeyError, ValueError, OSError):
+        if all(conn.has_descriptor() for conn in conns):
+            raise
+        return True  # the next read reports that the program has closed the descriptor
 
 
 def _show(address: _Address) -> str:
@@ -1439,7 +1611,7 @@ def _word(what: str, text: object) -> str:
     """Returns text if it is one word of the protocol. A blank or a newline would split it."""
     if not isinstance(text, str):
         raise TypeError(f"a {what} must be a str, not {type(text).__name__}")
-    if not 1 <= len(_encode(text)) <= 1024 or re.search("[\x00-\x20\x7f]", text):
+    if not 1 <= len(_encode(text)) <= 1024 or _BLANK.search(text):
         raise ValueError(f"a {what} needs 1 to 1024 bytes without blanks or control characters: {text[:80]!r}")
     return text
 
@@ -1472,7 +1644,7 @@ class _Idle:
         """Returns the latest connection that a server would treat like a new one."""
         if not self._conns:
             return None
-        identity = _identity(address, cluster)
+        identity = _identity(address, cluster, cluster.user)
         while True:
             with self._mutex:
                 conn = next((conn for conn in reversed(self._conns) if conn.identity == identity), None)
@@ -1561,12 +1733,15 @@ class _Background(Generic[_T]):
     TimeoutError of a handler.
     """
 
-    def __init__(self, function: Callable[[], _T]) -> None:
+    def __init__(self, function: Callable[[], _T], keeps_thread: bool = False) -> None:
         self._error: Exception | None = None
         self._running = threading.Lock()
         self._running.acquire()
         try:
-            _start_thread(self._run, function)
+            if keeps_thread:
+                _start_work(lambda: self._run(function))
+            else:
+                _start_thread(self._run, function)
         except RuntimeError as e:
             if "new thread" not in str(e):
                 raise
@@ -1668,7 +1843,7 @@ class _Home:
         self._check: _Background[bool] | None = None
 
     def _has(self, address: _Address) -> bool:
-        return any(address in name.addresses for name in self._names)
+        return bool(self._names) and address in self._names[0].addresses
 
     def patience(self, address: _Address) -> float:
         """Returns how long the silence of a server keeps the request from the others."""
@@ -1813,14 +1988,14 @@ class _Search:
         unknown = [name for name in self._names if not name.addresses]
         for name in unknown:
             name.refresh()
-        if self._names[0] in unknown and self._names[0].lookup:
+        if unknown and self._names[0] in unknown and self._names[0].lookup:
             self._names[0].lookup.wait(_STAGGER)
 
     def _dial(self) -> None:
-        now = time.monotonic()
-        resolving = [name for name in self._names if name.is_pending() and not name.addresses]
+        now, names = time.monotonic(), self._names
+        resolving = [name for name in names if name.is_pending() and not name.addresses]
         taken = self._tried | {conn.address for conn in self._open if conn is not self._unproven}
-        untried = [a for name in self._names for a in name.addresses if a not in taken]
+        untried = [a for name in names for a in name.addresses if a not in taken]
         if untried:
             address = min(untried, key=self._servers.home.rank)
             conn = _idle.take(address, self._servers.cluster) if self._takes_idle else None
@@ -1891,7 +2066,7 @@ class _Search:
 
     def _advance(self, conn: _Connection) -> _Reply | None:
         try:
-            while reply := conn.read():
+            while reply := conn.read(eager=time.monotonic() >= self._open[conn]):
                 if reply.kind == "version":
                     self._greet(conn)
                 elif reply.kind == "alive":  # the cluster is busy, and a further copy would only add load
@@ -1915,7 +2090,9 @@ class _Search:
         return None
 
     def _win(self, winner: _Connection) -> _Connection:
-        for conn in itertools.takewhile(lambda conn: conn is not winner, self._open):
+        for conn in self._open:
+            if conn is winner:
+                break
             if conn is not self._unproven:
                 _note_failure(conn.address)
         del self._open[winner]
@@ -1938,7 +2115,7 @@ class _Search:
         if error.errno in (errno.EMFILE, errno.ENFILE):
             self._servers.lacks_descriptor = True
             _idle.close()
-        else:
+        elif error.errno != errno.EBADF:  # the program's own close says nothing about the server
             _note_failure(address)
         problem = f"{_show(address)}: {error}"
         if isinstance(error, (ConnectionRefusedError, FileNotFoundError)):
@@ -1979,6 +2156,11 @@ def all_of(*names: str | os.PathLike[str]) -> Choice:
 def _lock_name(name: str | os.PathLike[str]) -> str:
     """A path is not resolved, so that it names the same lock as its text does in every client."""
     return _word("lock name", os.fspath(name) if isinstance(name, os.PathLike) else name)
+
+
+@functools.lru_cache(maxsize=64)
+def _single(name: str) -> Choice:
+    return any_of(name)
 
 
 def _choice(kind: str, names: Sequence[str | os.PathLike[str]]) -> Choice:
@@ -2176,7 +2358,7 @@ def _lockersh_holds() -> list[_Outer]:
 def _parse_outers(value: str) -> list[_Outer]:
     """Reads a list of holds, which has the innermost last. A later lockersh may add other words."""
     holds: list[_Outer] = []
-    for word in value.split(" "):
+    for word in filter(None, value.split(" ")):
         hold = re.fullmatch(r"([1-9][0-9]{0,18}):([0-9a-f]{32})/[0-9]+/[^/]*/([^\x00-\x20\x7f]{1,1024})", word)
         common = re.fullmatch("common=([1-9][0-9]{0,18})", word)
         if hold:
@@ -2282,19 +2464,20 @@ class _Link(_Connection):
 
     def close(self) -> None:
         with contextlib.suppress(OSError):  # the connection has ended
-            self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            if self.has_descriptor():
+                self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         super().close()
 
 
 class _Generation(NamedTuple):
     """The children that have inherited the same ties. They also have the writing end of a pipe."""
 
-    pipe: int  # its reading end
+    pipe: _Descriptor  # its reading end
     links: list[_Link]
 
     def lives(self) -> bool:
         try:
-            return os.readv(self.pipe, [bytearray(1)]) > 0  # eventlet's os.read would wait
+            return os.readv(self.pipe.fileno(), [bytearray(1)]) > 0  # eventlet's os.read would wait
         except OSError:
             return True
 
@@ -2302,7 +2485,7 @@ class _Generation(NamedTuple):
 def _drop_dead(generations: list[_Generation]) -> None:
     for generation in [g for g in generations if not g.lives()]:
         generations.remove(generation)
-        os.close(generation.pipe)
+        generation.pipe.close()
 
 
 def _inheritable_copy(descriptor: int) -> int:
@@ -2348,19 +2531,23 @@ class _Family:
         self._refused: dict[_Address, float] = {}  # with the time of the next attempt
         self._round, self._pause, self._ready_at = -math.inf, _TIE_PAUSES[0], math.inf
 
-        self._estate: list[int] = []  # plain descriptors, which no garbage collector closes in a child
+        self._estate: list[_Descriptor] = []
         self._offered: list[_Generation] = []  # since the family last had no hold
         self._former: list[_Generation] = []  # from before
         self._untracked = False  # since the family last had no hold, a child may have started outside a generation
         self._lent: dict[_Tie, _Link | None] = {}  # a child of each of these holds has only this tie
         self._passed: list[Any] = []  # finalizers, which close the copies for workers
 
+    def spares_ties(self) -> bool:
+        """Reports whether a server has said lately that a node watches the program."""
+        return self.watched and time.monotonic() <= self._began + _REFUSED_FOR
+
     def join(self, use: _Tie) -> str:
         """Returns the id of a new request, or "" if the request needs a new family."""
         with self.mutex:
             self._close_passed()
             _drop_dead(self._former)
-            if self._former or (self.watched and time.monotonic() > self._began + _REFUSED_FOR):
+            if self._former or (self.watched and not self.spares_ties()):
                 self._retired = True
             if self._retired:
                 return ""
@@ -2418,23 +2605,23 @@ class _Family:
             self._retired = True
         self.ended.wait(2 * _TICK)
 
-    def lend(self, use: _Tie, wanted: bool) -> int | None:
+    def lend(self, use: _Tie, wanted: bool) -> _Descriptor | None:
         """Notes that a child gets only one descriptor. Returns a copy of a tie for it, if that is wanted and possible."""
         with self.mutex:
-            link = next((link for link in self._all_links() if link.whole and wanted), None)
+            link = next((link for link in self._all_links() if link.whole and wanted and link.has_descriptor()), None)
             self._lent[use], self._retired = None if use in self._lent else link, True
             self._tell_servers()
-            return os.dup(link.socket.fileno()) if link else None
+            return _Descriptor(os.dup(link.socket.fileno())) if link else None
 
     def copy_estate(self, worker: object, room: int) -> list[int]:
         """Returns descriptors for a worker that inherits nothing by itself. They stay open until it has started."""
         with self.mutex:
-            if len(self._estate) > room:
+            if len(self._estate) > room or not all(descriptor.is_ours() for descriptor in self._estate):
                 self._untracked = True
                 self._tell_servers()
                 return []
-            copies = [os.dup(descriptor) for descriptor in self._estate]
-            self._passed += [weakref.finalize(worker, os.close, copy) for copy in copies]
+            copies = [os.dup(descriptor.number) for descriptor in self._estate]
+            self._passed += [weakref.finalize(worker, _Descriptor(copy).close) for copy in copies]
             return copies
 
     def _close_passed(self) -> None:
@@ -2447,14 +2634,16 @@ class _Family:
         """Begins a generation. A child may start at any moment, so the pipe comes first and goes last."""
         if not self._holds:
             return
-        links, former = [link for link in self._all_links() if link.accepted], len(self._estate)
+        # A new copy of a tie could get the number of a closed one, and would then have its mark too.
+        self._estate = [descriptor for descriptor in self._estate if descriptor.is_ours()]
+        links, former = [link for link in self._all_links() if link.accepted and link.has_descriptor()], len(self._estate)
         try:
             reading, writing = os.pipe()
-            self._offered.append(_Generation(reading, links))
+            self._offered.append(_Generation(_Descriptor(reading), links))
             try:
                 os.set_blocking(reading, False)
                 for descriptor in [writing, *(link.socket.fileno() for link in links)]:
-                    self._estate.append(_inheritable_copy(descriptor))
+                    self._estate.append(_Descriptor(_inheritable_copy(descriptor)))
             finally:
                 os.close(writing)
             self._withdraw(former)
@@ -2464,7 +2653,7 @@ class _Family:
 
     def _withdraw(self, count: int) -> None:
         for index in reversed(range(count)):
-            os.close(self._estate.pop(index))
+            self._estate.pop(index).close()
 
     def _tell_servers(self) -> None:
         """Reports each tie that has become whole or partial."""
@@ -2479,8 +2668,8 @@ class _Family:
         try:
             while self._pid == os.getpid():  # a greenlet survives a fork
                 with self.mutex:
-                    idle = not self._uses and (self._retired or time.monotonic() > self._last_use + _TIE_IDLE)
-                    if idle:
+                    outdated = time.monotonic() > self._last_use + _TIE_IDLE or self.cluster.user != _current_user()
+                    if not self._uses and (self._retired or outdated):
                         self._retired = True
                         break
                     seconds = self._step()
@@ -2501,7 +2690,7 @@ class _Family:
         """Closes the descriptors that a child does not need to keep a hold."""
         for generations in (self._offered, self._former):
             while generations:
-                os.close(generations.pop().pipe)
+                generations.pop().pipe.close()
 
     def _step(self) -> float:
         """Advances all connections, and returns how soon it is due again."""
@@ -2603,10 +2792,10 @@ class _Tie:
 
     def __init__(self) -> None:
         self._family: _Family | None = None
-        self._lent: int | None = None
+        self._lent: _Descriptor | None = None
         self.endless_lock = ""  # the granted lock, if neither a lease nor a limit would free it
 
-    def begin(self, cluster: _Cluster, process: str, patience: float) -> str:
+    def begin(self, cluster: _Cluster, greeting: Callable[[], str], patience: float) -> str:
         """Returns the id that the request must have, or "" for any. If no tie opens soon, later ones cover the request."""
         if os.name != "posix":
             return ""
@@ -2614,11 +2803,13 @@ class _Tie:
         with _families_mutex[0]:
             request = ""
             for family in _families:
-                same = family.cluster.origin() == cluster.origin()
+                same = family.cluster.origin() == cluster.origin() and family.cluster.user == cluster.user
+                if same and family.spares_ties():
+                    return ""
                 if same and (request := family.join(self)):
                     break
             else:
-                family = _Family(cluster, process)
+                family = _Family(cluster, greeting())
                 request = family.join(self)
                 try:
                     _start_thread(family.run)
@@ -2645,11 +2836,15 @@ class _Tie:
 
     def lend(self) -> int:
         """Returns one descriptor for a child. While a process has it open, the ties do not end the hold."""
+        if self._lent and not self._lent.is_ours():
+            self._lent = None
         if self._lent is None and self._family:
             self._lent = self._family.lend(self, wanted=True)
         if self._lent is None:  # no tie is whole now, so any descriptor keeps that promise
-            self._lent = os.open(os.devnull, os.O_RDONLY)
-        return self._lent
+            reading, writing = os.pipe()  # unlike /dev/null, it has a mark of its own
+            os.close(writing)
+            self._lent = _Descriptor(reading)
+        return self._lent.number
 
     def cut(self) -> None:
         """Says that a child keeps the hold without any tie."""
@@ -2664,7 +2859,7 @@ class _Tie:
             family.end_if_idle()
         descriptor, self._lent = self._lent, None
         if descriptor is not None:
-            os.close(descriptor)
+            descriptor.close()
 
 
 def _ties_for_worker(worker: object, room: int) -> list[int]:
@@ -2689,10 +2884,10 @@ _Result = TypeVar("_Result")
 _requests: set[_Request] = set()  # the requests whose threads run
 
 
-def _call_in_thread(function: Callable[[], _Result]) -> _Result:
+def _call_in_thread(function: Callable[[], _Result], keeps_thread: bool = False) -> _Result:
     """The thread outlasts its result by a moment, in which uWSGI must not fork: see _is_uwsgi_master."""
     try:
-        return _Background(function).result()
+        return _Background(function, keeps_thread).result()
     finally:
         if _is_uwsgi_master():
             _await_last_thread(lambda: _requests)
@@ -2703,6 +2898,14 @@ _IMPORTED_BY = os.getpid()
 
 def _default_owner(host: str) -> str:
     return f"{host}_{os.getpid()}_{_user_name()}"
+
+
+def _pass_on(conn: _Connection, outers: list[_Outer]) -> None:
+    """Leaves a connection to later requests, after the answer that has ended its own."""
+    if any(outer.saved for outer in outers) or sys.is_finalizing():  # a connection would prevent a checkpoint
+        conn.close()
+    else:
+        _idle.keep(conn)
 
 
 class _Interest(Protocol):
@@ -2752,7 +2955,7 @@ class _Request:
         self._signs_off = False  # the cluster takes an end without sign_off for a death
         self._owes_failure = False  # only the program's own clock has ended the hold of a named job without a status
         self._expires = self._confirm_at = math.inf  # for hold_limit and once, by _lease_clock
-        self._settings = self._process = ""
+        self._settings = self._process = self._host = ""
         self._turn = 0
         self._in_cluster = False  # whether the cluster may have a hold or a waiter
         self._renewed = 0.0  # the start of the lease, by _lease_clock
@@ -2777,10 +2980,11 @@ class _Request:
 
     def is_wanted(self) -> bool:
         uses = None
-        while uses is not self.uses and not self._is_copy():
+        while uses is not self.uses:
             uses = self.uses
-            if any(map(operator.methodcaller("is_open"), uses)):
-                return True
+            for use in uses:
+                if use.is_open():
+                    return not self._is_copy()
         return False
 
     def is_settled(self) -> bool:
@@ -2797,9 +3001,7 @@ class _Request:
 
     def interrupt(self, gently: bool) -> None:
         """Wakes the thread. The gentle way spares the connection of a hold, but may need an answer of its server."""
-        if self._bell.locked():
-            with contextlib.suppress(RuntimeError):  # another thread has just rung it
-                self._bell.release()
+        _ring(self._bell)
         if conn := self._conn:
             conn.wake(self, gently and bool(self.fence))
 
@@ -2878,13 +3080,6 @@ class _Request:
         self._conn = None
         return conn
 
-    def _pass_on(self, conn: _Connection) -> None:
-        """Leaves a connection to later requests, after the answer that has ended this one."""
-        if any(outer.saved for outer in self._outers) or sys.is_finalizing():  # a connection would prevent a checkpoint
-            conn.close()
-        else:
-            _idle.keep(conn)
-
     def _user(self, host: str) -> str:
         return _word("user", self.terms.user or _default_owner(host))
 
@@ -2922,7 +3117,8 @@ class _Request:
                     self.terms = self.terms._replace(take=0)
 
     def _obtain(self) -> None:
-        call, host = self._call, _hostname()
+        self._host = socket.gethostname()
+        call, host = self._call, _full_name(self._host)
         user = f"user {self._user(host)}\n"
         self._process = f"pid {call.pid}\nhostname {host}\n{_process()}"
         self._outers = _lockersh_holds()
@@ -2937,8 +3133,8 @@ class _Request:
         if self.lender:
             return
         if not self.terms.secret and not self._turn:  # a reservation outlives its program
-            greeting = user + _describe_job(reports=False) + self._process
-            self.id = self.tie.begin(self.cluster, greeting, (deadline - time.monotonic()) / 2) or self.id
+            wait = (deadline - time.monotonic()) / 2
+            self.id = self.tie.begin(self.cluster, lambda: user + _describe_job(reports=False) + self._process, wait) or self.id
         self._take(patience, deadline)
 
     def _borrow(self, patience: float, deadline: float) -> None:
@@ -3015,7 +3211,7 @@ class _Request:
         if not reply.locked:
             self._in_cluster = False
             if own := self._reclaim():
-                self._pass_on(own)
+                _pass_on(own, self._outers)
             state = "kept for an earlier request of" if reply.behind else "held by"
             raise Busy(f"{name} is {state} {reply.owner or 'another owner'}")
         if not reply.fence or not reply.names or not (self.terms.ticket or set(reply.names) <= set(call.choice.names)):
@@ -3057,7 +3253,7 @@ class _Request:
         text += "progress 1\n"
         text += _describe_job(call.reports and not terms.secret, scheduled=terms.once > 0)
         if (call.reports or terms.once or terms.job) and not terms.secret:
-            text += _describe_call(call.choice.names, _lease_clock() - call.began)
+            text += _describe_call(call.choice.names, self._host, _lease_clock() - call.began)
             self._signs_off = self._has_name() and not call.reports and _runs_exit_handlers()
         if self._signs_off:
             text += "sign_off 1\n"
@@ -3286,7 +3482,7 @@ class _Request:
         if reply.error or not self.fence:
             conn.close()
         else:
-            self._pass_on(conn)
+            _pass_on(conn, self._outers)
 
     def sign_off(self, deadline: float) -> None:
         """Says that the program exits normally. The hold stays, because threads and children may still work."""
@@ -3323,8 +3519,12 @@ class _Request:
 
     def inherit(self) -> None:
         """Lets the child of a fork keep the anchor after an exec."""
-        if self._anchor and self._anchor.socket.fileno() >= 0:
+        if self._anchor and self._anchor.has_descriptor():
             self._anchor.socket.set_inheritable(True)
+
+    def detach_closed_anchor(self) -> None:
+        if self._anchor:
+            self._anchor.detach_if_closed()
 
     def descriptor(self) -> int:
         """Returns the anchor or a tie, for a child that gets only one descriptor."""
@@ -3457,7 +3657,7 @@ class _Bequest:
             with request.bequeathing:  # another thread may release the lock before the worker starts
                 if (anchor := request.bequeath()) is not None:
                     passed.append(os.dup(anchor))
-                    weakref.finalize(worker, os.close, passed[-1])
+                    weakref.finalize(worker, _Descriptor(passed[-1]).close)
         return list, ([multiprocessing.reduction.DupFd(descriptor) for descriptor in passed],)
 
 
@@ -3475,6 +3675,10 @@ def _close_idle() -> None:
     _notice_fork()
     _idle.end()
     _end_idle_threads()
+    for conn in _connections.copy():
+        conn.detach_if_closed()
+    for request in [*_inherited, *_requests.copy()]:
+        request.detach_closed_anchor()
 
 
 def _watch_children() -> None:
@@ -3693,6 +3897,7 @@ def holders(
     lock, limit = _lock_name(name), _wait_limit(timeout)
     deadline = math.inf if limit is None else time.monotonic() + max(limit, _TICK)
     _notice_fork()
+    hosts = servers if servers is None or isinstance(servers, str) else list(servers)  # an iterator works only once
     abandoned = False
 
     def check() -> None:
@@ -3704,13 +3909,17 @@ def holders(
         return f"user {_default_owner(_hostname())}\n{_describe_job(reports=False)}locks {lock}\n{conn.ask_holders()}"
 
     def ask() -> list[Holder]:
-        search = _Search(_Servers(_find_cluster(servers)), question, check, _FINAL_ERRORS, is_lock=True)
+        cluster = _recent_cluster(hosts) or _remember_cluster(hosts)
+        search = _Search(_Servers(cluster), question, check, _FINAL_ERRORS, is_lock=True, takes_idle=True)
         conn, reply = search.run(math.inf, deadline)
-        conn.close()
+        if reply.kind == "why":
+            _pass_on(conn, _lockersh_holds())
+        else:
+            conn.close()
         return _parse_holders(lock, reply)
 
     try:
-        return _call_in_thread(ask)
+        return _call_in_thread(ask, keeps_thread=True)
     finally:
         abandoned = True
 
@@ -3856,6 +4065,7 @@ class _Use:
         self.ended = False
         self.status: int | None = None  # the exit status of the work
         self._turns, self._on_lost, self._blocks_thread = turns, on_lost, blocks_thread
+        self._blocked = _blocked_signals() if on_lost else set()
         self._sleepers: list[Callable[[], object]] = []
 
     def is_open(self) -> bool:
@@ -3878,16 +4088,14 @@ class _Use:
         _acts_for.set(self.caller)
         self._turns.wake_first()
         if self._on_lost:
+            if not _is_green():
+                _block_like_program(self._blocked)
             self._on_lost(cause)
 
     def run(self, steps: Iterator[float]) -> None:
         bell = threading.Lock()  # unlike an Event, it survives an exception at any point
-
-        def wake() -> None:
-            with contextlib.suppress(RuntimeError):  # it has been rung already
-                bell.release()
-
-        self._sleepers.append(wake)
+        bell.acquire()
+        self._sleepers.append(functools.partial(_ring, bell))
         try:
             for seconds in steps:
                 bell.acquire(timeout=min(seconds, _TICK))
@@ -3992,10 +4200,14 @@ class _Use:
         self._turns.uses[self] = None
 
     def _holds(self) -> list[tuple[_Use, _Request]]:
-        """Returns the holds of this process in the same cluster."""
-        servers = set(self.call.cluster.listed())
-        requests = [r for r in _requests.copy() if r.holds() and servers.intersection(r.cluster.listed())]
-        return [(use, r) for r in requests for use in r.uses if isinstance(use, _Use) and use.fence and use.is_open()]
+        """Returns the holds of this thread or caller in the same cluster."""
+        return [
+            (use, request)
+            for request in _requests.copy()
+            for use in request.uses
+            if use.fence and isinstance(use, _Use) and (use.thread is self.thread or use.caller is self.caller)
+            if use.is_open() and request.holds() and set(self.call.cluster.listed()) & set(request.cluster.listed())
+        ]
 
     def _reenter(self) -> bool:
         for outer, request in self._holds():
@@ -4088,17 +4300,18 @@ class _Turns:
         return list(self.blocks.copy())
 
     def active(self) -> list[_Use]:
+        found = []
         for use in self.uses.copy():
             if not use.is_open():
                 self.uses.pop(use, None)
-        pid = os.getpid()
-        return [use for use in self.uses.copy() if use.pid == pid]
+            elif use.pid == os.getpid():
+                found.append(use)
+        return found
 
     def first(self) -> _Use | None:
         """Returns the use whose turn it is. After a loss, only a with statement keeps its turn."""
-        pid = os.getpid()
         for use in self.uses.copy():
-            if use.pid == pid and use.is_open() and (use.block or not use.is_lost()):
+            if use.pid == os.getpid() and use.is_open() and (use.block or not use.is_lost()):
                 return use
         return None
 
@@ -4546,8 +4759,8 @@ class Lock:
         if timeout == 0 and self._terms.newest:
             raise ValueError("a request that drops older ones must wait for the lock")
         deadline = time.monotonic() + (math.inf if timeout is None else timeout)
-        began = _lease_clock()
-        call = _Call(self.name, choice, self._terms, self._cluster, timeout, deadline, began, os.getpid(), self._reentrant)
+        began, cluster = _lease_clock(), self._cluster.for_current_user()
+        call = _Call(self.name, choice, self._terms, cluster, timeout, deadline, began, os.getpid(), self._reentrant)
         return _Use(self, call, self._turns, self._on_lost, blocks_thread)
 
     def _to_release(self, status: int | None) -> _Use | None:
@@ -4559,7 +4772,7 @@ class Lock:
         return use
 
     def _wish(self) -> Choice:
-        return self._choice or any_of(self.name)
+        return self._choice or _single(self.name)
 
 
 def _exit_status(exception: object) -> int:
@@ -4581,7 +4794,7 @@ def _exit_status(exception: object) -> int:
 #   _children, _request, _tie, _outer, _terms   one thread for each request, which makes the cluster agree with that
 #   _search, _idle, _connection                 finding a server, and the wire protocol
 #   _config, _toml, _host, _threads, _times,    the configuration, and helpers
-#   _errors
+#   _signals, _descriptors, _errors
 #
 # A signal handler can raise an exception at almost any point of the first layer. So a Lock does
 # not talk to servers, and gives up a hold by setting one attribute. The wake-up call that follows is

@@ -14,7 +14,7 @@ from unittest import mock
 
 from support import NODE, PATIENCE, Case, ask, in_thread, private, tuned, wait_for
 
-from lockerd import Busy, Lock, Lost, Unavailable, all_of
+from lockerd import Busy, Lock, Lost, Unavailable, all_of, holders
 
 # On a busy machine, the client must not give up a connection because it is slow.
 PATIENT = dict.fromkeys(
@@ -61,6 +61,14 @@ class Connections(ReuseCase):
                 self.assertRaises(Busy, self.lock(timeout=0).acquire)
         self.assertEqual((self.opened(), self.table()), (0, []))
 
+    def test_questions_and_locks_share_one_connection(self) -> None:
+        for _ in range(3):
+            with Lock(self.name) as lock:
+                self.assertEqual([h.fence for h in holders(self.name, servers=self.way.address)], [lock.fence])
+            self.assertEqual(holders(self.name, servers=self.way.address), [])
+            self.use(slots=2, lease=600)
+        self.assertEqual(self.opened(), 0)
+
     def test_long_hold_is_released_on_its_connection_at_once(self) -> None:
         # Only the release itself can wake the holder's thread here.
         program = self.patient_program("""
@@ -84,11 +92,11 @@ class Connections(ReuseCase):
                     time.sleep(i / 5000)
         self.assertEqual((self.opened(), self.table()), (0, []))
 
-    def test_another_user_gets_another_connection(self) -> None:
+    def test_another_user_gets_another_connection_and_asks_for_its_own_tie(self) -> None:
         for count, (name, value) in enumerate({"geteuid": 4711, "getegid": 4711, "getgroups": [4711]}.items(), 1):
             with mock.patch.object(os, name, return_value=value):
                 self.use()
-            self.assertEqual(self.opened(), count, name)
+            self.assertEqual(self.opened(), 2 * count, name)
 
     def test_old_connection_serves_no_further_request(self) -> None:
         with tuned(_REUSE_TIME=0):
@@ -263,6 +271,7 @@ class Requests(ReuseCase):
     def test_job_that_may_be_saved_keeps_no_connection(self) -> None:
         with mock.patch.dict(os.environ, LOCKER_HOLDS=f"9000007:{'ab' * 16}/12/exclusive/ann saved"):
             self.use()
+            holders(self.name, servers=self.way.address)
         wait_for(lambda: self.way.finished == self.way.accepted)
 
     def test_changed_file_counts_for_the_next_lock(self) -> None:
@@ -313,7 +322,7 @@ class Processes(ReuseCase):
 
     def test_socket_without_an_inode_is_used_again(self) -> None:
         private("_idle").close()
-        with mock.patch.object(os, "fstat", return_value=os.stat_result([0] * 10)):
+        with tuned(_SO_COOKIE=0), mock.patch.object(os, "fstat", return_value=os.stat_result([0] * 10)):
             self.use()
             self.use()
         self.assertEqual(self.opened(), 1)
@@ -322,6 +331,7 @@ class Processes(ReuseCase):
         use = "lockerd.Lock(name)(os.getpid)()"
         close = "support.private('_idle').close()"
         no_inodes = "real = os.fstat; os.fstat = lambda fd: os.stat_result((real(fd)[0], 0, *real(fd)[2:]))"
+        no_inodes += "; support.modules_with('_SO_COOKIE')[0]._SO_COOKIE = 0"
         for first, then in (("pass", use), ("pass", close), ("pass", "pass"), (no_inodes, use), (no_inodes, close)):
             program = self.patient_program(f"""
             import atexit, socket
@@ -366,8 +376,9 @@ class Processes(ReuseCase):
 
     def test_process_that_continues_from_a_checkpoint_names_its_new_start(self) -> None:
         before = private("_process")()
-        stat = f"{os.getpid()} (python) S{' 0' * 18} 987654321 0".encode()
+        stat = f"{os.getpid()} (python) S{' 0' * 18} 987654321 0"
         real, fake = open, mock.mock_open(read_data=stat)
         with mock.patch("builtins.open", lambda path, *a, **k: (fake if path == "/proc/self/stat" else real)(path, *a, **k)):
-            self.assertNotEqual(private("_process")(), before)
+            with mock.patch.object(os, "stat", lambda path, stat=os.stat: stat("/proc/1" if path == "/proc/self" else path)):
+                self.assertIn("start 98765", private("_process")())
         self.assertEqual(private("_process")(), before)

@@ -14,7 +14,7 @@ IPCLOCKER_HOST or client.toml. See docs/guides/clients.md.
 #   _children, _request, _tie, _outer, _terms   one thread for each request, which makes the cluster agree with that
 #   _search, _idle, _connection                 finding a server, and the wire protocol
 #   _config, _toml, _host, _threads, _times,    the configuration, and helpers
-#   _errors
+#   _signals, _descriptors, _errors
 #
 # A signal handler can raise an exception at almost any point of the first layer. So a Lock does
 # not talk to servers, and gives up a hold by setting one attribute. The wake-up call that follows is

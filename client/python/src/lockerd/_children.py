@@ -10,6 +10,7 @@ import threading
 import weakref
 
 from ._connection import _connections
+from ._descriptors import _Descriptor
 from ._errors import _log
 from ._idle import _idle
 from ._request import _Request, _requests
@@ -88,7 +89,7 @@ class _Bequest:
             with request.bequeathing:  # another thread may release the lock before the worker starts
                 if (anchor := request.bequeath()) is not None:
                     passed.append(os.dup(anchor))
-                    weakref.finalize(worker, os.close, passed[-1])
+                    weakref.finalize(worker, _Descriptor(passed[-1]).close)
         return list, ([multiprocessing.reduction.DupFd(descriptor) for descriptor in passed],)
 
 
@@ -106,6 +107,10 @@ def _close_idle() -> None:
     _notice_fork()
     _idle.end()
     _end_idle_threads()
+    for conn in _connections.copy():
+        conn.detach_if_closed()
+    for request in [*_inherited, *_requests.copy()]:
+        request.detach_closed_anchor()
 
 
 def _watch_children() -> None:

@@ -10,7 +10,7 @@ import time
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, Sequence, Tuple, Union
 
 from ._errors import Error
-from ._host import _expand_home, _login_name
+from ._host import _current_user, _environment_key, _expand_home, _login_name
 from ._threads import _delaying_forks
 from ._times import _lookup_period
 from ._toml import _Toml
@@ -28,13 +28,14 @@ _CREDENTIAL_KEYS = ("key-file", *_TLS_KEYS)
 _CONFIG_KEYS = ("servers", "http", *_CREDENTIAL_KEYS)
 _CREDENTIAL_VARIABLES = {key: "IPCLOCKER_" + key.upper().replace("-", "_") for key in _CREDENTIAL_KEYS}
 _VARIABLES = ("HOME", "LOCKERD_CLIENT_CONFIG", "IPCLOCKER_HOST", "IPCLOCKER_PORT", *_CREDENTIAL_VARIABLES.values())
+_ENCODED_VARIABLES = tuple(map(str.encode, _VARIABLES))
 _SETTLE_TIME = 2  # a file system may give two changes within this time the same timestamp
 _EXPORT_ADVICE = (
     'run "lockctl keygen --cert KEYFILE --any-user >client.pem", and name that file in IPCLOCKER_TLS_CERT, _KEY and _CA,'
     " or in tls-cert, tls-key and tls-ca of client.toml"
 )
 _Address = Union[str, Tuple[str, int]]  # the path of a UNIX socket, or a host and a port
-_contexts: dict[_Tls, tuple[object, ssl.SSLContext]] = {}  # each with the version of its files
+_contexts: dict[object, tuple[object, str, ssl.SSLContext]] = {}  # by files and user; with the files' versions and the login
 _learned: dict[object, list[_Address]] = {}  # see _Cluster.learn; a list is replaced, never changed
 _recent: dict[object, tuple[_Cluster, dict[str, _Version | None]]] = {}  # see _recent_cluster
 _relisted: dict[object, list[_Address]] = {}  # see _Cluster.read_again; likewise
@@ -66,16 +67,18 @@ class _Tls(NamedTuple):
     key: str
     ca: str
 
-    def context(self) -> ssl.SSLContext:
+    def context(self, user: object) -> ssl.SSLContext:
         """Reads the files again if they have changed, so that a long job survives a rotation of the key."""
-        seen, context = _contexts.get(self, (None, None))
+        seen, login, context = _contexts.get((self, user), (None, "", None))
         try:
             versions = [_version(path) for path in dict.fromkeys(self)]
             if context is None or versions != seen:
-                login = _login_name()
+                login = login or _login_name()
                 with _delaying_forks():
                     context = self._load(login)
-                _contexts[self] = versions, context
+                if len(_contexts) > _MAX_CLUSTERS:
+                    _contexts.clear()
+                _contexts[self, user] = versions, login, context
         except OSError as e:
             if context is None:  # otherwise a file is being replaced, and the old certificate may still work
                 files = ", ".join(dict.fromkeys(self))
@@ -113,6 +116,11 @@ class _Cluster(NamedTuple):
     file: str = ""  # the absolute path of source, if that is a file
     port: str = ""  # for the hosts of that file that name none
     guessed: bool = False  # nothing names a server, so the list has the default port of this host
+    user: object = None  # a request stays with the _current_user of its start, so that it can still release its lock
+
+    def for_current_user(self) -> _Cluster:
+        user = _current_user()
+        return self if user == self.user else self._replace(user=user)
 
     def origin(self) -> object:
         """Returns a key that is equal for clusters that always have the same servers."""
@@ -171,19 +179,19 @@ def _find_cluster(option: str | Sequence[str] | None) -> _Cluster:
         if not all(credentials.get(key) for key in _TLS_KEYS):
             raise Error(f"{credentials_source} asks for TLS, but Python has no TLS without a certificate; {_EXPORT_ADVICE}")
         tls = _Tls(*[os.path.abspath(credentials[key]) for key in _TLS_KEYS])
-        tls.context()
+        tls.context(_current_user())
 
     port = re.sub("^tcp://.*:", "", os.environ.get("IPCLOCKER_PORT", "").strip())  # from Kubernetes
     if option is not None:
         hosts, source = [option] if isinstance(option, str) else list(option), "the option servers"
     elif port.startswith("/"):
-        return _Cluster([port], "IPCLOCKER_PORT", tls)
+        return _Cluster([port], "IPCLOCKER_PORT", tls, user=_current_user())
     elif os.environ.get("IPCLOCKER_HOST", "").strip():
         hosts, source = [os.environ["IPCLOCKER_HOST"]], "IPCLOCKER_HOST"
     port = "" if port.startswith("/") else port
     file = os.path.abspath(source) if source in paths else ""
     guessed = option is None and not (file or port or os.environ.get("IPCLOCKER_HOST", "").strip())
-    cluster = _Cluster(_servers(hosts, port, source), source, tls, file, port, guessed)
+    cluster = _Cluster(_servers(hosts, port, source), source, tls, file, port, guessed, _current_user())
     _relisted.pop(cluster.origin(), None)  # the file may have returned to an earlier list
     return cluster
 
@@ -214,8 +222,7 @@ def _remember_cluster(option: str | Sequence[str] | None) -> _Cluster:
 def _circumstances(option: str | Sequence[str] | None) -> object:
     """Returns a key for all that decides the cluster, except the files."""
     hosts = option if option is None or isinstance(option, str) else tuple(option)
-    user = os.geteuid() if os.name == "posix" else 0
-    return (hosts, user, _lookup_period(), *map(os.environ.get, _VARIABLES))
+    return (hosts, _current_user(), _lookup_period(), _environment_key(_ENCODED_VARIABLES))
 
 
 def _is_configured(option: str | Sequence[str] | None) -> bool:

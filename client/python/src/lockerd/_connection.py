@@ -3,21 +3,23 @@
 from __future__ import annotations
 
 import _socket
-import contextlib
 import errno
 import itertools
 import json
 import os
 import re
+import select
 import selectors
 import socket
 import threading
 import time
-from typing import TYPE_CHECKING, Any, Callable, Iterator, NamedTuple, Sequence
+from typing import TYPE_CHECKING, Any, Callable, NamedTuple, Sequence
 
 from ._config import _Address, _Cluster, _subject
+from ._descriptors import _mark_of, _raise_closed, _raise_if_from_handler
 from ._errors import Cancelled, Error, Replaced, Skipped, Stale
-from ._threads import _delaying_forks, _is_green
+from ._host import _BLANK, _current_user
+from ._threads import _delaying_forks, _is_green, _without_forks
 from ._times import _TICK, _lease_clock
 
 if TYPE_CHECKING:
@@ -26,6 +28,8 @@ if TYPE_CHECKING:
 _MAX_LINE = 1 << 20  # the answer to WHY describes dozens of requests, in JSON
 _MAX_LISTED = 1 << 22  # holds of one lock
 _MAX_NAMES = 64
+_MAX_RECORD = 1 << 14  # the text in one record of TLS
+_FENCE = re.compile("[0-9]{1,20}")
 _NO_SIGNAL = getattr(socket, "MSG_NOSIGNAL", 0)
 # A retry cannot help after these errors. After all others, another server or a later request may succeed.
 _FINAL_ERRORS = ("refused", "bad_request", "no_user", "too_long", "unsupported", "replaced", "skipped", "stale")
@@ -85,10 +89,9 @@ class _Reply:
         return kind(f"the server refuses the lock {name}: {self.text}")
 
 
-def _identity(address: _Address, cluster: _Cluster) -> tuple[ssl.SSLContext | None, object]:
+def _identity(address: _Address, cluster: _Cluster, user: object) -> tuple[ssl.SSLContext | None, object]:
     """Returns the certificate of a new connection, and all else that a server learns only once, at the connect."""
-    context = cluster.tls.context() if cluster.tls and not isinstance(address, str) else None
-    user = (os.geteuid(), os.getegid(), os.getgroups()) if os.name == "posix" else ()
+    context = cluster.tls.context(cluster.user) if cluster.tls and not isinstance(address, str) else None
     return context, (address, user)
 
 
@@ -108,10 +111,12 @@ class _Connection:
         self.asked = 0.0  # the time of the last request, by _lease_clock; 0 before the first
         self.events = selectors.EVENT_WRITE
         self.opened = time.monotonic()
-        self.identity = _identity(address, cluster)
+        self.identity = _identity(address, cluster, _current_user())
         self.spoiled = False  # it must carry no further request; this never becomes False again
         self._tls = _Session(self.identity[0]) if self.identity[0] else None
         self._input, self._output = b"", b"proto 2\nFEATURES\nVERSION\n"
+        self._lines: list[str] = []  # the complete lines before _input, the next one last
+        self._drained = False  # the last recv has emptied the socket, and read has not returned None since
         self._unsent = b""  # the output as it goes over the wire
         self._status = _Reply()
         self._connected = self._is_lockerd = self._greeted = False
@@ -129,21 +134,24 @@ class _Connection:
 
     def close(self) -> None:
         locked = self._closing.acquire(timeout=_TICK)  # an exception from a signal handler can leave it locked
-        self.socket.close()
+        self.abandon()
         if locked:
             self._closing.release()
-        _connections.discard(self)
 
     def abandon(self) -> None:
-        """Closes a connection that no thread has been watching. The program may have closed its descriptor meanwhile."""
-        if not self._has_descriptor():
-            self.socket.detach()
+        """Closes a connection that no other thread uses."""
+        self.detach_if_closed()
         self.socket.close()
         _connections.discard(self)
+
+    def detach_if_closed(self) -> None:
+        """Keeps the socket and its finalizer from closing a later file with its number."""
+        if not self.has_descriptor() and self.socket.fileno() >= 0:
+            self.socket.detach()
 
     def disown(self) -> None:
         """Drops the copy of the connection that the child of a fork has got."""
-        if not self._has_descriptor():
+        if not self.has_descriptor():
             self.socket.detach()
         elif not _is_green():
             self.socket.close()
@@ -152,13 +160,19 @@ class _Connection:
             with socket.socket(socket.AF_UNIX) as unconnected:
                 os.dup2(unconnected.fileno(), self.socket.fileno(), inheritable=False)
 
-    def _has_descriptor(self) -> bool:
+    def has_descriptor(self) -> bool:
         """A daemon, or a child that learns late of its fork, may have closed the descriptor and used its number again."""
         try:
             return self._mark == _mark_of(self.socket)
         except OSError as e:
             _raise_if_from_handler(e)
             return False
+
+    def _checked(self) -> socket.socket:
+        """Returns the socket for one system call."""
+        if not self.has_descriptor():
+            _raise_closed()
+        return self.socket
 
     def _prepare(self, sock: socket.socket) -> None:
         """Sets further options of a TCP socket, before it connects."""
@@ -178,10 +192,10 @@ class _Connection:
         return not (self.spoiled or self._alarm_is_cut or self.cause or self.ending)
 
     def adopt(self, cluster: _Cluster) -> bool:
-        """Prepares an idle connection for a LOCK, and reports whether the server has left it open and in silence."""
+        """Prepares an idle connection for a request, and reports whether the server has left it open and in silence."""
         self._cluster, self._adopted, self._fence, self.waits_for = cluster, True, "", ""
         try:
-            return self._has_descriptor() and not self.read()
+            return not self.read()
         except OSError:
             return False
 
@@ -191,7 +205,7 @@ class _Connection:
         The server answers in order, so the lines before the next "version" are for earlier requests. That line
         also shows that the way to the server is still open. Every request sends all other lasting settings itself.
         """
-        self._greeted, self._status, self.asked = False, _Reply(), 0
+        self._greeted, self._status, self.asked, self._lists = False, _Reply(), 0, False
         self._output += b"lease 0\nfence 0\nVERSION\n"
 
     def lend_to(self, sleeper: object) -> None:
@@ -206,9 +220,6 @@ class _Connection:
     def reclaim(self) -> bool:
         """Ends lend_to, and reports whether the connection can carry another request."""
         self.lend_to(None)
-        if not self._has_descriptor():
-            self.spoiled = True
-            self.abandon()
         return not (self.spoiled or self._alarm_is_cut)
 
     def set_alarm(self) -> None:
@@ -222,7 +233,7 @@ class _Connection:
     def wake(self, sleeper: object, gently: bool) -> None:
         """Ends the poll of another thread: gently by the alarm, or else by SHUT_RD, which tells the server nothing."""
         with self._closing:
-            if self._sleeper is not sleeper or (gently and not self._alarm) or not self._has_descriptor():
+            if self._sleeper is not sleeper or (gently and not self._alarm) or not self.has_descriptor():
                 return
             try:
                 if not gently:
@@ -261,19 +272,24 @@ class _Connection:
         self.asked = _lease_clock()
         self._output += _encode(text)
 
-    def read(self) -> _Reply | None:
-        """Returns the next reply, or None if the caller must poll first."""
+    def read(self, eager: bool = True) -> _Reply | None:
+        """Returns the next reply, or None if the caller must poll first.
+
+        Without eager, it skips a recv that would probably find nothing, and leaves it to the call after the poll.
+        """
         while True:
-            line, newline, rest = self._input.partition(b"\n")
-            if newline:
-                self._input = rest
-                word, _, text = line.decode("utf-8", "surrogateescape").partition(" ")
+            while self._lines:
+                word, _, text = self._lines.pop().partition(" ")
                 if reply := self._parse(word, text):
                     return reply
-            elif len(line) > _MAX_LINE:
+            if len(self._input) > _MAX_LINE:
                 raise OSError("the server sent a line that is too long")
-            elif not self._transfer():
+            if not self._transfer(eager):
+                self._drained = False
                 return None
+            lines, newline, self._input = self._input.rpartition(b"\n")
+            if newline:
+                self._lines = lines.decode("utf-8", "surrogateescape").split("\n")[::-1]
 
     def _parse(self, word: str, text: str) -> _Reply | None:
         if word == "moved":
@@ -292,7 +308,7 @@ class _Connection:
             status.locked = text == "1"
         elif word == "lockname" and len(status.names) < _MAX_NAMES:
             status.names.append(text)
-        elif word == "fence" and re.fullmatch("[0-9]{1,20}", text):
+        elif word == "fence" and _FENCE.fullmatch(text):
             status.fence, self._fence = int(text), text
         elif word == "error":
             status.error, status.text = text.partition(" ")[0], _printable(text)
@@ -349,17 +365,25 @@ class _Connection:
             raise _Refusal("this is an HTTP port; name the port for locks, by default 1751")
         return None
 
-    def _transfer(self) -> bool:
+    def _transfer(self, eager: bool) -> bool:
         """Connects, sends and receives as far as possible. Reports whether there is new input."""
+        if self._drained and not (eager or self._output or self._unsent or (self._tls and self._tls.has_news())):
+            self.events = selectors.EVENT_READ
+            return False
         if not self._connected:
             if not _poll([self], 0):
                 return False
-            if code := self.socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+            if code := self._checked().getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
                 raise OSError(code, os.strerror(code))
             self._connected = True
         try:
+            asks = bool(self._output)
             self._flush()
-            data = self.socket.recv(4096)
+            if asks and not eager and not self._output:  # output that remains waits for the handshake
+                self.events = selectors.EVENT_READ
+                return False
+            data = self._checked().recv(4096)
+            self._drained = len(data) < 4096
             if not data:
                 raise OSError("the server closed the connection")
             self._input += self._tls.decrypt(data) if self._tls else data
@@ -377,7 +401,7 @@ class _Connection:
             self._unsent += self._clear_alarm()
         self._unsent += wire
         while self._unsent:
-            sent = self.socket.send(self._unsent, _NO_SIGNAL)
+            sent = self._checked().send(self._unsent, _NO_SIGNAL)
             if not sent:  # gevent's answer if the socket is full
                 raise BlockingIOError
             self._unsent = self._unsent[sent:]
@@ -396,32 +420,57 @@ class _Session:
         with _delaying_forks():
             self._tls = context.wrap_bio(self._incoming, self._outgoing)
         self._secured = False
+        self._text = b""  # what _write has left, or _read has got
         self._failure: OSError | None = None  # waits until the caller has got the text that came before it
+
+    def has_news(self) -> bool:
+        """Reports whether encrypt has work or a failure even without a text."""
+        return bool(self._failure or not self._secured or self._outgoing.pending)
 
     def encrypt(self, text: bytes) -> tuple[bytes, bytes]:
         """Returns the text that must wait for the handshake, and the bytes to send."""
         if self._failure:
             raise self._failure
-        if self._secured and not text and not self._outgoing.pending:
+        if not text and not self.has_news():
             return b"", b""
-        with _delaying_forks(), _tls_errors():
-            self._shake_hands()
-            while text:
-                text = text[self._tls.write(text) :]
-        return text, self._outgoing.read()
+        self._text = text
+        self._run(self._write, text)
+        return self._text, self._outgoing.read()
 
     def decrypt(self, data: bytes) -> bytes:
-        text = b""
-        self._incoming.write(data)
+        self._text = b""
         try:
-            with _delaying_forks(), _tls_errors():
-                self._shake_hands()
-                while part := self._tls.read():
-                    text += part
-                raise OSError("the server closed the connection")
+            self._run(self._read, data)
         except OSError as e:
             self._failure = e
-        return text
+        return self._text
+
+    def _write(self, text: bytes) -> None:
+        self._shake_hands()
+        while text:
+            self._text = text = text[self._tls.write(text) :]
+
+    def _read(self, data: bytes) -> None:
+        self._incoming.write(data)
+        self._shake_hands()
+        while self._incoming.pending:
+            part = self._tls.read(_MAX_RECORD)
+            if not part:
+                raise OSError("the server closed the connection")
+            self._text += part
+
+    def _run(self, step: Callable[[bytes], None], data: bytes) -> None:
+        """Ends the step if TLS needs more input, and explains the errors of a wrong set-up."""
+        try:
+            _without_forks(step, data)
+        except OSError as e:
+            import ssl
+
+            reason = getattr(e, "reason", None) or ""
+            if re.search("ALERT|VERIFY|VERSION", reason):
+                raise _Refusal(f"TLS: {reason}; does the node have the key or the authority of our certificate?") from None
+            if not isinstance(e, ssl.SSLWantReadError):
+                raise
 
     def _shake_hands(self) -> None:
         if not self._secured:
@@ -430,35 +479,6 @@ class _Session:
             if not {"lockerd-server", "lockerd-agent"} & set(_subject(self._tls.getpeercert(), "organizationalUnitName")):
                 raise _Refusal("TLS: its certificate has neither OU=lockerd-server nor OU=lockerd-agent")
             self._secured = True
-
-
-@contextlib.contextmanager
-def _tls_errors() -> Iterator[None]:
-    """Ends the block if TLS needs more input, and explains the errors of a wrong set-up."""
-    import ssl
-
-    try:
-        yield
-    except ssl.SSLWantReadError:
-        pass
-    except ssl.SSLError as e:
-        reason = getattr(e, "reason", None) or ""
-        if re.search("ALERT|VERIFY|VERSION", reason):
-            raise _Refusal(f"TLS: {reason}; does the node have the key or the authority of our certificate?") from None
-        raise
-
-
-def _mark_of(sock: socket.socket) -> object:
-    """Returns what tells a socket from a later file with its number. On macOS and FreeBSD, a TCP socket's inode may be 0."""
-    if os.name != "posix":
-        return None
-    return os.fstat(sock.fileno()).st_ino or sock.getsockname()
-
-
-def _raise_if_from_handler(error: OSError) -> None:
-    """Is for the program's threads, where a signal handler may raise TimeoutError."""
-    if error.errno is None:
-        raise error
 
 
 def _connect(address: _Address, prepare: Callable[[socket.socket], None]) -> socket.socket:
@@ -494,10 +514,20 @@ def _poll(conns: list[_Connection], seconds: float) -> bool:
     if not conns:
         time.sleep(seconds)
         return False
-    with getattr(selectors, "PollSelector", selectors.SelectSelector)() as selector:  # these need no descriptor
-        for conn in conns:
-            selector.register(conn.socket, conn.events)
-        return bool(selector.select(seconds))
+    try:
+        if hasattr(select, "poll") and not _is_green():
+            poll = select.poll()
+            for conn in conns:
+                poll.register(conn.socket, select.POLLIN if conn.events == selectors.EVENT_READ else select.POLLOUT)
+            return bool(poll.poll(seconds * 1000))
+        with getattr(selectors, "PollSelector", selectors.SelectSelector)() as selector:  # these need no descriptor
+            for conn in conns:
+                selector.register(conn.socket, conn.events)
+            return bool(selector.select(seconds))
+    except (KeyError, ValueError, OSError):
+        if all(conn.has_descriptor() for conn in conns):
+            raise
+        return True  # the next read reports that the program has closed the descriptor
 
 
 def _show(address: _Address) -> str:
@@ -519,6 +549,6 @@ def _word(what: str, text: object) -> str:
     """Returns text if it is one word of the protocol. A blank or a newline would split it."""
     if not isinstance(text, str):
         raise TypeError(f"a {what} must be a str, not {type(text).__name__}")
-    if not 1 <= len(_encode(text)) <= 1024 or re.search("[\x00-\x20\x7f]", text):
+    if not 1 <= len(_encode(text)) <= 1024 or _BLANK.search(text):
         raise ValueError(f"a {what} needs 1 to 1024 bytes without blanks or control characters: {text[:80]!r}")
     return text

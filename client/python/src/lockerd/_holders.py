@@ -10,11 +10,12 @@ import time
 from typing import Any, NamedTuple, Sequence
 
 from ._children import _notice_fork
-from ._config import _find_cluster
+from ._config import _recent_cluster, _remember_cluster
 from ._connection import _FINAL_ERRORS, _Connection, _encode, _Reply
 from ._errors import Error
 from ._host import _describe_job, _hostname
-from ._request import _call_in_thread, _default_owner
+from ._outer import _lockersh_holds
+from ._request import _call_in_thread, _default_owner, _pass_on
 from ._search import _Search, _Servers
 from ._terms import _lock_name
 from ._times import _SHORT_PATIENCE, _TICK, _wait_limit
@@ -41,6 +42,7 @@ def holders(
     lock, limit = _lock_name(name), _wait_limit(timeout)
     deadline = math.inf if limit is None else time.monotonic() + max(limit, _TICK)
     _notice_fork()
+    hosts = servers if servers is None or isinstance(servers, str) else list(servers)  # an iterator works only once
     abandoned = False
 
     def check() -> None:
@@ -52,13 +54,17 @@ def holders(
         return f"user {_default_owner(_hostname())}\n{_describe_job(reports=False)}locks {lock}\n{conn.ask_holders()}"
 
     def ask() -> list[Holder]:
-        search = _Search(_Servers(_find_cluster(servers)), question, check, _FINAL_ERRORS, is_lock=True)
+        cluster = _recent_cluster(hosts) or _remember_cluster(hosts)
+        search = _Search(_Servers(cluster), question, check, _FINAL_ERRORS, is_lock=True, takes_idle=True)
         conn, reply = search.run(math.inf, deadline)
-        conn.close()
+        if reply.kind == "why":
+            _pass_on(conn, _lockersh_holds())
+        else:
+            conn.close()
         return _parse_holders(lock, reply)
 
     try:
-        return _call_in_thread(ask)
+        return _call_in_thread(ask, keeps_thread=True)
     finally:
         abandoned = True
 

@@ -15,6 +15,7 @@ from ._times import _lookup_period
 
 _HOST_NAMESPACE = 4026531836  # the kernel's PROC_PID_INIT_INO
 _TICK_NS = 10**7  # the unit of start times in /proc
+_BLANK = re.compile("[\x00-\x20\x7f]")  # it would split a word of the protocol
 
 
 def _account() -> tuple[str, str]:
@@ -29,6 +30,18 @@ def _account() -> tuple[str, str]:
     except KeyError:
         return str(os.geteuid()), ""
     return entry.pw_name, entry.pw_dir
+
+
+def _environment_key(names: tuple[bytes, ...]) -> object:
+    """Returns a key that changes with these variables. os.environ.get costs two exceptions for each missing one."""
+    data = getattr(os.environ, "_data", None) if os.name == "posix" else None
+    return tuple(map(data.get, names) if isinstance(data, dict) else map(os.environ.get, map(bytes.decode, names)))
+
+
+def _current_user() -> object:
+    """Returns a key for all that decides which files this process may read, and for whom the servers take it."""
+    ids = (os.geteuid(), os.getegid(), *os.getgroups()) if os.name == "posix" else ()
+    return ids, _environment_key((b"USER", b"LOGNAME"))
 
 
 def _login_name() -> str:
@@ -48,7 +61,7 @@ def _name_of(uid: int, period: int) -> str:
 def _listed_name(uid: int) -> str:
     """Returns the name of this user in passwd(5) as one word, or "" if there is none."""
     name = _account()[0]
-    return re.sub("[\x00-\x20\x7f]", "_", name) if name != str(uid) else ""
+    return _BLANK.sub("_", name) if name != str(uid) else ""
 
 
 def _describe_job(reports: bool, scheduled: bool = False) -> str:
@@ -61,32 +74,38 @@ def _describe_job(reports: bool, scheduled: bool = False) -> str:
 
 
 @functools.lru_cache(maxsize=1)
-def _describe_command(words: tuple[bytes, ...]) -> str:
+def _describe_command(argv: tuple[str, ...]) -> str:
+    words = list(map(os.fsencode, argv))
     digest = hashlib.sha256(b"\0".join(words)).hexdigest()[:16]
     script = re.sub("[^!-~]", "?", os.path.basename(words[0]).decode("latin-1"))[:100]
     return f"digest {digest}\ncommand python {script}\n"
 
 
-def _words() -> tuple[bytes, ...]:
-    return tuple(map(os.fsencode, getattr(sys, "argv", None) or [""]))
+def _words() -> tuple[str, ...]:
+    return tuple(getattr(sys, "argv", None) or [""])
 
 
-def _describe_call(locks: tuple[str, ...], age: float) -> str:
+def _describe_call(locks: tuple[str, ...], host: str, age: float) -> str:
     """Returns the setting by which the cluster knows a repetition of this call, which began age seconds ago."""
     try:
         directory = os.getcwd()
     except OSError:  # it has been removed
         directory = ""
+    return f"call {_call_digest(locks, host, directory, _words())} {max(int(age * 1000), 0)}\n"
+
+
+@functools.lru_cache(maxsize=64)
+def _call_digest(locks: tuple[str, ...], host: str, directory: str, argv: tuple[str, ...]) -> str:
     # With -c, only the interpreter's own words tell two programs apart.
-    words = list(_words())
+    words = list(map(os.fsencode, argv))
     code = getattr(sys, "orig_argv", [])[1:] if words[0] == b"-c" else []
-    facts = ascii([sorted(locks), socket.gethostname(), directory, words, code])
-    return f"call {hashlib.sha256(facts.encode()).hexdigest()[:16]} {max(int(age * 1000), 0)}\n"
+    facts = ascii([sorted(locks), host, directory, words, code])
+    return hashlib.sha256(facts.encode()).hexdigest()[:16]
 
 
 def _user_name() -> str:
     """Returns _login_name as one word of the protocol."""
-    return re.sub("[\x00-\x20\x7f]", "_", _login_name())
+    return _BLANK.sub("_", _login_name())
 
 
 def _expand_home(path: str) -> str:
@@ -113,7 +132,11 @@ def _read(path: str) -> str:
 
 def _hostname() -> str:
     """Returns the name that the other clients give this host. It does not ask DNS."""
-    host = socket.gethostname().strip(".") or "localhost"
+    return _full_name(socket.gethostname())
+
+
+def _full_name(kernel_name: str) -> str:
+    host = kernel_name.strip(".") or "localhost"
     return host if "." in host else _with_domain(host, _lookup_period())
 
 
@@ -134,16 +157,16 @@ def _with_domain(host: str, period: int) -> str:
 def _process() -> str:
     """Returns the request lines that distinguish this process from a later one with its pid, or "" without /proc."""
     try:
-        with open("/proc/self/stat", "rb", buffering=0) as f:  # half the system calls of _read
-            return _describe_process(os.getpid(), int(f.read(4096).rpartition(b")")[2].split()[19]))
+        entry = os.stat("/proc/self")
+        return _describe_process(os.getpid(), entry.st_ino, entry.st_ctime_ns)
     except (OSError, ValueError, IndexError):
         return ""
 
 
 @functools.lru_cache(maxsize=1)
-def _describe_process(pid: int, start: int) -> str:
-    """A process that continues from a checkpoint keeps its pid and this cache, but has a new start time."""
-    since_boot = _unshift(start)
+def _describe_process(pid: int, inode: int, created: int) -> str:
+    """A process that continues from a checkpoint keeps its pid and this cache, but has a new directory in /proc."""
+    since_boot = _unshift(int(_read("/proc/self/stat").rpartition(")")[2].split()[19]))
     boot, namespace = _boot()
     if not boot:
         raise ValueError("no boot id")  # an exception is not cached

@@ -39,7 +39,7 @@ class _Idle:
         """Returns the latest connection that a server would treat like a new one."""
         if not self._conns:
             return None
-        identity = _identity(address, cluster)
+        identity = _identity(address, cluster, cluster.user)
         while True:
             with self._mutex:
                 conn = next((conn for conn in reversed(self._conns) if conn.identity == identity), None)

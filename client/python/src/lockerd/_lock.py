@@ -27,11 +27,11 @@ from ._terms import (
     _choice,
     _job_name,
     _lock_name,
+    _single,
     _Terms,
     _ticket,
     _whole,
     _with_pools,
-    any_of,
 )
 from ._times import _MAX_NOTICE, _MIN_LEASE, _NOTICE, _PATIENCE, _RESERVE_LEASE, _duration, _lease_clock, _wait_limit
 from ._uses import _Turns, _Use
@@ -359,8 +359,8 @@ class Lock:
         if timeout == 0 and self._terms.newest:
             raise ValueError("a request that drops older ones must wait for the lock")
         deadline = time.monotonic() + (math.inf if timeout is None else timeout)
-        began = _lease_clock()
-        call = _Call(self.name, choice, self._terms, self._cluster, timeout, deadline, began, os.getpid(), self._reentrant)
+        began, cluster = _lease_clock(), self._cluster.for_current_user()
+        call = _Call(self.name, choice, self._terms, cluster, timeout, deadline, began, os.getpid(), self._reentrant)
         return _Use(self, call, self._turns, self._on_lost, blocks_thread)
 
     def _to_release(self, status: int | None) -> _Use | None:
@@ -372,7 +372,7 @@ class Lock:
         return use
 
     def _wish(self) -> Choice:
-        return self._choice or any_of(self.name)
+        return self._choice or _single(self.name)
 
 
 def _exit_status(exception: object) -> int:

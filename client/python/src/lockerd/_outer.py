@@ -48,7 +48,7 @@ def _lockersh_holds() -> list[_Outer]:
 def _parse_outers(value: str) -> list[_Outer]:
     """Reads a list of holds, which has the innermost last. A later lockersh may add other words."""
     holds: list[_Outer] = []
-    for word in value.split(" "):
+    for word in filter(None, value.split(" ")):
         hold = re.fullmatch(r"([1-9][0-9]{0,18}):([0-9a-f]{32})/[0-9]+/[^/]*/([^\x00-\x20\x7f]{1,1024})", word)
         common = re.fullmatch("common=([1-9][0-9]{0,18})", word)
         if hold:

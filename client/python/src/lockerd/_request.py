@@ -8,9 +8,9 @@ import contextlib
 import functools
 import math
 import multiprocessing
-import operator
 import os
 import random
+import socket
 import sys
 import threading
 import time
@@ -18,12 +18,12 @@ from typing import Callable, Protocol, TypeVar
 
 from ._connection import _FINAL_ERRORS, _Connection, _connections, _Hold, _poll, _Reply, _word
 from ._errors import Busy, Deadlock, Error, Lost, Unavailable, _log
-from ._host import _describe_call, _describe_job, _hostname, _process, _user_name
+from ._host import _describe_call, _describe_job, _full_name, _hostname, _process, _user_name
 from ._idle import _idle
 from ._outer import _find_loan, _lockersh_holds, _Outer
 from ._search import _Background, _Name, _note_failure, _Search, _Servers, _Unwanted
 from ._terms import _MAX_INSIDE, _Call
-from ._threads import _await_last_thread, _is_uwsgi_master
+from ._threads import _await_last_thread, _is_uwsgi_master, _ring
 from ._tie import _Tie
 from ._times import (
     _ANSWER_TIME,
@@ -46,10 +46,10 @@ _Result = TypeVar("_Result")
 _requests: set[_Request] = set()  # the requests whose threads run
 
 
-def _call_in_thread(function: Callable[[], _Result]) -> _Result:
+def _call_in_thread(function: Callable[[], _Result], keeps_thread: bool = False) -> _Result:
     """The thread outlasts its result by a moment, in which uWSGI must not fork: see _is_uwsgi_master."""
     try:
-        return _Background(function).result()
+        return _Background(function, keeps_thread).result()
     finally:
         if _is_uwsgi_master():
             _await_last_thread(lambda: _requests)
@@ -60,6 +60,14 @@ _IMPORTED_BY = os.getpid()
 
 def _default_owner(host: str) -> str:
     return f"{host}_{os.getpid()}_{_user_name()}"
+
+
+def _pass_on(conn: _Connection, outers: list[_Outer]) -> None:
+    """Leaves a connection to later requests, after the answer that has ended its own."""
+    if any(outer.saved for outer in outers) or sys.is_finalizing():  # a connection would prevent a checkpoint
+        conn.close()
+    else:
+        _idle.keep(conn)
 
 
 class _Interest(Protocol):
@@ -109,7 +117,7 @@ class _Request:
         self._signs_off = False  # the cluster takes an end without sign_off for a death
         self._owes_failure = False  # only the program's own clock has ended the hold of a named job without a status
         self._expires = self._confirm_at = math.inf  # for hold_limit and once, by _lease_clock
-        self._settings = self._process = ""
+        self._settings = self._process = self._host = ""
         self._turn = 0
         self._in_cluster = False  # whether the cluster may have a hold or a waiter
         self._renewed = 0.0  # the start of the lease, by _lease_clock
@@ -134,10 +142,11 @@ class _Request:
 
     def is_wanted(self) -> bool:
         uses = None
-        while uses is not self.uses and not self._is_copy():
+        while uses is not self.uses:
             uses = self.uses
-            if any(map(operator.methodcaller("is_open"), uses)):
-                return True
+            for use in uses:
+                if use.is_open():
+                    return not self._is_copy()
         return False
 
     def is_settled(self) -> bool:
@@ -154,9 +163,7 @@ class _Request:
 
     def interrupt(self, gently: bool) -> None:
         """Wakes the thread. The gentle way spares the connection of a hold, but may need an answer of its server."""
-        if self._bell.locked():
-            with contextlib.suppress(RuntimeError):  # another thread has just rung it
-                self._bell.release()
+        _ring(self._bell)
         if conn := self._conn:
             conn.wake(self, gently and bool(self.fence))
 
@@ -235,13 +242,6 @@ class _Request:
         self._conn = None
         return conn
 
-    def _pass_on(self, conn: _Connection) -> None:
-        """Leaves a connection to later requests, after the answer that has ended this one."""
-        if any(outer.saved for outer in self._outers) or sys.is_finalizing():  # a connection would prevent a checkpoint
-            conn.close()
-        else:
-            _idle.keep(conn)
-
     def _user(self, host: str) -> str:
         return _word("user", self.terms.user or _default_owner(host))
 
@@ -279,7 +279,8 @@ class _Request:
                     self.terms = self.terms._replace(take=0)
 
     def _obtain(self) -> None:
-        call, host = self._call, _hostname()
+        self._host = socket.gethostname()
+        call, host = self._call, _full_name(self._host)
         user = f"user {self._user(host)}\n"
         self._process = f"pid {call.pid}\nhostname {host}\n{_process()}"
         self._outers = _lockersh_holds()
@@ -294,8 +295,8 @@ class _Request:
         if self.lender:
             return
         if not self.terms.secret and not self._turn:  # a reservation outlives its program
-            greeting = user + _describe_job(reports=False) + self._process
-            self.id = self.tie.begin(self.cluster, greeting, (deadline - time.monotonic()) / 2) or self.id
+            wait = (deadline - time.monotonic()) / 2
+            self.id = self.tie.begin(self.cluster, lambda: user + _describe_job(reports=False) + self._process, wait) or self.id
         self._take(patience, deadline)
 
     def _borrow(self, patience: float, deadline: float) -> None:
@@ -372,7 +373,7 @@ class _Request:
         if not reply.locked:
             self._in_cluster = False
             if own := self._reclaim():
-                self._pass_on(own)
+                _pass_on(own, self._outers)
             state = "kept for an earlier request of" if reply.behind else "held by"
             raise Busy(f"{name} is {state} {reply.owner or 'another owner'}")
         if not reply.fence or not reply.names or not (self.terms.ticket or set(reply.names) <= set(call.choice.names)):
@@ -414,7 +415,7 @@ class _Request:
         text += "progress 1\n"
         text += _describe_job(call.reports and not terms.secret, scheduled=terms.once > 0)
         if (call.reports or terms.once or terms.job) and not terms.secret:
-            text += _describe_call(call.choice.names, _lease_clock() - call.began)
+            text += _describe_call(call.choice.names, self._host, _lease_clock() - call.began)
             self._signs_off = self._has_name() and not call.reports and _runs_exit_handlers()
         if self._signs_off:
             text += "sign_off 1\n"
@@ -643,7 +644,7 @@ class _Request:
         if reply.error or not self.fence:
             conn.close()
         else:
-            self._pass_on(conn)
+            _pass_on(conn, self._outers)
 
     def sign_off(self, deadline: float) -> None:
         """Says that the program exits normally. The hold stays, because threads and children may still work."""
@@ -680,8 +681,12 @@ class _Request:
 
     def inherit(self) -> None:
         """Lets the child of a fork keep the anchor after an exec."""
-        if self._anchor and self._anchor.socket.fileno() >= 0:
+        if self._anchor and self._anchor.has_descriptor():
             self._anchor.socket.set_inheritable(True)
+
+    def detach_closed_anchor(self) -> None:
+        if self._anchor:
+            self._anchor.detach_if_closed()
 
     def descriptor(self) -> int:
         """Returns the anchor or a tie, for a child that gets only one descriptor."""

@@ -18,7 +18,7 @@ from ._config import _MAX_CLUSTERS, _Address, _Cluster
 from ._connection import _Connection, _poll, _Refusal, _Reply, _show
 from ._errors import Error, Unavailable, _log
 from ._idle import _idle
-from ._threads import _NAME_TIME, _delaying_forks, _is_green, _start_thread
+from ._threads import _NAME_TIME, _delaying_forks, _is_green, _start_thread, _start_work
 from ._times import (
     _ANSWER_TIME,
     _CONNECT_TIME,
@@ -55,12 +55,15 @@ class _Background(Generic[_T]):
     TimeoutError of a handler.
     """
 
-    def __init__(self, function: Callable[[], _T]) -> None:
+    def __init__(self, function: Callable[[], _T], keeps_thread: bool = False) -> None:
         self._error: Exception | None = None
         self._running = threading.Lock()
         self._running.acquire()
         try:
-            _start_thread(self._run, function)
+            if keeps_thread:
+                _start_work(lambda: self._run(function))
+            else:
+                _start_thread(self._run, function)
         except RuntimeError as e:
             if "new thread" not in str(e):
                 raise
@@ -162,7 +165,7 @@ class _Home:
         self._check: _Background[bool] | None = None
 
     def _has(self, address: _Address) -> bool:
-        return any(address in name.addresses for name in self._names)
+        return bool(self._names) and address in self._names[0].addresses
 
     def patience(self, address: _Address) -> float:
         """Returns how long the silence of a server keeps the request from the others."""
@@ -307,14 +310,14 @@ class _Search:
         unknown = [name for name in self._names if not name.addresses]
         for name in unknown:
             name.refresh()
-        if self._names[0] in unknown and self._names[0].lookup:
+        if unknown and self._names[0] in unknown and self._names[0].lookup:
             self._names[0].lookup.wait(_STAGGER)
 
     def _dial(self) -> None:
-        now = time.monotonic()
-        resolving = [name for name in self._names if name.is_pending() and not name.addresses]
+        now, names = time.monotonic(), self._names
+        resolving = [name for name in names if name.is_pending() and not name.addresses]
         taken = self._tried | {conn.address for conn in self._open if conn is not self._unproven}
-        untried = [a for name in self._names for a in name.addresses if a not in taken]
+        untried = [a for name in names for a in name.addresses if a not in taken]
         if untried:
             address = min(untried, key=self._servers.home.rank)
             conn = _idle.take(address, self._servers.cluster) if self._takes_idle else None
@@ -385,7 +388,7 @@ class _Search:
 
     def _advance(self, conn: _Connection) -> _Reply | None:
         try:
-            while reply := conn.read():
+            while reply := conn.read(eager=time.monotonic() >= self._open[conn]):
                 if reply.kind == "version":
                     self._greet(conn)
                 elif reply.kind == "alive":  # the cluster is busy, and a further copy would only add load
@@ -409,7 +412,9 @@ class _Search:
         return None
 
     def _win(self, winner: _Connection) -> _Connection:
-        for conn in itertools.takewhile(lambda conn: conn is not winner, self._open):
+        for conn in self._open:
+            if conn is winner:
+                break
             if conn is not self._unproven:
                 _note_failure(conn.address)
         del self._open[winner]
@@ -432,7 +437,7 @@ class _Search:
         if error.errno in (errno.EMFILE, errno.ENFILE):
             self._servers.lacks_descriptor = True
             _idle.close()
-        else:
+        elif error.errno != errno.EBADF:  # the program's own close says nothing about the server
             _note_failure(address)
         problem = f"{_show(address)}: {error}"
         if isinstance(error, (ConnectionRefusedError, FileNotFoundError)):

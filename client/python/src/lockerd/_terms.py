@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import re
 from typing import NamedTuple, Sequence
@@ -34,6 +35,11 @@ def all_of(*names: str | os.PathLike[str]) -> Choice:
 def _lock_name(name: str | os.PathLike[str]) -> str:
     """A path is not resolved, so that it names the same lock as its text does in every client."""
     return _word("lock name", os.fspath(name) if isinstance(name, os.PathLike) else name)
+
+
+@functools.lru_cache(maxsize=64)
+def _single(name: str) -> Choice:
+    return any_of(name)
 
 
 def _choice(kind: str, names: Sequence[str | os.PathLike[str]]) -> Choice:

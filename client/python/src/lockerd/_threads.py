@@ -16,6 +16,7 @@ import threading
 import time
 from typing import Callable, Iterator
 
+from ._signals import _block_signals
 from ._times import _IDLE_TIME, _PATIENCE, _TICK, _until
 
 _END_TIME = 2 if sys.platform == "linux" else 0.02  # how long a thread may take to end; Linux shows when it has ended
@@ -75,9 +76,12 @@ def _rest(bell: _thread.LockType, seconds: float) -> None:
         _resting.discard(bell)
 
 
-def _ring(bell: _thread.LockType) -> None:
-    with contextlib.suppress(RuntimeError):  # it has rung already
-        bell.release()
+def _ring(bell: _thread.LockType | threading.Lock) -> None:
+    try:
+        if bell.locked():
+            bell.release()
+    except RuntimeError:  # another thread has just rung it
+        pass
 
 
 def _end_idle_threads() -> None:
@@ -139,6 +143,8 @@ def _work_on(first: list[Callable[[], object]]) -> None:
 
 def _run_thread(token: object, function: Callable[..., object], *args: object) -> None:
     try:
+        if not _is_green():  # a greenlet shares the mask of the program's thread
+            _block_signals()
         function(*args)
     finally:
         if not _is_green() and hasattr(threading, "get_native_id"):
@@ -157,14 +163,31 @@ def _delaying_forks(seconds: float = math.inf) -> Iterator[None]:
         yield
         return
     try:
-        _delaying[me] = time.monotonic() + seconds
-        for _ in _until(lambda: not _forking - {me}, time.monotonic() + _END_TIME + _TICK) if _forking else ():
-            _delaying.pop(me, None)
-            time.sleep(_FORK_POLL)
-            _delaying[me] = time.monotonic() + seconds
+        _delay_forks(me, seconds)
         yield
     finally:
         _delaying.pop(me, None)
+
+
+def _without_forks(function: Callable[[bytes], None], data: bytes) -> None:
+    """Is a cheaper _delaying_forks, for each record of TLS."""
+    me = _thread.get_ident()
+    if me in _delaying:
+        function(data)
+        return
+    try:
+        _delay_forks(me, math.inf)
+        function(data)
+    finally:
+        _delaying.pop(me, None)
+
+
+def _delay_forks(me: int, seconds: float) -> None:
+    _delaying[me] = time.monotonic() + seconds
+    for _ in _until(lambda: not _forking - {me}, time.monotonic() + _END_TIME + _TICK) if _forking else ():
+        _delaying.pop(me, None)
+        time.sleep(_FORK_POLL)
+        _delaying[me] = time.monotonic() + seconds
 
 
 def _drop_ended() -> None:

@@ -16,11 +16,13 @@ import sys
 import threading
 import time
 import weakref
-from typing import Any, NamedTuple
+from typing import Any, Callable, NamedTuple
 
 from ._config import _Address, _Cluster
 from ._connection import _Connection, _poll, _Reply, _show
+from ._descriptors import _Descriptor
 from ._errors import Error, _log
+from ._host import _current_user
 from ._search import _Name, _Names
 from ._threads import _delaying_forks, _is_uwsgi_master, _start_thread
 from ._times import _CONNECT_TIME, _STAGGER, _TICK
@@ -88,19 +90,20 @@ class _Link(_Connection):
 
     def close(self) -> None:
         with contextlib.suppress(OSError):  # the connection has ended
-            self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            if self.has_descriptor():
+                self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         super().close()
 
 
 class _Generation(NamedTuple):
     """The children that have inherited the same ties. They also have the writing end of a pipe."""
 
-    pipe: int  # its reading end
+    pipe: _Descriptor  # its reading end
     links: list[_Link]
 
     def lives(self) -> bool:
         try:
-            return os.readv(self.pipe, [bytearray(1)]) > 0  # eventlet's os.read would wait
+            return os.readv(self.pipe.fileno(), [bytearray(1)]) > 0  # eventlet's os.read would wait
         except OSError:
             return True
 
@@ -108,7 +111,7 @@ class _Generation(NamedTuple):
 def _drop_dead(generations: list[_Generation]) -> None:
     for generation in [g for g in generations if not g.lives()]:
         generations.remove(generation)
-        os.close(generation.pipe)
+        generation.pipe.close()
 
 
 def _inheritable_copy(descriptor: int) -> int:
@@ -154,19 +157,23 @@ class _Family:
         self._refused: dict[_Address, float] = {}  # with the time of the next attempt
         self._round, self._pause, self._ready_at = -math.inf, _TIE_PAUSES[0], math.inf
 
-        self._estate: list[int] = []  # plain descriptors, which no garbage collector closes in a child
+        self._estate: list[_Descriptor] = []
         self._offered: list[_Generation] = []  # since the family last had no hold
         self._former: list[_Generation] = []  # from before
         self._untracked = False  # since the family last had no hold, a child may have started outside a generation
         self._lent: dict[_Tie, _Link | None] = {}  # a child of each of these holds has only this tie
         self._passed: list[Any] = []  # finalizers, which close the copies for workers
 
+    def spares_ties(self) -> bool:
+        """Reports whether a server has said lately that a node watches the program."""
+        return self.watched and time.monotonic() <= self._began + _REFUSED_FOR
+
     def join(self, use: _Tie) -> str:
         """Returns the id of a new request, or "" if the request needs a new family."""
         with self.mutex:
             self._close_passed()
             _drop_dead(self._former)
-            if self._former or (self.watched and time.monotonic() > self._began + _REFUSED_FOR):
+            if self._former or (self.watched and not self.spares_ties()):
                 self._retired = True
             if self._retired:
                 return ""
@@ -224,23 +231,23 @@ class _Family:
             self._retired = True
         self.ended.wait(2 * _TICK)
 
-    def lend(self, use: _Tie, wanted: bool) -> int | None:
+    def lend(self, use: _Tie, wanted: bool) -> _Descriptor | None:
         """Notes that a child gets only one descriptor. Returns a copy of a tie for it, if that is wanted and possible."""
         with self.mutex:
-            link = next((link for link in self._all_links() if link.whole and wanted), None)
+            link = next((link for link in self._all_links() if link.whole and wanted and link.has_descriptor()), None)
             self._lent[use], self._retired = None if use in self._lent else link, True
             self._tell_servers()
-            return os.dup(link.socket.fileno()) if link else None
+            return _Descriptor(os.dup(link.socket.fileno())) if link else None
 
     def copy_estate(self, worker: object, room: int) -> list[int]:
         """Returns descriptors for a worker that inherits nothing by itself. They stay open until it has started."""
         with self.mutex:
-            if len(self._estate) > room:
+            if len(self._estate) > room or not all(descriptor.is_ours() for descriptor in self._estate):
                 self._untracked = True
                 self._tell_servers()
                 return []
-            copies = [os.dup(descriptor) for descriptor in self._estate]
-            self._passed += [weakref.finalize(worker, os.close, copy) for copy in copies]
+            copies = [os.dup(descriptor.number) for descriptor in self._estate]
+            self._passed += [weakref.finalize(worker, _Descriptor(copy).close) for copy in copies]
             return copies
 
     def _close_passed(self) -> None:
@@ -253,14 +260,16 @@ class _Family:
         """Begins a generation. A child may start at any moment, so the pipe comes first and goes last."""
         if not self._holds:
             return
-        links, former = [link for link in self._all_links() if link.accepted], len(self._estate)
+        # A new copy of a tie could get the number of a closed one, and would then have its mark too.
+        self._estate = [descriptor for descriptor in self._estate if descriptor.is_ours()]
+        links, former = [link for link in self._all_links() if link.accepted and link.has_descriptor()], len(self._estate)
         try:
             reading, writing = os.pipe()
-            self._offered.append(_Generation(reading, links))
+            self._offered.append(_Generation(_Descriptor(reading), links))
             try:
                 os.set_blocking(reading, False)
                 for descriptor in [writing, *(link.socket.fileno() for link in links)]:
-                    self._estate.append(_inheritable_copy(descriptor))
+                    self._estate.append(_Descriptor(_inheritable_copy(descriptor)))
             finally:
                 os.close(writing)
             self._withdraw(former)
@@ -270,7 +279,7 @@ class _Family:
 
     def _withdraw(self, count: int) -> None:
         for index in reversed(range(count)):
-            os.close(self._estate.pop(index))
+            self._estate.pop(index).close()
 
     def _tell_servers(self) -> None:
         """Reports each tie that has become whole or partial."""
@@ -285,8 +294,8 @@ class _Family:
         try:
             while self._pid == os.getpid():  # a greenlet survives a fork
                 with self.mutex:
-                    idle = not self._uses and (self._retired or time.monotonic() > self._last_use + _TIE_IDLE)
-                    if idle:
+                    outdated = time.monotonic() > self._last_use + _TIE_IDLE or self.cluster.user != _current_user()
+                    if not self._uses and (self._retired or outdated):
                         self._retired = True
                         break
                     seconds = self._step()
@@ -307,7 +316,7 @@ class _Family:
         """Closes the descriptors that a child does not need to keep a hold."""
         for generations in (self._offered, self._former):
             while generations:
-                os.close(generations.pop().pipe)
+                generations.pop().pipe.close()
 
     def _step(self) -> float:
         """Advances all connections, and returns how soon it is due again."""
@@ -409,10 +418,10 @@ class _Tie:
 
     def __init__(self) -> None:
         self._family: _Family | None = None
-        self._lent: int | None = None
+        self._lent: _Descriptor | None = None
         self.endless_lock = ""  # the granted lock, if neither a lease nor a limit would free it
 
-    def begin(self, cluster: _Cluster, process: str, patience: float) -> str:
+    def begin(self, cluster: _Cluster, greeting: Callable[[], str], patience: float) -> str:
         """Returns the id that the request must have, or "" for any. If no tie opens soon, later ones cover the request."""
         if os.name != "posix":
             return ""
@@ -420,11 +429,13 @@ class _Tie:
         with _families_mutex[0]:
             request = ""
             for family in _families:
-                same = family.cluster.origin() == cluster.origin()
+                same = family.cluster.origin() == cluster.origin() and family.cluster.user == cluster.user
+                if same and family.spares_ties():
+                    return ""
                 if same and (request := family.join(self)):
                     break
             else:
-                family = _Family(cluster, process)
+                family = _Family(cluster, greeting())
                 request = family.join(self)
                 try:
                     _start_thread(family.run)
@@ -451,11 +462,15 @@ class _Tie:
 
     def lend(self) -> int:
         """Returns one descriptor for a child. While a process has it open, the ties do not end the hold."""
+        if self._lent and not self._lent.is_ours():
+            self._lent = None
         if self._lent is None and self._family:
             self._lent = self._family.lend(self, wanted=True)
         if self._lent is None:  # no tie is whole now, so any descriptor keeps that promise
-            self._lent = os.open(os.devnull, os.O_RDONLY)
-        return self._lent
+            reading, writing = os.pipe()  # unlike /dev/null, it has a mark of its own
+            os.close(writing)
+            self._lent = _Descriptor(reading)
+        return self._lent.number
 
     def cut(self) -> None:
         """Says that a child keeps the hold without any tie."""
@@ -470,7 +485,7 @@ class _Tie:
             family.end_if_idle()
         descriptor, self._lent = self._lent, None
         if descriptor is not None:
-            os.close(descriptor)
+            descriptor.close()
 
 
 def _ties_for_worker(worker: object, room: int) -> list[int]:

@@ -36,11 +36,12 @@ _MAX_NOTICE = 3600
 _MIN_LEASE = 2  # leaves time for an election between two renewals
 _RESERVE_LEASE = 30  # ends a reservation whose requester has died before it could pass the ticket on
 
+_CLOCK = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
+
 
 def _lease_clock() -> float:
     """Returns a time that also advances while the host sleeps."""
-    clock = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
-    return time.monotonic() if clock is None else time.clock_gettime(clock)
+    return time.monotonic() if _CLOCK is None else time.clock_gettime(_CLOCK)
 
 
 def _lookup_period() -> int:
@@ -74,6 +75,8 @@ def _wait_limit(timeout: float | None) -> float | None:
 
 def _duration(what: str, seconds: float | None) -> float:
     """Returns 0 for None. It rounds up to milliseconds, so that a tiny time does not become "none"."""
-    if seconds is not None and (isinstance(seconds, bool) or not 0 < seconds <= 1e9):
+    if seconds is None:
+        return 0.0
+    if isinstance(seconds, bool) or not 0 < seconds <= 1e9:
         raise ValueError(f"{what} must be None, or above 0 and at most 1e9 seconds, not {seconds!r}")
-    return math.ceil((seconds or 0) * 1000) / 1000
+    return math.ceil(seconds * 1000) / 1000

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import itertools
 import math
 import os
@@ -16,8 +17,9 @@ from ._blocks import _acts_for, _Block, _caller
 from ._children import _watch_workers
 from ._errors import Busy, Deadlock, Error, Lost, Unavailable, _log
 from ._request import _Request, _requests
+from ._signals import _block_like_program, _blocked_signals
 from ._terms import _MAX_INSIDE, _Call
-from ._threads import _await_last_thread, _is_green, _is_uwsgi_master, _start_work
+from ._threads import _await_last_thread, _is_green, _is_uwsgi_master, _ring, _start_work
 from ._times import _ALARM_TIME, _PATIENCE, _SHORT_PATIENCE, _TICK, _until
 
 _serials = itertools.count(1)
@@ -42,6 +44,7 @@ class _Use:
         self.ended = False
         self.status: int | None = None  # the exit status of the work
         self._turns, self._on_lost, self._blocks_thread = turns, on_lost, blocks_thread
+        self._blocked = _blocked_signals() if on_lost else set()
         self._sleepers: list[Callable[[], object]] = []
 
     def is_open(self) -> bool:
@@ -64,16 +67,14 @@ class _Use:
         _acts_for.set(self.caller)
         self._turns.wake_first()
         if self._on_lost:
+            if not _is_green():
+                _block_like_program(self._blocked)
             self._on_lost(cause)
 
     def run(self, steps: Iterator[float]) -> None:
         bell = threading.Lock()  # unlike an Event, it survives an exception at any point
-
-        def wake() -> None:
-            with contextlib.suppress(RuntimeError):  # it has been rung already
-                bell.release()
-
-        self._sleepers.append(wake)
+        bell.acquire()
+        self._sleepers.append(functools.partial(_ring, bell))
         try:
             for seconds in steps:
                 bell.acquire(timeout=min(seconds, _TICK))
@@ -178,10 +179,14 @@ class _Use:
         self._turns.uses[self] = None
 
     def _holds(self) -> list[tuple[_Use, _Request]]:
-        """Returns the holds of this process in the same cluster."""
-        servers = set(self.call.cluster.listed())
-        requests = [r for r in _requests.copy() if r.holds() and servers.intersection(r.cluster.listed())]
-        return [(use, r) for r in requests for use in r.uses if isinstance(use, _Use) and use.fence and use.is_open()]
+        """Returns the holds of this thread or caller in the same cluster."""
+        return [
+            (use, request)
+            for request in _requests.copy()
+            for use in request.uses
+            if use.fence and isinstance(use, _Use) and (use.thread is self.thread or use.caller is self.caller)
+            if use.is_open() and request.holds() and set(self.call.cluster.listed()) & set(request.cluster.listed())
+        ]
 
     def _reenter(self) -> bool:
         for outer, request in self._holds():
@@ -274,17 +279,18 @@ class _Turns:
         return list(self.blocks.copy())
 
     def active(self) -> list[_Use]:
+        found = []
         for use in self.uses.copy():
             if not use.is_open():
                 self.uses.pop(use, None)
-        pid = os.getpid()
-        return [use for use in self.uses.copy() if use.pid == pid]
+            elif use.pid == os.getpid():
+                found.append(use)
+        return found
 
     def first(self) -> _Use | None:
         """Returns the use whose turn it is. After a loss, only a with statement keeps its turn."""
-        pid = os.getpid()
         for use in self.uses.copy():
-            if use.pid == pid and use.is_open() and (use.block or not use.is_lost()):
+            if use.pid == os.getpid() and use.is_open() and (use.block or not use.is_lost()):
                 return use
         return None
 
