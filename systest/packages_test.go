@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"testing"
 
+	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/systest/farm"
 )
@@ -16,6 +17,8 @@ const (
 	nodeClient = "../client/node/lockerd.mjs"
 
 	exported   = `^(export \w+ with fence [1-9]\d*\n){2}$`
+	selfWait   = `lockersh: deadlock: .*: use --reentrant\n`
+	noLocale   = "unset LANG LC_ALL LC_CTYPE; "
 	noLockersh = "cannot start lockersh: it is not in PATH; install the package lockerd-client, or add its directory to PATH\n"
 )
 
@@ -68,10 +71,15 @@ func TestPackageForJava(t *testing.T) {
 	d := emptyProject(t, newDesk(t), "../client/java", "lockerd-1.2.3.jar")
 	d.env = append(d.env, "CLASSPATH=.:dist/lockerd-1.2.3.jar")
 	d.saveExample("java", "Export.java")
-	d.expect(0, "^$", `javac -Xlint:all,-try -Werror -d . Export.java "$CHECKS/Checks.java"`)
+	d.expect(0, "^$", `javac -Xlint:all,-try -Werror -d . Export.java "$CHECKS/Checks.java" "$CHECKS/Threads.java"`)
 	d.expect(0, exported, "java Export")
 	d.expectSuccessOf("java")
-	d.expect(0, `^\[0, 1\]\nbusy\nwithdrawn\nlimit\nbusy\nlimit\nfailed\nfailed\n$`, "java Checks")
+	// With few cores, Java does not use its common pool for futures.
+	for _, java := range []string{"LC_ALL=C.UTF-8 java", noLocale + "java -XX:ActiveProcessorCount=8"} {
+		d.expect(0, `^\[0, 1\]\nbusy\nwithdrawn\nlimit\nbusy\nlimit\nfailed\nfailed\n$`, java+" Checks 2>warnings")
+		d.expect(0, "^"+selfWait+"$", java+" -ea Threads")
+	}
+	d.expect(1, "LockException: "+noLockersh, noLocale+`java=$(command -v java); PATH=$PWD "$java" Threads`)
 	d.expect(1, "LockException: "+noLockersh, `java=$(command -v java); PATH=$PWD "$java" Export`)
 	d.expect(0, `<artifactId>lockerd</artifactId>\s*<version>1.2.3<`, "jar -xf dist/*.jar META-INF; cat META-INF/maven/io.github.lockerd/lockerd/pom.xml")
 
@@ -88,11 +96,16 @@ func TestPackageForNode(t *testing.T) {
 	needInterpreters(t, "node", "npm")
 	d := emptyProject(t, newDesk(t), "../client/node", "lockerd-1.2.3.tgz")
 	d.saveExample("js", "export.mjs")
-	d.expect(0, "^lockerd\n$", `echo {} >package.json; cp "$CHECKS/checks.mjs" .
+	d.expect(0, "^lockerd\n$", `echo {} >package.json; cp "$CHECKS"/*.mjs .
 		npm install --offline --no-audit --no-update-notifier --loglevel=error ./dist/*.tgz >/dev/null; ls node_modules`)
 	d.expect(0, exported, "node export.mjs")
 	d.expectSuccessOf("node export.mjs")
-	d.expect(0, `^\[ 0, 1 \]\nbusy\nwithdrawn\nwithdrawn\nlimit\nbusy\nlimit\nfailed\nfailed\nlimit\n$`, "node checks.mjs")
+	d.expect(0, `^\[ 0, 1 \]\nbusy\nwithdrawn\nwithdrawn\nlimit\nbusy\nlimit\nfailed\nfailed\nlimit\n$`, "node checks.mjs 2>warnings")
+	d.expect(0, selfWait, "trap 'cat warnings' EXIT; node nested.mjs 2>warnings")
+	d.expect(0, "^1\n$", `grep -c 'the setting "lease" is ignored' warnings`)
+	d.saveExample("cjs", "export.cjs")
+	d.expect(0, exported, "node export.cjs")
+	d.expectSuccessOf("node export.cjs")
 	d.expect(1, "LockError: "+noLockersh, `node=$(node -p process.execPath); PATH=$PWD "$node" export.mjs`)
 
 	t.Run("TypeScript", func(t *testing.T) {
@@ -113,6 +126,29 @@ func TestPackageForPython(t *testing.T) {
 	d.saveExample("python", "export.py")
 	d.expect(0, "", `"$PYTHON" -m pip --isolated --disable-pip-version-check install --no-index --no-cache-dir --target site dist/*.whl`)
 	d.expect(0, exported, `PYTHONPATH=site "$PYTHON" export.py`)
+}
+
+func TestNameIsTheSameLockInAllClients(t *testing.T) {
+	t.Parallel()
+	d := pythonDesk(t, "sys")
+	needInterpreters(t, "node", "javac")
+	node := start(t, farm.Options{}).Nodes[0]
+	d.use(node)
+	const name = `Müller/東京🔒:%s\0101$(id)'"*.`
+	must(t, os.WriteFile(d.path("name"), []byte(name), 0o600))
+	for _, file := range []string{
+		javaClient, nodeClient, "../client/python/lockerd.py", "../client/shell/lockerd.sh", "testdata/languages/Name.java", "testdata/languages/name.sh",
+	} {
+		must(t, os.WriteFile(d.path(filepath.Base(file)), must1(os.ReadFile(file))(t), 0o600))
+	}
+	d.expect(0, "^$", "javac -d . *.java")
+
+	c := must1(client.NewClient(client.Config{Hosts: []string{node.Client()}}))(t)
+	defer c.Close()
+	hold := must1(c.Lock(t.Context(), name))(t)
+	d.expect(0, `^(busy\n){10}$`, noLocale+"sh name.sh; LC_ALL=C.UTF-8 sh name.sh")
+	must(t, hold.Unlock())
+	d.expect(0, `^(granted\n){5}$`, noLocale+"sh name.sh")
 }
 
 func TestPackagesTakeAnyVersion(t *testing.T) {

@@ -9,6 +9,14 @@
  */
 export function withLock<T>(name: string, work: (hold: Hold) => T | PromiseLike<T>, { options, signal }?: Settings): Promise<T>;
 /**
+ * Waits for the lock, and returns a handle. The lock is held until release, the end of "await using", or the end of the program.
+ *
+ * @param {string} name
+ * @param {Settings} [settings]
+ * @returns {Promise<Handle>}
+ */
+export function acquire(name: string, settings?: Settings): Promise<Handle>;
+/**
  * @typedef {object} Hold
  * @property {string} name The granted lock.
  * @property {number} fence The fencing token, which is larger than that of every earlier hold.
@@ -19,6 +27,13 @@ export function withLock<T>(name: string, work: (hold: Hold) => T | PromiseLike<
  * @typedef {object} Settings
  * @property {readonly string[]} [options] Options of lockersh, such as ["--timeout", "10m"].
  * @property {AbortSignal} [signal] It ends the wait, and is passed on to the work.
+ */
+/**
+ * A hold that lasts until its release. The status is the exit status of the work, where 0 means success.
+ * The type has Symbol.asyncDispose if the program's TypeScript settings know that symbol.
+ *
+ * @typedef {Hold & { release(status?: number): Promise<void> }
+ *   & Record<SymbolConstructor extends { asyncDispose: infer S extends symbol } ? S : never, () => Promise<void>>} Handle
  */
 /** The lock was not granted, was lost, or may still be held. */
 export class LockError extends Error {
@@ -58,3 +73,12 @@ export type Settings = {
      */
     signal?: AbortSignal | undefined;
 };
+/**
+ * A hold that lasts until its release. The status is the exit status of the work, where 0 means success.
+ * The type has Symbol.asyncDispose if the program's TypeScript settings know that symbol.
+ */
+export type Handle = Hold & {
+    release(status?: number): Promise<void>;
+} & Record<SymbolConstructor extends {
+    asyncDispose: infer S extends symbol;
+} ? S : never, () => Promise<void>>;

@@ -1,0 +1,82 @@
+// Checks nested calls, handles and wrong arguments. TestPackageForNode reads the warnings.
+
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { acquire, withLock } from "lockerd";
+
+const locked = (work, ...options) => withLock("db", work, { options });
+const fenceOf = ({ fence }) => fence;
+const assertBusy = (...options) => assert.rejects(locked(fenceOf, "--try", ...options), { code: "busy" });
+const aborted = ({ signal }) => signal.aborted || once(signal, "abort");
+
+/** Starts work that lasts until finish is called, and returns after its grant. */
+function begin(...options) {
+  return new Promise((resolve) => {
+    const done = locked((hold) => new Promise((finish) => resolve({ ...hold, finish, done })), ...options);
+  });
+}
+
+async function waitBehindHandleGetsAWarning() {
+  const handle = await acquire("handle");
+  const second = acquire("handle", { options: ["--reentrant"] });
+  await new Promise((resolve) => process.on("warning", ({ message }) => message.includes("through acquire") && resolve()));
+  await handle.release();
+  assert.ok((await second).fence > handle.fence); // this handle stays open, and must not keep the program alive
+}
+const slowCheck = waitBehindHandleGetsAWarning();
+
+// A reentrant call uses the hold, also through a hold of another lock. Any other call warns, and waits.
+await locked(async ({ fence }) => {
+  assert.equal(await withLock("other", () => locked(() => locked(fenceOf, "--reentrant"), "--reentrant")), fence);
+  await assert.rejects(locked(fenceOf, "--timeout", "2"), { code: "busy" });
+  await assert.rejects(locked(fenceOf, "--fail-on-deadlock"), { code: "deadlock" });
+});
+await locked(() => assertBusy("--reentrant"), "--shared");
+const part = () => locked(({ slots }) => slots.length, "--reentrant", "--take", "1");
+assert.equal(await locked(part, "--slots", "2", "--take", "2"), 1);
+
+// Work that is not awaited keeps the hold, which other async contexts cannot use.
+const late = await locked(() => begin("--reentrant"));
+await assertBusy("--reentrant");
+late.finish();
+await late.done;
+await locked(fenceOf, "--try");
+
+// If the outer work ends first, the call gets a hold of its own.
+for (const options of [[], ["--reentrant"]]) {
+  const [first, next] = await locked(({ fence }) => [fence, locked(fenceOf, ...options)]);
+  assert.ok((await next) > first);
+}
+
+let successor;
+const replaceItself = (hold) => {
+  successor = locked(fenceOf, "--replace");
+  return aborted(hold);
+};
+await assert.rejects(locked(replaceItself, "--replace"), { code: "replaced" });
+await successor;
+
+const breakLock = (hold) => {
+  spawn("lockctl", ["break", "db"], { stdio: "ignore" });
+  return aborted(hold);
+};
+await assert.rejects(locked(() => assert.rejects(locked(breakLock, "--reentrant"), { code: "broken" })), { code: "broken" });
+
+for (const release of ["release", Symbol.asyncDispose]) {
+  const handle = await acquire("db", { lease: 30 });
+  await assert.rejects(handle.release(256), RangeError);
+  await assertBusy();
+  await handle[release]();
+  await locked(fenceOf, "--try");
+  await handle.release();
+}
+
+for (const name of [undefined, null, {}, fenceOf, "M\ufffdller", "\ud83d", "a\0"]) {
+  await assert.rejects(withLock(name, fenceOf), TypeError);
+  await assert.rejects(acquire("a", { options: ["--name", name] }), TypeError);
+}
+await assert.rejects(acquire("db", fenceOf), TypeError);
+await assert.rejects(withLock("db", {}), TypeError);
+assert.equal(await withLock(42, ({ name }) => name), "42");
+await slowCheck;
