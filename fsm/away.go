@@ -15,6 +15,7 @@ func (m *Machine) nodesAway(c NodesAway) Result {
 		}
 	}
 	slices.SortFunc(claims, byAge)
+	m.revisit(claims...)
 	m.passOverParts(claims...)
 	m.passOver(slices.DeleteFunc(claims, func(c *claim) bool { return c.aside })...)
 	for _, n := range lost {
@@ -34,6 +35,7 @@ func (m *Machine) nodesBack(nodes ...Incarnation) Result {
 		}
 	}
 	slices.SortFunc(claims, byAge)
+	m.revisit(claims...)
 	parts := m.returningParts(claims...)
 	claims = slices.DeleteFunc(claims, func(c *claim) bool { return m.belongsAside(c.wait) })
 	m.noteMissedFailovers(slices.Concat(claims, parts)...)
@@ -46,6 +48,25 @@ func (m *Machine) nodesBack(nodes ...Incarnation) Result {
 // belongsAside reports whether a waiter is passed over, is at a cap, or waits for a part of a hold.
 func (m *Machine) belongsAside(w *Wait) bool {
 	return w.Request.parent() != 0 || m.PassedOver(w) || m.atCap(&w.Request)
+}
+
+// revisit must follow each change that may pass waiters over, or let them return. It makes them loose, so that
+// the caller can move them one by one. The caller must call grantWaiters.
+func (m *Machine) revisit(claims ...*claim) {
+	for _, c := range claims {
+		m.loosen(c)
+		if c.passedOver == m.PassedOver(c.wait) {
+			continue
+		}
+		for i := range c.seats() {
+			c.seats()[i].countPortion(-1)
+		}
+		c.passedOver = !c.passedOver
+		for i := range c.seats() {
+			c.seats()[i].countPortion(1)
+			m.recheckPortions(c.seats()[i].lock)
+		}
+	}
 }
 
 // passOver sets waiters aside, with an event for each. The caller must call grantWaiters, since
@@ -62,13 +83,19 @@ func (m *Machine) passOver(claims ...*claim) {
 
 // setAside takes a waiter out of its queues. The waiter keeps its ticket, and stays in the
 // table.
-func (c *claim) setAside() {
+func (c *claim) setAside() { c.relocate(true, nil) }
+
+// relocate changes the fields by which the lines hold a waiter's seats.
+func (c *claim) relocate(aside bool, g *cohort) {
 	for i := range c.seats() {
 		s := &c.seats()[i]
 		s.lock.line(c).leave(s)
-		s.lock.aside.join(s)
 	}
-	c.aside = true
+	c.aside, c.cohort = aside, g
+	for i := range c.seats() {
+		s := &c.seats()[i]
+		s.lock.line(c).join(s)
+	}
 }
 
 // requeue puts waiters that were set aside back into their queues. The caller must
@@ -87,12 +114,7 @@ func (m *Machine) requeue(claims ...*claim) {
 // putBack is the reverse of setAside.
 func (m *Machine) putBack(c *claim) {
 	m.want(&c.wait.Request)
-	c.aside = false
-	for i := range c.seats() {
-		s := &c.seats()[i]
-		s.lock.aside.leave(s)
-		s.lock.line(c).join(s)
-	}
+	c.relocate(false, nil)
 }
 
 func (m *Machine) markAllDirty(c *claim) {

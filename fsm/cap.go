@@ -68,19 +68,39 @@ func (m *Machine) SlotsByUser(name string) map[string]uint32 {
 
 // exceedsCap reports whether a grant of one lock would take the request's user beyond the cap.
 func (m *Machine) exceedsCap(a *Acquire, name string) bool {
-	limit := m.caps.PerUser(name)
-	if limit == 0 {
-		return false
-	}
-	l := m.locks.get(name)
-	if l == nil || l.pool == nil || a.parent() != 0 {
+	hasCap := m.caps.PerUser(name) != 0 && a.parent() == 0
+	return hasCap && m.takeExceedsCap(m.locks.get(name), a.UserName(), a.ShareOf(name).Take)
+}
+
+// takeExceedsCap is exceedsCap for a pool that has a cap. l is nil if the pool is unused.
+func (m *Machine) takeExceedsCap(l *lock, user string, take uint32) bool {
+	if l == nil || l.pool == nil || take == 0 {
 		return false
 	}
 	if l.pool.byUser == nil {
-		l.pool.byUser = m.SlotsByUser(name)
+		l.pool.byUser = m.SlotsByUser(l.name)
 	}
-	take := a.ShareOf(name).Take
-	return take > 0 && l.pool.byUser[a.UserName()]+take > limit
+	return l.pool.byUser[user]+take > m.caps.PerUser(l.name)
+}
+
+// countForCap adds a holder to pool.byUser if n is 1, and removes it if n is -1.
+func (l *lock) countForCap(s *seat, n int) {
+	h, p, index := s.claim.hold, l.pool, l.capIndex
+	if p == nil || p.byUser == nil && index == nil || !h.countsForCap() {
+		return
+	}
+	user := h.UserName()
+	if p.byUser != nil {
+		p.byUser[user] = uint32(int(p.byUser[user]) + n*int(s.share().Take))
+		if p.byUser[user] == 0 {
+			delete(p.byUser, user)
+		}
+	}
+	if index != nil {
+		for _, g := range index.cohorts[user] {
+			g.markStale()
+		}
+	}
 }
 
 // atCap reports whether caps leave a request fewer locks than it needs.
@@ -117,31 +137,43 @@ func (m *Machine) beyondCap(a *Acquire) string {
 func (m *Machine) applyCaps() {
 	for _, c := range m.caps {
 		if l := m.locks.get(c.Lock); l != nil && l.pool != nil && l.pool.changed {
-			m.applyCap(l)
+			loose, turning := m.takeChanges(l)
+			m.applyCap(l, loose, turning)
 		}
 	}
 }
 
-// applyCap sets aside the waiters of l that are at a cap now, and puts back those that no longer are.
-func (m *Machine) applyCap(l *lock) {
+// reapplyCap judges each waiter of l anew, after a change of its cap or of its stopped slots.
+func (m *Machine) reapplyCap(l *lock) {
+	waiters := l.waiters()
+	m.revisit(waiters...)
+	m.applyCap(l, waiters, nil)
+}
+
+// applyCap sets aside the loose waiters of l that are at a cap now, and puts back those that no longer are. It does the
+// same to the turning cohorts, whose pioneers must be among the loose waiters.
+func (m *Machine) applyCap(l *lock, loose []*claim, turning []*cohort) {
 	if l.pool != nil {
 		l.pool.changed = false
 	}
-	var moved []*claim
-	for _, q := range [...]*line{&l.queue, &l.aside} {
-		for s := q.head; s != nil; s = s.next {
-			if s.claim.aside != m.belongsAside(s.claim.wait) {
-				moved = append(moved, s.claim)
-			}
-		}
+	slices.SortFunc(loose, byRank)
+	moved := slices.DeleteFunc(slices.Clone(loose), func(c *claim) bool { return c.aside == m.belongsAside(c.wait) })
+	returning := slices.DeleteFunc(slices.Clone(turning), func(g *cohort) bool { return !g.heldBack })
+	for _, g := range turning {
+		g.setHeldBack(true)
 	}
-	slices.SortFunc(moved, byRank)
 	for _, c := range moved {
 		if c.aside {
 			m.putBack(c)
 		} else {
 			c.setAside()
 		}
+	}
+	for _, g := range returning {
+		g.setHeldBack(false)
+	}
+	for _, c := range loose {
+		m.enrol(c)
 	}
 	m.markMoved(moved)
 	m.markDirty(l) // a waiter with a choice of pools stays in the queue

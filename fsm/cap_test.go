@@ -124,14 +124,7 @@ func TestCapsHoldUnderRandomCommands(t *testing.T) {
 	}
 }
 
-func (t *twin) perUser(name string) (limit uint32) {
-	for _, c := range t.counts {
-		if c.Lock == name {
-			limit = c.PerUser
-		}
-	}
-	return limit
-}
+func (t *twin) perUser(name string) uint32 { return t.settings(name).PerUser }
 
 func (t *twin) exceedsCap(a Acquire, name string) bool {
 	used := a.ShareOf(name).Take

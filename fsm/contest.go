@@ -46,7 +46,7 @@ type lockContest struct {
 	withParts bool // below formatParts, parts have no contests of their own
 }
 
-func (c lockContest) hasQueue() bool      { return c.lock.queue.head != nil }
+func (c lockContest) hasQueue() bool      { return c.lock.queue.first() != nil }
 func (c lockContest) firstReturn() Millis { return c.lock.queue.firstReturn() }
 func (c lockContest) has(v Contact) bool  { return c.count(v) > 0 }
 
@@ -57,11 +57,8 @@ func (c lockContest) count(v Contact) int {
 	return int(c.lock.contacts[v] - c.lock.parts[v])
 }
 
-func (c lockContest) waiters() (list []*claim) {
-	for s := c.lock.queue.head; s != nil; s = s.next {
-		list = append(list, s.claim)
-	}
-	return list
+func (c lockContest) waiters() []*claim {
+	return slices.DeleteFunc(c.lock.queue.tree.appendClaims(nil), (*claim).isHeldBack)
 }
 
 func (c lockContest) holdersWith(v Contact) (list []*claim) {

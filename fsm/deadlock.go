@@ -151,7 +151,7 @@ func (m *Machine) deadlock(c *claim) Cycle {
 // closedCycle is deadlock for a new waiter. Even without an outer hold, it can close a cycle by
 // overtaking others. With NoDeadlock, it must then fail, instead of a request that came earlier.
 func (m *Machine) closedCycle(c *claim) Cycle {
-	overtakes := func(s seat) bool { return s.next != nil }
+	overtakes := func(s seat) bool { return s.followers() > 0 }
 	if c.wait.Request.NoDeadlock && m.format >= FormatQueues && len(m.inner) > 0 && slices.ContainsFunc(c.seats(), overtakes) {
 		return m.cycleOf(c)
 	}
@@ -270,8 +270,11 @@ func (m *Machine) dependencies(s stepKey, add func(stepKey) bool) (need int) {
 		} else {
 			add(stepKey{claim: c})
 		}
-		if !s.seat.isAside() && s.seat.prev != nil {
-			add(stepKey{kind: stepQueue, seat: s.seat.prev})
+		if s.seat.isAside() {
+			break
+		}
+		if ahead := s.seat.lock.queue.before(s.seat); ahead != nil {
+			add(stepKey{kind: stepQueue, seat: ahead})
 		}
 	}
 	return 1
@@ -290,7 +293,7 @@ func (m *Machine) blockingClaims(l *lock, d demand, passer *seat, add func(stepK
 		}
 	}
 	standbys := 0 // they add no edge, so they need a bound of their own
-	for s := l.queue.head; passer != nil && s != passer && more && standbys <= maxPassed; s = s.next {
+	for s := l.queue.first(); passer != nil && s != passer && more && standbys <= maxPassed; s = l.queue.after(s) {
 		if m.isStandby(s) {
 			standbys++
 		} else {

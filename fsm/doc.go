@@ -88,8 +88,16 @@
 // From format 9 on, a standby counts with no slots in this sum: see [Machine.StandsBy].
 //
 // From format 8 on, a pool may have a cap for each user (SetSlots.PerUser): see cap.go. A request beyond the cap
-// can never fit. A waiter is set aside, without an event, while caps leave it too few of its locks. Each change of
-// such a pool visits its holders and waiters.
+// can never fit. A waiter is set aside, without an event, while caps leave it too few of its locks. Such waiters move
+// in cohorts, so their number costs nothing: see cohort.go.
+//
+// From format 13 on, a pool may be fair (SetSlots.Fair). The portion of a user is the count divided by the number of
+// waiting users, rounded up, and at most the cap. A new waiter is admitted if its user has fewer slots than that in holds
+// and admitted waiters. Otherwise it is deferred, and ranks behind all other waiters. As soon as its user has room, the
+// user's first deferred waiter is admitted. An admitted waiter ranks by the time of its admission alone. Waiters that
+// are passed over or barred do not count. See fair.go.
+//
+// Also from format 13 on, a pool may demand a Limit (SetSlots.MaxHold): see maxhold.go.
 //
 // # Newest wins
 //
@@ -505,6 +513,8 @@
 //	     and only while its parent is not ending. Only a part can be a guest and have a ticket too.
 //	I31  A hold gives way only as its Yield allows, and is ripe only after its PreemptAfter. No waiter
 //	     that could displace a hold is left without doing so.
+//	I32  Only a waiter for a fair pool is deferred or admitted, and never both. A waiter with precedence is not
+//	     deferred. No user with a deferred waiter that counts has less than a portion.
 //
 // # Cost
 //
@@ -512,6 +522,8 @@
 // [MaxLocks]), in a table of n claims. A command that ends several claims, sets them aside or puts them
 // back costs that much for each. In a pool with free slots, a command may also visit the 256 waiters that
 // can be passed. TestWorkDoesNotGrowWithQueues in package view counts the steps of every command.
+// In a pool with a cap, a grant or a release visits the cohorts of its user, and the locks that these share with others.
+// A SetSlots with a cap, or one that switches fairness, visits all waiters of its pool.
 // While a waiter outranks a ripe hold of a pool, a change of that pool visits all its holders.
 //
 // Holds and waits never change once the table has shown them. Snapshots share the pages of their

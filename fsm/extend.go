@@ -29,6 +29,9 @@ func (m *Machine) extend(c Extend) Result {
 		return refused("only a reservation can be extended")
 	}
 	h.Limit = m.now - h.Granted + c.For
+	if reason := m.extensionBeyondMaxHold(cl.hold, h.Limit); reason != "" {
+		return refused(reason)
+	}
 	m.replaceHold(cl, &h)
 	m.events = append(m.events, m.holdEvent(EventRenewed, &h))
 	return r

@@ -173,7 +173,9 @@ func (m *Machine) heldBackWaiters(c contest) []*claim {
 	if m.format < formatDrainedCalls || len(m.pauses)+len(m.caps) == 0 {
 		return nil
 	}
-	return slices.DeleteFunc(whole.lock.aside.tree.appendClaims(nil), func(c *claim) bool {
+	aside := slices.DeleteFunc(whole.lock.waiters(), func(c *claim) bool { return !c.isAside() && !whole.lock.bars(c) })
+	slices.SortFunc(aside, byRank)
+	return slices.DeleteFunc(aside, func(c *claim) bool {
 		waitsForPool := m.format >= formatHeldBackCalls && !m.PassedOver(c.wait)
 		isCalled := waitsForPool || m.drained(c.wait.Request.Process)
 		return c.wait.Request.parent() != 0 || !isCalled

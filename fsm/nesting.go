@@ -91,7 +91,7 @@ func (m *Machine) outermost(c *claim) *claim {
 func (m *Machine) mayDeadlock(c *claim) bool {
 	// A cycle returns to c through a waiter behind it, or through a waiter for one of its outer holds.
 	// A queue without edges leads only to the holders of its own lock, and no other lock leads to it.
-	followed := func(s seat) bool { return s.next != nil }
+	followed := func(s seat) bool { return s.followers() > 0 }
 	reachable := func(o Outer) bool {
 		h := m.outerHold(o)
 		return h != nil && slices.ContainsFunc(m.outermost(h).seats(), func(s seat) bool { return m.nesting.beside[s.lock] != nil })

@@ -17,7 +17,7 @@ func (m *Machine) mayPass(l *lock, a *Acquire, place rank) bool {
 		return false
 	}
 	used, smallest, passed := l.pool.used, l.pool.smallest(), 0
-	for s := l.queue.head; s != nil && s.claim.wait.rank().before(place); s = s.next {
+	for s := l.queue.first(); s != nil && s.claim.wait.rank().before(place); s = l.queue.after(s) {
 		ahead := s.share()
 		if m.isStandby(s) {
 			ahead.Take = 0
@@ -44,7 +44,7 @@ func (m *Machine) findPasser(l *lock) {
 		}
 		return end == nil || byRank(s.claim, end.claim) < 0
 	}
-	for s := l.queue.head.next; s != nil && passes(s); s = s.next {
+	for s := l.queue.after(l.queue.first()); s != nil && passes(s); s = l.queue.after(s) {
 		if m.readyIf(s.claim, passes) != nil {
 			m.dirty.push(candidate{rank: s.claim.wait.rank(), lock: l, passes: true})
 			return
@@ -55,12 +55,12 @@ func (m *Machine) findPasser(l *lock) {
 // firstWithoutRoom returns the first seat of a queue for which mayPass is false, or nil. It is false for
 // all later seats too.
 func (m *Machine) firstWithoutRoom(l *lock) *seat {
-	s := l.queue.head
+	s := l.queue.first()
 	if l.pool == nil || !l.admits(m.idleDemand(s)) {
 		return s
 	}
 	used, smallest := l.pool.used, l.pool.smallest()
-	for passed := 0; s != nil && passed <= maxPassed; s, passed = s.next, passed+1 {
+	for passed := 0; s != nil && passed <= maxPassed; s, passed = l.queue.after(s), passed+1 {
 		d := m.idleDemand(s)
 		if d.mode != Slots || !d.fitsBeside(used, smallest, &l.pool.taken) {
 			break

@@ -245,12 +245,14 @@ func (m *Machine) originsUnder(one Pauses) []Origin {
 // beginDrain passes over the waiters of origins that are drained now. The caller must call grantWaiters.
 func (m *Machine) beginDrain(origins []Origin) {
 	drained := m.waitersFrom(origins, func(*claim) bool { return true })
+	m.revisit(drained...)
 	m.passOverParts(drained...)
 	m.passOver(slices.DeleteFunc(drained, func(c *claim) bool { return c.aside })...)
 }
 
 // endDrain is the reverse of beginDrain, for the waiters that nothing else keeps aside.
 func (m *Machine) endDrain(origins []Origin) {
+	m.revisit(m.waitersFrom(origins, func(c *claim) bool { return c.passedOver })...)
 	m.requeue(m.waitersFrom(origins, func(c *claim) bool { return c.aside && !m.belongsAside(c.wait) })...)
 	m.requeueParts(m.returningParts(m.waitersFrom(origins, func(c *claim) bool { return c.absent })...))
 }

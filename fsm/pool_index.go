@@ -21,7 +21,7 @@ type pool struct {
 	loads [contacts]load // by Contact
 
 	// These fields serve only pools with a cap.
-	byUser  map[string]uint32 // caches Machine.SlotsByUser; nil after a change of the holders
+	byUser  map[string]uint32 // the result of Machine.SlotsByUser; nil until it is needed
 	changed bool              // applyCaps must look at the waiters
 }
 
@@ -68,12 +68,13 @@ func (l *lock) countSlots(s *seat, n int) {
 		p.taken.put(number, n > 0)
 	}
 	p.countLoad(s, n)
+	l.countForCap(s, n)
 }
 
 // countLoad adds a holder to pool.loads if n is 1, and removes it if n is -1. p may be nil if the holder has no slots.
 func (p *pool) countLoad(s *seat, n int) {
 	if h, share := s.claim.hold, s.share(); share.Mode == Slots && h.Under() == 0 {
-		p.byUser, p.changed = nil, true
+		p.changed = true
 		v := &p.loads[h.Contact]
 		v.used = uint32(int(v.used) + n*int(share.Take))
 		v.counts.count(share.Count, n)

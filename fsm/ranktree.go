@@ -121,6 +121,9 @@ func (t *rankTree) ahead(r rank) (n int) {
 	return n + countBefore(t.leaves, r)
 }
 
+// behind returns the number of seats with a rank after r.
+func (t *rankTree) behind(r rank) int { return t.n - t.ahead(rank{r.since, r.ticket + 1}) }
+
 // after returns the first seat with a rank after r, or nil.
 func (t *rankTree) after(r rank) *seat {
 	if t.kids != nil {
@@ -147,6 +150,14 @@ func (t *rankTree) first() *seat {
 		return nil
 	}
 	return t.leaves[0].value
+}
+
+// last returns the seat with the latest rank. The tree must not be empty.
+func (t *rankTree) last() *seat {
+	for t.kids != nil {
+		t = t.kids[len(t.kids)-1].value
+	}
+	return t.leaves[len(t.leaves)-1].value
 }
 
 // appendClaims appends the claims of all seats, by rank.

@@ -31,14 +31,7 @@ var releasedTables = []releasedTable{{"fdda7bc4", 12, 12}, {"44c0e16a", 11, 11},
 // LOCKERD_REPLAY_SEEDS sets the number of logs.
 func TestOldLogsReplayAsInTheirRelease(t *testing.T) {
 	testenv.Sequential(t)
-	seeds := 160
-	if !testenv.Thorough() {
-		seeds = 16
-	}
-	n, err := strconv.Atoi(os.Getenv("LOCKERD_REPLAY_SEEDS"))
-	if err == nil {
-		seeds = n
-	}
+	seeds := numberOfLogs(160, 16)
 	for i, old := range releasedTables {
 		t.Run(old.commit, func(t *testing.T) {
 			if i > 0 && !testenv.Thorough() {
@@ -50,6 +43,18 @@ func TestOldLogsReplayAsInTheirRelease(t *testing.T) {
 			}
 		})
 	}
+}
+
+// numberOfLogs returns LOCKERD_REPLAY_SEEDS, or else the number for the tier that runs.
+func numberOfLogs(thorough, quick int) int {
+	n, err := strconv.Atoi(os.Getenv("LOCKERD_REPLAY_SEEDS"))
+	switch {
+	case err == nil:
+		return n
+	case testenv.Thorough():
+		return thorough
+	}
+	return quick
 }
 
 func TestLatestReleaseIsReplayed(t *testing.T) {
@@ -144,6 +149,10 @@ func (old releasedTable) randomLog(t *testing.T, seed int64) (log, replayed []st
 	s.outages, s.amounts, s.guests = s.failover && often(), s.pools && !often(), old.last >= formatGuests && often()
 	s.parts = s.guests && often()
 	r, divides := replayer{New()}, seed%4 >= 2
+	hasCaps := old.last >= formatCaps && seed%8 < 3
+	if hasCaps {
+		s.yields, s.stops, divides = often(), old.last >= 10 && !often(), false
+	}
 	step := func(what string, b []byte) {
 		line := what + " " + hex.EncodeToString(b)
 		out, err := r.step(line)
@@ -155,6 +164,9 @@ func (old releasedTable) randomLog(t *testing.T, seed int64) (log, replayed []st
 	apply := func(format uint64) {
 		s.table = r.table
 		e := s.entry()
+		if hasCaps && r.table.format >= formatCaps {
+			e = team{dice: dice, caps: true}.vary(e, r.table)
+		}
 		for i := range e.Proposals {
 			if divides && r.table.format >= formatGuests && dice.Intn(10) != 0 {
 				e.Proposals[i].Command = divide(r.table, dice)

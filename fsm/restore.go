@@ -80,13 +80,16 @@ func restore(b []byte) (*Machine, error) {
 		return nil, err
 	}
 	for _, c := range m.waits.claims {
+		m.revisit(c)
 		if !c.aside && m.belongsAside(c.wait) {
 			c.setAside()
 		}
+		m.enrol(c)
 		m.passOverParts(c)
 	}
 	m.dirtyParents = nil
 	m.forgetPressed()
+	m.forgetReportioned()
 	m.Recheck()
 	m.flaw = cmp.Or(r.flaw, m.flaw)
 	if m.flaw == nil {

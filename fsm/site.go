@@ -95,6 +95,7 @@ func (m *Machine) Sites() Sites { return m.sites }
 // undrainNameless puts back the waiters that only the formats below formatNameless count as drained.
 func (m *Machine) undrainNameless() {
 	m.sites = m.findSites()
+	m.revisit(m.waits.claims...)
 	m.requeue(m.waiters(func(c *claim) bool { return c.aside && !m.belongsAside(c.wait) })...)
 	m.requeueParts(m.returningParts(m.waiters(func(c *claim) bool { return c.absent })...))
 	m.grantWaiters()

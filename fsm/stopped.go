@@ -192,7 +192,7 @@ func (m *Machine) OpenLocks(a *Acquire) []string {
 func (l *lock) bars(waiter *claim) bool { return len(l.barred) > 0 && l.barred[waiter] }
 
 // isAside reports whether a waiter's seat is outside the queue of its lock.
-func (s *seat) isAside() bool { return s.claim.aside || s.lock.bars(s.claim) }
+func (s *seat) isAside() bool { return s.claim.isAside() || s.lock.bars(s.claim) }
 
 // misplaced returns the seats of a waiter that must be barred and are not, or the reverse.
 func (m *Machine) misplaced(c *claim) (list []*seat) {
@@ -215,6 +215,7 @@ func (m *Machine) reseat(c *claim) {
 	for _, s := range m.misplaced(c) {
 		l := s.lock
 		l.line(c).leave(s)
+		s.countPortion(-1)
 		switch {
 		case l.bars(c):
 			delete(l.barred, c)
@@ -224,6 +225,7 @@ func (m *Machine) reseat(c *claim) {
 			l.barred[c] = true
 		}
 		l.line(c).join(s)
+		s.countPortion(1)
 	}
 }
 
@@ -234,13 +236,14 @@ func (m *Machine) applyStops(name string) {
 		return
 	}
 	var moved []*claim
-	for _, c := range l.aside.tree.appendClaims(l.queue.tree.appendClaims(nil)) {
+	for _, c := range l.waiters() {
 		m.markPartsDirty(c.wait.Request.parent())
 		if m.misplaced(c) != nil {
 			moved = append(moved, c)
 		}
 	}
 	slices.SortFunc(moved, byRank)
+	m.revisit(moved...)
 	for _, c := range moved {
 		if !c.aside || c.wait.Request.parent() != 0 && !c.absent {
 			m.want(&c.wait.Request)
@@ -252,7 +255,7 @@ func (m *Machine) applyStops(name string) {
 		m.countGuest(c, 1)
 	}
 	m.markMoved(moved)
-	m.applyCap(l) // a waiter with a choice of pools may be at the cap of the remaining ones
+	m.reapplyCap(l) // a waiter with a choice of pools may be at the cap of the remaining ones
 }
 
 func (m *Machine) checkBarred() error {

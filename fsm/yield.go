@@ -139,7 +139,7 @@ func (m *Machine) checkYield() error {
 			if l.first() != c {
 				continue
 			}
-			if !l.ripe.equal(levels[l]) || l.queue.urgent != nil && l.queue.urgent.n != l.queue.n {
+			if !l.ripe.equal(levels[l]) || !l.queue.urgent.describes(&l.queue) {
 				return fmt.Errorf("I8: the preemptible holds or the urgent waiters of %s are miscounted", brief(l.name))
 			}
 			if next, _ := m.nextDisplacement([]*lock{l}); next != nil {

@@ -83,6 +83,33 @@ func twoPools(tb testing.TB, n int) *crowd {
 	return c
 }
 
+// flooded has n jobs of each of two users in a pool of three slots. Every other job also takes a lock of its own.
+func flooded(pool fsm.SetSlots) func(testing.TB, int) *crowd {
+	return func(tb testing.TB, n int) *crowd {
+		c := emptyCrowd(tb, 0)
+		pool.Lock, pool.Count = "gpu", 3
+		c.do(pool)
+		for i := range n {
+			a := want("gpu", fmt.Sprint("job", i))
+			a.Choice, a.Amounts = fsm.All, []fsm.Amount{{Take: 1}, {}}
+			c.ask(a, as(i%2))
+			c.ask(want("gpu"), slot, as(i%2))
+		}
+		return c
+	}
+}
+
+func as(user int) func(*fsm.Acquire) {
+	return func(a *fsm.Acquire) { a.User = fmt.Sprint("user", user) }
+}
+
+func takeTurn(c *crowd) {
+	for i := range 6 {
+		c.do(fsm.Release{Fence: c.Holders("gpu")[0].Fence})
+		c.ask(want("gpu"), slot, as(i%2))
+	}
+}
+
 // manyParts divides a reservation among n parts with a failover time. Each part has one guest that has
 // its slot, and one that waits for it. The holds own and part are the first such guest and its parent.
 func manyParts(tb testing.TB, n int) *crowd {

@@ -31,7 +31,7 @@ type work struct {
 
 var tables = map[string]func(testing.TB, int) *crowd{
 	"crowd": func(tb testing.TB, n int) *crowd { return newCrowd(tb, n, 3) }, "pools": twoPools, "passable": passable,
-	"parts": manyParts,
+	"parts": manyParts, "capped": flooded(fsm.SetSlots{PerUser: 2}), "fair": flooded(fsm.SetSlots{Fair: true}),
 }
 
 func pauseOf(scope fsm.Scope, name string) func(*crowd) {
@@ -59,6 +59,8 @@ var works = []work{
 	}},
 	{"Acquire as a guest", "crowd", flat, func(c *crowd) { c.ask(want("rack"), c.guest); c.ask(want("rack"), c.guest, slot) }},
 	{"Release", "crowd", flat, func(c *crowd) { c.do(fsm.Release{Fence: c.licence}); c.do(fsm.Release{Fence: c.board}) }},
+	{"Release at a cap", "capped", flat, takeTurn},
+	{"Release in a fair pool", "fair", flat, takeTurn},
 	{"Release a part", "crowd", flat, func(c *crowd) { c.do(fsm.Release{Fence: c.part}) }},
 	{"Acquire beside many parts", "parts", flat, func(c *crowd) { c.ask(want("rack"), c.guest, slot) }},
 	{"Release among many parts", "parts", flat, func(c *crowd) {

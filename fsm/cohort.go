@@ -1,0 +1,248 @@
+package fsm
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+)
+
+// A user with a long queue reaches a cap with each grant, and leaves it with each release. So the table does not move
+// these waiters one by one. It gathers them in cohorts, which stay in their queues, and it holds a whole cohort back
+// with one flag. A waiter that is held back counts as set aside, and a line skips it: see sieve.
+//
+// A waiter of a capped pool is loose while it is new, or after a change that concerns it alone. applyCap judges each loose
+// waiter by itself, and then enrols it in its cohort. No result depends on which waiters are loose, so replicas may differ in that.
+
+// cohort stands for the waiters of one user that take the same slots of the same capped pools, and are not passed over.
+type cohort struct {
+	user  string
+	shape string // encodes takes and spare
+	takes []cappedTake
+	spare int // how many of its open locks a member can do without
+
+	members  int
+	heldBack bool
+	lanes    map[*sieve]*rankTree // the seats of the members
+}
+
+type cappedTake struct {
+	lock  *lock
+	slots uint32 // 0 unless the members take slots, and the lock is among their open locks
+}
+
+// capIndex has the waiters of a capped pool.
+type capIndex struct {
+	cohorts map[string]map[string]*cohort // by user and shape
+	stale   map[*cohort]bool              // the slots of their users have changed, here or in another pool
+	loose   map[*claim]bool
+}
+
+func (l *lock) ownCapIndex() *capIndex {
+	if l.capIndex == nil {
+		l.capIndex = &capIndex{cohorts: make(map[string]map[string]*cohort)}
+	}
+	return l.capIndex
+}
+
+func addTo[K comparable](set *map[K]bool, key K) {
+	if *set == nil {
+		*set = make(map[K]bool)
+	}
+	(*set)[key] = true
+}
+
+func (c *claim) isHeldBack() bool { return c.cohort != nil && c.cohort.heldBack }
+
+// isAside reports whether a waiter is set aside, alone or with its cohort.
+func (c *claim) isAside() bool { return c.aside || c.isHeldBack() }
+
+func (g *cohort) markStale() {
+	for _, take := range g.takes {
+		addTo(&take.lock.capIndex.stale, g)
+	}
+}
+
+// cohortAtCap is atCap for all members.
+func (m *Machine) cohortAtCap(g *cohort) bool {
+	exceeded := 0
+	for _, take := range g.takes {
+		if m.takeExceedsCap(take.lock, g.user, take.slots) {
+			exceeded++
+		}
+	}
+	return exceeded > max(g.spare, 0)
+}
+
+func (g *cohort) setHeldBack(heldBack bool) {
+	for v, lane := range g.lanes {
+		v.countLane(lane, g.heldBack, -1)
+		v.countLane(lane, heldBack, 1)
+	}
+	g.heldBack = heldBack
+}
+
+// pioneers returns the members that would change the queues if the cohort moved one by one, by rank. Only the first
+// member that returns to a queue can find it empty, and only the last one that leaves can make it empty.
+func (g *cohort) pioneers() (list []*claim) {
+	for _, lane := range g.lanes {
+		if g.heldBack {
+			list = append(list, lane.first().claim)
+		} else {
+			list = append(list, lane.last().claim)
+		}
+	}
+	return list
+}
+
+// newCohort describes the cohort of a waiter.
+func (m *Machine) newCohort(c *claim) *cohort {
+	a := &c.wait.Request
+	open := m.OpenLocks(a) // in the order of the seats
+	g := &cohort{user: a.UserName(), spare: len(open) - a.names(), heldBack: c.aside}
+	shape := appendUvarints(nil, uint64(max(g.spare, 0)))
+	for _, s := range c.seats() {
+		take := cappedTake{lock: s.lock}
+		if len(open) > 0 && open[0] == s.lock.name {
+			take.slots, open = s.share().Take, open[1:]
+		}
+		if m.caps.PerUser(s.lock.name) != 0 {
+			g.takes = append(g.takes, take)
+			shape = appendUvarints(appendString(shape, s.lock.name), uint64(take.slots))
+		}
+	}
+	g.shape = string(shape)
+	return g
+}
+
+// enrol makes a loose waiter a member of its cohort. It stays loose if only one of the two is set aside.
+func (m *Machine) enrol(c *claim) {
+	c.unlistLoose()
+	if len(m.caps) == 0 || c.passedOver || c.wait.Request.parent() != 0 {
+		return
+	}
+	g := m.newCohort(c)
+	if len(g.takes) == 0 {
+		return
+	}
+	switch known := g.takes[0].lock.ownCapIndex().cohorts[g.user][g.shape]; {
+	case known == nil:
+		g.register()
+	case known.heldBack == c.aside:
+		g = known
+	default:
+		m.listLoose(c)
+		return
+	}
+	g.members++
+	c.relocate(false, g)
+	for _, s := range c.seats() {
+		s.lock.sift()
+	}
+}
+
+func (g *cohort) register() {
+	g.lanes = make(map[*sieve]*rankTree)
+	for _, take := range g.takes {
+		cohorts := take.lock.ownCapIndex().cohorts
+		if cohorts[g.user] == nil {
+			cohorts[g.user] = make(map[string]*cohort)
+		}
+		cohorts[g.user][g.shape] = g
+	}
+	g.markStale()
+}
+
+// dropMember deletes the cohort with its last member.
+func (g *cohort) dropMember() {
+	g.members--
+	if g.members > 0 {
+		return
+	}
+	for _, take := range g.takes {
+		index := take.lock.capIndex
+		delete(index.stale, g)
+		delete(index.cohorts[g.user], g.shape)
+		if len(index.cohorts[g.user]) == 0 {
+			delete(index.cohorts, g.user)
+		}
+	}
+}
+
+// sift gives a sieve to a queue with a member of a cohort. A name that only this waiter wants needs none. So a flood
+// of jobs that each have a lock of their own beside the pool costs no more.
+func (l *lock) sift() {
+	isPrivate := l.capIndex == nil && l.holders.n+l.waiting() == 1
+	if l.queue.ranked == nil && !isPrivate {
+		l.queue.ranked = l.queue.newSieve((*Wait).rank)
+	}
+}
+
+// loosen takes a waiter out of its cohort, if it has one. Then claim.aside says whether it is set aside.
+func (m *Machine) loosen(c *claim) {
+	if g := c.cohort; g != nil {
+		c.relocate(g.heldBack, nil)
+		g.dropMember()
+	}
+	m.listLoose(c)
+}
+
+func (m *Machine) listLoose(c *claim) {
+	for i := 0; i < len(c.seats()) && len(m.caps) > 0; i++ {
+		if l := c.seats()[i].lock; m.caps.PerUser(l.name) != 0 {
+			addTo(&l.ownCapIndex().loose, c)
+		}
+	}
+}
+
+func (c *claim) unlistLoose() {
+	for _, s := range c.seats() {
+		if s.lock.capIndex != nil {
+			delete(s.lock.capIndex.loose, c)
+		}
+	}
+}
+
+// takeChanges returns the loose waiters of l, and its cohorts that have reached a cap or have left it. Neither list has an order.
+func (m *Machine) takeChanges(l *lock) (loose []*claim, turning []*cohort) {
+	index := l.capIndex
+	if index == nil {
+		return nil, nil
+	}
+	for g := range index.stale {
+		if g.heldBack != m.cohortAtCap(g) {
+			turning = append(turning, g)
+		}
+	}
+	for _, g := range turning {
+		for _, c := range g.pioneers() {
+			m.loosen(c)
+		}
+	}
+	loose = slices.Collect(maps.Keys(index.loose))
+	index.stale, index.loose = nil, nil // a map that was large once stays slow to visit
+	return loose, turning
+}
+
+// checkCohorts verifies that a change of a capped pool would find each of its waiters.
+func (m *Machine) checkCohorts() error {
+	members := make(map[*cohort]int)
+	for _, c := range m.waits.claims {
+		members[c.cohort]++
+	}
+	for _, c := range m.waits.claims {
+		g, needsNone := c.cohort, len(m.caps) == 0 || c.passedOver || c.wait.Request.parent() != 0
+		if g == nil && needsNone {
+			continue
+		}
+		want := m.newCohort(c)
+		ok := g == nil || !needsNone && !c.aside && g.members == members[g] && g.shape == want.shape
+		for _, take := range want.takes {
+			index := take.lock.capIndex
+			ok = ok && index != nil && index.loose[c] == (g == nil) && (g == nil || index.cohorts[want.user][want.shape] == g)
+		}
+		if !ok {
+			return fmt.Errorf("I8: the index of a capped pool is wrong about ticket %d", c.wait.Ticket)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,85 @@
+package fsm
+
+import (
+	"fmt"
+	"strings"
+)
+
+// A pool with SetSlots.MaxHold refuses a request whose own limit is missing or longer. It never imposes a limit: a holder
+// that has asked for none would work on when it is cut off, beside the next holder.
+
+// longestMaxHold bounds SetSlots.MaxHold: ten years.
+const longestMaxHold = Millis(10 * 365 * 24 * 3600 * 1000)
+
+// outlasts compares two limits, of which 0 stands for none.
+func outlasts(limit, other Millis) bool { return other != 0 && (limit == 0 || limit > other) }
+
+// strictestPool returns the pool with the shortest MaxHold among the locks, if the limit outlasts that. Otherwise it returns nil.
+func (m *Machine) strictestPool(locks []string, limit Millis) (strictest *SetSlots) {
+	for i := 0; i < len(locks) && len(m.pools) > 0; i++ {
+		at, found := m.pools.search(locks[i])
+		if found && outlasts(limit, m.pools[at].MaxHold) {
+			strictest, limit = m.pools[at], m.pools[at].MaxHold
+		}
+	}
+	return strictest
+}
+
+// beyondMaxHold says why the limit of a request is too long, or returns "".
+func (m *Machine) beyondMaxHold(a *Acquire, locks []string) string {
+	pool := m.strictestPool(locks, a.Limit)
+	if pool == nil {
+		return ""
+	}
+	problem, most := "has no time limit", spanText(pool.MaxHold)
+	if a.Limit != 0 {
+		problem = "asks for " + spanText(a.Limit)
+	}
+	advice := "give lockersh --hold " + most + " or less, or set the hold limit in a library"
+	if a.Wants().Pass.Reserves() && !a.Guests {
+		advice = "reserve with --for " + most + " or less"
+	}
+	return fmt.Sprintf("%s may be held for at most %s, but the request %s: %s", brief(pool.Lock), most, problem, advice)
+}
+
+// requestBeyondMaxHold is beyondMaxHold for an Acquire. A repeat may keep the limit of the claimant's hold or waiter,
+// so that a new MaxHold ends no job that has to reconnect.
+func (m *Machine) requestBeyondMaxHold(a *Acquire, held *claim, waits []*claim) string {
+	switch {
+	case held != nil && outlasts(a.Limit, held.hold.Limit):
+		return m.beyondMaxHold(a, held.hold.Locks)
+	case held != nil:
+		return ""
+	case len(waits) == 1 && a.Block && sameRequest(waits[0].wait.Request, *a) && !outlasts(a.Limit, waits[0].wait.Request.Limit):
+		return ""
+	}
+	return m.beyondMaxHold(a, a.Locks)
+}
+
+// extensionBeyondMaxHold says why a reservation cannot get this limit, or returns "". It may always end earlier than planned.
+func (m *Machine) extensionBeyondMaxHold(h *Hold, limit Millis) string {
+	pool := m.strictestPool(h.Locks, limit)
+	if pool == nil || !outlasts(limit, h.Limit) {
+		return ""
+	}
+	advice := "reserve it again when this reservation has ended"
+	if left := pool.MaxHold - min(pool.MaxHold, m.now-h.Granted); left >= 1000 {
+		advice = "give --for with less than " + spanText(left/1000*1000) + ", or " + advice
+	}
+	return fmt.Sprintf("%s may be held for at most %s, counted from the grant: %s", brief(pool.Lock), spanText(pool.MaxHold), advice)
+}
+
+// spanText writes a positive time as users type it, such as 1h30m.
+func spanText(span Millis) string {
+	var text strings.Builder
+	for _, unit := range [...]struct {
+		size Millis
+		name string
+	}{{3_600_000, "h"}, {60_000, "m"}, {1000, "s"}, {1, "ms"}} {
+		if span >= unit.size {
+			fmt.Fprintf(&text, "%d%s", span/unit.size, unit.name)
+			span %= unit.size
+		}
+	}
+	return text.String()
+}

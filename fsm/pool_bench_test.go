@@ -1,0 +1,56 @@
+package fsm
+
+import (
+	"fmt"
+	"strconv"
+	"testing"
+)
+
+// BenchmarkPoolTurn measures a release, the next grant and a new request, beside a queue of constant length.
+func BenchmarkPoolTurn(b *testing.B) {
+	for _, c := range []struct {
+		name    string
+		pool    SetSlots
+		users   int
+		ownLock bool // each job also takes a lock of its own
+	}{
+		{name: "lock", users: 3},
+		{name: "plain", pool: SetSlots{Count: 8}, users: 3},
+		{name: "fair", pool: SetSlots{Count: 8, Fair: true}, users: 3},
+		{name: "fair-500-users", pool: SetSlots{Count: 8, Fair: true}, users: 500},
+		{name: "capped", pool: SetSlots{Count: 8, PerUser: 3}, users: 3},
+		{name: "capped-1-user", pool: SetSlots{Count: 8, PerUser: 4}, users: 1},
+		{name: "capped-500-users", pool: SetSlots{Count: 8, PerUser: 1}, users: 500},
+		{name: "capped-own-locks", pool: SetSlots{Count: 8, PerUser: 3}, users: 3, ownLock: true},
+		{name: "fair-capped", pool: SetSlots{Count: 8, PerUser: 3, Fair: true}, users: 3},
+	} {
+		for _, waiters := range []int{1000, 100_000} {
+			b.Run(fmt.Sprintf("%s/%d", c.name, waiters), func(b *testing.B) {
+				m, jobs := New(), 0
+				ask := func(user string) Acquire {
+					jobs++
+					a := Acquire{Owner: strconv.Itoa(jobs), User: user, Locks: []string{"p"}, Block: true}
+					if c.ownLock {
+						a.Locks, a.Choice, a.Amounts = []string{"p", a.Owner}, All, []Amount{{Take: 1}, {}}
+					} else if c.pool.Count != 0 {
+						a.Terms = &Terms{Take: 1}
+					}
+					return a
+				}
+				apply(m, UseFormat{LatestFormat}, SetSlots{Lock: "p", Count: c.pool.Count})
+				for i := range waiters {
+					apply(m, ask(strconv.Itoa(i%c.users)))
+				}
+				c.pool.Lock = "p"
+				apply(m, c.pool)
+				for b.Loop() {
+					h := m.locks.get("p").holders.head.claim.hold
+					m.Apply(Entry{Now: m.now + 1, Proposals: []Proposal{{Command: Release{Fence: h.Fence}}, {Command: ask(h.UserName())}}})
+				}
+				if got := m.Counts(); got.Holds+got.Waits != waiters {
+					b.Fatalf("the table has %+v, want %d jobs", got, waiters)
+				}
+			})
+		}
+	}
+}
