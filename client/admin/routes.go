@@ -146,6 +146,11 @@ func (c *Client) Slots(ctx context.Context) ([]api.Pool, error) {
 	return call[[]api.Pool](ctx, c, get("/v1/slots"))
 }
 
+// PoolUsers returns each user's slots and waiters in a pool. A node below format 13 answers with status 404.
+func (c *Client) PoolUsers(ctx context.Context, lock string) ([]api.PoolUser, error) {
+	return call[[]api.PoolUser](ctx, c, get("/v1/slots/users", "lock", lock))
+}
+
 // SetSlots stores or deletes the count of a lock's slots. It is for administrators.
 func (c *Client) SetSlots(ctx context.Context, r api.SlotsRequest) (api.SlotsAnswer, error) {
 	return call[api.SlotsAnswer](ctx, c, post("/v1/slots", r))

@@ -9,6 +9,17 @@ type Pool struct {
 	Waiters int    `json:"waiters"`
 	PerUser uint32 `json:"per_user,omitempty"` // the slots that one user may have; absent if any number
 	Stopped string `json:"stopped,omitempty"`  // the slots that have a grant stop, as in "1,4-7"
+
+	Fair    bool   `json:"fair,omitempty"`        // users take turns
+	MaxHold uint64 `json:"max_hold_ms,omitempty"` // a request needs a time limit, and at most this one; absent if it needs none
+}
+
+// PoolUser is what one user has and wants of a pool. GET /v1/slots/users lists them. Guests count through their parents.
+type PoolUser struct {
+	User     string `json:"user"`
+	Slots    uint32 `json:"slots"` // held or reserved
+	Waiters  int    `json:"waiters"`
+	Deferred int    `json:"deferred"` // those of Waiters that a fair pool defers
 }
 
 // SlotsRequest is the body of POST /v1/slots. It has either Count or Clear.
@@ -18,6 +29,9 @@ type SlotsRequest struct {
 	Clear bool   `json:"clear,omitempty"` // delete the stored count
 
 	PerUser *uint32 `json:"per_user,omitempty"` // with Count: the slots that one user may have; 0 removes the cap, and no value keeps it
+
+	Fair    *bool   `json:"fair,omitempty"`        // with Count: as in Pool; no value keeps the setting
+	MaxHold *uint64 `json:"max_hold_ms,omitempty"` // with Count: as in Pool; 0 removes the limit, and no value keeps it
 }
 
 // SlotsAnswer describes a pool after its count has changed.

@@ -18,6 +18,9 @@ type Why struct {
 	AtCap   []string `json:"at_cap,omitempty"`   // the users of those Waiters that the cap holds back
 	Kept    []Kept   `json:"kept,omitempty"`     // why the lock is free, or has idle slots, although requests wait
 
+	Portion uint32 `json:"portion,omitempty"`     // only in a fair pool: a job is deferred while its user has so many slots running or in line
+	MaxHold uint64 `json:"max_hold_ms,omitempty"` // see Pool
+
 	Stopped   int      `json:"stopped,omitempty"`    // how many slots are stopped
 	SlotStops []Pause  `json:"slot_stops,omitempty"` // the grant stops of the first 8 of them; Paused leaves them out
 	Barred    []Barred `json:"barred,omitempty"`     // those Waiters that need stopped slots

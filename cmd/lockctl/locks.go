@@ -191,6 +191,9 @@ func printWaiter(w io.Writer, v api.Waiter, programCell string) {
 	if len(v.Locks) > 1 {
 		what += " for " + plain(v.Choice) + " of " + names(v.Locks)
 	}
+	if v.Deferred && !v.Away {
+		what += " (deferred)"
+	}
 	if v.Deadlocked {
 		what += " (deadlock)"
 	}

@@ -1,17 +1,21 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -19,22 +23,42 @@ import (
 func (p *program) slotsCommand() *cobra.Command {
 	var req api.SlotsRequest
 	var perUser uint32
+	var fair bool
+	var maxHold time.Duration
 	c := &cobra.Command{
 		Use:   "slots [NAME [COUNT]]",
 		Short: "Show how many slots are in use, or store the count of a lock",
 		Long: `slots NAME COUNT stores the count in the cluster. Jobs then need only lockersh --take, and the stored
 count overrules their --slots. Lowering it ends no running job, but refuses the waiters that take
-more than the new count. Without COUNT, slots lists one lock, 'PREFIX*', or all locks with slots.`,
+more than the new count. A new count keeps --fair, --per-user and --max-hold, unless you give them.
+Without COUNT, slots lists one lock and its users, 'PREFIX*', or all locks with slots.`,
 		Example: `  lockctl slots licence 20
+  lockctl slots gpu 8 --fair --max-hold 12h
   lockctl slots gpu 8 --per-user 4
+  lockctl slots gpu
   lockctl slots
   lockctl slots licence --clear`,
-		Args: cobra.MaximumNArgs(2),
+		Args: func(cmd *cobra.Command, args []string) error {
+			if fair && len(args) == 3 {
+				return fmt.Errorf("%q is one argument too many: --fair turns fair shares on, and --fair=false turns them off", args[2])
+			}
+			return cobra.MaximumNArgs(2)(cmd, args)
+		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if cmd.Flags().Changed("per-user") {
 				req.PerUser = &perUser
 			}
+			if cmd.Flags().Changed("fair") {
+				req.Fair = &fair
+			}
+			if cmd.Flags().Changed("max-hold") {
+				req.MaxHold = new(uint64(maxHold.Milliseconds()))
+			}
 			switch {
+			case (req.Fair != nil || req.MaxHold != nil) && len(args) != 2:
+				return errors.New("--fair and --max-hold need the lock and its count, as in lockctl slots gpu 8 --fair --max-hold 12h")
+			case maxHold%time.Second != 0:
+				return errors.New("--max-hold must be a whole number of seconds, such as 90, 30m or 12h")
 			case req.PerUser != nil && len(args) != 2:
 				return errors.New("--per-user needs the lock and its count, as in lockctl slots gpu 8 --per-user 4")
 			case slices.Contains(args, ""):
@@ -59,6 +83,8 @@ more than the new count. Without COUNT, slots lists one lock, 'PREFIX*', or all 
 		},
 	}
 	c.Flags().Uint32Var(&perUser, "per-user", 0, "let each user have at most this `number` of slots; 0 removes the cap")
+	c.Flags().BoolVar(&fair, "fair", false, "give the waiting users equal shares; --fair=false returns to the order of arrival")
+	c.Flags().Var((*getopt.Seconds)(&maxHold), "max-hold", "refuse jobs and reservations without a limit of at most this `time`; 0 removes the rule")
 	c.Flags().BoolVar(&req.Clear, "clear", false, "delete the stored count, so that the jobs' --slots decide again")
 	return c
 }
@@ -68,6 +94,12 @@ func (p *program) printCount(a api.SlotsAnswer) {
 		fmt.Fprintf(p.out, "%s: %d of %d slots are in use. Waiting: %d.\n", plain(a.Lock), a.Used, a.Count, a.Waiters)
 		if a.PerUser != 0 {
 			fmt.Fprintf(p.out, "Each user may have %d.\n", a.PerUser)
+		}
+		if a.Fair {
+			fmt.Fprintln(p.out, "Waiting users get equal shares.")
+		}
+		if a.MaxHold != 0 {
+			fmt.Fprintf(p.out, "New jobs need --hold, and new reservations need --for, with at most %s.\n", explain.Duration(a.MaxHold))
 		}
 		if strings.Contains(a.Lock, ":") {
 			fmt.Fprintln(p.errs, "lockctl: this count is for one lock with a colon in its name; lockersh splits names at colons, so store a count for each part")
@@ -87,9 +119,15 @@ func (p *program) listPools(cmd *cobra.Command, name pattern) error {
 	p.findAdminSocket(cmd, sameNode) // the admin socket also shows the locks that lock rules hide
 	pools, err := ask(cmd.Context(), p, (*admin.Client).Slots)
 	pools = slices.DeleteFunc(pools, func(v api.Pool) bool { return !name.matches(v.Lock) })
+	var users []api.PoolUser
+	if len(pools) == 1 && !name.isPrefix {
+		users, err = p.poolUsers(cmd, pools[0].Lock)
+	}
 	switch {
 	case err != nil:
 		return err
+	case p.json && users != nil:
+		return p.printJSON([]poolWithUsers{{pools[0], users}})
 	case p.json:
 		return p.printJSON(pools)
 	case len(pools) == 0:
@@ -114,8 +152,47 @@ func (p *program) listPools(cmd *cobra.Command, name pattern) error {
 		if v.PerUser != 0 {
 			source += fmt.Sprintf(", %d per user", v.PerUser)
 		}
+		if v.Fair {
+			source += ", fair"
+		}
+		if v.MaxHold != 0 {
+			source += ", max hold " + explain.Duration(v.MaxHold)
+		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%d\n", plain(v.Lock), use, source, v.Waiters)
 	}
 	w.Flush()
+	p.printPoolUsers(users)
 	return nil
+}
+
+// poolWithUsers is the JSON of a pool that was asked for by its name.
+type poolWithUsers struct {
+	api.Pool
+	Users []api.PoolUser `json:"users"`
+}
+
+// poolUsers returns nil if the node is of a release that does not list them.
+func (p *program) poolUsers(cmd *cobra.Command, lock string) ([]api.PoolUser, error) {
+	users, err := ask(cmd.Context(), p, with((*admin.Client).PoolUsers, lock))
+	if e, ok := errors.AsType[*admin.StatusError](err); ok && e.Code == http.StatusNotFound {
+		return nil, nil
+	}
+	return users, err
+}
+
+func (p *program) printPoolUsers(users []api.PoolUser) {
+	if len(users) == 0 {
+		return
+	}
+	fmt.Fprintln(p.out)
+	w := p.columns()
+	fmt.Fprintln(w, "USER\tSLOTS\tWAITING")
+	for _, u := range users {
+		waiting := strconv.Itoa(u.Waiters)
+		if u.Deferred > 0 {
+			waiting += fmt.Sprintf(" (%d deferred)", u.Deferred)
+		}
+		fmt.Fprintf(w, "%s\t%d\t%s\n", plain(cmp.Or(u.User, "-")), u.Slots, waiting)
+	}
+	w.Flush()
 }

@@ -118,7 +118,10 @@ func (p *program) printQueue(why api.Why) {
 	fmt.Fprintln(p.out)
 	fmt.Fprintln(w, "PLACE\tOWNER\tMODE\tPRIORITY\tWAITED")
 	for _, v := range why.Waiters {
-		note := ""
+		place, note := fmt.Sprint(v.Place), ""
+		if explain.WaitsForTurn(why, v) {
+			place, note = "-", note+"\tdeferred"
+		}
 		if v.Continues {
 			note = "\tcontinues a job"
 		}
@@ -128,7 +131,7 @@ func (p *program) printQueue(why api.Why) {
 		if v.Away {
 			note = "\tpassed over"
 		}
-		fmt.Fprintf(w, "%d\t%s\t%s\t%d\t%s%s\n", v.Place, plain(v.Owner), explain.Wish(v), v.Priority, duration(v.Waited), note+reasonCell(v.Reason))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s%s\n", place, plain(v.Owner), explain.Wish(v), v.Priority, duration(v.Waited), note+reasonCell(v.Reason))
 	}
 	w.Flush()
 	if more := why.Queue - len(why.Waiters); more > 0 {

@@ -86,8 +86,10 @@ func summary(why api.Why, owner string) string {
 		line += " is kept for an earlier request"
 	}
 	line += explain.Obstacle(why)
-	if place := placeOf(why, owner); place > 0 {
-		line += fmt.Sprintf("; your place is %d of %d", place, why.Queue)
+	if own := waiterOf(why, owner); explain.WaitsForTurn(why, own) {
+		line += "; your request is deferred: " + explain.Deferral(why)
+	} else if own.Place > 0 && !own.Deferred {
+		line += fmt.Sprintf("; your place is %d of %d", own.Place, why.Queue)
 	}
 	if why.Usual != nil {
 		line += "; a run usually takes " + explain.Duration(*why.Usual)

@@ -39,7 +39,7 @@ func followWait(ctx context.Context, owner string, told []api.Why, look func() [
 
 func progressInterval(locks []api.Why, owner string) (interval time.Duration) {
 	for _, why := range locks {
-		interval += time.Duration(placeOf(why, owner)) * progressPerPlace
+		interval += time.Duration(waiterOf(why, owner).Place) * progressPerPlace
 	}
 	return min(max(interval, progressEvery), 10*progressEvery)
 }
@@ -55,24 +55,24 @@ func progress(told, now []api.Why, owner string) string {
 		newcomer := slices.IndexFunc(why.Holders, func(h api.Holder) bool {
 			return !slices.ContainsFunc(old.Holders, func(o api.Holder) bool { return o.Fence == h.Fence })
 		})
-		switch place := placeOf(why, owner); {
-		case place == 0: // the grant is on its way
+		switch own, before := waiterOf(why, owner), waiterOf(old, owner); {
+		case own.Place == 0: // the grant is on its way
 		case newcomer >= 0:
 			why.Holders = why.Holders[newcomer:] // the summary names the first one
 			news = append(news, summary(why, owner))
-		case place != placeOf(old, owner), why.Holds != old.Holds, why.Stopped != old.Stopped:
+		case own.Deferred != before.Deferred, own.Place != before.Place && !own.Deferred, why.Holds != old.Holds, why.Stopped != old.Stopped:
 			news = append(news, summary(why, owner))
 		}
 	}
 	return strings.Join(news[:min(len(news), progressLocks)], ". ")
 }
 
-// placeOf returns the owner's place in the queue, or 0.
-func placeOf(why api.Why, owner string) int {
+// waiterOf returns the owner's waiter, or the zero value.
+func waiterOf(why api.Why, owner string) api.Waiter {
 	for _, w := range why.Waiters {
 		if transport.FromUTF8(w.Owner) == owner {
-			return w.Place
+			return w
 		}
 	}
-	return 0
+	return api.Waiter{}
 }

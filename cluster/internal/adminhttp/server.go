@@ -149,6 +149,7 @@ func (p *webPort) routes() http.Handler {
 	m.HandleFunc("POST /v1/tokens/revoke", p.revoke)
 	m.HandleFunc("GET /v1/snapshot", p.snapshot)
 	m.HandleFunc("GET /v1/slots", p.pools)
+	m.HandleFunc("GET /v1/slots/users", p.poolUsers)
 	m.HandleFunc("POST /v1/slots", p.setSlots)
 	m.HandleFunc("GET /v1/pauses", p.pauses)
 	m.HandleFunc("POST /v1/pause", p.pause)

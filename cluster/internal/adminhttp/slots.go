@@ -19,6 +19,21 @@ func (p *webPort) pools(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// poolUsers answers GET /v1/slots/users?lock=NAME.
+func (p *webPort) poolUsers(w http.ResponseWriter, r *http.Request) {
+	t, ok := p.visibleTable(w, r)
+	if !ok {
+		return
+	}
+	lock := transport.FromUTF8(r.URL.Query().Get("lock"))
+	err := fsm.Validate(fsm.SetSlots{Lock: lock})
+	if err != nil {
+		fail(w, http.StatusBadRequest, err)
+		return
+	}
+	answer(w, http.StatusOK, view.PoolUsers(t, lock))
+}
+
 // setSlots answers POST /v1/slots.
 func (p *webPort) setSlots(w http.ResponseWriter, r *http.Request) {
 	var req api.SlotsRequest
@@ -26,10 +41,7 @@ func (p *webPort) setSlots(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	c := fsm.SetSlots{Lock: transport.FromUTF8(req.Lock), Count: req.Count, By: orderedBy(who)}
-	if req.PerUser != nil {
-		c.PerUser = *req.PerUser
-	}
+	c := changedPool(fsm.SetSlots{}, req, orderedBy(who))
 	err := fsm.Validate(c)
 	if req.Clear == (req.Count != 0) {
 		err = errors.New(`give either a "count" of 1 or more, or "clear"`)
@@ -40,7 +52,7 @@ func (p *webPort) setSlots(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithTimeoutCause(r.Context(), httpWait, fmt.Errorf("no answer within %v", httpWait))
 	defer cancel()
-	got, err := p.storeCount(ctx, c, req.PerUser == nil && !req.Clear)
+	got, err := p.storeCount(ctx, c, req)
 	p.log.Info("slots", "lock", transport.Excerpt(c.Lock), "count", c.Count, "who", who.String(), "from", who.From, "error", err)
 	if err != nil {
 		failAdmin(w, err)
@@ -49,13 +61,28 @@ func (p *webPort) setSlots(w http.ResponseWriter, r *http.Request) {
 	answer(w, http.StatusOK, got)
 }
 
-func (p *webPort) storeCount(ctx context.Context, c fsm.SetSlots, keepCap bool) (a api.SlotsAnswer, err error) {
-	if keepCap {
+// changedPool applies a request to the settings of a pool. It keeps those that the request leaves out.
+func changedPool(c fsm.SetSlots, req api.SlotsRequest, by string) fsm.SetSlots {
+	c.Lock, c.Count, c.By = transport.FromUTF8(req.Lock), req.Count, by
+	if req.PerUser != nil {
+		c.PerUser = *req.PerUser
+	}
+	if req.Fair != nil {
+		c.Fair = *req.Fair
+	}
+	if req.MaxHold != nil {
+		c.MaxHold = fsm.Millis(*req.MaxHold)
+	}
+	return c
+}
+
+func (p *webPort) storeCount(ctx context.Context, c fsm.SetSlots, req api.SlotsRequest) (a api.SlotsAnswer, err error) {
+	if !req.Clear {
 		t, err := p.node.Table(ctx, false)
 		if err != nil {
 			return a, err
 		}
-		c.PerUser = t.Pools.PerUser(c.Lock)
+		c = changedPool(t.Pools.Of(c.Lock), req, c.By)
 	}
 	res, err := p.node.Submit(ctx, c)
 	switch {

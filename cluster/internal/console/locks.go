@@ -66,6 +66,8 @@ func (p *page) waiter(w *fsm.Wait) *party {
 	switch {
 	case p.table.Away[w.Ticket]:
 		r.Note = "passed over: its node is disconnected, or its host is drained"
+	case w.Deferred:
+		r.Note = "deferred: a fair pool lets other users go first"
 	case len(q.Locks) > 1 && q.Choice == fsm.All:
 		r.Note = "needs all of its locks"
 	case len(q.Locks) > 1 && q.Wants().Take < 2:

@@ -36,6 +36,7 @@ type poolCard struct {
 	Name, Blocked string
 	Free          uint32
 	Tiles         some[tile]
+	Users         some[api.PoolUser]
 	Queue         some[*party]
 	Usage         sum
 	stops         fsm.Pauses
@@ -73,6 +74,7 @@ func (c *Console) poolList(ctx context.Context, p *page) any {
 		card.stops = p.table.Pauses.OfSlots(name)
 		card.Tiles = describe(card.divide(p.state.table.Holds, tiles), tiles, func(s slotRun) tile { return c.tile(p, card, s) })
 		card.Queue = describe(keep(p.table.Waits, func(w *fsm.Wait) bool { return slices.Contains(w.Request.Locks, name) }), waiters, p.waiter)
+		card.Users = first(view.PoolUsers(p.table, name), waiters)
 		b.Pools = append(b.Pools, card)
 	}
 	b.Reservations = describe(keep(p.table.Holds, func(h *fsm.Hold) bool {
@@ -83,6 +85,9 @@ func (c *Console) poolList(ctx context.Context, p *page) any {
 
 // StoppedSlots names the stopped slots. A bare number would look like their count.
 func (p poolCard) StoppedSlots() string { return explain.NamedSlots(p.Stopped) }
+
+// TimeLimit is MaxHold for people.
+func (p poolCard) TimeLimit() string { return explain.Duration(p.MaxHold) }
 
 // busierFirst orders pools by four classes: with waiters, in use, with stopped slots, and idle. A finer order would
 // make them change places at every update of the page.

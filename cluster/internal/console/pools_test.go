@@ -61,6 +61,16 @@ func TestPageOfALockNamesTheCapAndTheStoppedSlots(t *testing.T) {
 	s.check(page, "", "slots 0,2-3 stopped", "ann2", "its user waits at the cap of 2", "bob", "passed over: it needs 2 slots, which is more than are left")
 }
 
+func TestPageOfAFairPoolShowsItsUsers(t *testing.T) {
+	s := serve(t)
+	s.Apply(fsm.SetSlots{Lock: "gpu", Count: 2, Fair: true})
+	for _, owner := range []string{"h_1_<ann>", "h_2_<ann>", "h_3_bob"} {
+		s.Apply(take(owner, 2, "gpu"))
+	}
+	s.Apply(fsm.SetSlots{Lock: "gpu", Count: 2, Fair: true, MaxHold: 60_000})
+	s.check(pools, "", "fair shares", "for at most 1m", "Users now", "&lt;ann&gt;", "1 (1 deferred)", "bob", "lets other users go first", "!<ann>")
+}
+
 func TestLockRulesHidePoolsAndTheirUsers(t *testing.T) {
 	s := serve(t, access.Rule{Prefix: "hr/", List: []string{"role:reader"}})
 	s.Apply(fsm.SetSlots{Lock: "hr/secret", Count: 1})
@@ -70,6 +80,8 @@ func TestLockRulesHidePoolsAndTheirUsers(t *testing.T) {
 		s.check(path, s.Token(keys.Reader), "secret")
 		s.check(path, "", "open", "!secret")
 	}
+	s.check("/v1/slots/users?lock=open", s.Token(keys.Reader), "secret")
+	s.check("/v1/slots/users?lock=open", "", "!secret")
 	s.check(pools, "", "0 of 1 free", "slot 0", "in use")
 }
 

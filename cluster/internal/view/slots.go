@@ -15,7 +15,10 @@ import (
 func Pools(t fsm.Table) []api.Pool {
 	pools := heldPools(t)
 	for _, stored := range t.Pools {
-		pools[stored.Lock] = api.Pool{Used: pools[stored.Lock].Used, Count: stored.Count, Stored: true, PerUser: stored.PerUser}
+		pools[stored.Lock] = api.Pool{
+			Used: pools[stored.Lock].Used, Count: stored.Count, Stored: true,
+			PerUser: stored.PerUser, Fair: stored.Fair, MaxHold: uint64(stored.MaxHold),
+		}
 	}
 	for _, p := range t.Pauses {
 		if pool := pools[p.Name]; p.Scope == fsm.ScopeSlot && pool.Stopped == "" {
@@ -35,6 +38,39 @@ func Pools(t fsm.Table) []api.Pool {
 		p.Lock, p.Waiters = transport.ToUTF8(name), waiters[name]
 		list = append(list, p)
 	}
+	return list
+}
+
+// PoolUsers sums up the holders and waiters of a pool by user. Those with the most slots come first.
+func PoolUsers(t fsm.Table, name string) []api.PoolUser {
+	users := make(map[string]api.PoolUser)
+	for _, h := range t.Holds {
+		if h.Under() == 0 && slices.Contains(h.Locks, name) {
+			u := users[h.UserName()]
+			if share := h.ShareOf(name); share.Mode == fsm.Slots {
+				u.Slots += share.Take
+			} else {
+				u.Slots = t.Pools.Count(name)
+			}
+			users[h.UserName()] = u
+		}
+	}
+	for _, w := range t.Waits {
+		if w.Request.Wants().Pass.Fence == 0 && slices.Contains(w.Request.Locks, name) {
+			u := users[w.Request.UserName()]
+			u.Waiters++
+			if w.Deferred {
+				u.Deferred++
+			}
+			users[w.Request.UserName()] = u
+		}
+	}
+	list := make([]api.PoolUser, 0, len(users))
+	for user, u := range users {
+		u.User = transport.ToUTF8(user)
+		list = append(list, u)
+	}
+	slices.SortFunc(list, func(a, b api.PoolUser) int { return cmp.Or(cmp.Compare(b.Slots, a.Slots), cmp.Compare(a.User, b.User)) })
 	return list
 }
 

@@ -29,6 +29,8 @@ type Lock struct {
 	used, slots  uint32
 	idleStopped  uint32
 	barred       []api.Barred
+	portion      uint32
+	maxHold      fsm.Millis
 	perUser      uint32
 	byUser       map[string]uint32 // nil without perUser
 	runs         []*fsm.Run
@@ -51,6 +53,7 @@ func LockOf(m *fsm.Machine, now fsm.Millis, name, asker string) *Lock {
 	l.table.Clock, l.table.Deadlocks = m.Clock(), m.Deadlocks()
 	cycles := cyclesOf(l.table)
 	l.used, l.slots, l.idleStopped = used, count, idleStopped
+	l.portion, l.maxHold = m.Portion(name), m.Pools().Of(name).MaxHold
 	l.perUser = m.Pools().PerUser(name)
 	if l.perUser != 0 {
 		l.byUser = m.SlotsByUser(name)
@@ -106,6 +109,7 @@ func (l *Lock) Why(now time.Time, commands func([]fsm.Process) []string) api.Why
 	why := api.Why{Lock: name, Holds: l.holds, Queue: l.queue, Holders: []api.Holder{}, Waiters: []api.Waiter{}, Runs: []api.Run{}, Usual: usual(l.runs)}
 	why.Used, why.Slots, why.Kept = l.used, l.slots, l.kept()
 	why.PerUser, why.AtCap, why.Barred = l.perUser, l.usersAtCap(), l.barred
+	why.Portion, why.MaxHold = l.portion, uint64(l.maxHold)
 	var processes []fsm.Process
 	for _, h := range l.table.Holds {
 		processes = append(processes, h.Process)

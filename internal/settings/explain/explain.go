@@ -59,6 +59,7 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 	for _, user := range why.AtCap {
 		say("%s waits at the cap of %d slots per user, and other users pass", Name(user), why.PerUser)
 	}
+	lines = append(lines, teamLines(why, yours)...)
 	for _, k := range why.Kept {
 		say("%s", kept(k, why.Slots > 0))
 	}

@@ -132,7 +132,7 @@ func Facts(h api.Hold) fact.Facts {
 func places(why api.Why, yours func(owner string) bool) string {
 	var own []uint32
 	for _, w := range why.Waiters {
-		if yours(transport.FromUTF8(w.Owner)) {
+		if yours(transport.FromUTF8(w.Owner)) && !w.Deferred {
 			own = append(own, uint32(w.Place))
 		}
 	}

@@ -102,6 +102,8 @@ func holdDetails(h api.Hold) (lines []string) {
 	}
 	if h.Reserved && h.Ending == nil && h.Left != nil {
 		lines = append(lines, "  the reservation ends in "+Duration(*h.Left))
+	} else if h.Ending == nil && h.Left != nil {
+		lines = append(lines, "  its time limit ends in "+Duration(*h.Left))
 	}
 	return lines
 }
