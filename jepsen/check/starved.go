@@ -74,7 +74,7 @@ func starved(ops []history.Op, pairs []history.Pair, a *audit) Result {
 			continue
 		}
 		for _, l := range w.Call.Locks {
-			if n := w.passed(byLock[l], a.passedOver[waiterKey{w.Call.Owner, l}]); n >= starvedGrants {
+			if n := w.passed(byLock[l], w.turn(pairs, l), a.passedOver[waiterKey{w.Call.Owner, l}]); n >= starvedGrants {
 				r.problem(w.Return.Index, "op %d: %s waited for %s for %v while %d later requests got it: %s",
 					w.Call.Index, w.Call.Owner, l, w.until-w.since, n, w.outcome())
 			}
@@ -90,11 +90,11 @@ func (w waiter) outcome() string {
 	return cmp.Or(w.Return.Error, "it was still waiting at the end")
 }
 
-// passed counts the grants of a lock that overtook w: they were requested after w was queued, and
+// passed counts the grants of a lock that overtook w: they were requested after its turn had come, and
 // granted before w. lawful lists the fences that were allowed to overtake w, which do not count.
 // Neither do grants with a higher priority.
-func (w waiter) passed(grants []history.Pair, lawful []fenceRange) (n int) {
-	i, _ := slices.BinarySearchFunc(grants, w.since, func(q history.Pair, t time.Duration) int {
+func (w waiter) passed(grants []history.Pair, turn time.Duration, lawful []fenceRange) (n int) {
+	i, _ := slices.BinarySearchFunc(grants, turn, func(q history.Pair, t time.Duration) int {
 		if q.Call.Time <= t {
 			return -1
 		}

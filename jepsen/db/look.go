@@ -171,6 +171,11 @@ func (n *Node) SetSlots(ctx context.Context, lock string, count int) error {
 	return n.requestAt(ctx, n.socket, adminTime, "POST", "/v1/slots", map[string]any{"lock": lock, "count": count, "clear": count == 0}, nil)
 }
 
+// SetPool is like SetSlots, and also switches fair shares on or off.
+func (n *Node) SetPool(ctx context.Context, lock string, count int, fair bool) error {
+	return n.requestAt(ctx, n.socket, adminTime, "POST", "/v1/slots", map[string]any{"lock": lock, "count": count, "fair": fair}, nil)
+}
+
 // StopSlot stops the grants of one slot, or resumes them.
 func (n *Node) StopSlot(ctx context.Context, lock string, slot int, stop bool) error {
 	path := "/v1/resume"

@@ -93,6 +93,7 @@ type Op struct {
 	Error string        `json:"error,omitempty"`
 
 	Take     int             `json:"take,omitempty"`    // Acquire: how many slots it wants
+	Fair     bool            `json:"fair,omitempty"`    // Count: the users of the pool take turns
 	Numbers  []int           `json:"numbers,omitempty"` // Acquire: the slots that it got
 	Parts    map[string]Part `json:"parts,omitempty"`   // Acquire with amounts by name: replaces Slots, Take and Numbers
 	Priority int             `json:"priority,omitempty"`

@@ -119,7 +119,7 @@ func (s *session) run(ctx context.Context) (in check.Input, err error) {
 	}
 	s.env = &workload.Env{
 		Rec: s.rec, Seed: s.Seed, Clients: s.Clients, Locks: s.Locks, Rate: s.Rate,
-		Guard: !s.NoGuard, Break: s.breaker, SetSlots: s.setSlots, StopSlot: s.stopSlot, Raw: s.Raw, KeyFile: s.cluster.ClientKey,
+		Guard: !s.NoGuard, Break: s.breaker, SetSlots: s.setSlots, SetPool: s.setPool, StopSlot: s.stopSlot, Raw: s.Raw, KeyFile: s.cluster.ClientKey,
 	}
 	if far := s.cluster.Far; far != nil {
 		s.env.Far, s.env.HostName = far.Host.Within, far.Host.IP

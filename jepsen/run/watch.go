@@ -97,6 +97,10 @@ func (s *session) breaker(ctx context.Context, node int, lock, by string) ([]str
 	return s.cluster.Nodes[node].BreakAny(ctx, lock, by)
 }
 
+func (s *session) setPool(ctx context.Context, node int, lock string, count int, fair bool) error {
+	return s.cluster.Nodes[node].SetPool(ctx, lock, count, fair)
+}
+
 func (s *session) setSlots(ctx context.Context, node int, lock string, count int) error {
 	return s.cluster.Nodes[node].SetSlots(ctx, lock, count)
 }

@@ -32,6 +32,8 @@ type Env struct {
 
 	// SetSlots asks the node with the given index to store the count of a lock, or to clear it with 0.
 	SetSlots func(ctx context.Context, node int, lock string, count int) error
+	// SetPool is like SetSlots, and also switches fair shares on or off. If it is nil, no pool is fair.
+	SetPool func(ctx context.Context, node int, lock string, count int, fair bool) error
 	// StopSlot asks it to stop a slot, or to resume it. If refused is true, the request has had no effect.
 	StopSlot func(ctx context.Context, node int, lock string, slot int, stop bool) (refused bool, err error)
 

@@ -18,6 +18,9 @@ const maxTake = 3
 
 const poolLocks = 3
 
+// poolUsers is the number of users to whom the clients belong.
+const poolUsers = 3
+
 var poolCounts = []int{maxTake, 4, 6, 8}
 
 // countTime limits a change of a pool, so that the clients go on taking slots while a node hangs.
@@ -28,12 +31,15 @@ const stoppedFor = 400 * time.Millisecond
 
 // usePool changes the count of a pool, stops one of its slots, or holds slots of one or several pools.
 func usePool(ctx context.Context, c *Client, a gen.Action) error {
+	c.user = fmt.Sprintf("u_%d_user%d", c.process, c.process%poolUsers)
 	round := c.env.poolRound.Load()
 	pool := func(i int) string { return fmt.Sprintf("%s.%d", Lock(i%poolLocks), round) }
 	lock := pool(a.Locks[0])
 	switch {
 	case a.Roll < 0.02:
 		c.setCount(lock, 0)
+	case a.Roll < 0.05 && c.env.SetPool != nil:
+		c.switchFair(lock, pick(c, poolCounts), a.Roll < 0.04)
 	case a.Roll < 0.08:
 		c.setCount(lock, pick(c, poolCounts))
 	case a.Roll < 0.11:
@@ -59,6 +65,12 @@ func usePool(ctx context.Context, c *Client, a gen.Action) error {
 func (c *Client) setCount(lock string, count int) {
 	c.changePool(history.Op{F: history.Count, Locks: []string{lock}, Slots: count}, func(ctx context.Context, node int) (bool, error) {
 		return false, c.env.SetSlots(ctx, node, lock, count)
+	})
+}
+
+func (c *Client) switchFair(lock string, count int, fair bool) {
+	c.changePool(history.Op{F: history.Count, Locks: []string{lock}, Slots: count, Fair: fair}, func(ctx context.Context, node int) (bool, error) {
+		return false, c.env.SetPool(ctx, node, lock, count, fair)
 	})
 }
 

@@ -1,0 +1,41 @@
+package check
+
+import (
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/jepsen/history"
+)
+
+func TestAFairPoolDefersOnlyAUserWhoHasSlots(t *testing.T) {
+	for name, c := range map[string]struct {
+		fair     bool
+		holder   string
+		releases int // before this one of 30 later grants
+		want     Verdict
+	}{
+		"its user holds throughout": {true, "h_1_ann", 29, Pass},
+		"the pool is not fair":      {false, "h_1_ann", 29, Fail},
+		"another user holds":        {true, "h_1_eve", 29, Fail},
+		"its user releases early":   {true, "h_1_ann", 3, Fail},
+	} {
+		s := newScript()
+		for _, kind := range []history.Type{history.Invoke, history.OK} {
+			s.add(history.Op{Process: 7, Type: kind, F: history.Count, Locks: []string{"l"}, Slots: 2, Fair: c.fair})
+		}
+		s.get(8, c.holder, 1)
+		s.op(9, history.Invoke, history.Acquire, "l", "h_2_ann", 0)
+		for i := range 30 {
+			if i == c.releases {
+				s.put(8, c.holder, 1)
+			}
+			s.get(1, "h_3_bob", uint64(i+2))
+			s.put(1, "h_3_bob", uint64(i+2))
+		}
+		s.now += time.Minute
+		s.op(9, history.Info, history.Acquire, "l", "h_2_ann", 0)
+		if v := verdictOf(t, s, "nobody waits in vain"); v != c.want {
+			t.Errorf("%s: got %s, want %s", name, v, c.want)
+		}
+	}
+}
