@@ -12,7 +12,7 @@ const formatCheckpoints = 9
 // formatRepeats is the first format with NoteCheckpoint.Repeats.
 const formatRepeats = 11
 
-// NoteCheckpoint records what a holder says about the checkpoints of its job. It affects no grant. As with
+// NoteCheckpoint records what a holder says about the checkpoints of its job. That can give its waiters precedence. As with
 // [NoteWarning], only the note with the highest Turn counts. The result is NotHeld as for a [Move]. It needs format 9.
 type NoteCheckpoint struct {
 	Owner     string
@@ -70,6 +70,7 @@ func (m *Machine) noteCheckpoint(c NoteCheckpoint) Result {
 		}
 		h.Detail = &d
 		m.replaceHold(cl, &h)
+		m.recheckPrecedence(h.Locks...)
 	}
 	return Result{Fence: h.Fence, Locks: h.Locks}
 }

@@ -176,6 +176,8 @@ type Run struct {
 	// These fields are zero before FormatResults.
 	User string // as in the hold's Detail: see [Run.UserName]
 	Job  Job
+
+	Checkpoint uint64 `json:",omitempty"` // as in the hold's Detail; 0 before format 13
 }
 
 // history contains the last runs of a lock. It is never changed, so snapshots share it. If the lock
@@ -347,6 +349,9 @@ func (m *Machine) skipWaiters(name string) {
 
 // record remembers the run of a hold that has ended. The caller must call grantWaiters.
 func (m *Machine) record(h *Hold, cause Cause, by string, exit Exit) {
+	if h.Detail != nil && h.Detail.Job.Resumes {
+		m.recheckPrecedence(h.Locks...)
+	}
 	start, locks := Start{At: h.Began}, h.Locks
 	if h.Run != nil {
 		start = *h.Run
@@ -364,6 +369,9 @@ func (m *Machine) record(h *Hold, cause Cause, by string, exit Exit) {
 		run.User, run.Job = h.Details().User, h.Details().Job
 	}
 	run.Begun = m.format >= formatSequels && h.Details().CheckpointTurn != 0
+	if m.format >= formatPrecedence {
+		run.Checkpoint = h.Details().Checkpoint
+	}
 	if exit.unstarted() {
 		run.Start = Start{At: run.At}
 	}
@@ -378,6 +386,7 @@ func (m *Machine) record(h *Hold, cause Cause, by string, exit Exit) {
 		}
 		m.noteRun(hist, run)
 	}
+	m.advanceSaved(h, run)
 	m.histories.trim(m.format)
 }
 
@@ -412,6 +421,7 @@ func (m *Machine) noteRun(hist history, run *Run) {
 		hist.good = run
 	}
 	m.histories.put(hist)
+	m.recheckPrecedence(hist.name)
 	if run.Once {
 		m.skipWaiters(hist.name)
 	}

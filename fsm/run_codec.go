@@ -56,6 +56,9 @@ func (s *Snapshot) appendRun(b []byte, run *Run) []byte {
 	if s.format >= formatSequels {
 		b = appendBool(b, run.Begun)
 	}
+	if s.format >= formatPrecedence && run.Begun {
+		b = appendUvarints(b, run.Checkpoint)
+	}
 	return b
 }
 
@@ -72,6 +75,9 @@ func (r *reader) run(format uint64) *Run {
 	}
 	if format >= formatSequels {
 		run.Begun = r.bool()
+	}
+	if format >= formatPrecedence && run.Begun {
+		run.Checkpoint = r.uvarint()
 	}
 	return run
 }

@@ -113,12 +113,33 @@ func TestNoJobRunsUnnoticedInTheMiddleOfASavedOne(t *testing.T) {
 	d.expect(0, "", startAsAnn("w2", "short", short))
 	d.eventually("\n1 ", asAnn("w2", "lockctl why sum"))
 	d.expect(0, "", startAsAnn("w2", "two", long))
-	d.eventually("\n1 .*continues a job\n2 ", asAnn("w2", "lockctl why sum"))
+	d.eventually("\n2 ", asAnn("w2", "lockctl why sum"))
+	d.expect(1, "^$", asAnn("w2", "lockctl why sum | grep 'continues a job'")) // nothing is saved yet
 	d.expect(0, "continued on w2: sum", onHost("lock1", "lockctl drain w1 --move --wait; lockctl resume --node w1"))
 	d.expect(0, "", "touch /run/ann/end")
 	d.eventually("^status 0\n111\n$", "cd /run/ann; cat short.log sum")
 	d.eventually("status 0", "cat /run/ann/one.log")
 	d.expect(1, "^$", asAnn("w2", "lockctl runs sum | cat - two.log | grep -E 'another job|continued after|anew'"))
+
+	// A save at SIGTERM gives precedence too. During a grant stop, the queue shows it.
+	for _, name := range []string{"free", "stopped"} {
+		begin("w1", name)
+		d.expect(0, "", startAsAnn("w2", name+"-short", short))
+		d.eventually("\n1 ", asAnn("w2", "lockctl why sum"))
+		d.expect(0, "", startAsAnn("w2", name+"-next", long))
+		d.eventually("\n2 ", asAnn("w2", "lockctl why sum"))
+		if name == "stopped" {
+			d.expect(0, "", onHost("lock1", "lockctl pause sum"))
+		}
+		d.expect(0, "", asAnn("w1", "kill $(cat pid)"))
+		d.eventually("status 143", "cat /run/ann/"+name+".log")
+		if name == "stopped" {
+			d.eventually("\n1 .*continues a job.*\n2 ", asAnn("w2", "lockctl why sum"))
+			d.expect(0, "", onHost("lock1", "lockctl resume sum"))
+		}
+		d.expect(0, "", "touch /run/ann/end")
+		d.eventually("status 0\n111\n$", "cd /run/ann; cat "+name+"-short.log sum")
+	}
 
 	// Without a waiting host, another job gets the lock.
 	begin("w1", "three")

@@ -1,0 +1,62 @@
+package fsm
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+// Each case lists the runs of a job, for which a further host always waits. Other work has waited from the
+// start, and must get the lock just after the last run.
+func TestOnlySavedWorkGoesBeforeOtherWaiters(t *testing.T) {
+	exits := map[string]Exit{"crash": Exited(137), "die": ExitUnknown, "refuse": Exited(71), "move": ExitSaved, "succeed": Exited(0)}
+	for _, runs := range []string{
+		"die", "begin crash", "begin die", "begin vanish", "begin succeed",
+		"save succeed, succeed",
+		"save crash, begin crash, begin crash",
+		"save crash, save die, save crash",
+		"save vanish, begin vanish, begin vanish, begin vanish",
+		"save vanish, save vanish, save vanish, save vanish, save succeed, succeed",
+		"begin move, begin move, begin move, begin move, begin crash",
+		"begin move, refuse, refuse, refuse",
+		"save crash, save crash, save move, begin crash, begin crash, begin crash",
+	} {
+		m := New()
+		hosts, saved := 0, uint64(0)
+		addHost := func() {
+			hosts++
+			a := Acquire{Owner: fmt.Sprint("host", hosts), Locks: []string{"db"}, Block: true, Lease: 1000, Job: Job{Resumes: true, Digest: 7}}
+			a.Record, a.User = true, "ann"
+			apply(m, a)
+		}
+		holder := func() Hold { return *m.locks.get("db").holders.head.claim.hold }
+		apply(m, UseFormat{LatestFormat})
+		addHost()
+		apply(m, Acquire{Owner: "other", Locks: []string{"db"}, Block: true})
+		for i, run := range strings.Split(runs, ", ") {
+			h := holder()
+			if h.Owner == "other" {
+				t.Fatalf("%s: the other work has come before run %d", runs, i+1)
+			}
+			addHost()
+			for step := range strings.FieldsSeq(run) {
+				switch step {
+				case "save":
+					saved++
+					fallthrough
+				case "begin":
+					apply(m, NoteCheckpoint{Owner: h.Owner, Fence: h.Fence, Turn: 1, Saved: saved})
+				case "vanish":
+					m.Apply(Entry{Now: m.Now() + h.Lease + 1})
+				default:
+					apply(m, Release{Fence: h.Fence, Exit: exits[step]})
+				}
+				mustCheck(t, m)
+				m = restored(t, m)
+			}
+		}
+		if got := holder().Owner; got != "other" {
+			t.Errorf("%s: %s has the lock, want the other work", runs, got)
+		}
+	}
+}
