@@ -9,7 +9,7 @@ import (
 )
 
 type (
-	// KeptKind tells programs what keeps a hold: "leftovers", "cut_short" or "writes".
+	// KeptKind tells programs what keeps a hold: "leftovers", "cut_short", "intended" or "writes".
 	KeptKind = fact.Kept
 	// PinKind tells programs what pins a hold: "process" or "writes".
 	PinKind = fact.Pin

@@ -107,7 +107,7 @@ func (s *script) command() Command {
 				return NoteCheckpoint{Owner: s.owner(), Fence: h.Fence, Turn: uint64(1 + s.next(5)), Saved: uint64(s.next(3)), Continues: s.next(2) == 0}
 			}
 			if s.table.format >= formatFacts && s.next(3) == 0 {
-				return KeptBy{Fence: h.Fence, Text: s.owner(), Kind: fact.KeptWrites}
+				return KeptBy{Fence: h.Fence, Text: s.owner(), Kind: []fact.Kept{fact.KeptWrites, fact.KeptCutShort}[s.next(2)]}
 			}
 			if s.table.format >= formatFacts && s.next(3) == 0 {
 				return NoteWarning{Owner: h.Owner, Fence: h.Fence, Turn: 1, Writes: &fact.Writes{Kind: fact.WritesSeen, Mounts: []fact.Mount{fact.NewMount("0:53", s.owner())}}}

@@ -166,6 +166,7 @@ func (m *Machine) noteKeptBy(c KeptBy, isChild bool) Result {
 	}
 	h := *cl.hold
 	h.setKept(c.Kind, c.Text)
+	h.noteCutShort(m.now)
 	h.setChild(isChild)
 	m.replaceHold(cl, &h)
 	return Result{Fence: h.Fence, Locks: h.Locks}

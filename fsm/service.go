@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+
+	"github.com/lockerd/lockerd/internal/rules/fact"
 )
 
 // RunsJob reports whether the job of a hold is known to run. That is stricter than [Standing.Well], which only says
@@ -11,7 +13,8 @@ import (
 func (f Finding) RunsJob() bool {
 	h := f.Hold
 	lives := f.Standing == StandingRenewed || f.Standing == StandingWatched
-	return lives && h.Ending == nil && h.KeptBy() == "" && !h.KeptForChild()
+	kept := h.Facts().Kept
+	return lives && h.Ending == nil && (kept == "" || kept == fact.KeptIntended)
 }
 
 // CouldTakeOver reports whether a waiter could get a lock, if the holders of that lock and of its own job ended now.

@@ -33,12 +33,16 @@ const (
 	StandingRenewed     // its holder renews it in time
 	StandingWatched     // a node, a pidstatd or a tie would report its holder's end
 
+	// This one needs a person. It stands here because the numbers above are released.
+
+	StandingCutShort // its command was cut short a while ago, and other processes keep it
+
 	standings = iota
 )
 
 func (s Standing) String() string {
 	return word(int(s), "unconfirmed", "suspended", "stranded", "unsure", "late", "silent", "overdue", "stopped", "flushing",
-		"unproven", "limited", "failing-over", "ending", "reserved", "renewed", "watched")
+		"unproven", "limited", "failing-over", "ending", "reserved", "renewed", "watched", "cut-short")
 }
 
 // Well reports whether the hold is known to be fine.
@@ -70,6 +74,10 @@ func (h *Hold) Standing(hosts Hosts, now Millis) Standing {
 	answers, watches := hosts.sightOf(h)
 	if h.Suspended == nil && !h.OutlastsNotice(now) {
 		s := h.goodStanding(answers, watches, now)
+		lasts := s == StandingWatched || s == StandingRenewed || s == StandingUnproven || s == StandingLimited
+		if lasts && h.Ending == nil && h.restIsOverdue(now) {
+			return StandingCutShort
+		}
 		if s != StandingUnconfirmed {
 			return s
 		}

@@ -40,6 +40,7 @@ var traits = map[string]func(h *Hold, host *Host){
 	"stranded":    func(h *Hold, _ *Host) { h.strand(0) },
 	"child":       func(h *Hold, _ *Host) { h.setChild(true) },
 	"leftovers":   func(h *Hold, _ *Host) { h.setKeptBy("flash (7)") },
+	"cut-short":   func(h *Hold, _ *Host) { h.setKept(fact.KeptCutShort, "flash (7)"); h.noteCutShort(0) },
 	"writes":      func(h *Hold, _ *Host) { h.setKept(fact.KeptWrites, "the filer") },
 	"suspended":   func(h *Hold, _ *Host) { h.Suspended = new(Suspension) },
 	"reserved":    func(h *Hold, _ *Host) { h.Detail.Reserved = true },
@@ -89,6 +90,11 @@ var samples = []struct {
 	{"loose pinned", StandingRenewed, StandingUnconfirmed},
 	{"pinned", StandingWatched, StandingWatched},
 	{"leftovers", StandingWatched, StandingWatched},
+	{"cut-short", StandingWatched, StandingCutShort},
+	{"cut-short failover", StandingRenewed, StandingCutShort},
+	{"cut-short HostUnwatched", StandingUnproven, StandingCutShort},
+	{"cut-short HostSilent", StandingSilent, StandingSilent},
+	{"cut-short CauseBroken", StandingEnding, StandingLate},
 	{"writes", StandingFlushing, StandingFlushing},
 	{"writes pinned", StandingRenewed, StandingUnconfirmed},
 	{"writes pinned renewed", StandingRenewed, StandingRenewed},
@@ -199,7 +205,7 @@ func TestEachFieldOfAHoldIsClassified(t *testing.T) {
 				"SavedFailover SavedNotice OwnSeal User PreemptAfter Priority Movable Ripe MayStay StartedOver Alternatives Checkpoint CheckpointTurn " +
 				"Warning WarningTurn WarningKind Intruder", // the list of jobs has these as warnings
 		},
-		reflect.TypeFor[trouble]():    {"orphaned keptBy", "due pinnedBy"},
+		reflect.TypeFor[trouble]():    {"orphaned keptBy restDue", "due pinnedBy"},
 		reflect.TypeFor[Ending]():     {"Cause At", "By"},
 		reflect.TypeFor[Pin]():        {"Pinned", "Turn"},
 		reflect.TypeFor[Suspension](): {"", "By At Context ContextID Job Ended"},

@@ -9,6 +9,7 @@ type trouble struct {
 	keptBy   string
 	due      Millis
 	pinnedBy string
+	restDue  Millis // when StandingCutShort begins; 0 unless the command was cut short; needs format 13
 }
 
 // Orphaned returns when the death of Process was reported, or nil: see [ProcessGone].Unwatched.
@@ -23,13 +24,23 @@ func (h *Hold) Due() Millis { return h.troubles().due }
 // PinnedBy names the processes that pin the hold, if its holder has said so. It is only shown to people.
 func (h *Hold) PinnedBy() string { return h.troubles().pinnedBy }
 
-func (h *Hold) setOrphaned(at *Millis) { h.setTrouble(trouble{at, h.KeptBy(), h.Due(), h.PinnedBy()}) }
-
-func (h *Hold) setKeptBy(text string) {
-	h.setTrouble(trouble{h.Orphaned(), text, h.Due(), h.PinnedBy()})
+func (h *Hold) setOrphaned(at *Millis) {
+	t := h.troubles()
+	t.orphaned = at
+	h.setTrouble(t)
 }
 
-func (h *Hold) setDue(at Millis) { h.setTrouble(trouble{h.Orphaned(), h.KeptBy(), at, h.PinnedBy()}) }
+func (h *Hold) setKeptBy(text string) {
+	t := h.troubles()
+	t.keptBy = text
+	h.setTrouble(t)
+}
+
+func (h *Hold) setDue(at Millis) {
+	t := h.troubles()
+	t.due = at
+	h.setTrouble(t)
+}
 
 func (h *Hold) setPin(p Pin, by string) { h.setPinOfKind(p, "", by) }
 
@@ -39,12 +50,14 @@ func (h *Hold) setPinOfKind(p Pin, kind fact.Pin, by string) {
 	}
 	h.Pin = p
 	h.setPinKind(kind)
-	h.setTrouble(trouble{h.Orphaned(), h.KeptBy(), h.Due(), by})
+	t := h.troubles()
+	t.pinnedBy = by
+	h.setTrouble(t)
 }
 
 // forgetDeath clears Orphaned, KeptBy, KeptForChild, ReturnBy, Unsure and Stranded.
 func (h *Hold) forgetDeath() {
-	h.setTrouble(trouble{due: h.Due(), pinnedBy: h.PinnedBy()})
+	h.setOrphaned(nil)
 	h.setKept("", "")
 	h.setReturnBy(0)
 	h.setUnsure("")

@@ -112,6 +112,9 @@ func (t *twin) keptBy(c KeptBy) Result {
 		return Result{Code: NotHeld, Fence: c.Fence}
 	}
 	h.setKept(c.Kind, c.Text)
+	if c.Kind == "cut_short" && c.Text != "" && h.troubles().restDue == 0 {
+		h.setRestDue(t.now + 30_000)
+	}
 	return Result{Fence: h.Fence, Locks: h.Locks}
 }
 

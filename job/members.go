@@ -25,6 +25,13 @@ func (j *Job) Running() (names []string) {
 	return names
 }
 
+// CommandEnd reports whether the command's own process has ended, and whether it was killed or cancelled.
+// Any goroutine may call it.
+func (j *Job) CommandEnd() (ended, cutShort bool) {
+	progress := j.latest.Load()
+	return progress.Ended, progress.Forced
+}
+
 // Outliving names the daemons that had to end with the job, but that we may not signal, such as one
 // that sudo has started. The job is done without them.
 func (j *Job) Outliving() (names []string) {

@@ -33,7 +33,7 @@ type Hold struct {
 	Doubt      *Doubt      `json:"doubt,omitempty"`     // set if the hold may have outlived its job
 
 	// Standing says why the hold is fine: watched, renewed, reserved, ending, failing-over, limited or unproven. Or it says what is
-	// wrong: stopped, flushing, overdue, silent, late, unsure, stranded, suspended or unconfirmed. Earlier releases omit it.
+	// wrong: stopped, flushing, overdue, silent, late, cut-short, unsure, stranded, suspended or unconfirmed. Earlier releases omit it.
 	Standing    string `json:"standing,omitempty"`
 	NeedsPerson bool   `json:"needs_person,omitempty"` // lockctl jobs --check reports the hold
 
@@ -87,6 +87,7 @@ const (
 	StandingUnconfirmed = "unconfirmed" // no reason is known why the hold is fine
 	StandingSuspended   = "suspended"   // its job waits for a restart
 	StandingOverdue     = "overdue"     // the failover time of its job has passed
+	StandingCutShort    = "cut-short"   // its command was killed or cancelled, and other processes keep it
 	StandingStopped     = "stopped"     // only its node vouches for it
 	StandingUnproven    = "unproven"    // the cluster cannot tell whether its holder lives
 	StandingEnding      = "ending"      // a clock ends it soon

@@ -434,6 +434,9 @@ func (f *fates) judgeStuck(h *holdFate) {
 	f.locked(func() {
 		h.job.charge.shown = shown
 		alarms = statusAlarms(s, h.concerns)
+		if shown.Standing == api.StandingCutShort { // "For `lockctl status`, such a hold is only a notice"
+			alarms = slices.ContainsFunc(s.Problems, h.concerns)
+		}
 		h.job.charge.hasNotice = slices.ContainsFunc(s.Problems, func(p api.Problem) bool { return p.Check == "unwatched" })
 	})
 	if !answered || shown.Fence == 0 {

@@ -129,6 +129,15 @@ func (h *fateHandle) Running() (names []string) {
 	return names
 }
 
+func (h *fateHandle) CommandEnd() (ended, cutShort bool) {
+	h.process.do(func() {
+		if tree := h.job.work.tree; tree != nil {
+			ended, cutShort = tree.Herd.Ended, tree.Herd.Forced
+		}
+	})
+	return ended, cutShort
+}
+
 func (h *fateHandle) Lost() { h.process.do(func() { h.job.order(herd.Order{Lose: true}) }) }
 
 func (h *fateHandle) Losing() (losing bool) {

@@ -106,6 +106,7 @@ func TestEachTroubleIsFoundAndExplained(t *testing.T) {
 		{"stuck", api.Warning, "run lockctl break --fence 7 /", holdThatIs(fsm.StandingStranded, true)},
 		{"stuck", api.Warning, "lockctl restart", holdThatIs(fsm.StandingSuspended, true)},
 		{"stuck", api.Warning, "its work has ended, and then run lockctl break --now --fence 7 /", holdThatIs(fsm.StandingUnconfirmed, true)},
+		{"stuck", api.Notice, "was cut short", holdThatIs(fsm.StandingCutShort, true)},
 		{"stuck", api.Notice, "jobs on n7 are past their failover time", holdThatIs(fsm.StandingOverdue, true)},
 		{"unwatched", api.Notice, "(unproven holds: 1)", func(f *Facts) { f.Holds.Unproven = 1 }},
 		{"stuck", api.Notice, "the next request would wait", holdThatIs(fsm.StandingStranded, false)},

@@ -27,7 +27,7 @@ func HoldsOf(table func(func(*fsm.Machine)), now fsm.Millis) (h Holds) {
 // checkHolds only chooses the words for the standings of holds. Everybody sees its messages, and lock rules may hide
 // the names of a lock, its owner and its work.
 func (f *Facts) checkHolds(p *findings) {
-	var wanted, unwanted, stopped, overdue []fsm.Finding
+	var urgent, others, stopped, overdue []fsm.Finding
 	for _, v := range f.Holds.Findings {
 		inDoubt := f.Holds.Backdrop.Hosts.Doubt(v.Hold) != nil
 		switch s := v.Standing; {
@@ -36,13 +36,13 @@ func (f *Facts) checkHolds(p *findings) {
 			stopped = append(stopped, v)
 		case s == fsm.StandingOverdue:
 			overdue = append(overdue, v)
-		case v.Wanted:
-			wanted = append(wanted, v)
+		case isUrgent(v):
+			urgent = append(urgent, v)
 		default:
-			unwanted = append(unwanted, v)
+			others = append(others, v)
 		}
 	}
-	f.addStuck(p, append(wanted, unwanted...))
+	f.addStuck(p, append(urgent, others...))
 	if len(stopped) > 0 {
 		severity := api.Notice
 		if slices.ContainsFunc(stopped, fsm.Finding.NeedsPerson) {
@@ -61,10 +61,16 @@ func (f *Facts) checkHolds(p *findings) {
 	}
 }
 
+// isUrgent leaves out the rest of a job that was cut short, because it may still do useful work, and then ends by itself.
+func isUrgent(v fsm.Finding) bool { return v.Wanted && v.Standing != fsm.StandingCutShort }
+
 // urgency says how much a stuck hold matters to the cluster.
 func urgency(v fsm.Finding) (severity, effect string) {
-	if v.Wanted {
+	switch {
+	case isUrgent(v):
 		return api.Warning, "requests wait"
+	case v.Wanted:
+		return api.Notice, "requests wait"
 	}
 	return api.Notice, "the next request would wait"
 }

@@ -37,6 +37,9 @@ func (e Reaped) apply(s *step) {
 	if isCommand && s.relays.command { // the work may exit with 0 at SIGTERM, although it is not done
 		s.Status, s.BySignal = syscall.WaitStatus(syscall.SIGKILL), true
 	}
+	if isCommand {
+		s.Forced = s.BySignal || s.Cancelled
+	}
 	s.stops.forget(e.PID)
 	s.pause.passAt = s.now // a hidden process may have left us its children
 	s.tellRevealed()

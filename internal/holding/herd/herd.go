@@ -45,6 +45,7 @@ type Progress struct {
 	Ended    bool
 	Status   syscall.WaitStatus
 	BySignal bool
+	Forced   bool // the command has ended by a signal, or after it was cancelled; a later signal does not count
 
 	Daemons []int // the sessions of the daemons: see census
 	Claimed []int // the sessions of the daemons that must end with the job, as far as a signal reaches them

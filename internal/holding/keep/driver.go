@@ -232,7 +232,7 @@ func (d *driver) perform(action holder.Action) (answer holder.Event) {
 			return d.hold.move(ctx, d.decoy)
 		})
 	case holder.NameRest:
-		d.errands.start(func(ctx context.Context) holder.Event { return d.hold.nameRest(ctx, d.job.Running()) })
+		d.errands.start(func(ctx context.Context) holder.Event { return d.hold.nameRest(ctx, d.job.rest()) })
 	case holder.Flush:
 		d.errands.start(func(ctx context.Context) holder.Event { return d.front.Flush(ctx) })
 	case holder.WatchWrites:

@@ -25,7 +25,7 @@ type Hold struct {
 	// anchorMayCome says that the first request for an anchor is worth repeating.
 	anchorMayCome bool
 
-	named string // the rest of the job, as the cluster knows it
+	named restOfJob // the rest of the job, as the cluster knows it
 }
 
 // NewHold takes an anchor for a lock that has been granted, if the host has a node.
@@ -74,17 +74,17 @@ func (h *Hold) watchAnchor(ctx context.Context) holder.Event {
 func (h *Hold) move(ctx context.Context, pid int) holder.Moved {
 	err := h.lock.Move(ctx, pid)
 	if err == nil {
-		h.named = ""
+		h.named = restOfJob{}
 	}
 	return holder.Moved{Reply: replyOf(err)}
 }
 
 // nameRest carries holder.NameRest out.
-func (h *Hold) nameRest(ctx context.Context, rest string) holder.Named {
+func (h *Hold) nameRest(ctx context.Context, rest restOfJob) holder.Named {
 	if rest == h.named {
 		return holder.Named{Reply: holder.Accepted}
 	}
-	err := h.lock.KeptBy(ctx, rest)
+	err := h.lock.KeptFor(ctx, rest.kind, rest.names)
 	if err == nil {
 		h.named = rest
 	}

@@ -1,0 +1,25 @@
+package keep
+
+import "github.com/lockerd/lockerd/internal/rules/fact"
+
+// restOfJob describes the containers and processes that keep a hold after its command. It is zero if there are none.
+type restOfJob struct {
+	kind  fact.Kept
+	names string
+}
+
+func (j Job) rest() restOfJob {
+	containers, terms := j.AskRelay().Running, j.terms.get()
+	names := ListNames(append(containers, j.Processes.Running()...))
+	ended, cutShort := j.Processes.CommandEnd()
+	goesOn := terms.WaitAll || len(containers) > 0 && !terms.AnyEnd
+	switch {
+	case names == "":
+		return restOfJob{}
+	case cutShort:
+		return restOfJob{fact.KeptCutShort, names}
+	case ended && goesOn:
+		return restOfJob{fact.KeptIntended, names}
+	}
+	return restOfJob{fact.KeptLeftovers, names}
+}
