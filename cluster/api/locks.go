@@ -57,7 +57,7 @@ type Hold struct {
 	Intruder    string `json:"intruder,omitempty"`     // the owner of another job that has had its whole lock since it was saved
 
 	Stranded bool   `json:"stranded,omitempty"` // its processes have ended, but the work in KeptBy may still run, such as a container
-	KeptFor  string `json:"kept_for,omitempty"` // what KeptBy names: "leftovers", "child" or "outside"; earlier releases omit it
+	KeptFor  string `json:"kept_for,omitempty"` // what KeptBy names: "leftovers", "cut_short", "child", "outside" or "writes"; earlier releases omit it
 
 	On     string `json:"on,omitempty"`     // the host around its container, if Host is another name
 	Birth  string `json:"birth,omitempty"`  // tells its process from others with the same Host and PID
@@ -70,6 +70,9 @@ type Hold struct {
 	Pinned   bool   `json:"pinned,omitempty"`      // its job has a process that cannot be paused, or writes to a network file system, so the hold does not fail over
 	PinnedBy string `json:"pinned_by,omitempty"`   // names that process, or the file after "writes to "
 	Vouched  bool   `json:"vouched,omitempty"`     // its holder has stopped renewing it; it stays because its host's node sees the process
+
+	PinKind string  `json:"pin_kind,omitempty"` // what PinnedBy names: "process" or "writes"; earlier releases omit it
+	Writes  *Writes `json:"writes,omitempty"`   // set if its job is known to write to a network file system
 
 	RebootFrees bool `json:"reboot_frees,omitempty"` // only of a pinned hold: its host has a node, so a reboot ends the hold
 
@@ -188,4 +191,20 @@ const (
 	KeptForLeftovers = "leftovers" // processes that the command has left behind
 	KeptForChild     = "child"     // a child of a program that has left its hold
 	KeptForOutside   = "outside"   // work outside the job's processes, such as a container
+	KeptForWrites    = "writes"    // writes that a file server has not confirmed
+	KeptForCutShort  = "cut_short" // processes of a command that has not ended by itself
 )
+
+// Writes says where a job writes to network file systems.
+type Writes struct {
+	Kind       string  `json:"kind"`           // "named" by --files, "seen" by lockersh, or "risked" if the lock does not wait for them
+	Path       string  `json:"path,omitempty"` // one such place
+	Mounts     []Mount `json:"mounts,omitempty"`
+	Incomplete bool    `json:"incomplete,omitempty"` // a file system that was named or seen is missing from Mounts
+}
+
+// Mount names a file system on the host of a hold.
+type Mount struct {
+	Device string `json:"device"`           // MAJOR:MINOR
+	Source string `json:"source,omitempty"` // such as filer:/export
+}

@@ -121,7 +121,7 @@ func (s *runState) outlook(t holder.Terms, pinnedBy string) explain.Outlook {
 	o := explain.Outlook{Hold: api.Hold{
 		Failover: t.Failover.Milliseconds(), Lease: t.Lease.Milliseconds(), Pinned: pinnedBy != "", PinnedBy: transport.ToUTF8(pinnedBy),
 	}}
-	o.Writes = t.Writes.Path != ""
+	o.Hold.PinKind, o.Writes = string(keep.PinKind(t)), t.Writes.Path != ""
 	o.Replaceable = s.locker.Replace && !s.locker.Awaited
 	failsOverAlone := s.locker.Divide != s.commonFence && t.Failover > 0 // see runPart
 	o.Inner = s.locker.Divide != 0 && !failsOverAlone

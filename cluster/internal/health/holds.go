@@ -89,7 +89,7 @@ func (f *Facts) addStuck(p *findings, stuck []fsm.Finding) {
 
 // withoutNames leaves advice that names the hold by its fence alone.
 func withoutNames(h api.Hold) api.Hold {
-	h.Lock, h.PinnedBy = "", explain.NamelessPin(h.PinnedBy)
+	h.Lock, h.PinnedBy = "", explain.NamelessPin(h)
 	if h.Stranded {
 		h.KeptBy = "work such as a container"
 	}

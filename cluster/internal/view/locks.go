@@ -8,6 +8,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/rules/birth"
+	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
@@ -72,6 +73,17 @@ func HasLock(locks []string, query string) bool {
 	return slices.Contains(locks, query) || slices.Contains(locks, transport.FromUTF8(query))
 }
 
+func describeWrites(w fact.Writes) *api.Writes {
+	if w.Kind == "" {
+		return nil
+	}
+	d := &api.Writes{Kind: string(w.Kind), Path: transport.ToUTF8(w.Path), Incomplete: w.Incomplete}
+	for _, m := range w.Mounts {
+		d.Mounts = append(d.Mounts, api.Mount(m))
+	}
+	return d
+}
+
 // Hold describes the table's hold at index i.
 func (v *View) Hold(i int) api.Hold {
 	h, now := v.table.Holds[i], v.table.Now
@@ -97,16 +109,14 @@ func (v *View) Hold(i int) api.Hold {
 	if d.Preemptible && !detail.Ripe {
 		d.PreemptIn = max(1, int64(detail.PreemptAfter)-int64(now-h.Granted))
 	}
+	facts := h.Facts()
+	d.KeptFor, d.PinKind, d.Writes = string(facts.Kept), string(facts.Pin), describeWrites(facts.Writes)
 	switch {
 	case d.Stranded:
-		d.KeptFor, d.KeptBy = api.KeptForOutside, transport.ToUTF8(strings.TrimPrefix(detail.Outside, explain.WithCommand))
-	case h.KeptForChild():
-		d.KeptFor, d.KeptBy = api.KeptForChild, explain.KeptByChild
-	case strings.HasPrefix(d.KeptBy, explain.WithCommand): // below format 8, a note of outside work has no other sign
-		d.KeptFor = api.KeptForOutside
-	case d.KeptBy != "":
-		d.KeptFor = api.KeptForLeftovers
-	case detail.Outside != "":
+		d.KeptBy = transport.ToUTF8(strings.TrimPrefix(detail.Outside, explain.WithCommand))
+	case facts.Kept == fact.KeptChild:
+		d.KeptBy = explain.KeptByChild
+	case facts.Kept == "" && detail.Outside != "":
 		d.KeptFor, d.KeptBy = api.KeptForOutside, transport.ToUTF8(detail.Outside)
 	}
 	for i := range detail.Amounts {

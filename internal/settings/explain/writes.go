@@ -24,8 +24,8 @@ func AwaitsWrites(h api.Hold) bool { return keptFor(h) == fact.KeptWrites }
 func WritesTo(path string) string { return writesTo + path }
 
 // NamelessPin returns the cause of a pin without its path or program.
-func NamelessPin(cause string) string {
-	if Facts(api.Hold{PinnedBy: cause}).Pin == fact.PinWrites {
+func NamelessPin(h api.Hold) string {
+	if Facts(h).Pin == fact.PinWrites {
 		return WritesTo(fact.UnknownPath)
 	}
 	return ""
