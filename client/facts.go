@@ -54,3 +54,15 @@ func (l *Locker) NoteWrites(ctx context.Context, w Writes, kind WarningKind, tex
 	}
 	return l.sendWarning(ctx, q)
 }
+
+// ConfirmWrites ends the hold h of a job that was killed on this host, which has no node. Call it only if h has
+// Writes.Gone, and you have since waited until the file servers have all writes to its mounts. The error is [ErrLost] if
+// the hold has ended or its holder has returned, and [ErrRefused] if it belongs to another user or host.
+func (l *Locker) ConfirmWrites(ctx context.Context, h HoldInfo) error {
+	if h.Writes == nil || h.Writes.Gone == 0 {
+		return fmt.Errorf("%w: the job of this hold is not known to have ended", ErrRefused)
+	}
+	q := l.newRequest(transport.VerbKeptBy)
+	q.Login, q.Synced = l.opts.login(), &transport.Synced{Gone: h.Writes.Gone, Boot: l.boot}
+	return (&hold{Grant: Grant{Locks: q.Locks, Fence: h.Fence}, l: l}).amend(ctx, q)
+}

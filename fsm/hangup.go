@@ -25,9 +25,18 @@ func (c HangUp) validate() error {
 	return nil
 }
 
-func (m *Machine) hangUp(c HangUp) Result {
-	cl := m.asks.get(c.Ask)
+// hungUp returns the hold to which a HangUp applies, or nil.
+func (m *Machine) hungUp(ask Ask) *claim {
+	cl := m.asks.get(ask)
 	if cl == nil || cl.hold == nil || !cl.hold.Autounlock || cl.hold.Resumed != nil || cl.hold.ReturnBy() != 0 {
+		return nil
+	}
+	return cl
+}
+
+func (m *Machine) hangUp(c HangUp) Result {
+	cl := m.hungUp(c.Ask)
+	if cl == nil {
 		return Result{}
 	}
 	h := *cl.hold

@@ -18,7 +18,7 @@ func (m *Machine) renew(ask Ask, c Renew) Result {
 func (m *Machine) renewHold(cl *claim, ask Ask, c Renew) *Hold {
 	updated := *cl.hold
 	updated.refresh(m.now)
-	updated.setReturnBy(0)
+	updated.forgetHangUp()
 	if updated.Failover != 0 && c.Pin.Turn > updated.Pin.Turn && !updated.Stranded() {
 		updated.setPinOfKind(c.Pin, c.PinKind, c.PinnedBy)
 	}

@@ -100,6 +100,7 @@ type Detail struct {
 	Intruder    string `json:",omitempty"` // the owner of the last other hold of its whole lock since the run that it continues; needs format 12
 
 	Stated *fact.Facts `json:",omitempty"` // never changed in place; see [Hold.Facts]; needs format 13
+	GoneAt Millis      `json:",omitempty"` // see [Hold.GoneAt]; needs format 13
 }
 
 // Details returns the hold's Detail, or the zero value.

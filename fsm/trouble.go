@@ -55,11 +55,11 @@ func (h *Hold) setPinOfKind(p Pin, kind fact.Pin, by string) {
 	h.setTrouble(t)
 }
 
-// forgetDeath clears Orphaned, KeptBy, KeptForChild, ReturnBy, Unsure and Stranded.
+// forgetDeath clears Orphaned, KeptBy, KeptForChild, ReturnBy, GoneAt, Unsure and Stranded.
 func (h *Hold) forgetDeath() {
 	h.setOrphaned(nil)
 	h.setKept("", "")
-	h.setReturnBy(0)
+	h.forgetHangUp()
 	h.setUnsure("")
 	h.setStranded(false)
 	h.setChild(false)

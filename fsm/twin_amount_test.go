@@ -26,6 +26,14 @@ func (s *script) addAmounts(c Command) Command {
 		}
 		return a
 	case Withdraw:
+		if s.table.format >= FormatSynced && s.next(3) == 0 {
+			for _, h := range s.table.Snapshot().Holds() {
+				if h.GoneAt() != 0 && s.next(2) == 0 {
+					return Synced{h.Fence, h.GoneAt(), h.UserName(), h.Process.Boot}
+				}
+			}
+			return NoteGone{a.Ask, Millis(s.next(4) * 100)}
+		}
 		if s.next(2) == 0 {
 			return HangUp{a.Ask, Millis(s.next(4) * 100)}
 		}

@@ -104,7 +104,7 @@ func TestWorkBelowSudoThatGetsNoSignal(t *testing.T) {
 	const deaf = "sudo -n /bin/sh -c '/run/jobs/bin/worker 1; true'" // sudo signals only the shell
 	s := newSudoScene(t, "daemon", "late", "board", "bench")
 	late := s.work("late", "-v --lock late --replace --grace 0.2 --failover off", deaf)
-	s.awaitOutput(late, "--failover alone would not let it move, because of worker")
+	s.awaitOutput(late, "--failover alone would not let it move, because of sh")
 	s.job(s.Nodes[0].Machine, "newer", "--lock late --replace true")
 	guest := s.work("board", "--grace 0.2 --ticket "+s.reserve("board"), deaf)
 	s.now("lockctl extend --ticket @board --for 1", "exit 0")
@@ -130,7 +130,7 @@ func TestWorkBelowSudoThatGetsNoSignal(t *testing.T) {
 
 	// Nothing reports the end of a killed guest on this host, so a plain break would wait for ever.
 	killed := s.work("bench", "--failover 1h --ticket "+s.reserve("bench"), deaf)
-	s.soon("lockctl why bench", "pinned by worker")
+	s.soon("lockctl why bench", "pinned by sh")
 	must(t, killed.Signal(syscall.SIGSTOP, testjob.Shepherd))
 	must(t, killed.Signal(syscall.SIGKILL, testjob.Lockersh, testjob.Shepherd))
 	s.now("lockctl why bench"+follow, "Broken: bench.*exit 0")

@@ -201,6 +201,9 @@ type Writes struct {
 	Path       string  `json:"path,omitempty"` // one such place
 	Mounts     []Mount `json:"mounts,omitempty"`
 	Incomplete bool    `json:"incomplete,omitempty"` // a file system that was named or seen is missing from Mounts
+
+	Gone   uint64 `json:"gone,omitempty"`   // set if the job is known to have ended on a host without a node; a waiter repeats it after its sync
+	Kernel string `json:"kernel,omitempty"` // with Gone: a hash of the boot id of that host
 }
 
 // Mount names a file system on the host of a hold.

@@ -15,6 +15,7 @@ import (
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/internal/settings/timespan"
 	"github.com/lockerd/lockerd/transport"
@@ -226,9 +227,10 @@ func (p *program) printForgotten(t api.Locks, req api.ForgetRequest) {
 // lateWrites warns of the holds whose host can do harm even after their jobs have ended.
 func lateWrites(holds []api.Hold) (lines []string) {
 	for _, h := range holds {
-		if path := explain.Facts(h).PinPath(); path != "" {
-			lines = append(lines, fmt.Sprintf("%s: if %s returns, its pending writes to %s can damage the next holder's files: make sure that it is switched off",
-				names(h.Locks), plain(h.Host), plain(path)))
+		if w := explain.Facts(h).Writes; w.KeepLock() {
+			lines = append(lines, fmt.Sprintf("%s: if %s returns, its pending writes to %s can damage the next holder's files: make sure that it is switched off; "+
+				"if it is a container, run sync on its machine",
+				names(h.Locks), plain(h.Host), plain(cmp.Or(w.Path, fact.UnknownPath))))
 		}
 	}
 	return lines

@@ -66,9 +66,8 @@ func runInPlace(s *runState) (code int, err error) {
 		giveBack(l, f.RunStatus())
 		return f.Status, f.Err
 	}
-	s.tellOutlook(l, mount)
 	// From here on, we return only if the command cannot run.
-	code, err = executeUnder(l, s, signals, keeper, id)
+	code, err = executeUnder(l, s, signals, keeper, id, mount)
 	if errors.As(err, new(signalled)) { // release first, because the function failed may not return after SIGINT
 		release(l)
 		return code, err
@@ -82,12 +81,13 @@ func runInPlace(s *runState) (code int, err error) {
 
 // executeUnder executes the command in this process, which holds the lock. It returns only if the
 // command cannot be executed. The caller must then release the lock.
-func executeUnder(l *client.Locker, s *runState, signals chan os.Signal, keeper *os.File, id string) (code int, err error) {
+func executeUnder(l *client.Locker, s *runState, signals chan os.Signal, keeper *os.File, id, mount string) (code int, err error) {
 	if err := writeFence(s.opt.FenceFD, s.jobFence(l.Fence())); err != nil {
 		return exitInternal, err
 	}
 	var anchor work.Anchor
-	keep.NewHold(context.Background(), l, &anchor)
+	hold := keep.NewHold(context.Background(), l, &anchor)
+	s.tellOutlook(l, mount, hold.LacksNode())
 	keeperPID, err := readKeeperPID(keeper)
 	lost := keep.LossBeforeStart(l)
 	if lost != nil {

@@ -78,6 +78,9 @@ print(subprocess.call(sys.argv[1:]))' >lease
 		{"writer", `lockersh --lock $A ` + writer + begun + `await says pinned; ` + pins + finish, "1 0"},
 		{"pin outlasts the file and lockersh", `lockersh --lock $A "(until test -e close; do sleep 0.05; done 3>nfs/data; $WORK); :" &
 			await says pinned; >close; await test -e in; kill -9 $!; await says 'kept by'; ` + pins + `>end`, "1"},
+		{"a further mount", `lockersh --lock $A "exec 3>nfs/data; until test -e more; do sleep 0.05; done; exec 3>nfs2/data; $WORK" & job=$!
+			names() { lockctl locks --lock $A --json | grep -q "\"$(mountpoint -d $1)\""; }
+			await names nfs; names nfs2; echo $?; >more; await names nfs2; names nfs; echo $?; ` + finish, "1 0 0"},
 		{"streams", `lockersh --lock $A "$WORK" >nfs/out 2>nfs/err` + begun + looked + pins + finish, "0 0"},
 		{"slots", `lockersh --lock $A --slots 2 ` + writer + begun + looked + pins + finish, "0 0"},
 		{"whole pool", `lockctl slots $A 2 >&2; lockersh --lock $A ` + writer + begun + `await says pinned; ` + pins + finish, "1 0"},
@@ -86,6 +89,8 @@ print(subprocess.call(sys.argv[1:]))' >lease
 		{"guest of a part", `lockctl slots $A 2 >&2; lockersh --lock $A --guests -- lockersh --ticket env --take 1 --guests ` + guest + writer + begun + looked + pins + finish + `>over`, "0 0"},
 		{"the node learns the file system", `ln -s nfs link; WHY="$LOCKCTL --admin ` + admin + ` why $A | grep -c '[a]fter a kill (file system $(mountpoint -d nfs))'"
 			for terms in --failover=off --exec --hold=1h --failover=1h --lease=1h; do lockersh --lock $A --files export --files link/new $terms "$WHY"; done; :`, "1 1 1 0 0"},
+		{"accepted late writes", `for terms in --failover=off --exec; do lockersh --lock $A --files nfs --accept-late-writes $terms "$LOCKCTL --admin ` + admin + ` why $A | grep -c '[a]fter a kill'"; done
+			(await grep -qs granted events; why | grep -c 'after a kill' >count) | lockersh --lock $A --stdio --files nfs --accept-late-writes >events; cat count`, "0 0 0"},
 		{"a script without a release", `sh -c 'lockersh --lock $A --files nfs --for $$; '"$WORK"` + begun + `why | grep -c 'after a kill'; ` + finish + `lockersh --lock $A echo free`, "1 0 free"},
 		{"shared", `lockersh --lock $A --shared ` + writer + begun + looked + pins + finish, "0 0"},
 		{"failover", `lockersh --lock $A --failover 1h ` + writer + begun + risks + `lockctl jobs $A | grep -ci warn; ` + finish, "0 0 0"},
@@ -141,11 +146,14 @@ print(subprocess.call(sys.argv[1:]))' >lease
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			cmd := script(t, "sh", `lockctl() { $LOCKCTL --admin `+admin+` "$@"; }`+fileTools+c.script)
-			for _, dir := range []string{"/export", "/nfs"} {
+			for _, dir := range []string{"/export", "/nfs", "/nfs2"} {
 				err := os.Mkdir(cmd.Dir+dir, 0o700)
 				if err != nil {
 					t.Fatal(err)
 				}
+			}
+			if strings.Contains(c.script, "nfs2") {
+				testfs.New(t, t.TempDir(), cmd.Dir+"/nfs2")
 			}
 			server, said := testfs.New(t, cmd.Dir+"/export", cmd.Dir+"/nfs"), new(strings.Builder)
 			cmd.Env, cmd.Stderr = append(cmd.Env, fmt.Sprint("SERVER=", server.PID()), "LOCKCTL="+lockctl), said

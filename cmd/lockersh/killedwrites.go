@@ -16,8 +16,7 @@ import (
 // the node syncs them if the work ends without a flush. w is nil unless the hold can get further warnings.
 func (s *runState) prepareFiles(ctx context.Context, l *client.Locker, signals <-chan os.Signal, w *work.Warnings) (shared string, f *keep.Failure) {
 	shared, f = s.refreshFiles(ctx, l, signals)
-	acceptsRisk := s.locker.Lease > 0 || s.locker.Failover > 0 && s.opt.AcceptLateWrites
-	if f != nil || shared == "" || acceptsRisk {
+	if f != nil || shared == "" || s.acceptsLateWrites() {
 		return shared, f
 	}
 	ctx, stop := untilSignal(ctx, signals)
@@ -31,6 +30,12 @@ func (s *runState) prepareFiles(ctx context.Context, l *client.Locker, signals <
 		return "", failure(exitLost, err)
 	}
 	return shared, nil
+}
+
+// acceptsLateWrites reports whether the lock of a killed job may move while its writes are pending. A job with
+// --checkpoint accepts that only for the sake of its failover.
+func (s *runState) acceptsLateWrites() bool {
+	return s.locker.Lease > 0 || s.opt.AcceptLateWrites && (s.locker.Failover > 0 || !s.opt.ImpliesLateWrites)
 }
 
 // fileMounts returns none if a file server has stopped answering since the refresh. The node then syncs all file systems.

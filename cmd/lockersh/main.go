@@ -29,6 +29,7 @@ import (
 	"github.com/lockerd/lockerd/internal/holding/batch"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/host/reexec"
+	"github.com/lockerd/lockerd/internal/host/settle"
 	"github.com/lockerd/lockerd/internal/host/threads"
 	"github.com/lockerd/lockerd/internal/product"
 	"github.com/lockerd/lockerd/internal/settings/clientconfig"
@@ -65,6 +66,7 @@ func main() {
 	runtime.UnlockOSThread()
 	job.AtGate()
 	logpipe.AtCopier()
+	settle.AtHelper()
 	job.AtShepherd(job.Heir{Inherit: inherit, StandIn: standIn})
 	if len(os.Args) > 1 && os.Args[0] == keeperName {
 		os.Exit(keeperMain(os.Args[1]))

@@ -29,9 +29,10 @@ type outlookTeller struct {
 	s     *runState
 	names string
 
-	mu    sync.Mutex
-	terms holder.Terms
-	told  string
+	mu          sync.Mutex
+	terms       holder.Terms
+	told        string
+	toldOfAgent bool
 
 	pinnedBy, wouldPin, partPinnedBy string // see explain.Outlook
 	partPinKind                      fact.Pin
@@ -56,10 +57,10 @@ func (s *runState) addOutlook(front *keep.Frontend, l *client.Locker, j *work.Jo
 }
 
 // tellOutlook is for the modes without a shepherd, in which the answer never changes. writesTo is from refreshFiles.
-func (s *runState) tellOutlook(l *client.Locker, writesTo string) {
+func (s *runState) tellOutlook(l *client.Locker, writesTo string, noNode bool) {
 	teller := s.newOutlookTeller(l)
 	if teller != nil {
-		teller.setTerms(holder.Terms{Lease: s.locker.Lease, Writes: holder.Writes{Path: writesTo, Named: true}}, "")
+		teller.setTerms(holder.Terms{Lease: s.locker.Lease, Writes: holder.Writes{Path: writesTo, Named: true, NoNode: noNode}}, "")
 	}
 }
 
@@ -76,6 +77,11 @@ func (t *outlookTeller) update(change func()) {
 	if line := o.String(); line != t.told {
 		t.told = line
 		t.s.notice("%s: %s", t.names, line)
+	}
+	if w := t.terms.Writes; w.Named && w.Path != "" && w.NoNode && !t.s.acceptsLateWrites() && !t.toldOfAgent {
+		t.toldOfAgent = true
+		t.s.notice("%s: --files needs an agent on this host: without one, the lock of a killed job stays held until somebody syncs here; "+
+			"run an agent, or give --accept-late-writes", t.names)
 	}
 }
 

@@ -120,7 +120,7 @@ func lockForProcess(s *runState) (code int, err error) {
 	if pidprobe.Check(p) == pidprobe.Dead {
 		return exitLost, fmt.Errorf("process %d has ended", s.opt.Process)
 	}
-	s.tellOutlook(l, mount)
+	s.tellOutlook(l, mount, false) // without a node, --hold ends the hold
 	if s.job.LostSignal != 0 && !slices.Contains(earlier, l.Fence()) {
 		err := s.startTeller(l, p)
 		if err != nil {

@@ -36,6 +36,7 @@ func (s *runState) watchHolders(ctx context.Context, l *client.Locker, explains 
 		case err != nil:
 			pause = time.Minute // an older server, or an outage
 		case h == nil || ctx.Err() != nil:
+		case told && h.Writes != nil && h.Writes.Gone != 0: // syncForKilledHolders says what the wait needs
 		case explain.Silent(*h) || h.Stranded:
 			s.notice("waiting: %s", stuckText(h))
 			return

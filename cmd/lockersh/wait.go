@@ -94,6 +94,9 @@ func (s *runState) awaitLock(l *client.Locker, signals <-chan os.Signal, killed 
 		observers.Go(func() { s.watchHolders(ctx, l, s.opt.Verbose || isUsableTerminal(syscall.Stderr)) })
 		observers.Go(func() { s.watchDrain(ctx, l) })
 	}
+	if !s.opt.Local {
+		observers.Go(func() { s.syncForKilledHolders(ctx, l) })
+	}
 	if s.opt.Process > 0 {
 		observers.Go(func() {
 			if err := s.watchOwnHolds(ctx, l, earlier); err != nil {

@@ -91,6 +91,9 @@ func (s *session) execute(q *transport.Request) bool {
 	case transport.VerbMove:
 		return s.amend(q, fsm.Move{Owner: q.User, Fence: fsm.Fence(q.Fence), Process: processOf(q)})
 	case transport.VerbKeptBy:
+		if v := q.Synced; v != nil {
+			return s.amend(q, fsm.Synced{Fence: fsm.Fence(q.Fence), GoneAt: fsm.Millis(v.Gone), User: s.userOf(q), Boot: v.Boot})
+		}
 		if q.Outside != 0 {
 			return s.amend(q, fsm.NoteOutside{Owner: q.User, Fence: fsm.Fence(q.Fence), Turn: q.Outside, Text: q.Processes})
 		}

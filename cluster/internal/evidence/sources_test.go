@@ -107,6 +107,9 @@ func TestOnlyANodeOrARebootEndsAHoldWithPendingWrites(t *testing.T) {
 		if (h == nil) != mayEnd || h != nil && !strings.Contains(h.Unsure(), "run sync there") {
 			t.Errorf("%s: got the hold %+v\n%s", name, h, &s.out)
 		}
+		if h != nil && (h.GoneAt() != 0) != (name == "the close of a tie") {
+			t.Errorf("%s: a waiter may sync from %d on, but only ties prove the end of all processes", name, h.GoneAt())
+		}
 	}
 }
 

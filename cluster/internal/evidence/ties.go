@@ -241,7 +241,11 @@ func appendConclusions(commands []fsm.Command, format uint64, h *fsm.Hold, v tie
 	if v != tie.Ended {
 		return commands
 	}
+	hangUp := fsm.HangUp{Ask: h.Ask, Grace: fsm.Millis(r.Sight.Grace.Milliseconds())}
 	if liveness.AwaitsSync(h) {
+		if format >= fsm.FormatSynced && h.GoneAt() == 0 {
+			commands = append(commands, fsm.NoteGone(hangUp))
+		}
 		if doubt := endedBut(h, unsynced); h.Unsure() != doubt.Text {
 			commands = append(commands, doubt)
 		}
@@ -250,5 +254,5 @@ func appendConclusions(commands []fsm.Command, format uint64, h *fsm.Hold, v tie
 	if h.Unsure() != "" {
 		commands = append(commands, fsm.Unsure{Fence: h.Fence, Process: h.Process})
 	}
-	return append(commands, fsm.HangUp{Ask: h.Ask, Grace: fsm.Millis(r.Sight.Grace.Milliseconds())})
+	return append(commands, hangUp)
 }

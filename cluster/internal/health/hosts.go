@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
@@ -25,7 +26,7 @@ func (f *Facts) checkHosts(p *findings) {
 			if h.Note != "" {
 				note = "; " + h.Note
 			}
-			p.add(api.Warning, "silent-host", "start its node; "+explain.HostAdvice(h),
+			p.add(api.Warning, "silent-host", "start its node; "+f.syncFirst(h)+explain.HostAdvice(h),
 				"%s (holds: %d)%s", explain.Silence(h.Name, h.Heard), h.Holds, note)
 			fallthrough
 		default:
@@ -42,4 +43,16 @@ func (f *Facts) checkHosts(p *findings) {
 		p.add(api.Notice, "unwatched", "run an agent there, or use lockersh --failover; if a host is gone, an administrator can free its locks with lockctl forget HOST",
 			"locks stay held if their jobs are killed on %s (unwatched holds: %d)", listed(slices.Compact(unwatched)), holds)
 	}
+}
+
+// syncFirst returns the step that a killed container with pending writes needs, or "". Such a container looks like a
+// host that is down, but its kernel lives.
+func (f *Facts) syncFirst(host api.Host) string {
+	mayStillWrite := func(v fsm.Finding) bool {
+		return fsm.MeansHost(v.Hold.Process.Host, host.Name) && v.Hold.Facts().Writes.KeepLock()
+	}
+	if !slices.ContainsFunc(f.Holds.Findings, mayStillWrite) {
+		return ""
+	}
+	return "if it is a container, first run sync on its machine; "
 }

@@ -111,6 +111,9 @@ func (v *View) Hold(i int) api.Hold {
 	}
 	facts := h.Facts()
 	d.KeptFor, d.PinKind, d.Writes = string(facts.Kept), string(facts.Pin), describeWrites(facts.Writes)
+	if d.Writes != nil && h.IsGone(now) {
+		d.Writes.Gone, d.Writes.Kernel = uint64(h.GoneAt()), birth.KernelTag(h.Process.Boot)
+	}
 	switch {
 	case d.Stranded:
 		d.KeptBy = transport.ToUTF8(strings.TrimPrefix(detail.Outside, explain.WithCommand))

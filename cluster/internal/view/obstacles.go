@@ -69,11 +69,16 @@ func holdsOfProcess(m *fsm.Machine, c Concern, lock string) (holds []*fsm.Hold) 
 	return holds
 }
 
-// doubtedHold prefers a hold of a silent host that may never end, then another one of a silent host, and then
-// an unwatched one that may never end.
+// doubtedHold prefers a hold that a waiter can end by a sync, then one of a silent host that may never end,
+// then another one of a silent host, and then an unwatched one that may never end.
 func doubtedHold(m *fsm.Machine, lock string) (one []*fsm.Hold) {
+	holders := m.Holders(lock)
+	gone := slices.IndexFunc(holders, func(h *fsm.Hold) bool { return h.GoneAt() != 0 })
+	if gone >= 0 {
+		return holders[gone : gone+1]
+	}
 	silent := false
-	for _, h := range m.Holders(lock) {
+	for _, h := range holders {
 		switch host := m.Hosts().Doubt(h); {
 		case host == nil:
 		case host.State == fsm.HostSilent && !h.EndsBySilence():

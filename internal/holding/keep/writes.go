@@ -58,6 +58,9 @@ func isWholeWith(h api.Hold, lock string, numbers []uint32) bool {
 	return h.Under == 0 && mode == "exclusive" && slices.Equal(request.NumbersOf(h.Numbers, h.Takes, h.Locks, lock), numbers)
 }
 
+// LacksNode reports whether a server has answered that this host has no node, which would sync after a kill.
+func (h *Hold) LacksNode() bool { return h.noNode }
+
 // watchWrites carries holder.WatchWrites out.
 func (j Job) watchWrites(ctx context.Context) holder.Event {
 	e, seen := j.Processes.AwaitWrites(ctx)

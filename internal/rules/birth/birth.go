@@ -28,6 +28,9 @@ func Tag(boot string) string {
 	return hex.EncodeToString(sum[:8])
 }
 
+// KernelTag names a boot without its pid namespace.
+func KernelTag(boot string) string { return Tag(ident.ParseBoot(boot).ID()) }
+
 // Of returns the birth of a process. It is zero unless the process has named its boot itself.
 func Of(p ident.Process) Birth {
 	if p.Boot.IsZero() || p.Boot.ByName() {

@@ -67,11 +67,16 @@ func pinAdvice(h api.Hold) string {
 
 // killedAdvice says how to end a hold whose job was killed on a host without a node.
 func killedAdvice(h api.Hold) string {
-	check := "make sure that its work has ended"
 	if Facts(h).Writes.KeepLock() {
-		check = "run sync there"
+		return "if only the job or its container was killed, " + SyncAdvice(h)
 	}
-	return "if only the job was killed, " + check + ", and then run " + BreakNowCommand(h)
+	return "if only the job was killed, make sure that its work has ended, and then run " + BreakNowCommand(h)
+}
+
+// SyncAdvice says how a person ends the hold of a killed job with pending writes. The host of a hold may be a
+// container that no longer exists.
+func SyncAdvice(h api.Hold) string {
+	return "run sync on the machine where it ran, and then run " + BreakNowCommand(h)
 }
 
 // An Outlook is a hold as its own lockersh knows it.

@@ -32,6 +32,11 @@ func silentHold(h api.Hold) string {
 	switch {
 	case endsInTime(h) && !isLate(h):
 		return text + moves + within(h.Ending.Left)
+	case Stuck(h) && Facts(h).Writes.KeepLock() && !h.RebootFrees: // a dead pod looks like a host that is down, but its kernel lives
+		if h.Pinned {
+			text += ", and the hold is " + Pin(h.PinnedBy)
+		}
+		return text + "; " + killedAdvice(h) + "; if that whole machine is down, " + forgetAdvice(h.Host)
 	case Stuck(h) && h.Under != 0: // a living host without a node falls silent too, when its last job is killed
 		if h.Pinned {
 			text += ", and the hold is " + Pin(h.PinnedBy)

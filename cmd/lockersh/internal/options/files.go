@@ -75,7 +75,7 @@ func (s *Options) warnOfStrayPaths(command []string) {
 func (s *Options) weighFailover(typed *Options) {
 	moves := typed.locker.Failover > 0 || typed.Batch != nil && typed.Batch.Dir != ""
 	if moves && !typed.decidesOnWrites {
-		s.AcceptLateWrites = true
+		s.ImpliesLateWrites, s.AcceptLateWrites = !s.AcceptLateWrites, true
 	}
 	// The default lease of a job with checkpoints may still give way to the servers' failover time.
 	leased := s.locker.Lease > 0 && s.Batch == nil

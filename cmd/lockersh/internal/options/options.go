@@ -47,6 +47,8 @@ type Options struct {
 	Files []string // the values of --files
 	// AcceptLateWrites says that writes to a network file system do not pin the hold.
 	AcceptLateWrites bool
+	// ImpliesLateWrites says that only --failover or --checkpoint has set AcceptLateWrites.
+	ImpliesLateWrites bool
 
 	FenceFD    int    // -1 for none
 	LogPath    string // the value of --log

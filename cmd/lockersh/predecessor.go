@@ -1,0 +1,66 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/host/settle"
+	"github.com/lockerd/lockerd/internal/rules/birth"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
+	"github.com/lockerd/lockerd/internal/settings/explain"
+	"github.com/lockerd/lockerd/pidprobe"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// This file frees a restarted pod. Without a node, the hold of its killed predecessor would wait for a person.
+
+// syncForKilledHolders runs during the wait for the lock. It sends no request until the server's news names such a hold.
+func (s *runState) syncForKilledHolders(ctx context.Context, l *client.Locker) {
+	type death struct{ fence, proof uint64 }
+	handled := make(map[death]bool)
+	for ctxtime.Sleep(ctx, stuckEvery) == nil {
+		holds, _ := l.Obstacles()
+		for _, h := range holds {
+			if h.Writes == nil || h.Writes.Gone == 0 || handled[death{h.Fence, h.Writes.Gone}] {
+				continue
+			}
+			handled[death{h.Fence, h.Writes.Gone}] = true
+			err := s.syncFor(ctx, l, h)
+			if err != nil && ctx.Err() == nil {
+				h.Lock = transport.ToUTF8(h.Lock)
+				s.notice("waiting: %s is kept by the writes of a killed job, which lockersh cannot confirm: %s; %s",
+					explain.Name(h.Lock), transport.Printable(err.Error()), explain.SyncAdvice(api.Hold(h)))
+			}
+		}
+	}
+}
+
+// syncFor returns nil if the hold has ended, or if its holder has returned.
+func (s *runState) syncFor(ctx context.Context, l *client.Locker, h client.HoldInfo) error {
+	if h.Writes.Kernel != birth.KernelTag(pidprobe.Here()) {
+		return errors.New("that job ran on another host")
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	err := settle.NewHost(ctx, settle.Helper).AwaitForNode(ctx, explain.Facts(api.Hold(h)).Writes, func(least time.Duration) {
+		text := "waiting: the last holder of " + transport.Printable(h.Lock) + " was killed; the lock moves when the file server has its writes"
+		if least > 0 {
+			text += ", and has answered without a break for " + explain.Duration(least.Milliseconds())
+		}
+		s.notice("%s", text)
+	})
+	for err == nil {
+		answer := l.ConfirmWrites(ctx, h)
+		switch {
+		case answer == nil, errors.Is(answer, client.ErrLost):
+			return nil
+		case !errors.Is(answer, client.ErrNoServer):
+			return answer
+		}
+		err = ctxtime.Sleep(ctx, stuckEvery)
+	}
+	return err
+}
