@@ -18,14 +18,6 @@ func (h *Hold) setRestDue(at Millis) {
 	h.setTrouble(t)
 }
 
-func (h *Hold) taggedRestDue(t *tags) {
-	due := h.troubles().restDue
-	t.number(170, (*uint64)(&due))
-	if t.reads {
-		h.setRestDue(due)
-	}
-}
-
 // restIsOverdue reports whether processes have kept the hold for restTime after its command was cut short. That stays
 // true if a node names them later, although the node does not know how the command has ended.
 func (h *Hold) restIsOverdue(now Millis) bool {

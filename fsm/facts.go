@@ -26,17 +26,17 @@ func (h *Hold) Facts() fact.Facts {
 }
 
 func (h *Hold) stated() fact.Facts {
-	if h.Detail == nil || h.Detail.Stated == nil {
+	if h.trouble == nil || h.trouble.stated == nil {
 		return fact.Facts{}
 	}
-	return *h.Detail.Stated
+	return *h.trouble.stated
 }
 
 // setStated is for a Hold that is not in the table yet, like the other setters.
 func (h *Hold) setStated(f fact.Facts) {
-	d := h.Details()
-	d.Stated = factsOrNil(f)
-	h.Detail = d.orNil()
+	t := h.troubles()
+	t.stated = factsOrNil(f)
+	h.setTrouble(t)
 }
 
 func factsOrNil(f fact.Facts) *fact.Facts {

@@ -42,6 +42,24 @@ func TestTextsDecideOnlyInEarlierFormats(t *testing.T) {
 	}
 }
 
+func TestSnapshotsKeepFacts(t *testing.T) {
+	const owner = "pod_1_ann"
+	for _, list := range [][]Command{
+		{KeptBy{Fence: 1, Text: "cc1 (7)", Kind: fact.KeptCutShort}},
+		{Renew{Owner: owner, Fence: 1, Pin: Pin{1, true}, PinKind: fact.PinWrites}},
+		{NoteWarning{Owner: owner, Fence: 1, Turn: 1, Writes: &fact.Writes{Kind: fact.WritesNamed, Path: "/nfs", Mounts: []fact.Mount{fact.NewMount("0:53", "filer:/a")}}}},
+		{NoteGone{Ask{1, 1}, 1000}},
+		{KeptBy{Fence: 1, Text: "cc1 (7)", Kind: fact.KeptCutShort}, KeptBy{Fence: 1}},
+	} {
+		want := writerTable(t, formatFacts, list...).Hold(1)
+		got, r := new(Hold), reader{b: appendHold(nil, want), runs: true}
+		r.hold(got)
+		if r.end() != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("after %+v: got %+v, %v", list, got.troubles(), r.end())
+		}
+	}
+}
+
 func TestKindsEndWithTheirTexts(t *testing.T) {
 	const owner = "pod_1_ann"
 	h := writerTable(t, formatFacts,

@@ -240,6 +240,9 @@ func (r *reader) hold(h *Hold) {
 	default:
 		r.someTags(h.tagged)
 	}
+	if flags&flagDetail != 0 && !h.needsPools() {
+		r.fail("a hold without the details that its flags announce")
+	}
 }
 
 func (r *reader) waits(m *Machine) {

@@ -68,21 +68,16 @@ func (m *Machine) synced(c Synced) Result {
 }
 
 // GoneAt returns the end of the grace time of a [NoteGone], or 0.
-func (h *Hold) GoneAt() Millis {
-	if h.Detail == nil {
-		return 0
-	}
-	return h.Detail.GoneAt
-}
+func (h *Hold) GoneAt() Millis { return h.troubles().goneAt }
 
 // IsGone reports whether the job is known to have ended, so that only its writes keep the hold.
 func (h *Hold) IsGone(now Millis) bool { return h.GoneAt() != 0 && now > h.GoneAt() }
 
 func (h *Hold) setGoneAt(at Millis) {
 	if at != h.GoneAt() {
-		d := h.Details()
-		d.GoneAt = at
-		h.Detail = d.orNil()
+		t := h.troubles()
+		t.goneAt = at
+		h.setTrouble(t)
 	}
 }
 

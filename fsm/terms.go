@@ -1,9 +1,6 @@
 package fsm
 
-import (
-	"github.com/lockerd/lockerd/internal/rules/fact"
-	"github.com/lockerd/lockerd/internal/rules/request"
-)
+import "github.com/lockerd/lockerd/internal/rules/request"
 
 // MaxHoldReason is the largest size of [Terms].Reason, in bytes.
 const MaxHoldReason = request.MaxReason
@@ -98,9 +95,6 @@ type Detail struct {
 
 	WarningKind string `json:",omitempty"` // see [NoteWarning]; needs format 10
 	Intruder    string `json:",omitempty"` // the owner of the last other hold of its whole lock since the run that it continues; needs format 12
-
-	Stated *fact.Facts `json:",omitempty"` // never changed in place; see [Hold.Facts]; needs format 13
-	GoneAt Millis      `json:",omitempty"` // see [Hold.GoneAt]; needs format 13
 }
 
 // Details returns the hold's Detail, or the zero value.
@@ -185,7 +179,8 @@ func (r *reader) terms() *Terms {
 
 // needsPools reports whether the hold has fields of [FormatPools].
 func (h *Hold) needsPools() bool {
-	return h.Detail != nil || h.Began != Moment{} || h.Waited != 0 || h.Command != "" || h.Call.stated()
+	return h.Detail != nil || h.Began != Moment{} || h.Waited != 0 || h.Command != "" || h.Call.stated() ||
+		h.trouble != nil && formatOfTags(h) != 0 // tags follow the details
 }
 
 func appendDetail(b []byte, h *Hold) []byte {
@@ -205,8 +200,5 @@ func (r *reader) detail(h *Hold) {
 	hasDetail := r.bool()
 	if hasDetail {
 		h.Detail = &Detail{Numbers: r.slots(), Reason: r.text(MaxHoldReason, "reason"), Pass: r.pass(), Replace: r.bool(), Reserved: r.bool()}
-	}
-	if !h.needsPools() {
-		r.fail("a hold without the details that its flags announce")
 	}
 }

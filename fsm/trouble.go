@@ -9,7 +9,9 @@ type trouble struct {
 	keptBy   string
 	due      Millis
 	pinnedBy string
-	restDue  Millis // when StandingCutShort begins; 0 unless the command was cut short; needs format 13
+	restDue  Millis      // when StandingCutShort begins; 0 unless the command was cut short; needs format 13
+	stated   *fact.Facts // never changed in place; see [Hold.Facts]; needs format 13
+	goneAt   Millis      // needs format 13
 }
 
 // Orphaned returns when the death of Process was reported, or nil: see [ProcessGone].Unwatched.

@@ -71,7 +71,7 @@ func (m *Machine) noteWarning(c NoteWarning) Result {
 	if c.Writes != nil {
 		h.addWrites(*c.Writes)
 	}
-	if h.Detail != cl.hold.Detail {
+	if h.Detail != cl.hold.Detail || c.Writes != nil {
 		m.replaceHold(cl, &h)
 	}
 	return Result{Fence: h.Fence, Locks: h.Locks}
