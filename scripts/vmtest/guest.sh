@@ -187,6 +187,64 @@ join_as_agent() {
 	await free watched
 }
 
+# nfs_calls NUMBER prints how often the server has run this procedure of NFS 3.
+nfs_calls() { awk -v column=$(($1 + 3)) '$1 == "proc3" { print $column }' /proc/net/rpc/nfsd; }
+
+# kill_whole UNIT leaves lockersh no time to flush.
+kill_whole() {
+	systemctl kill --signal STOP "$1"
+	systemctl kill --signal KILL "$1"
+}
+
+# kill_causes_call LOCK NUMBER kills a job with --files, whose lock must move after a call of that procedure.
+kill_causes_call() {
+	local before
+	hold "$1" --files /home/project
+	before=$(nfs_calls "$2")
+	kill_whole "$1"
+	patience=100 await free "$1"
+	[ "$(nfs_calls "$2")" -gt "$before" ]
+}
+
+# The guest is its own file server.
+step_nfs() {
+	local null=0 fsstat=18 choice=$units/lockerd.service.d/home.conf
+	install -d -o batch /srv/export /home/project
+	echo '127.0.0.2 filer' >>/etc/hosts
+	echo '/srv/export 127.0.0.0/8(rw,no_subtree_check)' >/etc/exports
+	systemctl start nfs-server
+	mount -t nfs -o vers=3,nolock,proto=tcp filer:/srv/export /home/project
+	systemctl restart lockerd
+	await free healthy
+	not nsenter -t "$(main_pid lockerd)" -m test -e /home/project
+	kill_causes_call healthy $null
+
+	hold outage --files /home/project
+	rpc.nfsd 0
+	service pending touch /home/project/late
+	await shows '^queue_len=[1-9]' sh -c 'cat /sys/kernel/sunrpc/xprt-switches/*/xprt_switch_info'
+	kill_whole outage
+	patience=100 await shows 'kept by writes.* filer' lockctl why outage
+	rpc.nfsd 8
+	await shows 'filer answers again' lockctl why outage
+	await free outage
+	[ -e /srv/export/late ]
+
+	printf '[Service]\nProtectHome=read-only\n' | install -D -m 644 /dev/stdin $choice
+	systemctl daemon-reload
+	systemctl restart lockerd
+	await free readable
+	kill_causes_call readable $fsstat
+
+	rm $choice
+	umount /home/project
+	systemctl stop nfs-server
+	systemctl daemon-reload
+	systemctl restart lockerd
+	systemctl reset-failed healthy outage readable
+	await free healthy
+}
+
 # Two lines stand for two hosts. As after make install, lockersh is not in cron's own PATH.
 # The job fails in silence, and a file stands for the mailbox.
 step_cron() {

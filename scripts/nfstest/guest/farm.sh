@@ -84,7 +84,7 @@ boot() {
 	tr -d - <"$1/boot" >"$1/etc/machine-id"
 	unshare -mnupf --mount-proc bash -ec "hostname $1
 		mount --bind $1/boot /proc/sys/kernel/random/boot_id; mount --bind $1/etc /etc
-		mount -t tmpfs tmp /tmp; mount -t tmpfs -o mode=755 run /run; mount --mkdir -t proc proc /run/proc
+		mount -t tmpfs tmp /tmp; mount -t tmpfs -o mode=755 run /run; mount --mkdir -t proc proc /run/proc; mount -t sysfs sys /sys
 		: >$1/up; sleep 1d & wait" 2>>"$1/log" &
 	disown
 	within 10 test -e "$1/up" || abort "cannot make the host $1: $(<"$1/log")"

@@ -29,8 +29,10 @@ start_victims() {
 	sleep 6
 }
 
+kill_jobs() { on w1 bash -c 'pids=$(pgrep -U 4100); kill -STOP $pids; kill -9 $pids' 2>/dev/null; }
+
 kill_victims() {
-	on w1 bash -c 'pids=$(pgrep -U 4100); kill -STOP $pids; kill -9 $pids' 2>/dev/null
+	kill_jobs
 	as w2 / lockersh --lock unpinned --timeout 20 true || wrong "a sync delays an unpinned lock"
 	sleep 15
 	each note_move
@@ -42,11 +44,11 @@ stop_node() {
 	within 10 node_is_gone || abort "a sync delays the stop of the node"
 }
 
-# Like ProtectSystem= and ProtectHome=, this makes one mount read-only for the node, and hides the other.
+# Like ProtectSystem= and ProtectHome=, this makes one mount read-only for the node, and hides those of version 3.
 start_confined_node() {
-	local confine='mount -o remount,bind,ro /nfs4.2 && mount -t tmpfs -o mode=0 hidden /nfs3 && exec "$@"'
+	local confine='mount -o remount,bind,ro /nfs4.2; for m in /nfs3*; do mount -t tmpfs -o mode=0 hidden $m; done; exec "$@"'
 	(
-		on() { nsenter -t "${first[$1]}" -m -n -u -p env -C /common --default-signal unshare -m sh -c "$confine" - "${@:2}"; }
+		on() { nsenter -t "${first[$1]}" -m -n -u -p env -C /common --default-signal unshare -m sh -ec "$confine" - "${@:2}"; }
 		start_node w1
 	)
 	within 60 is_connected || abort "w1 is not back: $(tail -1 w1/log)"
@@ -58,7 +60,7 @@ lose_own_server() {
 	cut_nfs w1
 	sleep 5
 	kill_victims
-	each is_kept
+	each is_kept ".*$filer"
 	stop_node
 	start_confined_node
 	sleep 15
@@ -81,8 +83,8 @@ lose_other_server() {
 	ip addr del $other/24 dev storage
 	sleep 5
 	kill_victims
-	version=4.2 cell=$step-beside-files-4.2 has_moved
-	for cell in "$step"-beside-{files-3,seen-4.2,seen-3}; do is_kept ', which may be those of any job'; done
+	for cell in "$step"-beside-{files,seen}-4.2; do has_moved; done
+	for cell in "$step"-beside-{files,seen}-3; do is_kept ', which may be those of any job'; done
 	ip addr add $other/24 dev storage
 	end_writers
 	each is_whole
@@ -91,6 +93,10 @@ lose_other_server() {
 step_killed() {
 	lose_own_server
 	lose_other_server
+	restart_node
+}
+
+restart_node() {
 	stop_node
 	start_node w1
 	within 60 is_connected || abort "w1 is not back"
