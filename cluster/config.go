@@ -166,6 +166,10 @@ type Config struct {
 	// form MAJOR:MINOR, and "" means all file systems. Sync must also return when ctx ends. The node calls it before
 	// it reports the death of a job that writes to a network file system. If Sync is nil, the node reports at once.
 	Sync func(ctx context.Context, device string) error
+	// AskMount returns nil when the server of one file system has answered a new call, such as statfs(2). It must also
+	// return when ctx ends. If AskMount is not nil, the node checks each device against the mounts of this host, and
+	// watches its NFS server before it calls Sync.
+	AskMount func(ctx context.Context, device string) error
 
 	// PidstatPort is the UDP port of the pidstatds on hosts without a node. The leader asks them
 	// whether processes there are alive, at most 100 times a second in all. Default 1752. If the port

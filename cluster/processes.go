@@ -22,6 +22,7 @@ func (n *Node) newLiveness() *liveness.Watch {
 		Unanchored: n.unanchored,
 		Writes:     n.writes,
 		Sync:       n.cfg.Sync,
+		Ask:        n.cfg.AskMount,
 		Kept:       func(ctx context.Context, c fsm.KeptBy) { _, _ = n.Submit(ctx, c) }, // only an explanation is lost
 		Unsure: func(ctx context.Context, c fsm.Unsure) error {
 			res, err := n.Submit(ctx, c)

@@ -160,7 +160,7 @@ func TestKilledJobKeepsItsLockUntilItsWritesArrive(t *testing.T) {
 				h.take(p, "plain")
 				h.killProcess(p)
 				holds := h.wantHeld("files", "seen", "hidden")
-				for lock, want := range map[string]string{"files": explain.KeptByWrites, "seen": explain.KeptByHostsWrites, "hidden": explain.KeptByHostsWrites} {
+				for lock, want := range map[string]string{"files": explain.KeptByWrites + " (waiting for filer)", "seen": explain.KeptByHostsWrites, "hidden": explain.KeptByHostsWrites} {
 					if got := holds[lock].KeptBy; got != want {
 						t.Errorf("%s is kept by %q, want %q", lock, got, want)
 					}

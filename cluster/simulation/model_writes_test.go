@@ -79,7 +79,7 @@ func (h *fateHandle) AwaitWrites(ctx context.Context) (holder.WritesSeen, bool) 
 	return holder.WritesSeen{Path: fateFile}, isFirst
 }
 
-func (h *fateHandle) flush(ctx context.Context) holder.Flushed {
+func (h *fateHandle) flush(ctx context.Context, _ holder.Flush) holder.Flushed {
 	h.process.await(ctx, func() bool { return !h.job.work.writes.pending })
 	var flushed holder.Flushed
 	h.process.do(func() {

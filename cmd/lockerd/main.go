@@ -176,6 +176,7 @@ func (o *options) cluster(ports listeners, log hclog.Logger) cluster.Config {
 		Host:            client.FQDN(),
 		PidstatPort:     int(ports.pidstatPort),
 		Sync:            settle.Helper.Sync,
+		AskMount:        settle.Helper.Ask,
 		Processes: func(dead func(pidprobe.Process), warn func(error)) (cluster.Processes, error) {
 			return pidprobe.NewWatcher(dead, warn)
 		},

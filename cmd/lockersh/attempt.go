@@ -16,6 +16,7 @@ import (
 	"github.com/lockerd/lockerd/internal/holding/batch"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/job"
 )
 
@@ -31,6 +32,7 @@ type attempt struct {
 	// The other fields are set between the grant and the start.
 	lock        *client.Locker
 	will        *will
+	willMu      sync.Mutex // for changes while the job runs
 	hook        *lostHook
 	reports     *work.Reports // nil without --checkpoint
 	stopSignals func()
@@ -157,6 +159,7 @@ func (a *attempt) Await(request client.Options) (*client.Locker, *keep.Failure) 
 func (a *attempt) Frontend(l *client.Locker) keep.Frontend {
 	a.hook = &lostHook{command: a.onLostRun(), commonFence: a.commonFence}
 	a.expectNeighbours(l.Grant())
+	a.work.BequeathSeen = a.bequeathSeen
 	front := jobFrontend(l, &a.work, a.hook, a.files)
 	front.Signals = notifyCancels()
 	a.addOutlook(&front, l, &a.work)
@@ -171,6 +174,8 @@ func (a *attempt) Frontend(l *client.Locker) keep.Frontend {
 }
 
 func (a *attempt) Bequeath(terms holder.Terms) {
+	a.willMu.Lock()
+	defer a.willMu.Unlock()
 	if a.will == nil {
 		a.will = a.describe(a.lock, a.locker.PID)
 		a.work.Outputs = a.files.outputs()
@@ -181,6 +186,13 @@ func (a *attempt) Bequeath(terms holder.Terms) {
 		}
 	}
 	a.will.Terms = terms
+	a.work.Bequeath(a.will.encode())
+}
+
+func (a *attempt) bequeathSeen(writes fact.Writes) {
+	a.willMu.Lock()
+	defer a.willMu.Unlock()
+	a.will.Seen = &writes
 	a.work.Bequeath(a.will.encode())
 }
 

@@ -39,11 +39,16 @@ type jobFiles struct {
 	log   *jobLog // nil without --log
 	quiet bool
 	owed  bool // lockersh needed a flush, and this process has taken its place
+
+	// named is the note of --files in the hold, or zero. prepareFiles fills it, and all copies share it.
+	named *fact.Writes
+	// seen is work.Job.SeenWrites, if there is such a job.
+	seen func() fact.Writes
 }
 
 // newJobFiles adds the log and the standard streams to the paths of --files.
 func newJobFiles(paths []string, log *jobLog, quiet bool) jobFiles {
-	f := jobFiles{netfs.Files{Paths: paths, Streams: slices.Clone(standardStreams())}, log, quiet, false}
+	f := jobFiles{Files: netfs.Files{Paths: paths, Streams: slices.Clone(standardStreams())}, log: log, quiet: quiet, named: new(fact.Writes)}
 	if log != nil {
 		f.Streams = append(f.Streams, netfs.Streams(int(log.file.Fd()))...)
 	}
@@ -108,11 +113,11 @@ func (w *will) files(log *jobLog) jobFiles {
 		paths = append(paths, transport.FromUTF8(path))
 	}
 	f := newJobFiles(paths, log, true)
-	f.owed, f.Neighbours = w.Flushes, w.Neighbours
+	f.owed, f.Neighbours, f.named = w.Flushes, w.Neighbours, w.NamedWrites
 	return f
 }
 
-// flush implements keep.Frontend.Flush.
+// flush returns when the file server has the cached writes, or when ctx ends.
 func (f jobFiles) flush(ctx context.Context) holder.Flushed {
 	var tell sync.Once
 	files, began := f.withHelpers(), time.Now()
@@ -136,9 +141,12 @@ func (f jobFiles) flush(ctx context.Context) holder.Flushed {
 	return holder.Flushed{Err: err, OutputLost: f.log.endFlush()}
 }
 
-// flushUnder is flush for a job whose command has ended. If it takes long, lockctl why says so.
-func (f jobFiles) flushUnder(l *client.Locker) func(context.Context) holder.Flushed {
-	return func(ctx context.Context) holder.Flushed {
+// flushUnder returns keep.Frontend.Flush. If that takes long, lockctl why says so.
+func (f jobFiles) flushUnder(l *client.Locker) func(context.Context, holder.Flush) holder.Flushed {
+	return func(ctx context.Context, a holder.Flush) holder.Flushed {
+		if writes := f.writesOf(a); a.Killed && writes.KeepLock() {
+			return f.flushKilled(ctx, l, writes, false)
+		}
 		note := time.AfterFunc(netfs.SlowTime, func() {
 			_ = l.KeptFor(ctx, fact.KeptWrites, explain.KeptByWrites) // only an explanation is lost
 		})

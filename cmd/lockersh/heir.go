@@ -9,6 +9,7 @@ import (
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
 	"github.com/lockerd/lockerd/internal/holding/keep"
 	"github.com/lockerd/lockerd/internal/host/netfs"
+	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -22,7 +23,8 @@ type will struct {
 	Files     []string // see jobFiles.pathsForWill
 	ID        string   // for the keeper, the mark of the command's processes: see newID
 
-	Neighbours *netfs.Neighbours // see netfs.Files
+	Neighbours  *netfs.Neighbours // see netfs.Files
+	NamedWrites *fact.Writes      // see jobFiles
 }
 
 // describe describes the hold l, which is tied to the process pid.
@@ -35,7 +37,7 @@ func (s *runState) describe(l *client.Locker, pid int) *will {
 			Since: g.Since, Limit: o.HoldLimit, Once: o.Once, Notice: o.Notice,
 		},
 		Common: s.commonFence, OnLostRun: transport.ToUTF8(s.onLostRun()), Log: s.log, Files: s.files.pathsForWill(),
-		Neighbours: s.files.Neighbours,
+		Neighbours: s.files.Neighbours, NamedWrites: s.files.named,
 	}
 }
 

@@ -56,6 +56,7 @@ func (s *runState) endingTime() time.Duration {
 // jobFrontend returns what lockersh and the shepherd both do for the holder of a job.
 func jobFrontend(l *client.Locker, j *work.Job, hook *lostHook, files jobFiles) keep.Frontend {
 	names, log := heldNames(l), files.log
+	files.seen = j.SeenWrites
 	front := keep.Frontend{
 		Tell:         func(t holder.Tell) { tellOfJob(t, names, l, j) },
 		RunHook:      func(cause string) { hook.start(l, cause, j.CommandPID()) },

@@ -20,7 +20,8 @@ func (s *runState) prepareFiles(ctx context.Context, l *client.Locker, signals <
 		return shared, f
 	}
 	ctx, stop := untilSignal(ctx, signals)
-	cmp.Or(w, new(work.Warnings)).NoteFiles(ctx, l, shared, s.fileMounts(ctx))
+	*s.files.named = fact.Writes{Kind: fact.WritesNamed, Path: shared, Mounts: s.fileMounts(ctx)}
+	cmp.Or(w, new(work.Warnings)).NoteFiles(ctx, l, *s.files.named)
 	interruption := stop()
 	if interruption != nil {
 		return "", failure(exitCancelled, interruption)

@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/host/settle"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/pidprobe"
 )
@@ -86,7 +87,7 @@ type Watch struct {
 	anchorless   map[fsm.Fence]bool                 // see Watch.noteAnchorless
 	exits        map[fsm.Fence]Exit                 // see Watch.watchExit
 	syncs        map[fsm.Fence]*holdSync            // the holds of dead processes that wait for a sync, or have had it
-	nextCalls    map[string]*syncCall               // has each device with a running sync; nil if no further one is wanted
+	settler      *settle.Host
 }
 
 // Config is what a Watch needs from its node.
@@ -110,9 +111,8 @@ type Config struct {
 	Exited func(context.Context, fsm.NoteExit) error
 	// Writes returns the result of [WritesOf] for a current table.
 	Writes func(context.Context, []fsm.Fence) ([]Writes, error)
-	// Sync returns when the file servers have this host's writes to a device, or to [AllDevices]. It also returns
-	// when its context ends. If Sync is nil, no report waits for writes.
-	Sync func(ctx context.Context, device string) error
+	// Sync and Ask are those of [settle.Calls]. If Sync is nil, no report waits for writes.
+	Sync, Ask func(ctx context.Context, device string) error
 	// Kept, if not nil, tells the cluster that only an anchor or a sync keeps a hold.
 	Kept func(context.Context, fsm.KeptBy)
 	// Unsure, if not nil, tells the cluster whether this node can tell that a holder lives. It returns nil
@@ -137,7 +137,7 @@ func New(c Config, hosts ...string) *Watch {
 		renewed:    make(map[fsm.Fence]bool),
 		exits:      make(map[fsm.Fence]Exit),
 		syncs:      make(map[fsm.Fence]*holdSync),
-		nextCalls:  make(map[string]*syncCall),
+		settler:    settle.NewHost(c.Context, settle.Calls{Sync: c.Sync, Ask: c.Ask, Run: c.Run}),
 		anchors:    make(map[fsm.Fence]map[*anchor]struct{}),
 	}
 }

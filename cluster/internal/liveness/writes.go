@@ -3,22 +3,15 @@ package liveness
 import (
 	"context"
 	"slices"
-	"time"
 
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/rules/ctxtime"
+	"github.com/lockerd/lockerd/internal/host/settle"
 	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
 // The kernel sends a job's writes to the file server even after the job's death. So a death ends a hold that
 // [AwaitsSync] only in the report of a node that has synced after the hold's last anchor has closed.
-
-// AllDevices stands for every file system of the host.
-const AllDevices = ""
-
-// syncPause is the pause before a failed sync is tried again.
-const syncPause = time.Second
 
 // Writes says where a hold may have pending writes.
 type Writes struct {
@@ -118,95 +111,20 @@ func (l *Watch) beginSync(w *watchedProcess, writes Writes) {
 	})
 }
 
-// syncHold returns when the writes have arrived, or when ctx ends. A sync of all devices needs no access to a mount,
-// but also waits for the file servers of other jobs.
+// syncHold returns when the writes have arrived, or when ctx ends.
 func (l *Watch) syncHold(ctx context.Context, writes Writes) {
-	if len(writes.Devices) > 0 {
-		stop := l.explainSync(ctx, writes.Fence, explain.KeptByWrites)
-		err := l.syncEach(ctx, writes.Devices)
-		stop()
-		if err == nil || ctx.Err() != nil {
-			return
-		}
-		l.Log.Info("cannot sync the file systems of a killed job alone; will sync all", "fence", writes.Fence, "error", err)
-	}
-	defer l.explainSync(ctx, writes.Fence, explain.KeptByHostsWrites)()
-	for told := false; ; told = true {
-		err := l.syncDevice(ctx, AllDevices)
-		if err == nil || ctx.Err() != nil {
-			return
-		}
-		if !told {
-			l.Log.Warn("cannot sync the writes of a killed job, so its lock stays held; will retry", "fence", writes.Fence, "error", err)
-		}
-		_ = ctxtime.Sleep(ctx, syncPause) // the next round looks at ctx
-	}
-}
-
-func (l *Watch) syncEach(ctx context.Context, devices []string) error {
-	for _, device := range devices {
-		err := l.syncDevice(ctx, device)
-		if err != nil {
-			return err
+	facts := writes.Facts
+	if facts.Kind == "" {
+		for _, device := range writes.Devices {
+			facts.Mounts = append(facts.Mounts, fact.Mount{Device: device})
 		}
 	}
-	return nil
-}
-
-// explainSync lets users see why a hold lasts, unless the caller soon calls stop.
-func (l *Watch) explainSync(ctx context.Context, f fsm.Fence, text string) (stop func()) {
-	ctx, stop = context.WithCancel(ctx)
-	l.Run(func() {
-		err := ctxtime.Sleep(ctx, explainAfter)
-		if err == nil && l.Kept != nil {
-			l.Kept(ctx, fsm.KeptBy{Fence: f, Text: text, Kind: fact.KeptWrites})
+	_ = l.settler.Await(ctx, facts, func(w settle.Wait) { // the caller looks at ctx
+		if w.Failure != "" {
+			l.Log.Warn("cannot sync the writes of a killed job, so its lock stays held; will retry", "fence", writes.Fence, "error", w.Failure)
+		}
+		if l.Kept != nil {
+			l.Kept(ctx, fsm.KeptBy{Fence: writes.Fence, Text: explain.KeptByWait(w), Kind: fact.KeptWrites})
 		}
 	})
-	return stop
-}
-
-// A syncCall is one call of Config.Sync, which serves all holds that have asked before its start.
-type syncCall struct {
-	done chan struct{}
-	err  error
-}
-
-// syncDevice waits for a sync that begins from now on. Each device has one call at a time, so a file server that
-// hangs ties up only one.
-func (l *Watch) syncDevice(ctx context.Context, device string) error {
-	l.mu.Lock()
-	call, running := l.nextCalls[device]
-	if call == nil {
-		call = &syncCall{done: make(chan struct{})}
-		l.nextCalls[device] = call
-	}
-	l.mu.Unlock()
-	if !running {
-		l.Run(func() { l.makeCalls(device) })
-	}
-	select {
-	case <-call.done:
-		return call.err
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-}
-
-func (l *Watch) makeCalls(device string) {
-	for call := l.takeCall(device); call != nil; call = l.takeCall(device) {
-		call.err = l.Sync(l.Context, device)
-		close(call.done)
-	}
-}
-
-// takeCall returns nil if no hold waits for a further sync of the device.
-func (l *Watch) takeCall(device string) *syncCall {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	call := l.nextCalls[device]
-	l.nextCalls[device] = nil
-	if call == nil {
-		delete(l.nextCalls, device)
-	}
-	return call
 }

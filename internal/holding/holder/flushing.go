@@ -16,7 +16,13 @@ const (
 )
 
 // Flush starts the errand that writes the job's files out. Its result is [Flushed].
-type Flush struct{}
+type Flush struct {
+	// Killed says that the work was cut short, so its last calls may still be on their way. It is false once the
+	// hold is over, when a wait for them would protect nothing.
+	Killed bool
+	// Pinned is the result of [Terms.WritesPin].
+	Pinned bool
+}
 
 func (Flush) action() {}
 
@@ -37,13 +43,25 @@ type flush struct {
 
 // endWork is called when no process of the work is left to wait for.
 func (s *step) endWork() {
-	if !s.terms.Flushes {
+	flush := Flush{Killed: s.wasKilled() && !s.holdOver, Pinned: s.terms.WritesPin()}
+	killedWriter := flush.Killed && flush.Pinned
+	if !s.terms.Flushes && !killedWriter {
 		s.releaseWork()
 		return
 	}
 	s.phase, s.flush.pending = flushing, true
 	s.limitFlush()
-	s.do(Flush{})
+	s.do(flush)
+}
+
+func (s *step) wasKilled() bool {
+	switch s.role {
+	case stdio:
+		return s.flush.input.Died
+	case keeper: // it is not the command's parent, so only its errand may learn of another's signal
+		return s.loss != Loss{}
+	}
+	return s.ending.cutShort
 }
 
 // limitFlush sets no limit for a hold that is only ending. Its release would let the next job start, and so

@@ -159,7 +159,7 @@ func (p *player) play(words []string) {
 	case "ended":
 		p.step(JobEnded{Result: result, Paused: has("paused"), Signalled: has("signalled"), NoRun: has("norun")})
 	case "input-ended":
-		p.step(InputEnded{Status: status, HasStatus: arg != ""})
+		p.step(InputEnded{Status: status, HasStatus: arg != "" && !has("died"), Died: has("died")})
 	case "flushed":
 		p.step(Flushed{Err: map[bool]error{true: syscall.EDQUOT}[has("failed")]})
 	case "writes-seen":
@@ -282,6 +282,8 @@ func describe(action Action) string {
 		details = fmt.Sprintln(newsNames[a.News], a.Loss.Cause, strings.Join(a.Containers.Running, " "), a.Containers.Trouble)
 	case Bequeath:
 		details = a.Terms.Writes.Path + flags(a.Terms.Checkpoints.NoRun, "no run")
+	case Flush:
+		details = flags(a.Killed, "killed")
 	case RunHook:
 		details = a.Cause
 	case Release:

@@ -18,8 +18,8 @@ type Frontend struct {
 	Tell         func(holder.Tell) // an errand may call it too, so it must be safe for concurrent use
 	RunHook      func(cause string)
 	ReportOutput func(patience time.Duration)
-	Flush        func(context.Context) holder.Flushed   // must return as soon as its context ends
-	NoteRisk     func(ctx context.Context, path string) // likewise
+	Flush        func(context.Context, holder.Flush) holder.Flushed // must return as soon as its context ends
+	NoteRisk     func(ctx context.Context, path string)             // likewise
 	SaveJob      func()
 	TrySaving    func()
 	WarnRunner   func()
@@ -234,7 +234,7 @@ func (d *driver) perform(action holder.Action) (answer holder.Event) {
 	case holder.NameRest:
 		d.errands.start(func(ctx context.Context) holder.Event { return d.hold.nameRest(ctx, d.job.rest()) })
 	case holder.Flush:
-		d.errands.start(func(ctx context.Context) holder.Event { return d.front.Flush(ctx) })
+		d.errands.start(func(ctx context.Context) holder.Event { return d.front.Flush(ctx, a) })
 	case holder.WatchWrites:
 		d.errands.start(d.job.watchWrites)
 	case holder.Bequeath:

@@ -10,12 +10,12 @@ import (
 	"github.com/lockerd/lockerd/internal/rules/fact"
 )
 
-// deviceName has the form of proc_pid_mountinfo(5).
-func deviceName(device uint64) string {
+// DeviceName has the form of proc_pid_mountinfo(5).
+func DeviceName(device uint64) string {
 	return fmt.Sprintf("%d:%d", unix.Major(device), unix.Minor(device))
 }
 
-func nameOf(m procfs.Mount) fact.Mount { return fact.NewMount(deviceName(m.Dev), m.Source) }
+func nameOf(m procfs.Mount) fact.Mount { return fact.NewMount(DeviceName(m.Dev), m.Source) }
 
 func appendNew(mounts []fact.Mount, m fact.Mount) []fact.Mount {
 	if slices.Contains(mounts, m) {

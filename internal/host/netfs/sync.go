@@ -7,6 +7,3 @@ const AllDevices = ""
 
 // ErrNoAnswer means that the kernel has given a call up, as on a soft mount. The call may still arrive.
 var ErrNoAnswer = errors.New("the file server has not answered")
-
-// DeviceName has the form of proc_pid_mountinfo(5).
-func DeviceName(device uint64) string { return deviceName(device) }

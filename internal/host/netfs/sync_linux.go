@@ -77,7 +77,7 @@ func openDevice(device string, flags int) (fd int, err error) {
 	}
 	err = fmt.Errorf("this process sees no mount of the file system %s", device)
 	for _, m := range mounts {
-		if deviceName(m.Dev) != device {
+		if DeviceName(m.Dev) != device {
 			continue
 		}
 		fd, err = openMount(m, flags)

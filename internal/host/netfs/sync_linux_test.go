@@ -18,7 +18,7 @@ func TestSyncOpensOnlyTheWantedFileSystem(t *testing.T) {
 	if err := unix.Stat("/proc", &want); err != nil {
 		t.Fatal(err)
 	}
-	fd, err := openDevice(deviceName(uint64(want.Dev)), unix.O_RDONLY)
+	fd, err := openDevice(DeviceName(uint64(want.Dev)), unix.O_RDONLY)
 	if err != nil {
 		t.Fatal(err)
 	}

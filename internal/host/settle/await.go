@@ -33,6 +33,9 @@ type Calls struct {
 
 // A Host serves any number of waits at a time. They share their calls, and what they learn about outages.
 type Host struct {
+	// Hurried leaves out the second of calm, for a job that has probably ended by itself. An outage is still noticed.
+	Hurried bool
+
 	calls  Calls
 	kernel kernel
 
@@ -63,7 +66,11 @@ func (h *Host) Await(ctx context.Context, writes fact.Writes, tell func(Wait)) e
 	w := &waiter{Host: h, plan: h.planFor(writes), began: time.Now()}
 	h.calls.Run(func() { w.reason.report(ctx, tell) })
 
-	w.awaitCalm(ctx, briefCalm) // first, because a sync could sit out an outage unnoticed
+	calm := briefCalm
+	if h.Hurried {
+		calm = 0
+	}
+	w.awaitCalm(ctx, calm) // first, because a sync could sit out an outage unnoticed
 	for ctx.Err() == nil {
 		began := time.Now()
 		err := w.syncOnce(ctx)

@@ -62,6 +62,9 @@ func pinAdvice(h api.Hold) string {
 	if h.RebootFrees {
 		return text + "reboot it, or " + switchOff
 	}
+	if AwaitsWrites(h) { // a sync by hand would hang too, or return too early
+		return text + switchOff
+	}
 	return text + switchOff + "; " + killedAdvice(h)
 }
 

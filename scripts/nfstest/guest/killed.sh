@@ -17,7 +17,12 @@ start_victim() {
 start_successor() { start_appender new w2 --lock "$cell"; }
 why_says() { on s1 lockctl why "$cell" | grep -q "$1"; }
 await_pin() { within 30 why_says 'writes to' || abort "the cluster does not know the writes of $cell"; }
-is_kept() { why_says "kept by.*writes that a file server has not confirmed$1" || wrong "why does not explain $cell: $(on s1 lockctl why "$cell")"; }
+is_kept() {
+	local said
+	said=$(on s1 lockctl why "$cell")
+	grep -q "kept by.*writes that a file server has not confirmed$1" <<<"$said" || wrong "why does not explain $cell: $said"
+	[[ $said != *'run sync'* ]] || wrong "why advises the call that hangs: $said"
+}
 
 start_victims() {
 	each make_file

@@ -12,6 +12,7 @@ import (
 	"github.com/lockerd/lockerd/internal/holding/keep"
 	"github.com/lockerd/lockerd/internal/host/netfs"
 	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/job"
 )
 
@@ -29,6 +30,8 @@ type Job struct {
 	Warnings Warnings
 	// Outputs are the job's log and standard streams, which [Job.AwaitWrites] ignores.
 	Outputs []netfs.FileID
+	// BequeathSeen, if not nil, puts each new result of [Job.SeenWrites] into the will.
+	BequeathSeen func(fact.Writes)
 
 	writesFound atomic.Pointer[chan string] // nil unless AwaitWrites wants an answer
 	seenWrites  seenWrites

@@ -9,6 +9,7 @@ import (
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
 	"github.com/lockerd/lockerd/internal/host/netfs"
+	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/job"
 )
 
@@ -23,6 +24,7 @@ type Will struct {
 	Takes   []uint32
 	Request [16]byte
 	Outputs []netfs.FileID // see Job
+	Seen    *fact.Writes   // see Job.SeenWrites
 
 	Since, Limit, Once, Notice time.Duration
 	Docker                     *docker.Setup // nil without a relay
@@ -41,6 +43,7 @@ func (w *Will) Open() keep.Adoption {
 // Job returns the work of the shepherd. processes is nil if the command was never started.
 func (w *Will) Job(processes *job.Job) *Job {
 	j := &Job{Job: processes, Outputs: w.Outputs}
+	j.seenWrites.all.Store(w.Seen)
 	if w.Docker != nil {
 		j.Containers = &Containers{Setup: *w.Docker}
 	}

@@ -65,6 +65,11 @@ func (s *seenWrites) add(w fact.Writes) {
 	}
 }
 
+// SeenWrites returns the file systems that the job was seen to write. It names none if only another process has seen them.
+func (j *Job) SeenWrites() fact.Writes {
+	return *cmp.Or(j.seenWrites.all.Load(), &fact.Writes{Kind: fact.WritesSeen})
+}
+
 // NoteMounts tells the node of each file system that the job is seen to write, until ctx ends. Call it after
 // [Job.AwaitWrites] has found the first one.
 func (j *Job) NoteMounts(ctx context.Context, l *client.Locker) {
@@ -72,6 +77,9 @@ func (j *Job) NoteMounts(ctx context.Context, l *client.Locker) {
 	j.seenWrites.news.Store(&news)
 	defer j.seenWrites.news.Store(nil)
 	for {
+		if j.BequeathSeen != nil {
+			j.BequeathSeen(j.SeenWrites())
+		}
 		insist(ctx, func() error { return l.NoteWrites(ctx, *j.seenWrites.all.Load(), "", "") })
 		select {
 		case <-news:
@@ -95,8 +103,7 @@ func (w *Warnings) NoteRisk(ctx context.Context, l *client.Locker, mount string)
 }
 
 // NoteFiles tells the node which file systems it must sync if the job is killed. It is for a job without that risk.
-func (w *Warnings) NoteFiles(ctx context.Context, l *client.Locker, path string, mounts []fact.Mount) {
-	writes := fact.Writes{Kind: fact.WritesNamed, Path: path, Mounts: mounts}
+func (w *Warnings) NoteFiles(ctx context.Context, l *client.Locker, writes fact.Writes) {
 	w.noteWrites(ctx, l, writes, fact.FilesText(writes))
 }
 
