@@ -81,6 +81,10 @@ print(subprocess.call(sys.argv[1:]))' >lease
 		{"a further mount", `lockersh --lock $A "exec 3>nfs/data; until test -e more; do sleep 0.05; done; exec 3>nfs2/data; $WORK" & job=$!
 			names() { lockctl locks --lock $A --json | grep -q "\"$(mountpoint -d $1)\""; }
 			await names nfs; names nfs2; echo $?; >more; await names nfs2; names nfs; echo $?; ` + finish, "1 0 0"},
+		{"a killed writer waits for its server", `for signal in TERM KILL; do rm -f in close
+			lockersh --lock $A "(until test -e close; do sleep 0.05; done 3>nfs/data); >in; exec sleep 600" 2>said & job=$!
+			await says pinned; >close; await test -e in; hang; kill -$signal $job; await says "not confirmed (waiting for /"
+			why | grep -c 'run sync'; resume; wait $job; echo $?; lockersh --lock $A echo free; done`, "0 143 free 0 137 free"},
 		{"streams", `lockersh --lock $A "$WORK" >nfs/out 2>nfs/err` + begun + looked + pins + finish, "0 0"},
 		{"slots", `lockersh --lock $A --slots 2 ` + writer + begun + looked + pins + finish, "0 0"},
 		{"whole pool", `lockctl slots $A 2 >&2; lockersh --lock $A ` + writer + begun + `await says pinned; ` + pins + finish, "1 0"},
