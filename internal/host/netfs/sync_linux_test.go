@@ -3,6 +3,8 @@ package netfs
 import (
 	"errors"
 	"os"
+	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -70,6 +72,17 @@ func deviceAt(t *testing.T, path string) string {
 	return DeviceName(found.device)
 }
 
+// hasDirtyPage examines this process's mapping of a file.
+func hasDirtyPage(t *testing.T, path string) bool {
+	t.Helper()
+	_, rest, found := strings.Cut(read(t, "/proc/self/smaps"), path+"\n")
+	if !found {
+		t.Fatalf("%s is not mapped", path)
+	}
+	mapping, _, _ := strings.Cut(rest, "VmFlags:")
+	return regexp.MustCompile(`_Dirty: +[1-9]`).MatchString(mapping)
+}
+
 func TestSyncSendsPendingWrites(t *testing.T) {
 	for _, all := range []bool{false, true} {
 		host, onServer := withPendingWrite(t)
@@ -78,9 +91,11 @@ func TestSyncSendsPendingWrites(t *testing.T) {
 			device = deviceAt(t, host.Point)
 		}
 		check(t, Sync(device))
-		// On FUSE, a sync may only start the write. Without one, the kernel would keep the page for 30 s.
-		pace := testwait.Pace{Limit: 20 * time.Second, Every: time.Millisecond}
-		pace.Until(t, "the write", func() bool { return read(t, onServer) == "2" })
+		// On FUSE, a sync may only start the write. But a wait alone would also see the kernel's own writeback.
+		if hasDirtyPage(t, host.Point+"/f") {
+			t.Errorf("the sync of %q has not sent the write", device)
+		}
+		testwait.Until(t, "the write", func() bool { return read(t, onServer) == "2" })
 	}
 }
 
