@@ -299,3 +299,16 @@ func TestLaterKillKnowsOfAnOutage(t *testing.T) {
 		}
 	})
 }
+
+func TestHurriedWaitStillNoticesAnOutage(t *testing.T) {
+	for faults, want := range map[string]time.Duration{"": 0, "stalled": LongCalm} {
+		synctest.Test(t, func(t *testing.T) {
+			s := &site{during: faults, to: time.Second}
+			h := s.start(t)
+			h.Hurried = true
+			if took := s.await(t, h, named(onFiler)); took.Truncate(time.Second) != want {
+				t.Errorf("%q: waited %v, want %v", faults, took, want)
+			}
+		})
+	}
+}
