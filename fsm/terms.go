@@ -179,8 +179,8 @@ func (r *reader) terms() *Terms {
 
 // needsPools reports whether the hold has fields of [FormatPools].
 func (h *Hold) needsPools() bool {
-	return h.Detail != nil || h.Began != Moment{} || h.Waited != 0 || h.Command != "" || h.Call.stated() ||
-		h.trouble != nil && formatOfTags(h) != 0 // tags follow the details
+	hasTaggedTrouble := h.trouble != nil && formatOfTags(h) != 0 // tags follow the details
+	return h.Detail != nil || h.Began != Moment{} || h.Waited != 0 || h.Command != "" || h.Call.stated() || hasTaggedTrouble
 }
 
 func appendDetail(b []byte, h *Hold) []byte {
