@@ -89,12 +89,12 @@ func (h *Hold) Standing(hosts Hosts, now Millis) Standing {
 func (h *Hold) goodStanding(answers, watches bool, now Millis) Standing {
 	inTime := !h.Overdue(now) && (answers || h.SilenceLeft(now) > 0)
 	noticeRunsOut := h.Ending != nil && h.EndingTime() != 0
-	endsSoon := h.ReturnBy() != 0 || h.Orphaned() != nil || noticeRunsOut
+	graceRunsOut := h.ReturnBy() != 0 || h.Orphaned() != nil // that needs no word from its host
 	mayWork := answers && !h.Stranded() && h.Unsure() == ""
 	switch {
 	case inTime && h.Contact == ContactWatched:
 		return StandingStopped
-	case inTime && endsSoon:
+	case graceRunsOut, inTime && noticeRunsOut:
 		return StandingEnding
 	case h.EndsBySilence() && h.Contact == ContactFresh && mayWork:
 		return StandingRenewed
