@@ -89,6 +89,7 @@ func (m *Machine) demoteIn(l *lock) (moved []*claim) {
 			if c.wait.Continues && !slices.ContainsFunc(c.seats(), keepsMark) {
 				w := *c.wait
 				w.Continues = false
+				w.Deferred = w.Admitted == 0 && m.takesTurns(&w.Request) && m.mayDefer(&w) // admitWaiters finds its turn
 				m.rerank(c, &w)
 				moved = append(moved, c)
 			}
