@@ -130,7 +130,7 @@ func (m *Machine) dismissJobs(c Dismiss) Result {
 		return refused(refusal)
 	}
 	m.excuseSchedules(d)
-	m.closeFailures(d)
+	m.dismissResults(d)
 	slices.Sort(d.changed)
 	d.changed = slices.Compact(d.changed)
 	if len(d.changed) > 0 || c.For != 0 {
@@ -222,13 +222,19 @@ func (m *Machine) excuseSchedules(d *dismissal) {
 // isMistyped reports whether the program has never succeeded, and was not found or not executable at its last run.
 // After a Dismiss, nobody expects its successes.
 func (j *JobResult) isMistyped() bool {
-	const notExecutable, notFound = 126, 127
-	status, _ := j.Last.Exit.Status()
-	return j.Success == nil && (status == notExecutable || status == notFound)
+	return j.Success == nil && j.Last.Exit.lacksProgram()
 }
 
-func (m *Machine) closeFailures(d *dismissal) {
+// lacksProgram reports whether the status says that the command was not found or not executable.
+func (e Exit) lacksProgram() bool {
+	const notExecutable, notFound = 126, 127
+	status, _ := e.Status()
+	return status == notExecutable || status == notFound
+}
+
+func (m *Machine) dismissResults(d *dismissal) {
 	rs := &m.results
+	var dismissed []JobID
 	for _, old := range m.AllResults() {
 		if !d.HasName(old.Name) {
 			continue
@@ -242,10 +248,14 @@ func (m *Machine) closeFailures(d *dismissal) {
 		}
 		j := *old
 		d.failures, d.changed = d.failures+j.Failures, append(d.changed, j.Lock)
-		j.close()
+		dismissed = append(dismissed, j.JobID)
 		j.Expected = j.Expected && !j.isMistyped()
 		j.Retired = j.Retired || d.Retired
 		rs.put(j)
+	}
+	slices.SortFunc(dismissed, JobID.Compare) // a ledger keeps the order of the closed failures
+	for _, id := range dismissed {
+		m.closeFailures(id, remedy{kind: byDismissal})
 	}
 	var kept []Forgotten
 	for _, f := range rs.forgotten {

@@ -200,6 +200,14 @@
 // Acquire.SignsOff, and otherwise changes nothing until a late release tells more. A waiter that the table refuses is
 // lost too, until its client reports that.
 //
+// From format 13 on, each failure of a job with a Call closes by itself, by the rules in failures.go:
+//
+//   - A success closes the runs that were granted before it, and the waits whose calls began before its own.
+//   - A spare is a request with Standby, Retry or Job.Resumes. Any success of its job closes its failed wait, and so does
+//     a new spare of that job from the same host.
+//   - A clean end without a status also closes the earlier calls that never ran, unless they had promised a status.
+//   - A late status corrects a failure even after other runs, and a late copy of a [GiveUp] reopens nothing.
+//
 // # Shares
 //
 // After a [SetMemory], the holds, the waiters and the schedules each have a bound, and each user has a share of it:

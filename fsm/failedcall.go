@@ -27,6 +27,11 @@ type FailedCall struct {
 	Retry  bool
 
 	ImpliedName bool `json:",omitempty"` // as in [Acquire]
+
+	// Spare says that the call has only waited to replace a running job. Boot is then that of its Process, and
+	// otherwise empty. Both are dropped below format 13.
+	Spare bool   `json:",omitempty"`
+	Boot  string `json:",omitempty"`
 }
 
 func (c *GiveUp) callFields(f *fields) {
@@ -49,6 +54,13 @@ func (c *GiveUp) impliedFields(f *fields) {
 	c.ImpliedName = true
 }
 
+func (c *GiveUp) spareFields(f *fields) {
+	c.callFields(f)
+	f.flag(&c.ImpliedName)
+	f.text(&c.Boot, MaxHost, "boot id")
+	c.Spare = true
+}
+
 func (c GiveUp) validateCall() error {
 	switch {
 	case !c.Call.stated():
@@ -57,8 +69,10 @@ func (c GiveUp) validateCall() error {
 		return errNoLock
 	case c.Exit > ExitNotRun && !c.Exit.unstarted():
 		return errors.New("a call without a run cannot have the status of one")
+	case c.Boot != "" && !c.Spare:
+		return errors.New("only the failed call of a spare has a boot id")
 	}
-	return cmp.Or(c.validate(), c.Call.validate(), checkText("reason", c.Reason, MaxHoldReason))
+	return cmp.Or(c.validate(), c.Call.validate(), checkText("reason", c.Reason, MaxHoldReason), checkText("boot id", c.Boot, MaxHost))
 }
 
 // number is a short form of the id, which is 0 only for the zero id.
@@ -69,12 +83,25 @@ func (id RequestID) number() uint64 {
 	return max(binary.BigEndian.Uint64(id[:])*31+binary.BigEndian.Uint64(id[8:]), 1)
 }
 
-func (m *Machine) failedRun(c *GiveUp, cause Cause) *JobRun {
-	return &JobRun{
+// failedRun describes a call without a run. w is its waiter, or nil if the table has none.
+func (m *Machine) failedRun(c *GiveUp, w *Wait, cause Cause) *JobRun {
+	run := &JobRun{
 		Owner: c.Owner, Host: c.Host, Ended: m.unix, Waited: c.Waited, Cause: cause, Exit: c.Exit, Job: c.Job,
 		Call: c.Call, Program: c.Program, Reason: c.Reason, request: c.ID.number(),
 		implied: c.ImpliedName, steadyEnd: m.steadyTime(m.now),
 	}
+	if m.format < formatLedger {
+		return run
+	}
+	run.spare = c.Spare && !c.Exit.lacksProgram()
+	run.steadyCall = c.Call.began(run.steadyEnd)
+	switch {
+	case w != nil:
+		run.steadyCall = m.callRun(&w.Request, w).steadyCall
+	case c.Exit == ExitUnknown: // unlike in a client's report, the age of the call ends at its request
+		run.steadyCall -= min(run.steadyCall, c.Waited)
+	}
+	return run
 }
 
 // request returns what the command knows of its Acquire.
@@ -89,17 +116,18 @@ func (c *GiveUp) request() Acquire {
 func (m *Machine) failCall(c GiveUp) Result {
 	if c.Lost {
 		if !m.hasReturned(&c) {
-			m.noteLost(&c, CauseUndelivered, reasonCutOff)
+			m.noteLost(&c, nil, CauseUndelivered, reasonCutOff)
 		}
 		return Result{}
 	}
-	m.results.takeBackLost(c.Owner, c.ID)
+	m.takeBackLost(c.Owner, c.ID)
 	cl := m.asks.get(c.Ask)
+	var w *Wait
 	switch {
 	case c.Exit == ExitNotRun:
 		return Result{}
 	case cl != nil && cl.wait != nil:
-		c.Waited = cl.wait.Waited(m.ago(0))
+		w, c.Waited = cl.wait, cl.wait.Waited(m.ago(0))
 		m.endWait(cl, EventWithdrawn, CauseUndelivered)
 	case m.needsNoReport(&c):
 		return Result{}
@@ -109,9 +137,9 @@ func (m *Machine) failCall(c GiveUp) Result {
 	}
 	e := &m.events[len(m.events)-1]
 	e.Cause, e.Exit, e.GaveUp = CauseUndelivered, c.Exit, true
-	run := m.failedRun(&c, CauseUndelivered)
+	run := m.failedRun(&c, w, CauseUndelivered)
 	for _, lock := range c.Locks {
-		m.results.noteCall(lock, c.User, run, c.Once)
+		m.noteCall(lock, c.User, run, c.Once)
 	}
 	m.trimResults()
 	m.grantWaiters()
@@ -120,17 +148,24 @@ func (m *Machine) failCall(c GiveUp) Result {
 
 // needsNoReport reports whether the table has the failure already, or would have skipped the call.
 func (m *Machine) needsNoReport(c *GiveUp) bool {
-	run := m.failedRun(c, CauseUndelivered)
+	run := m.failedRun(c, nil, CauseUndelivered)
 	job := run.jobOf(c.Locks[0], c.User)
-	failure := m.results.get(job).Failure
-	job.Call = 0
-	for _, known := range [...]*JobRun{failure, m.results.get(job).Last} {
-		if known != nil && known.request == run.request && run.request != 0 && known.Verdict() == VerdictFailed {
+	if m.results.inLedger(job, run.request) {
+		return true
+	}
+	for _, known := range [...]*JobRun{m.results.get(job).Failure, m.results.get(job.summary()).Last} {
+		isSameRequest := known != nil && known.request == run.request && run.request != 0
+		if isSameRequest && known.Verdict() == VerdictFailed && !m.isLedgersWait(known) {
 			return true
 		}
 	}
 	_, skipped := m.ranFor(new(c.request()), m.ago(c.Waited))
 	return skipped && c.Exit != ExitUnknown
+}
+
+// isLedgersWait reports whether only the ledger can tell if a failed wait still counts: its request may have been repeated.
+func (m *Machine) isLedgersWait(run *JobRun) bool {
+	return m.hasLedger(run) && run.Fence == 0 && run.steadyCall != 0 && run.opens()
 }
 
 // hasReturned reports whether the client of a lost waiter has been heard over another connection.
@@ -150,7 +185,7 @@ func (m *Machine) loseWaiter(cl *claim, cause Cause) {
 	w := cl.wait
 	m.endWait(cl, EventWithdrawn, cause)
 	if w.Request.Call.stated() {
-		m.noteLost(new(w.Request.GiveUp(w.Ask, w.Waited(m.ago(0)))), cause, reasonCutOff)
+		m.noteLost(new(w.Request.GiveUp(w.Ask, w.Waited(m.ago(0)))), w, cause, reasonCutOff)
 	}
 }
 
@@ -159,7 +194,7 @@ func (m *Machine) loseWaiter(cl *claim, cause Cause) {
 func (m *Machine) refuseWaiter(w *Wait, cause Cause, by string) {
 	m.dismiss(w, cause, by)
 	if m.format >= FormatDeaths && w.Request.Call.stated() {
-		m.noteLost(new(w.Request.GiveUp(w.Ask, w.Waited(m.ago(0)))), cause, reasonRefused)
+		m.noteLost(new(w.Request.GiveUp(w.Ask, w.Waited(m.ago(0)))), w, cause, reasonRefused)
 	}
 }
 
@@ -168,29 +203,32 @@ const (
 	reasonRefused = "the cluster has refused the request"
 )
 
-func (m *Machine) noteLost(c *GiveUp, cause Cause, reason string) {
-	run := m.failedRun(c, cause)
+func (m *Machine) noteLost(c *GiveUp, w *Wait, cause Cause, reason string) {
+	run := m.failedRun(c, w, cause)
 	run.Reason = reason
-	if run.request == 0 || !run.opens() {
+	if run.request == 0 || !run.opens() || m.isBackAfterBoot(c, run) {
 		return
 	}
 	for _, lock := range c.Locks {
 		id := run.jobOf(lock, c.User)
+		if m.results.inLedger(id, run.request) {
+			continue
+		}
 		id.Request = run.request
 		m.results.remove(id)
-		m.results.open(id, run)
+		m.addFailure(id, run)
 	}
 	m.trimResults()
 }
 
 // takeBackLost forgets that the waiter of a request was lost.
-func (rs *results) takeBackLost(owner string, id RequestID) {
-	if len(rs.linked) == 0 {
+func (m *Machine) takeBackLost(owner string, id RequestID) {
+	if len(m.results.linked) == 0 {
 		return
 	}
-	for j := range rs.linked[link{kind: lostByRequest, number: id.number()}] {
+	for j := range m.results.linked[link{kind: lostByRequest, number: id.number()}] {
 		if j.Failure.Owner == owner {
-			rs.remove(j.JobID)
+			m.closeFailures(j.JobID, remedy{kind: byContact})
 		}
 	}
 }

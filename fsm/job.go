@@ -44,6 +44,11 @@ type JobID struct {
 // isSummary reports whether the result outlasts its open failures.
 func (a JobID) isSummary() bool { return a.Digest == 0 && a.Call == 0 && a.Request == 0 }
 
+// summary returns the id of the result that has all but the open failures.
+func (a JobID) summary() JobID {
+	return JobID{Lock: a.Lock, User: a.User, Program: a.Program, Name: a.Name}
+}
+
 // IsRun reports whether a command runs under the hold. A reservation is no run.
 func (h *Hold) IsRun() bool {
 	d := h.Details()
@@ -105,6 +110,9 @@ func (a *Acquire) GiveUp(ask Ask, waited Millis) GiveUp {
 	c := GiveUp{Ask: ask, Owner: a.Owner, User: a.UserName(), Host: a.Process.Host, Program: a.Command, Job: a.Job, Waited: waited, Once: a.Once != 0}
 	if a.Call.stated() {
 		c.FailedCall = FailedCall{Call: a.Call, ID: a.ID, Turn: a.Turn, Window: a.Once, Retry: a.Retry, ImpliedName: a.ImpliedName}
+		if a.isSpare() {
+			c.Spare, c.Boot = true, a.Process.Boot
+		}
 	}
 	for _, id := range a.Jobs() {
 		c.Locks, c.Job.Digest = append(c.Locks, id.Lock), id.Digest
@@ -113,6 +121,9 @@ func (a *Acquire) GiveUp(ask Ask, waited Millis) GiveUp {
 }
 
 func (c GiveUp) kind() byte {
+	if c.Spare {
+		return kindGiveUpSpare
+	}
 	if c.ImpliedName {
 		return kindGiveUpImplied
 	}

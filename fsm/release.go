@@ -8,7 +8,7 @@ func (m *Machine) release(c Release) Result {
 	}
 	if c.ID != (RequestID{}) {
 		m.turns.note(turn{who: claimant{c.Owner, c.ID}, released: true, at: m.now})
-		m.results.takeBackLost(c.Owner, c.ID)
+		m.takeBackLost(c.Owner, c.ID)
 	}
 	var few [8]*claim
 	mine := few[:0]

@@ -27,6 +27,20 @@ func (r *JobRun) fields(f *fields) {
 	f.flag(&r.Pooled)
 }
 
+func (r *JobRun) callFields(f *fields) {
+	r.Call.fields(f)
+	f.text(&r.Program, MaxProgram, "command")
+	f.text(&r.Reason, MaxHoldReason, "reason")
+	numberField(f, &r.called)
+	numberField(f, &r.request)
+}
+
+func (r *JobRun) sameJobFields(f *fields) {
+	f.flag(&r.implied)
+	numberField(f, &r.steadyCall)
+	numberField(f, &r.steadyEnd)
+}
+
 func (j *JobResult) fields(f *fields) {
 	f.string(&j.Lock, MaxName, "lock name")
 	f.text(&j.User, MaxOwner, "user name")
@@ -68,11 +82,7 @@ func (j *JobResult) callFields(f *fields) {
 	f.optionalRun(&j.previous)
 	for _, r := range [...]*JobRun{j.Last, j.Success, j.Failure, j.previous} {
 		if r != nil {
-			r.Call.fields(f)
-			f.text(&r.Program, MaxProgram, "command")
-			f.text(&r.Reason, MaxHoldReason, "reason")
-			numberField(f, &r.called)
-			numberField(f, &r.request)
+			r.callFields(f)
 		}
 	}
 }
@@ -82,9 +92,7 @@ func (j *JobResult) sameJobFields(f *fields) {
 	j.callFields(f)
 	for _, r := range [...]*JobRun{j.Last, j.Success, j.Failure, j.previous} {
 		if r != nil {
-			f.flag(&r.implied)
-			numberField(f, &r.steadyCall)
-			numberField(f, &r.steadyEnd)
+			r.sameJobFields(f)
 		}
 	}
 }
@@ -97,6 +105,51 @@ func (j *JobResult) deathFields(f *fields) {
 			f.flag(&r.strict)
 		}
 	}
+}
+
+// ledgerFields is fields from formatLedger on.
+func (j *JobResult) ledgerFields(f *fields) {
+	j.deathFields(f)
+	for _, r := range [...]*JobRun{j.Last, j.Failure} {
+		if r != nil {
+			f.flag(&r.spare)
+		}
+	}
+	l := j.entries()
+	listField(f, &l.open, maxOpenFailures, leastEarlierFailure, "open failures", func(v *openFailure) { v.fields(f) })
+	listField(f, &l.closed, maxClosedRequests, 1, "closed failures", func(v *uint64) { numberField(f, v) })
+	if f.reads {
+		j.setEntries(l)
+	}
+}
+
+func (v *openFailure) fields(f *fields) {
+	if f.reads {
+		v.last = new(JobRun)
+	}
+	v.last.fields(f)
+	v.last.callFields(f)
+	v.last.sameJobFields(f)
+	f.flag(&v.last.strict)
+	f.flag(&v.last.spare)
+	numberField(f, &v.count)
+	numberField(f, &v.since)
+	numberField(f, &v.fence)
+	numberField(f, &v.called)
+	f.flag(&v.needsSuccess)
+	f.flag(&v.spare)
+}
+
+// agreesWithLedger reports whether the ledger has all of the open failures, or none.
+func (j *JobResult) agreesWithLedger() bool {
+	left := j.Failures
+	for _, f := range j.entries().open {
+		if f.count == 0 || f.count > left {
+			return false
+		}
+		left -= f.count
+	}
+	return left == 0 || left == j.Failures
 }
 
 // callListFields is listFields from FormatCalls on.
@@ -126,7 +179,10 @@ func resultFields(format uint64) (lists func(*results, *fields), result func(*Jo
 	if format < FormatDeaths {
 		return (*results).sameJobListFields, (*JobResult).sameJobFields
 	}
-	return (*results).sameJobListFields, (*JobResult).deathFields
+	if format < formatLedger {
+		return (*results).sameJobListFields, (*JobResult).deathFields
+	}
+	return (*results).sameJobListFields, (*JobResult).ledgerFields
 }
 
 // listFields has the time of the handover, and the two short lists. The results of the jobs follow them.
@@ -165,7 +221,7 @@ func (r *reader) results(m *Machine) {
 		j := readFields(r, result)
 		isOpen := j.Failure != nil
 		worthKeeping := isOpen || j.isSummary()
-		consistent := j.Last != nil && isOpen == (j.Failures > 0) && worthKeeping
+		consistent := j.Last != nil && isOpen == (j.Failures > 0) && worthKeeping && j.agreesWithLedger()
 		if !consistent || checkName(j.Lock) != nil || j.Compare(last) <= 0 {
 			r.object("the result of a job of %s is invalid, or out of order", brief(j.Lock))
 			continue

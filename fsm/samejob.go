@@ -4,9 +4,11 @@ import (
 	"hash/crc32"
 	"slices"
 	"strings"
+
+	"github.com/lockerd/lockerd/internal/rules/request"
 )
 
-// This file has the results of the runs that state a Call. The package comment has the rules.
+// This file finds the jobs for which a run with a Call counts. The package comment has the rules.
 
 // A link finds results by something else than their JobID.
 type link struct {
@@ -109,25 +111,24 @@ func (r *JobRun) repeats(earlier *JobRun) bool {
 // counts only if it opens or closes a failure, or else monitors would expect successes that it never reports.
 func (m *Machine) judgeCall(h *Hold, ids []JobID, run *JobRun, ranCommand bool) {
 	rs, d, user := &m.results, h.Details(), h.UserName()
-	run.Call, run.Program, run.called, run.request = h.Call, h.Command, h.Call.began(h.Began.Unix), h.ID.number()
-	run.implied, run.steadyCall, run.steadyEnd = d.ImpliedName, h.Call.began(m.steadyTime(h.Began.Table)), m.steadyTime(m.now)
+	m.addCall(run, h)
+	sequel, isSequel := sequelRemedy(run, d.Continues)
 	for _, id := range ids {
-		for _, job := range rs.continuedJobs(id.Lock, user, run) {
-			earlier := rs.get(job).Failure
-			if earlier != nil && run.takesOver(earlier, d.Continues) {
-				rs.takeBack(job)
+		if isSequel {
+			for _, job := range rs.continuedJobs(id.Lock, user, run) {
+				m.closeFailures(job, sequel)
 			}
 		}
 		closed := false
-		if run.closesDeaths() {
-			closed = rs.closeDeaths(id.Lock, user, run)
+		if m.endsCleanly(run) {
+			closed = m.closeByCleanEnd(id.Lock, user, run)
 		}
 		if ranCommand || closed || run.opens() {
-			rs.noteCall(id.Lock, user, run, h.Run != nil && h.Run.Once)
+			m.noteCall(id.Lock, user, run, h.Run != nil && h.Run.Once)
 		}
 	}
 	succeeded := run.Verdict() == VerdictSucceeded
-	if !succeeded && !run.closesDeaths() {
+	if !succeeded && !m.endsCleanly(run) {
 		return
 	}
 	// The same request may have failed under any lock that it asks for.
@@ -135,11 +136,17 @@ func (m *Machine) judgeCall(h *Hold, ids []JobID, run *JobRun, ranCommand bool) 
 		switch {
 		case slices.ContainsFunc(ids, func(id JobID) bool { return id.Lock == lock }):
 		case succeeded:
-			rs.closeBy(lock, user, run)
+			m.closeBySuccess(lock, user, run)
 		default:
-			rs.closeDeaths(lock, user, run)
+			m.closeByCleanEnd(lock, user, run)
 		}
 	}
+}
+
+// addCall gives a run the facts of its hold's Call.
+func (m *Machine) addCall(run *JobRun, h *Hold) {
+	run.Call, run.Program, run.called, run.request = h.Call, h.Command, h.Call.began(h.Began.Unix), h.ID.number()
+	run.implied, run.steadyCall, run.steadyEnd = h.Details().ImpliedName, h.Call.began(m.steadyTime(h.Began.Table)), m.steadyTime(m.now)
 }
 
 // continuedJobs returns the jobs whose interrupted runs a run may take over.
@@ -163,17 +170,20 @@ func (m *Machine) possibleLocks(h *Hold) []string {
 	for _, parent := range m.lineage(m.parentOf(h)) {
 		locks = append(locks, parent.Details().Alternatives...)
 	}
+	if m.format >= formatLedger && h.Under() != 0 {
+		locks = append(locks, request.StaleTicketLock)
+	}
 	return locks
 }
 
 // noteCall adds a run to the results of a lock. The caller must call trimResults.
-func (rs *results) noteCall(lock, user string, run *JobRun, once bool) {
+func (m *Machine) noteCall(lock, user string, run *JobRun, once bool) {
+	rs := &m.results
 	job, succeeded := run.jobOf(lock, user), run.Verdict() == VerdictSucceeded
-	summary := job
-	summary.Call = 0
+	summary := job.summary()
 	expected := false
 	if succeeded {
-		named := rs.closeBy(lock, user, run)
+		named := m.closeBySuccess(lock, user, run)
 		if named.Name != "" {
 			summary = named
 		}
@@ -183,35 +193,24 @@ func (rs *results) noteCall(lock, user string, run *JobRun, once bool) {
 		expected, once = expected || wasExpected, once || replaced.once
 	}
 	j := rs.get(summary)
-	j.note(run, once)
-	if succeeded {
+	if m.isLatest(run, j.Last) {
+		j.note(run, once)
+	} else if succeeded {
+		j.served = max(j.served, run.Ended)
+	}
+	if succeeded && m.isLatest(run, j.Success) {
 		j.Success, j.Expected = run, j.Expected || expected
 	}
 	rs.put(j)
-	if run.opens() {
-		rs.open(job, run)
-	}
+	m.addFailure(job, run)
 }
 
-func (rs *results) open(id JobID, run *JobRun) {
-	j := rs.get(id)
-	if j.Failure == nil {
-		j.Since = run.Ended
-	}
-	previous := j.Failure
-	diesAgain := run.strict && run.isDeath() && j.previous != nil && previous.isDeath()
-	if diesAgain && !j.previous.isDeath() { // closeDeaths must find it
-		previous = j.previous
-	}
-	j.Last, j.Failure, j.previous, j.Failures = run, run, previous, j.Failures+1
-	rs.put(j)
-}
-
-// closeBy closes the failures under a lock that a success mends. It returns the success's job if that has a name, or
+// closeBySuccess closes the failures under a lock that a success mends. It returns the success's job if that has a name, or
 // else the zero value.
-func (rs *results) closeBy(lock, user string, success *JobRun) (named JobID) {
+func (m *Machine) closeBySuccess(lock, user string, success *JobRun) (named JobID) {
+	rs, r := &m.results, remedy{bySuccess, success}
 	if former := success.asWrapper(); former != nil {
-		rs.closeBy(lock, user, former)
+		m.closeBySuccess(lock, user, former)
 	}
 	named = success.jobOf(lock, user)
 	isSameWork := success.hasProgramOf
@@ -219,35 +218,50 @@ func (rs *results) closeBy(lock, user string, success *JobRun) (named JobID) {
 		named, isSameWork = rs.repeatedJob(lock, user, success), success.repeats
 	}
 	if named.Name != "" {
-		rs.closeIf(named, func(failure *JobRun) bool { return !success.implied || isSameWork(failure) })
+		m.closeJob(named, r, func(failure *JobRun) bool { return !success.implied || isSameWork(failure) })
 	}
 	if other, exists := success.namesake(named); exists {
-		rs.closeIf(other, isSameWork)
+		m.closeJob(other, r, isSameWork)
 	}
-	rs.closeIf(JobID{Lock: lock, User: user, Program: success.Program, Call: success.Call.Digest}, success.repeats)
+	m.closeJob(JobID{Lock: lock, User: user, Program: success.Program, Call: success.Call.Digest}, r, success.repeats)
 	for _, job := range rs.formerJobs(lock, user, success) {
-		rs.closeIf(job, anyFailure)
+		m.closeJob(job, r, anyFailure)
 	}
 	if !success.Pooled {
-		rs.remove(JobID{Lock: lock, User: user, Digest: anyProgram})
+		m.closeFailures(JobID{Lock: lock, User: user, Digest: anyProgram}, r)
 	}
 	return named
 }
 
 func anyFailure(*JobRun) bool { return true }
 
-// closeIf closes a job's failures if their last one is mended. Each of its lost waiters counts by itself.
-func (rs *results) closeIf(job JobID, mended func(failure *JobRun) bool) {
-	for lost := range rs.linked[lostOf(job)] {
-		if mended(lost.Failure) {
-			rs.remove(lost.JobID)
+// closeByCleanEnd applies a clean end to its job under a lock, and reports whether it has closed a failure.
+func (m *Machine) closeByCleanEnd(lock, user string, run *JobRun) bool {
+	job, r := run.jobOf(lock, user), remedy{byCleanEnd, run}
+	if job.Name == "" {
+		return m.closeJob(job, r, run.repeats)
+	}
+	closed := m.closeJob(job, r, func(failure *JobRun) bool { return !run.implied || run.hasProgramOf(failure) })
+	if other, exists := run.namesake(job); exists {
+		closed = m.closeJob(other, r, run.hasProgramOf) || closed
+	}
+	return closed
+}
+
+// closeJob applies a remedy to a job if its last failure was the same work. Each of its lost waiters counts by itself.
+func (m *Machine) closeJob(job JobID, r remedy, isSameWork func(failure *JobRun) bool) (closed bool) {
+	ids := []JobID{job}
+	for lost := range m.results.linked[lostOf(job)] {
+		ids = append(ids, lost.JobID)
+	}
+	slices.SortFunc(ids, JobID.Compare) // a ledger keeps the order of the closed failures
+	for _, id := range ids {
+		failure := m.results.get(id).Failure
+		if failure != nil && isSameWork(failure) {
+			closed = m.closeFailures(id, r) || closed
 		}
 	}
-	j := rs.get(job)
-	if j.Failure != nil && mended(j.Failure) {
-		j.close()
-		rs.put(j)
-	}
+	return closed
 }
 
 // repeatedJob returns the named job that a run without a name repeats, or the zero value. Jobs that have failed come first.
@@ -360,7 +374,8 @@ func (rs *results) dropPredecessors(job JobID, success *JobRun) (expected bool) 
 
 // shareSchedule lets a success with Once and without a Call count for the job that has the name of its lock. So hosts
 // with both kinds of clients can take turns.
-func (rs *results) shareSchedule(id JobID, success *JobRun) {
+func (m *Machine) shareSchedule(id JobID, success *JobRun) {
+	rs, r := &m.results, remedy{bySuccess, success}
 	jobs, former := []JobID{{Lock: id.Lock, User: id.User, Name: id.Lock}}, crc32.ChecksumIEEE([]byte(id.Program))
 	for job, j := range rs.byLock[id.Lock] {
 		isImplied := job.Name == id.Lock && job.Program != ""
@@ -371,7 +386,7 @@ func (rs *results) shareSchedule(id JobID, success *JobRun) {
 		}
 	}
 	for _, job := range jobs {
-		rs.closeIf(job, anyFailure)
+		m.closeJob(job, r, anyFailure)
 		j := rs.get(job)
 		if j.Last != nil {
 			j.Success = success

@@ -1,0 +1,306 @@
+package fsm
+
+import (
+	"cmp"
+	"slices"
+)
+
+// This file alone decides what opens and what closes a failure: see JobRun.opens and remedy.closes. The file samejob.go
+// finds the jobs that a run concerns, and failures_counted.go keeps the rules of the formats without a ledger.
+
+// formatLedger is the first format in which a job with a Call has a ledger, and which has FailedCall.Spare.
+const formatLedger = 13
+
+const (
+	// A user has seen the failure of an attended run that took less than seenWithin, or that Ctrl-C has ended.
+	seenWithin        = Millis(60_000)
+	statusInterrupted = 130
+
+	// These are the bounds of a ledger's two lists.
+	maxOpenFailures   = 4
+	maxClosedRequests = 16
+)
+
+// opens reports whether somebody has to be told of the run. A run that a newer request has replaced was not wanted any more.
+func (r *JobRun) opens() bool {
+	status, _ := r.Exit.Status()
+	seen := r.Job.Attended && (r.Waited+r.Took < seenWithin || status == statusInterrupted)
+	failedUnseen := r.Verdict() == VerdictFailed && !seen
+	return r.Saved() || failedUnseen && r.Cause != CauseReplaced
+}
+
+// A remedy is an event that may close failures of its job.
+type remedy struct {
+	kind remedyKind
+	run  *JobRun // nil for byDismissal and byContact
+}
+
+type remedyKind uint8
+
+const (
+	bySuccess    remedyKind = iota
+	byCleanEnd              // see Machine.endsCleanly
+	byReturn                // a spare asks again; the run has only the facts of its call
+	byRestore               // the run has continued from a checkpoint
+	bySave                  // the run has ended with a checkpoint
+	byLateStatus            // the run is judged again
+	byContact               // the client of a lost waiter is heard again
+	byDismissal
+)
+
+func (r remedy) closes(f openFailure) bool {
+	switch r.kind {
+	case bySuccess:
+		return f.precedes(r.run)
+	case byCleanEnd:
+		return f.precedes(r.run) && !f.needsSuccess
+	case byReturn:
+		return f.spare && f.last.Host == r.run.Host && f.last.steadyCall <= r.run.steadyCall
+	case byRestore:
+		return f.count == 1 && (f.last.Cause.Interrupts() || f.last.Saved())
+	case bySave:
+		return f.count == 1 && f.last.Saved()
+	case byLateStatus:
+		return f.count == 1 && f.last.Fence == r.run.Fence
+	case byContact, byDismissal:
+		return true
+	}
+	return false
+}
+
+// continuesRun reports whether the remedy concerns only the latest run that has failed.
+func (r remedy) continuesRun() bool { return r.kind == byRestore || r.kind == bySave }
+
+// isFinal reports whether the request of a closed failure is over, so that another report of it must be a late copy.
+func (r remedy) isFinal() bool {
+	return r.kind == bySuccess || r.kind == byCleanEnd || r.kind == byReturn || r.kind == byDismissal
+}
+
+// sequelRemedy returns the way in which a run stands in for an interrupted one, if there is any.
+func sequelRemedy(run *JobRun, restored bool) (r remedy, exists bool) {
+	if restored {
+		return remedy{byRestore, run}, true
+	}
+	return remedy{bySave, run}, run.Saved()
+}
+
+// endsCleanly reports whether the holder has come to its own end, and has told no result. Only a named job can die,
+// so any end of another job's process will do.
+func (m *Machine) endsCleanly(r *JobRun) bool {
+	if !r.strict || r.Verdict() != VerdictUnknown {
+		return false
+	}
+	released := r.Cause == CauseOwner && r.Exit == ExitUnknown
+	if r.Call.Name == "" {
+		return m.hasLedger(r) && (released || r.Cause == CauseProcessGone)
+	}
+	return released || r.Exit == ExitLeft
+}
+
+// A ledger lets each failure of a job close by itself. It is never changed.
+type ledger struct {
+	open   []openFailure // in the order of their ends
+	closed []uint64      // only in a summary: the requests of the latest closed failures
+}
+
+// An openFailure stands for one failure, or for several that close together because the ledger was full.
+type openFailure struct {
+	last  *JobRun
+	count uint64
+	since Millis // the Unix time of the first one
+
+	fence        Fence  // the highest among the runs
+	called       Millis // the latest JobRun.steadyCall among the calls that had no hold, and were no spares
+	needsSuccess bool   // a clean end is not enough
+	spare        bool   // all are waits of spares on one host
+}
+
+func failureOf(run *JobRun) openFailure {
+	f := openFailure{last: run, count: 1, since: run.Ended, fence: run.Fence, spare: run.spare}
+	if run.Fence == 0 && !run.spare {
+		f.called = run.steadyCall
+	}
+	neverRan := run.Fence == 0 || run.Exit.unstarted()
+	if neverRan {
+		f.needsSuccess = run.Job.Reports
+	} else {
+		f.needsSuccess = !run.isDeath() || run.Call.Name == ""
+	}
+	return f
+}
+
+// precedes reports whether a run is new enough to have done the failed work. A run without a Call has no time of its request.
+func (f openFailure) precedes(run *JobRun) bool {
+	return f.fence <= run.Fence && (f.called <= run.steadyCall || !run.Call.stated())
+}
+
+// join returns an entry that closes only when both would.
+func (f openFailure) join(later openFailure) openFailure {
+	return openFailure{
+		last: later.last, count: f.count + later.count, since: f.since, fence: max(f.fence, later.fence), called: max(f.called, later.called),
+		needsSuccess: f.needsSuccess || later.needsSuccess, spare: f.spare && later.spare && f.last.Host == later.last.Host,
+	}
+}
+
+// resembles reports whether the same kinds of remedies close both entries.
+func (f openFailure) resembles(other openFailure) bool {
+	joined := f.join(other)
+	return joined.spare == (f.spare || other.spare) && f.needsSuccess == other.needsSuccess && (f.called == 0) == (other.called == 0)
+}
+
+// shorten joins the oldest two entries that resemble each other, or else the oldest two. The last entry stays by
+// itself, because its status or its sequel may still come.
+func shorten(open []openFailure) []openFailure {
+	join := func(first, second int) []openFailure {
+		open[second] = open[first].join(open[second])
+		return slices.Delete(open, first, first+1)
+	}
+	for second := 1; second < len(open)-1; second++ {
+		first := slices.IndexFunc(open[:second], open[second].resembles)
+		if first >= 0 {
+			return join(first, second)
+		}
+	}
+	return join(0, 1)
+}
+
+func (m *Machine) hasLedger(run *JobRun) bool { return m.format >= formatLedger && run.Call.stated() }
+
+// entries returns the job's ledger, which may be empty.
+func (j *JobResult) entries() ledger {
+	if j.ledger == nil {
+		return ledger{}
+	}
+	return *j.ledger
+}
+
+func (j *JobResult) setEntries(l ledger) {
+	j.ledger = nil
+	if len(l.open)+len(l.closed) > 0 {
+		j.ledger = &ledger{append([]openFailure(nil), l.open...), append([]uint64(nil), l.closed...)}
+	}
+}
+
+// openFailures returns a list that the caller may change.
+func (j *JobResult) openFailures() []openFailure {
+	if open := j.entries().open; len(open) > 0 {
+		return slices.Clone(open)
+	}
+	return j.countedFailures()
+}
+
+func (j *JobResult) setOpenFailures(open []openFailure) {
+	j.setEntries(ledger{open, j.entries().closed})
+	j.Failure, j.previous, j.Failures, j.Since = nil, nil, 0, 0
+	for _, f := range open {
+		j.Failure, j.Failures, j.Since = f.last, j.Failures+f.count, min(cmp.Or(j.Since, f.since), f.since)
+	}
+}
+
+// addFailure opens a failure if the run is one. The caller must call trimResults.
+func (m *Machine) addFailure(id JobID, run *JobRun) {
+	if !run.opens() {
+		return
+	}
+	j := m.results.get(id)
+	if m.isLatest(run, j.Last) {
+		j.Last = run
+	}
+	if m.hasLedger(run) {
+		open := append(j.openFailures(), failureOf(run))
+		slices.SortStableFunc(open, func(a, b openFailure) int { return cmp.Compare(a.last.steadyEnd, b.last.steadyEnd) })
+		if len(open) > maxOpenFailures {
+			open = shorten(open)
+		}
+		j.setOpenFailures(open)
+	} else {
+		j.countFailure(run)
+	}
+	m.results.put(j)
+}
+
+// isLatest is false for a run whose status has come after the end of another run, which may be nil.
+func (m *Machine) isLatest(run, other *JobRun) bool {
+	return !m.hasLedger(run) || other == nil || other.steadyEnd <= run.steadyEnd
+}
+
+// closeFailures applies a remedy to one result, and reports whether it has closed a failure.
+func (m *Machine) closeFailures(id JobID, r remedy) bool {
+	j := m.results.get(id)
+	failure, before := j.Failure, j.Failures
+	var closed []openFailure
+	switch {
+	case failure == nil:
+	case m.hasLedger(failure):
+		closed = j.closeEntries(r)
+	default:
+		j.closeCounted(r)
+	}
+	if j.Failures == before {
+		return false
+	}
+	m.results.put(j)
+	if r.isFinal() && len(closed) > 0 {
+		m.results.rememberClosed(id.summary(), closed)
+	}
+	if r.kind == byCleanEnd && j.Failure == nil && !failure.Job.Reports {
+		m.results.expectNoFirstSuccess(id.summary())
+	}
+	return true
+}
+
+func (j *JobResult) closeEntries(r remedy) (closed []openFailure) {
+	var open []openFailure
+	all := j.openFailures()
+	for i, f := range all {
+		hasLaterRun := slices.ContainsFunc(all[i+1:], func(later openFailure) bool { return later.fence != 0 })
+		isOutdated := r.continuesRun() && hasLaterRun
+		if r.closes(f) && !isOutdated {
+			closed = append(closed, f)
+		} else {
+			open = append(open, f)
+		}
+	}
+	j.setOpenFailures(open)
+	return closed
+}
+
+// expectNoFirstSuccess keeps monitors from waiting for a job that reports no status.
+func (rs *results) expectNoFirstSuccess(summary JobID) {
+	j := rs.get(summary)
+	if j.Expected && j.Success == nil {
+		j.Expected = false
+		rs.put(j)
+	}
+}
+
+func (rs *results) rememberClosed(summary JobID, closed []openFailure) {
+	j := rs.get(summary)
+	j.Last = cmp.Or(j.Last, closed[len(closed)-1].last) // a lost waiter leaves no summary
+	requests := slices.Clone(j.entries().closed)
+	for _, f := range closed {
+		if f.last.request != 0 {
+			requests = append(requests, f.last.request)
+		}
+	}
+	j.setEntries(ledger{j.entries().open, requests[max(0, len(requests)-maxClosedRequests):]})
+	rs.put(j)
+}
+
+// forgetClosed lets a request fail again, because its client has repeated it.
+func (rs *results) forgetClosed(summary JobID, request uint64) {
+	j := rs.get(summary)
+	l := j.entries()
+	if slices.Contains(l.closed, request) {
+		l.closed = slices.DeleteFunc(slices.Clone(l.closed), func(closed uint64) bool { return closed == request })
+		j.setEntries(l)
+		rs.put(j)
+	}
+}
+
+// inLedger reports whether a job's ledger has the failure of a request, open or closed.
+func (rs *results) inLedger(job JobID, request uint64) bool {
+	own, summary := rs.get(job), rs.get(job.summary())
+	isOpen := slices.ContainsFunc(own.entries().open, func(f openFailure) bool { return f.last.request == request && f.last.Fence == 0 })
+	return request != 0 && isOpen || slices.Contains(summary.entries().closed, request)
+}
