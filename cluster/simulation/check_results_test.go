@@ -113,6 +113,32 @@ func (j *fateJob) isLaterJob(failed *fateJob) bool {
 	return !isReportedLate || !j.began.Before(failed.vanished)
 }
 
+// isSpare reports whether the call only waits to replace a running job.
+func (j *fateJob) isSpare() bool { return j.request.Standby || j.request.Retry || j.saves }
+
+// isOlderCallThan is true only if the table cannot see two calls in the other order. It dates a call by the age that
+// its client states, so each delay of a message makes the call younger.
+func (j *fateJob) isOlderCallThan(r *fateJob) bool {
+	latest := j.closedAt()
+	if j.undisturbed() {
+		latest = earlier(latest, j.task.asked.Add(hopsToNode*j.host.latency))
+	}
+	return latest.Add(tick).Before(r.task.asked)
+}
+
+// follows says whether a run is new enough to close the failure of another call. A call that was granted and
+// has not begun may have failed as a run, or as a wait.
+func (j *fateJob) follows(failed *fateJob) (may, must bool) {
+	h := failed.lastHold()
+	byFence := h.Fence < j.lastHold().Fence
+	may, must = byFence, byFence
+	if failed.began.IsZero() || failed.noRun {
+		may = failed.isSpare() || !j.isOlderCallThan(failed) || h.job != nil && byFence
+		must = byFence && (failed.isSpare() || failed.isOlderCallThan(j))
+	}
+	return may || !failed.hasLatestFormat(), must
+}
+
 // resultLocks returns the locks for which a success of the call counts: all that it has asked for or got, and those
 // that its parent would have taken instead.
 func (j *fateJob) resultLocks() []string {
@@ -208,12 +234,22 @@ func (f *fates) judgeResults(n *namedJob, all api.Jobs) {
 		j.charge.earlier = slices.DeleteFunc(slices.Clone(n.calls[:i]), func(r *fateJob) bool { return !j.redoes(r) })
 		j.charge.later = slices.DeleteFunc(slices.Clone(n.calls[i+1:]), func(r *fateJob) bool { return !r.redoes(j) })
 	}
+	mayStayOpen := false // the table may have seen a failure and its remedy in either order
 	for _, j := range n.calls {
 		isOpen := !j.hasDoneItsWork() && !j.isUnwanted() && j.failsUnder(n.lock)
-		if isOpen && !slices.ContainsFunc(j.charge.later, (*fateJob).hasDoneItsWork) {
+		mayRedo := func(r *fateJob) bool {
+			may, _ := r.follows(j)
+			return may && r.hasDoneItsWork()
+		}
+		mustRedo := func(r *fateJob) bool {
+			_, must := r.follows(j)
+			return must && r.hasDoneItsWork()
+		}
+		if isOpen && !slices.ContainsFunc(j.charge.later, mayRedo) {
 			undone = append(undone, j)
 		}
-		mustClose := func(r *fateJob) bool { return r.hasReportedSuccess() && r.isLaterJob(j) }
+		mayStayOpen = mayStayOpen || isOpen && !slices.ContainsFunc(j.charge.later, mustRedo)
+		mustClose := func(r *fateJob) bool { return mustRedo(r) && r.hasReportedSuccess() && r.isLaterJob(j) }
 		if !slices.ContainsFunc(j.charge.later, mustClose) {
 			latest = append(latest, j)
 		}
@@ -221,7 +257,7 @@ func (f *fates) judgeResults(n *namedJob, all api.Jobs) {
 	alarms := slices.ContainsFunc(all.Jobs, api.Job.NeedsAttention)
 	outcome := outcomeOf(len(undone) > 0, alarms, func() bool {
 		if alarms {
-			return slices.ContainsFunc(latest, func(j *fateJob) bool { return f.useExcuse(alarmExcuses, j, j.lastHold()) })
+			return mayStayOpen || slices.ContainsFunc(latest, func(j *fateJob) bool { return f.useExcuse(alarmExcuses, j, j.lastHold()) })
 		}
 		undone = slices.DeleteFunc(undone, func(j *fateJob) bool { return f.useExcuse(unseenEndExcuses, j, j.lastHold()) })
 		return len(undone) == 0
@@ -291,6 +327,14 @@ var unseenEndExcuses = []excuse{
 		wasPassedOver := h.cause == fsm.CauseUndelivered || j.waitCause == fsm.CauseUndelivered
 		return j.began.IsZero() && j.cutShort && wasPassedOver && slices.ContainsFunc(j.host.hosts, hasStopped)
 	}},
+	{lockctlPage, "So does the spare's return", func(j *fateJob, _ *holdFate) bool {
+		isReturn := func(r *fateJob) bool {
+			isLater := !r.isOlderCallThan(j) && r.closedAt().After(j.vanished)
+			return r.isSpare() && r.host == j.host && isLater
+		}
+		hasOnlyWaited := j.began.IsZero() || j.noRun
+		return j.isSpare() && hasOnlyWaited && slices.ContainsFunc(slices.Concat(j.charge.earlier, j.charge.later), isReturn)
+	}},
 	{lockctlPage, "A library reports no such error itself", func(j *fateJob, _ *holdFate) bool {
 		return j.has("program") && j.began.IsZero() && j.charge.refusal != nil
 	}},
@@ -338,7 +382,8 @@ var alarmExcuses = []excuse{
 	{lockctlPage, "unknown. It closes only the earlier failures without a status", func(j *fateJob, _ *holdFate) bool {
 		mayBeOpen := func(r *fateJob) bool {
 			hasStatus := r.reportsStatus() || r.flushFailed
-			return r.began.IsZero() || hasStatus || !j.hasLatestFormat()
+			hasPromisedStatus := r.began.IsZero() && r.request.Job.Reports
+			return hasPromisedStatus || hasStatus || !j.hasLatestFormat()
 		}
 		return !j.reportsStatus() && slices.ContainsFunc(j.charge.earlier, mayBeOpen)
 	}},

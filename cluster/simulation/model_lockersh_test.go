@@ -40,6 +40,7 @@ func (j *fateJob) askOptions(p *fateProcess) client.Options {
 	o, own := j.request, j.holdOptions(p)
 	o.Simulated, o.Hosts, o.Locks, o.User, o.Record = own.Simulated, own.Hosts, j.locks(), own.User, !j.reserves()
 	o.Job.Name, o.Job.Arguments = j.givenName(), []string{"work", fmt.Sprint(j.plan.dice, j.plan.length)}
+	o.Job.Began = j.task.asked
 	switch parent := j.parent; {
 	case parent == nil:
 	case !j.isInner():

@@ -178,7 +178,7 @@ func (t *presentJobs) describe(name string, j *job, q *JobQuery, since, unjudged
 		t.addEarlierFailures(&d, name, j, q, unjudged)
 	}
 	for i, open := range d.Open {
-		d.Open[i].OtherSuccess = d.LastSuccess != nil && d.LastSuccess.Ended > open.Last.Ended
+		d.Open[i].OtherSuccess = isOtherSuccess(d.LastSuccess, &open.Last)
 		isRecent := func(r result) bool {
 			return r.ended >= since && uint64(r.fence) == open.Last.Fence && (!r.gaveUp || r.ended == open.Last.Ended)
 		}
@@ -192,6 +192,16 @@ func (t *presentJobs) describe(name string, j *job, q *JobQuery, since, unjudged
 		}
 	}
 	return d
+}
+
+// isOtherSuccess reports whether a success, which may be nil, has left an earlier failure open because it was another
+// job. A success of the same job does so only if it is the older call.
+func isOtherSuccess(success, failure *api.Record) bool {
+	if success == nil || success.Ended <= failure.Ended {
+		return false
+	}
+	hasSameName := success.Job != "" && success.Job == failure.Job && success.User == failure.User
+	return !hasSameName || success.Command != failure.Command && success.Began > failure.Ended
 }
 
 // addRuns sets the fields of a job that follow from its recent runs.
