@@ -82,6 +82,7 @@ func (h *fateHandle) frontend(l *client.Locker) keep.Frontend {
 		Signals:      h.signals,
 		Tell:         func(t holder.Tell) { do(func() { j.host.judgeNews(h, t) }) },
 		Flush:        h.flush,
+		Deliver:      h.startCourier,
 		Trace:        h.trace,
 		NoteRisk:     func(context.Context, string) {},
 		RunHook:      func(string) { do(func() { h.hooks++ }) },

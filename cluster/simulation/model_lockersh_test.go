@@ -147,6 +147,23 @@ func (j *fateJob) runShepherd() error {
 	return adoption.RunShepherd(j.host.ctx, parts, h.frontend)
 }
 
+// startCourier starts a process that may outlive its job.
+func (h *fateHandle) startCourier(r holder.Release) {
+	j := h.job
+	h.process.do(func() {
+		if j.host.ctx.Err() != nil {
+			return
+		}
+		p := h.process.kernel.spawn(j)
+		adoption := j.adoption(p)
+		j.host.note(j.lock, "%s leaves the status %d to a courier", j, r.Status)
+		j.host.tasks.Go(func() {
+			_ = adoption.Deliver(j.host.ctx, r) // the checks judge what the cluster has heard
+			p.do(p.exit)
+		})
+	})
+}
+
 // settleStandIn lets the shepherd stand in while lockersh alone is stopped. It needs f.mu.
 func (j *fateJob) settleStandIn() {
 	w, f := &j.work, j.host.fates

@@ -162,6 +162,7 @@ func (a *attempt) Frontend(l *client.Locker) keep.Frontend {
 	a.work.BequeathSeen = a.bequeathSeen
 	front := jobFrontend(l, &a.work, a.hook, a.files)
 	front.Signals = notifyCancels()
+	front.Deliver = func(r holder.Release) { a.will.startCourier(r) }
 	a.addOutlook(&front, l, &a.work)
 	front.Errands = append(front.Errands, func(ctx context.Context) { a.will.releaseKilledParts(ctx, l, &a.work) })
 	if a.log != nil {

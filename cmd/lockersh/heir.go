@@ -62,6 +62,7 @@ func inherit(processes *job.Job, text []byte) {
 		frontend := func(l *client.Locker) keep.Frontend {
 			front := jobFrontend(l, j, hook, w.files(log))
 			front.Errands = append(front.Errands, func(ctx context.Context) { w.releaseKilledParts(ctx, l, j) })
+			front.Deliver = w.startCourier
 			return front
 		}
 		err = w.Open().RunShepherd(context.Background(), j.ForDriver(), frontend)

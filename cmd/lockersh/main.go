@@ -74,6 +74,9 @@ func main() {
 	if len(os.Args) > 1 && os.Args[0] == tellerName {
 		os.Exit(tellerMain(os.Args[1]))
 	}
+	if len(os.Args) > 1 && os.Args[0] == courierName {
+		os.Exit(courierMain(os.Args[1]))
+	}
 	code := run(os.Args[1:])
 	flushMessages()
 	os.Exit(code)

@@ -40,7 +40,7 @@ func TestMain(m *testing.M) {
 	if os.Args[0] == batch.Name {
 		os.Exit(runner.Run(os.Args[1:]))
 	}
-	testscript.Main(testenv.Isolated(m), map[string]func(){"lockersh": main, keeperName: main, tellerName: main, batch.Program: func() {}, "aware": aware})
+	testscript.Main(testenv.Isolated(m), map[string]func(){"lockersh": main, keeperName: main, tellerName: main, courierName: main, batch.Program: func() {}, "aware": aware})
 }
 
 // aware is the main function of a program, "aware FILE". When it is asked to, it checkpoints

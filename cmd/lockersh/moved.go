@@ -96,7 +96,7 @@ func adoptMoved(j *work.Job, socket string, notice time.Duration) (holder.Exit, 
 	bequeath := func() { j.Bequeath(w.encode()) }
 	return adoption.RunMoved(context.Background(), j.ForDriver(), bequeath, func(l *client.Locker) keep.Frontend {
 		front := jobFrontend(l, j, &lostHook{}, jobFiles{})
-		front.Signals = notifyCancels()
+		front.Signals, front.Deliver = notifyCancels(), w.startCourier
 		return front
 	})
 }

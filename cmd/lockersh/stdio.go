@@ -56,7 +56,14 @@ func holdForCaller(s *runState) (code int, err error) {
 		if err == nil {
 			release(l)
 		}
+		s.call.noteCallersEnd(in, caller)
 		return exitCancelled, errInputEnded
+	}
+	if errors.As(err, new(signalled)) {
+		stopsToo := in.endsWithin(callerStopTime)
+		if stopsToo {
+			s.call.noteCallersEnd(in, caller)
+		}
 	}
 	if err != nil {
 		return code, err
@@ -188,6 +195,18 @@ func (in *input) result() holder.InputEnded {
 	}
 	died := saidNothing && hasDied(in.caller, in.success)
 	return holder.InputEnded{Died: died, Status: int(in.status), HasStatus: in.hasStatus, Accepted: in.success.Has(int(in.status))}
+}
+
+// callerStopTime is how long a caller may take to stop after a signal that has reached lockersh too, as from a service manager.
+const callerStopTime = time.Second
+
+func (in *input) endsWithin(limit time.Duration) bool {
+	select {
+	case <-in.ended:
+		return true
+	case <-time.After(limit):
+		return false
+	}
 }
 
 func (in *input) hasEnded() bool {

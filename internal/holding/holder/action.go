@@ -92,6 +92,10 @@ type (
 		Patience  time.Duration
 	}
 
+	// Deliver leaves a failed release to a new process, the courier, so that the status survives an outage. The hold
+	// does not name the courier, and so ends as early as without it.
+	Deliver struct{ Release Release }
+
 	// Exit is the last action.
 	Exit struct {
 		Status      int
@@ -159,6 +163,7 @@ func (TrySaving) action()      {}
 func (AskToStay) action()      {}
 func (WarnRunner) action()     {}
 func (WatchCommand) action()   {}
+func (Deliver) action()        {}
 func (Leave) action()          {}
 func (WatchAnchor) action()    {}
 func (TakeAnchor) action()     {}

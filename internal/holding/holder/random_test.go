@@ -102,6 +102,8 @@ func (j *randomJob) check(action Action) {
 		j.require(j.flushed || !j.holder.terms.Flushes || j.over, "the lock is released while writes are pending")
 		j.require(!j.released, "the lock is released twice")
 		j.released = true
+	case Deliver:
+		j.require(j.released, "a courier releases a lock that the holder has kept")
 	case Tell:
 		if slices.Contains([]News{LockLost, LeaseKilled, LeaseOver}, a.News) {
 			j.losses++

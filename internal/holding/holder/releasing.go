@@ -8,7 +8,8 @@ const (
 	// ReleaseTime is how long a holder usually tries to release its lock. If it fails, the cluster ends
 	// the hold when it notices the end of the process or of the lease.
 	ReleaseTime = 10 * time.Second
-	// LongReleaseTime is how long the shepherd tries to release a hold with Terms.MustRelease.
+	// LongReleaseTime is how long the shepherd tries to release a hold with Terms.MustRelease, and how long a
+	// courier tries: see [Deliver].
 	LongReleaseTime = time.Hour
 	// cutOffReleaseTime is how long lockersh tries if the job has ended without contact to the cluster.
 	cutOffReleaseTime = 500 * time.Millisecond
@@ -53,7 +54,18 @@ func (s *step) releaseJob() {
 	if !s.flush.pending { // otherwise the read would hang too
 		s.do(ReportOutput{Patience: patience})
 	}
-	s.release(Release{As: s.run(), Status: r.Status, Succeeded: s.succeeded(), Patience: patience})
+	s.release(s.jobRelease(patience))
+}
+
+func (s *step) jobRelease(patience time.Duration) Release {
+	return Release{As: s.run(), Status: s.result.Status, Succeeded: s.succeeded(), Patience: patience}
+}
+
+// deliverStatus follows a release that has failed. After the end of a hold, the cluster accepts nothing but a status.
+func (s *step) deliverStatus() {
+	if s.run() == Finished {
+		s.do(Deliver{s.jobRelease(LongReleaseTime)})
+	}
 }
 
 func (s *step) statusOfLoss() int {
@@ -104,6 +116,9 @@ func (s *step) releasedForJob(outcome Outcome) {
 		s.exit(StatusSuspended)
 	case outcome == Unconfirmed && shepherdMustRetry:
 		s.do(Leave{})
+	case outcome == Unconfirmed && !s.terms.MustRelease:
+		s.deliverStatus()
+		s.exit(s.result.Status)
 	default:
 		s.exit(s.result.Status)
 	}

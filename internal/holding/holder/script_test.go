@@ -288,6 +288,8 @@ func describe(action Action) string {
 		details = a.Cause
 	case Release:
 		details = map[Run]string{Finished: fmt.Sprint("status ", a.Status), NoResult: "no result", Died: "died", Postponed: "postponed", NotRun: "not run"}[a.As] + " within " + a.Patience.String()
+	case Deliver:
+		details = describe(a.Release)
 	case Exit:
 		details = fmt.Sprint(a.Status) + flags(a.Interrupted, "interrupted") + flags(a.Cancelled, "cancelled") + flags(a.GaveWay, "gave way")
 	}

@@ -54,14 +54,11 @@ type Checkpoints struct {
 // Saved reports whether the runner's exit status says that the job was saved and ended.
 func (c Checkpoints) Saved(status int) bool { return status != 0 && status == c.SavedStatus }
 
-// NeedRelease returns the value of MustRelease for a new hold. A lease ends by itself. Any other hold
-// needs its release if no node watches the job, or if the cluster retries a run that has failed, because
-// only the release brings the exit status.
+// NeedRelease returns the value of MustRelease for a new hold. A hold needs its release if neither a node nor a lease
+// would end it. It also does if the cluster retries a run that has failed, because the exit status must then arrive
+// before the next grant.
 func (t Terms) NeedRelease(anchored, retries bool) bool {
-	if t.Lease > 0 {
-		return false
-	}
-	return !anchored || retries
+	return retries || !anchored && t.Lease == 0
 }
 
 // Notice returns how long the cluster must keep a hold after a break, or at its time limit, so that a

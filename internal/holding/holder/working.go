@@ -124,6 +124,9 @@ func (s *step) leave() {
 func (e Left) apply(s *step) {
 	switch {
 	case s.phase == releasing: // the job has ended, so lockersh exits even without a shepherd
+		if !e.Accepted {
+			s.deliverStatus()
+		}
 		s.exit(s.result.Status)
 	case e.Accepted:
 		s.do(EndErrands{})

@@ -74,6 +74,22 @@ func (a Adoption) RunShepherd(ctx context.Context, j Job, frontend func(*client.
 	return nil
 }
 
+// Deliver repeats the release of a job that has ended: see holder.Deliver. It does nothing that would keep the hold.
+func (a Adoption) Deliver(ctx context.Context, r holder.Release) error {
+	o := a.options()
+	o.Autounlock, o.Lease, o.Failover, o.Once, o.Notice, o.HoldLimit = false, 0, 0, 0, 0, client.NoLimit
+	l, err := client.Adopt(o, a.Grant)
+	if err != nil {
+		return err
+	}
+	defer l.Close()
+	released := (&Hold{lock: l}).release(ctx, r)
+	if released.Outcome == holder.Unconfirmed {
+		return released.Err
+	}
+	return nil
+}
+
 // StandIn renews a hold with failover in the shepherd while lockersh is stopped, until ctx ends. If the
 // hold is lost, the job pauses at its deadline, and lockersh ends it when it continues.
 func (a Adoption) StandIn(ctx context.Context, j Job) {

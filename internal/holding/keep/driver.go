@@ -20,6 +20,7 @@ type Frontend struct {
 	ReportOutput func(patience time.Duration)
 	Flush        func(context.Context, holder.Flush) holder.Flushed // must return as soon as its context ends
 	NoteRisk     func(ctx context.Context, path string)             // likewise
+	Deliver      func(holder.Release)
 	SaveJob      func()
 	TrySaving    func()
 	WarnRunner   func()
@@ -256,6 +257,8 @@ func (d *driver) perform(action holder.Action) (answer holder.Event) {
 		d.front.ReportOutput(a.Patience)
 	case holder.Release:
 		return d.hold.release(d.ctx, a)
+	case holder.Deliver:
+		d.front.Deliver(a.Release)
 	case holder.Exit:
 		d.exit = &a
 	default:
