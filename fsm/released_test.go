@@ -39,7 +39,10 @@ func TestOldLogsReplayAsInTheirRelease(t *testing.T) {
 			}
 			program := old.build(t)
 			for seed := range seeds {
-				old.compare(t, program, int64(seed))
+				compareReplay(t, program, int64(seed), old.randomLog)
+				if old.last >= FormatResults && seed < 2 {
+					compareReplay(t, program, int64(seed), old.jobLog)
+				}
 			}
 		})
 	}
@@ -123,8 +126,8 @@ func (old releasedTable) build(t *testing.T) string {
 	return filepath.Join(dir, "replay")
 }
 
-func (old releasedTable) compare(t *testing.T, program string, seed int64) {
-	log, got := old.randomLog(t, seed)
+func compareReplay(t *testing.T, program string, seed int64, draw func(*testing.T, int64) (log, replayed []string)) {
+	log, got := draw(t, seed)
 	cmd := exec.Command(program)
 	cmd.Stdin, cmd.Stderr = strings.NewReader(strings.Join(log, "\n")), os.Stderr
 	out, err := cmd.Output()
