@@ -23,8 +23,8 @@ func (m *Machine) noteRequest(a *Acquire) {
 	}
 }
 
-// noteAdmission is called when a new request is queued or granted. It may be the return of a spare.
-func (m *Machine) noteAdmission(a *Acquire) {
+// noteNewClaim is called when a new request is queued or granted. It may be the return of a spare.
+func (m *Machine) noteNewClaim(a *Acquire) {
 	if m.format < formatLedger || !a.Call.stated() || !a.isSpare() {
 		return
 	}
