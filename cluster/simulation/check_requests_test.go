@@ -34,6 +34,7 @@ func (f *fates) judgeBeginning(j *fateJob) {
 		}
 	}
 	f.judgeOrder(j)
+	f.judgeTurn(j)
 }
 
 func (j *fateJob) hasSucceeded() bool { return j.finished && !j.flushFailed }
@@ -132,6 +133,9 @@ var passExcuses = []excuse{
 	getsLockBack,
 	{guarantees, "unless they give a [priority](lockersh.md#priorities)", func(j *fateJob, _ *holdFate) bool {
 		return j.request.Priority > j.charge.passed.request.Priority
+	}},
+	{"guides/pools.md", "A job joins the line only while its user has less than an equal portion", func(j *fateJob, _ *holdFate) bool {
+		return j.charge.passed.mayHaveBeenDeferred()
 	}},
 	{lockershPage, "[drop older waiters](../guides/pools.md#newest-wins) that gave one of these options", func(j *fateJob, _ *holdFate) bool {
 		return j.request.Newest

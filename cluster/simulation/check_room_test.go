@@ -159,7 +159,7 @@ func (j *fateJob) waitsInLine(holds []*holdFate) bool {
 		if !j.competesWith(r) || !r.mayBeQueued() || r.hasHad((*holdFate).stands) || r.isHeldBack(holds) {
 			continue
 		}
-		if !j.isOlderThan(r) || r.request.Priority > j.request.Priority || r.request.Newest {
+		if !j.isOlderThan(r) || r.request.Priority > j.request.Priority || r.request.Newest || j.mayHaveBeenDeferred() {
 			ahead = append(ahead, r)
 		}
 	}

@@ -20,6 +20,8 @@ type siteHistory struct {
 type poolHistory struct {
 	stopped [fateSlots]timeline // by slot
 	capped  [fateSlots]timeline // by cap; 0 means none
+	fair    timeline
+	inOrder timeline // the reverse of fair
 }
 
 func (s *siteHistory) pool(name string) *poolHistory {
@@ -29,6 +31,7 @@ func (s *siteHistory) pool(name string) *poolHistory {
 	if s.pools[name] == nil {
 		s.pools[name] = new(poolHistory)
 		s.pools[name].capped[0] = timeline{periods: []period{{}}, isSo: true}
+		s.pools[name].inOrder = timeline{periods: []period{{}}, isSo: true}
 	}
 	return s.pools[name]
 }
@@ -48,6 +51,8 @@ func (f *fates) noteStops(m *fsm.Machine) {
 		f.pool(p.Lock)
 	}
 	for name, pool := range f.pools {
+		pool.fair.add(m.Pools().Of(name).Fair)
+		pool.inOrder.add(!m.Pools().Of(name).Fair)
 		for n := range uint32(fateSlots) {
 			pool.stopped[n].add(slices.ContainsFunc(pauses.OfSlots(name), func(p fsm.Paused) bool { return p.Slot == n }))
 			pool.capped[n].add(m.Pools().PerUser(name) == n)

@@ -21,6 +21,7 @@
 //	check_contact_test.go     the network, and when each job was out of contact
 //	check_room_test.go        whether a lock has room for a request
 //	check_stops_test.go       when hosts were drained, slots stopped and pools capped
+//	check_turns_test.go       whose turn it is in a fair pool
 //	check_timeline_test.go    the periods of such a history
 //	near_*_test.go            for each excuse, a case that it covers, and similar ones that it must not
 //	model_*_test.go           the models

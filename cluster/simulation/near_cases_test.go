@@ -164,6 +164,7 @@ var nearCases = []nearCase{
 	// The order of waiters.
 	near("Others pass it, also", "choice", all(hasRival("all"), stopped(61, 59, 0), func(s *scene) { s.h.Locks = []string{"a-second"} }),
 		stopped(70, 61, 0), func(s *scene) { s.h.Locks = []string{"a"} }),
+	near("A job joins the line only", "", all(hasRival(""), fair(9, 0)), fair(50, 40), func(s *scene) { s.rival.owner = "job_1_other" }),
 	near("unless they give a [priority]", "priority", hasRival(""), hasRival("priority")),
 	near("[drop older waiters]", "newest", hasRival(""), func(s *scene) { s.request.Newest = false }),
 	near("A waiter that is stopped", "", all(hasRival(""), rivalIsOlder, func(s *scene) { s.rival.task.stood = during(61, 59) }),
@@ -497,6 +498,10 @@ func stopped(from, to float64, slots ...int) change {
 			pool.stopped[n] = during(from, to)
 		}
 	}
+}
+
+func fair(from, to float64) change {
+	return func(s *scene) { s.host.pool(s.lock).fair = during(from, to) }
 }
 
 // capped replaces the history of the pool's cap.

@@ -39,7 +39,7 @@ var faultsOfOption = map[string][]string{
 	"program": {"fork", "fork", "kill-named", "close-ties", "hang-up"}, "docker": {"stop-relay", "kill-with-relay", "hang-engine"},
 	"failover": {"cut", "cut", "stop-job", "move"}, "exec": {"stop-shepherd"}, "stdio": {"break"},
 	"for": {"break", "kill-named"}, "reserve": {"break", "finish"},
-	"files": {"hang-filer", "hang-filer", "fill-filer", "break"}, "writes": {"hang-filer", "open-file"}, "slots": {"stop-slot", "cap", "move"},
+	"files": {"hang-filer", "hang-filer", "fill-filer", "break"}, "writes": {"hang-filer", "open-file"}, "slots": {"stop-slot", "cap", "fair", "move"},
 	"checkpoint": {"drain", "drain", "no-restore"}, "preemptible": {"drain"},
 }
 
@@ -129,6 +129,9 @@ func init() { // the faults start jobs, which refer to the list
 			b.stopGrants(fsm.UnpauseSlots(slot), fsm.PauseSlots{PoolSlots: slot, By: operator})
 		}},
 		{"cap", func(j *fateJob) bool { return j.request.Slots > 0 }, blow.storeCap},
+		{"fair", func(j *fateJob) bool { return j.request.Slots > 0 }, func(b blow) {
+			b.stopGrants(fsm.SetSlots{Lock: b.job.lock, By: operator}, fsm.SetSlots{Lock: b.job.lock, Count: fateSlots, Fair: true, By: operator})
+		}},
 		{"replace-server", func(j *fateJob) bool { return !j.host.replaces }, blow.replaceServer},
 		{"move", canMove, blow.move},
 	}

@@ -219,6 +219,14 @@ func TestRareFates(t *testing.T) {
 			job i at 10.391s on server2 runs single for 26.457s with lock,ticket,failover,standby,job dice 952
 			fault h after 14.693s at time 1 is cut for 49.993s dice 799
 			fault i after 17.445s at time 1 is election for 41.461s dice 284`,
+		"a late job of another user passes a flood in a fair pool": `seed 1 failover 10s grace 10s pidstat false power-switch true
+			job a at 1s on agent1 runs single for 20s with lock,slots dice 0
+			job a at 2s on agent1 runs single for 25s with lock,slots dice 0
+			job a at 3s on agent1 runs single for 30s with lock,slots dice 0
+			job a at 7s on agent1 runs single for 5s with lock,slots dice 0
+			job a at 8s on agent1 runs single for 5s with lock dice 0
+			job a at 14s on agent2 runs single for 5s with lock dice 7
+			fault a after 2s at time 1 is fair for 1m dice 1`,
 		"a program does not count against the cap of another user": `seed 1 failover 10s grace 10s pidstat false power-switch true
 			job a at 1s on agent2 runs single for 20s with lock,slots,program dice 21
 			job a at 3s on agent3 runs single for 5s with lock,slots dice 54

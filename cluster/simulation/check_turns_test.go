@@ -1,0 +1,52 @@
+package simulation
+
+import (
+	"slices"
+	"time"
+)
+
+// This file has the rule of fair pools.
+
+// takesTurns reports whether the job's pool has been fair at some moment of its wait.
+func (j *fateJob) takesTurns() bool {
+	return j.lender() == nil && j.host.pool(j.lock).fair.wasSo(j.task.asked, time.Now())
+}
+
+// mayHaveBeenDeferred reports whether a fair pool may have admitted the job later than it has asked. That takes another job of its
+// user, or a time in which the job itself was out of the queue.
+func (j *fateJob) mayHaveBeenDeferred() bool {
+	asked, now := j.task.asked, time.Now()
+	sharesPortion := slices.ContainsFunc(j.host.allJobs, func(r *fateJob) bool {
+		hasHeld := r.hasHad(func(h *holdFate) bool { return !h.endedOrNow().Before(asked) })
+		hasWaited := !r.task.asked.IsZero() && !r.endedBefore(asked) || r.mayBeQueued()
+		return j.competesWith(r) && r.user() == j.user() && (hasHeld || hasWaited)
+	})
+	wasOutOfQueue := j.host.drained.wasSo(asked, now) || j.lacksSlots(asked, now) || j.task.lackedTasks
+	return j.takesTurns() && (sharesPortion || wasOutOfQueue)
+}
+
+// judgeTurn lets no job begin before a waiter of another user, if the job's user has had the whole fair pool since before
+// the job's request, and until after the waiter's.
+func (f *fates) judgeTurn(j *fateJob) {
+	isPlain := func(r *fateJob) bool { return r.parent == nil && len(r.locks()) == 1 && !r.has("checkpoint") }
+	if !isPlain(j) || !j.takesTurns() || f.pool(j.lock).inOrder.wasSo(j.task.asked, time.Now()) {
+		return
+	}
+	for _, r := range f.jobs {
+		isWaiting := j.isRival(r) && r.isQueued() && !r.task.arrived.IsZero() && !r.hasHad(func(*holdFate) bool { return true })
+		if !isWaiting || !isPlain(r) || r.user() == j.user() || r.hasHadPoolLimit(r.task.asked) {
+			continue
+		}
+		slots := 0
+		for _, h := range f.holds {
+			isOfUser := h.job != nil && j.competesWith(h.job) && h.job.user() == j.user() && slices.Contains(h.Locks, j.lock)
+			if isOfUser && !h.job.request.Shared && h.granted.Before(j.task.asked) && h.endedOrNow().After(later(r.task.arrived, j.task.arrived)) {
+				slots += h.job.size()
+			}
+		}
+		if slots >= fateSlots {
+			j.charge.passed = r
+			f.demandExcuse(passExcuses, j, j.hold(), "OVERTAKEN: %s begins before %s, although its user has had the whole fair pool", j, r)
+		}
+	}
+}
