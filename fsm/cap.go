@@ -86,7 +86,8 @@ func (m *Machine) takeExceedsCap(l *lock, user string, take uint32) bool {
 // countForCap adds a holder to pool.byUser if n is 1, and removes it if n is -1.
 func (l *lock) countForCap(s *seat, n int) {
 	h, p, index := s.claim.hold, l.pool, l.capIndex
-	if p == nil || p.byUser == nil && index == nil || !h.countsForCap() {
+	isIndexed := p != nil && (p.byUser != nil || index != nil)
+	if !isIndexed || !h.countsForCap() {
 		return
 	}
 	user := h.UserName()
@@ -134,11 +135,18 @@ func (m *Machine) beyondCap(a *Acquire) string {
 }
 
 // applyCaps sorts the waiters of the capped pools that have changed. The caller must call grantWaiters.
+//
+// A waiter that returns can make a late hold wanted, which takes another user off a cap. From formatTeams on, such a chain
+// runs to its end before the next grant.
 func (m *Machine) applyCaps() {
-	for _, c := range m.caps {
-		if l := m.locks.get(c.Lock); l != nil && l.pool != nil && l.pool.changed {
-			loose, turning := m.takeChanges(l)
-			m.applyCap(l, loose, turning)
+	for again := len(m.caps) > 0; again; {
+		again = false
+		for _, c := range m.caps {
+			if l := m.locks.get(c.Lock); l != nil && l.pool != nil && l.pool.changed {
+				loose, turning := m.takeChanges(l)
+				m.applyCap(l, loose, turning)
+				again = m.format >= formatTeams
+			}
 		}
 	}
 }

@@ -66,6 +66,19 @@ func TestANestedRequestAtItsOwnCapIsADeadlock(t *testing.T) {
 	mustCheck(t, m)
 }
 
+// Each waiter that leaves its cap makes a late hold wanted, and so lets the next user's waiters return. The grants must not
+// depend on which waiters are loose: a restored table has none. Format 12 grants as its release does.
+func TestChainOfReturnsFromCaps(t *testing.T) {
+	const late = " amounts=1,0 failover=10000; "
+	const story = "slots p 20 cap=1; a1; b1 p,x" + late + "c1 p,y" + late + "e1 p,w" + late + "z1 z; a1; e1; b1; b1 p,y amounts=1,0; " +
+		"c1 p,w amounts=1,0; a1 p,x amounts=1,0; a3; d1 p,z amounts=1,0; tick now=20000; "
+	for _, format := range []string{"new; format 12; ", ""} {
+		for _, repeat := range []string{"", "acquire p take=1 owner=a4; "} {
+			playPool(t, format+story+repeat+"-a1; = b1 c1 e1 z1 a2 e2 b2")
+		}
+	}
+}
+
 // Check verifies that no waiter is left waiting, and that exactly those at a cap are set aside.
 func TestCapsHoldUnderRandomCommands(t *testing.T) {
 	testenv.Sequential(t)

@@ -171,11 +171,22 @@ func (g *cohort) dropMember() {
 // sift gives a sieve to a queue with a member of a cohort. A name that only this waiter wants needs none. So a flood
 // of jobs that each have a lock of their own beside the pool costs no more.
 func (l *lock) sift() {
-	isPrivate := l.capIndex == nil && l.holders.n+l.waiting() == 1
-	if l.queue.ranked == nil && !isPrivate {
+	if l.queue.ranked == nil && !l.isPrivate() {
 		l.queue.ranked = l.queue.newSieve((*Wait).rank)
 	}
 }
+
+// unsift is the reverse of sift, for a lock that has just lost a seat.
+func (l *lock) unsift() {
+	if q := &l.queue; l.isPrivate() && q.n == 1 {
+		s := q.head
+		q.leave(s)
+		q.ranked, q.urgent = nil, nil
+		q.join(s)
+	}
+}
+
+func (l *lock) isPrivate() bool { return l.capIndex == nil && l.holders.n+l.waiting() == 1 }
 
 // loosen takes a waiter out of its cohort, if it has one. Then claim.aside says whether it is set aside.
 func (m *Machine) loosen(c *claim) {
@@ -202,6 +213,15 @@ func (c *claim) unlistLoose() {
 	}
 }
 
+// countsEachMove reports whether cohorts must move member by member. Below formatTeams, grantWaiters makes one pass of
+// applyCaps for each waiter that has moved. The number of passes matters if one can make the next necessary: see applyCaps.
+func (m *Machine) countsEachMove() bool {
+	return m.format < formatTeams && slices.ContainsFunc(m.caps, func(pool *SetSlots) bool {
+		l := m.locks.get(pool.Lock)
+		return l != nil && l.contacts[ContactLate] > 0
+	})
+}
+
 // takeChanges returns the loose waiters of l, and its cohorts that have reached a cap or have left it. Neither list has an order.
 func (m *Machine) takeChanges(l *lock) (loose []*claim, turning []*cohort) {
 	index := l.capIndex
@@ -214,7 +234,11 @@ func (m *Machine) takeChanges(l *lock) (loose []*claim, turning []*cohort) {
 		}
 	}
 	for _, g := range turning {
-		for _, c := range g.pioneers() {
+		movers := g.pioneers()
+		if m.countsEachMove() {
+			movers = slices.DeleteFunc(l.waiters(), func(c *claim) bool { return c.cohort != g })
+		}
+		for _, c := range movers {
 			m.loosen(c)
 		}
 	}
@@ -235,10 +259,12 @@ func (m *Machine) checkCohorts() error {
 			continue
 		}
 		want := m.newCohort(c)
-		ok := g == nil || !needsNone && !c.aside && g.members == members[g] && g.shape == want.shape
+		fitsCohort := g != nil && !needsNone && !c.aside && g.members == members[g] && g.shape == want.shape
+		ok := g == nil || fitsCohort
 		for _, take := range want.takes {
 			index := take.lock.capIndex
-			ok = ok && index != nil && index.loose[c] == (g == nil) && (g == nil || index.cohorts[want.user][want.shape] == g)
+			findsCohort := index != nil && (g == nil || index.cohorts[want.user][want.shape] == g)
+			ok = ok && findsCohort && index.loose[c] == (g == nil)
 		}
 		if !ok {
 			return fmt.Errorf("I8: the index of a capped pool is wrong about ticket %d", c.wait.Ticket)

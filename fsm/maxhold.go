@@ -14,20 +14,34 @@ const longestMaxHold = Millis(10 * 365 * 24 * 3600 * 1000)
 // outlasts compares two limits, of which 0 stands for none.
 func outlasts(limit, other Millis) bool { return other != 0 && (limit == 0 || limit > other) }
 
+// limitedAt returns SetSlots.limitedAt for new settings.
+func (m *Machine) limitedAt(c SetSlots) Millis {
+	before := m.pools.Of(c.Lock)
+	if outlasts(before.MaxHold, c.MaxHold) {
+		return m.steadyTime(m.now)
+	}
+	return before.limitedAt
+}
+
 // strictestPool returns the pool with the shortest MaxHold among the locks, if the limit outlasts that. Otherwise it returns nil.
-func (m *Machine) strictestPool(locks []string, limit Millis) (strictest *SetSlots) {
+// A pool does not count if the client has been asking for longer than the pool has had its MaxHold. So a job that was
+// there before may queue again, after it has lost its place or has given way.
+func (m *Machine) strictestPool(locks []string, limit, age Millis) (strictest *SetSlots) {
 	for i := 0; i < len(locks) && len(m.pools) > 0; i++ {
 		at, found := m.pools.search(locks[i])
-		if found && outlasts(limit, m.pools[at].MaxHold) {
+		if found && outlasts(limit, m.pools[at].MaxHold) && age <= m.steadyTime(m.now)-m.pools[at].limitedAt {
 			strictest, limit = m.pools[at], m.pools[at].MaxHold
 		}
 	}
 	return strictest
 }
 
+// askingFor returns how long the client has been asking, as far as its request tells.
+func (a *Acquire) askingFor() Millis { return max(a.Age, Millis(a.Call.Age), a.Seniority) }
+
 // beyondMaxHold says why the limit of a request is too long, or returns "".
 func (m *Machine) beyondMaxHold(a *Acquire, locks []string) string {
-	pool := m.strictestPool(locks, a.Limit)
+	pool := m.strictestPool(locks, a.Limit, a.askingFor())
 	if pool == nil {
 		return ""
 	}
@@ -58,7 +72,7 @@ func (m *Machine) requestBeyondMaxHold(a *Acquire, held *claim, waits []*claim) 
 
 // extensionBeyondMaxHold says why a reservation cannot get this limit, or returns "". It may always end earlier than planned.
 func (m *Machine) extensionBeyondMaxHold(h *Hold, limit Millis) string {
-	pool := m.strictestPool(h.Locks, limit)
+	pool := m.strictestPool(h.Locks, limit, 0)
 	if pool == nil || !outlasts(limit, h.Limit) {
 		return ""
 	}

@@ -13,6 +13,7 @@ func TestTimeLimitOfAPool(t *testing.T) {
 		"the maximum":                   pool + "a2 p take=1 limit=5400000; = a1; tick now=5500000; = a2",
 		"present jobs get no limit":     "slots p 1; a2; " + pool + "tick now=6000000; = a1; -a1; tick now=12000000; = a2",
 		"present jobs may reconnect":    "slots p 1; a2; " + pool + "acquire p take=1 owner=a1; ? granted; acquire p take=1 owner=a2; ? queued",
+		"present jobs may queue again":  "tick now=5000; " + pool + "tick now=8000; " + pool + "a1 p take=1 seniority=2000; ? --hold; a1 p take=1 seniority=4000; = a2",
 		"a repeat gains no time":        pool + "a2 p take=1 limit=9000; acquire p take=1 owner=a1; ? --hold; acquire p take=1 owner=a2; ? --hold; -a1; = a2",
 		"a reservation":                 pool + "a1 p take=1 seal=1; ? reserve with --for 1h30m",
 		"an extension":                  pool + "a1 p take=1 seal=1 limit=9000; extend fence=1 seal=1 for=5400000; ? --for with less than 1h29m59s; extend fence=1 seal=1 for=5000000; ! refused",

@@ -106,7 +106,7 @@ func (p *portions) due(pool SetSlots) *claim {
 	return p.next[0].deferred.first().claim
 }
 
-func (p *portions) equal(other *portions) bool {
+func (p *portions) hasSumsOf(other *portions) bool {
 	for name, u := range other.users {
 		v := p.users[name]
 		if v == nil || v.slots != u.slots || v.waiters != u.waiters || v.deferred.n != u.deferred.n {

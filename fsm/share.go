@@ -127,7 +127,9 @@ func (m *Machine) mayWait(a *Acquire) bool {
 	if a.parent() != 0 {
 		return a.divides()
 	}
-	return m.grantable(&Wait{Ticket: m.ticket + 1, Since: m.now, Missed: m.clock.missed, Request: *a}, ContactForfeit) == nil
+	next := Wait{Ticket: m.ticket + 1, Since: m.now, Missed: m.clock.missed, Request: *a}
+	m.admitOrDefer(&next)
+	return m.grantable(&next, ContactForfeit) == nil
 }
 
 // Fills says how full the tables are that users share. It is empty without a [SetMemory]. For now, see [Machine.Usage].

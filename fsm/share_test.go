@@ -201,3 +201,14 @@ func TestFullTableFitsItsMemory(t *testing.T) {
 		runtime.KeepAlive(m)
 	}
 }
+
+func TestADeferredRequestCountsAsAWaiterDespiteItsPriority(t *testing.T) {
+	m := New()
+	take := func(owner string, n uint32) Acquire {
+		return Acquire{Owner: owner, Locks: []string{"p"}, Mode: Slots, Slots: 3, Block: true, Extras: Extras{Priority: 5, Terms: &Terms{Take: n}}}
+	}
+	apply(m, UseFormat{LatestFormat}, SetSlots{Lock: "p", Count: 3, Fair: true}, take("h_1_ann", 2), take("h_2_bob", 3))
+	if !m.mayWait(new(take("h_3_ann", 1))) {
+		t.Error("the request would join the queue without a look at its user's share")
+	}
+}

@@ -173,7 +173,7 @@ func (m *Machine) resume(ask Ask, c Resume) Result {
 	if text := m.stoppedText(h); text != "" {
 		return refused(text + ", and the saved job needs it: see lockctl pauses")
 	}
-	if pool := m.strictestPool(h.Locks, c.Limit); pool != nil && c.Limit != 0 && outlasts(c.Limit, h.Limit) {
+	if pool := m.strictestPool(h.Locks, c.Limit, 0); pool != nil && c.Limit != 0 && outlasts(c.Limit, h.Limit) {
 		return refused(fmt.Sprintf("%s may be held for at most %s: restart the job without a longer time limit", brief(pool.Lock), spanText(pool.MaxHold)))
 	}
 	me := claimant{c.Owner, c.ID}

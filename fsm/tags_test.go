@@ -55,7 +55,7 @@ func TestFieldsNeedTheLatestFormatOfTheirTags(t *testing.T) {
 }
 
 // A field whose tag has no format would reach nodes that cannot read it.
-func TestEachTagIsListedOnce(t *testing.T) {
+func TestEachTagHasAFormat(t *testing.T) {
 	files, err := filepath.Glob("*.go")
 	if err != nil {
 		t.Fatal(err)
@@ -75,11 +75,10 @@ func TestEachTagIsListedOnce(t *testing.T) {
 			used = append(used, byte(tag))
 		}
 	}
-	listed := slices.Concat(tagsByFormat[:]...)
-	slices.Sort(listed)
-	slices.Sort(used)
-	used = slices.Compact(used)
-	if !slices.Equal(listed, used) {
-		t.Errorf("tagsByFormat has\n%v\nbut the fields have\n%v", listed, used)
+	for tag := range 256 {
+		isUsed, format := slices.Contains(used, byte(tag)), formatOfTag(byte(tag))
+		if isUsed != (format != 0) {
+			t.Errorf("tag %d: its use by a field is %v, but formatOfTag returns %d", tag, isUsed, format)
+		}
 	}
 }

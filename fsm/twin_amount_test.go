@@ -162,7 +162,7 @@ func (t *twin) amountCommand(c Command) (r Result) {
 		t.settle()
 	case Extend:
 		r = t.reserve(c.Pass, nil)
-		if h := t.hold(c.Pass.Fence); r.Code == Done && (h.Detail.Guests || t.tooLong(h.Locks, t.now+c.For-h.Granted, h.Limit)) {
+		if h := t.hold(c.Pass.Fence); r.Code == Done && (h.Detail.Guests || t.tooLong(h.Locks, t.now+c.For-h.Granted, 0, h.Limit)) {
 			return Result{Code: Refused}
 		} else if r.Code == Done {
 			h.Limit = t.now + c.For - h.Granted

@@ -132,7 +132,7 @@ func overlap[T comparable](a, b []T) bool {
 var passExcuses = []excuse{
 	getsLockBack,
 	{guarantees, "unless they give a [priority](lockersh.md#priorities)", func(j *fateJob, _ *holdFate) bool {
-		return j.request.Priority > j.charge.passed.request.Priority
+		return j.request.Priority > j.charge.passed.request.Priority && j.mayUsePriority()
 	}},
 	{"guides/pools.md", "A job joins the line only while its user has less than an equal portion", func(j *fateJob, _ *holdFate) bool {
 		return j.charge.passed.mayHaveBeenDeferred()

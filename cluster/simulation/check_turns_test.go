@@ -19,10 +19,16 @@ func (j *fateJob) mayHaveBeenDeferred() bool {
 	sharesPortion := slices.ContainsFunc(j.host.allJobs, func(r *fateJob) bool {
 		hasHeld := r.hasHad(func(h *holdFate) bool { return !h.endedOrNow().Before(asked) })
 		hasWaited := !r.task.asked.IsZero() && !r.endedBefore(asked) || r.mayBeQueued()
-		return j.competesWith(r) && r.user() == j.user() && (hasHeld || hasWaited)
+		isOfUser := j.competesWith(r) && r.user() == j.user()
+		return isOfUser && (hasHeld || hasWaited)
 	})
 	wasOutOfQueue := j.host.drained.wasSo(asked, now) || j.lacksSlots(asked, now) || j.task.lackedTasks
 	return j.takesTurns() && (sharesPortion || wasOutOfQueue)
+}
+
+// mayUsePriority is false in a pool that has been fair throughout the job's wait, unless there is a job to preempt.
+func (j *fateJob) mayUsePriority() bool {
+	return j.host.pool(j.lock).inOrder.wasSo(j.task.asked, time.Now()) || j.hasRival(func(r *fateJob) bool { return r.has("preemptible") })
 }
 
 // judgeTurn lets no job begin before a waiter of another user, if the job's user has had the whole fair pool since before

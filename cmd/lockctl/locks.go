@@ -184,7 +184,7 @@ func holdMode(h api.Hold) string {
 }
 
 func printWaiter(w io.Writer, v api.Waiter, programCell string) {
-	what := "waits"
+	what, place := "waits", fmt.Sprint("#", v.Place)
 	if v.Away {
 		what = "passed over"
 	}
@@ -192,12 +192,12 @@ func printWaiter(w io.Writer, v api.Waiter, programCell string) {
 		what += " for " + plain(v.Choice) + " of " + names(v.Locks)
 	}
 	if v.Deferred && !v.Away {
-		what += " (deferred)"
+		what, place = what+" (deferred)", "-"
 	}
 	if v.Deadlocked {
 		what += " (deadlock)"
 	}
-	fmt.Fprintf(w, "  %s\t%s\t-\t%s\t%s\t%s\t-\t#%d%s\n", what, plain(v.Owner), explain.Wish(v), process(v.Host, v.PID), duration(v.Waited), v.Place, programCell+reasonCell(v.Reason))
+	fmt.Fprintf(w, "  %s\t%s\t-\t%s\t%s\t%s\t-\t%s%s\n", what, plain(v.Owner), explain.Wish(v), process(v.Host, v.PID), duration(v.Waited), place, programCell+reasonCell(v.Reason))
 }
 
 func (p *program) printSuspended(holds []api.Hold) {
