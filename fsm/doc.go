@@ -272,6 +272,9 @@
 // Wait.Continues, unless they have PreemptAfter or are guests. The mark puts them before all waiters without a mark. So they are first however
 // the hold ends, also by a failover. If the job has finished, they only learn its status, and release the lock.
 //
+// From format 13 on, a job is open only while it has a checkpoint, and until its third setback in a row, such as a crash.
+// Its waiters lose the mark when it is no longer open. So a job that keeps crashing lets other work have its turn.
+//
 // Other work gets the lock if no such waiter can take it. Each hold in the middle of a saved job is therefore recorded as a run.
 // When the job says that it has continued, the owner of the last other run since its own becomes its Detail.Intruder.
 //
