@@ -38,6 +38,7 @@ type Host struct {
 
 	calls  Calls
 	kernel kernel
+	origin time.Time // all waits count their pauses from it, so that they share their looks
 
 	syncs, asks *batches[string, error]
 	looks       *batches[server, health]
@@ -51,7 +52,7 @@ func NewHost(ctx context.Context, calls Calls) *Host {
 	if calls.Run == nil {
 		calls.Run = func(f func()) { go f() }
 	}
-	h := &Host{calls: calls, kernel: thisKernel, troubledAt: make(map[netip.AddrPort]time.Time)}
+	h := &Host{calls: calls, kernel: thisKernel, origin: time.Now(), troubledAt: make(map[netip.AddrPort]time.Time)}
 	h.syncs = newBatches(ctx, calls.Run, calls.Sync)
 	h.asks = newBatches(ctx, calls.Run, calls.Ask)
 	h.looks = newBatches(ctx, calls.Run, h.look)

@@ -312,3 +312,19 @@ func TestHurriedWaitStillNoticesAnOutage(t *testing.T) {
 		})
 	}
 }
+
+func TestManyWaitsDoNotFloodAServerThatRecovers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &site{during: "stalled", to: 10 * time.Second}
+		h := s.start(t)
+		var jobs sync.WaitGroup
+		for range 50 {
+			jobs.Go(func() { s.await(t, h, named(onFiler)) })
+			time.Sleep(70 * time.Millisecond)
+		}
+		jobs.Wait()
+		if s.pings > int(2*LongCalm/lookPause) {
+			t.Errorf("got %d pings", s.pings)
+		}
+	})
+}

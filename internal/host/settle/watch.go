@@ -16,7 +16,7 @@ const (
 	// LongCalm follows an outage. It covers a server's grace period of 90 s, and the client's pause of 15 s before its next try.
 	LongCalm = 2 * time.Minute
 	// lookPause is the longest pause between two looks.
-	lookPause = 2 * time.Second
+	lookPause = 5 * time.Second
 )
 
 // A watch is the part of a waiter that concerns one server.
@@ -40,7 +40,7 @@ func (w *waiter) awaitCalm(ctx context.Context, least time.Duration) (hadTrouble
 		switch {
 		case obstacle != nil:
 			w.reason.set(*obstacle)
-			hadTrouble, pause = true, lookPause
+			hadTrouble, pause = true, lookPause-time.Since(w.origin)%lookPause
 		case isLast:
 			return hadTrouble
 		}
