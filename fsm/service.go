@@ -14,7 +14,8 @@ func (f Finding) RunsJob() bool {
 	h := f.Hold
 	lives := f.Standing == StandingRenewed || f.Standing == StandingWatched
 	kept := h.Facts().Kept
-	return lives && h.Ending == nil && (kept == "" || kept == fact.KeptIntended)
+	goesOn := kept == "" || kept == fact.KeptIntended
+	return lives && goesOn && h.Ending == nil
 }
 
 // CouldTakeOver reports whether a waiter could get a lock, if the holders of that lock and of its own job ended now.

@@ -8,6 +8,7 @@ import (
 )
 
 func TestLeftoversOfAKilledCommandAreNoRunningJob(t *testing.T) {
+	t.Parallel()
 	d := newDesk(t)
 	f := d.start(farm.Options{})
 	awaitLatestFormat(t, f)

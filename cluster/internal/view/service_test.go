@@ -8,7 +8,7 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-func tableAfter(t *testing.T, commands ...fsm.Command) *fsm.Machine {
+func tableAfter(t testing.TB, commands ...fsm.Command) *fsm.Machine {
 	t.Helper()
 	m := fsm.New()
 	for _, c := range append([]fsm.Command{fsm.UseFormat{Format: fsm.LatestFormat}}, commands...) {
@@ -98,5 +98,18 @@ func TestManyJobsPushNoServiceOutOfTheCounts(t *testing.T) {
 	list, more := ServiceCounts(func(f func(*fsm.Machine)) { f(m) }, 0, 2)
 	if len(list) != 2 || list[0].Job != "web" || list[1].Job != "job0" || more != 599 {
 		t.Errorf("got %d jobs and %d more, want web, job0 and 599 more", len(list), more)
+	}
+}
+
+// BenchmarkServiceCounts measures what 100,000 named jobs add to a reading of the metrics.
+func BenchmarkServiceCounts(b *testing.B) {
+	var commands []fsm.Command
+	for i := range 100_000 {
+		commands = append(commands, replicaOn(fmt.Sprint("host", i%1000), fmt.Sprint("job", i)))
+	}
+	m := tableAfter(b, commands...)
+	b.ReportAllocs()
+	for b.Loop() {
+		ServiceCounts(func(f func(*fsm.Machine)) { f(m) }, 0, 1000)
 	}
 }

@@ -53,7 +53,7 @@ func States(h api.Hold) (list []State) {
 		add("stranded", "%s", Doubt(h))
 	case h.Doubt != nil:
 		add(Name(h.Doubt.State), "%s", Doubt(h))
-	case h.Standing == api.StandingUnconfirmed:
+	case h.Standing == api.StandingUnconfirmed, h.Standing == api.StandingCutShort:
 		add(h.Standing, "%s", Doubt(h))
 	case h.Standing == api.StandingUnproven:
 		add("", "%s", Doubt(h))
