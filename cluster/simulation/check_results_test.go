@@ -133,7 +133,8 @@ func (j *fateJob) follows(failed *fateJob) (may, must bool) {
 	byFence := h.Fence < j.lastHold().Fence
 	may, must = byFence, byFence
 	if failed.began.IsZero() || failed.noRun {
-		may = failed.isSpare() || !j.isOlderCallThan(failed) || h.job != nil && byFence
+		mayBeOlderRun := h.job != nil && byFence
+		may = failed.isSpare() || !j.isOlderCallThan(failed) || mayBeOlderRun
 		must = byFence && (failed.isSpare() || failed.isOlderCallThan(j))
 	}
 	return may || !failed.hasLatestFormat(), must
