@@ -58,6 +58,9 @@ func (m *Machine) revisit(claims ...*claim) {
 		if c.passedOver == m.PassedOver(c.wait) {
 			continue
 		}
+		if c.passedOver {
+			m.deferIfReplaced(c)
+		}
 		for i := range c.seats() {
 			c.seats()[i].countPortion(-1)
 		}

@@ -49,9 +49,9 @@ func (m *Machine) beyondMaxHold(a *Acquire, locks []string) string {
 	if a.Limit != 0 {
 		problem = "asks for " + spanText(a.Limit)
 	}
-	advice := "give lockersh --hold " + most + " or less, or set the hold limit in a library"
+	advice := "give lockersh --hold " + most + " or less; libraries call it hold_limit or HoldLimit"
 	if a.Wants().Pass.Reserves() && !a.Guests {
-		advice = "reserve with --for " + most + " or less"
+		advice = "reserve with --for " + most + " or less, or with such a limit in a library"
 	}
 	return fmt.Sprintf("%s may be held for at most %s, but the request %s: %s", brief(pool.Lock), most, problem, advice)
 }
@@ -76,9 +76,10 @@ func (m *Machine) extensionBeyondMaxHold(h *Hold, limit Millis) string {
 	if pool == nil || !outlasts(limit, h.Limit) {
 		return ""
 	}
+	const minute = 60_000 // the advice leaves that long to type it
 	advice := "reserve it again when this reservation has ended"
-	if left := pool.MaxHold - min(pool.MaxHold, m.now-h.Granted); left >= 1000 {
-		advice = "give --for with less than " + spanText(left/1000*1000) + ", or " + advice
+	if left := pool.MaxHold - min(pool.MaxHold, m.now-h.Granted); left >= 2*minute {
+		advice = "give --for " + spanText(left/minute*minute-minute) + ", or " + advice
 	}
 	return fmt.Sprintf("%s may be held for at most %s, counted from the grant: %s", brief(pool.Lock), spanText(pool.MaxHold), advice)
 }

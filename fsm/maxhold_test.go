@@ -16,7 +16,7 @@ func TestTimeLimitOfAPool(t *testing.T) {
 		"present jobs may queue again":  "tick now=5000; " + pool + "tick now=8000; " + pool + "a1 p take=1 seniority=2000; ? --hold; a1 p take=1 seniority=4000; = a2",
 		"a repeat gains no time":        pool + "a2 p take=1 limit=9000; acquire p take=1 owner=a1; ? --hold; acquire p take=1 owner=a2; ? --hold; -a1; = a2",
 		"a reservation":                 pool + "a1 p take=1 seal=1; ? reserve with --for 1h30m",
-		"an extension":                  pool + "a1 p take=1 seal=1 limit=9000; extend fence=1 seal=1 for=5400000; ? --for with less than 1h29m59s; extend fence=1 seal=1 for=5000000; ! refused",
+		"an extension":                  pool + "a1 p take=1 seal=1 limit=9000; extend fence=1 seal=1 for=5400000; ? --for 1h28m,; extend fence=1 seal=1 for=5000000; ! refused",
 		"an old reservation may shrink": "slots p 1; a1 p take=1 seal=1 limit=9000000; " + pool + "extend fence=1 seal=1 for=8000000; ! refused",
 		"guests and parts":              pool + "a1 p take=1 seal=1 limit=9000; b1 p fence=1 seal=1; b1 p take=1 fence=1 seal=1; = a1 b1 b2",
 		"a restart":                     pool + "a1 p take=1 limit=9000; suspend 1 by=r file=f; suspend 1 by=r file=f ended; resume 1 file=f owner=b1 limit=6000000; ? at most 1h30m; resume 1 file=f owner=b1; = b1",

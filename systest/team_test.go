@@ -78,5 +78,5 @@ func TestThreeUsersShareAFairPool(t *testing.T) {
 		large.expect(0, "")
 		root.until(pace, "cat /run/team/order", `^bob\neve\n(ann\n){8}$`)
 	}
-	root.run("lockctl slots gpu 8 --fair=false --max-hold 0; lockctl slots gpu").expect(0, `stored +168\n\n.*\nann +8 +168\n`)
+	root.run("lockctl slots gpu 8 --fair=off --max-hold 0; lockctl slots gpu").expect(0, `stored +168\n\n.*\nann +8 +168\n`)
 }

@@ -146,7 +146,7 @@ func (c *Client) Slots(ctx context.Context) ([]api.Pool, error) {
 	return call[[]api.Pool](ctx, c, get("/v1/slots"))
 }
 
-// PoolUsers returns each user's slots and waiters in a pool. A node below format 13 answers with status 404.
+// PoolUsers returns each user's slots and waiters in a pool. Nodes that know no format 13 lack this route.
 func (c *Client) PoolUsers(ctx context.Context, lock string) ([]api.PoolUser, error) {
 	return call[[]api.PoolUser](ctx, c, get("/v1/slots/users", "lock", lock))
 }

@@ -14,7 +14,7 @@ type Pool struct {
 	MaxHold uint64 `json:"max_hold_ms,omitempty"` // a request needs a time limit, and at most this one; absent if it needs none
 }
 
-// PoolUser is what one user has and wants of a pool. GET /v1/slots/users lists them. Guests count through their parents.
+// PoolUser is what one user has and wants of a pool. GET /v1/slots/users lists them. The slots of guests count through their parents.
 type PoolUser struct {
 	User     string `json:"user"`
 	Slots    uint32 `json:"slots"` // held or reserved

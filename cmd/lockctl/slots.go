@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -39,8 +38,8 @@ Without COUNT, slots lists one lock and its users, 'PREFIX*', or all locks with 
   lockctl slots
   lockctl slots licence --clear`,
 		Args: func(cmd *cobra.Command, args []string) error {
-			if fair && len(args) == 3 {
-				return fmt.Errorf("%q is one argument too many: --fair turns fair shares on, and --fair=false turns them off", args[2])
+			if len(args) > 2 && (fair || cmd.Flags().Changed("max-hold")) {
+				return fmt.Errorf("%q is one argument too many: write --fair, --fair=false or --max-hold 12h, and --max-hold 0 for no limit", args[2])
 			}
 			return cobra.MaximumNArgs(2)(cmd, args)
 		},
@@ -78,15 +77,33 @@ Without COUNT, slots lists one lock and its users, 'PREFIX*', or all locks with 
 			}
 			req.Lock = transport.ToUTF8(args[0])
 			p.findAdminSocket(cmd, sameCluster)
-			_, err := show(cmd, p, with((*admin.Client).SetSlots, req), p.printCount)
+			_, err := show(cmd, p, with((*admin.Client).SetSlots, req), func(a api.SlotsAnswer) {
+				p.printCount(a)
+				if req.Fair != nil && !a.Fair {
+					fmt.Fprintln(p.out, "Jobs get their slots in the order of arrival.")
+				}
+			})
 			return err
 		},
 	}
 	c.Flags().Uint32Var(&perUser, "per-user", 0, "let each user have at most this `number` of slots; 0 removes the cap")
-	c.Flags().BoolVar(&fair, "fair", false, "give the waiting users equal shares; --fair=false returns to the order of arrival")
+	c.Flags().BoolFunc("fair", "give the waiting users equal shares; --fair=false returns to the order of arrival", func(word string) (err error) {
+		fair, err = parseSwitch(word)
+		return err
+	})
 	c.Flags().Var((*getopt.Seconds)(&maxHold), "max-hold", "refuse jobs and reservations without a limit of at most this `time`; 0 removes the rule")
 	c.Flags().BoolVar(&req.Clear, "clear", false, "delete the stored count, so that the jobs' --slots decide again")
 	return c
+}
+
+func parseSwitch(word string) (bool, error) {
+	switch strings.ToLower(strings.TrimSpace(word)) {
+	case "true", "on", "yes", "1":
+		return true, nil
+	case "false", "off", "no", "0":
+		return false, nil
+	}
+	return false, errors.New("give true or false")
 }
 
 func (p *program) printCount(a api.SlotsAnswer) {
@@ -174,7 +191,8 @@ type poolWithUsers struct {
 // poolUsers returns nil if the node is of a release that does not list them.
 func (p *program) poolUsers(cmd *cobra.Command, lock string) ([]api.PoolUser, error) {
 	users, err := ask(cmd.Context(), p, with((*admin.Client).PoolUsers, lock))
-	if e, ok := errors.AsType[*admin.StatusError](err); ok && e.Code == http.StatusNotFound {
+	if errors.Is(err, admin.ErrNoAnswer) {
+		fmt.Fprintln(p.errs, "lockctl: the node does not list the users of the pool; is it of an older release?")
 		return nil, nil
 	}
 	return users, err

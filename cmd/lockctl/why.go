@@ -119,8 +119,11 @@ func (p *program) printQueue(why api.Why) {
 	fmt.Fprintln(w, "PLACE\tOWNER\tMODE\tPRIORITY\tWAITED")
 	for _, v := range why.Waiters {
 		place, note := fmt.Sprint(v.Place), ""
+		if v.Deferred {
+			place = "-"
+		}
 		if explain.WaitsForTurn(why, v) {
-			place, note = "-", note+"\tdeferred"
+			note += "\tdeferred"
 		}
 		if v.Continues {
 			note = "\tcontinues a job"

@@ -67,7 +67,7 @@ func (p *page) waiter(w *fsm.Wait) *party {
 	case p.table.Away[w.Ticket]:
 		r.Note = "passed over: its node is disconnected, or its host is drained"
 	case w.Deferred:
-		r.Note = "deferred: a fair pool lets other users go first"
+		r.Note = "deferred: it is not in the line of its fair pool yet, so later jobs can pass it"
 	case len(q.Locks) > 1 && q.Choice == fsm.All:
 		r.Note = "needs all of its locks"
 	case len(q.Locks) > 1 && q.Wants().Take < 2:

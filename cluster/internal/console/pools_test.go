@@ -68,7 +68,7 @@ func TestPageOfAFairPoolShowsItsUsers(t *testing.T) {
 		s.Apply(take(owner, 2, "gpu"))
 	}
 	s.Apply(fsm.SetSlots{Lock: "gpu", Count: 2, Fair: true, MaxHold: 60_000})
-	s.check(pools, "", "fair shares", "for at most 1m", "Users now", "&lt;ann&gt;", "1 (1 deferred)", "bob", "lets other users go first", "!<ann>")
+	s.check(pools, "", "fair shares", "max hold 1m", "Users now", "&lt;ann&gt;", "1 (1 deferred)", "bob", "later jobs can pass it", "!<ann>")
 }
 
 func TestLockRulesHidePoolsAndTheirUsers(t *testing.T) {

@@ -20,7 +20,7 @@ func (l *Lock) kept() (list []api.Kept) {
 	}
 	for i, w := range l.table.Waits {
 		a := &w.Request
-		if idle == 0 || l.places[i] != i+1 {
+		if idle == 0 || l.places[i] != i+1 || w.Deferred { // a new request can pass a deferred one
 			break
 		}
 		if l.table.Away[w.Ticket] || a.Wants().Pass.Fence != 0 || l.atCap(a) { // a part waits for slots that its parent has

@@ -56,10 +56,10 @@ func PoolUsers(t fsm.Table, name string) []api.PoolUser {
 		}
 	}
 	for _, w := range t.Waits {
-		if w.Request.Wants().Pass.Fence == 0 && slices.Contains(w.Request.Locks, name) {
+		if slices.Contains(w.Request.Locks, name) {
 			u := users[w.Request.UserName()]
 			u.Waiters++
-			if w.Deferred {
+			if w.Deferred && !t.Away[w.Ticket] {
 				u.Deferred++
 			}
 			users[w.Request.UserName()] = u

@@ -1,10 +1,12 @@
 package explain
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -14,13 +16,14 @@ func Deferral(why api.Why) string {
 	if why.Portion > 0 {
 		share = fmt.Sprintf("your fair share (%d of %d slots)", why.Portion, why.Slots)
 	}
-	return "you have " + share + " running or in line, so other users go first"
+	return "you have at least " + share + " running or in line, so other users go first"
 }
 
-// WaitsForTurn reports whether only the rule of a fair pool defers a waiter. A waiter that is passed over or lacks
-// stopped slots is deferred too, whatever its user has.
+// WaitsForTurn reports whether only the rule of a fair pool defers a waiter. A waiter that is passed over, lacks
+// stopped slots or is at a cap is deferred too, but would wait in any pool.
 func WaitsForTurn(why api.Why, w api.Waiter) bool {
-	return w.Deferred && !w.Away && !slices.ContainsFunc(why.Barred, func(b api.Barred) bool { return b.Place == w.Place })
+	isAtCap := slices.Contains(why.AtCap, cmp.Or(w.User, ident.UserOf(w.Owner)))
+	return w.Deferred && !w.Away && !isAtCap && !slices.ContainsFunc(why.Barred, func(b api.Barred) bool { return b.Place == w.Place })
 }
 
 // teamLines describes the fairness and the time limit of a pool, and what the fairness means for the user's own waiters.
