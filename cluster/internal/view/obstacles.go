@@ -6,6 +6,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -27,6 +28,7 @@ type Obstacle struct {
 // Obstacles answers each concern. It reads no queue.
 func Obstacles(m *fsm.Machine, now fsm.Millis, concerns []Concern) [][]Obstacle {
 	doubts := slices.ContainsFunc(m.Hosts(), func(h *fsm.Host) bool { return h.State == fsm.HostSilent || h.State == fsm.HostUnwatched })
+	doubts = doubts || slices.ContainsFunc(concerns, func(c Concern) bool { return c.Lock == "" && hasGoneHold(m, c) })
 	found := make([][]Obstacle, len(concerns))
 	for i, c := range concerns {
 		name := transport.FromUTF8(c.Lock)
@@ -47,6 +49,20 @@ func Obstacles(m *fsm.Machine, now fsm.Millis, concerns []Concern) [][]Obstacle 
 		}
 	}
 	return found
+}
+
+// hasGoneHold is for a restarted container that has got the name and the pid namespace of its killed predecessor.
+// Its own request then keeps their common origin from falling silent.
+func hasGoneHold(m *fsm.Machine, c Concern) bool {
+	if !ident.ParseBoot(c.Boot).InContainer() {
+		return false
+	}
+	for h := range m.HoldsFrom(fsm.Origin{Host: c.Host, Boot: c.Boot}) {
+		if h.GoneAt() != 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // drainOf returns the first drain that covers an origin, or nil.

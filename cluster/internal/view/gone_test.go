@@ -1,0 +1,28 @@
+package view
+
+import (
+	"testing"
+
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/rules/fact"
+)
+
+// killPod returns the hold of a job with files, whose end the ties have proved.
+func (c *crowd) killPod() *fsm.Hold {
+	pod := fsm.Process{Host: "pod", PID: 1, Boot: "b/7"}
+	f := c.fromNode(fsm.Acquire{Owner: "ann", Locks: []string{"volume"}, Process: pod, Autounlock: true}).Fence
+	c.do(fsm.NoteWarning{Owner: "ann", Fence: f, Turn: 1, Writes: &fact.Writes{Kind: fact.WritesNamed}})
+	c.do(fsm.NoteGone{Ask: c.Hold(f).Ask, Grace: 1})
+	c.Apply(fsm.Entry{Now: c.Now() + 2})
+	return c.Hold(f)
+}
+
+// The kernel reuses the numbers of pid namespaces, so no host need be in doubt.
+func TestRestartedPodHearsOfItsPredecessor(t *testing.T) {
+	c := emptyCrowd(t, 0)
+	p := c.killPod().Process
+	got := Obstacles(c.Machine, c.Now(), []Concern{{Lock: "volume"}, {Host: p.Host, Boot: p.Boot}})[0]
+	if len(got) != 1 || got[0].Writes.Gone == 0 {
+		t.Errorf("got %+v, want the killed job's hold", got)
+	}
+}
