@@ -72,7 +72,7 @@ var mistakes = []mistake{
 	},
 	{
 		"hang-up-stays", "a renewal does not cancel a hang-up",
-		"fsm/renew.go", "updated.setReturnBy(0)", "",
+		"fsm/renew.go", "updated.forgetHangUp()", "",
 		simulation("program desk hang-up", 1, "UNPROTECTED"),
 	},
 
