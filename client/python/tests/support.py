@@ -75,6 +75,8 @@ def in_thread(function):
 
 
 class Case(unittest.TestCase):
+    _preamble = ""
+
     def setUp(self):
         self.name = f"{self.id()}.{os.getpid()}"
 
@@ -91,9 +93,16 @@ class Case(unittest.TestCase):
         answer = in_thread(lambda: ask(f"locks {self.name}\nBREAK_LOCK"))
         wait_for(lambda: answer.done() or any('"ending"' in text and self.name in text for _, text in ask("HOLDS")))
 
+    def hide_forks(self) -> None:
+        """Lets os.fork run no hooks in the test's further programs, like a fork in C.
+
+        A real one would leave the interpreter's own records of the other threads in the child, which can crash it.
+        """
+        self._preamble = "import os; os.register_at_fork = lambda **hooks: None; "
+
     def program(self, text):
         """Starts a Python program, in which lockerd and name are defined."""
-        text = f"import lockerd, os, sys\nname = {self.name!r}\n{textwrap.dedent(text)}"
+        text = f"{self._preamble}import lockerd, os, sys\nname = {self.name!r}\n{textwrap.dedent(text)}"
         pipe = subprocess.PIPE
         process = subprocess.Popen([sys.executable, "-c", text], stdin=pipe, stdout=pipe, text=True)
         self.addCleanup(process.__exit__, None, None, None)

@@ -292,15 +292,16 @@ class Requests(ReuseCase):
 
 class Processes(ReuseCase):
     def test_forked_child_has_connections_and_threads_of_its_own(self) -> None:
-        for fork in ("os.fork()", "ctypes.PyDLL(None).fork()"):
-            program = self.patient_program(f"""
-            import ctypes
+        for in_c in (False, True):
+            if in_c:
+                self.hide_forks()
+            program = self.patient_program("""
             def port():
                 with lockerd.Lock(name) as lock:
                     return lock._turns.grant()._conn.socket.getsockname()
             first = port()
-            time.sleep(0.2)  # a fork in C must not meet a running thread
-            if {fork}:
+            support.wait_for(lambda: support.private("_spares"))
+            if os.fork():
                 os.wait()
                 print(port() == first, flush=True)
             else:

@@ -130,7 +130,8 @@ class Tie(Case):
         self.assertEqual(self.take_tie(mark=499)[0].recv(99), b"whole\n")
 
     def test_child_of_a_fork_in_c_has_ties_and_ids_of_its_own(self) -> None:
-        fork = "import ctypes, time; lock.release(); print(flush=True); time.sleep(0.1); ctypes.PyDLL(None).fork()"
+        self.hide_forks()
+        fork = "import time; lock.release(); print(flush=True); time.sleep(0.1); os.fork()"
         holder, _ = self.holder(f"print(flush=True); {fork} or (lock.acquire(), sys.stdin.read(), os._exit(0))")
         self.serve_again("UNLOCK", "locked 0\n\n\n")
         _, key = self.take_tie()
