@@ -17,7 +17,7 @@ const (
 	nodeClient = "../client/node/lockerd.mjs"
 
 	exported   = `^(export \w+ with fence [1-9]\d*\n){2}$`
-	selfWait   = `lockersh: deadlock: .*: use --reentrant\n`
+	selfWait   = `lockersh: deadlock: .*: use --reentrant if the outer work waits for this call; otherwise .*\n`
 	noLocale   = "unset LANG LC_ALL LC_CTYPE; "
 	noLockersh = "cannot start lockersh: it is not in PATH; install the package lockerd-client, or add its directory to PATH\n"
 )

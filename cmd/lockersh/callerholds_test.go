@@ -9,8 +9,8 @@ import (
 
 func FuzzCallerHolds(f *testing.F) {
 	id, _ := transport.ParseOuter("7:" + strings.Repeat("ab", 16))
-	want := outerHold{Outer: id, pid: 12, mode: exclusive, owner: "M\xfcller/ü", common: 5, replaceable: true}
-	want.token = tokenOf(want, true)
+	want := outerHold{Outer: id, pid: 12, mode: exclusive, owner: "M\xfcller/ü", common: 5, yielding: yielding{true, true, -3}}
+	want.token = tokenOf(want)
 	for _, seed := range []string{"", "?", want.token, want.token[:20]} {
 		f.Add(seed)
 	}

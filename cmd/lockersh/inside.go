@@ -28,9 +28,9 @@ type outerHold struct {
 	common uint64 // see runState.jobFence
 	saved  bool   // the job may be saved to disk, and a connection to the cluster would prevent that
 
-	// Only the holds of insideVariable have these fields.
-	token       string
-	replaceable bool
+	// Only insideVariable carries these fields.
+	token string
+	yielding
 }
 
 func newOuterHold(h outer.Hold) outerHold {
@@ -59,6 +59,7 @@ func (s *runState) ownHold(l *client.Locker, pid int) outerHold {
 	own := outerHold{
 		Outer: transport.Outer{Fence: l.Fence(), ID: l.Grant().ID}, pid: pid, mode: s.mode(len(l.Slots()) > 0 && l.Grant().Takes == nil),
 		owner: l.User(), common: s.jobFence(l.Fence()), saved: s.batch != nil,
+		yielding: yielding{s.locker.Replace, s.locker.PreemptAfter != 0, int(s.locker.Priority)},
 	}
 	if l.Grant().Takes != nil && (s.locker.Amounts != nil || s.opt.Ticket != "" || s.locker.Divide != 0) || s.opt.Ticket != "" && own.mode == exclusive {
 		own.mode = mixed
@@ -193,6 +194,9 @@ func reenter(s *runState) (code int, err error) {
 			continue
 		}
 		s.lender = h.token
+		if h.yieldsTo(&s.locker) { // newRunState has left it out, but a part must name its parent
+			s.locker.Inside = append(s.locker.Inside, h.Outer)
+		}
 		return s.runInside(ctx, h, g)
 	}
 	return s.runLocked()
@@ -226,6 +230,9 @@ func (s *runState) watchDeadlock(ctx context.Context) error {
 	remedy := "take the lock in one call only"
 	if len(held) == len(s.locker.Locks) && s.fitsInto(s.outer[i]) && (!s.opt.Reentrant || s.opt.Ticket != "") && s.locker.Once == 0 && s.opt.Process == 0 && s.batch == nil {
 		remedy = "use --reentrant"
+	}
+	if s.outer[i].token != "" { // with --reentrant, a call that is not awaited would run beside the outer work
+		remedy += " if the outer work waits for this call; otherwise make the call from another thread or async context"
 	}
 	for last, warned := "", false; ; {
 		state := ""

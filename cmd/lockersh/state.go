@@ -53,7 +53,7 @@ func newRunState(opt options.Options) *runState {
 		s.outer = s.outer[max(0, len(s.outer)-transport.MaxInside):]
 	}
 	for _, h := range s.outer {
-		if h.replaceable && s.locker.Replace { // a program may replace its own work, but the cluster spares the holds of Inside
+		if h.yieldsTo(&s.locker) { // a program may replace or preempt its own work, but the cluster spares the holds of Inside
 			continue
 		}
 		s.locker.Inside = append(s.locker.Inside, h.Outer)

@@ -84,7 +84,7 @@ func holdForCaller(s *runState) (code int, err error) {
 		return exitLost, fmt.Errorf("process %d, which has started lockersh, has ended", caller.PID)
 	}
 	s.tellOutlook(l, mount, hold.LacksNode())
-	emit(s.granted(l.Grant(), l.Ticket(), tokenOf(s.ownHold(l, s.locker.PID), s.locker.Replace)))
+	emit(s.granted(l.Grant(), l.Ticket(), tokenOf(s.ownHold(l, s.locker.PID))))
 	return keep.RunForCaller(context.Background(), hold, in.ended, in.result, s.callerFrontend(l, signals, mount)).Status, nil
 }
 

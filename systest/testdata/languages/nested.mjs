@@ -1,6 +1,7 @@
 // Checks nested calls, handles and wrong arguments. TestPackageForNode reads the warnings.
 
 import assert from "node:assert/strict";
+import { AsyncResource } from "node:async_hooks";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { acquire, withLock } from "lockerd";
@@ -49,13 +50,24 @@ for (const options of [[], ["--reentrant"]]) {
   assert.ok((await next) > first);
 }
 
-let successor;
-const replaceItself = (hold) => {
-  successor = locked(fenceOf, "--replace");
-  return aborted(hold);
-};
-await assert.rejects(locked(replaceItself, "--replace"), { code: "replaced" });
-await successor;
+// A call in the module's async context is not nested.
+const withOwnLock = AsyncResource.bind(withLock);
+const ownCall = () => withOwnLock("db", fenceOf, { options: ["--reentrant", "--fail-on-deadlock", "--timeout", "1"] });
+await assert.rejects(locked(ownCall), { code: "busy" });
+
+// Work can start the call that ends it.
+const preemptible = ["--preemptible", "--min-run", "1", "--priority", "2"];
+for (const [code, outer, inner] of [["replaced", ["--replace"], ["--replace"]], ["preempted", preemptible, ["--priority", "3"]]]) {
+  let successor;
+  const work = (hold) => {
+    successor = locked(fenceOf, ...inner);
+    return aborted(hold);
+  };
+  await assert.rejects(locked(work, ...outer), { code });
+  await successor;
+}
+await assert.rejects(locked(() => locked(fenceOf, "--priority", "2", "--fail-on-deadlock"), ...preemptible), { code: "deadlock" });
+await locked(() => locked(fenceOf, "--reentrant", "--take", "1", "--priority", "3"), "--slots", "2", ...preemptible);
 
 const breakLock = (hold) => {
   spawn("lockctl", ["break", "db"], { stdio: "ignore" });
