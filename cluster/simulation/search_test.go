@@ -173,10 +173,10 @@ func TestRareFates(t *testing.T) {
 			job g at 7.047s on server2 runs make for 1m16.141s with lock,preemptible,timeout,priority dice 909
 			job g at 9.051s on desk1 runs make for 1.155s with lock,preemptible,writes,timeout,failover dice 393`,
 		"a success closes the newer wait of a spare, and no other": `seed 1 failover 10s grace 1s pidstat true power-switch false
-			job a at 1s on agent1 runs single for 30s with lock,failover,job dice 4
-			job a at 3s on agent2 runs single for 1s with lock,failover,timeout,job dice 4
-			job b at 1s on agent1 runs single for 30s with lock,failover,job dice 4
-			job b at 3s on agent2 runs single for 1s with lock,failover,timeout,standby,job dice 4`,
+			job a at 41s on agent1 runs single for 30s with lock,failover,job dice 5
+			job a at 43s on agent2 runs single for 1s with lock,failover,timeout,job dice 5
+			job b at 41s on agent1 runs single for 30s with lock,failover,job dice 5
+			job b at 43s on agent2 runs single for 1s with lock,failover,timeout,standby,job dice 5`,
 		"two calls with --try have no order": `seed 940000000438 failover 10s grace 1s pidstat true power-switch false
 			job b at 2.592s on desk2 runs make for 24.489s with lock,preemptible,try,checkpoint,files,failover dice 321
 			job b at 6.88s on desk2 runs make for 1m25.788s with lock,preemptible,checkpoint,files,try dice 441
