@@ -278,7 +278,7 @@ var mistakes = []mistake{
 	},
 	{
 		"success-not-left", "the success of a job with --once-retry is lost in an outage",
-		"internal/holding/holder/terms.go", "!anchored || retries", "!anchored",
+		"internal/holding/holder/releasing.go", "s.role == wrapper && s.terms.MustRelease", "s.role == wrapper && s.terms.MustRelease && !s.anchored",
 		simulation("once-retry agent servers-down restart-node before-UNLOCK", 1, "RAN AGAIN"),
 	},
 	{
