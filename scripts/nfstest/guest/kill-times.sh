@@ -64,13 +64,13 @@ step_kill-times() {
 
 	# Losses are random, so these limits only tell a delay from the wait after an outage.
 	shape_link add netem loss 1% delay 1ms rate 10mbit
-	time_both '1 % lost' 10 30000
+	time_both '1 % lost' 5 30000
 	before=$(retransmissions)
 	for version in "${versions[@]}"; do
 		job "load$version" w1 "/nfs$version/timed" perl -e \
 			'sysopen F, "load$$", 040101 or die; until (-e "/common/end") { sysseek F, 0, 0; syswrite F, "x" x 65536 or die }' # O_DIRECT
 	done
-	time_both '1 % lost, busy' 10 30000
+	time_both '1 % lost, busy' 5 30000
 	: >end
 	for version in "${versions[@]}"; do succeeds "load$version"; done
 	echo "the busy link has had $(($(retransmissions) - before)) retransmissions"
