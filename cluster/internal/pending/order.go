@@ -12,10 +12,10 @@ const maxReturning = 64
 
 // IsUrgent reports whether a command concerns the hold of a running job. Under overload it passes other commands, at
 // its node and at the leader. That is safe because it names granted holds, which no command that it passes can make.
-// Urgent commands keep their order among themselves, so a Renew still undoes an earlier HangUp.
+// Urgent commands keep their order among themselves, so a Renew still undoes an earlier HangUp or NoteGone.
 func IsUrgent(command fsm.Command) bool {
 	switch c := command.(type) {
-	case fsm.Renew, fsm.RenewHolds, fsm.HangUp, fsm.Move, fsm.Stay, fsm.Output, fsm.KeptBy, fsm.NoteOutside, fsm.NoteCheckpoint, fsm.NoteWarning:
+	case fsm.Renew, fsm.RenewHolds, fsm.HangUp, fsm.NoteGone, fsm.Move, fsm.Stay, fsm.Output, fsm.KeptBy, fsm.NoteOutside, fsm.NoteCheckpoint, fsm.NoteWarning:
 		return true
 	case fsm.Release:
 		return c.Fence != 0
