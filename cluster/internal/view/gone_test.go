@@ -8,10 +8,10 @@ import (
 )
 
 // killPod returns the hold of a job with files, whose end the ties have proved.
-func (c *crowd) killPod() *fsm.Hold {
-	pod := fsm.Process{Host: "pod", PID: 1, Boot: "b/7"}
-	f := c.fromNode(fsm.Acquire{Owner: "ann", Locks: []string{"volume"}, Process: pod, Autounlock: true}).Fence
-	c.do(fsm.NoteWarning{Owner: "ann", Fence: f, Turn: 1, Writes: &fact.Writes{Kind: fact.WritesNamed}})
+func (c *crowd) killPod(boot string) *fsm.Hold {
+	pod, owner := fsm.Process{Host: "pod", PID: 1, Boot: boot + "/7"}, "ann-"+boot
+	f := c.fromNode(fsm.Acquire{Owner: owner, Locks: []string{"volume"}, Mode: fsm.Shared, Process: pod, Autounlock: true}).Fence
+	c.do(fsm.NoteWarning{Owner: owner, Fence: f, Turn: 1, Writes: &fact.Writes{Kind: fact.WritesNamed}})
 	c.do(fsm.NoteGone{Ask: c.Hold(f).Ask, Grace: 1})
 	c.Apply(fsm.Entry{Now: c.Now() + 2})
 	return c.Hold(f)
@@ -20,9 +20,19 @@ func (c *crowd) killPod() *fsm.Hold {
 // The kernel reuses the numbers of pid namespaces, so no host need be in doubt.
 func TestRestartedPodHearsOfItsPredecessor(t *testing.T) {
 	c := emptyCrowd(t, 0)
-	p := c.killPod().Process
+	p := c.killPod("b").Process
 	got := Obstacles(c.Machine, c.Now(), []Concern{{Lock: "volume"}, {Host: p.Host, Boot: p.Boot}})[0]
 	if len(got) != 1 || got[0].Writes.Gone == 0 {
 		t.Errorf("got %+v, want the killed job's hold", got)
+	}
+}
+
+func TestKilledPodOfAnotherHostHidesNoPredecessor(t *testing.T) {
+	c := emptyCrowd(t, 0)
+	c.killPod("a")
+	h := c.killPod("b")
+	got := Obstacles(c.Machine, c.Now(), []Concern{{Lock: "volume"}, {Host: h.Process.Host, Boot: h.Process.Boot}})[0]
+	if len(got) != 2 || got[1].Fence != uint64(h.Fence) || got[1].Writes.Gone == 0 {
+		t.Errorf("got %+v, want the holds of both killed jobs", got)
 	}
 }

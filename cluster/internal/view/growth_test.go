@@ -87,7 +87,7 @@ var works = []work{
 	{"NoteHadTies", "crowd", flat, func(c *crowd) { c.do(fsm.NoteHadTies{Fences: []fsm.Fence{c.dir}}) }},
 	{"NoteTies", "crowd", flat, func(c *crowd) { c.do(fsm.NoteTies{Fences: []fsm.Fence{c.dir}, Tied: true}) }},
 	{"NoteGone Synced", "crowd", flat, func(c *crowd) {
-		h := c.killPod()
+		h := c.killPod("b")
 		c.do(fsm.Synced{Fence: h.Fence, GoneAt: h.GoneAt(), User: h.UserName(), Boot: h.Process.Boot})
 	}},
 	{"HangUp", "crowd", flat, func(c *crowd) { c.do(fsm.HangUp{Ask: c.Hold(c.dir).Ask, Grace: 1000}) }},

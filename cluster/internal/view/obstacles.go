@@ -11,7 +11,7 @@ import (
 )
 
 // Concern selects holds of one lock that a waiter should know of. With a PID, these are the holds of that
-// process. Otherwise it is one hold in doubt: see doubtedHold. Without a Lock, it selects the drain of a host.
+// process. Otherwise they are holds in doubt: see doubtedHolds. Without a Lock, it selects the drain of a host.
 type Concern struct {
 	Lock string `json:"lock"` // encoded by transport.ToUTF8
 	Host string `json:"host,omitempty"`
@@ -39,7 +39,7 @@ func Obstacles(m *fsm.Machine, now fsm.Millis, concerns []Concern) [][]Obstacle 
 		case c.PID != 0:
 			holds = holdsOfProcess(m, c, name)
 		case doubts:
-			holds = doubtedHold(m, name)
+			holds = doubtedHolds(m, name)
 		}
 		if holds == nil {
 			continue
@@ -85,14 +85,24 @@ func holdsOfProcess(m *fsm.Machine, c Concern, lock string) (holds []*fsm.Hold) 
 	return holds
 }
 
-// doubtedHold prefers a hold that a waiter can end by a sync, then one of a silent host that may never end,
-// then another one of a silent host, and then an unwatched one that may never end.
-func doubtedHold(m *fsm.Machine, lock string) (one []*fsm.Hold) {
+// doubtedHolds returns the holds that a sync can end, because each needs a waiter of its own host and user.
+// If there are none, it returns doubtedHold.
+func doubtedHolds(m *fsm.Machine, lock string) (gone []*fsm.Hold) {
 	holders := m.Holders(lock)
-	gone := slices.IndexFunc(holders, func(h *fsm.Hold) bool { return h.GoneAt() != 0 })
-	if gone >= 0 {
-		return holders[gone : gone+1]
+	for _, h := range holders {
+		if h.GoneAt() != 0 && len(gone) < transport.MaxNews {
+			gone = append(gone, h)
+		}
 	}
+	if gone != nil {
+		return gone
+	}
+	return doubtedHold(m, holders)
+}
+
+// doubtedHold prefers a hold of a silent host that may never end, then another one of a silent host, and then
+// an unwatched one that may never end.
+func doubtedHold(m *fsm.Machine, holders []*fsm.Hold) (one []*fsm.Hold) {
 	silent := false
 	for _, h := range holders {
 		switch host := m.Hosts().Doubt(h); {

@@ -20,7 +20,8 @@ import (
 //
 // begin is called when the mounts are found, with the least time that the wait will take.
 func (h *Host) AwaitForNode(ctx context.Context, writes fact.Writes, begin func(least time.Duration)) error {
-	if writes.Incomplete || len(writes.Mounts) == 0 {
+	lacksSource := func(m fact.Mount) bool { return m.Source == "" }
+	if writes.Incomplete || len(writes.Mounts) == 0 || slices.ContainsFunc(writes.Mounts, lacksSource) {
 		return errors.New("the job has not named all its file systems")
 	}
 	table := h.kernel.mounts()
