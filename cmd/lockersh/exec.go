@@ -203,7 +203,7 @@ func keeperMain(socket string) int {
 		}
 	}
 	died := func() bool { return hasDied(exit, holder.Statuses{}) } // --exec has no --success-status
-	front := keep.Frontend{Tell: func(holder.Tell) {}, RunHook: runHook, Flush: w.files(nil).flushAfterExec(l, exit), Died: died}
+	front := keep.Frontend{Tell: func(holder.Tell) {}, RunHook: runHook, Flush: w.files(nil).flushAfterExit(l, exit), Died: died}
 	return keep.RunKeeper(context.Background(), w.Terms, l, command, front).Status
 }
 

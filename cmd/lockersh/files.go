@@ -225,10 +225,10 @@ func (s *runState) refreshForCaller(l *client.Locker, signals <-chan os.Signal, 
 }
 
 // callerFrontend returns what --stdio does for its holder. mount is from refreshFiles.
-func (s *runState) callerFrontend(l *client.Locker, signals <-chan os.Signal, mount string) keep.Frontend {
+func (s *runState) callerFrontend(l *client.Locker, signals <-chan os.Signal, in *input, mount string) keep.Frontend {
 	front := keep.Frontend{Tell: s.tellCaller, Signals: signals}
 	if s.files.needFlush() {
-		front.Flush = s.files.flushUnder(l)
+		front.Flush = s.files.flushAfterInput(l, in)
 	}
 	if mount != "" && s.locker.Lease > 0 {
 		front.Errands = append(front.Errands, func(ctx context.Context) { new(work.Warnings).NoteRisk(ctx, l, mount) })

@@ -128,6 +128,9 @@ print(subprocess.call(sys.argv[1:]))' >lease
 		{"flush waits", flushes + `await says 'kept by writes'; holds; resume; wait $job; echo $?; holds`, "1 0 0"},
 		{"flush of stdio waits", `(await grep -qs granted events; hang) | lockersh --lock $A --stdio --files nfs >events &
 			await says 'kept by writes'; holds; resume; wait $!; echo $?; holds`, "1 0 0"},
+		{"a caller without a release may have been killed", `for line in '' 'release\n'; do rm -f events
+			(await grep -qs granted events; hang; printf "$line") | lockersh --lock $A --stdio --files nfs >events &
+			await says 'kept by writes'; why | grep -q '(waiting for /'; echo $?; resume; wait $!; done; holds`, "0 1 0"},
 		{"flush of exec waits", `lockersh --lock $A --exec --files nfs "$WORK"` + begun +
 			`hang; >end; await says 'kept by writes'; holds; resume; lockersh --lock $A echo free`, "1 free"},
 		{"flush and signal", flushes + `kill $job; wait $job; echo $?; lockersh --lock $A --timeout 1 true; echo $?; resume; lockersh --lock $A echo free`, "143 75 free"},

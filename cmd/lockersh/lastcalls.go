@@ -75,8 +75,8 @@ func asTask(call func(device string) error) func(context.Context, string) error 
 	}
 }
 
-// flushAfterExec is flushUnder for the keeper. Older kernels may not tell it whether a signal has ended the command.
-func (f jobFiles) flushAfterExec(l *client.Locker, exit *pidfd.Exit) func(context.Context, holder.Flush) holder.Flushed {
+// flushAfterExit is flushUnder for work that is not our child. Older kernels may not tell whether a signal has ended it.
+func (f jobFiles) flushAfterExit(l *client.Locker, exit *pidfd.Exit) func(context.Context, holder.Flush) holder.Flushed {
 	return func(ctx context.Context, a holder.Flush) holder.Flushed {
 		if writes := f.writesOf(a); !a.Killed && writes.KeepLock() {
 			status, known := exit.Status(exitPatience)
@@ -85,5 +85,15 @@ func (f jobFiles) flushAfterExec(l *client.Locker, exit *pidfd.Exit) func(contex
 			}
 		}
 		return f.flushUnder(l)(ctx, a)
+	}
+}
+
+// flushAfterInput is flushUnder for --stdio. A caller that has not said release may have been killed.
+func (f jobFiles) flushAfterInput(l *client.Locker, in *input) func(context.Context, holder.Flush) holder.Flushed {
+	return func(ctx context.Context, a holder.Flush) holder.Flushed {
+		if in.released {
+			return f.flushUnder(l)(ctx, a)
+		}
+		return f.flushAfterExit(l, in.caller)(ctx, a)
 	}
 }

@@ -85,7 +85,7 @@ func holdForCaller(s *runState) (code int, err error) {
 	}
 	s.tellOutlook(l, mount, hold.LacksNode())
 	emit(s.granted(l.Grant(), l.Ticket(), tokenOf(s.ownHold(l, s.locker.PID))))
-	return keep.RunForCaller(context.Background(), hold, in.ended, in.result, s.callerFrontend(l, signals, mount)).Status, nil
+	return keep.RunForCaller(context.Background(), hold, in.ended, in.result, s.callerFrontend(l, signals, in, mount)).Status, nil
 }
 
 // lendToCaller is holdForCaller for --reentrant, if an outer lockersh has the hold g.
