@@ -18,7 +18,6 @@ func TestOnlyACommandThatWasCutShortMakesItsLeftoversAnAlarm(t *testing.T) {
 		{formatFacts - 1, fact.KeptCutShort, false, false},
 	} {
 		leader := Acquire{Owner: "ann", Locks: []string{"web"}, Call: Call{Name: "web", Digest: 1}, Process: Process{Host: "a", PID: 1}, Autounlock: true}
-		leader.Command = "serve"
 		standby := leader
 		standby.Owner, standby.Block, standby.Standby = "bob", true, true
 		m := New()

@@ -148,20 +148,39 @@ func (f openFailure) resembles(other openFailure) bool {
 	return joined.spare == (f.spare || other.spare) && f.needsSuccess == other.needsSuccess && (f.called == 0) == (other.called == 0)
 }
 
+// awaitsStatus reports whether the entry is one run, whose promised status may still come.
+func (f openFailure) awaitsStatus() bool {
+	return f.count == 1 && f.fence != 0 && f.last.Job.Reports && f.last.Exit == ExitUnknown
+}
+
 // shorten joins the oldest two entries that resemble each other, or else the oldest two. The last entry stays by
-// itself, because its status or its sequel may still come.
+// itself, because its status or its sequel may still come. So does the newest grant if it awaits its status: after an
+// outage, only its success can close the joined runs.
 func shorten(open []openFailure) []openFailure {
+	newest := 0
+	for i, f := range open {
+		if f.fence > open[newest].fence {
+			newest = i
+		}
+	}
+	var joinable []int
+	for i, f := range open[:len(open)-1] {
+		if i != newest || !f.awaitsStatus() {
+			joinable = append(joinable, i)
+		}
+	}
 	join := func(first, second int) []openFailure {
 		open[second] = open[first].join(open[second])
 		return slices.Delete(open, first, first+1)
 	}
-	for second := 1; second < len(open)-1; second++ {
-		first := slices.IndexFunc(open[:second], open[second].resembles)
-		if first >= 0 {
-			return join(first, second)
+	for i, second := range joinable {
+		for _, first := range joinable[:i] {
+			if open[second].resembles(open[first]) {
+				return join(first, second)
+			}
 		}
 	}
-	return join(0, 1)
+	return join(joinable[0], joinable[1])
 }
 
 func (m *Machine) hasLedger(run *JobRun) bool { return m.format >= formatLedger && run.Call.stated() }

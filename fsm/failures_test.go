@@ -186,6 +186,24 @@ func TestFullLedgerClosesNothingEarly(t *testing.T) {
 	}
 }
 
+func TestLateSuccessesOfManyRunsLeaveNoFailure(t *testing.T) {
+	const runs = 2 * maxOpenFailures
+	for seed := range uint64(20) {
+		rng := rand.New(rand.NewPCG(seed, 0))
+		var steps []string
+		for _, verb := range []string{"asks shared", "vanishes", "succeeds"} {
+			for _, run := range rng.Perm(runs) {
+				steps = append(steps, string(rune('a'+run))+" "+verb)
+			}
+		}
+		story := strings.Join(steps, ", ")
+		open := openAfter(t, formatLedger, story)
+		if open != 0 {
+			t.Errorf("%s: %d failures are open", story, open)
+		}
+	}
+}
+
 func TestGuestClosesTheFailureOfItsStaleTicket(t *testing.T) {
 	b := newJobBench(t, formatLedger)
 	b.do(new(callRequest("test", "test", request.StaleTicketLock)).GiveUp(Ask{}, 0))
