@@ -26,10 +26,10 @@ func (j *Job) Running() (names []string) {
 }
 
 // CommandEnd reports whether the command's own process has ended, and whether it was killed or cancelled.
-// Any goroutine may call it.
-func (j *Job) CommandEnd() (ended, cutShort bool) {
+// The status counts only if it has ended by itself. Any goroutine may call it.
+func (j *Job) CommandEnd() (status int, ended, cutShort bool) {
 	progress := j.latest.Load()
-	return progress.Ended, progress.Forced
+	return progress.Status.ExitStatus(), progress.Ended, progress.Forced
 }
 
 // Outliving names the daemons that had to end with the job, but that we may not signal, such as one

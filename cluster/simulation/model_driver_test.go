@@ -130,13 +130,13 @@ func (h *fateHandle) Running() (names []string) {
 	return names
 }
 
-func (h *fateHandle) CommandEnd() (ended, cutShort bool) {
+func (h *fateHandle) CommandEnd() (status int, ended, cutShort bool) {
 	h.process.do(func() {
 		if tree := h.job.work.tree; tree != nil {
-			ended, cutShort = tree.Herd.Ended, tree.Herd.Forced
+			status, ended, cutShort = tree.Herd.Status.ExitStatus(), tree.Herd.Ended, tree.Herd.Forced
 		}
 	})
-	return ended, cutShort
+	return status, ended, cutShort
 }
 
 func (h *fateHandle) Lost() { h.process.do(func() { h.job.order(herd.Order{Lose: true}) }) }

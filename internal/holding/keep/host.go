@@ -15,7 +15,7 @@ type Processes interface {
 	Alone() <-chan struct{}
 	Done() <-chan struct{}
 	Running() []string
-	CommandEnd() (ended, cutShort bool)
+	CommandEnd() (status int, ended, cutShort bool)
 	Lost()
 	Losing() bool
 	Leave() bool

@@ -11,14 +11,15 @@ type restOfJob struct {
 func (j Job) rest() restOfJob {
 	containers, terms := j.AskRelay().Running, j.terms.get()
 	names := ListNames(append(containers, j.Processes.Running()...))
-	ended, cutShort := j.Processes.CommandEnd()
+	status, ended, cutShort := j.Processes.CommandEnd()
+	succeeded := ended && (status == 0 || terms.Success.Has(status))
 	goesOn := terms.WaitAll || len(containers) > 0 && !terms.AnyEnd
 	switch {
 	case names == "":
 		return restOfJob{}
 	case cutShort:
 		return restOfJob{fact.KeptCutShort, names}
-	case ended && goesOn:
+	case succeeded && goesOn:
 		return restOfJob{fact.KeptIntended, names}
 	}
 	return restOfJob{fact.KeptLeftovers, names}

@@ -15,7 +15,7 @@ type Kept string
 const (
 	KeptLeftovers Kept = "leftovers" // processes that the command has left behind
 	KeptCutShort  Kept = "cut_short" // likewise, and the command has not ended by itself
-	KeptIntended  Kept = "intended"  // processes that go on with the job after the normal end of its command
+	KeptIntended  Kept = "intended"  // processes that go on with the job after the success of its command
 	KeptChild     Kept = "child"     // a child of a program that has left its hold
 	KeptOutside   Kept = "outside"   // work outside the job's processes, such as a container
 	KeptWrites    Kept = "writes"    // writes that a file server has not confirmed

@@ -1,0 +1,37 @@
+package keep
+
+import (
+	"testing"
+
+	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/rules/fact"
+)
+
+// endedCommand has left one process behind.
+type endedCommand struct {
+	Processes
+	status   int
+	cutShort bool
+}
+
+func (endedCommand) Running() []string { return []string{"sleep (7)"} }
+
+func (c endedCommand) CommandEnd() (status int, ended, cutShort bool) {
+	return c.status, true, c.cutShort
+}
+
+func TestOnlyASuccessLeavesItsJobToOtherProcesses(t *testing.T) {
+	const accepted = 3
+	terms := holder.Terms{WaitAll: true, Success: holder.Statuses{1 << accepted}}
+	for command, want := range map[endedCommand]fact.Kept{
+		{status: 0}:        fact.KeptIntended,
+		{status: accepted}: fact.KeptIntended,
+		{status: 1}:        fact.KeptLeftovers,
+		{cutShort: true}:   fact.KeptCutShort,
+	} {
+		got := Job{Processes: command, terms: newPresentTerms(terms)}.rest().kind
+		if got != want {
+			t.Errorf("%+v: the hold is kept for %q, want %q", command, got, want)
+		}
+	}
+}
