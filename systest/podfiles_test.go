@@ -45,5 +45,7 @@ func TestKilledPodKeepsItsLockUntilItsSuccessorHasSynced(t *testing.T) {
 	if holds := f.holds(); !slices.ContainsFunc(holds, isKilled) {
 		t.Fatalf("the lock has moved without a sync: %+v", holds)
 	}
+	pod("hasty", "echo; "+call+"--try --lock db"+job)
+	awaitLine("hasty", "by itself if it waits here")
 	pod("new", call+"--quiet --lock db"+job)
 }

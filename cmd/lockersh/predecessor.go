@@ -64,3 +64,11 @@ func (s *runState) syncFor(ctx context.Context, l *client.Locker, h client.HoldI
 	}
 	return err
 }
+
+// waitAdvice ends the message of a call that has not waited, or not long enough to sync for h.
+func waitAdvice(h *api.Hold) string {
+	if h.Writes == nil || h.Writes.Kernel != birth.KernelTag(pidprobe.Here()) || h.Writes.Gone == 0 {
+		return ""
+	}
+	return "; a call with the job's user and mounts ends that hold by itself if it waits here, as with --timeout 5m"
+}

@@ -70,7 +70,7 @@ func drainText(drain api.Pause) string {
 // ignores --quiet, because a schedule would otherwise stop for good without a word.
 func (s *runState) reportStuck(ctx context.Context, l *client.Locker) {
 	if h, _, _ := s.stuckHolder(ctx, l); h != nil && explain.Stuck(*h) {
-		fmt.Fprintln(stderr, "lockersh: not run:", stuckText(h))
+		fmt.Fprintln(stderr, "lockersh: not run:", stuckText(h)+waitAdvice(h))
 	}
 }
 
