@@ -17,7 +17,7 @@ const (
 	nodeClient = "../client/node/lockerd.mjs"
 
 	exported   = `^(export \w+ with fence [1-9]\d*\n){2}$`
-	selfWait   = `lockersh: deadlock: .*: use --reentrant if the outer work waits for this call; otherwise .*\n`
+	selfWait   = `lockersh: this call waits for .*, which its own thread or async context holds; if the outer work waits for this call, use --reentrant; .*\n`
 	noLocale   = "unset LANG LC_ALL LC_CTYPE; "
 	noLockersh = "cannot start lockersh: it is not in PATH; install the package lockerd-client, or add its directory to PATH\n"
 )
@@ -103,6 +103,8 @@ func TestPackageForNode(t *testing.T) {
 	d.expect(0, `^\[ 0, 1 \]\nbusy\nwithdrawn\nwithdrawn\nlimit\nbusy\nlimit\nfailed\nfailed\nlimit\n$`, "node checks.mjs 2>warnings")
 	d.expect(0, selfWait, "trap 'cat warnings' EXIT; node nested.mjs 2>warnings")
 	d.expect(0, "^1\n$", `grep -c 'the setting "lease" is ignored' warnings`)
+	d.expect(0, "^1\n$", `grep -c 'the setting "timeout" is ignored.*--timeout' warnings`)
+	d.expect(0, "^for full\nfor plain\n$", `grep -v '"db"' warnings | grep -oE 'deadlock|for (plain|quiet|full|roomy)' | sort`) // db has a reentrant deadlock
 	d.saveExample("cjs", "export.cjs")
 	d.expect(0, exported, "node export.cjs")
 	d.expectSuccessOf("node export.cjs")

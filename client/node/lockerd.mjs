@@ -43,6 +43,7 @@ export class LockError extends Error {
 }
 
 const MAX_INSIDE = 8; // lockersh takes 16 outer holds, with those of the job around this program
+const QUIET = /^--?q(u|ui|uie|uiet)?$/i;
 const HANDLE_PATIENCE_MS = 5000;
 /** @type {typeof Symbol.asyncDispose} Node has it from 18.18 on. */
 const asyncDispose = Symbol.asyncDispose ?? Symbol.for("Symbol.asyncDispose");
@@ -129,13 +130,16 @@ function enclosingCalls() {
  */
 async function take(name, options, signal, ignored) {
   if (typeof options === "string" || !options?.[Symbol.iterator]) throw new TypeError('options must be a list, as in ["--lease", "30"]');
-  const args = ["--stdio", "--quiet", "--name", name, ...options];
+  const given = [...options];
+  const quiet = given.some((word) => QUIET.test(word));
+  const args = ["--stdio", "--quiet", "--name", name, ...given];
   for (const [i, word] of args.entries()) {
     if (/^--(name|lock|take|slots)$/.test(args[i - 1]) || /^--(name|lock|take|slots)=/.test(word)) checkName(word);
   }
   for (const key of Object.keys(ignored)) {
     const what = /^\d+$/.test(key) ? "a list in place of the settings" : `the setting ${JSON.stringify(key)}`;
-    warnOnce(what, `${what} is ignored; give the options of lockersh, as in { options: ["--lease", "30"] }`);
+    const example = /timeout|wait/i.test(key) ? '"--timeout", "5s"' : '"--lease", "30"';
+    warnOnce(what, `${what} is ignored; give the options of lockersh, as in { options: [${example}] }`);
   }
   const timer = watchHandles(name);
   try {
@@ -144,7 +148,7 @@ async function take(name, options, signal, ignored) {
       const outers = enclosingCalls()
         .sort((a, b) => Number(a.has(name)) - Number(b.has(name)))
         .slice(-MAX_INSIDE);
-      const call = new Call(name, await startLockersh(args, outers), signal);
+      const call = new Call(name, await startLockersh(args, outers), quiet, signal);
       try {
         await call.awaitGrant(outers);
       } finally {
@@ -216,9 +220,10 @@ class Call {
   /**
    * @param {string} name
    * @param {Awaited<ReturnType<typeof startLockersh>>} lockersh
+   * @param {boolean} quiet The program itself has given --quiet.
    * @param {AbortSignal} [signal]
    */
-  constructor(name, lockersh, signal) {
+  constructor(name, lockersh, quiet, signal) {
     this.#name = name;
     this.#lockersh = lockersh;
     this.#signal = signal;
@@ -237,6 +242,7 @@ class Call {
     createInterface(lockersh.stdout).on("line", (line) => {
       const e = JSON.parse(line);
       if (e.event === "granted" || e.event === "denied") onAnswer(e);
+      if (e.event === "nested" && !quiet) console.error(`lockersh: ${e.message}; otherwise --quiet hides this line`);
       if (e.event === "ending" || e.event === "lost") this.#lose(e.cause);
       if (e.event === "released" || e.event === "unconfirmed") onLast(e);
     });

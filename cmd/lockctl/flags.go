@@ -1,12 +1,14 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/lockerd/lockerd/getopt"
 )
@@ -76,6 +78,11 @@ func (t *workTime) milliseconds() int64 {
 func flagError(cmd *cobra.Command, err error) error {
 	if !cmd.HasParent() && cmd.Flags().NArg() > 0 { // an unknown command came before the flag
 		return knownCommand(cmd, cmd.Flags().Args())
+	}
+	var unknown *pflag.NotExistError
+	isUnknown := errors.As(err, &unknown)
+	if isUnknown && unknown.GetSpecifiedName() == "ttl" && cmd.Flags().Lookup("for") != nil {
+		return errors.New("there is no --ttl; use --for to set how long it lasts")
 	}
 	return getopt.Suggest(cmd.Flags(), err)
 }

@@ -83,7 +83,7 @@ and lockctl unreserve ends it. Of several names, reserve takes any one.`,
 	return c
 }
 
-// noteSlotName warns of the first name such as gpu[0], unless the cluster knows such a lock and no such pool.
+// noteSlotName warns of the first name such as gpu[0] whose pool exists.
 func (p *program) noteSlotName(ctx context.Context, locks []string) {
 	ctx, cancel := context.WithTimeout(ctx, hintTime)
 	defer cancel()
@@ -92,11 +92,10 @@ func (p *program) noteSlotName(ctx context.Context, locks []string) {
 		if pool == "" {
 			continue
 		}
-		isLock, _ := p.knowsLock(ctx, name) // after an error, the warning stays
-		isPool, _ := p.knowsLock(ctx, pool)
-		if isPool || !isLock {
-			fmt.Fprintf(p.errs, "lockctl: %s means a lock with exactly this name, and reserves no slot; for any one slot, run lockctl reserve --take 1 %s; %s\n",
-				plain(name), explain.Argument(pool), advice)
+		why, err := ask(ctx, p, whyOf(pool, ""))
+		if err == nil && why.Slots > 0 { // the count may not be stored, so the advice states it
+			fmt.Fprintf(p.errs, "lockctl: %s means a lock with exactly this name, and reserves no slot; undo this with lockctl unreserve --ticket TICKET; "+
+				"for any one slot, run lockctl reserve --reason TEXT --slots %d --take 1 %s; %s\n", plain(name), why.Slots, explain.Argument(pool), advice)
 			return
 		}
 	}

@@ -202,6 +202,14 @@ func reenter(s *runState) (code int, err error) {
 	return s.runLocked()
 }
 
+// selfWaitRemedy says how to avoid the wait for the outer hold h, which has so many of the wanted locks.
+func (s *runState) selfWaitRemedy(h outerHold, held int) string {
+	if held == len(s.locker.Locks) && s.fitsInto(h) && (!s.opt.Reentrant || s.opt.Ticket != "") && s.locker.Once == 0 && s.opt.Process == 0 && s.batch == nil {
+		return "use --reentrant"
+	}
+	return "take the lock in one call only"
+}
+
 // proofPause is the time between two calls of job.WaitsForUs. Two equal, non-empty results in a row
 // prove that the outer command waits for this lockersh: job.WaitsForUs says why.
 const proofPause = 100 * time.Millisecond
@@ -227,10 +235,7 @@ func (s *runState) watchDeadlock(ctx context.Context) error {
 		fmt.Fprintf(stderr, "lockersh: deadlock: %s; still waiting; use --fail-on-deadlock to end instead\n", cycle)
 		return nil
 	}
-	remedy := "take the lock in one call only"
-	if len(held) == len(s.locker.Locks) && s.fitsInto(s.outer[i]) && (!s.opt.Reentrant || s.opt.Ticket != "") && s.locker.Once == 0 && s.opt.Process == 0 && s.batch == nil {
-		remedy = "use --reentrant"
-	}
+	remedy := s.selfWaitRemedy(s.outer[i], len(held))
 	if s.outer[i].token != "" { // with --reentrant, a call that is not awaited would run beside the outer work
 		remedy += " if the outer work waits for this call; otherwise make the call from another thread or async context"
 	}

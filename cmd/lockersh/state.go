@@ -31,9 +31,11 @@ type runState struct {
 	shellsHeld  bool        // one of shells had a wanted lock before the request
 	commonFence uint64      // see jobFence
 	outer       []outerHold // the holds that this lockersh runs under
+	enclosing   []outerHold // without --reentrant, the holds of insideVariable: see watchEnclosing
 
 	// The hooks of the client send to these channels.
 	queued   chan int
+	inLine   chan int // like queued, for watchEnclosing
 	deadlock chan string
 
 	lender string // the token of the caller's own hold, if --reentrant uses one: see insideVariable
@@ -48,9 +50,12 @@ func newRunState(opt options.Options) *runState {
 	if !opt.List {
 		s.outer = outerHolds(job.Getenv(holdsVariable))
 	}
-	if opt.Stdio {
+	switch {
+	case opt.Stdio && opt.Reentrant:
 		s.outer = append(s.outer, callerHolds(os.Getenv(insideVariable))...)
 		s.outer = s.outer[max(0, len(s.outer)-transport.MaxInside):]
+	case opt.Stdio:
+		s.enclosing = callerHolds(os.Getenv(insideVariable))
 	}
 	for _, h := range s.outer {
 		if h.yieldsTo(&s.locker) { // a program may replace or preempt its own work, but the cluster spares the holds of Inside

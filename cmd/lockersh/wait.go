@@ -45,8 +45,11 @@ func (s *runState) setHooks() {
 
 // openChannels makes the channels for one request.
 func (s *runState) openChannels() {
-	s.queued, s.deadlock = make(chan int, 1), make(chan string, 1)
-	s.locker.Hooks.Place = func(n int) { offer(s.queued, n) }
+	s.queued, s.inLine, s.deadlock = make(chan int, 1), make(chan int, 1), make(chan string, 1)
+	s.locker.Hooks.Place = func(n int) {
+		offer(s.queued, n)
+		offer(s.inLine, n)
+	}
 	s.locker.Hooks.Deadlock = func(cycle string) { offer(s.deadlock, cycle) }
 }
 
@@ -103,6 +106,9 @@ func (s *runState) awaitLock(l *client.Locker, signals <-chan os.Signal, killed 
 				cancel(err)
 			}
 		})
+	}
+	if len(s.enclosing) > 0 {
+		observers.Go(func() { s.watchEnclosing(ctx, l) })
 	}
 	if len(s.outer) > 0 {
 		observers.Go(func() {

@@ -14,6 +14,9 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
+// ErrNoSlots refuses --slots 0.
+var ErrNoSlots = errors.New("--slots 0 leaves no slot to take: give 1 or more, or leave the option out to take the whole lock")
+
 // Flags collects the values of both options.
 type Flags struct {
 	take, slots option
@@ -96,7 +99,7 @@ func (f *Flags) Apply(o *client.Options) (warnings []string, err error) {
 	}
 	statesNoSlots := len(f.slots.bare) > 0 && o.Slots == 0
 	if statesNoSlots && o.Take == 0 {
-		return nil, errors.New("--slots 0 leaves no slot to take: give 1 or more, or leave the option out to take the whole lock")
+		return nil, ErrNoSlots
 	}
 	if statesNoSlots {
 		warnings = []string{"--slots 0 has no effect, so --take gets slots only if lockctl slots has stored a count; give 1 or more, or leave --slots out"}

@@ -39,9 +39,12 @@ public class Threads {
     }
 
     static void holdLastsUntilItsLastUse() throws Exception {
-        var outer = Lockerd.tryAcquire(NAME, Duration.ofMinutes(1)).orElseThrow();
+        var outer = Lockerd.tryAcquire(NAME, Duration.ofMillis(Long.MAX_VALUE)).orElseThrow();
         Lockerd.acquire(NAME, "--reentrant").close();
         assert Lockerd.tryAcquire(NAME, Duration.ofSeconds(2)).isEmpty(); // this wait prints the warning
+        assert Lockerd.tryAcquire(NAME, Duration.ofSeconds(1), "--quiet", "--fail-on-deadlock").isEmpty();
+        assert Lockerd.tryAcquire(NAME, Duration.ofSeconds(Long.MIN_VALUE)).isEmpty();
+        Lockerd.tryAcquire("free", Duration.ofSeconds(Long.MAX_VALUE)).orElseThrow().close();
         var other = new FutureTask<>(() -> isFree("--reentrant"));
         new Thread(other).start();
         assert !other.get();

@@ -27,15 +27,22 @@ async function waitBehindHandleGetsAWarning() {
 }
 const slowCheck = waitBehindHandleGetsAWarning();
 
-// A reentrant call uses the hold, also through a hold of another lock. Any other call warns, and waits.
+// A reentrant call uses the hold, also through a hold of another lock.
 await locked(async ({ fence }) => {
   assert.equal(await withLock("other", () => locked(() => locked(fenceOf, "--reentrant"), "--reentrant")), fence);
-  await assert.rejects(locked(fenceOf, "--timeout", "2"), { code: "busy" });
-  await assert.rejects(locked(fenceOf, "--fail-on-deadlock"), { code: "deadlock" });
 });
 await locked(() => assertBusy("--reentrant"), "--shared");
 const part = () => locked(({ slots }) => slots.length, "--reentrant", "--take", "1");
 assert.equal(await locked(part, "--slots", "2", "--take", "2"), 1);
+
+// Any other call waits, and is no deadlock. It warns unless it is quiet, or another holder can make room.
+function waitInside(name, ...options) {
+  const inner = () => withLock(name, fenceOf, { options: [...options, "--fail-on-deadlock", "--timeout", "2"] });
+  return assert.rejects(withLock(name, inner, { options }), { code: "busy" });
+}
+const neighbour = await acquire("roomy", { options: ["--slots", "2"] });
+await Promise.all([waitInside("plain"), waitInside("quiet", "--quiet"), waitInside("full", "--slots", "1"), waitInside("roomy", "--slots", "2")]);
+await neighbour.release();
 
 // Work that is not awaited keeps the hold, which other async contexts cannot use.
 const late = await locked(() => begin("--reentrant"));
@@ -45,7 +52,7 @@ await late.done;
 await locked(fenceOf, "--try");
 
 // If the outer work ends first, the call gets a hold of its own.
-for (const options of [[], ["--reentrant"]]) {
+for (const options of [["--fail-on-deadlock"], ["--reentrant"]]) {
   const [first, next] = await locked(({ fence }) => [fence, locked(fenceOf, ...options)]);
   assert.ok((await next) > first);
 }
@@ -66,7 +73,7 @@ for (const [code, outer, inner] of [["replaced", ["--replace"], ["--replace"]], 
   await assert.rejects(locked(work, ...outer), { code });
   await successor;
 }
-await assert.rejects(locked(() => locked(fenceOf, "--priority", "2", "--fail-on-deadlock"), ...preemptible), { code: "deadlock" });
+await assert.rejects(locked(() => locked(fenceOf, "--priority", "2", "--reentrant", "--fail-on-deadlock"), "--shared", ...preemptible), { code: "deadlock" });
 await locked(() => locked(fenceOf, "--reentrant", "--take", "1", "--priority", "3"), "--slots", "2", ...preemptible);
 
 const breakLock = (hold) => {
@@ -76,7 +83,7 @@ const breakLock = (hold) => {
 await assert.rejects(locked(() => assert.rejects(locked(breakLock, "--reentrant"), { code: "broken" })), { code: "broken" });
 
 for (const release of ["release", Symbol.asyncDispose]) {
-  const handle = await acquire("db", { lease: 30 });
+  const handle = await acquire("db", { lease: 30, timeout: 5000 });
   await assert.rejects(handle.release(256), RangeError);
   await assertBusy();
   await handle[release]();

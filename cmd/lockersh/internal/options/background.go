@@ -3,6 +3,7 @@ package options
 import (
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -85,17 +86,22 @@ func leavesRedirectedWork(text string) (leaves bool) {
 }
 
 // endsInBackground reports whether a shell has nothing to wait for after its last "&". It returns false
-// at syntax that it does not know, and with a trap, which may wait.
+// at syntax that it does not know, and with a trap that may end the work.
 func endsInBackground(text string) (background bool) {
 	steps, complete := shellSteps(text)
 	for _, step := range steps {
-		if slices.Contains(step.words, "trap") {
+		if step.name() == "trap" && trapMayEndWork(step.words) {
 			return false
 		}
-		endsAtOnce := step.name() == "" || lists("done fi esac } disown exit : true echo printf logger", step.name())
+		endsAtOnce := step.name() == "" || lists("done fi esac } disown trap exit : true echo printf logger", step.name())
 		background = step.background || background && endsAtOnce
 	}
 	return background && complete
+}
+
+// trapMayEndWork reports whether the action of a trap waits or kills, or is only a name, which may stand for either.
+func trapMayEndWork(words []string) bool {
+	return regexp.MustCompile(`\b(wait|p?kill|killall)\b|\btrap (-- )?([\w${}]+|"[\w${}]+"|'[\w${}]+') `).MatchString(strings.Join(words, " "))
 }
 
 // shellStep is a simple command of a shell text.

@@ -69,6 +69,7 @@ func TestMistakesInOptionsAreNamed(t *testing.T) {
 		"-f c":                 "is ambiguous",
 		"--timout 5 cc -o a":   "did you mean --timeout?",
 		"--ttl 30 c":           "use --lease",
+		"--slot 0 c":           "chooses no slot",
 		"--ttl=30 c":           "use --lease",
 		"--timout 5 c":         "did you mean --timeout?",
 		"-conect-tries 1 c":    "did you mean --connect-tries?",

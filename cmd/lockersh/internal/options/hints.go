@@ -30,10 +30,11 @@ func (s *Options) warnOfNoWait(r *raw, fs *pflag.FlagSet) {
 	}
 }
 
-// warnOfSlot warns of --slot. In lockctl it names one slot, but here it is a released abbreviation of --slots.
-func (s *Options) warnOfSlot(fs *pflag.FlagSet) {
+// slotHint explains --slot, or returns "" without it. In lockctl it names one slot, but here it is a released abbreviation of --slots.
+func slotHint(fs *pflag.FlagSet) string {
 	word, _, _ := strings.Cut(getopt.Spelling(fs.Lookup("slots")), "=")
 	if strings.EqualFold(strings.TrimLeft(word, "-"), "slot") {
-		s.warn("%s is short for --slots, so it states the size of the pool, and chooses no slot; write --slots for the size, or --take 1 for any one slot", word)
+		return word + " is short for --slots, so it states the size of the pool, and chooses no slot; for any one of N slots, write --slots N"
 	}
+	return ""
 }

@@ -92,7 +92,7 @@ func TestRelativePathAndSlotGetOneWarningWithAWayOut(t *testing.T) {
 	for args, want := range map[string]string{
 		"--lock ./report": "use --name", "-xn --quiet --lock=../bin/report": "use --name", "--all --lock db:./report": "use --name",
 		"--name ./report": "", "--lock /srv/report": "", "--lock team/report": "", "--lock .report": "",
-		"--lock gpu --slot 1": "write --slots", "--lock gpu -Slot=2": "write --slots", "--lock gpu --slots 1": "",
+		"--lock gpu --slot 1": "write --slots N", "--lock gpu -Slot=2": "write --slots", "--lock gpu --slots 1": "",
 	} {
 		s, err := parseArgs(strings.Fields(args + " job"))
 		if err != nil {

@@ -49,6 +49,8 @@ public final class Lockerd implements AutoCloseable {
     private static final String ENDED = "{\"cause\":\"failed\",\"message\":\"lockersh has ended\"}";
     private static final String NOT_IN_PATH = "it is not in PATH; install the package lockerd-client, or add its directory to PATH";
     private static final Pattern NAMING_OPTION = Pattern.compile("--(name|lock|take|slots)");
+    private static final Pattern QUIET = Pattern.compile("(?i)--?q(u|ui|uie|uiet)?");
+    private static final Duration LONGEST_TIMEOUT = Duration.ofDays(100 * 365); // lockersh refuses more than 292 years
     private static final int MAX_INSIDE = 8; // lockersh takes 16 outer holds, with those of the job around this program
 
     // Java 17 encodes the arguments of a process with the default charset, and later versions with that of the locale.
@@ -79,12 +81,13 @@ public final class Lockerd implements AutoCloseable {
         var command = new ArrayList<>(List.of("lockersh", "--stdio", "--quiet", "--name", name));
         command.addAll(List.of(options));
         checkNames(command);
+        boolean quiet = List.of(options).stream().anyMatch(QUIET.asMatchPredicate());
         while (true) {
             List<Lockerd> outers = outerHolds(name);
             var lock = new Lockerd(start(command, outers));
             boolean granted = false;
             try {
-                startThread(lock::readEvents);
+                startThread(() -> lock.readEvents(quiet));
                 granted = lock.awaitGrant(outers);
             } finally {
                 if (!granted) {
@@ -106,7 +109,8 @@ public final class Lockerd implements AutoCloseable {
     /** Waits for the lock, at most for this time. The result is empty if the lock is still busy. */
     public static Optional<Lockerd> tryAcquire(String name, Duration timeout, String... options) throws IOException, InterruptedException {
         var all = new ArrayList<>(List.of(options));
-        all.add(0, timeout.toMillis() > 0 ? "--timeout=" + timeout.toMillis() + "ms" : "--try");
+        Duration limit = timeout.compareTo(LONGEST_TIMEOUT) > 0 ? LONGEST_TIMEOUT : timeout;
+        all.add(0, limit.isNegative() || limit.toMillis() == 0 ? "--try" : "--timeout=" + limit.toMillis() + "ms");
         try {
             return Optional.of(acquire(name, all.toArray(String[]::new)));
         } catch (LockException e) {
@@ -295,13 +299,18 @@ public final class Lockerd implements AutoCloseable {
         }
     }
 
-    private void readEvents() {
+    private void readEvents(boolean quiet) {
         try (var events = lockersh.inputReader(StandardCharsets.UTF_8)) {
             for (String line; (line = events.readLine()) != null; ) {
                 switch (text(line, "event")) {
                     case "granted", "denied" -> answer.complete(line);
                     case "ending", "lost" -> lose(text(line, "cause"));
                     case "released", "unconfirmed" -> last.complete(line);
+                    case "nested" -> {
+                        if (!quiet) {
+                            System.err.println("lockersh: " + text(line, "message") + "; otherwise --quiet hides this line");
+                        }
+                    }
                     default -> { }
                 }
             }
