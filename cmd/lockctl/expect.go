@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/settings/timespan"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -26,7 +28,7 @@ func (e *expectation) lacksStandbys() bool { return e.Standbys < e.ExpectedStand
 func (p *program) expectCommand() *cobra.Command {
 	var q admin.ServiceQuery
 	var e expectation
-	var minAge string
+	var lock, minAge string
 	var quiet bool
 	c := &cobra.Command{
 		Use:   "expect LOCK",
@@ -37,12 +39,18 @@ if the cluster cannot tell. Past failures make no difference, so the check passe
 recovered. It cannot see that a running program hangs. For scheduled jobs, use lockctl jobs --check --within.`,
 		Example: `  lockctl expect scheduler --standbys 1 --min-age 1m
   lockctl expect gpu --job inference --running 4`,
-		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			q.MinAge, err = spanFlag(cmd, "min-age", minAge)
+			if lock != "" {
+				args = append(args, lock)
+			}
+			q.MinAge, err = timespan.Parse(cmp.Or(minAge, "0s"))
 			switch {
 			case err != nil:
-				return err
+				return fmt.Errorf("--min-age: %w", err)
+			case q.MinAge < 0:
+				return errors.New("--min-age cannot be negative")
+			case len(args) != 1:
+				return errors.New("expect takes the name of one lock, as in: lockctl expect scheduler")
 			case args[0] == "":
 				return errors.New("the name of the lock is empty; is a variable not set?")
 			case e.ExpectedRunning < 0 || e.ExpectedStandbys < 0:
@@ -74,6 +82,7 @@ recovered. It cannot see that a running program hangs. For scheduled jobs, use l
 		},
 	}
 	f := c.Flags()
+	f.StringVar(&lock, "lock", "", "the `name` of the lock, in place of the argument")
 	f.Var((*jobName)(&q.Job), "job", "the service's `name` of lockersh --job (default: the name of the lock)")
 	f.StringVar(&q.User, "user", "", "count only the holders and standbys of the user with this `name`")
 	f.IntVar(&e.ExpectedRunning, "running", 1, "expect at least this `number` of holders that are known to run")

@@ -28,6 +28,9 @@ func TestExpectPassesOnlyOnEvidence(t *testing.T) {
 		{"--running 0", healthy, getopt.ExitUsage, "would always pass"},
 		{"--standbys -1", healthy, getopt.ExitUsage, "negative"},
 		{"--min-age soon", healthy, getopt.ExitUsage, "--min-age"},
+		{"--min-age 0", healthy, 0, "OK: web has 1 running,"},
+		{"--min-age -1s", healthy, getopt.ExitUsage, "--min-age"},
+		{"--lock db", healthy, getopt.ExitUsage, "one lock"},
 		{"--user=", healthy, getopt.ExitUsage, "--user"},
 	} {
 		exit, out, errs := lockctl(t, serve(t, &c.node), "expect web "+c.args)
