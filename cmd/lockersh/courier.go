@@ -50,6 +50,7 @@ func courierMain(socket string) int {
 	if err != nil {
 		return exitInternal
 	}
+	order.Hold.LeaveDirectory()
 	job.Acknowledge(fd)
 	return exitStatus(order.Hold.Open().Deliver(context.Background(), order.Release))
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -24,6 +25,7 @@ import (
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/freezer/checkpoint/self"
 	"github.com/lockerd/lockerd/internal/holding/batch"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testsig"
 	"github.com/lockerd/lockerd/job"
@@ -137,6 +139,7 @@ func TestScripts(t *testing.T) {
 			env.Setenv("GORACE", os.Getenv("GORACE"))
 			n := &node{path: server, dir: env.WorkDir}
 			env.Values["node"] = n
+			env.Defer(func() { killCouriers(env.WorkDir) })
 			env.Defer(n.kill)
 			return nil
 		},
@@ -147,6 +150,21 @@ func TestScripts(t *testing.T) {
 			"breaklock":  cmdBreakLock,
 		},
 	})
+}
+
+// killCouriers ends the couriers of one script, which would call its stopped node for an hour.
+func killCouriers(workDir string) {
+	pids, _ := procfs.PIDs()
+	for _, pid := range pids {
+		p := procfs.Of(pid)
+		if slices.Index(p.Args(), courierName) != 0 {
+			continue
+		}
+		dir, _ := p.Getenv("WORK")
+		if dir == workDir {
+			_ = syscall.Kill(pid, syscall.SIGKILL)
+		}
+	}
 }
 
 // cmdBreakLock breaks a lock of the script's lockerd.

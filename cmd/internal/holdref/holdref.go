@@ -2,6 +2,10 @@
 package holdref
 
 import (
+	"cmp"
+	"os"
+	"path/filepath"
+
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/conn/keys"
 	"github.com/lockerd/lockerd/internal/settings/clientconfig"
@@ -40,6 +44,26 @@ func (r *Ref) PinConfig() {
 		Servers: transport.ListFromUTF8(r.Servers),
 		Keys:    keys.Files{Keys: files[0], Cert: files[1], CertKey: files[2], CA: files[3]},
 	})
+}
+
+// LeaveDirectory moves this process to the root directory, so that it keeps no file system busy. Call it before PinConfig.
+// The process stays if the way to the cluster needs its directory: the absolute path of a socket may be too long.
+func (r *Ref) LeaveDirectory() {
+	socket := cmp.Or(r.Port, os.Getenv("IPCLOCKER_PORT"), client.DefaultSocket)
+	if r.Family == client.UNIX && !filepath.IsAbs(socket) {
+		return
+	}
+	for i, name := range r.Keys {
+		if name == "" {
+			continue
+		}
+		path, err := filepath.Abs(transport.FromUTF8(name))
+		if err != nil {
+			return
+		}
+		r.Keys[i] = transport.ToUTF8(path)
+	}
+	_ = os.Chdir("/") // the old directory works too
 }
 
 // Options returns the options that reach the hold's cluster as its owner.
