@@ -53,14 +53,21 @@ func TestStdioWaiterFailsOnlyIfItsCallerDies(t *testing.T) {
 	if !kernelTellsExits(t) {
 		t.Skip("needs Linux 6.15")
 	}
-	const caller = `rm -f in out; mkfifo in out; lockersh --lock db --job export --stdio <in >out & echo $! >pid; exec 3>in 4<out; read -r _ <&4; eval "$1"`
+	const caller = `rm -f in out; mkfifo in out; lockersh --lock db ${JOB---job export} --stdio <in >out & echo $! >pid; exec 3>in 4<out; read -r _ <&4; eval "$1"`
 	const awaitExit = `; while grep -qs '^State:.[^Z]' /proc/$(cat pid)/status; do sleep 0.05; done; `
 	must(t, os.WriteFile(d.path("caller"), []byte(caller), 0o600))
-	d.expect(0, "", "lockersh --lock db true; lockctl reserve db --reason test")
+	d.expect(0, "", "lockersh --lock db true; lockctl reserve db --reason test --ticket-file ticket")
 	for end, status := range map[string]int{"kill -9 $$": 1, "kill $! $$": 1, "kill $!; wait": 1, "exit 0": 0, "exec 3>&-; wait": 0, "kill $!; sleep 0.1": 0} {
 		d.expect(status, "", "sh caller '"+end+"' || :"+awaitExit+"lockctl jobs --check")
 		d.expect(0, "", "lockctl dismiss db")
 	}
+	for end, status := range map[string]int{"kill -9 $$": 1, "exit 1": 0, "exec 3>&-; wait": 0} {
+		d.expect(status, "", "JOB= sh caller '"+end+"' || :"+awaitExit+"lockctl jobs --check")
+		d.expect(0, "", "lockctl dismiss db")
+	}
+	const unnamed = `JOB= sh caller 'eval "$END"' || :` + awaitExit + "lockctl jobs --check"
+	d.expect(1, "its caller has died", "END='kill -9 $$' "+unnamed)
+	d.expect(0, "", "lockctl unreserve --ticket @ticket; END=: "+unnamed)
 }
 
 func TestStatusSurvivesAnOutage(t *testing.T) {
@@ -79,6 +86,7 @@ func TestStatusSurvivesAnOutage(t *testing.T) {
 	const lateCourier = ` $(grep -lsz "^MARK=$PWD/late\$" /proc/[0-9]*/environ | cut -d/ -f3)`
 	d.expect(0, "", "kill -STOP"+lateCourier)
 	defer d.shell().run("kill -KILL" + lateCourier)
+	d.expect(0, "^/\n$", "for pid in"+lateCourier+"; do readlink /proc/$pid/cwd; done")
 	must(t, n.Start())
 	d.expect(0, "^$", "lockersh --lock retried --once 1h --once-retry echo again")
 	d.expect(0, "", "lockersh --lock late --timeout 60 true; kill -CONT"+lateCourier)

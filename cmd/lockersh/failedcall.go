@@ -100,9 +100,9 @@ func (s *runState) describeFailure(code int, err error) (status int, reason stri
 }
 
 // noteCallersEnd is called when the input of --stdio has ended before the grant. It notes nothing if the kernel does
-// not tell how the caller has ended.
+// not tell how the caller has ended. Without a job name, only a kill counts, because that shows without a wait.
 func (c *callState) noteCallersEnd(in *input, caller pidprobe.Process) {
-	if in.released || !in.named {
+	if in.released || !in.named && !wasKilled(in.caller) {
 		c.callerLeft = true
 		return
 	}

@@ -48,6 +48,9 @@ type Frontend struct {
 	// Errands run beside the work. Their context ends at holder.EndErrands, and the release waits for their return.
 	Errands []func(context.Context)
 
+	// WatchWork, if not nil, is an errand whose context already ends with the work, and so before a flush.
+	WatchWork func(context.Context)
+
 	// Trace, if not nil, sees each event before the holder, and each action before it is carried out.
 	Trace func(step any)
 }
@@ -105,6 +108,19 @@ func (d *errands) start(errand func(context.Context) holder.Event) {
 	})
 }
 
+// startUntil starts an errand whose context also ends when end is closed.
+func (d *errands) startUntil(end <-chan struct{}, errand func(context.Context)) {
+	ctx, cancel := context.WithCancel(d.ctx)
+	d.running.Go(func() { errand(ctx) })
+	d.running.Go(func() {
+		defer cancel()
+		select {
+		case <-end:
+		case <-ctx.Done():
+		}
+	})
+}
+
 func (d *errands) report(result holder.Event) {
 	if result != nil && d.ctx.Err() == nil {
 		select {
@@ -131,6 +147,9 @@ func (d *driver) run() holder.Exit {
 	}
 	for _, errand := range d.front.Errands {
 		d.errands.running.Go(func() { errand(d.errands.ctx) })
+	}
+	if d.front.WatchWork != nil {
+		d.errands.startUntil(d.work.ended, d.front.WatchWork)
 	}
 	for d.exit == nil {
 		e := d.next()

@@ -2,6 +2,7 @@ package pidfd
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"os"
 	"strconv"
@@ -35,6 +36,12 @@ func WatchExit(pid int) *Exit {
 // not longer than patience. Linux 6.15 and later tell it as soon as the parent has reaped the process. Until then, every
 // kernel shows an unclean end to the process's user and to root. As in a shell, a signal gives 128 plus its number.
 func (e *Exit) Status(patience time.Duration) (status int, known bool) {
+	told, known := e.WaitStatus(patience)
+	return shellStatus(told), known
+}
+
+// WaitStatus is [Exit.Status] in the form of wait(2).
+func (e *Exit) WaitStatus(patience time.Duration) (status syscall.WaitStatus, known bool) {
 	if e == nil {
 		return 0, false
 	}
@@ -45,9 +52,9 @@ func (e *Exit) Status(patience time.Duration) (status int, known bool) {
 		told, err := e.h.Status()
 		switch {
 		case err == nil:
-			return shellStatus(told), true
+			return told, true
 		case shown != 0 && !reaped:
-			return shellStatus(shown), true
+			return shown, true
 		}
 		ended := e.h.Ended()
 		neverTells := ended && err != unix.EAGAIN
@@ -63,6 +70,26 @@ func shellStatus(s syscall.WaitStatus) int {
 		return 128 + int(s.Signal())
 	}
 	return s.ExitStatus()
+}
+
+// Await waits until the process or ctx has ended, and reports whether it has seen the end of the process. It occupies no thread.
+func (e *Exit) Await(ctx context.Context) (ended bool) {
+	if e == nil {
+		return false
+	}
+	fd, err := unix.FcntlInt(uintptr(e.h.fd), unix.F_DUPFD_CLOEXEC, 0)
+	if err != nil {
+		return false
+	}
+	_ = unix.SetNonblock(fd, true) // for Go's poller; without it, Read fails
+	file := os.NewFile(uintptr(fd), "pidfd")
+	defer file.Close()
+	defer context.AfterFunc(ctx, func() { _ = file.Close() })()
+	raw, err := file.SyscallConn()
+	if err == nil {
+		err = raw.Read(func(uintptr) bool { return e.h.Ended() })
+	}
+	return err == nil
 }
 
 // AwaitExiting waits until the process has begun to exit. It gives up after limit, or when the main thread of the

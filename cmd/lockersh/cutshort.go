@@ -1,0 +1,44 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/host/pidfd"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
+	"github.com/lockerd/lockerd/internal/rules/fact"
+	"github.com/lockerd/lockerd/job"
+)
+
+// cutShortPause comes before each try of noteCutShort. Most jobs end right after their process, and need no note.
+const cutShortPause = 2 * time.Second
+
+// noteCutShort returns the keep.Frontend.WatchWork of --exec and --stdio. It tells the cluster if the process of the
+// hold was killed, while other processes keep the lock.
+func noteCutShort(l *client.Locker, pid int, exit *pidfd.Exit) func(context.Context) {
+	return func(ctx context.Context) {
+		ended := exit.Await(ctx)
+		if !ended {
+			return
+		}
+		for {
+			err := ctxtime.Sleep(ctx, cutShortPause)
+			if err != nil || !wasKilled(exit) {
+				return
+			}
+			err = l.KeptFor(ctx, fact.KeptCutShort, fmt.Sprintf("processes that pid %d has left behind", pid))
+			if !errors.Is(err, client.ErrNoServer) {
+				return
+			}
+		}
+	}
+}
+
+// wasKilled reports whether the kernel tells that a signal has ended a process, in the sense of job.BySignal.
+func wasKilled(exit *pidfd.Exit) bool {
+	status, known := exit.WaitStatus(exitPatience)
+	return known && job.BySignal(status)
+}
