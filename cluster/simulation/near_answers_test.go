@@ -44,6 +44,9 @@ var nearAnswers = []nearCase{
 	near("A signal ends the wait of a job", "checkpoint", all(cutShort, func(s *scene) { s.noRun = true }), func(s *scene) { s.noRun = false }),
 	near("The same holds for a dead waiter", "", all(neverBegan, cutShort, ends(fsm.CauseUndelivered, 0), vanished, serverWasAway(1, 0)),
 		serverWasAway(30, 29), ends(fsm.CauseProcessGone, 0)),
+	near("So does the spare's return", "job,standby", all(neverBegan, hasRival("job,standby"), rivalIsItsReturn),
+		func(s *scene) { s.began = ago(50) }, func(s *scene) { s.request.Standby = false }, func(s *scene) { s.rival.request.Standby = false },
+		func(s *scene) { s.rival.host = newSceneHost(s.host.fates, agentHost) }, func(s *scene) { s.vanished = ago(5) }),
 	near("A library reports no such error", "program", all(neverBegan, refused(client.ErrRefused)), refused(nil),
 		func(s *scene) { s.options = nil }),
 	near("a release without a status, or an exit", "program", all(ends(fsm.CauseUnreserved, 5), releases), ends(fsm.CauseBroken, 5), cutShort,
@@ -63,6 +66,11 @@ var nearAnswers = []nearCase{
 
 func neverBegan(s *scene) { s.began = time.Time{} }
 func vanished(s *scene)   { s.gone, s.vanished = true, time.Now() }
+
+func rivalIsItsReturn(s *scene) {
+	s.vanished, s.rival.vanished = ago(40), ago(10)
+	s.rival.host, s.charge.later = s.host, []*fateJob{s.rival}
+}
 
 func shownAs(is fsm.Standing) change { return func(s *scene) { s.charge.shown.Standing = is.String() } }
 
