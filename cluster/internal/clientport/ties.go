@@ -180,7 +180,9 @@ func (s *session) keepTie(q *transport.Request) {
 	key, cover := secret.Key(), tie.Partial
 	untrack := s.cfg.Ties.track(key, s.conn, q.TieRound) // before the answer, so that a request or a later round finds this tie
 	defer untrack()
+	s.cfg.Ties.note(key, tie.None, cover) // after the answer, this could void the close of a later tie
 	if s.flush() != nil {
+		s.cfg.Ties.noteEnd(key, cover, false, 0)
 		return
 	}
 	s.out = nil
@@ -190,7 +192,6 @@ func (s *session) keepTie(q *transport.Request) {
 		_ = s.conn.SetReadDeadline(time.Time{}) // if it fails, the connection has ended
 	}
 	s.mu.Unlock()
-	s.cfg.Ties.note(key, tie.None, cover)
 	s.cfg.Holders.noteTie(s, q, true)
 	defer s.cfg.Holders.noteTie(s, q, false)
 	if q.TieReplaces {
