@@ -22,6 +22,7 @@ import (
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/internal/rules/fact"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // A site is a host in virtual time, with the servers "filer" and "other". Its faults are words:
@@ -231,7 +232,7 @@ func TestWaitLastsAsLongAsCallsMayArrive(t *testing.T) {
 		"sync is forbidden":         {&site{always: "hidden", during: "forbidden", to: outage}, named(onSMB), 400, 401, "all"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.Bubble(t, func(t *testing.T) {
 				took := c.site.await(t, c.site.start(t), c.writes)
 				if got := strings.Join(c.site.synced, " "); took < c.least*second || took > c.most*second || got != c.synced {
 					t.Errorf("waited %v, and synced %q; want %d to %d s, and %q", took, got, c.least, c.most, c.synced)
@@ -242,7 +243,7 @@ func TestWaitLastsAsLongAsCallsMayArrive(t *testing.T) {
 }
 
 func TestSyncThatGivesUpInSilenceProvesNothing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		s := &site{during: "stalled", from: 2 * time.Second, to: time.Minute}
 		h := s.start(t)
 		h.syncs.call = func(string) error { return ctxtime.Sleep(t.Context(), 10*time.Second) }
@@ -258,7 +259,7 @@ func TestWaitNamesItsServerOnlyIfItTakesLong(t *testing.T) {
 		"stalled":      {{Server: "filer"}, {Server: "filer", Recovered: true}},
 		"hidden other": {{AllMounts: true}},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.Bubble(t, func(t *testing.T) {
 			s := &site{during: faults, to: time.Minute}
 			s.await(t, s.start(t), named(onFiler))
 			synctest.Wait()
@@ -270,7 +271,7 @@ func TestWaitNamesItsServerOnlyIfItTakesLong(t *testing.T) {
 }
 
 func TestJobsThatAreKilledTogetherShareTheirPings(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		s := new(site)
 		h := s.start(t)
 		var jobs sync.WaitGroup
@@ -285,7 +286,7 @@ func TestJobsThatAreKilledTogetherShareTheirPings(t *testing.T) {
 }
 
 func TestLaterKillKnowsOfAnOutage(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		s := &site{during: "stalled", to: 10 * time.Second}
 		h := s.start(t)
 		ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
@@ -302,7 +303,7 @@ func TestLaterKillKnowsOfAnOutage(t *testing.T) {
 
 func TestHurriedWaitStillNoticesAnOutage(t *testing.T) {
 	for faults, want := range map[string]time.Duration{"": 0, "stalled": LongCalm} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.Bubble(t, func(t *testing.T) {
 			s := &site{during: faults, to: time.Second}
 			h := s.start(t)
 			h.Hurried = true
@@ -314,7 +315,7 @@ func TestHurriedWaitStillNoticesAnOutage(t *testing.T) {
 }
 
 func TestManyWaitsDoNotFloodAServerThatRecovers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		s := &site{during: "stalled", to: 10 * time.Second}
 		h := s.start(t)
 		var jobs sync.WaitGroup

@@ -3,11 +3,11 @@ package settle
 import (
 	"testing"
 	"testing/fstest"
-	"testing/synctest"
 	"time"
 
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/rules/fact"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 func TestContainerNeedsALongCalmOnTheJobsOwnMounts(t *testing.T) {
@@ -26,7 +26,7 @@ func TestContainerNeedsALongCalmOnTheJobsOwnMounts(t *testing.T) {
 		"a released lockersh": {&site{}, named(fact.NewMount("0:51", "")), fails},
 		"an incomplete list":  {&site{}, named(onSMB).With(named()), fails},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.Bubble(t, func(t *testing.T) {
 			s := c.site
 			s.killed = time.Now()
 			table := s.mounts()
