@@ -65,6 +65,9 @@ func (j *fateJob) runBeside() error {
 			c.tellToStop()
 		}
 		hasExpired := t.Loss.Cause == holder.CauseLease || t.Loss.Cause == holder.CauseLimit
+		if t.News == holder.LockReleased && hasExpired {
+			release = c.withOwnLoss(release)
+		}
 		owesFailure := t.News == holder.LockReleased && hasExpired && release.Status != 0 // that news needs no confirmation
 		if t.News == holder.ReleaseFailed || owesFailure {
 			c.startCourier(release)
@@ -78,6 +81,17 @@ func (j *fateJob) runBeside() error {
 		return holder.InputEnded{HasStatus: j.reportsStatus(), Status: result.Status}
 	}, front)
 	return nil
+}
+
+// withOwnLoss returns the release that the client repeats after its own clock has ended the hold. A named job without
+// a result gets the status of a loss.
+func (c fateCommand) withOwnLoss(r holder.Release) holder.Release {
+	isUnheard := false
+	c.process.do(func() { isUnheard = c.job.hold().stands() })
+	if isUnheard && c.job.jobName() != "" && r.Status == 0 && !r.Succeeded {
+		r.As, r.Status = holder.Finished, holder.StatusLost
+	}
+	return r
 }
 
 // hasDied is what the keeper finds out when the command has ended.
