@@ -54,7 +54,7 @@ func (f *fates) judgeService(s api.Service, asked time.Time) {
 		if hasEnded || j.jobName() != s.Job || !slices.Contains(h.Locks, s.Lock) {
 			continue
 		}
-		if !h.toldToEnd().Before(asked) {
+		if !h.wasEndingInTable(asked) {
 			mayRun++
 		}
 		isSteady := h.stands() && h.lost.IsZero() && asked.Sub(h.granted) > reactionTime && h.Unsure() == ""
@@ -75,6 +75,11 @@ func (f *fates) judgeService(s api.Service, asked time.Time) {
 	case s.Running < mustRun:
 		f.fail(s.Lock, "FALSE ALARM: at least %d jobs run, but expect says %+v", mustRun, s)
 	}
+}
+
+// wasEndingInTable is false if only the holder's clock has reached the limit. The table's clock skips outages.
+func (h *holdFate) wasEndingInTable(at time.Time) bool {
+	return h.toldToEnd().Before(at) && !h.lost.IsZero() && h.lost.Before(at)
 }
 
 func (h *fateHost) judgeList(listed api.Locks, asked time.Time) {

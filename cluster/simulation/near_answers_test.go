@@ -1,9 +1,11 @@
 package simulation
 
 import (
+	"testing"
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -61,6 +63,19 @@ var nearAnswers = []nearCase{
 	near("unknown. It closes only the earlier failures", "exec", followsCall(""), followsCall("exec"), func(s *scene) { s.library = false }),
 	near("The failure is open until the waiter asks again", "", all(neverBegan, vanished, func(s *scene) { s.task.unreachable = during(9, 5) }),
 		func(s *scene) { s.task.unreachable = during(90, 80) }, func(s *scene) { s.began = ago(60) }),
+}
+
+func TestExpectMayMissOnlyALimitThatTheTableHasNotReached(t *testing.T) {
+	nodetest.Bubble(t, func(t *testing.T) {
+		h := newScene(t, "hold").h
+		h.addCause(fsm.CauseLimit, ago(9))
+		for lost, want := range map[time.Time]bool{{}: false, ago(1): false, ago(3): true} {
+			h.lost = lost
+			if got := h.wasEndingInTable(ago(2)); got != want {
+				t.Errorf("with the table's notice at %v, got %v", lost, got)
+			}
+		}
+	})
 }
 
 func neverBegan(s *scene) { s.began = time.Time{} }
