@@ -143,7 +143,9 @@ var (
 		anchored := slices.ContainsFunc(j.anchors, (*fateAnchor).isWatched) && h.reportedDead
 		isNoted := h.Stranded() || h.Details().Outside != "" && h.reportedDead
 		stranded := j.work.container.exists() && isNoted && !h.endedBy(fsm.CauseBroken, fsm.CauseLimit, fsm.CauseLease)
-		return !j.library && j.reaper() == nil && j.reaperKilled && !anchored && !stranded && j.hasOrdinaryEnd(h)
+		isFreed := h.Stranded() && h.metBreak // at once, and with the cause of an earlier notice
+		mayEnd := isFreed || !stranded && j.hasOrdinaryEnd(h)
+		return !j.library && j.reaper() == nil && j.reaperKilled && !anchored && mayEnd
 	}}
 	lateMove = excuse{guarantees, "the other one does not reach a server within two seconds of the report", func(j *fateJob, h *holdFate) bool {
 		namesDead := h.reportedDead && !j.host.processOf(h.Process).lives()

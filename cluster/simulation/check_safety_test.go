@@ -34,6 +34,7 @@ type holdFate struct {
 	over              bool
 	released          bool // by its holder
 	reportedDead      bool // that has caused its latest event
+	metBreak          bool // the entry of its latest event breaks the hold, or a hold above it
 
 	succeeded bool // its holder has reported the status 0
 	undone    bool // it has ended with fsm.ExitNotRun
@@ -177,7 +178,10 @@ func (f *fates) noteCommands(e fsm.Entry) {
 // findCause looks at the commands, because the event of a hold that was ending repeats the cause of its notice.
 func (h *holdFate) findCause(e fsm.Entry) {
 	h.reportedDead = h.Orphaned() != nil || h.ReturnBy() != 0
+	h.metBreak = false
 	for _, p := range e.Proposals {
+		c, isBreak := p.Command.(fsm.Break)
+		h.metBreak = h.metBreak || isBreak && slices.ContainsFunc(h.job.line(), func(j *fateJob) bool { return j.fence() == c.Fence })
 		gone, _ := p.Command.(fsm.ProcessGone)
 		h.reportedDead = h.reportedDead || slices.Contains(gone.Fences, h.Fence)
 		h.forgotten = h.forgotten || strings.Contains(fmt.Sprint(p.Command), forgetter)

@@ -55,6 +55,8 @@ var nearCases = []nearCase{
 	near("That call ends with the outer job", "reentrant", all(hasParent, func(s *scene) { s.parent.overlapped = true }),
 		func(s *scene) { s.parent.ended = true }),
 	near("are both gone", "", all(bothDie, reportedDead), onDesk, func(s *scene) { s.reaperKilled = false }),
+	near("are both gone", "docker", all(bothDie, hasContainer, stranded, ends(fsm.CauseUnreserved, 5), func(s *scene) { s.h.metBreak = true }),
+		func(s *scene) { s.h.metBreak = false }, func(s *scene) { s.h.Detail = nil }),
 	near("the other one does not reach", "", all(ends(fsm.CauseProcessGone, 2), reportedDead, orphaned, hindered(3, 0)), hindered(30, 29)),
 	near("A clone of the host starts", "", all(reportedDead, cloned), func(s *scene) { s.host.hindered = during(60, 59) }),
 
