@@ -72,10 +72,17 @@ var failsOnDeadlock = excuse{lockershPage, "fail instead of waiting in a [deadlo
 }}
 
 // mayHaveDeadlocked counts each nested call whose outer job has had its hold during this call's wait.
+// A call that this one overtakes in the queue waits for it too.
 func (j *fateJob) mayHaveDeadlocked() bool {
 	return j.isInCycle(func(call, next *fateJob) bool {
-		return next.outer.lock == call.lock && !next.outer.hold().endedOrNow().Before(j.task.asked)
+		waitsForHold := next.outer.lock == call.lock && !next.outer.hold().endedOrNow().Before(j.task.asked)
+		return waitsForHold || next == j && j.overtakesCall(call)
 	})
+}
+
+func (j *fateJob) overtakesCall(call *fateJob) bool {
+	hasWaited := call.mayBeQueued() || !later(call.began, call.leftQueue).Before(j.task.asked)
+	return hasWaited && call.lock == j.lock && j.request.Priority > call.request.Priority
 }
 
 // isInUnreportedDeadlock counts only the calls in contact for which a single hold leaves no room. One warning is enough for a cycle.

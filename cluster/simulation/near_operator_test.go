@@ -20,6 +20,8 @@ func init() {
 			maxHold(20*time.Second, 70, 0), maxHold(10*time.Second, 90, 70), maxHold(10*time.Second, 30, 0), hasParent),
 		near("fail instead of waiting in a", "", all(refused(client.ErrDeadlock), waitsForOuterJob),
 			func(s *scene) { s.outer.lock = "b" }, func(s *scene) { s.outer.hold().ended = ago(70) }, func(s *scene) { s.request.FailOnDeadlock = false }),
+		near("fail instead of waiting in a", "priority", all(refused(client.ErrDeadlock), overtakesInnerCall),
+			func(s *scene) { s.request.Priority = 0 }, func(s *scene) { s.rival.began = ago(70) }, func(s *scene) { s.rival.outer.lock = "c" }),
 	)
 }
 
@@ -45,4 +47,12 @@ func dropped(s *scene) { s.host.dropped = map[*fateTask]time.Time{s.task: ago(20
 func waitsForOuterJob(s *scene) {
 	rivalHolds("", "a")(s)
 	s.outer, s.request.FailOnDeadlock = s.rival, true
+}
+
+// overtakesInnerCall makes the rival wait for its own outer job. The job runs inside the holder of another lock.
+func overtakesInnerCall(s *scene) {
+	waitsForOuterJob(s)
+	hasRival("")(s)
+	s.rival.outer, s.outer = s.outer, s.addJob(s.host.fates, "", 90)
+	s.outer.lock = "b"
 }
