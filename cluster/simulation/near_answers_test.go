@@ -33,6 +33,8 @@ var nearAnswers = []nearCase{
 	}), ends(fsm.CauseBroken, 5), func(s *scene) { s.work.allEnded = s.h.lost.Add(time.Second) }, func(s *scene) { s.toldOfLoss = true }),
 	near("If no server answers", "", all(neverBegan, vanished, refused(client.ErrTimeout), hindered(5, 0)), hindered(30, 29),
 		all(refused(nil), cutShort, func(s *scene) { s.leftQueue = ago(60) }), func(s *scene) { s.began = ago(60) }),
+	near("If no server answers", "", all(neverBegan, vanished, cutShort, signalled, ends(fsm.CauseOwner, 0), func(s *scene) { s.granted, s.h.undone = true, true }),
+		func(s *scene) { s.signalled = false }, func(s *scene) { s.h.undone = false }, ends(fsm.CauseUndelivered, 0), ends(fsm.CauseProcessGone, 0)),
 	near("If such a job has a name", "exec", ends(fsm.CauseProcessGone, 0), ends(fsm.CauseBroken, 0), func(s *scene) { s.library = false },
 		func(s *scene) { s.plan.name = "nightly" }),
 	near("Go and `--for` also need a node", "program", all(onDesk, ends(fsm.CauseProcessGone, 0)), onAgent, ends(fsm.CauseBroken, 0),
