@@ -87,10 +87,11 @@ func (h *fateHost) judgeList(listed api.Locks, asked time.Time) {
 		j := hold.job
 		isListed := slices.ContainsFunc(listed.Holds, func(l api.Hold) bool { return l.Fence == uint64(hold.Fence) })
 		isOnHost := hold.Process.Host == h.name && !hold.Details().Reserved // otherwise it only stays for its guests
+		isOnDisk := hold.Suspended != nil
 		switch {
-		case isListed && (j.host != h || hold.endedOrNow().Before(asked)):
+		case isListed && (j.host != h || hold.endedOrNow().Before(asked)), isListed && isOnDisk && hold.toldLast.Before(asked):
 			h.fail(j.lock, "WRONG NEWS: the list of %s has the hold of %s", h, j)
-		case !isListed && hold.stands() && hold.granted.Before(asked) && isOnHost:
+		case !isListed && hold.stands() && hold.granted.Before(asked) && isOnHost && !isOnDisk:
 			h.fail(j.lock, "WRONG NEWS: the list of %s lacks the hold of %s", h, j)
 		}
 	}
