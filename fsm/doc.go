@@ -203,7 +203,8 @@
 // From format 13 on, each failure of a job with a Call closes by itself, by the rules in failures.go:
 //
 //   - A success closes the runs that were granted before it, and the waits whose calls began before its own.
-//   - Even without a name, a success closes an earlier grant of its own request, which its client has never received.
+//   - Even without a name, a success or a clean end closes an earlier grant of its own request, which its client
+//     has never received.
 //   - A spare is a request with Standby, Retry or Job.Resumes. Any success of its job closes its failed wait, and so does
 //     a new spare of that job from the same host.
 //   - A clean end without a status also closes the earlier calls that never ran, unless they had promised a status.

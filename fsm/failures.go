@@ -44,7 +44,7 @@ const (
 	byRestore               // the run has continued from a checkpoint
 	bySave                  // the run has ended with a checkpoint
 	byLateStatus            // the run is judged again
-	byNewGrant              // the run has succeeded, and an earlier grant of its request had never arrived
+	byNewGrant              // the run has succeeded or ended cleanly, and an earlier grant of its request had never arrived
 	byContact               // the client of a lost waiter is heard again
 	byDismissal
 )
@@ -265,7 +265,8 @@ func (m *Machine) closeFailures(id JobID, r remedy) bool {
 	if r.isFinal() && len(closed) > 0 {
 		m.results.rememberClosed(id.summary(), closed)
 	}
-	if r.kind == byCleanEnd && j.Failure == nil && !failure.Job.Reports {
+	isCleanEnd := r.kind == byCleanEnd || r.kind == byNewGrant && m.endsCleanly(r.run)
+	if isCleanEnd && j.Failure == nil && !failure.Job.Reports {
 		m.results.expectNoFirstSuccess(id.summary())
 	}
 	return true

@@ -224,10 +224,7 @@ func (m *Machine) closeBySuccess(lock, user string, success *JobRun) (named JobI
 		m.closeJob(other, r, isSameWork)
 	}
 	unnamed := JobID{Lock: lock, User: user, Program: success.Program, Call: success.Call.Digest}
-	if m.hasLedger(success) && success.request != 0 {
-		m.closeFailures(unnamed, remedy{byNewGrant, success})
-	}
-	m.closeJob(unnamed, r, success.repeats)
+	m.closeUnnamed(unnamed, r)
 	for _, job := range rs.formerJobs(lock, user, success) {
 		m.closeJob(job, r, anyFailure)
 	}
@@ -243,13 +240,22 @@ func anyFailure(*JobRun) bool { return true }
 func (m *Machine) closeByCleanEnd(lock, user string, run *JobRun) bool {
 	job, r := run.jobOf(lock, user), remedy{byCleanEnd, run}
 	if job.Name == "" {
-		return m.closeJob(job, r, run.repeats)
+		return m.closeUnnamed(job, r)
 	}
 	closed := m.closeJob(job, r, func(failure *JobRun) bool { return !run.implied || run.hasProgramOf(failure) })
 	if other, exists := run.namesake(job); exists {
 		closed = m.closeJob(other, r, run.hasProgramOf) || closed
 	}
 	return closed
+}
+
+// closeUnnamed applies a success or a clean end to a job without a name. The run mends the calls that it repeats, and
+// the earlier grants of its own request.
+func (m *Machine) closeUnnamed(job JobID, r remedy) (closed bool) {
+	if m.hasLedger(r.run) && r.run.request != 0 {
+		closed = m.closeFailures(job, remedy{byNewGrant, r.run})
+	}
+	return m.closeJob(job, r, r.run.repeats) || closed
 }
 
 // closeJob applies a remedy to a job if its last failure was the same work. Each of its lost waiters counts by itself.
