@@ -65,6 +65,7 @@ type fateHost struct {
 	nodeBoots  []string    // those in which its node has started
 	kernel     *fateKernel // nil while the power is off
 	node       *simNode    // nil unless it runs
+	lastNode   *simNode    // the latest to open its ports; it accepts clients before its start is complete
 	nodeKilled time.Time
 	portsTaken bool // from the start of a node until it has closed
 }

@@ -316,7 +316,7 @@ func (p *fateProcess) dial(ctx context.Context, server string) (net.Conn, error)
 	}
 	var node *simNode
 	h.locked(func() {
-		p.conns, node = append(p.conns, c), h.node
+		p.conns, node = append(p.conns, c), h.lastNode
 		if p.dead && h.ctx.Err() == nil {
 			_ = c.Close()
 		}

@@ -31,6 +31,7 @@ func simPort(host string) string  { return host + ":clients" }
 // openNode starts a node on the kernel k, which follows the past boots.
 func (h *fateHost) openNode(k *fateKernel, past []string) *simNode {
 	n := &simNode{dead: make(chan struct{})}
+	h.locked(func() { h.lastNode = n })
 	cfg := cluster.Config{
 		Name: h.name, Version: "test", Agent: h.kind == agentHost, Servers: h.peers, BootstrapExpect: len(h.peers), Stores: h.disk,
 		Clients: []net.Listener{tieListener{h.listen(simPort(h.name)), h.fates, n}}, Dial: n.dialer(h), HangupGrace: fateGrace, LongWait: h.longWait(),
