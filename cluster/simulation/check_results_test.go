@@ -385,7 +385,7 @@ var unseenEndExcuses = []excuse{
 		isGivenBack := h.over && h.ended.Before(j.vanished) && h.cause != fsm.CauseProcessGone && h.cause != fsm.CauseUndelivered
 		isWithdrawn := j.signalled && h.undone && h.cause == fsm.CauseOwner // its CANCEL may arrive after its death
 		hasLeft := (isGivenBack || isWithdrawn) && !j.leftQueue.After(h.ended)
-		isUnknown := j.leftQueue.IsZero() && !j.granted
+		isUnknown := j.leftQueue.IsZero() && (!j.granted || h.wasNeverAnswered())
 		isUnheard := isUnknown || hasLeft || j.task.unreachable.affects(j.vanished, j.vanished)
 		hasGivenUp, wasKilledUnheard := wasCutOff && j.charge.refusal != nil, isUnheard && j.cutShort
 		return j.began.IsZero() && (hasGivenUp || wasKilledUnheard)
@@ -445,6 +445,15 @@ var unseenEndExcuses = []excuse{
 		wouldBeSkipped := j.request.Once > 0 && j.hasRival(func(r *fateJob) bool { return r.request.Once > 0 && r.lastHold().job != nil })
 		return j.began.IsZero() && wouldBeSkipped
 	}},
+}
+
+// wasNeverAnswered is true if only the request has got through a partition, and its call could never repeat it.
+func (h *holdFate) wasNeverAnswered() bool {
+	if h.cause != fsm.CauseUndelivered {
+		return false
+	}
+	t := h.job.task
+	return t.unreachable.divide(h.granted, h.ended).longestClear <= tick && t.hindered.divide(h.granted, h.job.vanished).longestClear <= tick
 }
 
 // hasEndedWithProcess knows that the event repeats the cause of an earlier notice. Some of these are failures by themselves.
