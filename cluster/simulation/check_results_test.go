@@ -383,8 +383,7 @@ var unseenEndExcuses = []excuse{
 	{lockctlPage, "If no server answers, if the command line is invalid, or if the lock rules forbid the lock, only `--within` finds the job", func(j *fateJob, h *holdFate) bool {
 		wasCutOff := j.task.hindered.affects(j.vanished.Add(-failureReportTime), j.vanished)
 		isGivenBack := h.over && h.ended.Before(j.vanished) && h.cause != fsm.CauseProcessGone && h.cause != fsm.CauseUndelivered
-		isWithdrawn := j.signalled && h.undone && h.cause == fsm.CauseOwner // its CANCEL may arrive after its death
-		hasLeft := (isGivenBack || isWithdrawn) && !j.leftQueue.After(h.ended)
+		hasLeft := isGivenBack && !j.leftQueue.After(h.ended)
 		isUnknown := j.leftQueue.IsZero() && (!j.granted || h.wasNeverAnswered())
 		isUnheard := isUnknown || hasLeft || j.task.unreachable.affects(j.vanished, j.vanished)
 		hasGivenUp, wasKilledUnheard := wasCutOff && j.charge.refusal != nil, isUnheard && j.cutShort

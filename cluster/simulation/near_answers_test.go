@@ -33,8 +33,6 @@ var nearAnswers = []nearCase{
 	}), ends(fsm.CauseBroken, 5), func(s *scene) { s.work.allEnded = s.h.lost.Add(time.Second) }, func(s *scene) { s.toldOfLoss = true }),
 	near("If no server answers", "", all(neverBegan, vanished, refused(client.ErrTimeout), hindered(5, 0)), hindered(30, 29),
 		all(refused(nil), cutShort, func(s *scene) { s.leftQueue = ago(60) }), func(s *scene) { s.began = ago(60) }),
-	near("If no server answers", "", all(neverBegan, vanished, cutShort, signalled, ends(fsm.CauseOwner, 0), func(s *scene) { s.granted, s.h.undone = true, true }),
-		func(s *scene) { s.signalled = false }, func(s *scene) { s.h.undone = false }, ends(fsm.CauseUndelivered, 0), ends(fsm.CauseProcessGone, 0)),
 	near("If no server answers", "", all(neverBegan, vanished, cutShort, hindered(61, 0), ends(fsm.CauseUndelivered, 40), func(s *scene) {
 		s.granted, s.h.ended, s.task.unreachable = true, ago(40), during(61, 40)
 	}), hindered(61, 40), func(s *scene) { s.task.unreachable = during(50, 40) }, func(s *scene) { s.leftQueue = ago(60) },
