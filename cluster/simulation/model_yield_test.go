@@ -103,15 +103,30 @@ func (b blow) move() {
 				j.update()
 			})
 		}
-		select {
-		case <-j.over:
-		case <-b.ctx.Done():
+		hasEnded := b.awaitEnd(j)
+		if !hasEnded {
+			return
 		}
 		suspend.Ended = true
 		b.submit(suspend)
 		_ = ctxtime.Sleep(b.ctx, b.lasts/4)
 		b.restart(suspend.Fence, to)
 	})
+}
+
+// awaitEnd gives up if the job has a process that never ends.
+func (f *fates) awaitEnd(j *fateJob) (hasEnded bool) {
+	for isEndless := false; !isEndless; {
+		select {
+		case <-j.over:
+			return true
+		case <-f.ctx.Done():
+			return false
+		case <-time.After(time.Minute):
+			f.locked(func() { isEndless = j.work.hasEndlessWork() })
+		}
+	}
+	return false
 }
 
 // restart gives a suspended hold to a new job. The command runs before its lockersh has taken the hold over.

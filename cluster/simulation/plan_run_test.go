@@ -70,6 +70,9 @@ type fates struct {
 
 type fateFailure struct{ verdict, text, lock, events string }
 
+// longestPlan keeps a step that waits for ever from hanging the whole search.
+const longestPlan = 4 * time.Hour
+
 func runPlan(t *testing.T, plan fatePlan) (f *fates) {
 	defer fixOrder(t, plan.seed)()
 	nodetest.Bubble(t, func(t *testing.T) {
@@ -91,7 +94,12 @@ func runPlan(t *testing.T, plan fatePlan) (f *fates) {
 		time.Sleep(3 * time.Second)
 		f.locked(func() { f.begin(plan) })
 		f.tasks.Go(f.runMonitor)
-		f.watchUntil(func() bool { return f.ahead == 0 })
+		f.watchUntil(func() bool {
+			if time.Since(f.epoch) > longestPlan {
+				f.fail("", "STUCK: %d steps of the plan do not end, beside the jobs %v", f.ahead, f.jobs)
+			}
+			return f.ahead == 0
+		})
 		if !f.hasFailed() {
 			f.close()
 			time.Sleep(askTime)
