@@ -167,7 +167,7 @@ func (f *fates) startPlanned(plan plannedJob, tries int) {
 		case p.lock != plan.lock:
 		case kind.has("ticket") && p.offersTicket():
 			parent = p
-		case kind.isInner() && p.works() && commandRuns(p) && !p.saves && !p.saved && !p.moved:
+		case kind.isInner() && p.works() && canStartProgram(p) && !p.saves && !p.saved && !p.moved:
 			parent, h = p, p.host
 		}
 	}

@@ -92,7 +92,7 @@ func init() { // the faults start jobs, which refer to the list
 		{"fail", commandLives, func(b blow) { b.job.endWith(1) }},
 		{"end-command", func(j *fateJob) bool { return commandLives(j) && !j.work.commandOnlyWaits() }, func(b blow) { b.job.work.habits[herdtest.Command].endAt = time.Now() }},
 		{"call-sudo", commandRuns, func(b blow) { b.fork(herdtest.Process{Process: herd.Process{Barred: true}}) }},
-		{"debugger", commandRuns, func(b blow) { b.fork(herdtest.Process{Observed: true}) }},
+		{"debugger", canStartProgram, func(b blow) { b.fork(herdtest.Process{Observed: true}) }},
 		{"open-file", func(j *fateJob) bool { return j.has("writes") && commandRuns(j) }, func(b blow) { b.job.work.writes.from = time.Now() }},
 		{"nest", canNest, blow.nest},
 		{"fork", isTied, func(b blow) { b.until(b.job.wrapper.startChild()) }},
@@ -180,6 +180,9 @@ func hasRelay(j *fateJob) bool  { return j.work.container.exists() && j.work.con
 func commandRuns(j *fateJob) bool {
 	return commandLives(j) && j.work.tree.Find(herdtest.Command).Runs()
 }
+
+// canStartProgram is false for a sudo that only runs to pass a signal on.
+func canStartProgram(j *fateJob) bool { return commandRuns(j) && j.work.sudoTold.IsZero() }
 
 func commandLives(j *fateJob) bool {
 	return j.work.tree != nil && j.work.tree.Find(herdtest.Command) != nil
