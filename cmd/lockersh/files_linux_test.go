@@ -19,7 +19,7 @@ hang() { kill -STOP $SERVER; await grep -q stopped /proc/$SERVER/status; }
 resume() { kill -CONT $SERVER; }
 why() { lockctl why $A; }
 says() { why | grep -q "$1"; }
-stale() { mkdir export/d; echo 1 >export/d/f; test -s nfs/d/f; echo 2 >>export/d/f; }
+stale() { mkdir -p export/d; echo 1 >export/d/f; test -s nfs/d/f; echo 2 >>export/d/f; }
 SIZE='stat -c %s nfs/d/f'
 WORK='>in; until test -e end; do sleep 0.05; done'
 `
@@ -42,7 +42,8 @@ func TestLockProtectsSharedFiles(t *testing.T) {
 	admin := t.TempDir() + "/a"
 	script, lockctl := startNode(t, "--admin", admin), testenv.Program(t, "lockctl")
 	for _, c := range []struct{ name, script, out string }{
-		{"the mount caches", `stale; lockersh --lock $A $SIZE`, "2"},
+		// The kernel may evict a cached size at any time, unless the file is open.
+		{"the mount caches", `mkdir export/d; echo 1 >export/d/f; exec 9<nfs/d/f; stale; lockersh --lock $A $SIZE 9<&-`, "2"},
 		{"tree", `stale; lockersh --lock $A --files /etc --files nfs/ $SIZE`, "4"},
 		{"exec", `stale; lockersh --lock $A --exec --files nfs/d/f $SIZE; lockersh --lock $A echo free`, "4 free"},
 		{"for", `stale; take --files nfs; $SIZE; drop --files nfs; echo $?; holds`, "4 0 0"},
