@@ -64,7 +64,8 @@ func (r remedy) closes(f openFailure) bool {
 	case byLateStatus:
 		return f.count == 1 && f.last.Fence == r.run.Fence
 	case byNewGrant:
-		return f.count == 1 && f.last.request == r.run.request && f.fence != 0 && f.fence < r.run.Fence
+		isOneCall := f.last.request == r.run.request && !r.run.repeats(f.last) // the calls of --for share their id
+		return f.count == 1 && isOneCall && f.last.Exit == ExitUnknown && f.fence != 0 && f.fence < r.run.Fence
 	case byContact, byDismissal:
 		return true
 	}

@@ -58,6 +58,8 @@ func (b *storyBench) step(text string) {
 	switch {
 	case text == "dismiss":
 		b.do(Dismiss{Selection: Selection{Lock: "db"}})
+	case text == "break":
+		b.do(Break{Locks: []string{"db"}, By: "root"})
 	case text == "upgrade":
 		b.do(UseFormat{formatLedger})
 	case words[1] == "asks":
@@ -141,6 +143,9 @@ func TestWhatClosesAFailure(t *testing.T) {
 		{"a asks bare, b asks bare, b ENDS, a releases", 1, 1},
 		{"a asks bare, a unstarted, b asks bare, b releases", 1, 0},
 		{"a asks bare, b asks bare, a fails, c asks bare, c ENDS, b releases, d asks bare, d releases", 2, 1},
+		{"a asks bare unnamed, a fails, a asks bare unnamed, a releases", 1, 1},
+		{"a asks bare unnamed, a fails, a asks bare unnamed, a vanishes", 1, 1},
+		{"a asks bare unnamed, break, a asks bare unnamed, a releases", 1, 1},
 
 		{"a asks other, b asks, b ENDS, a succeeds, c asks, c succeeds, b echoes", 1, 0},
 		{"a asks other, b asks unnamed, b ENDS, a succeeds, c asks unnamed, c succeeds, b echoes", 1, 0},
