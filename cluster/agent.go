@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"sync"
 	"sync/atomic"
 
 	"github.com/lockerd/lockerd/cluster/api"
@@ -32,6 +33,7 @@ type agent struct {
 
 	heardFormat  atomic.Uint64 // the cluster's format as the leader last reported it, or 0
 	askingFormat chan struct{} // a mutex whose wait can be cancelled: see usedFormat
+	pollsFormat  sync.Once
 }
 
 func newAgent(n *Node) *agent {

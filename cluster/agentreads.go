@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/access"
@@ -14,6 +15,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -160,6 +162,9 @@ func (a *agent) usedFormat(ctx context.Context) (uint64, error) {
 	if err == nil { // after an error, the commands of the known format still need no question
 		a.heardFormat.Store(f)
 	}
+	if err == nil && f < fsm.LatestFormat {
+		a.pollsFormat.Do(func() { a.life.run(a.pollFormat) })
+	}
 	switch {
 	case !errors.As(err, new(remoteError)):
 		return f, err
@@ -167,4 +172,19 @@ func (a *agent) usedFormat(ctx context.Context) (uint64, error) {
 		return 1, nil // the leader runs the first release, which lacks AskFormat
 	}
 	return 0, a.router.noLeader() // that server could not read its table
+}
+
+// formatPoll is how long a busy agent may go on with an outdated format.
+const formatPoll = 30 * time.Second
+
+// pollFormat notices the end of an upgrade. No command may ever do so: Node.attach drops a new field rather than ask.
+func (a *agent) pollFormat() {
+	for ctxtime.Sleep(a.life.ctx, formatPoll) == nil {
+		if a.format() == 0 || a.idle() {
+			continue
+		}
+		ctx, cancel := context.WithTimeout(a.life.ctx, formatPoll)
+		_, _ = a.usedFormat(ctx) // the next round asks again
+		cancel()
+	}
 }
