@@ -349,9 +349,12 @@ ld_begin() {
 # ld_send sends the request to the first server, on a new connection.
 ld_send() {
 	ld_leave
+	ld_turn=$((ld_turn + 1)) # with it, the cluster ignores a LOCK or RENEW that arrives after a later one
 	ld_text="fence ${ld_fence:-0}
 request $ld_request"
-	[ "$ld_verb" != LOCK ] || ld_turn=$((ld_turn + 1)) ld_text="block $ld_block
+	[ "$ld_verb" != RENEW ] || ld_text="$ld_text
+sent $ld_turn"
+	[ "$ld_verb" != LOCK ] || ld_text="block $ld_block
 timeout 0
 notice $ld_notice
 autounlock 1

@@ -121,6 +121,7 @@ class _Request:
         self._turn = 0
         self._in_cluster = False  # whether the cluster may have a hold or a waiter
         self._renewed = 0.0  # the start of the lease, by _lease_clock
+        self._sent = 0  # grows with each RENEW, so that a delayed one cannot move the hold
         self._tolerance = _PROBE_TIME
         self._conn: _Connection | None = None
         self._bell = threading.Lock()  # see _nap
@@ -514,7 +515,8 @@ class _Request:
 
     def _renewal(self) -> str:
         notice = f"notice {self.terms.notice}\n" if self.terms.notice else ""  # a server that loses the leader needs it
-        return f"{self._settings}{notice}fence {self.fence}\nRENEW\n"
+        self._sent = max(self._sent + 1, int(_lease_clock() * 1e6))  # the clock of a restored process may be behind
+        return f"{self._settings}{notice}fence {self.fence}\nsent {self._sent}\nRENEW\n"
 
     def _keep(self) -> str:
         """Stays connected to the cluster until the hold is lost, and returns the cause."""
@@ -538,7 +540,7 @@ class _Request:
                 check()
                 self._renewed = conn.asked
                 if search.sent > 1:
-                    # A hung server may yet deliver its RENEW, and would then get the notice of a loss.
+                    # A hung server may yet deliver a later RENEW than the one that has won, and would then get the notice of a loss.
                     interval = min(interval, _REATTACH_INTERVAL)
         except Lost:
             self._note_own_loss()
