@@ -152,16 +152,17 @@ func TestRecipeRetriesErrorsButNotCancellations(t *testing.T) {
 	}
 }
 
-// GPU 1 fails its test, and the test of GPU 2 hangs and ignores SIGTERM.
+// GPU 7 fails its test, and the test of GPU 2 hangs and ignores SIGTERM.
 func TestRecipeStopsOnlyTheSlotsOfBadDevices(t *testing.T) {
 	d := newResultsDesk(t)
 	d.saveRecipes("Take a device out when its health test fails", "check")
-	const take = `lockersh --lock "gpu/$(hostname)" --slots 4 --try --take %d printenv LOCKER_SLOTS`
+	const take = `lockersh --lock "gpu/$(hostname)" --slots 8 --try --take %d printenv LOCKER_SLOTS`
 	d.expect(1, "cannot run the health test", `sed -i 's|10s 1m /usr/local/bin|0.1 $((slot == 2 ? 1 : 60)) .|' check; sh check`)
-	d.expect(1, "cannot run the health test", `printf '#!/bin/sh\ntrap "" TERM; case $1 in 1) exit 1 ;; 2) sleep 600 ;; esac\n' >health-test; sh check`)
-	d.expect(0, "^0,1,2,3\n$", fmt.Sprintf(take, 4))
+	d.expect(1, "cannot run the health test", `printf '#!/bin/sh\ntrap "" TERM; case $1 in 7) exit 1 ;; 2) sleep 600 ;; esac\n' >health-test; sh check`)
+	d.expect(0, "^0,1,2,3,4,5,6,7\n$", fmt.Sprintf(take, 8))
 	d.expect(1, "", "chmod +x health-test; sh check")
-	d.expect(0, "^0,3\n$", fmt.Sprintf(take, 2))
+	d.expect(0, "^0,1,3,4,5,6\n$", fmt.Sprintf(take, 6))
+	d.expect(75, "", fmt.Sprintf(take, 7))
 }
 
 func TestRecipeStopsAScheduleAfterAFailure(t *testing.T) {
