@@ -273,7 +273,9 @@ func (h *hold) hasExitToReport() bool {
 	if h.lapsed && h.loss.Load().Cause == CauseLease {
 		return h.exit.Success && h.l.opts.Job.Reports
 	}
-	if h.loss.Load().Cause == CauseUnknown { // a client that was disconnected at the end of the process learns no cause
+	// A client that was disconnected learns no cause, and the end of a hold repeats the cause of an earlier notice.
+	// So these losses may hide the end of the process, and are no failures by themselves.
+	if loss := h.loss.Load(); loss.Cause == CauseUnknown || loss.Cause == CauseUnreserved || loss.GivesWay() {
 		return h.exit.Died && h.proto == 2
 	}
 	tellsExit := h.exit.Known || !h.l.opts.Job.Reports && !h.exit.NotRun
