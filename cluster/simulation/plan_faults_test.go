@@ -259,7 +259,12 @@ func (b blow) fork(traits herdtest.Process) {
 	if traits.Barred && b.chance(2) { // as with sudo nginx
 		b.lasts = forever
 	}
-	b.job.work.fork(traits, habit{endAt: time.Now().Add(b.lasts)})
+	child := habit{endAt: time.Now().Add(b.lasts)}
+	b.job.work.fork(traits, child)
+	for j := b.job; traits.Barred && j.isInner() && commandLives(j.parent); j = j.parent { // an outer lockersh sees it too
+		j.parent.work.fork(traits, child)
+		j.parent.update()
+	}
 }
 
 // cancelTwice is a user who loses patience.
