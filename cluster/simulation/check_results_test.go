@@ -501,7 +501,8 @@ func (h *holdFate) hasEndedBadly() bool {
 	isLost := j.toldOfLoss || j.keeperHasMetLimit() || h.hasOutlastedLimit() || h.endedBy(fsm.CauseBroken, fsm.CauseLimit, fsm.CauseLease, fsm.CauseFailover, fsm.CauseUnreserved)
 	isKilled := (j.cutShort || j.courier.hasFailed()) && !h.succeeded
 	hasExitedWithError := j.library && j.wrapper.hasFailed() && h.reportedDead // as after an unconfirmed release
-	return isLost || isKilled || hasExitedWithError
+	isLostToClone := j.overlapped && cloneIsReboot.applies(j, h)
+	return isLost || isLostToClone || isKilled || hasExitedWithError
 }
 
 // hasOutlastedLimit goes by the holder's clock, which counts outages too. Its client then reports the loss itself.

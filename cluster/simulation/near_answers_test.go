@@ -64,6 +64,8 @@ var nearAnswers = []nearCase{
 	near("A run has failed if it ends with another status", "",
 		all(ends(fsm.CauseProcessGone, 0), hindered(5, 0), func(s *scene) { s.courier = &fateProcess{dead: true} }),
 		func(s *scene) { s.courier.exitsWell = true }, func(s *scene) { s.courier = nil }, func(s *scene) { s.h.succeeded = true }),
+	near("A run has failed if it ends with another status", "", all(reportedDead, cloned, func(s *scene) { s.overlapped = true }),
+		func(s *scene) { s.overlapped = false }, func(s *scene) { s.host.clone = nil }),
 	near("unknown. It closes only the earlier failures", "exec", followsCall(""), followsCall("exec"), func(s *scene) { s.library = false }),
 	near("The failure is open until the waiter asks again", "", all(neverBegan, vanished, func(s *scene) { s.task.unreachable = during(9, 5) }),
 		func(s *scene) { s.task.unreachable = during(90, 80) }, func(s *scene) { s.began = ago(60) }),
