@@ -79,6 +79,10 @@ func (b *storyBench) end(c *storyCall, verb string) {
 	switch {
 	case releases && c.fence != 0:
 		b.do(Release{Owner: c.Owner, Locks: c.Locks, Fence: c.fence, Exit: exit})
+	case verb == "moves":
+		b.do(Suspend{Fence: c.fence, By: "root", Context: "file", ContextID: "id", Ended: true})
+		c.fence = b.do(Resume{Fence: c.fence, ContextID: "id", By: "root", Owner: c.Owner, Process: c.Process, Autounlock: true}).Fence
+		b.do(Renew{Owner: c.Owner, Fence: c.fence})
 	case verb == "vanishes":
 		b.do(ProcessGone{Process: c.Process, Fences: []Fence{c.fence}})
 	case verb == "echoes":
@@ -154,6 +158,12 @@ func TestWhatClosesAFailure(t *testing.T) {
 		{"a asks, b asks, c asks, b ENDS, c quits, dismiss, b echoes", 1, 0},
 		{"a asks, b asks, c asks, b quits, c quits, b echoes", 3, 2},
 		{"a asks, b asks, b lost, dismiss, b asks, b ENDS", 1, 1},
+
+		{"a asks unnamed, a moves, a vanishes", 0, 1},
+		{"a asks, a moves, a moves, a vanishes", 0, 1},
+		{"a asks unnamed, a moves, a succeeds", 0, 0},
+		{"a asks unnamed, a moves, a vanishes, a succeeds", 0, 0},
+		{"a asks bare unnamed, a moves, a vanishes", 0, 0},
 
 		{"a asks, a vanishes, b asks, b fails, a succeeds, a succeeds", 2, 1},
 		{"a asks, a vanishes, b asks, b succeeds, a fails", 0, 0},

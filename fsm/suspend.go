@@ -194,9 +194,11 @@ func (m *Machine) resume(ask Ask, c Resume) Result {
 	if m.format >= FormatResults { // the new owner may name another user
 		user = h.UserName()
 	}
+	job := Job{Digest: h.Details().Job.Digest}
+	job.Reports = m.format >= formatLedger && h.Details().Job.Reports // the restart's lockersh keeps that promise
 	// The new hold begins before grantWaiters runs, so no waiter can get the locks in between.
 	resumed := m.grant(ask, Acquire{
-		Owner: c.Owner, User: user, Job: Job{Digest: h.Details().Job.Digest}, ID: c.ID, Mode: h.Mode, Slots: h.Slots, Limit: limit, Lease: c.Lease,
+		Owner: c.Owner, User: user, Job: job, ID: c.ID, Mode: h.Mode, Slots: h.Slots, Limit: limit, Lease: c.Lease,
 		Process: m.intern(c.Process), Autounlock: c.Autounlock, Extras: Extras{Command: h.Command}, Call: h.Call,
 		ImpliedName: h.Details().ImpliedName, Anchors: h.Details().Anchors,
 	}, h.Locks, nil, h)

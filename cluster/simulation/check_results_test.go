@@ -427,6 +427,13 @@ var unseenEndExcuses = []excuse{
 		hasOnlyWaited := j.began.IsZero() || j.noRun
 		return j.isSpare() && hasOnlyWaited && slices.ContainsFunc(slices.Concat(j.charge.earlier, j.charge.later), isReturn)
 	}},
+	{formatsPage, "A job that was restarted before the upgrade can still end unseen", func(j *fateJob, _ *holdFate) bool {
+		isUnseen := func(r *fateJob) bool {
+			h := r.lastHold()
+			return r.moved && !r.firstAttempt().hasLatestFormat() && !h.Details().Job.Reports && h.hasEndedWithProcess()
+		}
+		return isUnseen(j) || j.saved && slices.ContainsFunc(j.charge.later, isUnseen)
+	}},
 	{lockctlPage, "A library reports no such error itself", func(j *fateJob, _ *holdFate) bool {
 		return j.has("program") && j.began.IsZero() && j.charge.refusal != nil
 	}},
