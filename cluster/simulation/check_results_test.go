@@ -477,7 +477,8 @@ func (j *fateJob) feignsSuccess() bool {
 	h := j.hold()
 	endedFirst := !j.work.allEnded.IsZero() && j.work.allEnded.Sub(h.lost) <= hopsToNode*j.host.latency && !j.toldOfLoss
 	hasMissedNotice := endedFirst || j.task.hindered.affects(h.lost, h.lost)
-	knowsNoLoss := h.lost.IsZero() || hasMissedNotice && h.hasHarmlessCause()
+	onlyStatusIsLate := endedFirst && h.cause == fsm.CauseProcessGone
+	knowsNoLoss := h.lost.IsZero() || onlyStatusIsLate || hasMissedNotice && h.hasHarmlessCause()
 	return j.signalled && j.work.obeyed && knowsNoLoss
 }
 

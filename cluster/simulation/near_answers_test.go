@@ -31,6 +31,9 @@ var nearAnswers = []nearCase{
 	near("A run has succeeded if it ends with status 0", "", all(signalled, ends(fsm.CauseUnreserved, 5), func(s *scene) {
 		s.work.obeyed, s.work.allEnded = true, s.h.lost
 	}), ends(fsm.CauseBroken, 5), func(s *scene) { s.work.allEnded = s.h.lost.Add(time.Second) }, func(s *scene) { s.toldOfLoss = true }),
+	near("A run has succeeded if it ends with status 0", "", all(signalled, ends(fsm.CauseProcessGone, 5), func(s *scene) {
+		s.work.obeyed, s.work.allEnded = true, ago(20)
+	}), ends(fsm.CauseFailover, 5), func(s *scene) { s.work.allEnded = ago(1) }, func(s *scene) { s.work.obeyed = false }),
 	near("If no server answers", "", all(neverBegan, vanished, refused(client.ErrTimeout), hindered(5, 0)), hindered(30, 29),
 		all(refused(nil), cutShort, func(s *scene) { s.leftQueue = ago(60) }), func(s *scene) { s.began = ago(60) }),
 	near("If no server answers", "", all(neverBegan, vanished, cutShort, hindered(61, 0), ends(fsm.CauseUndelivered, 40), func(s *scene) {
