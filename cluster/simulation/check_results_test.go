@@ -478,7 +478,8 @@ func (j *fateJob) feignsSuccess() bool {
 	endedFirst := !j.work.allEnded.IsZero() && j.work.allEnded.Sub(h.lost) <= hopsToNode*j.host.latency && !j.toldOfLoss
 	hasMissedNotice := endedFirst || j.task.hindered.affects(h.lost, h.lost)
 	onlyStatusIsLate := endedFirst && h.cause == fsm.CauseProcessGone
-	knowsNoLoss := h.lost.IsZero() || onlyStatusIsLate || hasMissedNotice && h.hasHarmlessCause()
+	isHarmless := hasMissedNotice && h.hasHarmlessCause()
+	knowsNoLoss := h.lost.IsZero() || onlyStatusIsLate || isHarmless
 	return j.signalled && j.work.obeyed && knowsNoLoss
 }
 

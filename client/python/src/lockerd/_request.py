@@ -540,7 +540,7 @@ class _Request:
                 check()
                 self._renewed = conn.asked
                 if search.sent > 1:
-                    # A hung server may yet deliver a later RENEW than the one that has won, and would then get the notice of a loss.
+                    # A hung server may yet deliver a later RENEW than the winner, and would then get the notice of a loss.
                     interval = min(interval, _REATTACH_INTERVAL)
         except Lost:
             self._note_own_loss()
