@@ -62,7 +62,11 @@ step_reboot() {
 }
 
 # move_clock HOST DAYS
-move_clock() { on "$1" sh -c "date -s @\$((\$(date +%s) + $2 * 86400))" >/dev/null; }
+move_clock() {
+	on "$1" sh -c "date -s @\$((\$(date +%s) + $2 * 86400))" >/dev/null
+	# The timeout of bash's read follows the wall clock, so a job may now sleep for days. A line wakes it.
+	on "$1" sh -c 'for idle in /tmp/*.idle; do [ ! -p "$idle" ] || echo 1<>"$idle"; done'
+}
 
 step_clocks() {
 	local host days
