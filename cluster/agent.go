@@ -33,7 +33,7 @@ type agent struct {
 
 	heardFormat  atomic.Uint64 // the cluster's format as the leader last reported it, or 0
 	askingFormat chan struct{} // a mutex whose wait can be cancelled: see usedFormat
-	pollsFormat  sync.Once
+	pollsFormat  sync.Once     // starts pollFormat when the agent first hears of an earlier format
 }
 
 func newAgent(n *Node) *agent {

@@ -177,7 +177,8 @@ func (a *agent) usedFormat(ctx context.Context) (uint64, error) {
 // formatPoll is how long a busy agent may go on with an outdated format.
 const formatPoll = 30 * time.Second
 
-// pollFormat notices the end of an upgrade. No command may ever do so: Node.attach drops a new field rather than ask.
+// pollFormat notices the end of an upgrade. An agent otherwise asks only when a command needs a later format,
+// and Node.attach drops Renew.Sent instead of asking.
 func (a *agent) pollFormat() {
 	for ctxtime.Sleep(a.life.ctx, formatPoll) == nil {
 		if a.format() == 0 || a.idle() {

@@ -39,8 +39,8 @@ func (d *desk) startStdioClient(name, variables, command string) stdioClient {
 	return stdioClient{r.start(), input}
 }
 
-// idleProxy returns the address of a proxy that ends each connection after this time without data.
-func idleProxy(t *testing.T, target string, idle time.Duration) string {
+// startProxy returns the address of a proxy. relay serves one connection, and starts its goroutines in all.
+func startProxy(t *testing.T, target string, relay func(front, back net.Conn, all *sync.WaitGroup)) string {
 	ln := must1(net.Listen("tcp", "127.0.0.1:0"))(t)
 	var all sync.WaitGroup
 	t.Cleanup(func() { _ = ln.Close(); all.Wait() })
@@ -50,6 +50,24 @@ func idleProxy(t *testing.T, target string, idle time.Duration) string {
 		if err != nil {
 			return
 		}
+		defer back.Close()
+		relay(front, back, &all)
+	}
+	all.Go(func() {
+		for {
+			front, err := ln.Accept()
+			if err != nil {
+				return
+			}
+			all.Go(func() { serve(front) })
+		}
+	})
+	return ln.Addr().String()
+}
+
+// idleProxy returns the address of a proxy that ends each connection after this time without data.
+func idleProxy(t *testing.T, target string, idle time.Duration) string {
+	return startProxy(t, target, func(front, back net.Conn, all *sync.WaitGroup) {
 		end := func() { _, _ = front.Close(), back.Close() }
 		timer := time.AfterFunc(idle, end)
 		pass := func(to, from net.Conn) {
@@ -65,17 +83,7 @@ func idleProxy(t *testing.T, target string, idle time.Duration) string {
 		}
 		all.Go(func() { pass(back, front) })
 		pass(front, back)
-	}
-	all.Go(func() {
-		for {
-			front, err := ln.Accept()
-			if err != nil {
-				return
-			}
-			all.Go(func() { serve(front) })
-		}
 	})
-	return ln.Addr().String()
 }
 
 // Each client has a holder and a waiter at the first server when an event hits them. A rival waits behind

@@ -21,19 +21,10 @@ type passedRenewal struct {
 
 // renewalProxy reports the first renewal of each connection. It ends the connection of a grant, so that the holder must renew.
 func renewalProxy(t *testing.T, target string) (addr string, renewals <-chan passedRenewal) {
-	ln := must1(net.Listen("tcp", "127.0.0.1:0"))(t)
 	passed := make(chan passedRenewal)
-	var all sync.WaitGroup
-	t.Cleanup(func() { _ = ln.Close(); all.Wait() })
 	setting := regexp.MustCompile(`^(user|locks|fence|sent) `)
-	serve := func(front net.Conn) {
-		defer front.Close()
-		back, err := net.Dial("tcp", target)
-		if err != nil {
-			return
-		}
+	return startProxy(t, target, func(front, back net.Conn, all *sync.WaitGroup) {
 		hangUp := func() { _, _ = front.Close(), back.Close() }
-		defer hangUp()
 		defer context.AfterFunc(t.Context(), hangUp)()
 		renewal := make(chan string, 1)
 		all.Go(func() {
@@ -68,17 +59,7 @@ func renewalProxy(t *testing.T, target string) (addr string, renewals <-chan pas
 				return
 			}
 		}
-	}
-	all.Go(func() {
-		for {
-			front, err := ln.Accept()
-			if err != nil {
-				return
-			}
-			all.Go(func() { serve(front) })
-		}
-	})
-	return ln.Addr().String(), passed
+	}), passed
 }
 
 func TestLateRenewalOfAScriptMovesNoHold(t *testing.T) {
