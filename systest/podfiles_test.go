@@ -1,14 +1,18 @@
 package systest
 
 import (
+	"encoding/json"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
@@ -24,18 +28,21 @@ func TestKilledPodKeepsItsLockUntilItsSuccessorHasSynced(t *testing.T) {
 		return startDeskProgram(rootShell(t, f.host), `exec unshare -pf --kill-child --mount-proc sh -c "$1" 2>"$2"`, script, filepath.Join(logs, name))
 	}
 	awaitLine := func(name, text string) {
-		testwait.Within(t, time.Minute, name+" to say: "+text, isTrue(func() bool {
+		testwait.Within(t, time.Minute, name+" to say: "+text, func() error {
 			said, _ := os.ReadFile(filepath.Join(logs, name))
-			return strings.Contains(string(said), text)
-		}))
+			if !strings.Contains(string(said), text) {
+				return fmt.Errorf("it has said %q, and the holds are %s", said, must1(json.Marshal(f.holds()))(t))
+			}
+			return nil
+		})
 	}
 	const call, job = "exec lockersh --files /run/vol ", ` -- sh -c 'echo held >&2; echo; exec cat'`
 	old := pod("old", call+"-v --lock db"+job)
 	accepting := pod("accepting", call+"--lock risky --failover off --accept-late-writes"+job)
 	awaitLine("old", "--files needs an agent")
 	awaitLine("old", "held\n")
-	old.kill()
-	accepting.kill()
+	killPod(t, old)
+	killPod(t, accepting)
 
 	stranger := pod("stranger", "umount /run/vol; mount -t bpf vol /run/vol; echo; "+call+"--lock db"+job)
 	awaitLine("stranger", "lacks the job's mount of vol")
@@ -48,4 +55,23 @@ func TestKilledPodKeepsItsLockUntilItsSuccessorHasSynced(t *testing.T) {
 	pod("hasty", "echo; "+call+"--try --lock db"+job)
 	awaitLine("hasty", "by itself if it waits here")
 	pod("new", call+"--quiet --lock db"+job)
+}
+
+// killPod ends all processes of a pod at once. A kill of unshare alone reaches the first process before the others.
+// On a busy host, the shepherd then has time to flush the job's files, and to release the lock.
+func killPod(t *testing.T, pod *deskProgram) {
+	t.Helper()
+	testwait.Until(t, "all threads of the pod to stop", func() bool {
+		allStopped := true
+		for _, p := range procfs.Descendants(must1(procfs.Table())(t), pod.Process.Pid) {
+			_ = syscall.Kill(int(p.PID), syscall.SIGSTOP) // it may have ended
+			threads, _ := procfs.Of(int(p.PID)).Threads() // likewise
+			for _, thread := range threads {
+				s, err := thread.Stat()
+				allStopped = allStopped && err == nil && (s.State == 'T' || s.State == 'Z')
+			}
+		}
+		return allStopped
+	})
+	pod.kill()
 }
