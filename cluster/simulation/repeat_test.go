@@ -9,6 +9,7 @@ import (
 	"testing"
 	"testing/cryptotest"
 	"testing/synctest"
+	"time"
 
 	"github.com/lockerd/lockerd/client"
 )
@@ -86,6 +87,33 @@ func TestSimulatedSeedRepeatsExactly(t *testing.T) {
 				t.Log("only the first run has:", line.text)
 				break
 			}
+		}
+	}
+}
+
+// Addresses differ between two runs of a seed. A swap of two timers has the same effect as a swap of their addresses.
+func TestSimulatedOrderDependsOnNoAddress(t *testing.T) {
+	if seedBubbles == nil {
+		t.Skip("it is part of make sim")
+	}
+	prepareProcess(t)
+	for seed := uint64(1); seed <= 8; seed++ {
+		var winners [2]string
+		for swap := range winners {
+			undo := fixOrder(t, seed)
+			synctest.Test(t, func(*testing.T) {
+				timers := [2]<-chan time.Time{time.After(time.Second), time.After(time.Second)}
+				select {
+				case <-timers[swap]:
+					winners[swap] = "first"
+				case <-timers[1-swap]:
+					winners[swap] = "second"
+				}
+			})
+			undo()
+		}
+		if winners[0] != winners[1] {
+			t.Errorf("seed %d has chosen the %s case, but the %s one after the swap", seed, winners[0], winners[1])
 		}
 	}
 }

@@ -84,7 +84,11 @@ import _ "unsafe"
 var bubbleSeed, bubbleState uint64
 
 // SeedBubbles fixes all choices of the runtime in a bubble. The seed 0 turns that off.
-func SeedBubbles(seed uint64) { bubbleSeed, bubbleState = seed, splitMix(seed) }
+func SeedBubbles(seed uint64) {
+	lock(&sched.sysmonlock) // otherwise the monitor could still be in a round that has seen no seed
+	bubbleSeed, bubbleState = seed, splitMix(seed)
+	unlock(&sched.sysmonlock)
+}
 
 func splitMix(x uint64) uint64 {
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
@@ -110,6 +114,11 @@ func bubbleRand() uint64 {
 	{"go:src/runtime/select.go", "cheaprandn(uint32(norder + 1))", "uint32(bubbleRand() >> 32 * uint64(norder+1) >> 32)"},
 	// Timers of the same instant fire in random order.
 	{"go:src/runtime/time.go", "t.rand = cheaprand()", "t.rand = uint32(bubbleNext())"},
+	// A select starts its timers, and so draws that order, by the addresses of their channels. Use the order of the cases.
+	{
+		"go:src/runtime/select.go", "\t\tif c.timer != nil {\n\t\t\tblockTimerChan(c)\n\t\t}\n\t}",
+		"\n\n\n\t}; for _, cas := range scases { if cas.c != nil && cas.c.timer != nil { blockTimerChan(cas.c) } }",
+	},
 	// Raft and the clients draw their timeouts from the global generators.
 	{"go:src/math/rand/rand.go", "runtime_rand runtime.rand", "runtime_rand runtime.bubbleRand"},
 	{"go:src/math/rand/v2/rand.go", "runtime_rand runtime.rand", "runtime_rand runtime.bubbleRand"},
