@@ -114,7 +114,8 @@ func bubbleRand() uint64 {
 	{"go:src/runtime/select.go", "cheaprandn(uint32(norder + 1))", "uint32(bubbleRand() >> 32 * uint64(norder+1) >> 32)"},
 	// Timers of the same instant fire in random order.
 	{"go:src/runtime/time.go", "t.rand = cheaprand()", "t.rand = uint32(bubbleNext())"},
-	// A select starts its timers, and so draws that order, by the addresses of their channels. Use the order of the cases.
+	// Each timer draws its place in that order when it starts. A select starts its timers by the addresses of their channels,
+	// which differ between runs. So start them in the order of the cases. The empty lines keep the file's line numbers.
 	{
 		"go:src/runtime/select.go", "\t\tif c.timer != nil {\n\t\t\tblockTimerChan(c)\n\t\t}\n\t}",
 		"\n\n\n\t}; for _, cas := range scases { if cas.c != nil && cas.c.timer != nil { blockTimerChan(cas.c) } }",
