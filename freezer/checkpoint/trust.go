@@ -1,15 +1,20 @@
 package checkpoint
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"slices"
+	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/freezer/internal/trust"
+	"github.com/lockerd/lockerd/internal/rules/jsonname"
+	"github.com/lockerd/lockerd/internal/rules/shellword"
 )
 
 // ErrUntrusted says that a context file could have been written by a user who is neither root nor
@@ -18,17 +23,38 @@ var ErrUntrusted = errors.New("another user could have written it")
 
 // fromTrust turns an error of package trust into one of this package.
 func fromTrust(path string, err error) error {
-	if _, refused := errors.AsType[*trust.Error](err); refused {
-		owner := "root"
-		if rootless() {
-			owner = "you"
-		}
-		return fail(Args, syscall.EPERM, "%s: %w: %v; use chown and chmod so that only %s can write it", path, ErrUntrusted, err, owner)
+	if step, refused := errors.AsType[*trust.Error](err); refused {
+		return fail(Args, syscall.EPERM, "%s: %w: %v; %s", path, ErrUntrusted, err, trustAdvice(path, step))
 	}
 	if e, ok := errors.AsType[*os.SyscallError](err); ok && e.Syscall == "getwd" {
 		return classify(err, "find the working directory")
 	}
 	return err
+}
+
+// trustAdvice says how to make a path trusted, given its first refused step. With the umask 002, all of a
+// user's directories are writable for the group, so the command covers the later steps too.
+func trustAdvice(path string, first *trust.Error) string {
+	switch {
+	case first.Foreign && rootless():
+		return "use chown and chmod so that only you can write it"
+	case first.Foreign:
+		return "use chown and chmod so that only root can write it"
+	}
+	steps := []*trust.Error{first}
+	if first.Part != trust.Last {
+		steps = append(steps, trust.Writable(path, os.Geteuid())...)
+	}
+	command := "chmod go-w"
+	var words []string
+	for _, step := range steps {
+		if int(step.Owner) != os.Geteuid() {
+			command = "sudo chmod go-w"
+		}
+		words = append(words, shellword.Last(jsonname.Encode(step.Path)))
+	}
+	slices.Sort(words)
+	return fmt.Sprintf(`run "%s %s"`, command, strings.Join(slices.Compact(words), " "))
 }
 
 // Trust returns [ErrUntrusted] if anybody but root and the current user can write, replace or
@@ -72,5 +98,6 @@ func trustReader(r io.Reader) error {
 	if err := unix.Fstat(int(f.Fd()), &st); err != nil || st.Mode&unix.S_IFMT != unix.S_IFREG {
 		return nil
 	}
-	return fromTrust(f.Name(), trust.File(f.Name(), &st, os.Geteuid()))
+	path, _ := os.Readlink(fmt.Sprintf("/proc/self/fd/%d", f.Fd())) // the name of an inherited file is no path
+	return fromTrust(f.Name(), trust.File(cmp.Or(path, f.Name()), &st, os.Geteuid()))
 }

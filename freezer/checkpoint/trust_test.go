@@ -3,6 +3,7 @@ package checkpoint
 import (
 	"errors"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -121,4 +122,46 @@ func TestUntrustedFilesAreRefused(t *testing.T) {
 			t.Errorf("with Plan.Trusted: got error %v, want another one", err)
 		}
 	})
+}
+
+func TestAdvisedChmodMakesAFileTrusted(t *testing.T) {
+	const path = "ann's jobs/$HOME/-f"
+	for name, check := range map[string]func() error{
+		"by its path": func() error { return Trust(path) },
+		"by a descriptor": func() error {
+			fd, err := syscall.Open(path, syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
+			if err != nil {
+				return err
+			}
+			file := os.NewFile(uintptr(fd), "standard input")
+			defer file.Close()
+			return trustReader(file)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			top := t.TempDir()
+			err := Trust(top)
+			if err != nil {
+				t.Skip("the command would change a directory of the host:", err)
+			}
+			t.Chdir(top)
+			shell := func(script string) {
+				out, err := exec.Command("sh", "-c", script, path).CombinedOutput()
+				if err != nil {
+					t.Fatalf("%s: %v: %s", script, err, out)
+				}
+			}
+			shell(`umask 002; mkdir -p "${0%/*}"; : >"$0"`)
+			err = check()
+			if !errors.Is(err, ErrUntrusted) {
+				t.Fatalf("got the error %v, want %v", err, ErrUntrusted)
+			}
+			_, command, _ := strings.Cut(err.Error(), `; run "`)
+			shell(strings.TrimSuffix(command, `"`))
+			err = check()
+			if err != nil {
+				t.Errorf("after the advised command: %v", err)
+			}
+		})
+	}
 }

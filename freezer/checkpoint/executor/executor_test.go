@@ -129,7 +129,7 @@ func TestPrepareRefusesInvalidOrders(t *testing.T) {
 		{ActionRestart, RestartSpec{}, "the name of the file is missing"},
 		{ActionRestart, RestartSpec{File: file}, "no such file"},
 		{ActionRestart, RestartSpec{File: there}, there},
-		{ActionRestart, RestartSpec{File: open}, "so that only root can write it, or use --trust"},
+		{ActionRestart, RestartSpec{File: open}, `run "chmod go-w ` + open + `", or use --trust`},
 		{ActionRestart, RestartSpec{File: open, Trust: true}, "it is not a context file"},
 		{ActionRestart, RestartSpec{File: pipe}, "is not a regular file"},
 		{ActionRestart, RestartSpec{File: dir}, "is not a regular file"},

@@ -3,6 +3,7 @@
 package trust
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -76,6 +77,29 @@ func Path(path string, uid int) error {
 // Open is like [Path], and returns an O_PATH descriptor of the checked file, with its status. It
 // resolves path one name at a time, as the kernel does. After an error there is no descriptor.
 func Open(path string, uid int) (fd int, st unix.Stat_t, err error) {
+	return walk(path, func(part Part, at string, st *unix.Stat_t) error { return check(part, at, st, uid) })
+}
+
+// Writable returns all steps of a path that [Path] would refuse for their mode, so that one chmod can mend them.
+// It looks no further than a step that is missing or has another owner.
+func Writable(path string, uid int) (steps []*Error) {
+	fd, _, err := walk(path, func(part Part, at string, st *unix.Stat_t) error {
+		err := check(part, at, st, uid)
+		step, refused := errors.AsType[*Error](err)
+		if !refused || step.Foreign {
+			return err
+		}
+		steps = append(steps, step)
+		return nil
+	})
+	if err == nil {
+		_ = unix.Close(fd)
+	}
+	return steps
+}
+
+// walk opens a path, unless visit refuses one of its steps.
+func walk(path string, visit func(part Part, at string, st *unix.Stat_t) error) (fd int, st unix.Stat_t, err error) {
 	fd = -1
 	defer func() {
 		if err != nil {
@@ -110,7 +134,7 @@ func Open(path string, uid int) (fd int, st unix.Stat_t, err error) {
 			_ = unix.Close(fd)
 			fd, at = next, here
 			if len(rest) > 0 {
-				if err := check(Directory, at, &st, uid); err != nil {
+				if err := visit(Directory, at, &st); err != nil {
 					return fd, st, err
 				}
 			}
@@ -124,12 +148,12 @@ func Open(path string, uid int) (fd int, st unix.Stat_t, err error) {
 		case links > MaxLinks:
 			return fd, st, &os.PathError{Op: "open", Path: path, Err: unix.ELOOP}
 		}
-		if err := check(Link, here, &st, uid); err != nil {
+		if err := visit(Link, here, &st); err != nil {
 			return fd, st, err
 		}
 		rest = append(splitPath(target), rest...)
 	}
-	return fd, st, check(Last, at, &st, uid)
+	return fd, st, visit(Last, at, &st)
 }
 
 // splitPath returns the names in a path. The first name of an absolute path is "/".
