@@ -28,7 +28,7 @@ type Options struct {
 	// LostSignal is the signal that [Job.Lost] sends to the command and everything that it has
 	// started. Zero means SIGTERM.
 	LostSignal syscall.Signal
-	// Grace is the time from LostSignal to SIGKILL. Zero kills at once. On Linux, sudo always gets
+	// Grace is the time from LostSignal to SIGKILL. Zero kills at once. On Linux, sudo 1.9.4 or newer gets
 	// a signal that it passes on, and the grace, because nothing else reaches its command.
 	Grace time.Duration
 	// WaitAll lets the job last until the last descendant of the command has ended.

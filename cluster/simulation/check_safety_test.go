@@ -403,7 +403,7 @@ var statusExcuses = []excuse{
 	{lockershPage, "the [containers](../guides/containers.md) that the command starts, and attaches to or waits for, are part of the job", func(j *fateJob, _ *holdFate) bool {
 		return j.charge.status == 128+int(syscall.SIGTERM) && j.cutShort && j.has("docker")
 	}},
-	{lockershPage, "So sudo always gets a signal and the grace", func(j *fateJob, _ *holdFate) bool { // in place of a kill
+	{lockershPage, "So sudo gets a signal and the grace", func(j *fateJob, _ *holdFate) bool { // in place of a kill
 		return j.charge.status == 128+int(syscall.SIGKILL) && j.cutShort && !j.work.sudoTold.IsZero()
 	}},
 }

@@ -234,7 +234,7 @@ var nearCases = []nearCase{
 		exits(0)),
 	near("A cancelled lockersh may exit earlier", "files", all(cancelled, exits(143)), exits(0), func(s *scene) { s.terms.Flushes = false }),
 	near("the [containers]", "docker", all(cutShort, exits(143)), exits(0), func(s *scene) { s.options = nil }),
-	near("So sudo always gets", "", all(cutShort, exits(137), sudoTold(1)), exits(0), func(s *scene) { s.work.sudoTold = time.Time{} }),
+	near("So sudo gets", "", all(cutShort, exits(137), sudoTold(1)), exits(0), func(s *scene) { s.work.sudoTold = time.Time{} }),
 }
 
 func TestNoExcuseCoversItsNearCases(t *testing.T) {
