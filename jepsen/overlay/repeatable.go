@@ -12,6 +12,9 @@ import (
 // requireRepeatable names the variable that makes [Repeatable] fail if its patches do not fit.
 const requireRepeatable = "LOCKERD_REQUIRE_REPEATABLE"
 
+// needsGo names the Go release that seededRuntime fits.
+const needsGo = "seeds repeat exactly only with Go 1.26: set GOTOOLCHAIN to the toolchain of go.mod, or adapt jepsen/overlay/repeatable.go"
+
 // Repeatable returns a command in root, such as "go test ./cluster/simulation", with further flags that apply the
 // given patches, and let a seed fix the order of goroutines. If the Go release does not allow that, it prints a
 // warning, and the command applies only the given patches.
@@ -22,9 +25,9 @@ func Repeatable(ctx context.Context, root, dir string, patches []Patch, command 
 	case misfit == nil:
 		patches = slices.Concat(seededRuntime, []Patch{seededSimulation}, patches)
 	case os.Getenv(requireRepeatable) != "":
-		return nil, fmt.Errorf("seeds cannot repeat with this Go release; adapt jepsen/overlay/repeatable.go: %w", misfit)
+		return nil, fmt.Errorf("%s (%w)", needsGo, misfit)
 	default:
-		fmt.Fprintf(os.Stderr, "warning: seeds do not repeat exactly with this Go release: %v\n", misfit)
+		fmt.Fprintln(os.Stderr, "warning:", needsGo)
 	}
 	clear(w.replace)
 	flags, err := w.write(patches)
