@@ -59,10 +59,11 @@ jobs:
             ${{ steps.go.outputs.modules }}/cache/download
           key: ${{ matrix.stage }}-${{ steps.go.outputs.version }}-${{ hashFiles('**/go.mod', '.ci/env', 'Makefile') }}-${{ steps.go.outputs.week }}
           restore-keys: ${{ matrix.stage }}-${{ steps.go.outputs.version }}-
-      - name: Install ruff, which Debian 12 lacks
+      - name: Install ruff and actionlint, which Debian 12 lacks
         if: matrix.stage == 'lint'
         run: |
           apt-get update -qq
           apt-get install -qq -y --no-install-recommends pipx
           PIPX_BIN_DIR=/usr/local/bin pipx install 'ruff==0.16.*'
+          GOBIN=/usr/local/bin go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
       - run: .ci/run ${{ matrix.stage }}

@@ -36,7 +36,7 @@ jobs:
           apt-get update -qq
           apt-get install -qq -y --no-install-recommends default-jdk-headless groff-base npm python3-pip python3-setuptools python3-wheel
       - run: make dist distcheck VERSION="${GITHUB_REF_NAME#v}"
-      - uses: actions/upload-artifact@v5
+      - uses: actions/upload-artifact@v6
         with:
           name: dist
           path: dist/
@@ -50,7 +50,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v6
+      - uses: actions/download-artifact@v7
         with:
           name: dist
       - name: Attach the files and their checksums to a draft
