@@ -60,7 +60,7 @@ func TestEndpoints(t *testing.T) {
 		{name: "family UNIX with a TCP port in the environment", o: Options{Family: UNIX}, envPort: "1751", want: "unix " + DefaultSocket},
 		{name: "family UNIX with a relative path", o: Options{Family: UNIX, Port: "s"}, want: "unix s"},
 		{name: "paths as hosts", o: Options{Hosts: []string{"/run/a", "b"}}, want: "unix /run/a tcp b:1751"},
-		{name: "a service", o: Options{Port: "domain"}, want: "tcp localhost:53"},
+		{name: "a service", o: Options{Port: "ssh"}, want: "tcp localhost:22"}, // Go knows it also without /etc/services
 		{name: "no such service", o: Options{Port: "frob"}, err: `port "frob" is neither`},
 		{name: "no such port", envPort: "70000", err: `port "70000" is neither`},
 		{name: "a path with family INET", o: Options{Family: INET, Port: "/run/l"}, err: "is neither"},

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -15,6 +16,7 @@ import (
 // An answer can be slow, for example during an election. The lease counts from the request, so
 // the client must renew it soon after such an answer.
 func TestLeaseOutlastsASlowAnswer(t *testing.T) {
+	testenv.Slow(t)
 	const lease = 8 * time.Second
 	for name, slow := range map[string]transport.Verb{"the grant": transport.VerbLock, "after a reconnect": transport.VerbRenew} {
 		t.Run(name, func(t *testing.T) {

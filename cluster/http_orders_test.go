@@ -357,8 +357,8 @@ func TestHTTPRefusesBadOrders(t *testing.T) {
 	if code, body := nodetest.Get(t, s.urls["n1"]+"/v1/orders?all=1"); code != 200 || body != `{"orders":[]}`+"\n" {
 		t.Errorf("got %d %s, want no orders", code, body)
 	}
-	if os.Getuid() != 0 {
-		t.Log("connections of another user are not tested: that needs root")
+	if os.Getuid() != 0 || testing.Short() {
+		t.Log("connections of another user are not tested: that needs root, and the full tier")
 		return
 	}
 	// Set wrong modes, so that another user can reach the socket. The node must still refuse

@@ -3,6 +3,7 @@ package job
 import (
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -10,6 +11,8 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/host/kernel"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 )
@@ -66,6 +69,15 @@ func (p *pausable) pause(t *testing.T) int {
 	return p.count()
 }
 
+// standsStill reports whether only the shepherd can run. A parent in vfork(2) sleeps while its child is stopped.
+func (p *pausable) standsStill() bool {
+	return !slices.ContainsFunc(descendants(), func(d process) bool {
+		stat, err := procfs.Read(d.pid)
+		inVfork := stat.State == 'D' && slices.ContainsFunc(descendants(), func(child process) bool { return child.parent == d.pid })
+		return d.pid != p.PID() && (err != nil || stat.State != 'T' && !stat.Ended() && !inVfork)
+	})
+}
+
 func TestPausedJobTakesNoStepAndGoesOnLater(t *testing.T) {
 	for name, script := range map[string]string{
 		"shell":     steps,
@@ -77,6 +89,11 @@ func TestPausedJobTakesNoStepAndGoesOnLater(t *testing.T) {
 			p := startPausable(t, script)
 			before := p.pause(t)
 			signalDescendants(syscall.SIGCONT) // as after a dropped login
+			if kernel.CheckTrace() != nil {
+				// The pause is a SIGSTOP, so the job runs until the shepherd's next look.
+				testwait.Until(t, "the job to stop again", p.standsStill)
+				before = p.count()
+			}
 			time.Sleep(herd.CheckInterval)
 			if got := p.count(); got != before {
 				t.Errorf("the paused job took %d steps", got-before)

@@ -6,6 +6,8 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // burst asks many questions of different lengths at once. It checks that each connection gets
@@ -46,15 +48,19 @@ func burst(t *testing.T, conns []net.Conn, rounds int) {
 
 // listenAddrs has the addresses on which a server can listen, one for each kind of socket. For
 // each it has addresses at which the server can then be reached.
-var listenAddrs = map[string][]string{
-	"":          {"127.0.0.1", "127.0.0.7", "::1"},
-	"0.0.0.0":   {"127.0.0.1", "127.0.0.7"},
-	"127.0.0.7": {"127.0.0.7"},
-	"::1":       {"::1"},
+func listenAddrs(t *testing.T) map[string][]string {
+	addrs := map[string][]string{
+		"":        testenv.Loopbacks(t, "127.0.0.1", "127.0.0.7", "::1"),
+		"0.0.0.0": {"127.0.0.1", "127.0.0.7"},
+	}
+	for _, addr := range testenv.Loopbacks(t, "127.0.0.7", "::1") {
+		addrs[addr] = []string{addr}
+	}
+	return addrs
 }
 
 func TestEveryQuestionOfABurstIsAnswered(t *testing.T) {
-	for host, reached := range listenAddrs {
+	for host, reached := range listenAddrs(t) {
 		s := serve(t, host, ServerConfig{})
 		var conns []net.Conn
 		for _, addr := range reached {

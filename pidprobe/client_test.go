@@ -312,7 +312,8 @@ func TestStreamIgnoresOtherAnswers(t *testing.T) {
 }
 
 func TestPort(t *testing.T) {
-	for text, want := range map[string]uint16{"1": 1, "65535": 65535, "tftp": 69, "0": 0, "65536": 0, "-1": 0, "no-such-service": 0, "99999999999999999999": 0} {
+	// Go knows the service "domain" also without /etc/services.
+	for text, want := range map[string]uint16{"1": 1, "65535": 65535, "domain": 53, "0": 0, "65536": 0, "-1": 0, "no-such-service": 0, "99999999999999999999": 0} {
 		got, err := Port(t.Context(), text)
 		if got != want || (err == nil) != (want != 0) {
 			t.Errorf("%q: got %d, %v; want %d", text, got, err, want)

@@ -41,21 +41,12 @@ func init() { runtime.LockOSThread() } // leaderless needs main on the first thr
 
 // leaderless ends its first thread. Another thread lives on until stdin is closed.
 func leaderless() {
-	ready := make(chan struct{})
 	go func() {
-		runtime.LockOSThread()
-		close(ready)
-		var b [1]byte
-		for {
-			n, _, _ := syscall.RawSyscall(syscall.SYS_READ, 0, uintptr(noescape(&b)), 1)
-			if n == 0 {
-				syscall.RawSyscall(syscall.SYS_EXIT_GROUP, 0, 0, 0)
-			}
-		}
+		_, _ = io.Copy(io.Discard, os.Stdin)
+		os.Exit(0)
 	}()
-	<-ready
 	fmt.Println("ready")
-	syscall.RawSyscall(syscall.SYS_EXIT, 0, 0, 0)
+	syscall.Syscall(syscall.SYS_EXIT, 0, 0, 0) // after RawSyscall, the dead thread would keep its processor
 }
 
 // reexec calls exec on itself from a thread other than the first. It does so once for each

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
@@ -81,7 +82,7 @@ func TestServerAnswers(t *testing.T) {
 	own, zombie := fmt.Sprint(os.Getpid()), fmt.Sprint(c.pid())
 	const free = "2147483647"
 	s := serve(t, "", ServerConfig{Workers: 1})
-	for _, host := range []string{"127.0.0.1", "127.0.0.7", "::1"} {
+	for _, host := range testenv.Loopbacks(t, "127.0.0.1", "127.0.0.7", "::1") {
 		conn := dialServer(t, s, host)
 		// The only worker answers in order. So if the server wrongly answered a question that
 		// should get no answer, the test would receive that answer in place of the next one.

@@ -56,7 +56,7 @@ func wantSubscriptions(t *testing.T, s *Server, subs, watched int) {
 
 // The exact answers and notices, on each kind of socket.
 func TestServerSendsDeathNotices(t *testing.T) {
-	for listen, hosts := range listenAddrs {
+	for listen, hosts := range listenAddrs(t) {
 		s := serve(t, listen, ServerConfig{})
 		for _, host := range hosts {
 			conn := dialServer(t, s, host) // gets no datagrams from other addresses of the server

@@ -11,15 +11,12 @@ import (
 	"sync"
 	"testing"
 	"time"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 )
-
-func noescape(b *[1]byte) unsafe.Pointer { return unsafe.Pointer(b) }
 
 func newWatcher(t *testing.T) (*Watcher, <-chan Process) {
 	t.Helper()

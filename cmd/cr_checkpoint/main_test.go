@@ -20,11 +20,12 @@ import (
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/freezer/checkpoint/self"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 func TestMain(m *testing.M) {
 	checkpoint.AtStage()
-	testscript.Main(m, map[string]func(){"cr_checkpoint": main, "revive": revive, "traced": traced, "connected": connected, "alone": alone, "served": served})
+	testscript.Main(testenv.Isolated(m), map[string]func(){"cr_checkpoint": main, "revive": revive, "traced": traced, "connected": connected, "alone": alone, "served": served})
 }
 
 // TestScripts runs testdata/*.txtar. works.txtar needs root and CRIU. Without them it is

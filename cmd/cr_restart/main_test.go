@@ -17,11 +17,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 func TestMain(m *testing.M) {
 	checkpoint.AtStage()
-	testscript.Main(m, map[string]func(){"cr_restart": main, "save": save, "inspect": inspect, "alone": alone, "able": able})
+	testscript.Main(testenv.Isolated(m), map[string]func(){"cr_restart": main, "save": save, "inspect": inspect, "alone": alone, "able": able})
 }
 
 // TestScripts runs testdata/*.txtar. works.txtar needs root and CRIU. Without them it is

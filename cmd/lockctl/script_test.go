@@ -48,8 +48,11 @@ func TestScripts(t *testing.T) {
 	testscript.Run(t, testscript.Params{
 		Dir: "testdata",
 		Condition: func(cond string) (bool, error) {
-			if cond == "criu" {
+			switch cond {
+			case "criu":
 				return missing == nil && !testing.Short(), nil
+			case "kcmp":
+				return testenv.HasKcmp(), nil
 			}
 			return false, errors.New("unknown condition " + cond)
 		},

@@ -109,6 +109,8 @@ func TestScripts(t *testing.T) {
 			switch cond {
 			case "root":
 				return os.Getuid() == 0 && !testing.Short(), nil
+			case "kcmp":
+				return testenv.HasKcmp(), nil
 			case "race":
 				return testenv.Race, nil
 			case "criu":

@@ -12,6 +12,8 @@ import (
 	"github.com/checkpoint-restore/go-criu/v8/crit/images/sk-opts"
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // TestPortsAreTakenOnlyWhereTheyOverlap opens a socket, which stands for a socket of another
@@ -34,6 +36,9 @@ func TestPortsAreTakenOnlyWhereTheyOverlap(t *testing.T) {
 		{"::1", "0.0.0.0", false, false},
 		{"::1", "::", true, true},
 	} {
+		if !testenv.HasLoopback(t, c.other) || !testenv.HasLoopback(t, c.saved) {
+			continue
+		}
 		for _, tcp := range []bool{true, false} {
 			a := netip.MustParseAddr(c.saved)
 			s := &sk_inet.InetSkEntry{

@@ -77,7 +77,7 @@ func TestMain(m *testing.M) {
 		fmt.Println(err)
 		os.Exit(1)
 	}
-	testns.Exit(m.Run())
+	testns.Exit(testenv.Isolated(m).Run())
 }
 
 var found = sync.OnceValues(func() (*CRIU, error) { return Find(context.Background()) })

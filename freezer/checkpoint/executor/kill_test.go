@@ -21,7 +21,7 @@ func runLeaderless() {
 		_, _ = os.Stdin.Read(make([]byte, 1))
 		os.Exit(0)
 	}()
-	_, _, _ = syscall.RawSyscall(syscall.SYS_EXIT, 0, 0, 0)
+	_, _, _ = syscall.Syscall(syscall.SYS_EXIT, 0, 0, 0) // after RawSyscall, the dead thread would keep its processor
 }
 
 // startLeaderless starts a process in a new session, and returns its pid once its first thread has

@@ -63,7 +63,7 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
-	os.Exit(m.Run())
+	os.Exit(testenv.Isolated(m).Run())
 }
 
 // runOrderAndHang carries out an order until the given moment, and then hangs. Each moment is

@@ -230,7 +230,7 @@ func TestCatchesReportsSignalHandlers(t *testing.T) {
 		{"shell without one", exec.Command("/bin/bash", "-c", "trap 'echo' 42; echo ready; read line"), false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if os.Getuid() != 0 && c.cmd.SysProcAttr != nil {
+			if c.cmd.SysProcAttr != nil {
 				c.cmd.SysProcAttr.Credential = nil
 			}
 			in, err := c.cmd.StdinPipe()

@@ -6,6 +6,7 @@ import (
 	"os"
 	"regexp"
 	"strings"
+	"syscall"
 )
 
 // NoConfig is the entry of an environment that makes clients ignore the host's configuration
@@ -23,8 +24,9 @@ var (
 // A Runner runs the tests of a package, as [testing.M] does.
 type Runner interface{ Run() int }
 
-// Isolated returns a Runner that first removes the host's settings from the environment. Use it in
-// the TestMain of each package whose tests create a client or start a program. Nothing changes
+// Isolated returns a Runner that first removes the host's settings from the environment. The tests also get
+// the umask 022, and a temporary directory that suits sockets, programs and checkpoints. Use it in
+// the TestMain of each package whose tests make one of these, or create a client. Nothing changes
 // before Run, so a test binary that plays a program keeps the variables that the test gave it.
 func Isolated(m Runner) Runner { return isolated{m} }
 
@@ -37,6 +39,12 @@ func (i isolated) Run() int {
 		}
 	}
 	name, value, _ := strings.Cut(NoConfig, "=")
-	_ = os.Setenv(name, value) // fails only for an invalid name
+	setenv(name, value)
+	syscall.Umask(0o022)
+	chooseTempDir()
 	return i.tests.Run()
+}
+
+func setenv(name, value string) {
+	_ = os.Setenv(name, value) // fails only for an invalid name
 }

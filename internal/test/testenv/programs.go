@@ -58,6 +58,7 @@ func Program(t testing.TB, name string) string {
 
 // WithPrograms is [Programs] for TestMain. It calls run with the directory, and returns an exit status.
 func WithPrograms(names []string, run func(dir string) int) int {
+	chooseTempDir()
 	dir, err := os.MkdirTemp("", "programs-")
 	if err == nil {
 		defer os.RemoveAll(dir)

@@ -1,9 +1,12 @@
 package testenv
 
 import (
+	"net"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 )
 
@@ -31,6 +34,33 @@ func TestHostSettingsAreHidden(t *testing.T) {
 	if status != 3 {
 		t.Errorf("got the exit status %d, want 3", status)
 	}
+}
+
+func TestUnusualTempDirAndUmaskAreHidden(t *testing.T) {
+	if !protectsFiles("/tmp") || !allowsPrograms("/tmp") {
+		t.Skip("/tmp is read-only, unprotected, or mounted with noexec")
+	}
+	defer syscall.Umask(syscall.Umask(0o002))
+	long := filepath.Join(t.TempDir(), strings.Repeat("long ", 20))
+	err := os.Mkdir(long, 0o777)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("TMPDIR", long)
+	t.Setenv("GOTMPDIR", long)
+	t.Setenv(tempChosen, "")
+	Isolated(runFunc(func() int { return 0 })).Run()
+	t.Run(strings.Repeat("name", 20), func(t *testing.T) {
+		dir := t.TempDir()
+		if !protectsFiles(dir) {
+			t.Errorf("other users can replace the files in %s", dir)
+		}
+		socket, err := net.Listen("unix", filepath.Join(dir, "admin.sock"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		socket.Close()
+	})
 }
 
 func TestProgramIsBuiltFromAnyDirectory(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 )
 
 // Slow leaves a test to make check and make test-all: go test -short skips it. It is for tests that
-// take more than about a second, or that need more than Go and the base system.
+// take more than about a second, that a busy machine could fail, or that need more than Go and the base system.
 func Slow(t testing.TB) {
 	t.Helper()
 	if testing.Short() {

@@ -11,6 +11,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/lockerd/lockerd/internal/test/testenv"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/jepsen/run"
 )
 
@@ -27,6 +28,7 @@ func TestMain(m *testing.M) {
 		}
 		os.Exit(0)
 	}
+	shutdownTime = testwait.Usual.Limit
 	testscript.Main(m, map[string]func(){"jx": main})
 }
 

@@ -17,8 +17,8 @@ import (
 	"github.com/lockerd/lockerd/jepsen/run"
 )
 
-// shutdownTime is how long the server waits for open requests when it ends.
-const shutdownTime = 2 * time.Second
+// shutdownTime is how long the server waits for open requests when it ends. Tests lengthen it.
+var shutdownTime = 2 * time.Second
 
 func cmdServe(ctx context.Context, args []string, out io.Writer) (int, error) {
 	fs := newFlags("serve", "[OPTION]... [ADDRESS]", out)
