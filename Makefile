@@ -32,6 +32,7 @@ CYCLONEDX   := github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0
 APIDIFF     := golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5
 RELEASE     := fdda7bc4
 GOTEST      ?= go test
+TESTLIMIT   ?= 8m
 FUZZTIME    ?= 3s
 # For make soak. Without the question mark, because GNU time reads its format from the variable TIME.
 TIME        = 10m
@@ -72,8 +73,9 @@ check:
 
 # Most tests wait more than they compute, so more packages run at a time than a small machine has
 # processors. The longest begin first. The seeds and stories of the simulation are left to make sim, where they repeat exactly.
+# A package takes about a minute at most, so one that reaches TESTLIMIT hangs. Go then names the test.
 test:
-	$(TEST) -short -p 4 -skip 'SimulatedFates|RareFates' ./cluster ./client ./cmd/lockersh ./systest ./...
+	$(TEST) -timeout $(TESTLIMIT) -short -p 4 -skip 'SimulatedFates|RareFates' ./cluster ./client ./cmd/lockersh ./systest ./...
 
 test-all: lint test race system norace sim browser fuzz
 
