@@ -229,10 +229,11 @@ func TestWrapperChangesNothingForTheCommand(t *testing.T) {
 
 func TestIgnoredSignalsStayIgnored(t *testing.T) {
 	// The process that runs the tests may ignore more signals than these. So compare the
-	// command's mask with the one that it has without the wrapper.
+	// command's mask with the one that it has without the wrapper. No shell ignores SIGCHLD itself, so
+	// a trap cannot test that signal.
 	ignored := func(argv ...string) uint64 {
 		t.Helper()
-		argv = append([]string{"-c", `trap "" HUP INT QUIT TERM USR1 PIPE TSTP CHLD; "$@"; exit`, "sh"}, argv...)
+		argv = append([]string{"-c", `trap "" HUP INT QUIT TERM USR1 PIPE TSTP; "$@"; exit`, "sh"}, argv...)
 		out, err := exec.Command("/bin/sh", argv...).Output()
 		if err != nil {
 			t.Fatal(err)

@@ -69,12 +69,13 @@ func (p *pausable) pause(t *testing.T) int {
 	return p.count()
 }
 
-// standsStill reports whether only the shepherd can run. A parent in vfork(2) sleeps while its child is stopped.
-func (p *pausable) standsStill() bool {
+// standsStill reports whether no process of the job can run. A parent in vfork(2) sleeps while its child is stopped.
+func standsStill() bool {
 	return !slices.ContainsFunc(descendants(), func(d process) bool {
 		stat, err := procfs.Read(d.pid)
 		inVfork := stat.State == 'D' && slices.ContainsFunc(descendants(), func(child process) bool { return child.parent == d.pid })
-		return d.pid != p.PID() && (err != nil || stat.State != 'T' && !stat.Ended() && !inVfork)
+		isHelper := isShepherd(d.pid) || d.parent == os.Getpid() // our other child is the sentinel
+		return !isHelper && (err != nil || stat.State != 'T' && !stat.Ended() && !inVfork)
 	})
 }
 
@@ -91,7 +92,7 @@ func TestPausedJobTakesNoStepAndGoesOnLater(t *testing.T) {
 			signalDescendants(syscall.SIGCONT) // as after a dropped login
 			if kernel.CheckTrace() != nil {
 				// The pause is a SIGSTOP, so the job runs until the shepherd's next look.
-				testwait.Until(t, "the job to stop again", p.standsStill)
+				testwait.Until(t, "the job to stop again", standsStill)
 				before = p.count()
 			}
 			time.Sleep(herd.CheckInterval)
