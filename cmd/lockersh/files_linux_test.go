@@ -86,8 +86,8 @@ print(subprocess.call(sys.argv[1:]))' >lease
 			lockersh --lock $A "(until test -e close; do sleep 0.05; done 3>nfs/data); >in; exec sleep 600" 2>said & job=$!
 			await says pinned; >close; await test -e in; hang; kill -$signal $job; await says "not confirmed (waiting for /"
 			why | grep -c 'run sync'; resume; wait $job; echo $?; lockersh --lock $A echo free; done`, "0 143 free 0 137 free"},
-		{"a killed writer waits for a mount that it was not seen to write", `lockersh --lock $A "exec sleep 600 3>nfs2/data" 2>said & job=$!
-			await says pinned; hang; kill $job; await grep -q 'kept by writes' said; resume; wait $job; echo $?; lockersh --lock $A echo free`, "143 free"},
+		{"a cancelled writer visits no other mount", `lockersh --lock $A "exec sleep 600 3>nfs2/data" 2>said & job=$!
+			await says pinned; hang; kill $job; wait $job; echo $?; holds; resume`, "143 0"},
 		{"streams", `lockersh --lock $A "$WORK" >nfs/out 2>nfs/err` + begun + looked + pins + finish, "0 0"},
 		{"slots", `lockersh --lock $A --slots 2 ` + writer + begun + looked + pins + finish, "0 0"},
 		{"whole pool", `lockctl slots $A 2 >&2; lockersh --lock $A ` + writer + begun + `await says pinned; ` + pins + finish, "1 0"},

@@ -1,16 +1,20 @@
 # shellcheck shell=bash
-# The time from the end of a job with --files on w1 to the start of the next holder, while the file server is healthy.
+# The time from the end of a job on w1 to the start of the next holder, while the file server is healthy.
 
-# time_one_kill DIRECTORY KILL|TERM|exit adds milliseconds to the file kill-times.
+# time_one_kill DIRECTORY KILL|TERM|exit adds milliseconds to the file kill-times. If $plain is set, the job has no
+# --files. The command $before_kill runs when the next job waits.
 # shellcheck disable=SC2016
 time_one_kill() {
-	local began started
+	local began started files=(--files .)
+	[ -z "${plain-}" ] || files=()
 	rm -f home/{running,ended,started} timed.*
-	job timed.old w1 "$1" bash -c 'echo $$ >/common/home/wrapper; exec "$@"' - lockersh --lock timed --files . -- \
+	job timed.old w1 "$1" bash -c 'echo $$ >/common/home/wrapper; exec "$@"' - lockersh --lock timed "${files[@]}" -- \
 		bash -c 'exec >>f; echo line; echo $PPID $$ >/common/home/running; read -r </common/home/leave'
 	within 60 test -s home/running || abort "the job has not started: $(<timed.old.out)"
 	job timed.new w2 / lockersh --lock timed -- bash -c 'echo ${EPOCHREALTIME/./} >/common/home/started'
+	[ -z "${plain-}" ] || cell=timed await_pin
 	sleep 1
+	${before_kill-}
 	on w1 bash -c 'read -r wrapper <home/wrapper; read -r others <home/running; echo ${EPOCHREALTIME/./} >home/ended
 		case $0 in
 		KILL) kill -STOP $others; kill -9 $wrapper $others ;;
@@ -48,6 +52,29 @@ shape_link() {
 
 retransmissions() { on w1 awk '$1 == "Tcp:" { n = $13 } END { print n }' /proc/net/snmp; }
 
+# The neighbour keeps its file open, so its writes stay in the cache. A sync of the mount would take 16 s.
+start_neighbour() {
+	rm -f home/written neighbour.* end
+	job neighbour w1 /nfs4.2/beside-timed perl -e \
+		'open F, ">big"; syswrite F, "x" x 8e6 or die; open G, ">/common/home/written"; sleep 1 until -e "/common/end"'
+	within 60 test -e home/written || abort "the neighbour has not written: $(<neighbour.out)"
+}
+
+time_beside_neighbour() {
+	local plain before_kill=start_neighbour
+	folder beside-timed
+	as w1 /nfs4.2/beside-timed sh -c 'head -c 4000000 /dev/zero >big' # the kernel caches little for a mount that it has not seen in use
+	shape_link add netem rate 4mbit
+	for plain in '' ', plain'; do
+		time_kills "neighbour$plain" /nfs4.2/timed TERM 1 2000
+		(($(stat -c %s /export/beside-timed/big) < 8000000)) || wrong "the neighbour's writes are no longer pending"
+		: >end
+		succeeds neighbour
+	done
+	rm end
+	shape_link del
+}
+
 step_kill-times() {
 	local before firewall=(to "$filer" uidrange 4100-4101 prohibit)
 	folder timed
@@ -57,6 +84,7 @@ step_kill-times() {
 	for ending in KILL TERM; do time_kills local /common/home $ending 3 900; done
 	time_kills healthy /nfs4.2/timed exit 3 900
 	time_both healthy 3 2000
+	time_beside_neighbour
 
 	on w1 ip rule add "${firewall[@]}" || abort "cannot make the firewall"
 	time_both firewall 1 2000
