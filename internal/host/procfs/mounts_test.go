@@ -3,6 +3,7 @@ package procfs
 import (
 	"bytes"
 	"slices"
+	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -35,5 +36,23 @@ func FuzzParseMounts(f *testing.F) {
 		if err == nil && len(got) > bytes.Count(text, []byte("\n"))+1 {
 			t.Errorf("more mounts than lines: %+v", got)
 		}
+		scanned, _ := scanMountsOfType(bytes.NewReader(text), func(string) bool { return true })
+		if err == nil && len(scanned) != len(got) {
+			t.Errorf("the scan has found %+v, want %+v", scanned, got)
+		}
 	})
+}
+
+func TestMountsOfOtherTypesCostNoMemory(t *testing.T) {
+	others := strings.Repeat("30 1 0:40 / /nfs rw - tmpfs nfs rw\n31 1 0:41 / /b rw - overlay b rw\n", 500)
+	table := others + "32 1 0:42 / /data rw shared:1 - nfs filer:/ rw\n" + others
+	allocations := testing.AllocsPerRun(1, func() {
+		got, err := scanMountsOfType(strings.NewReader(table), func(kind string) bool { return kind == "nfs" })
+		if err != nil || len(got) != 1 || got[0].Point != "/data" {
+			t.Errorf("got %+v, %v", got, err)
+		}
+	})
+	if allocations > 100 {
+		t.Errorf("got %v allocations", allocations)
+	}
 }
