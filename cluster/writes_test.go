@@ -202,7 +202,7 @@ func TestNodeStopsDuringASyncAndTheNextOneRepeatsIt(t *testing.T) {
 		nodetest.Must(t, h.Close(t.Context()))
 		time.Sleep(time.Minute)
 		nodetest.Must(t, l.all[0].Dead(t.Context(), fsm.Process{Host: p.Host, PID: p.PID}))
-		if doubt := h.wantHeld("files")["files"].Unsure; !strings.Contains(doubt, "run sync there") {
+		if doubt := h.wantHeld("files")["files"].Unsure; !strings.Contains(doubt, "for two minutes, and run sync") {
 			t.Errorf("after DEAD_PID without a node, got the doubt %q", doubt)
 		}
 		h.start()

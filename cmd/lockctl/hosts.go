@@ -229,8 +229,8 @@ func lateWrites(holds []api.Hold) (lines []string) {
 	for _, h := range holds {
 		if w := explain.Facts(h).Writes; w.KeepLock() {
 			lines = append(lines, fmt.Sprintf("%s: if %s returns, its pending writes to %s can damage the next holder's files: make sure that it is switched off; "+
-				"if it is a container, run sync on its machine",
-				names(h.Locks), plain(h.Host), plain(cmp.Or(w.Path, fact.UnknownPath))))
+				"if it is a container, %s",
+				names(h.Locks), plain(h.Host), plain(cmp.Or(w.Path, fact.UnknownPath)), explain.SyncStep))
 		}
 	}
 	return lines

@@ -104,7 +104,7 @@ func TestOnlyANodeOrARebootEndsAHoldWithPendingWrites(t *testing.T) {
 		s.apply(fsm.Ask{}, fsm.NoteWarning{Owner: s.table.Hold(1).Owner, Fence: 1, Turn: 1, Text: fact.FilesText(fact.Writes{}), Writes: &fact.Writes{Kind: fact.WritesNamed}})
 		judge(s)
 		h, mayEnd := s.table.Hold(1), name == "a pidfd" || name == "a later boot"
-		if (h == nil) != mayEnd || h != nil && !strings.Contains(h.Unsure(), "run sync there") {
+		if (h == nil) != mayEnd || h != nil && !strings.Contains(h.Unsure(), "for two minutes, and run sync") {
 			t.Errorf("%s: got the hold %+v\n%s", name, h, &s.out)
 		}
 		if h != nil && (h.GoneAt() != 0) != (name == "the close of a tie") {

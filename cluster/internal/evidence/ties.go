@@ -8,6 +8,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/conn/tie"
+	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
 // A round asks about each new hold that counts as unwatched, about unwatchedPerRound older ones, and about
@@ -112,7 +113,7 @@ func (e DeathReported) apply(s *step) {
 }
 
 // unsynced is the doubt about a hold that awaits a sync.
-const unsynced = "no node on its host has confirmed its writes, so first run sync there"
+const unsynced = "no node on its host has confirmed its writes, so first " + explain.SyncStep
 
 func endedBut(h *fsm.Hold, doubt string) fsm.Unsure {
 	return fsm.Unsure{Fence: h.Fence, Process: h.Process, Text: fmt.Sprintf("process %d has ended, but %s", h.Process.PID, doubt)}

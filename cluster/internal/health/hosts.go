@@ -54,5 +54,5 @@ func (f *Facts) syncFirst(host api.Host) string {
 	if !slices.ContainsFunc(f.Holds.Findings, mayStillWrite) {
 		return ""
 	}
-	return "if it is a container, first run sync on its machine; "
+	return "if it is a container, first " + explain.SyncStep + "; "
 }

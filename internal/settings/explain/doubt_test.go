@@ -53,16 +53,19 @@ func TestAdviceForAKilledGuestDoesNotWait(t *testing.T) {
 	}
 }
 
-func TestAdviceForADeadPodBeginsWithTheSync(t *testing.T) {
+func TestAdviceForADeadPodBeginsWithTheFileServer(t *testing.T) {
 	for _, h := range []api.Hold{
 		{Failover: 1000, Pinned: true, PinKind: "writes", PinnedBy: "any words"},
 		{Failover: 1000, Pinned: true, PinnedBy: WritesTo("/nfs")},
 		{Writes: &api.Writes{Kind: "named"}},
 	} {
-		h.Host, h.Doubt = "pod", &api.Doubt{State: api.HostSilent}
-		before, _, _ := strings.Cut(Doubt(h), "lockctl")
-		if !strings.Contains(before, "run sync") {
-			t.Errorf("%+v: got %q", h, Doubt(h))
+		for _, doubt := range []*api.Doubt{{State: api.HostSilent}, {State: api.HostUnwatched}, nil} {
+			h.Host, h.Doubt = "pod", doubt
+			before, _, _ := strings.Cut(Doubt(h), "lockctl")
+			condition, _, advisesSync := strings.Cut(before, "run sync")
+			if !advisesSync || !strings.Contains(condition, "file server") {
+				t.Errorf("%+v: got %q", h, Doubt(h))
+			}
 		}
 	}
 }

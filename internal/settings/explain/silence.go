@@ -76,11 +76,13 @@ func killedAdvice(h api.Hold) string {
 	return "if only the job was killed, make sure that its work has ended, and then run " + BreakNowCommand(h)
 }
 
-// SyncAdvice says how a person ends the hold of a killed job with pending writes. The host of a hold may be a
-// container that no longer exists.
-func SyncAdvice(h api.Hold) string {
-	return "run sync on the machine where it ran, and then run " + BreakNowCommand(h)
-}
+// SyncStep is what a person does before the lock of a killed job with pending writes may move. A sync alone is not
+// enough: in an outage, it returns while a rename is pending. The time is settle.LongCalm. The text names no host,
+// because the host of a hold may be a container that no longer exists.
+const SyncStep = "make sure that the file server has been answering the job's machine for two minutes, and run sync on that machine"
+
+// SyncAdvice says how a person ends the hold of such a job.
+func SyncAdvice(h api.Hold) string { return SyncStep + "; then run " + BreakNowCommand(h) }
 
 // An Outlook is a hold as its own lockersh knows it.
 type Outlook struct {
