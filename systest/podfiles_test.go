@@ -55,6 +55,21 @@ func TestKilledPodKeepsItsLockUntilItsSuccessorHasSynced(t *testing.T) {
 	pod("hasty", "echo; "+call+"--try --lock db"+job)
 	awaitLine("hasty", "by itself if it waits here")
 	pod("new", call+"--quiet --lock db"+job)
+
+	// Each caller outlives its lockersh. The waiter attends to both holds at once, and ends only that of the dead caller.
+	pod("callers", `echo; mkdir /run/callers; cd /run/callers; mkfifo input
+		terms='--files /run/vol --lock pool --slots 2'
+		await() { until grep -qs "$1" "$2"; do sleep 0.1; done; }
+		for name in a b; do
+			sh -c "lockersh --stdio $terms <>input >$name & echo \$! >$name.pid; exec sleep 600" &
+			callers="$callers $!"; await granted $name; await . $name.pid; kill -9 $(cat $name.pid)
+		done
+		lockersh $terms 'echo got a slot' >said 2>&1 &
+		for caller in $callers; do await "process $caller has lost its lockersh" said; done
+		grep 'got a slot' said || echo both callers keep their slots >&2
+		kill $caller; wait $!; cat said >&2; exec cat`)
+	awaitLine("callers", "both callers keep their slots\n")
+	awaitLine("callers", "got a slot\n")
 }
 
 // killPod ends all processes of a pod at once. A kill of unshare alone reaches the first process before the others.

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/lockerd/lockerd/client"
@@ -23,36 +24,52 @@ const syncAgainAfter = time.Minute
 // syncForKilledHolders runs during the wait for the lock. It sends no request until the server's news names such a hold.
 func (s *runState) syncForKilledHolders(ctx context.Context, l *client.Locker) {
 	type death struct{ fence, proof uint64 }
-	triedAt := make(map[death]time.Time)
+	host := settle.NewHost(ctx, settle.Helper)
+	var attempts sync.WaitGroup // pods that have died together wait together
+	defer attempts.Wait()
+	latest := make(map[death]context.Context) // each ends when the next attempt is due
 	for ctxtime.Sleep(ctx, stuckEvery) == nil {
 		holds, _ := l.Obstacles()
 		for _, h := range holds {
 			if h.Writes == nil || h.Writes.Gone == 0 {
 				continue
 			}
-			last, hasTried := triedAt[death{h.Fence, h.Writes.Gone}]
-			if hasTried && time.Since(last) < syncAgainAfter {
+			key := death{h.Fence, h.Writes.Gone}
+			previous, hasTried := latest[key]
+			if hasTried && previous.Err() == nil {
 				continue
 			}
-			err := s.syncFor(ctx, l, h, hasTried)
-			triedAt[death{h.Fence, h.Writes.Gone}] = time.Now()
-			if err != nil && ctx.Err() == nil && !hasTried {
-				h.Lock = transport.ToUTF8(h.Lock)
-				s.notice("waiting: %s is kept by the writes of a killed job, which lockersh cannot confirm: %s; %s",
-					explain.Name(h.Lock), transport.Printable(err.Error()), explain.SyncAdvice(api.Hold(h)))
-			}
+			attempt, end := context.WithCancel(ctx)
+			latest[key] = attempt
+			attempts.Go(func() {
+				defer end()
+				err := s.syncFor(attempt, host, l, h, hasTried)
+				if err != nil && ctx.Err() == nil && !hasTried {
+					h.Lock = transport.ToUTF8(h.Lock)
+					s.notice("waiting: %s is kept by the writes of a killed job, which lockersh cannot confirm: %s; %s",
+						explain.Name(h.Lock), transport.Printable(err.Error()), explain.SyncAdvice(api.Hold(h)))
+				}
+				_ = ctxtime.Sleep(ctx, syncAgainAfter) // the loop's condition looks at ctx
+			})
 		}
 	}
 }
 
 // syncFor returns nil if the hold has ended, or if its holder has returned.
-func (s *runState) syncFor(ctx context.Context, l *client.Locker, h client.HoldInfo, quiet bool) error {
+func (s *runState) syncFor(ctx context.Context, host *settle.Host, l *client.Locker, h client.HoldInfo, quiet bool) error {
 	if h.Writes.Kernel != birth.KernelTag(pidprobe.Here()) {
 		return errors.New("that job ran on another host")
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	err := settle.NewHost(ctx, settle.Helper).AwaitForNode(ctx, explain.Facts(api.Hold(h)).Writes, func(least time.Duration) {
+	if !quiet && callerLives(api.Hold(h)) {
+		s.notice("waiting: process %d has lost its lockersh, but may still write; it keeps %s until it ends", h.PID, transport.Printable(h.Lock))
+	}
+	for callerLives(api.Hold(h)) {
+		err := ctxtime.Sleep(ctx, stuckEvery)
+		if err != nil {
+			return err
+		}
+	}
+	err := host.AwaitForNode(ctx, explain.Facts(api.Hold(h)).Writes, func(least time.Duration) {
 		text := "waiting: the last holder of " + transport.Printable(h.Lock) + " was killed; the lock moves when the file server has its writes"
 		if least > 0 {
 			text += ", and has answered without a break for " + explain.Duration(least.Milliseconds())
@@ -74,10 +91,20 @@ func (s *runState) syncFor(ctx context.Context, l *client.Locker, h client.HoldI
 	return err
 }
 
+// callerLives reports whether the process of a hold is in this pid namespace, and is not known to have ended.
+// The ties of --stdio show only the end of lockersh, while its hold names the caller.
+func callerLives(h api.Hold) bool {
+	born := birth.Parse(h.Birth)
+	return born.In(pidprobe.Here()) && pidprobe.Check(pidprobe.Process{PID: h.PID, Start: born.Start}) != pidprobe.Dead
+}
+
 // waitAdvice ends the message of a call that has not waited, or not long enough to sync for h.
 func waitAdvice(h *api.Hold) string {
 	if h.Writes == nil || h.Writes.Kernel != birth.KernelTag(pidprobe.Here()) || h.Writes.Gone == 0 {
 		return ""
+	}
+	if callerLives(*h) {
+		return "; only its lockersh has ended, and its program still runs"
 	}
 	return "; a call with the job's user and mounts ends that hold by itself if it waits here, as with --timeout 5m"
 }
