@@ -71,7 +71,9 @@ func (h *Host) Await(ctx context.Context, writes fact.Writes, tell func(Wait)) e
 	if h.Hurried {
 		calm = 0
 	}
-	w.awaitCalm(ctx, calm) // first, because a sync could sit out an outage unnoticed
+	// These come first, because a sync could sit out an outage unnoticed.
+	w.awaitCalm(ctx, calm)
+	w.awaitUnwatched(ctx)
 	for ctx.Err() == nil {
 		began := time.Now()
 		err := w.syncOnce(ctx)

@@ -6,6 +6,7 @@
 // and soon after an outage.
 //
 //   - The addresses of the servers come from the kernel. No client can choose where a node connects to.
-//   - The watch needs no rights and no mount, only the network namespace in which the mount was made.
+//   - The watch needs no rights and no mount, only the network namespace in which the mount was made. Elsewhere,
+//     only a slow answer shows an outage.
 //   - Only evidence of an outage prolongs a wait without limit. A server that this process cannot watch does not.
 package settle

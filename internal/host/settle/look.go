@@ -37,7 +37,10 @@ const (
 	troubled               // calls of the kernel do not get through
 	unneeded               // the server does not answer this process, but the kernel has no call for it
 	healthy
+	idle // healthy, and no call of this host is on its way
 )
+
+func (h health) isGood() bool { return h == healthy || h == idle }
 
 // look examines the connections first, because a repair soon wipes out their signs of an outage.
 func (h *Host) look(ctx context.Context, s server) health {
@@ -52,6 +55,8 @@ func (h *Host) look(ctx context.Context, s server) health {
 		connected := eventually(ctx, func() bool { return h.kernel.queue(s.address.Addr()) != queueStuck })
 		if !connected {
 			found = unknown
+		} else if h.kernel.hasDeliveredAll(s.address) {
+			found = idle
 		}
 	case unknown:
 		switch h.kernel.queue(s.address.Addr()) {
@@ -126,6 +131,9 @@ func (h *Host) probe(ctx context.Context, s server) health {
 }
 
 func (h *Host) callDirectly(ctx context.Context, s server) health {
+	if !s.address.IsValid() {
+		return unknown
+	}
 	err := h.kernel.ping(ctx, s.address)
 	if err != nil {
 		return unknown

@@ -1,6 +1,7 @@
 package settle
 
 import (
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -15,6 +16,13 @@ type plan struct {
 	incomplete bool         // the job has written to a file system that mounts lacks
 	mayBeMore  bool         // it may have done so
 	watches    []*watch
+	unwatched  []unwatched
+}
+
+// unwatched is an NFS mount of the job that has no TCP connection in this network namespace.
+type unwatched struct {
+	mount  fact.Mount
+	server server
 }
 
 func (h *Host) planFor(writes fact.Writes) plan {
@@ -29,8 +37,12 @@ func (h *Host) planFor(writes fact.Writes) plan {
 	volumes := slices.DeleteFunc(h.kernel.volumes(), func(v volume) bool { return lacksTCP(table, v.device) })
 	for _, m := range p.mounts {
 		i := slices.IndexFunc(volumes, func(v volume) bool { return v.device == m.Device })
-		if i >= 0 {
+		s, isNFS := serverOf(table, m.Device)
+		switch {
+		case i >= 0:
 			p.add(&watch{server: server{volumes[i].address, m.Device}, name: serverName(m)})
+		case isNFS:
+			p.unwatched = append(p.unwatched, unwatched{m, s})
 		}
 	}
 	if p.incomplete {
@@ -58,6 +70,19 @@ func isMounted(table []procfs.Mount, want fact.Mount) bool {
 
 func isWithin(path, dir string) bool {
 	return strings.HasPrefix(path+"/", strings.TrimSuffix(dir, "/")+"/")
+}
+
+// serverOf takes the address from the options that the kernel shows (nfs_show_options), and assumes the usual port.
+func serverOf(table []procfs.Mount, device string) (s server, isNFS bool) {
+	for _, m := range table {
+		if strings.HasPrefix(m.Type, "nfs") && netfs.DeviceName(m.Dev) == device {
+			_, rest, _ := strings.Cut(m.Options, ",addr=")
+			text, _, _ := strings.Cut(rest, ",")
+			addr, _ := netip.ParseAddr(text) // without it, only the mount can answer
+			return server{netip.AddrPortFrom(addr, nfsPort), device}, true
+		}
+	}
+	return server{}, false
 }
 
 // lacksTCP reports whether a device is known to be mounted over UDP or RDMA.

@@ -5,11 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/lockerd/lockerd/internal/host/netfs"
-	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/internal/rules/fact"
 )
@@ -31,17 +29,24 @@ func (h *Host) AwaitForNode(ctx context.Context, writes fact.Writes, begin func(
 		if !isMounted(table, m) {
 			return fmt.Errorf("this process lacks the job's mount of %s (device %s)", m.Source, m.Device)
 		}
-		isNFS := func(t procfs.Mount) bool {
-			return netfs.DeviceName(t.Dev) == m.Device && strings.HasPrefix(t.Type, "nfs")
-		}
-		if slices.ContainsFunc(table, isNFS) {
+		_, isNFS := serverOf(table, m.Device)
+		if isNFS {
 			onNFS, least = append(onNFS, m), LongCalm
 		}
 	}
 	begin(least)
-	for calmSince := time.Now(); time.Since(calmSince) < least; {
+	err := h.awaitAnswers(ctx, onNFS)
+	if err != nil {
+		return err
+	}
+	return h.Await(ctx, writes, func(Wait) {})
+}
+
+// awaitAnswers returns when the mounts have given prompt answers for LongCalm. It fails if it cannot ask one of them.
+func (h *Host) awaitAnswers(ctx context.Context, mounts []fact.Mount) error {
+	for calmSince := time.Now(); len(mounts) > 0 && time.Since(calmSince) < LongCalm; {
 		_ = ctxtime.Sleep(ctx, lookPause) // the calls look at ctx
-		for _, m := range onNFS {
+		for _, m := range mounts {
 			asked := time.Now()
 			err := call(ctx, h.asks, m.Device)
 			switch {
@@ -54,5 +59,36 @@ func (h *Host) AwaitForNode(ctx context.Context, writes fact.Writes, begin func(
 			}
 		}
 	}
-	return h.Await(ctx, writes, func(Wait) {})
+	return nil
+}
+
+// awaitUnwatched takes the place of the watch for servers whose connections this process cannot see, as in a pod.
+// A slow answer is the only sign of an outage there. The time of a flush is none, because it grows with the job's files.
+func (w *waiter) awaitUnwatched(ctx context.Context) {
+	for _, u := range w.unwatched {
+		w.reason.set(Wait{Server: serverName(u.mount)})
+		slow := w.answersSlowly(ctx, u.server)
+		if !slow {
+			continue
+		}
+		// An outage of the other servers could end unnoticed meanwhile, so the wait covers them too.
+		var mounts []fact.Mount
+		for _, other := range w.unwatched {
+			mounts = append(mounts, other.mount)
+		}
+		err := w.awaitAnswers(ctx, mounts)
+		if err != nil {
+			_ = ctxtime.Sleep(ctx, LongCalm) // the loss of a mount must not shorten the wait
+		}
+		return
+	}
+}
+
+// answersSlowly gives the mount more time if the server answers directly, because a call may queue behind a neighbour's writes.
+func (h *Host) answersSlowly(ctx context.Context, s server) bool {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	brief, cancelBrief := context.WithTimeout(ctx, briefCalm)
+	defer cancelBrief()
+	return h.probe(brief, s) == troubled || h.callThroughMount(ctx, s) == troubled
 }

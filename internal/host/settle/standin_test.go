@@ -6,9 +6,45 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
+
+// startInPod is start for a process that sees the mounts, but no connection.
+func (s *site) startInPod(t *testing.T) *Host {
+	h, table := s.start(t), s.mounts()
+	table[0].Type, table[0].Options = "nfs4", "rw,clientaddr=198.51.100.2,addr=198.51.100.100"
+	h.kernel = kernel{fstest.MapFS{}, func() []procfs.Mount { return table }, s.ping}
+	return h
+}
+
+func TestPodWaitsLongOnlyAfterASlowAnswer(t *testing.T) {
+	const second, flush = time.Second, 30 * time.Second
+	for name, c := range map[string]struct {
+		site *site
+		want time.Duration // besides the flush
+	}{
+		"healthy":              {&site{}, 0},
+		"firewall":             {&site{always: "drop"}, 0},
+		"hidden mount":         {&site{always: "drop hidden"}, second},
+		"busy mount":           {&site{during: "hang", to: 3 * second}, 3 * second},
+		"end of an outage":     {&site{during: "drop hang", to: 2 * second}, second + LongCalm},
+		"long outage":          {&site{during: "drop hang", to: 400 * second}, 400*second + LongCalm},
+		"only the mount hangs": {&site{during: "hang", to: 20 * second}, 20*second + LongCalm},
+		"soft mount":           {&site{during: "refuse soft", to: 2 * second}, LongCalm},
+		"the mount gets lost":  {&site{always: "soft", during: "hidden", from: second, to: time.Hour}, lookPause + LongCalm},
+	} {
+		testenv.Bubble(t, func(t *testing.T) {
+			h := c.site.startInPod(t)
+			h.syncs.call = func(string) error { return ctxtime.Sleep(t.Context(), flush) }
+			took := c.site.await(t, h, named(onFiler)) - flush
+			if took.Truncate(second) != c.want {
+				t.Errorf("%s: waited %v, want %v", name, took, c.want)
+			}
+		})
+	}
+}
 
 func TestContainerNeedsALongCalmOnTheJobsOwnMounts(t *testing.T) {
 	const outage, fails = 400 * time.Second, -1
@@ -28,11 +64,7 @@ func TestContainerNeedsALongCalmOnTheJobsOwnMounts(t *testing.T) {
 	} {
 		testenv.Bubble(t, func(t *testing.T) {
 			s := c.site
-			s.killed = time.Now()
-			table := s.mounts()
-			table[0].Type = "nfs4"
-			h := NewHost(t.Context(), Calls{Sync: s.sync, Ask: s.ask})
-			h.kernel = kernel{fstest.MapFS{}, func() []procfs.Mount { return table }, s.ping}
+			h := s.startInPod(t)
 			err := h.AwaitForNode(t.Context(), c.writes, func(time.Duration) {})
 			took := time.Since(s.killed)
 			isRight := err == nil && len(s.synced) > 0 && (took-c.want).Abs() <= lookPause

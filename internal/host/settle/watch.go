@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// briefCalm lets TCP notice the loss of a call that was sent just before the kill.
+	// briefCalm lets TCP notice the loss of a call that was sent just before the kill. An idle server needs none.
 	briefCalm = time.Second
 	// LongCalm follows an outage. It covers a server's grace period of 90 s, and the client's pause of 15 s before its next try.
 	LongCalm = 2 * time.Minute
@@ -25,10 +25,11 @@ type watch struct {
 	name           string
 	mayBeUnrelated bool // the job may never have used the server
 	unknownSince   time.Time
+	wasIdle        bool // at the latest look
 }
 
-// awaitCalm watches the servers for at least this long, and until LongCalm after their last trouble. It reports whether
-// it had to wait longer. It also returns when ctx ends.
+// awaitCalm watches the servers for at least this long unless all are idle, and until LongCalm after their last trouble.
+// It reports whether it had to wait longer. It also returns when ctx ends.
 func (w *waiter) awaitCalm(ctx context.Context, least time.Duration) (hadTrouble bool) {
 	if len(w.watches) > 0 && least > 0 {
 		w.reason.set(Wait{Server: w.watches[0].name})
@@ -41,7 +42,7 @@ func (w *waiter) awaitCalm(ctx context.Context, least time.Duration) (hadTrouble
 		case obstacle != nil:
 			w.reason.set(*obstacle)
 			hadTrouble, pause = true, lookPause-time.Since(w.origin)%lookPause
-		case isLast:
+		case isLast, !slices.ContainsFunc(w.watches, func(s *watch) bool { return !s.wasIdle }):
 			return hadTrouble
 		}
 		_ = ctxtime.Sleep(ctx, pause) // the loop's condition looks at ctx
@@ -64,7 +65,8 @@ func (w *waiter) lookAtAll(ctx context.Context) *Wait {
 		if err != nil {
 			return nil
 		}
-		if found == healthy && !s.unknownSince.IsZero() { // so it was an outage, and no firewall
+		s.wasIdle = found == idle
+		if found.isGood() && !s.unknownSince.IsZero() { // so it was an outage, and no firewall
 			w.noteTrouble(s.address)
 		}
 		if found != unknown {
@@ -76,7 +78,7 @@ func (w *waiter) lookAtAll(ctx context.Context) *Wait {
 		case found == troubled, found == unknown && time.Since(s.unknownSince) < doubtTime:
 			away = cmp.Or(away, &Wait{Server: s.name})
 		case w.hadTroubleLately(s.address):
-			recovered = cmp.Or(recovered, &Wait{Server: s.name, Recovered: found == healthy})
+			recovered = cmp.Or(recovered, &Wait{Server: s.name, Recovered: found.isGood()})
 		}
 	}
 	return cmp.Or(away, recovered)
