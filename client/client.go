@@ -72,7 +72,7 @@ func Priority(n int32) Option {
 	return Option{func(o *Options) error { o.Priority = n; return nil }}
 }
 
-// HoldLimit ends the hold's context after d. The work then has its [Notice] to stop.
+// HoldLimit ends the hold's context after d. The work must then stop by itself, within its [Notice].
 func HoldLimit(d time.Duration) Option {
 	return Option{func(o *Options) error { o.HoldLimit = d; return positive("HoldLimit", d) }}
 }

@@ -2942,6 +2942,7 @@ class _Request:
         self.error: Exception | None = None  # why the lock was not granted
         self.cause = ""  # why the hold was lost
         self.lost = threading.Event()
+        self.has_listener = False  # the program has asked for lost
         self.running = False
         self.lender: _Outer | None = None  # the request uses this hold, and has none of its own
         self.tie = _Tie()
@@ -4105,6 +4106,12 @@ class _Use:
             if not _is_green():
                 _block_like_program(self._blocked)
             self._on_lost(cause)
+        elif cause == "limit" and self.request and not self.request.has_listener:
+            _log.warning(
+                "lockerd: the hold_limit of %s is over, so the next job may run beside this one; "
+                "the program must stop by itself: check lock.lost, or give on_lost",
+                self.call.name,
+            )
 
     def run(self, steps: Iterator[float]) -> None:
         bell = threading.Lock()  # unlike an Event, it survives an exception at any point
@@ -4488,7 +4495,7 @@ class Lock:
     ticket: work under this reservation: see reserve.
     lease: the cluster ends the hold if it hears nothing from this process for so many seconds.
     priority: queue as if the request had come so many minutes earlier.
-    hold_limit: the hold is lost so many seconds after its grant.
+    hold_limit: the hold is lost so many seconds after its grant. The program must then stop by itself: see lost and on_lost.
     once: raise Skipped if another run with once began at most so many seconds ago, or begins during the wait.
     once_retry: with once, only a run that has succeeded counts.
     reentrant: if the thread, the task or an outer lockersh already holds the lock, use that hold.
@@ -4621,7 +4628,10 @@ class Lock:
     def lost(self) -> threading.Event:
         """An Event that is set when the hold is lost. Each grant has a new Event."""
         request = self._turns.grant()
-        return request.lost if request else self._turns.last_lost
+        if not request:
+            return self._turns.last_lost
+        request.has_listener = True
+        return request.lost
 
     def acquire(self, *, timeout: float | None = None, blocking: bool | None = None) -> int:
         """Takes the lock, and returns the fence. Raises Busy, Deadlock, Skipped, Unavailable or Error.

@@ -6,8 +6,9 @@ import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from unittest import mock
 
-from support import PATIENCE, Case, in_thread, wait_for
+from support import PATIENCE, Case, in_thread, private, wait_for
 
 from lockerd import Busy, Deadlock, Error, Lock, Lost, Replaced, Stale, all_of, any_of
 
@@ -196,6 +197,22 @@ class Notice(Case):
         lock = Lock(self.name, hold_limit=0.2)
         lock.acquire()
         self.check_next_holder_waits(lock, "limit")
+
+    def test_hold_limit_warns_only_if_nothing_listens(self) -> None:
+        causes: list[str] = []
+        polled = Lock(self.name + "-polled", hold_limit=1)
+        called = Lock(self.name + "-called", hold_limit=1, on_lost=causes.append)
+        deaf = Lock(self.name, hold_limit=0.2)
+        with mock.patch.object(private("_log"), "warning") as warning:
+            called.acquire()
+            polled.acquire()
+            self.assertTrue(polled.lost.wait(PATIENCE))
+            wait_for(lambda: causes)
+            deaf.acquire()
+            wait_for(lambda: warning.called)
+        for lock in polled, called, deaf:
+            self.assertRaisesRegex(Lost, "limit", lock.release)
+        warning.assert_called_once_with(mock.ANY, self.name)
 
     def test_end_of_the_parent(self) -> None:
         tickets = []

@@ -74,7 +74,7 @@ class Lock:
     ticket: work under this reservation: see reserve.
     lease: the cluster ends the hold if it hears nothing from this process for so many seconds.
     priority: queue as if the request had come so many minutes earlier.
-    hold_limit: the hold is lost so many seconds after its grant.
+    hold_limit: the hold is lost so many seconds after its grant. The program must then stop by itself: see lost and on_lost.
     once: raise Skipped if another run with once began at most so many seconds ago, or begins during the wait.
     once_retry: with once, only a run that has succeeded counts.
     reentrant: if the thread, the task or an outer lockersh already holds the lock, use that hold.
@@ -207,7 +207,10 @@ class Lock:
     def lost(self) -> threading.Event:
         """An Event that is set when the hold is lost. Each grant has a new Event."""
         request = self._turns.grant()
-        return request.lost if request else self._turns.last_lost
+        if not request:
+            return self._turns.last_lost
+        request.has_listener = True
+        return request.lost
 
     def acquire(self, *, timeout: float | None = None, blocking: bool | None = None) -> int:
         """Takes the lock, and returns the fence. Raises Busy, Deadlock, Skipped, Unavailable or Error.

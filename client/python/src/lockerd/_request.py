@@ -104,6 +104,7 @@ class _Request:
         self.error: Exception | None = None  # why the lock was not granted
         self.cause = ""  # why the hold was lost
         self.lost = threading.Event()
+        self.has_listener = False  # the program has asked for lost
         self.running = False
         self.lender: _Outer | None = None  # the request uses this hold, and has none of its own
         self.tie = _Tie()

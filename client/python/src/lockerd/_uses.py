@@ -70,6 +70,12 @@ class _Use:
             if not _is_green():
                 _block_like_program(self._blocked)
             self._on_lost(cause)
+        elif cause == "limit" and self.request and not self.request.has_listener:
+            _log.warning(
+                "lockerd: the hold_limit of %s is over, so the next job may run beside this one; "
+                "the program must stop by itself: check lock.lost, or give on_lost",
+                self.call.name,
+            )
 
     def run(self, steps: Iterator[float]) -> None:
         bell = threading.Lock()  # unlike an Event, it survives an exception at any point
