@@ -19,7 +19,7 @@ type Status struct {
 
 	Capacities []Capacity `json:"capacities,omitempty"` // an agent lists only the tables that it has itself
 
-	LongestWaitMS int64   `json:"longest_wait_ms,omitempty"` // how long the oldest waiter has waited, apart from healthy standbys; 0 on an agent
+	LongestWaitMS int64   `json:"longest_wait_ms,omitempty"` // the longest wait, apart from healthy standbys; in a pool, since the waiter last moved up; 0 on an agent
 	CommitMS      float64 `json:"commit_ms,omitempty"`       // recent average time to commit a log entry; only on the leader
 	DiskWriteMS   float64 `json:"disk_write_ms,omitempty"`   // recent average time to write to the log on disk
 

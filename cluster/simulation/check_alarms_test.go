@@ -276,7 +276,7 @@ func (f *fates) judgeWaits(s api.Status) {
 	}
 	isLong := func(j *fateJob) bool {
 		isFirstWait := j.isQueued() && len(j.task.runs) == 0 && !j.task.lackedTasks
-		return isFirstWait && j.undisturbed() && time.Since(j.task.asked) > f.longWait()+reactionTime && !j.mayStandBy()
+		return isFirstWait && j.undisturbed() && time.Since(j.task.asked) > f.longWait()+reactionTime && !j.mayStandBy() && !f.mayHaveMovedUp(j)
 	}
 	question := "long wait"
 	if i := slices.IndexFunc(f.jobs, isLong); i >= 0 {
@@ -293,6 +293,14 @@ func (f *fates) judgeWaits(s api.Status) {
 		}
 	}
 	f.count("", answer{question, "status", outcomeOf(false, alarms, nil)}, "%+v", s.Problems)
+}
+
+// mayHaveMovedUp reports whether the wait of a job in a pool may count from a recent grant, or from its entry into a fair pool's line.
+func (f *fates) mayHaveMovedUp(j *fateJob) bool {
+	isRecent := func(h *holdFate) bool {
+		return overlap(h.Locks, j.locks()) && time.Since(h.granted) <= f.longWait()+reactionTime
+	}
+	return isInPool(j) && (j.takesTurns() || slices.ContainsFunc(f.allJobs, func(r *fateJob) bool { return r.hasHad(isRecent) }))
 }
 
 // waitsSince counts the requests that the job has dropped before some time: "A request with `--newest` inherits the wait

@@ -78,7 +78,7 @@ func newNodeCollector(node Node) *nodeCollector {
 			series("raft_applied_index", "Last log entry applied to this node's table.", gauge, func(s *api.Status) float64 { return float64(s.Applied) }),
 			series("commit_latency_seconds", "Average time to commit a log entry in the last one to two minutes; 0 on followers, or if there was no entry.", gauge, func(s *api.Status) float64 { return s.CommitMS / 1000 }),
 			series("disk_write_seconds", "Average time to write to the log on disk in the last one to two minutes; 0 without writes.", gauge, func(s *api.Status) float64 { return s.DiskWriteMS / 1000 }),
-			series("longest_wait_seconds", "How long the oldest waiter has waited, apart from healthy standbys.", gauge, func(s *api.Status) float64 { return float64(s.LongestWaitMS) / 1000 }),
+			series("longest_wait_seconds", "The longest wait, apart from healthy standbys. In a pool, it counts since the waiter last moved up.", gauge, func(s *api.Status) float64 { return float64(s.LongestWaitMS) / 1000 }),
 			series("locks", "Locks held or waited for.", gauge, func(s *api.Status) float64 { return float64(s.Counts.Locks) }),
 			series("holds", "Holds.", gauge, func(s *api.Status) float64 { return float64(s.Counts.Holds) }),
 			series("holds_silent", "Holds whose host is silent.", gauge, func(s *api.Status) float64 { return float64(s.Counts.Silent) }),

@@ -98,7 +98,8 @@ type Facts struct {
 // Table is what the checks need of the lock table. An agent has the zero value.
 type Table struct {
 	Now     fsm.Millis
-	Oldest  *fsm.Wait // see fsm.Machine.OldestCountedWait
+	Oldest  *fsm.Wait  // see fsm.Machine.LongestCountedWait
+	Waited  fsm.Millis // the part of its wait that counts
 	Orders  []*fsm.Order
 	Pauses  fsm.Pauses
 	Settled fsm.Millis
@@ -112,19 +113,15 @@ type Table struct {
 // TableOf extracts a Table from the state machine. The parameter now is the replicated time.
 func TableOf(m *fsm.Machine, now fsm.Millis) Table {
 	open, _ := m.Orders()
+	oldest, waited := m.LongestCountedWait(now)
 	return Table{
-		Now: max(now, m.Now()), Oldest: m.OldestCountedWait(now), Orders: open, Pauses: m.Pauses(), Settled: m.Settled(),
+		Now: max(now, m.Now()), Oldest: oldest, Waited: waited, Orders: open, Pauses: m.Pauses(), Settled: m.Settled(),
 		Clock: m.Clock(), Deadlocks: len(m.Deadlocks()), InheritedDrains: m.InheritedDrains(),
 	}
 }
 
-// LongestWait returns how long the oldest waiter has waited.
-func (t Table) LongestWait() time.Duration {
-	if t.Oldest == nil {
-		return 0
-	}
-	return t.since(t.Oldest.Since)
-}
+// LongestWait returns the longest wait that counts.
+func (t Table) LongestWait() time.Duration { return time.Duration(t.Waited) * time.Millisecond }
 
 func (t Table) since(then fsm.Millis) time.Duration {
 	return time.Duration(t.Clock.Between(then, t.Now)) * time.Millisecond
@@ -304,6 +301,9 @@ func (f *Facts) checkTable(p *findings) {
 	case t.Oldest.Request.Standby:
 		p.add(api.Warning, "wait", "see lockctl locks, and lockctl why for its lock; give all replicas of a service the same --job",
 			"a standby has waited for %v, and no holder of the same job is known to be well", waited.Round(time.Second))
+	case t.Oldest.Request.ShownMode() == fsm.Slots:
+		p.add(api.Warning, "wait", "see lockctl slots, and lockctl why for its pool; if jobs usually run this long, raise --long-wait of lockerd",
+			"a request has waited for %v without moving up in its pool", waited.Round(time.Second))
 	default:
 		p.add(api.Warning, "wait", "see lockctl locks; give the replicas of a service --standby; if such waits are usual here, raise --long-wait of lockerd",
 			"a request has waited for %v", waited.Round(time.Second))

@@ -30,7 +30,7 @@ func healthy() *Facts {
 		ID: "1", Name: "n1", LongWait: time.Hour, Reports: map[string]Report{"2": {DiskWrite: 99 * time.Millisecond, Ahead: time.Second}},
 		Servers: []api.ServerStatus{{Name: "n1", ID: "1", Reachable: true}, {Name: "n2", ID: "2", Reachable: true}},
 		Members: []api.Member{{Name: "n1", Version: "1.0.0"}, {Name: "n2", Version: "1.0.0"}},
-		Table: Table{Now: 4_000_000, Oldest: &fsm.Wait{Since: 400_001}, Orders: []*fsm.Order{
+		Table: Table{Now: 4_000_000, Oldest: &fsm.Wait{}, Waited: 3_599_999, Orders: []*fsm.Order{
 			{Action: "freeze", State: fsm.OrderFrozen, Frozen: 3_700_001}, {Action: "checkpoint", State: fsm.OrderFrozen},
 		}},
 	}
@@ -131,8 +131,9 @@ func TestEachTroubleIsFoundAndExplained(t *testing.T) {
 		{"backup", api.Warning, "no space", func(f *Facts) { f.Backup = errors.New("no space") }},
 		{"freeze", api.Warning, "lockctl fsthaw 7", func(f *Facts) { *f.Table.Orders[0] = fsm.Order{ID: 7, Action: "fsfreeze", State: fsm.OrderFrozen} }},
 		{"deadlock", api.Warning, "deadlock (cycles: 2)", func(f *Facts) { f.Table.Deadlocks = 2 }},
-		{"wait", api.Warning, "waited for 1h0m0s / see lockctl locks; give the replicas of a service --standby", func(f *Facts) { f.Table.Oldest.Since-- }},
-		{"wait", api.Warning, "no holder of the same job", func(f *Facts) { f.Table.Oldest.Since, f.Table.Oldest.Request.Standby = 0, true }},
+		{"wait", api.Warning, "waited for 1h0m0s / see lockctl locks; give the replicas of a service --standby", func(f *Facts) { f.Table.Waited++ }},
+		{"wait", api.Warning, "without moving up in its pool / see lockctl slots", func(f *Facts) { f.Table.Waited, f.Table.Oldest.Request.Mode = 4_000_000, fsm.Slots }},
+		{"wait", api.Warning, "no holder of the same job", func(f *Facts) { f.Table.Waited, f.Table.Oldest.Request.Standby = 4_000_000, true }},
 		{"settle", api.Notice, "nothing for 42s more", func(f *Facts) { f.Table.Settled = f.Table.Now + 42_000 }},
 		{"drain", api.Warning, "gets no locks: w1 / to let it work, run lockctl resume --node w1;", func(f *Facts) { f.Table.InheritedDrains = []string{"w1"} }},
 		{"pause", api.Notice, "lockctl pauses", func(f *Facts) { f.Table.Pauses = make(fsm.Pauses, 1) }},
@@ -161,7 +162,7 @@ func TestEachTroubleIsFoundAndExplained(t *testing.T) {
 
 func TestWorstProblemComesFirst(t *testing.T) {
 	f := healthy()
-	f.Members[0].Insecure, f.Table.Oldest.Since, f.Backup, f.DiskLow = true, 0, errors.New("no space"), true
+	f.Members[0].Insecure, f.Table.Waited, f.Backup, f.DiskLow = true, 4_000_000, errors.New("no space"), true
 	var got []string
 	for _, p := range f.Problems() {
 		got = append(got, p.Check)

@@ -61,6 +61,7 @@ var works = []work{
 	{"Release", "crowd", flat, func(c *crowd) { c.do(fsm.Release{Fence: c.licence}); c.do(fsm.Release{Fence: c.board}) }},
 	{"Release at a cap", "capped", flat, takeTurn},
 	{"Release in a fair pool", "fair", flat, takeTurn},
+	{"health beside a sweep", "fair", flat, func(c *crowd) { takeTurn(c); c.LongestCountedWait(0) }},
 	{"Release a part", "crowd", flat, func(c *crowd) { c.do(fsm.Release{Fence: c.part}) }},
 	{"Acquire beside many parts", "parts", flat, func(c *crowd) { c.ask(want("rack"), c.guest, slot) }},
 	{"Release among many parts", "parts", flat, func(c *crowd) {

@@ -1,0 +1,109 @@
+package fsm
+
+import (
+	"slices"
+	"strings"
+)
+
+// waitGroups has one seat of each waiter, by ticket. While the oldest waiter of a group moves up, the turn of the others has not come.
+// The health checks therefore look at one waiter of each group, however long the queues are. No grant depends on it.
+type waitGroups struct {
+	plain    rankTree // the waiters that take no slots
+	backlogs map[backlogKey]*backlog
+}
+
+// backlog has the waiters that take slots of the same pools, under the same parent. With fair shares or a cap, users pass
+// each other, so each user has a backlog.
+type backlog struct {
+	key   backlogKey
+	seats rankTree
+}
+
+type backlogKey struct {
+	user, pools string
+	parent      Fence
+}
+
+func (g *waitGroups) add(c *claim, stored Pools) {
+	if a := &c.wait.Request; a.ShownMode() == Slots {
+		c.backlog = g.backlogFor(a, stored)
+	}
+	g.of(c).count(rank{ticket: c.wait.Ticket}, &c.seats()[0], 1)
+}
+
+func (g *waitGroups) remove(c *claim) {
+	g.of(c).count(rank{ticket: c.wait.Ticket}, nil, -1)
+	if c.backlog != nil && c.backlog.seats.n == 0 {
+		delete(g.backlogs, c.backlog.key)
+	}
+}
+
+// regroup follows a change of Pools.tellsUsersApart.
+func (g *waitGroups) regroup(l *lock, stored Pools) {
+	for _, c := range l.waiters() {
+		g.remove(c)
+		g.add(c, stored)
+	}
+}
+
+func (p Pools) tellsUsersApart(lock string) bool {
+	i, found := p.search(lock)
+	return found && (p[i].Fair || p[i].PerUser != 0)
+}
+
+func (g *waitGroups) of(c *claim) *rankTree {
+	if c.backlog == nil {
+		return &g.plain
+	}
+	return &c.backlog.seats
+}
+
+// poolsOf joins the sorted names of the locks of which a request for slots takes some.
+func poolsOf(a *Acquire) string {
+	if len(a.Locks) == 1 {
+		return a.Locks[0]
+	}
+	pools := make([]string, 0, len(a.Locks))
+	for i, name := range a.Locks {
+		if a.Mode == Slots || a.Amounts[i].Take != 0 {
+			pools = append(pools, name)
+		}
+	}
+	slices.Sort(pools)
+	return strings.Join(pools, "\n")
+}
+
+// backlogFor finds or makes the backlog of a request.
+func (g *waitGroups) backlogFor(a *Acquire, stored Pools) *backlog {
+	if g.backlogs == nil {
+		g.backlogs = make(map[backlogKey]*backlog)
+	}
+	key := backlogKey{pools: poolsOf(a), parent: a.parent()}
+	if slices.ContainsFunc(a.Locks, stored.tellsUsersApart) {
+		key.user = a.UserName()
+	}
+	b := g.backlogs[key]
+	if b == nil {
+		b = &backlog{key: key}
+		g.backlogs[key] = b
+	}
+	return b
+}
+
+// each yields the groups that have a waiter, in no order.
+func (g *waitGroups) each(yield func(*rankTree) bool) {
+	more := g.plain.n == 0 || yield(&g.plain)
+	for _, b := range g.backlogs {
+		more = more && yield(&b.seats)
+	}
+}
+
+// first returns the seat with the lowest ticket, or nil.
+func (g *waitGroups) first() (oldest *seat) {
+	for group := range g.each {
+		if s := group.first(); oldest == nil || s.claim.wait.Ticket < oldest.claim.wait.Ticket {
+			oldest = s
+		}
+	}
+	return oldest
+}
