@@ -141,6 +141,7 @@ type Waiter struct {
 	Displaces  bool     `json:"displaces,omitempty"`  // holders give way to it, so it goes first
 	Continues  bool     `json:"continues,omitempty"`  // it continues a job with checkpoints, so it goes before other work
 	Deferred   bool     `json:"deferred,omitempty"`   // a fair pool lets other users go first, so its Place can grow
+	Hindrance  string   `json:"hindrance,omitempty"`  // only in Why: the rule of a pool that holds it back, which is cap, room, other-cap or filler
 	Deadlocked bool     `json:"deadlocked,omitempty"` // part of a known deadlock, which GET /v1/why describes
 	Take       uint32   `json:"take,omitempty"`       // the number of slots, or in other modes of locks
 	Takes      []uint32 `json:"takes,omitempty"`      // with amounts by name: the slots of each of Locks; 0 for the lock itself

@@ -15,7 +15,8 @@ type Why struct {
 	Used    uint32   `json:"used,omitempty"`     // the slots that are held
 	Slots   uint32   `json:"slots,omitempty"`    // their count: see Pool
 	PerUser uint32   `json:"per_user,omitempty"` // see Pool
-	AtCap   []string `json:"at_cap,omitempty"`   // the users of those Waiters that the cap holds back
+	AtCap   []string `json:"at_cap,omitempty"`   // users with a waiter that does not fit beside their holds
+	Rooms   []Room   `json:"rooms,omitempty"`    // the room that the cap keeps, while the pool has idle slots
 	Kept    []Kept   `json:"kept,omitempty"`     // why the lock is free, or has idle slots, although requests wait
 
 	Portion uint32 `json:"portion,omitempty"`     // only in a fair pool: a job is deferred while its user has so many slots running or in line
@@ -86,7 +87,26 @@ type Kept struct {
 	Needs uint32   `json:"needs,omitempty"` // it waits until so many slots are free
 	Count uint32   `json:"count,omitempty"` // its own count leaves no room beside the holders
 	Also  []string `json:"also,omitempty"`  // its other locks; absent if lock rules hide one
+
+	Deferred bool `json:"deferred,omitempty"` // as in Waiter: a job that joins the line can take these slots
 }
+
+// Room names a user's first waiter in a capped pool. The user's other jobs must fit under the cap beside it.
+type Room struct {
+	User  string `json:"user"`
+	Has   uint32 `json:"has"` // the user's slots that count against the cap
+	Owner string `json:"owner"`
+	Job   string `json:"job,omitempty"` // the waiter's job name, or else its program
+	Needs uint32 `json:"needs"`
+}
+
+// The values of Waiter.Hindrance.
+const (
+	HindranceCap      = "cap"       // it does not fit under the cap beside its user's holds
+	HindranceRoom     = "room"      // the cap keeps a [Room] for another waiter of its user
+	HindranceOtherCap = "other-cap" // the cap of another of its pools holds it back
+	HindranceFiller   = "filler"    // a fair pool defers it, because it is a filler and other jobs wait
+)
 
 // Barred names a waiter that cannot get a lock until stopped slots are resumed. Other waiters pass it.
 type Barred struct {

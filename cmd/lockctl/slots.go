@@ -179,7 +179,22 @@ func (p *program) listPools(cmd *cobra.Command, name pattern) error {
 	}
 	w.Flush()
 	p.printPoolUsers(users)
+	if len(users) > 0 && pools[0].Waiters > 0 && pools[0].Used < pools[0].Count {
+		p.printIdleReasons(cmd, transport.FromUTF8(pools[0].Lock))
+	}
 	return nil
+}
+
+// printIdleReasons says why jobs wait beside the idle slots of a pool.
+func (p *program) printIdleReasons(cmd *cobra.Command, lock string) {
+	why, err := ask(cmd.Context(), p, whyOf(lock, ""))
+	if err != nil {
+		fmt.Fprintf(p.errs, "lockctl: cannot say why jobs wait beside idle slots: %v\n", err)
+		return
+	}
+	if lines := explain.IdleLines(why); len(lines) > 0 {
+		fmt.Fprintf(p.out, "\n%s\n", strings.Join(lines, "\n"))
+	}
 }
 
 // poolWithUsers is the JSON of a pool that was asked for by its name.

@@ -122,8 +122,8 @@ func (p *program) printQueue(why api.Why) {
 		if v.Deferred {
 			place = "-"
 		}
-		if explain.WaitsForTurn(why, v) {
-			note += "\tdeferred"
+		if word := explain.WaitWord(why, v); word != "" {
+			note = "\t" + word
 		}
 		if v.Continues {
 			note = "\tcontinues a job"

@@ -58,10 +58,18 @@ func (s *runState) waitReason(ctx context.Context, l *client.Locker) string {
 	return s.shownNames() + " is held by " + transport.Printable(l.WaitedFor())
 }
 
-// isObstacle reports whether a lock is held or paused, or the owner's request needs its stopped slots.
+// isObstacle reports whether a lock is held or paused, or the owner's request needs its stopped slots or the room that its cap keeps.
 func isObstacle(why api.Why, owner string) bool {
 	lacksSlots := func(b api.Barred) bool { return !b.Elsewhere && transport.FromUTF8(b.Owner) == owner }
-	return why.Holds > 0 || why.Paused != nil || slices.ContainsFunc(why.Barred, lacksSlots)
+	return why.Holds > 0 || why.Paused != nil || slices.ContainsFunc(why.Barred, lacksSlots) || waiterOf(why, owner).Hindrance == api.HindranceRoom
+}
+
+// obstacle is explain.Obstacle, with the reason why the owner gets no idle slot.
+func obstacle(why api.Why, owner string) string {
+	if reason := explain.IdleReason(why, owner); reason != "" {
+		return explain.Obstacle(why) + "; " + reason
+	}
+	return explain.Obstacle(why)
 }
 
 // summary gives the holder of a lock, the owner's place in the queue and the usual duration of a run.
@@ -85,9 +93,9 @@ func summary(why api.Why, owner string) string {
 	default:
 		line += " is kept for an earlier request"
 	}
-	line += explain.Obstacle(why)
+	line += obstacle(why, owner)
 	if own := waiterOf(why, owner); explain.WaitsForTurn(why, own) {
-		line += "; your request is deferred: " + explain.Deferral(why)
+		line += "; your request is deferred: " + explain.Deferral(why, own)
 	} else if own.Place > 0 && !own.Deferred {
 		line += fmt.Sprintf("; your place is %d of %d", own.Place, why.Queue)
 	}

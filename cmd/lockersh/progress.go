@@ -60,7 +60,7 @@ func progress(told, now []api.Why, owner string) string {
 		case newcomer >= 0:
 			why.Holders = why.Holders[newcomer:] // the summary names the first one
 			news = append(news, summary(why, owner))
-		case own.Deferred != before.Deferred, own.Place != before.Place && !own.Deferred, why.Holds != old.Holds, why.Stopped != old.Stopped:
+		case own.Deferred != before.Deferred, own.Hindrance != before.Hindrance, own.Place != before.Place && !own.Deferred, why.Holds != old.Holds, why.Stopped != old.Stopped:
 			news = append(news, summary(why, owner))
 		}
 	}

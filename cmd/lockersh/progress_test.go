@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -64,9 +65,24 @@ func TestGivingUpOnAnIdlePoolNamesItsStoppedSlot(t *testing.T) {
 	table := map[string]api.Why{"gpu": {Slots: 4, Stopped: 1}, "cpu": {Holds: 1, Used: 2, Slots: 2}}
 	look := func(name string) (api.Why, error) { return table[name], nil }
 	for other, want := range map[string]string{"free": "; 1 slot is stopped (see lockctl pauses)", "cpu": "; 2 of 2 slots are in use"} {
-		got := firstObstacle([]string{"gpu", other}, look)
+		got := firstObstacle([]string{"gpu", other}, "me", look)
 		if got != want {
 			t.Errorf("beside %s: got %q, want %q", other, got, want)
+		}
+	}
+}
+
+func TestWaitAndRefusalNameTheJobForWhichACapKeepsRoom(t *testing.T) {
+	why := api.Why{
+		Holds: 1, Used: 1, Slots: 4, PerUser: 2, Rooms: []api.Room{{User: "ann", Has: 1, Owner: "h_2_ann", Needs: 2}},
+		Waiters: []api.Waiter{{Owner: "h_3_ann", Place: 2, Hindrance: api.HindranceRoom}},
+	}
+	look := func(string) (api.Why, error) { return why, nil }
+	for owner, want := range map[string]bool{"h_3_ann": true, "h_4_ann": true, "h_5_bob": false} {
+		for _, line := range []string{summary(why, owner), firstObstacle([]string{"gpu"}, owner, look)} {
+			if strings.Contains(line, "keeps room for h_2_ann") != want {
+				t.Errorf("%s is told %q", owner, line)
+			}
 		}
 	}
 }

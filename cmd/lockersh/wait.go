@@ -198,20 +198,20 @@ func (s *runState) gaveUp(l *client.Locker, err error) busy {
 	ctx, cancel := context.WithTimeout(context.Background(), explainTime)
 	defer cancel()
 	look := func(name string) (api.Why, error) { return l.Why(ctx, name) }
-	return busy{fmt.Errorf("%w%s", err, firstObstacle(s.locker.Locks, look))}
+	return busy{fmt.Errorf("%w%s", err, firstObstacle(s.locker.Locks, l.User(), look))}
 }
 
-// firstObstacle returns explain.Obstacle for the first lock that is held, or else for the first one with stopped slots.
-func firstObstacle(locks []string, look func(name string) (api.Why, error)) (text string) {
+// firstObstacle returns the obstacle of the first lock that is held, or else of the first one with stopped or kept slots.
+func firstObstacle(locks []string, owner string, look func(name string) (api.Why, error)) (text string) {
 	for _, name := range locks {
 		why, err := look(name)
 		switch {
 		case err != nil:
 			return text
 		case why.Holds > 0:
-			return explain.Obstacle(why)
+			return obstacle(why, owner)
 		case text == "":
-			text = explain.Obstacle(why)
+			text = obstacle(why, owner)
 		}
 	}
 	return text

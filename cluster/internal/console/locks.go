@@ -20,22 +20,23 @@ const (
 
 // party is a hold or a waiter.
 type party struct {
-	Locks   some[string]
-	Owner   string
-	User    string
-	Process fsm.Process
-	Command string // printable
-	For     span
-	Fence   fsm.Fence
-	Note    string          // of a waiter; printable
-	States  []explain.State // of a hold: those that need attention
-	Labels  []string        // printable
-	Program string          // as the client has named it
-	End     *holdEnd
-	Reason  string
-	Doubt   *fsm.Host // set if the hold may have outlived its job
-	Bad     bool      // the hold needs a person, even if no request waits
-	Break   *action
+	Locks    some[string]
+	Owner    string
+	User     string
+	Process  fsm.Process
+	Command  string // printable
+	For      span
+	Fence    fsm.Fence
+	Note     string          // of a waiter; printable
+	Deferred bool            // a waiter without a place
+	States   []explain.State // of a hold: those that need attention
+	Labels   []string        // printable
+	Program  string          // as the client has named it
+	End      *holdEnd
+	Reason   string
+	Doubt    *fsm.Host // set if the hold may have outlived its job
+	Bad      bool      // the hold needs a person, even if no request waits
+	Break    *action
 }
 
 func (p *page) holder(h *fsm.Hold) *party {
@@ -62,12 +63,12 @@ func (p *page) holder(h *fsm.Hold) *party {
 
 func (p *page) waiter(w *fsm.Wait) *party {
 	q := w.Request
-	r := &party{Locks: first(q.Locks, maxNames), Owner: q.Owner, User: q.UserName(), Process: q.Process, For: span(p.table.Age(w.Since))}
+	r := &party{Locks: first(q.Locks, maxNames), Owner: q.Owner, User: q.UserName(), Process: q.Process, For: span(p.table.Age(w.Since)), Deferred: w.Deferred}
 	switch {
 	case p.table.Away[w.Ticket]:
 		r.Note = "passed over: its node is disconnected, or its host is drained"
 	case w.Deferred:
-		r.Note = "deferred: it is not in the line of its fair pool yet, so later jobs can pass it"
+		r.Note = "deferred"
 	case len(q.Locks) > 1 && q.Choice == fsm.All:
 		r.Note = "needs all of its locks"
 	case len(q.Locks) > 1 && q.Wants().Take < 2:
@@ -139,6 +140,7 @@ type lockPage struct {
 	Pool             api.Pool
 	StoppedSlots     string
 	Holders, Waiters some[*party]
+	Reasons          []string
 	History          *timeline
 }
 
@@ -151,47 +153,72 @@ func (c *Console) lock(ctx context.Context, p *page) any {
 	if b.Pool.Stopped != "" {
 		b.StoppedSlots = explain.NamedSlots(b.Pool.Stopped)
 	}
-	waits := keep(p.table.Waits, func(w *fsm.Wait) bool { return slices.Contains(w.Request.Locks, name) })
-	keptOut := c.keptOut(ctx, p, name, waits)
-	b.Waiters = describe(waits, maxRows, func(w *fsm.Wait) *party {
-		r := p.waiter(w)
-		r.Note = cmp.Or(keptOut(w), r.Note)
-		return r
-	})
+	b.Waiters, b.Reasons = c.explainQueue(p, name, maxRows, c.whyOfPool(ctx, p, name))
 	b.Holders, _ = p.sorted(keep(p.table.Holds, func(h *fsm.Hold) bool { return slices.Contains(h.Locks, name) }), nil)
 	c.commands.fill(ctx, c.node, slices.Concat(b.Holders.Rows, b.Waiters.Rows), p.Who.IsAdmin())
 	b.History = c.timeline(ctx, p)
 	return b
 }
 
-// keptOut returns a function that names the cap or the stopped slots that keep a waiter from a lock. Like lockctl why,
-// it knows of stopped slots only for the head of the queue. Without an answer from the node, it names nothing.
-func (c *Console) keptOut(ctx context.Context, p *page, name string, waits []*fsm.Wait) func(*fsm.Wait) string {
+// whyOfPool asks the node about a lock whose waiters may be held back by a rule of pools. For other locks, and without an
+// answer, it returns the zero value.
+func (c *Console) whyOfPool(ctx context.Context, p *page, name string) (why api.Why) {
 	node, explains := c.node.(interface {
 		Why(ctx context.Context, lock, asker string) (api.Why, error)
 	})
 	hasStops := slices.ContainsFunc(p.table.Pauses, func(v fsm.Paused) bool { return v.Scope == fsm.ScopeSlot })
-	mayKeepOut := len(waits) > 0 && (hasStops || p.allPools()[name].PerUser != 0)
-	var why api.Why
-	if explains && mayKeepOut && p.state.status.LeaderID != "" {
+	waitsForSlots := func(w *fsm.Wait) bool {
+		return slices.Contains(w.Request.Locks, name) && (hasStops || w.Request.ShownMode() == fsm.Slots)
+	}
+	isConcerned := p.allPools()[name].Waiters > 0 || slices.ContainsFunc(p.table.Waits, waitsForSlots)
+	if explains && isConcerned && p.state.status.LeaderID != "" {
 		why, _ = ask(ctx, func(ctx context.Context, _ bool) (api.Why, error) { return node.Why(ctx, name, "") }, false)
 	}
-	places := make(map[fsm.Ticket]int)
+	return why
+}
+
+// explainQueue describes the first waiters of a lock, and gives each reason for their waits once. Like lockctl why, it
+// knows of caps and stopped slots only for the head of the queue.
+func (c *Console) explainQueue(p *page, name string, most int, why api.Why) (rows some[*party], reasons []string) {
+	waits := keep(p.table.Waits, func(w *fsm.Wait) bool { return slices.Contains(w.Request.Locks, name) })
+	notes := make(map[fsm.Ticket]string)
 	for _, w := range why.Waiters {
-		places[fsm.Ticket(w.Ticket)] = w.Place
-	}
-	return func(w *fsm.Wait) string {
-		barred := slices.IndexFunc(why.Barred, func(b api.Barred) bool { return b.Place == places[w.Ticket] })
-		switch {
-		case p.table.Away[w.Ticket]:
-			return ""
+		switch barred := slices.IndexFunc(why.Barred, func(b api.Barred) bool { return b.Place == w.Place }); {
+		case w.Away:
 		case barred >= 0:
-			return "passed over: it " + explain.Lack(why.Barred[barred])
-		case slices.Contains(why.AtCap, transport.ToUTF8(w.Request.UserName())):
-			return fmt.Sprintf("its user waits at the cap of %d, and other users pass", why.PerUser)
+			notes[fsm.Ticket(w.Ticket)] = "passed over: it " + explain.Lack(why.Barred[barred])
+		default:
+			notes[fsm.Ticket(w.Ticket)] = explain.WaitWord(why, w)
 		}
-		return ""
 	}
+	rows = describe(waits, most, func(w *fsm.Wait) *party {
+		r := p.waiter(w)
+		r.Note = cmp.Or(notes[w.Ticket], r.Note)
+		return r
+	})
+	why = onlyAbout(waits, why)
+	view.HideDeadlock(why, func(locks []string) bool { return c.access.Sees(p.Who, locks) })
+	reasons = explain.IdleLines(why)
+	if slices.ContainsFunc(rows.Rows, func(r *party) bool { return r.Deferred }) {
+		reasons = append(reasons, "a deferred job is not in the line of its fair pool yet, so later jobs can pass it")
+	}
+	return rows, reasons
+}
+
+// onlyAbout removes the users and owners that have none of these waiters, because lock rules hide theirs.
+func onlyAbout(waits []*fsm.Wait, why api.Why) api.Why {
+	hasOwner := func(owner string) bool {
+		owner = transport.FromUTF8(owner)
+		return slices.ContainsFunc(waits, func(w *fsm.Wait) bool { return w.Request.Owner == owner })
+	}
+	why.AtCap = keep(why.AtCap, func(user string) bool {
+		user = transport.FromUTF8(user)
+		return slices.ContainsFunc(waits, func(w *fsm.Wait) bool { return w.Request.UserName() == user })
+	})
+	why.Rooms = keep(why.Rooms, func(r api.Room) bool { return hasOwner(r.Owner) })
+	why.Kept = keep(why.Kept, func(k api.Kept) bool { return hasOwner(k.Owner) })
+	why.Waiters = keep(why.Waiters, func(w api.Waiter) bool { return hasOwner(w.Owner) })
+	return why
 }
 
 // keep returns a new list with the elements that match.

@@ -55,10 +55,10 @@ func TestPageOfALockNamesTheCapAndTheStoppedSlots(t *testing.T) {
 	second := take("ann2", 1, "gpu")
 	second.User = "ann"
 	s.Apply(second)
-	s.check(page, "", "its user waits at the cap of 2", "!passed over")
+	s.check(page, "", "ann waits at the cap of 2", ">at the cap<", "!passed over")
 	s.Apply(fsm.PauseSlots{PoolSlots: fsm.PoolSlots{Lock: "gpu", Slots: []uint32{0, 2, 3}}, By: "root"})
 	s.Apply(take("bob", 2, "gpu"))
-	s.check(page, "", "slots 0,2-3 stopped", "ann2", "its user waits at the cap of 2", "bob", "passed over: it needs 2 slots, which is more than are left")
+	s.check(page, "", "slots 0,2-3 stopped", "ann2", ">at the cap<", "bob", "passed over: it needs 2 slots, which is more than are left")
 }
 
 func TestPageOfAFairPoolShowsItsUsers(t *testing.T) {
@@ -68,7 +68,21 @@ func TestPageOfAFairPoolShowsItsUsers(t *testing.T) {
 		s.Apply(take(owner, 2, "gpu"))
 	}
 	s.Apply(fsm.SetSlots{Lock: "gpu", Count: 2, Fair: true, MaxHold: 60_000})
-	s.check(pools, "", "fair shares", "max hold 1m", "Users now", "&lt;ann&gt;", "1 (1 deferred)", "bob", "later jobs can pass it", "!<ann>")
+	s.check(pools, "", "fair shares", "max hold 1m", "Users now", "&lt;ann&gt;", "1 (1 deferred)", "bob", "later jobs can pass it", "<li>", "bob", `<li class="unplaced">`, ">deferred<", "!<ann>")
+}
+
+func TestPagesNameTheJobForWhichACapKeepsRoom(t *testing.T) {
+	s := serve(t, access.Rule{Prefix: "hr/", List: []string{"role:reader"}})
+	s.Apply(fsm.SetSlots{Lock: "gpu", Count: 4, PerUser: 2})
+	s.Apply(fsm.SetSlots{Lock: "hr/x", Count: 4})
+	for i, n := range []uint32{1, 2, 1} {
+		s.Apply(take(fmt.Sprintf("h_%d_<ann>", i), n, "gpu"))
+		s.Apply(take(fmt.Sprintf("h_%d_secret", i), n, "gpu", "hr/x"))
+	}
+	for _, path := range []string{pools, "/console/lock?name=gpu"} {
+		s.check(path, "", "keeps room for h_1_&lt;ann&gt;, which needs 2", "first job<", "!<ann>", "!secret")
+		s.check(path, s.Token(keys.Reader), "keeps room for h_1_secret")
+	}
 }
 
 func TestLockRulesHidePoolsAndTheirUsers(t *testing.T) {

@@ -1,6 +1,7 @@
 package view
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/lockerd/lockerd/cluster/api"
@@ -8,28 +9,29 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// kept returns the listed waiters for which the lock's idle slots are kept. A free lock without a count is
-// like one idle slot. It leaves out paused locks, which are kept for nobody.
-func (l *Lock) kept() (list []api.Kept) {
-	idle := l.slots - min(l.used+l.idleStopped, l.slots)
-	if l.slots == 0 && l.holds == 0 {
-		idle = 1
+// idle returns how many slots could be granted now. A free lock without a count is like one idle slot. A paused lock has none.
+func (l *Lock) idle() uint32 {
+	switch {
+	case l.table.Settled != 0 || l.table.Pauses.Covering([]string{l.name}, "") != nil:
+		return 0
+	case l.slots == 0 && l.holds == 0:
+		return 1
 	}
-	if l.table.Settled != 0 || l.table.Pauses.Covering([]string{l.name}, "") != nil {
-		return nil
-	}
-	for i, w := range l.table.Waits {
+	return l.slots - min(l.used+l.idleStopped, l.slots)
+}
+
+// noteKept finds the waiters for which the lock's idle slots are kept.
+func (l *Lock) noteKept(m *fsm.Machine) {
+	idle := l.idle()
+	for w := range m.Front(l.name) {
 		a := &w.Request
-		if idle == 0 || l.places[i] != i+1 || w.Deferred { // a new request can pass a deferred one
+		if idle == 0 || len(l.kept) == maxListed {
 			break
 		}
-		if l.table.Away[w.Ticket] || a.Wants().Pass.Fence != 0 || l.atCap(a) { // a part waits for slots that its parent has
+		if pool, _ := m.HeldByCap(w, l.name); pool != "" || m.StandsBy(a, l.name) {
 			continue
 		}
-		if l.standbys[i] || l.isBarred(l.places[i]) {
-			continue
-		}
-		k := api.Kept{Owner: transport.ToUTF8(a.Owner), Place: l.places[i], Slots: idle}
+		k := api.Kept{Owner: transport.ToUTF8(a.Owner), Place: m.Place(w, l.name), Slots: idle, Deferred: w.Deferred}
 		share := a.ShareOf(l.name)
 		switch {
 		case share.Mode != fsm.Slots && l.holds > 0:
@@ -44,21 +46,59 @@ func (l *Lock) kept() (list []api.Kept) {
 				k.Slots = min(share.Take, idle)
 			}
 		}
-		list, idle = append(list, k), idle-k.Slots
+		l.kept, idle = append(l.kept, k), idle-k.Slots
 	}
-	return list
 }
 
-func (l *Lock) atCap(a *fsm.Acquire) bool {
-	return l.perUser != 0 && a.Wants().Pass.Fence == 0 && l.byUser[a.UserName()]+a.ShareOf(l.name).Take > l.perUser
-}
-
-// usersAtCap returns the users of the listed waiters that the cap holds back.
-func (l *Lock) usersAtCap() (users []string) {
+// noteHindrances finds out how the rules of pools hold back the listed waiters. One user's sweep can fill that list, so
+// it also looks at the first waiters of other users.
+func (l *Lock) noteHindrances(m *fsm.Machine) {
+	var used map[string]uint32
+	if l.perUser != 0 {
+		used = m.SlotsByUser(l.name)
+	}
 	for _, w := range l.table.Waits {
-		if user := transport.ToUTF8(w.Request.UserName()); l.atCap(&w.Request) && !slices.Contains(users, user) {
-			users = append(users, user)
+		l.hindrances = append(l.hindrances, l.noteHindrance(m, w, used))
+	}
+	for _, w := range m.FirstsAtCap(l.name) {
+		if len(l.atCap)+len(l.rooms) >= 2*maxListed {
+			break
+		}
+		l.noteHindrance(m, w, used)
+		has := used[w.Request.UserName()]
+		keepsTheRest := has < l.perUser && has+w.Request.ShareOf(l.name).Take >= l.perUser
+		if keepsTheRest && l.idle() > 0 {
+			l.noteRoom(w, has)
 		}
 	}
-	return users
+}
+
+// noteHindrance returns api.Waiter.Hindrance, and notes the user or the room that it refers to. used has the slots of each user.
+func (l *Lock) noteHindrance(m *fsm.Machine, w *fsm.Wait, used map[string]uint32) string {
+	switch pool, keptFor := m.HeldByCap(w, l.name); {
+	case pool == l.name && keptFor == nil:
+		if user := transport.ToUTF8(w.Request.UserName()); !slices.Contains(l.atCap, user) {
+			l.atCap = append(l.atCap, user)
+		}
+		return api.HindranceCap
+	case pool == l.name && l.idle() > 0: // in a full pool, the room makes no difference yet
+		l.noteRoom(keptFor, used[w.Request.UserName()])
+		return api.HindranceRoom
+	case pool != l.name && pool != "":
+		return api.HindranceOtherCap
+	case m.DeferredAsFiller(w, l.name):
+		return api.HindranceFiller
+	}
+	return ""
+}
+
+func (l *Lock) noteRoom(first *fsm.Wait, has uint32) {
+	a := &first.Request
+	r := api.Room{
+		User: transport.ToUTF8(a.UserName()), Has: has, Needs: a.ShareOf(l.name).Take,
+		Owner: transport.ToUTF8(a.Owner), Job: transport.ToUTF8(cmp.Or(a.Call.Name, Program(a.Command))),
+	}
+	if !slices.Contains(l.rooms, r) {
+		l.rooms = append(l.rooms, r)
+	}
 }

@@ -1,7 +1,9 @@
 package view
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -36,5 +38,60 @@ func TestWhySaysForWhomIdleSlotsAreKept(t *testing.T) {
 		if why.Kept[0].Also != nil {
 			t.Errorf("a hidden lock is named: %q", why.Kept[0].Also)
 		}
+	}
+}
+
+// Each case asks for the reason of its last job. The pools have four slots.
+func TestWaiterBesideAnIdleSlotIsToldTheReason(t *testing.T) {
+	job := func(user string, take uint32, others ...string) fsm.Acquire {
+		a := fsm.Acquire{User: user, Locks: append(others, "gpu"), Choice: fsm.All, Mode: fsm.Slots, Slots: 4, Block: true}
+		a.Terms, a.Command = &fsm.Terms{Take: take}, "train"
+		return a
+	}
+	filler := job("bob", 1)
+	filler.Priority, filler.PreemptAfter, filler.Notice = -1, 1000, 1000
+	sweep := slices.Repeat([]fsm.Acquire{job("ann", 2)}, 2*maxListed)
+	capped, fair := fsm.SetSlots{PerUser: 2}, fsm.SetSlots{Fair: true}
+	for name, c := range map[string]struct {
+		pool         fsm.SetSlots
+		jobs         []fsm.Acquire
+		word, reason string
+	}{
+		"a cap":       {capped, []fsm.Acquire{job("ann", 1), job("ann", 2)}, "at the cap", "ann waits at the cap of 2"},
+		"another cap": {fair, []fsm.Acquire{job("ann", 1, "seat"), job("ann", 1, "seat")}, "at the cap of another pool", "ann waits at the cap of another pool"},
+		"room beyond the list": {
+			capped, append(slices.Clone(sweep), job("bob", 1), job("bob", 2), job("bob", 1)),
+			"behind its user's first job", "bob has 1 of the 2 slots per user, and the cap keeps room for h_41_bob (train), which needs 2",
+		},
+		"a large job beyond the list": {
+			capped, append(slices.Clone(sweep), job("bob", 1), job("cyd", 2), job("dan", 1)), "", "1 idle slot is kept for h_41_cyd at place 40, which needs 2",
+		},
+		"behind a large job in line": {fair, []fsm.Acquire{job("ann", 2), job("bob", 1), job("ann", 4), job("ann", 1)}, "deferred", "1 idle slot is kept for h_2_ann"},
+		"a large deferred job": {
+			fair, []fsm.Acquire{job("ann", 2), job("bob", 1, "seat"), job("bob", 1, "seat"), job("ann", 2), job("ann", 1)},
+			"deferred", "1 idle slot is kept for h_3_ann, which needs 2, unless",
+		},
+		"a filler": {fair, []fsm.Acquire{job("ann", 2), job("ann", 3), filler}, "deferred filler", "2 idle slots are kept for h_1_ann"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m, owner := fsm.New(), ""
+			c.pool.Lock, c.pool.Count = "gpu", 4
+			commands := []fsm.Command{fsm.UseFormat{Format: fsm.LatestFormat}, c.pool, fsm.SetSlots{Lock: "seat", Count: 4, PerUser: 1}}
+			for i, a := range c.jobs {
+				a.Owner = fmt.Sprintf("h_%d_%s", i, a.User)
+				commands, owner = append(commands, a), a.Owner
+			}
+			for _, command := range commands {
+				m.Apply(fsm.Entry{Proposals: []fsm.Proposal{{Command: command}}})
+			}
+			why := LockOf(m, 0, "gpu", owner).Why(time.Now(), NoCommands)
+			word, reason := explain.WaitWord(why, why.Waiters[len(why.Waiters)-1]), explain.IdleReason(why, owner)
+			if word != c.word || !strings.HasPrefix(reason, c.reason) {
+				t.Errorf("got %q and %q, want %q and %q", word, reason, c.word, c.reason)
+			}
+			if lines := explain.IdleLines(LockOf(m, 0, "gpu", "").Why(time.Now(), NoCommands)); !slices.Contains(lines, reason) {
+				t.Errorf("the waiter is told %q, but others are told %q", reason, lines)
+			}
+		})
 	}
 }

@@ -19,7 +19,7 @@ func TestWhyKeepsNoSlotsForAStandby(t *testing.T) {
 		for _, command := range []fsm.Command{fsm.UseFormat{Format: c.format}, fsm.SetSlots{Lock: "cpu", Count: 8}, job("ann", 3), job("bob", c.take)} {
 			m.Apply(fsm.Entry{Proposals: []fsm.Proposal{{Command: command}}})
 		}
-		kept := LockOf(m, 0, "cpu", "").kept()
+		kept := LockOf(m, 0, "cpu", "").kept
 		if len(kept) != c.kept {
 			t.Errorf("%+v: slots are kept for %+v", c, kept)
 		}

@@ -111,10 +111,6 @@ func (l *Lock) noteBarred(m *fsm.Machine, a *fsm.Acquire) {
 	}
 }
 
-func (l *Lock) isBarred(place int) bool {
-	return slices.ContainsFunc(l.barred, func(b api.Barred) bool { return b.Place == place })
-}
-
 // moveSlotStops moves the stops of slots from a list of pauses to why. Earlier clients would take an
 // entry in Why.Paused for a stop of the whole lock.
 func moveSlotStops(from *api.Pauses, why *api.Why) {

@@ -24,7 +24,7 @@ type Lock struct {
 	name         string
 	table        fsm.Table // with the listed holds and waiters only
 	places       []int
-	standbys     []bool // for each listed waiter
+	hindrances   []string // for each listed waiter
 	holds, queue int
 	used, slots  uint32
 	idleStopped  uint32
@@ -32,7 +32,9 @@ type Lock struct {
 	portion      uint32
 	maxHold      fsm.Millis
 	perUser      uint32
-	byUser       map[string]uint32 // nil without perUser
+	atCap        []string
+	rooms        []api.Room
+	kept         []api.Kept
 	runs         []*fsm.Run
 	cycle        *fsm.Cycle
 }
@@ -55,15 +57,11 @@ func LockOf(m *fsm.Machine, now fsm.Millis, name, asker string) *Lock {
 	l.used, l.slots, l.idleStopped = used, count, idleStopped
 	l.portion, l.maxHold = m.Portion(name), m.Pools().Of(name).MaxHold
 	l.perUser = m.Pools().PerUser(name)
-	if l.perUser != 0 {
-		l.byUser = m.SlotsByUser(name)
-	}
 	for w := range m.Queue(name) {
 		l.cycle = cmp.Or(l.cycle, cycles[w.Ticket])
 		if l.queue++; l.queue <= maxListed || len(l.places) < 2*maxListed && asker != "" && strings.HasSuffix(w.Request.Owner, asker) {
 			l.table.Waits, l.places = append(l.table.Waits, w), append(l.places, l.queue)
 			l.table.Away[w.Ticket] = m.PassedOver(w)
-			l.standbys = append(l.standbys, m.StandsBy(&w.Request, name))
 			l.noteBarred(m, &w.Request)
 		}
 		listed := len(l.places) == 2*maxListed || asker == "" && len(l.places) == maxListed
@@ -72,6 +70,8 @@ func LockOf(m *fsm.Machine, now fsm.Millis, name, asker string) *Lock {
 		}
 	}
 	l.queue = m.QueueLen(name)
+	l.noteKept(m)
+	l.noteHindrances(m)
 	return l
 }
 
@@ -107,8 +107,8 @@ func NoCommands(list []fsm.Process) []string { return make([]string, len(list)) 
 func (l *Lock) Why(now time.Time, commands func([]fsm.Process) []string) api.Why {
 	name, list := transport.ToUTF8(l.name), Select(l.table, l.name, "")
 	why := api.Why{Lock: name, Holds: l.holds, Queue: l.queue, Holders: []api.Holder{}, Waiters: []api.Waiter{}, Runs: []api.Run{}, Usual: usual(l.runs)}
-	why.Used, why.Slots, why.Kept = l.used, l.slots, l.kept()
-	why.PerUser, why.AtCap, why.Barred = l.perUser, l.usersAtCap(), l.barred
+	why.Used, why.Slots, why.Kept = l.used, l.slots, slices.Clone(l.kept)
+	why.PerUser, why.AtCap, why.Rooms, why.Barred = l.perUser, l.atCap, l.rooms, l.barred
 	why.Portion, why.MaxHold = l.portion, uint64(l.maxHold)
 	var processes []fsm.Process
 	for _, h := range l.table.Holds {
@@ -131,7 +131,7 @@ func (l *Lock) Why(now time.Time, commands func([]fsm.Process) []string) api.Why
 			share := l.table.Waits[i].Request.ShareOf(l.name)
 			w.Mode, w.Take, w.Takes = share.Mode.String(), share.Take, nil
 		}
-		w.Locks, w.Place = []string{name}, l.places[i]
+		w.Locks, w.Place, w.Hindrance = []string{name}, l.places[i], l.hindrances[i]
 		why.Waiters = append(why.Waiters, w)
 	}
 	for _, r := range slices.Backward(l.runs) {

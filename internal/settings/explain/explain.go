@@ -56,13 +56,8 @@ func Lines(why api.Why, yours func(owner string) bool) (lines []string) {
 		say("%s has %d holders in all", lock, why.Holds)
 	}
 	lines = append(lines, stoppedLines(why, yours)...)
-	for _, user := range why.AtCap {
-		say("%s waits at the cap of %d slots per user, and other users pass", Name(user), why.PerUser)
-	}
 	lines = append(lines, teamLines(why, yours)...)
-	for _, k := range why.Kept {
-		say("%s", kept(k, why.Slots > 0))
-	}
+	lines = append(lines, IdleLines(why)...)
 	if d := why.Deadlock; d != nil {
 		say("deadlock: %s; this lasts until one of these jobs ends or gives up", transport.Printable(d.Text))
 	}

@@ -28,5 +28,8 @@ func kept(k api.Kept, pool bool) string {
 		}
 		reason = "also needs " + strings.Join(names, ", ")
 	}
+	if k.Deferred {
+		return fmt.Sprintf("%s kept for %s, which %s, unless a job that is not deferred asks", what, Name(k.Owner), reason)
+	}
 	return fmt.Sprintf("%s kept for %s at place %d, which %s", what, Name(k.Owner), k.Place, reason)
 }

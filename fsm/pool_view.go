@@ -1,0 +1,77 @@
+package fsm
+
+import (
+	"iter"
+	"slices"
+)
+
+// The queries of this file explain a wait in a pool. They fill no cache, because several readers may run at once.
+
+// HeldByCap returns the pool whose cap keeps a waiter from a lock, or "". That is the lock itself, or
+// else another one that the waiter needs. If the waiter would fit without the room that the cap keeps for its user's first
+// waiter, keptFor is that first waiter.
+func (m *Machine) HeldByCap(w *Wait, name string) (pool string, keptFor *Wait) {
+	a := &w.Request
+	if len(m.caps) == 0 || a.parent() != 0 {
+		return "", nil
+	}
+	pools := []string{name}
+	if a.Choice == All {
+		pools = append(pools, a.Locks...)
+	}
+	for _, pool := range pools {
+		l, limit, take := m.locks.get(pool), m.caps.PerUser(pool), a.ShareOf(pool).Take
+		if l == nil || l.pool == nil || limit == 0 || take == 0 {
+			continue
+		}
+		used := l.pool.byUser
+		if used == nil {
+			used = m.SlotsByUser(pool)
+		}
+		switch wanted := used[a.UserName()] + take; {
+		case wanted > limit:
+			return pool, nil
+		case wanted+m.keptFrom(l, w) > limit:
+			return pool, m.firstWaiter(l, a.UserName()).claim.wait
+		}
+	}
+	return "", nil
+}
+
+// FirstsAtCap returns the waiters for which the cap of a pool keeps room, in queue order. Each user has at most one.
+func (m *Machine) FirstsAtCap(name string) (firsts []*Wait) {
+	l := m.locks.get(name)
+	if l == nil || l.userLines == nil {
+		return nil
+	}
+	for user := range l.userLines.of {
+		if s := m.firstWaiter(l, user); s != nil {
+			firsts = append(firsts, s.claim.wait)
+		}
+	}
+	slices.SortFunc(firsts, waitsByRank)
+	return firsts
+}
+
+// Front yields the first waiters that stand in the way of later ones. It skips those that are passed over, at a cap or
+// short of stopped slots, however many they are. It ends at the waiter that no request can pass.
+func (m *Machine) Front(name string) iter.Seq[*Wait] {
+	return func(yield func(*Wait) bool) {
+		l := m.locks.get(name)
+		if l == nil {
+			return
+		}
+		for s, n := l.queue.first(), 0; s != nil && n <= maxPassed; s, n = l.queue.after(s), n+1 {
+			more := yield(s.claim.wait)
+			if !more {
+				return
+			}
+		}
+	}
+}
+
+// DeferredAsFiller reports whether a fair pool defers a waiter because it is a filler, and other jobs wait.
+func (m *Machine) DeferredAsFiller(w *Wait, name string) bool {
+	l := m.locks.get(name)
+	return m.format >= formatRounds && w.Deferred && w.Request.isFiller() && l != nil && l.portions != nil && l.portions.waiting > 0
+}

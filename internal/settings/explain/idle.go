@@ -1,0 +1,103 @@
+package explain
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/rules/ident"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// IdleLines says why requests wait although a lock is free or has idle slots. All commands and the console use it, so that they agree.
+func IdleLines(why api.Why) (lines []string) {
+	for _, user := range why.AtCap {
+		lines = append(lines, atCap(user, why))
+	}
+	for _, r := range why.Rooms {
+		lines = append(lines, room(r, why))
+	}
+	for _, w := range why.Waiters {
+		if line := atOtherCap(userOf(w)); w.Hindrance == api.HindranceOtherCap && !slices.Contains(lines, line) {
+			lines = append(lines, line)
+		}
+	}
+	for _, k := range why.Kept {
+		lines = append(lines, kept(k, why.Slots > 0))
+	}
+	return lines
+}
+
+// IdleReason returns the one of IdleLines that concerns an owner's request for slots, or "". The request may have left the queue.
+func IdleReason(why api.Why, owner string) string {
+	own := api.Waiter{Owner: transport.ToUTF8(owner)}
+	i := slices.IndexFunc(why.Waiters, func(w api.Waiter) bool { return w.Owner == own.Owner })
+	if i >= 0 {
+		own = why.Waiters[i]
+	}
+	ownRoom := slices.IndexFunc(why.Rooms, func(r api.Room) bool { return r.User == userOf(own) })
+	ownKept := slices.IndexFunc(why.Kept, func(k api.Kept) bool { return k.Owner == own.Owner })
+	switch h := hindrance(why, own); {
+	case own.Away || isBarred(why, own):
+		return ""
+	case ownRoom >= 0 && (h == api.HindranceRoom || i < 0):
+		return room(why.Rooms[ownRoom], why)
+	case h == api.HindranceCap:
+		return atCap(userOf(own), why)
+	case h == api.HindranceOtherCap:
+		return atOtherCap(userOf(own))
+	case len(why.Kept) > 0 && why.Slots > 0:
+		return kept(why.Kept[max(0, ownKept)], true)
+	}
+	return ""
+}
+
+// WaitWord returns a few words for a table or a tag, if a rule of a pool holds a waiter back.
+func WaitWord(why api.Why, w api.Waiter) string {
+	switch h := hindrance(why, w); {
+	case h == api.HindranceCap:
+		return "at the cap"
+	case h == api.HindranceRoom:
+		return "behind its user's first job"
+	case h == api.HindranceOtherCap:
+		return "at the cap of another pool"
+	case !WaitsForTurn(why, w):
+		return ""
+	case h == api.HindranceFiller:
+		return "deferred filler"
+	}
+	return "deferred"
+}
+
+// hindrance returns w.Hindrance. Nodes of earlier releases name only the users who are at the cap.
+func hindrance(why api.Why, w api.Waiter) string {
+	isNamed := slices.ContainsFunc(why.Waiters, func(w api.Waiter) bool { return w.Hindrance != "" })
+	if !isNamed && slices.Contains(why.AtCap, userOf(w)) {
+		return api.HindranceCap
+	}
+	return w.Hindrance
+}
+
+func userOf(w api.Waiter) string { return cmp.Or(w.User, ident.UserOf(w.Owner)) }
+
+func isBarred(why api.Why, w api.Waiter) bool {
+	return slices.ContainsFunc(why.Barred, func(b api.Barred) bool { return b.Place == w.Place })
+}
+
+func atCap(user string, why api.Why) string {
+	return fmt.Sprintf("%s waits at the cap of %d slots per user, and other users pass", Name(user), why.PerUser)
+}
+
+func atOtherCap(user string) string {
+	return Name(user) + " waits at the cap of another pool, and other users pass"
+}
+
+func room(r api.Room, why api.Why) string {
+	job := Name(r.Owner)
+	if r.Job != "" {
+		job += " (" + Name(r.Job) + ")"
+	}
+	return fmt.Sprintf("%s has %d of the %d slots per user, and the cap keeps room for %s, which needs %d, before that user's later jobs",
+		Name(r.User), r.Has, why.PerUser, job, r.Needs)
+}
