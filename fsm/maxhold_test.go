@@ -1,6 +1,9 @@
 package fsm
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 // The steps are those of playPool.
 func TestTimeLimitOfAPool(t *testing.T) {
@@ -24,5 +27,12 @@ func TestTimeLimitOfAPool(t *testing.T) {
 		"an earlier format":             "new; format 12; " + pool + "? needs all nodes upgraded",
 	} {
 		t.Run(name, func(t *testing.T) { playPool(t, steps) })
+	}
+}
+
+func TestRefusalSaysThatALibraryStopsNoProgram(t *testing.T) {
+	out := apply(New(), UseFormat{Format: LatestFormat}, SetSlots{Lock: "p", Count: 1, MaxHold: 1000}, Acquire{Owner: "ann", Locks: []string{"p"}})
+	if got := out.Results[0].Reason; !strings.Contains(got, "the program must stop by itself") {
+		t.Errorf("got %q", got)
 	}
 }
