@@ -3,6 +3,7 @@ package systest
 import (
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"syscall"
@@ -23,14 +24,15 @@ done; done; wait`
 func TestThreeUsersShareAFairPool(t *testing.T) {
 	testenv.NeedRoot(t, "creating hosts needs root")
 	t.Parallel()
-	if !inside(t, syscall.CLONE_NEWNET) {
-		return
-	}
-	old, err := buildCommit(releasedWithFormat12, "team")
+	// The build outside the namespace fetches the release's modules, which the one inside cannot do.
+	old, err := buildCommit(releasedWithFormat12, fmt.Sprint("team", os.Getpid()))
 	if errors.Is(err, errNoHistory) {
 		t.Skip(err)
 	}
 	must(t, err)
+	if !inside(t, syscall.CLONE_NEWNET) {
+		return
+	}
 	f := start(t, farm.Options{Servers: 3, Agents: 1, Init: true})
 	awaitLatestFormat(t, f)
 	root, pace := rootShell(t, f.Nodes[3].Machine), testwait.Pace{Limit: 2 * time.Minute, Every: 200 * time.Millisecond}
