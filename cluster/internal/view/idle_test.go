@@ -68,7 +68,8 @@ func TestWaiterBesideAnIdleSlotIsToldTheReason(t *testing.T) {
 		},
 		"behind a large job in line": {fair, []fsm.Acquire{job("ann", 2), job("bob", 1), job("ann", 4), job("ann", 1)}, "deferred", "1 idle slot is kept for h_2_ann"},
 		"a large deferred job": {
-			fair, []fsm.Acquire{job("ann", 2), job("bob", 1, "seat"), job("bob", 1, "seat"), job("ann", 2), job("ann", 1)},
+			fair,
+			[]fsm.Acquire{job("ann", 2), job("bob", 1, "seat"), job("bob", 1, "seat"), job("ann", 2), job("ann", 1)},
 			"deferred", "1 idle slot is kept for h_3_ann, which needs 2, unless",
 		},
 		"a filler": {fair, []fsm.Acquire{job("ann", 2), job("ann", 3), filler}, "deferred filler", "2 idle slots are kept for h_1_ann"},
