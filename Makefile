@@ -132,10 +132,12 @@ norace:
 
 # Without the race detector, the random tests run all their rounds, and those of ./cluster use all
 # processors. No test here may depend on real time, because .ci/run gives them only idle processors.
+# All tests of ./fsm run, because their logs are replayed against each release.
 sim:
 	$(REPEATABLE) $(TEST) -timeout 80m -run 'Simulated|RareFates' ./cluster/simulation
-	$(TEST) -timeout 80m -run 'Simulated|Costs|AllOrders|SimpleModel|ClosesACycle|OldLogsReplay|IsReadBack|DoesNotGrowWithQueues|MistakesAreNoticed' \
-		./cluster ./jepsen/mistakes ./fsm ./cluster/internal/evidence ./cluster/internal/view
+	$(TEST) -timeout 80m -run 'Simulated|Costs|AllOrders|DoesNotGrowWithQueues|MistakesAreNoticed' \
+		./cluster ./jepsen/mistakes ./cluster/internal/evidence ./cluster/internal/view
+	$(TEST) -timeout 80m ./fsm
 
 # The simulation of fates alone, as the variables LOCKERD_SIM_* say. A failure prints this command.
 simulate:

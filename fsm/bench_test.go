@@ -124,7 +124,8 @@ func BenchmarkWithdraw(b *testing.B) {
 	b.ResetTimer()
 	for i := range b.N {
 		owner := owners[1+(i*7919+50_000)%(len(owners)-1)]
-		apply(m, Release{Owner: owner, Locks: locks}, Acquire{Owner: owner, Locks: locks, Block: true})
+		m.Apply(Entry{Proposals: []Proposal{{Command: Release{Owner: owner, Locks: locks}}}})
+		m.Apply(Entry{Proposals: []Proposal{{Command: Acquire{Owner: owner, Locks: locks, Block: true}}}})
 	}
 }
 
