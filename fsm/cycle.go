@@ -29,7 +29,8 @@ type Link struct {
 }
 
 // FindDeadlocks searches the whole table for deadlocks, and brings [Machine.Deadlocks] up to date. If
-// no waiter of a deadlock knows of it, one gets an [EventDeadlock].
+// no waiter of a deadlock knows of it, one gets an [EventDeadlock]. From format 14 on, it first defers the waiters
+// of fair pools that block a deadlocked waiter, and are in line beyond their users' portions.
 type FindDeadlocks struct{}
 
 func (FindDeadlocks) kind() byte { return kindFindDeadlocks }
@@ -73,7 +74,7 @@ func (m *Machine) noteCycle(c Cycle) {
 
 func (m *Machine) findDeadlocks() Result {
 	found := make(map[Ticket]*Cycle)
-	for _, c := range m.survey() {
+	for _, c := range m.untangleAll(m.survey()) {
 		if found[c.waiter()] = c; !m.Warned(c.waiter()) {
 			e := m.waitEvent(EventDeadlock, m.waits.byKey.get(uint64(c.waiter())).wait)
 			e.Cycle = c

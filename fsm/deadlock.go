@@ -29,7 +29,7 @@ type step struct {
 	stops    *stopCount // for a stepHolders whose demand has stopped slots
 	expanded bool       // explore has set step.on and step.need
 	from     *step      // the previous step on the shortest path from the waiter whose cycle is described
-	visited  bool       // by knots
+	visited  bool       // by knots or stuckAhead
 	knot     *step      // after knots: the same for all steps that are in cycles with each other
 }
 

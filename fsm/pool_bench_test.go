@@ -2,7 +2,10 @@ package fsm
 
 import (
 	"fmt"
+	"math/rand"
+	"slices"
 	"strconv"
+	"strings"
 	"testing"
 )
 
@@ -13,6 +16,7 @@ func BenchmarkPoolTurn(b *testing.B) {
 		pool    SetSlots
 		users   int
 		ownLock bool // each job also takes a lock of its own
+		hosts   int  // each job takes any of so many pools, in an order of its own
 	}{
 		{name: "lock", users: 3},
 		{name: "plain", pool: SetSlots{Count: 8}, users: 3},
@@ -23,13 +27,17 @@ func BenchmarkPoolTurn(b *testing.B) {
 		{name: "capped-500-users", pool: SetSlots{Count: 8, PerUser: 1}, users: 500},
 		{name: "capped-own-locks", pool: SetSlots{Count: 8, PerUser: 3}, users: 3, ownLock: true},
 		{name: "fair-capped", pool: SetSlots{Count: 8, PerUser: 3, Fair: true}, users: 3},
+		{name: "capped-shuffled-hosts", pool: SetSlots{Count: 8, PerUser: 3}, users: 3, hosts: 8},
+		{name: "fair-capped-shuffled-hosts", pool: SetSlots{Count: 8, PerUser: 3, Fair: true}, users: 3, hosts: 8},
 	} {
 		for _, waiters := range []int{1000, 100_000} {
 			b.Run(fmt.Sprintf("%s/%d", c.name, waiters), func(b *testing.B) {
-				m, jobs := New(), 0
+				m, jobs, dice := New(), 0, rand.New(rand.NewSource(1))
+				pools := strings.Split("pqrstuvw", "")[:max(1, c.hosts)]
 				ask := func(user string) Acquire {
 					jobs++
-					a := Acquire{Owner: strconv.Itoa(jobs), User: user, Locks: []string{"p"}, Block: true}
+					a := Acquire{Owner: strconv.Itoa(jobs), User: user, Locks: slices.Clone(pools), Block: true}
+					dice.Shuffle(len(pools), func(i, j int) { a.Locks[i], a.Locks[j] = a.Locks[j], a.Locks[i] })
 					if c.ownLock {
 						a.Locks, a.Choice, a.Amounts = []string{"p", a.Owner}, All, []Amount{{Take: 1}, {}}
 					} else if c.pool.Count != 0 {
@@ -37,14 +45,19 @@ func BenchmarkPoolTurn(b *testing.B) {
 					}
 					return a
 				}
-				apply(m, UseFormat{LatestFormat}, SetSlots{Lock: "p", Count: c.pool.Count})
+				apply(m, UseFormat{LatestFormat})
+				for _, name := range pools {
+					apply(m, SetSlots{Lock: name, Count: c.pool.Count})
+				}
 				for i := range waiters {
 					apply(m, ask(strconv.Itoa(i%c.users)))
 				}
-				c.pool.Lock = "p"
-				apply(m, c.pool)
+				for _, name := range pools {
+					c.pool.Lock = name
+					apply(m, c.pool)
+				}
 				for b.Loop() {
-					h := m.locks.get("p").holders.head.claim.hold
+					h := m.locks.get(pools[jobs%len(pools)]).holders.head.claim.hold
 					m.Apply(Entry{Now: m.now + 1, Proposals: []Proposal{{Command: Release{Fence: h.Fence}}, {Command: ask(h.UserName())}}})
 				}
 				if got := m.Counts(); got.Holds+got.Waits != waiters {
