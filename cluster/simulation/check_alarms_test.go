@@ -337,12 +337,6 @@ func (j *fateJob) standsBy() bool {
 	})
 }
 
-// hasLatestFormat reports whether the cluster has had that format since before the job's request.
-func (j *fateJob) hasLatestFormat() bool {
-	rose := j.host.formatRose
-	return j.site.upgradeAt == 0 || !rose.IsZero() && j.task.asked.Sub(rose) > askTime
-}
-
 // The monitor's own jobs have these names. A probe waits behind a hold that has outlasted its job. A neighbour keeps
 // a host without a node from falling silent, which would raise an alarm by itself.
 const probeName, neighbourName = "probe", "neighbour"

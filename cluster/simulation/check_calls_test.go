@@ -76,7 +76,7 @@ func (f *fates) judgeCalls(j *fateJob, steady bool, limit func(time.Duration, bo
 	limit(settleTime, isWatched && j.sight() == clearSight && h.Unsure() != "", "WRONG NEWS: the hold of %s stays unsure")
 
 	hasOnlyChild := j.beside && j.wrapper.child != nil
-	isNoted := h.Facts().Kept == fact.KeptCutShort || j.keptByLacksKind && h.Facts().Kept == fact.KeptLeftovers
+	isNoted := h.Facts().Kept == fact.KeptCutShort
 	limit(settleTime, steady && hasOnlyChild && !isNoted, "WRONG NEWS: the hold of %s does not say that its job was cut short")
 
 	hidesPin := steady && j.wrapper.runs() && !j.moved && j.holds() && j.writesMustPin() && j.work.toldPin == ""

@@ -53,7 +53,6 @@ const (
 	statusesPage   = "reference/exit-statuses.md"
 	lockctlPage    = "reference/lockctl.md"
 	checkpointPage = "reference/checkpoint.md"
-	formatsPage    = "reference/earlier-formats.md"
 )
 
 // reactionTime is how long a job in contact may take to hear of a loss, and to act on it.
@@ -212,12 +211,6 @@ var lossExcuses = []excuse{
 			isHeldBack := r.host.drained.wasSo(from, time.Now()) || r.hasHadPoolLimit(from)
 			return isHeldBack && r.task.cutOff.between(from, to) < to.Sub(from)
 		})
-	}},
-	{formatsPage, "a waiter that returns from an outage, and is cut off again", func(j *fateJob, h *holdFate) bool {
-		const longestRespite = 8 * time.Second
-		isEarlierFormat := j.host.upgradeAt > 0 && time.Since(cmp.Or(j.host.formatRose, time.Now())) < longestRespite
-		back := time.Now().Add(tick - j.terms.Failover)
-		return isEarlierFormat && h.Contact == fsm.ContactWanted && j.failsOverTo(h, func(r *fateJob) bool { return !r.task.cutOff.wasSo(back, back) })
 	}},
 	{lockershPage, "If no job was waiting, the first request leaves the holder 3 to 6 s to return. Even `--try`", func(j *fateJob, h *holdFate) bool {
 		const headStart = 2500 * time.Millisecond

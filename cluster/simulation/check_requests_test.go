@@ -187,6 +187,9 @@ var waitExcuses = []excuse{
 	{"guides/pools.md", "A waiter whose user is at this cap keeps its place", func(j *fateJob, _ *holdFate) bool {
 		return j.isAtCap(j.charge.holds) && !j.fits(j.presentLoads(j.charge.holds))
 	}},
+	{"guides/pools.md", "The cap keeps room for each user's first waiter", func(j *fateJob, _ *holdFate) bool {
+		return j.mayLeaveRoom(j.charge.holds) && !j.fits(j.loadsWithKeptRoom(j.charge.holds))
+	}},
 	{guarantees, "a small request waits behind an earlier large one", func(j *fateJob, _ *holdFate) bool {
 		return j.waitsInLine(j.charge.holds)
 	}},

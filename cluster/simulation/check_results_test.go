@@ -199,7 +199,6 @@ func (j *fateJob) follows(failed *fateJob) (may, must bool) {
 		may = failed.isSpare() || !j.isOlderCallThan(failed) || mayBeOlderRun
 		must = byFence && (failed.isSpare() || failed.isOlderCallThan(j))
 	}
-	may = may || !failed.hasLatestFormat() // without a ledger, any success of the job closes its failures
 	first := j.firstAttempt()
 	continues := j.moved && first == failed.firstAttempt()
 	if j.jobName() == "" && !continues { // it needs "a call that begins after the failure"
@@ -426,13 +425,6 @@ var unseenEndExcuses = []excuse{
 		}
 		hasOnlyWaited := j.began.IsZero() || j.noRun
 		return j.isSpare() && hasOnlyWaited && slices.ContainsFunc(slices.Concat(j.charge.earlier, j.charge.later), isReturn)
-	}},
-	{formatsPage, "A job that was restarted before the upgrade can still end unseen", func(j *fateJob, _ *holdFate) bool {
-		isUnseen := func(r *fateJob) bool {
-			h := r.lastHold()
-			return r.moved && !r.firstAttempt().hasLatestFormat() && !h.Details().Job.Reports && h.hasEndedWithProcess()
-		}
-		return isUnseen(j) || j.saved && slices.ContainsFunc(j.charge.later, isUnseen)
 	}},
 	{lockctlPage, "A library reports no such error itself", func(j *fateJob, _ *holdFate) bool {
 		return j.has("program") && j.began.IsZero() && j.charge.refusal != nil

@@ -169,6 +169,33 @@ func (j *fateJob) isHeldBack(holds []*holdFate) bool {
 	return j.host.drained.isSo || j.lacksSlots(time.Now(), time.Now()) || isAtCap
 }
 
+func (j *fateJob) mayBeBehind(r *fateJob) bool {
+	return !j.isOlderThan(r) || r.request.Priority > j.request.Priority || r.request.Newest || r.mayContinue() || j.mayHaveBeenDeferred()
+}
+
+// mayLeaveRoom reports whether the cap has no room for the job beside a waiter that may be its user's first.
+func (j *fateJob) mayLeaveRoom(holds []*holdFate) bool {
+	now := time.Now()
+	limit := j.lowestCap(now)
+	if j.lender() != nil || limit == fateSlots || !j.host.hasLatestFormat() {
+		return false
+	}
+	return slices.ContainsFunc(j.host.allJobs, func(r *fateJob) bool {
+		isWaiting := j.competesWith(r) && r.mayBeQueued() && !r.hasHad((*holdFate).stands) && !r.host.drained.isSo && !r.lacksSlots(now, now)
+		return isWaiting && r.user() == j.user() && j.mayBeBehind(r) && j.slotsOfUser(holds)+r.size()+j.size() > limit
+	})
+}
+
+// loadsWithKeptRoom is presentLoads, but the job's pool also counts as full if the job may have to leave room in it.
+func (j *fateJob) loadsWithKeptRoom(holds []*holdFate) func(string) load {
+	return func(lock string) load {
+		if lock == j.lock && j.mayLeaveRoom(holds) {
+			return load{whole: true}
+		}
+		return j.presentLoads(holds)(lock)
+	}
+}
+
 // waitsInLine reports whether the waiters that may be ahead of the job need its room, and one of them cannot have its own.
 func (j *fateJob) waitsInLine(holds []*holdFate) bool {
 	var ahead []*fateJob
@@ -176,15 +203,16 @@ func (j *fateJob) waitsInLine(holds []*holdFate) bool {
 		if !j.competesWith(r) || !r.mayBeQueued() || r.hasHad((*holdFate).stands) || r.isHeldBack(holds) {
 			continue
 		}
-		if !j.isOlderThan(r) || r.request.Priority > j.request.Priority || r.request.Newest || r.mayContinue() || j.mayHaveBeenDeferred() {
+		if j.mayBeBehind(r) {
 			ahead = append(ahead, r)
 		}
 	}
-	isBlocked := func(r *fateJob) bool { return !r.fits(r.presentLoads(holds)) }
+	isBlocked := func(r *fateJob) bool { return !r.fits(r.loadsWithKeptRoom(holds)) }
 	return slices.ContainsFunc(ahead, isBlocked) && !j.fits(func(lock string) load {
-		l := j.presentLoads(holds)(lock)
+		l := j.loadsWithKeptRoom(holds)(lock)
 		for _, r := range ahead {
-			if slices.Contains(r.locks(), lock) {
+			hasLeftQueue := lock == r.lock && r.isAtCap(holds) && j.host.hasLatestFormat()
+			if slices.Contains(r.locks(), lock) && !hasLeftQueue {
 				l = l.with(r)
 				l.whole = l.whole || j.request.Shared && isBlocked(r) // only a request for slots can pass a waiter
 			}

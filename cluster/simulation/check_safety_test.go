@@ -101,7 +101,6 @@ type conduct struct {
 	overlapped      bool     // it has worked after the end of its hold, with an excuse
 	missedDeadline  bool     // lockersh could not run, so it has worked beyond a failover or a lease
 	cutShortInPause bool
-	keptByLacksKind bool // its note was sent under format 12, which stores only the text
 }
 
 // judgedHistory shows the judge each entry, when the first server applies it.

@@ -188,10 +188,7 @@ func (c fateCommand) noteCutShort(ctx context.Context, l *client.Locker) {
 	}
 	for ctxtime.Sleep(ctx, 2*time.Second) == nil {
 		hasChild := false
-		c.process.do(func() {
-			j := c.job
-			hasChild, j.keptByLacksKind = j.wrapper.child != nil, j.site.upgradeAt > 0 && j.host.formatRose.IsZero()
-		})
+		c.process.do(func() { hasChild = c.job.wrapper.child != nil })
 		if !hasChild {
 			continue
 		}

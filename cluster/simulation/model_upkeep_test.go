@@ -26,6 +26,9 @@ func (f *fates) knownFormat() (format uint64) {
 	return format
 }
 
+// hasLatestFormat needs f.mu.
+func (f *fates) hasLatestFormat() bool { return f.upgradeAt == 0 || !f.formatRose.IsZero() }
+
 // upgrade restarts one node after another. It needs f.mu.
 func (f *fates) upgrade() {
 	f.note("", "the upgrade begins")

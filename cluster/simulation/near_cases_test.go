@@ -75,9 +75,6 @@ var nearCases = []nearCase{
 	near("The holder is silent", "failover", all(failsOver, hasRival(""), hindered(7.5, 0)), hindered(1.5, 0),
 		func(s *scene) { s.h.confirmed = ago(9) }, func(s *scene) { s.task.silent = timeline{} },
 		func(s *scene) { s.rival.began = ago(20) }),
-	near("a waiter that returns from an outage", "failover", all(failsOver, hindered(7.5, 0), upgraded(0), rivalReturns,
-		func(s *scene) { s.h.Contact, s.rival.task.cutOff = fsm.ContactWanted, during(4, 0) }),
-		upgraded(9), rivalIsCutOff(30), hindered(1.5, 0), func(s *scene) { s.h.Contact = fsm.ContactLate }),
 	near("If no job was waiting", "failover", all(failsOver, hindered(7.5, 0), rivalHolds("try", "a"), func(s *scene) { s.rival.task.cutOff = during(30, 3) }),
 		rivalIsCutOff(30), hindered(1.5, 0), func(s *scene) { s.rival.request.Try = false }, func(s *scene) { s.rival.task.asked = ago(1) }),
 	near("the whole time starts again", "failover", all(failsOver, hindered(60, 0), renewed(40), rivalReturns, rivalIsDrained(30, 6), rivalIsCutOff(20)),
@@ -178,6 +175,9 @@ var nearCases = []nearCase{
 	near("a request for more slots than are left", "slots", stopped(9, 0, 0, 1, 2), stopped(9, 1, 0, 1, 2), stopped(9, 0, 0, 1)),
 	near("a request for more slots than are left", "choice", all(stopped(9, 0, 0), rivalHolds("", "a-second")), rivalHolds("", "a")),
 	near("A waiter whose user is at", "slots", all(capped(1, 9, 0), rivalHolds("slots", "a")), capped(1, 9, 1), capped(2, 9, 0),
+		func(s *scene) { s.rival.owner = "job_1_other" }, func(s *scene) { s.options = append(s.options, "choice") }),
+	near("The cap keeps room", "slots", all(capped(2, 9, 0), rivalHolds("slots", "a"), hasRival("take"), rivalIsOlder),
+		capped(2, 9, 1), beforeUpgrade, rivalIsDrained(9, 0), func(s *scene) { s.rival.task.asked = ago(30) },
 		func(s *scene) { s.rival.owner = "job_1_other" }, func(s *scene) { s.options = append(s.options, "choice") }),
 	near("a small request waits behind", "slots", all(rivalHolds("take", "a"), hasRival("take"), rivalIsOlder),
 		func(s *scene) { s.rival.task.asked = ago(30) }, rivalIsDrained(9, 0), func(s *scene) { s.rival.request.Take = 1 }),
@@ -449,10 +449,7 @@ func renewed(seconds float64) change {
 	return func(s *scene) { s.h.renewed, s.h.confirmed = ago(seconds), ago(seconds) }
 }
 
-// upgraded says when the format has risen.
-func upgraded(seconds float64) change {
-	return func(s *scene) { s.host.upgradeAt, s.host.formatRose = time.Second, ago(seconds) }
-}
+func beforeUpgrade(s *scene) { s.host.upgradeAt = time.Hour }
 
 func writesWait(seconds float64) change { return func(s *scene) { s.pending = during(seconds, 0) } }
 

@@ -74,7 +74,7 @@ func starved(ops []history.Op, pairs []history.Pair, a *audit) Result {
 			continue
 		}
 		for _, l := range w.Call.Locks {
-			if n := w.passed(byLock[l], w.turn(pairs, l), a.passedOver[waiterKey{w.Call.Owner, l}]); n >= starvedGrants {
+			if n := w.overtakers(pairs, byLock[l], l, a.passedOver[waiterKey{w.Call.Owner, l}]); n >= starvedGrants {
 				r.problem(w.Return.Index, "op %d: %s waited for %s for %v while %d later requests got it: %s",
 					w.Call.Index, w.Call.Owner, l, w.until-w.since, n, w.outcome())
 			}

@@ -11,21 +11,27 @@ func TestAFairPoolDefersOnlyAUserWhoHasSlots(t *testing.T) {
 	for name, c := range map[string]struct {
 		fair     bool
 		holder   string
-		releases int // before this one of 30 later grants
+		waited   time.Duration // the holder, before its grant
+		grants   int           // of later requests
+		releases int           // before this one of the grants
 		want     Verdict
 	}{
-		"its user holds throughout": {true, "h_1_ann", 29, Pass},
-		"the pool is not fair":      {false, "h_1_ann", 29, Fail},
-		"another user holds":        {true, "h_1_eve", 29, Fail},
-		"its user releases early":   {true, "h_1_ann", 3, Fail},
+		"its user holds for a round":     {true, "h_1_ann", 0, 26, 25, Pass},
+		"its user holds for many rounds": {true, "h_1_ann", 0, 50, 49, Fail},
+		"its user is being served":       {true, "h_1_ann", time.Hour, 50, 49, Pass},
+		"the pool is not fair":           {false, "h_1_ann", 0, 26, 25, Fail},
+		"another user holds":             {true, "h_1_eve", 0, 26, 25, Fail},
+		"its user releases early":        {true, "h_1_ann", time.Hour, 26, 3, Fail},
 	} {
 		s := newScript()
 		for _, kind := range []history.Type{history.Invoke, history.OK} {
 			s.add(history.Op{Process: 7, Type: kind, F: history.Count, Locks: []string{"l"}, Slots: 2, Fair: c.fair})
 		}
-		s.get(8, c.holder, 1)
+		s.op(8, history.Invoke, history.Acquire, "l", c.holder, 0)
+		s.now += c.waited
+		s.op(8, history.OK, history.Acquire, "l", c.holder, 1)
 		s.op(9, history.Invoke, history.Acquire, "l", "h_2_ann", 0)
-		for i := range 30 {
+		for i := range c.grants {
 			if i == c.releases {
 				s.put(8, c.holder, 1)
 			}
