@@ -18,11 +18,12 @@ const (
 	// releasedWithFormat10 is the last release that needs a command for each renewal.
 	releasedWithFormat10 = "a74ae548"
 	releasedWithFormat12 = "fdda7bc4"
+	releasedWithFormat13 = "d067149c"
 )
 
 func TestJobsRenewThroughoutARollingUpgrade(t *testing.T) {
 	t.Run("format10", func(t *testing.T) { renewThroughoutUpgrade(t, releasedWithFormat10, "format10") })
-	t.Run("format12", func(t *testing.T) { renewThroughoutUpgrade(t, releasedWithFormat12, "format12") })
+	t.Run("format13", func(t *testing.T) { renewThroughoutUpgrade(t, releasedWithFormat13, "format13") })
 }
 
 // Each node has a job of the released lockersh and one of today's, and a rival waits for each lock. The agent is
