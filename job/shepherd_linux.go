@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/host/kernel"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/host/reexec"
 	"github.com/lockerd/lockerd/internal/host/threads"
@@ -153,7 +154,12 @@ func (s *shepherd) start(o *opening, inherited int) (r report) {
 	// A kill of the job's group must spare the shepherd. A new group in the same session would not do:
 	// the job's group could then never be orphaned, and a stopped job whose shell has died would stay
 	// stopped for ever (POSIX.1-2024, _exit).
-	_, _ = unix.Setsid()
+	// Under gVisor it must do: setsid(2) hangs the whole sandbox if the caller has a child in an orphaned group.
+	if kernel.IsGVisor() {
+		_ = unix.Setpgid(0, 0)
+	} else {
+		_, _ = unix.Setsid()
+	}
 	if o.Deadline {
 		s.herd.watchDeadline()
 	}

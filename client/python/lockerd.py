@@ -647,8 +647,10 @@ def _describe_process(pid: int, inode: int, created: int) -> str:
 def _boot() -> tuple[str, int]:
     """Returns the kernel's boot id and our pid namespace, or ("", 0)."""
     try:
-        return _read("/proc/sys/kernel/random/boot_id").split()[0], os.stat("/proc/self/ns/pid").st_ino
-    except (OSError, IndexError):
+        # The link reads like "pid:[4026531836]". With stat, older versions of gVisor give a new number each time.
+        namespace = int(os.readlink("/proc/self/ns/pid").partition("[")[2].rstrip("]"))
+        return _read("/proc/sys/kernel/random/boot_id").split()[0], namespace
+    except (OSError, IndexError, ValueError):
         return "", 0
 
 

@@ -130,10 +130,13 @@ ld_check() {
 		if command -v "$ld_tool" >/dev/null; then break; fi
 	done
 	[ -n "$ld_tool" ] || ld_fail 71 "cannot open a connection: install bash, socat or nc" || return
+	# gVisor may have the namespace's number only in the text of the link, and may lack the file uuid.
 	ld_host=$(ld_hostname) &&
-		ld_boot=$(cat /proc/sys/kernel/random/boot_id)/$(stat -L -c %i /proc/self/ns/pid) &&
+		ld_text=$(stat -c %N /proc/self/ns/pid) &&
+		ld_boot=$(cat /proc/sys/kernel/random/boot_id)/$(printf %s "$ld_text" | tr -cd 0-9) &&
 		ld_born=$(ld_unshift "$ld_start") &&
-		ld_request=$(tr -d - </proc/sys/kernel/random/uuid) ||
+		ld_text=$(cat /proc/sys/kernel/random/uuid 2>/dev/null || od -An -N16 -tx1 /dev/urandom) &&
+		ld_request=$(printf %s "$ld_text" | tr -cd 0-9a-f) ||
 		ld_fail 71 "cannot identify this process; this client needs /proc, awk, stat and tr" || return
 	ld_user=${ld_host}_${ld_pid}_$(printf %s "${USER:-${LOGNAME:-$(ld_account 1)}}" | tr '\001-\040\177' _)
 	ld_is_word "$ld_user" || ld_fail 64 "USER is too long, or the host name has a blank or a control character"

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/host/kernel"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/pidprobe"
 )
@@ -22,12 +23,8 @@ const maxAncestors = 32
 // with the command line of p. That also identifies a subshell whose parent has ended. The result
 // inside reports whether this process runs below p or below a subshell of p.
 func findLineage(p pidprobe.Process) (l lineage, inside bool) {
-	cmdline := func(pid int32) []byte {
-		b, _ := os.ReadFile(procfs.Of(pid).Path("cmdline")) // empty if the process has ended
-		return b
-	}
 	shell, err := procfs.Of(p.PID).Stat()
-	isMain := err == nil && shell.Flags&forkedOnly == 0
+	isMain := err == nil && !isFork(shell, shell.Parent)
 	l = lineage{p}
 	pid := int32(os.Getppid())
 	for range maxAncestors {
@@ -35,7 +32,7 @@ func findLineage(p pidprobe.Process) (l lineage, inside bool) {
 		if err != nil || pid == p.PID {
 			break
 		}
-		if isMain && stat.Flags&forkedOnly != 0 && bytes.Equal(cmdline(pid), cmdline(p.PID)) {
+		if isMain && isFork(stat, p.PID) && haveSame("cmdline", pid, p.PID) {
 			if subshell, err := pidprobe.Lookup(pid); err == nil {
 				l = slices.Insert(l, 1, subshell)
 			}
@@ -43,6 +40,22 @@ func findLineage(p pidprobe.Process) (l lineage, inside bool) {
 		pid = stat.Parent
 	}
 	return l, pid == p.PID || len(l) > 1
+}
+
+// isFork reports whether a process has executed no program since its fork. gVisor shows no flags, so there
+// the process is compared with its supposed origin: each execve(2) puts new random addresses into auxv.
+func isFork(process procfs.Stat, origin int32) bool {
+	if kernel.IsGVisor() {
+		return haveSame("auxv", process.PID, origin)
+	}
+	return process.Flags&forkedOnly != 0
+}
+
+// haveSame reports whether a file in /proc is equal for two processes. The file of an ended process counts as empty.
+func haveSame(file string, a, b int32) bool {
+	first, _ := os.ReadFile(procfs.Of(a).Path(file))
+	second, _ := os.ReadFile(procfs.Of(b).Path(file))
+	return bytes.Equal(first, second)
 }
 
 // inTurn returns the caller, and the shells above it that do nothing but wait for the caller. A lock

@@ -129,9 +129,14 @@ func (d Dir) Cgroup() (string, error) {
 // Namespace returns the inode number of one of the process's namespaces, such as "pid" or "time".
 // The caller needs the right to trace the process (namespaces(7)).
 func (d Dir) Namespace(kind string) (uint64, error) {
-	var st unix.Stat_t
-	err := unix.Stat(d.Path("ns/"+kind), &st)
-	return st.Ino, err
+	// The link reads like "pid:[4026531836]". With stat(2), older versions of gVisor give a new number each time.
+	var link [64]byte
+	n, err := unix.Readlink(d.Path("ns/"+kind), link[:])
+	if err != nil {
+		return 0, err
+	}
+	_, number, _ := strings.Cut(string(link[:n]), "[")
+	return strconv.ParseUint(strings.TrimSuffix(number, "]"), 10, 64)
 }
 
 // Threads returns the directories of the process's threads.
