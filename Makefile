@@ -10,6 +10,7 @@
 # make vmtest tests the Debian packages in a booted guest, as root
 # make nfstest tests locks on real NFS, in a booted guest
 # make machinetest tests power cuts, reboots and clocks on several booted guests, as root
+# make platformtest tests in a container, under gVisor, and in guests of Debian 13 on amd64 and arm64, as root
 # make kubetest tests deploy/kubernetes on real kubelets, as root
 # make versus compares the speed with that of other products: see bench/README.md
 # make vulncheck fails if the code reaches a known vulnerability
@@ -182,7 +183,7 @@ vulncheck:
 sbom:
 	@scripts/sbom $(CYCLONEDX)
 
-.PHONY: programs install deb debtest rpm rpmtest vmtest nfstest machinetest kubetest clients dist distcheck ports
+.PHONY: programs install deb debtest rpm rpmtest vmtest nfstest machinetest platformtest kubetest clients dist distcheck ports
 
 # install copies the results of the last make build, so that root needs no Go.
 install:
@@ -212,6 +213,10 @@ nfstest: programs
 # For example: make machinetest STEPS=power MUTANT=no-fsync
 machinetest: programs
 	scripts/machinetest/run $(STEPS)
+
+# For example: make platformtest STEPS='gvisor arm64'
+platformtest:
+	scripts/platformtest/run $(STEPS)
 
 # For example: make kubetest STEPS='install killed'
 kubetest:

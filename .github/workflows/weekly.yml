@@ -17,7 +17,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [nfstest, machinetest]
+        target: [nfstest, machinetest, platformtest]
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:

@@ -70,6 +70,7 @@ var suites = []rule{
 	{manual: true, paths: "scripts/fuzz", command: "make fuzz"},
 	{manual: true, paths: "scripts/nfstest internal/host/netfs", command: "make nfstest"},
 	{manual: true, paths: "scripts/machinetest scripts/mutant scripts/nfstest scripts/vmtest/common.sh", command: "make machinetest"},
+	{manual: true, paths: "scripts/platformtest scripts/nfstest", command: "make platformtest"},
 	{manual: true, paths: packaging + "deploy/debian scripts/vmtest", command: "make vmtest"},
 	{manual: true, paths: ".dockerignore deploy/Containerfile deploy/kubernetes deploy/lockerd-copy scripts/kubetest", command: "make kubetest"},
 	{manual: true, paths: "scripts/dist scripts/dist-clients scripts/distcheck scripts/sbom", command: "make distcheck"},
