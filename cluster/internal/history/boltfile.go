@@ -99,7 +99,13 @@ func (f *boltFile) bucket(e extent) bucket {
 
 // walk adds the keys of the tree whose root page is at that offset.
 func (f *boltFile) walk(root int64, b bucket) {
+	seen := make(map[int64]bool)
 	for pages := []int64{root}; len(pages) > 0; pages = pages[1:] {
+		if seen[pages[0]] {
+			f.fail(errDamaged)
+			continue
+		}
+		seen[pages[0]] = true
 		head := f.value(extent{pages[0], pageHeader})
 		if head == nil {
 			continue
