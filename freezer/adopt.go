@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/host/sockowner"
 	"golang.org/x/sys/unix"
 )
 
@@ -55,7 +56,7 @@ func (g *guard) listenForAdopters() error {
 
 // adopt accepts a connection from a process other than the requester.
 func (g *guard) adopt(fd int) {
-	peer, err := unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED)
+	peer, err := sockowner.Peer(fd)
 	if err != nil || int(peer.Uid) != os.Geteuid() || len(g.adopters) >= maxAdopters {
 		_ = unix.Close(fd)
 		return

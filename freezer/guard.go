@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/host/sockowner"
 	"golang.org/x/sys/unix"
 )
 
@@ -104,7 +105,7 @@ func (g *guard) setUp() error {
 	if g.report.Warnings, err = protectGuard(); err != nil {
 		return err
 	}
-	peer, err := unix.GetsockoptUcred(guardSocket, unix.SOL_SOCKET, unix.SO_PEERCRED)
+	peer, err := sockowner.Peer(guardSocket)
 	if err != nil {
 		return fmt.Errorf("identify the requester: %w", err)
 	}

@@ -9,10 +9,9 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/lockerd/lockerd/internal/holding/herd"
 	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/host/sockowner"
 )
 
 // A desk is the socket at which a shepherd tells its descendants about their job. The environment
@@ -144,7 +143,7 @@ func descends(pid, from int) bool {
 func peerOf(c *net.UnixConn) (pid int) {
 	if raw, err := c.SyscallConn(); err == nil {
 		_ = raw.Control(func(fd uintptr) {
-			if peer, err := unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED); err == nil {
+			if peer, err := sockowner.Peer(int(fd)); err == nil {
 				pid = int(peer.Pid)
 			}
 		})

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/host/pidfd"
+	"github.com/lockerd/lockerd/internal/host/sockowner"
 )
 
 // StartGuard starts a guard for a Job that has not been prepared yet. That Job must use id as its
@@ -31,6 +32,9 @@ func StartGuard(id, title string) (*Guard, error) {
 		_, _ = io.Copy(io.Discard, g.file)
 		close(g.gone)
 	}()
+	if !sockowner.KnowsPeers() {
+		_ = g.send("wrapper "+strconv.Itoa(os.Getpid())+"\n", nil) // if the guard has ended, Gone says so
+	}
 	return g, nil
 }
 
@@ -67,6 +71,9 @@ func guardMain(sock int, id string) int {
 			return 0
 		case "mark":
 			finders = append(finders, &descendantFinder{mark: rest})
+		case "wrapper":
+			wrapperFD.Close()
+			wrapper, wrapperFD = int(number), pidfd.Open(int(number))
 		case "root":
 			finders[0].root = int(number)
 			finders[0].rootFD = pidfd.Open(int(number))

@@ -52,7 +52,14 @@ var ignoresChildren uint64
 
 // ignoredBy returns the mask of the signals that a process ignores.
 func ignoredBy(process procfs.Dir) uint64 {
-	mask, _ := process.Signals("SigIgn")
+	mask, err := process.Signals("SigIgn")
+	if err != nil && process == procfs.Self { // gVisor shows no masks
+		for sig := syscall.Signal(1); sig <= lastSignal; sig++ {
+			if actionOf(sig) == actionIgnore {
+				mask |= 1 << (sig - 1)
+			}
+		}
+	}
 	return mask
 }
 

@@ -15,7 +15,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/holding/herd"
-	"github.com/lockerd/lockerd/internal/host/kernel"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/host/reexec"
 	"github.com/lockerd/lockerd/internal/host/threads"
@@ -141,7 +140,7 @@ func (s *shepherd) start(o *opening, inherited int) (r report) {
 	var err error
 	runtime.LockOSThread()
 	s.job.forker.Store(int32(unix.Gettid()))
-	s.job.command, err = o.fork(inherited)
+	s.job.command, err = forkApart(func() (int, error) { return o.fork(inherited) })
 	runtime.UnlockOSThread()
 	if err != nil {
 		r.Errno = syscall.EIO
@@ -154,12 +153,7 @@ func (s *shepherd) start(o *opening, inherited int) (r report) {
 	// A kill of the job's group must spare the shepherd. A new group in the same session would not do:
 	// the job's group could then never be orphaned, and a stopped job whose shell has died would stay
 	// stopped for ever (POSIX.1-2024, _exit).
-	// Under gVisor it must do: setsid(2) hangs the whole sandbox if the caller has a child in an orphaned group.
-	if kernel.IsGVisor() {
-		_ = unix.Setpgid(0, 0)
-	} else {
-		_, _ = unix.Setsid()
-	}
+	_, _ = unix.Setsid()
 	if o.Deadline {
 		s.herd.watchDeadline()
 	}

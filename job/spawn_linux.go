@@ -62,3 +62,10 @@ func setAction(sig syscall.Signal, action uint64) {
 	kernelAction := [4]uint64{action} // struct kernel_sigaction
 	_, _, _ = syscall.RawSyscall6(unix.SYS_RT_SIGACTION, uintptr(sig), uintptr(unsafe.Pointer(&kernelAction)), 0, 8, 0, 0)
 }
+
+// actionOf returns the kernel's action for a signal.
+func actionOf(sig syscall.Signal) uint64 {
+	var kernelAction [4]uint64
+	_, _, _ = syscall.RawSyscall6(unix.SYS_RT_SIGACTION, uintptr(sig), 0, uintptr(unsafe.Pointer(&kernelAction)), 8, 0, 0)
+	return kernelAction[0]
+}

@@ -44,10 +44,24 @@ func passTerminal(group int) {
 // standard input may be something else.
 func withTerminal(f func(fd int)) bool {
 	fd, err := unix.Open("/dev/tty", unix.O_RDWR|unix.O_NOCTTY|unix.O_CLOEXEC, 0)
+	if err == unix.EIO { // older versions of gVisor lack that device
+		fd, err = standardTerminal()
+	}
 	if err != nil {
 		return false
 	}
 	defer unix.Close(fd)
 	f(fd)
 	return true
+}
+
+// standardTerminal returns a copy of a standard descriptor that leads to the controlling terminal.
+func standardTerminal() (fd int, err error) {
+	for fd := range 3 {
+		_, err = unix.IoctlGetInt(fd, unix.TIOCGPGRP)
+		if err == nil {
+			return unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0)
+		}
+	}
+	return -1, err
 }

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/host/sockowner"
 )
 
 // Silence returns the time since the kernel last received a packet from the other host: data,
@@ -37,7 +39,7 @@ func PeerCredentials(c *net.UnixConn) (cred *unix.Ucred, err error) {
 		return nil, err
 	}
 	if cerr := raw.Control(func(fd uintptr) {
-		cred, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
+		cred, err = sockowner.Peer(int(fd))
 	}); cerr != nil {
 		return nil, cerr
 	}

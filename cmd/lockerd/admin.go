@@ -17,6 +17,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster"
 	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/host/sockowner"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -41,7 +42,7 @@ func (o *options) listenAdmin(log hclog.Logger) (*adminPort, error) {
 		return nil, nil
 	}
 	if o.admin == off {
-		return abstractAdmin()
+		return abstractAdmin(log)
 	}
 	var err error
 	if given == "" {
@@ -56,7 +57,7 @@ func (o *options) listenAdmin(log hclog.Logger) (*adminPort, error) {
 		return newAdminPort(ln), nil
 	case given == "":
 		log.Warn("cannot open the default admin socket, so lockctl freeze does not find this node: give another path with --admin, or --admin off", "error", err)
-		return abstractAdmin()
+		return abstractAdmin(log)
 	case errors.Is(err, syscall.EINVAL):
 		return nil, fmt.Errorf("%w (the path of a socket can have at most 107 bytes)", err)
 	}
@@ -66,7 +67,11 @@ func (o *options) listenAdmin(log hclog.Logger) (*adminPort, error) {
 // abstractAdmin opens an abstract admin socket, which has no file (unix(7)). It is the fallback if
 // there is no default path, or if that path cannot be used. Without any admin socket, an
 // administrator would need a key. lockctl learns the socket's name from the node's status.
-func abstractAdmin() (*adminPort, error) {
+func abstractAdmin(log hclog.Logger) (*adminPort, error) {
+	if !sockowner.KnowsPeers() {
+		log.Warn("this node has no admin socket: give a path with --admin", "error", sockowner.ErrNoPeers)
+		return nil, nil
+	}
 	ln, err := net.Listen("unix", "@lockerd-admin-"+rand.Text())
 	if err != nil {
 		return nil, fmt.Errorf("open the admin socket: %w (give a path with --admin, or --admin off)", err)

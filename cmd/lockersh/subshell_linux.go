@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/host/kernel"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/pidprobe"
 )
@@ -45,7 +44,7 @@ func findLineage(p pidprobe.Process) (l lineage, inside bool) {
 // isFork reports whether a process has executed no program since its fork. gVisor shows no flags, so there
 // the process is compared with its supposed origin: each execve(2) puts new random addresses into auxv.
 func isFork(process procfs.Stat, origin int32) bool {
-	if kernel.IsGVisor() {
+	if procfs.IsGVisor() {
 		return haveSame("auxv", process.PID, origin)
 	}
 	return process.Flags&forkedOnly != 0

@@ -8,10 +8,15 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/conn/keys"
 	"github.com/lockerd/lockerd/internal/host/account"
+	"github.com/lockerd/lockerd/internal/host/sockowner"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -116,6 +121,9 @@ func (a *Control) ClientOf(conn net.Conn) Caller {
 func onSocket(conn *net.UnixConn) Caller {
 	c := Caller{Role: keys.None.String(), From: conn.LocalAddr().String(), IP: netip.AddrFrom4([4]byte{127, 0, 0, 1}), unix: true}
 	cred, err := transport.PeerCredentials(conn)
+	if errors.Is(err, sockowner.ErrNoPeers) && isPrivate(c.From) {
+		cred, err = &unix.Ucred{Uid: uint32(os.Getuid())}, nil
+	}
 	if err != nil {
 		return c
 	}
@@ -125,6 +133,16 @@ func onSocket(conn *net.UnixConn) Caller {
 		c.Role = keys.Admin
 	}
 	return c
+}
+
+// isPrivate reports whether the permissions of our socket, or of its directory, admit only our user and root.
+func isPrivate(socket string) bool {
+	denies := func(path string, rights uint32) bool {
+		var st unix.Stat_t
+		err := unix.Stat(path, &st)
+		return err == nil && int(st.Uid) == os.Getuid() && st.Mode&rights == 0
+	}
+	return !strings.HasPrefix(socket, "@") && (denies(socket, 0o022) || denies(filepath.Dir(socket), 0o011))
 }
 
 // WithToken checks the token in text, and returns c with the token's role and user name. The

@@ -5,6 +5,8 @@ import (
 	"os"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/host/sockowner"
 )
 
 // IsOurs reports whether our own user is at the other end of a UNIX socket. Every user can reach an
@@ -25,7 +27,7 @@ func PeerOf(c net.Conn) (pid int) {
 func credentials(c net.Conn) (peer *unix.Ucred) {
 	raw, err := c.(*net.UnixConn).SyscallConn()
 	if err == nil {
-		_ = raw.Control(func(fd uintptr) { peer, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })
+		_ = raw.Control(func(fd uintptr) { peer, err = sockowner.Peer(int(fd)) })
 	}
 	if err != nil {
 		return nil

@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockerd/lockerd/internal/host/kernel"
 	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/host/sockowner"
 )
 
 // Tree checks that lockersh can find all processes of this user's jobs.
@@ -47,4 +48,31 @@ func Deaths(ctx context.Context) Result {
 		return Limited(pidfds.Do, "%s, so a killed holder's lock is free up to 0.5 s late", pidfds.Found)
 	}
 	return Fine("a node detects the end of a holder at once")
+}
+
+// Waits checks that lockersh can see whether a shell is waiting for it.
+func Waits(context.Context) Result {
+	if !kernel.ShowsWaits() {
+		return Limited("give nested calls a --timeout, or use a kernel that has wchan",
+			"no names in /proc/PID/wchan, so a nested call for the outer lock waits, and a subshell cannot use the hold of --for $$")
+	}
+	return Fine("a nested call for the outer lock fails instead of waiting")
+}
+
+// Signals checks that lockersh can see which signals its caller ignores, and which have reached the command.
+func Signals(context.Context) Result {
+	if !kernel.ShowsSignals() {
+		return Limited("signal lockersh alone, and set traps inside the command",
+			"no signal masks in /proc/PID/status, so a command gets a signal to its group twice, and may not ignore what its caller ignores")
+	}
+	return Fine("a command gets each signal once, and ignores what its caller ignores")
+}
+
+// Peers checks that the processes of a job can identify each other on a socket.
+func Peers(context.Context) Result {
+	if !sockowner.KnowsPeers() {
+		return Limited("keep the variables LOCKER_* in the job's environment",
+			"no SO_PEERCRED, so a nested call below sudo or env -i does not find its job")
+	}
+	return Fine("a nested call finds its job, even below sudo or env -i")
 }

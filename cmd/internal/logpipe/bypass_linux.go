@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/host/sockowner"
 )
 
 // addressPrefix begins the address of a pipe's copier, so that a writer can find it.
@@ -45,7 +47,7 @@ func (a Address) askForFile(owner uint32) (file int) {
 	if err != nil {
 		return -1
 	}
-	peer, err := unix.GetsockoptUcred(conn, unix.SOL_SOCKET, unix.SO_PEERCRED)
+	peer, err := sockowner.Peer(conn)
 	if err != nil || peer.Uid != owner {
 		return -1
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/lockerd/lockerd/internal/host/netfs"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/host/reexec"
+	"github.com/lockerd/lockerd/internal/host/sockowner"
 	"github.com/lockerd/lockerd/internal/host/threads"
 )
 
@@ -194,7 +195,7 @@ func (c *copier) noteRefusal(size int, cause error) {
 
 // answer hands our own user the file, for [Bypass]. It then says what the file lacks.
 func (c *copier) answer(asker int) {
-	peer, err := unix.GetsockoptUcred(asker, unix.SOL_SOCKET, unix.SO_PEERCRED)
+	peer, err := sockowner.Peer(asker)
 	if err == nil && slices.Contains([]int{0, os.Geteuid()}, int(peer.Uid)) {
 		_ = unix.Sendmsg(asker, []byte("\n"), unix.UnixRights(int(c.file.Fd())), nil, unix.MSG_NOSIGNAL)
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/freezer/internal/selfwire"
 	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/host/sockowner"
 )
 
 // caller is a process that has connected to the server.
@@ -47,7 +48,7 @@ func (c *caller) identify(root func(int) int) error {
 	var groups []int
 	var inner error
 	err = raw.Control(func(fd uintptr) {
-		if cred, inner = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED); inner != nil {
+		if cred, inner = sockowner.Peer(int(fd)); inner != nil {
 			return
 		}
 		if c.pid, c.uid = int(cred.Pid), int(cred.Uid); c.pid <= 0 {

@@ -6,6 +6,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -42,6 +43,35 @@ func CheckTrace() error {
 		return errors.New("kernel.yama.ptrace_scope is " + scope)
 	}
 	return nil
+}
+
+// ShowsWaits reports whether proc_pid_wchan(5) names the function in which a thread sleeps. Some kernels
+// have the file, but always show 0.
+func ShowsWaits() bool { return showsWaits(procfs.Self) }
+
+func showsWaits(process procfs.Dir) bool {
+	for range 10 { // a Go program nearly always has a sleeping thread
+		threads, _ := process.Threads()
+		for _, thread := range threads {
+			name, _ := os.ReadFile(thread.Path("wchan"))
+			if len(name) > 0 && string(name) != "0" {
+				return true
+			}
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
+	return false
+}
+
+// ShowsSignals reports whether proc_pid_status(5) shows which signals are pending, ignored and caught.
+func ShowsSignals() bool {
+	for _, mask := range []string{"ShdPnd", "SigIgn", "SigCgt"} {
+		_, err := procfs.Self.Signals(mask)
+		if err != nil {
+			return false
+		}
+	}
+	return true
 }
 
 // TimerClock returns the best clock for timerfd_create(2). Before Linux 3.15 that is CLOCK_MONOTONIC,

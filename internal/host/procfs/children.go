@@ -34,6 +34,10 @@ func ChildLister() func(Dir) ([]int, error) {
 	if ListsChildren() {
 		return Dir.listedChildren
 	}
+	return listerByTable()
+}
+
+func listerByTable() func(Dir) ([]int, error) {
 	byParent := make(map[Dir][]int)
 	table, err := Table()
 	for _, s := range table {
@@ -55,6 +59,9 @@ func (d Dir) ChildrenOfThreads(ids ...int) []int {
 
 func (d Dir) listedChildren() ([]int, error) {
 	threads, listErr := d.Threads()
+	if listErr != nil && IsGVisor() { // it hides all threads when the first one has ended
+		return listerByTable()(d)
+	}
 	pids, readErr := childrenOf(threads)
 	return pids, cmp.Or(readErr, listErr)
 }
@@ -70,6 +77,9 @@ func childrenOf(threads []Dir) (pids []int, failure error) {
 				pids = append(pids, pid)
 			}
 		}
+	}
+	if IsGVisor() { // it lists each thread of a child
+		pids = slices.DeleteFunc(pids, IsThread)
 	}
 	return pids, failure
 }

@@ -1,3 +1,3 @@
-// Package sockowner asks the kernel which user has opened a TCP socket. A server can so identify a
-// client on its own host, as it could on a UNIX socket.
+// Package sockowner asks the kernel which user has opened a TCP socket, or has connected to a UNIX socket.
+// A server can so identify a client on its own host.
 package sockowner

@@ -1,4 +1,4 @@
-package kernel
+package procfs
 
 import (
 	"strings"
