@@ -15,6 +15,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/conn/tie"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // tiedProgram obeys one order for each line of its input, and answers with a line.
@@ -202,6 +203,7 @@ func TestTies(t *testing.T) {
 			s.want(second, "", io.EOF)
 		},
 		"a holder that reconnects renews its tie": func(s *tieServer, first takenTie) {
+			testenv.Need(s.T, testenv.Disconnect)
 			(<-s.holders).Close()
 			second := s.nextTie()
 			s.want(second, "whole\n", nil)
@@ -210,6 +212,7 @@ func TestTies(t *testing.T) {
 			s.want(second, "", io.EOF)
 		},
 		"a renewal leaves a child its tie": func(s *tieServer, first takenTie) {
+			testenv.Need(s.T, testenv.Disconnect)
 			s.order("start")
 			(<-s.holders).Close()
 			second := s.nextTie()
@@ -220,6 +223,7 @@ func TestTies(t *testing.T) {
 			s.want(first, "", syscall.ECONNRESET)
 		},
 		"the child of an earlier hold keeps no later one": func(s *tieServer, first takenTie) {
+			testenv.Need(s.T, testenv.Disconnect)
 			s.order("start", "unlock")
 			second := s.lock()
 			s.want(first, "", syscall.ECONNRESET)

@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // The last message of the other end arrives, even if that end has closed its socket without
@@ -77,6 +79,7 @@ func TestAnswersToTheLargestOrderArrive(t *testing.T) {
 
 // If a freeze is interrupted, and something cannot be thawed, the error of Freeze says so.
 func TestInterruptedFreezeReportsFailedThaw(t *testing.T) {
+	testenv.Need(t, testenv.Pidfds)
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)

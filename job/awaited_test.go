@@ -6,6 +6,8 @@ import (
 	"os/exec"
 	"testing"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // awaitInit returns 0 as soon as the process with pid 1 waits for this process.
@@ -24,6 +26,7 @@ func awaitInit() int {
 }
 
 func TestFirstProcessOfAContainerWaitsForUs(t *testing.T) {
+	testenv.Need(t, testenv.WaitChannels)
 	if !ownPIDs {
 		t.Skip("run this test as root: it needs a new pid namespace")
 	}

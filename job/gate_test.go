@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
@@ -91,6 +92,7 @@ func TestCommandKilledBeforeStartNeverRuns(t *testing.T) {
 // While we wait for a lock, the process at the gate ignores SIGINT and SIGTERM. SIGTSTP may stop
 // it, but Open continues it. The command gets all later signals.
 func TestSignalsBeforeStartSpareTheCommand(t *testing.T) {
+	testenv.Need(t, testenv.SystemCalls)
 	j, out := prepareScript(t, "echo ran; exec sleep 1000")
 	testwait.Until(t, "the process to wait at the gate", func() bool { return waitsAtGate(t, j.PID()) })
 	for _, s := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGTSTP} {

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/host/pidfd"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testns"
 	"github.com/lockerd/lockerd/internal/test/testsig"
 )
@@ -228,6 +229,7 @@ func TestWrapperChangesNothingForTheCommand(t *testing.T) {
 }
 
 func TestIgnoredSignalsStayIgnored(t *testing.T) {
+	testenv.Need(t, testenv.SignalMasks)
 	// The process that runs the tests may ignore more signals than these. So compare the
 	// command's mask with the one that it has without the wrapper. No shell ignores SIGCHLD itself, so
 	// a trap cannot test that signal.
@@ -305,6 +307,7 @@ func printSignals() int {
 // wrapper alone, and also to the wrapper's process group, which includes the command. In both
 // cases the command gets the signal once.
 func TestCommandGetsEachSignalOnce(t *testing.T) {
+	testenv.Need(t, testenv.SignalMasks)
 	cmd := wrapper("0s", os.Args[0], "signals")
 	cmd.SysProcAttr.Setpgid = true
 	out, err := cmd.StdoutPipe()

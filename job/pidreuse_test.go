@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"syscall"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // startWithPID starts an idle process, and reports whether it got the free pid. A new thread of the
@@ -47,6 +49,7 @@ func reuseSentinelPID(t *testing.T, when string) (pid int, reused bool) {
 }
 
 func TestProcessWithThePIDOfAKilledSentinelIsSpared(t *testing.T) {
+	testenv.Need(t, testenv.ChosenPIDs)
 	if !ownPIDs {
 		t.Skip("run this test as root: it needs a new pid namespace")
 	}
@@ -66,6 +69,7 @@ func TestProcessWithThePIDOfAKilledSentinelIsSpared(t *testing.T) {
 }
 
 func TestProcessWithThePIDOfTheEndedCommandDoesNotChangeTheExit(t *testing.T) {
+	testenv.Need(t, testenv.ChosenPIDs)
 	if !ownPIDs {
 		t.Skip("run this test as root: it needs a new pid namespace")
 	}

@@ -3,9 +3,12 @@ package job
 import (
 	"syscall"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 func TestSentinelReportsASignalOnceIfItCannotBeReplaced(t *testing.T) {
+	testenv.Need(t, testenv.SignalMasks)
 	const s, other = syscall.SIGTERM, syscall.SIGUSR1
 	for name, consume := range map[string]func(*sentinel){
 		"saw":    func(w *sentinel) { w.saw(s, groupSpread) },

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
@@ -144,6 +145,7 @@ func TestRuleForTheEndOfAJob(t *testing.T) {
 }
 
 func TestCopiesOfASignalReachTheCommandOnce(t *testing.T) {
+	testenv.Need(t, testenv.SignalMasks)
 	testsig.Default() // an earlier Prepare has made us ignore the signals that our parent ignores
 	for name, targets := range map[string]func(*shepherded) []int{
 		"shepherd":        func(j *shepherded) []int { return []int{j.shepherd} },
@@ -232,6 +234,7 @@ func TestTreeIsFoundWithoutListsOfChildren(t *testing.T) {
 }
 
 func TestDeskAnswersOnlyDescendants(t *testing.T) {
+	testenv.Need(t, testenv.SocketPeers)
 	j := startShepherded(t, `echo $$; env -i "$0" getenv WRAPPED; exec sleep 1000`)
 	command := j.nextPID(t)
 	if got := j.out.next(); got != "yes" {
@@ -274,4 +277,21 @@ func FuzzLink(f *testing.F) {
 			}
 		}
 	})
+}
+
+// cron and ssh start a job in this way. Its process group is then orphaned.
+func TestShepherdLeavesTheNewSessionOfItsWrapper(t *testing.T) {
+	cmd := wrapper("1s", "sh", "-c", `for i in $(seq 600); do set -- $(cat /proc/$PPID/stat); [ $6 = $1 ] && exit; sleep 0.1; done; exit 1`)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	err := cmd.Run()
+	if err != nil {
+		t.Errorf("the shepherd leads no session: %v", err)
+	}
+}
+
+func TestCommandBelowNohupSurvivesAHangup(t *testing.T) {
+	out, err := exec.Command("nohup", os.Args[0], "wrap", "1s", "sh", "-c", "kill -HUP $$; echo alive").Output()
+	if err != nil || string(out) != "alive\n" {
+		t.Errorf("got %q and %v, want alive", out, err)
+	}
 }

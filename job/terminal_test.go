@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/creack/pty"
+
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // screen is a terminal with a program in it. The test types, and reads the output.
@@ -129,6 +131,7 @@ func startShell(t *testing.T) *screen {
 const showState = `'set -- $(cat /proc/$$/stat); [ $5 = $8 ] && echo front || echo back; [ $5 = $1 ] && echo own || echo shared; echo begun; '`
 
 func TestCommandHasTheTerminal(t *testing.T) {
+	testenv.Need(t, testenv.TTYDevice)
 	s := startShell(t)
 	s.send("$W sh -c " + showState + "'read line; echo \"<$line>\"; exit 6'\n")
 	s.expect("front\r\nshared\r\nbegun")
@@ -149,6 +152,7 @@ func TestCtrlCReachesTheCommand(t *testing.T) {
 }
 
 func TestCtrlCRunsTheCommandsTrapOnce(t *testing.T) {
+	testenv.Need(t, testenv.SignalMasks)
 	s := startShell(t)
 	s.send(`$W sh -c 'trap "echo caug""ht" INT; echo be""gun; while :; do read x && exit 3; done'` + "\n")
 	s.expect("begun\r\n")
@@ -178,6 +182,7 @@ func TestCtrlZStopsBothAndFgContinues(t *testing.T) {
 }
 
 func TestCtrlZWorksAfterTheCommandHasLeftOthersBehind(t *testing.T) {
+	testenv.Need(t, testenv.TTYDevice)
 	s := startShell(t)
 	// kill -0 fails once the wrapper has reaped the command.
 	s.send("WRAP_WAIT_ALL=1 $W sh -c " + `'(while kill -0 $$ 2>/dev/null; do sleep 0.01; done; echo be""gun; read line </dev/tty; echo "<$line>") & exit 5'` + "\n")
@@ -215,6 +220,7 @@ func TestBgContinuesWithoutTheTerminal(t *testing.T) {
 }
 
 func TestTerminalStopsABackgroundCommandThatReads(t *testing.T) {
+	testenv.Need(t, testenv.TTYDevice)
 	s := startShell(t)
 	s.send("$W sh -c " + `'echo be""gun; read line; echo "<$line>"; exit 4' &` + "\n")
 	s.expect("begun\r\n")
@@ -230,6 +236,7 @@ func TestTerminalStopsABackgroundCommandThatReads(t *testing.T) {
 }
 
 func TestPipelineKeepsTheTerminal(t *testing.T) {
+	testenv.Need(t, testenv.TTYDevice)
 	s := startShell(t)
 	// The last command of the pipeline reads from the terminal. If the wrapper gave the
 	// terminal to another group, the kernel would stop that command.
@@ -240,6 +247,7 @@ func TestPipelineKeepsTheTerminal(t *testing.T) {
 }
 
 func TestCtrlZStopsAPipeline(t *testing.T) {
+	testenv.Need(t, testenv.TTYDevice)
 	s := startShell(t)
 	s.send(`$W sh -c 'echo be""gun; read line </dev/tty; echo "<$line>"; exit 5' | cat; echo status ${PIPESTATUS[0]}` + "\n")
 	s.expect("begun\r\n")
@@ -267,6 +275,7 @@ func TestCtrlCEndsTheScriptToo(t *testing.T) {
 }
 
 func TestPasswordPromptWithRedirectedInput(t *testing.T) {
+	testenv.Need(t, testenv.TTYDevice)
 	s := startShell(t)
 	s.send(`$W sh -c 'read l </dev/tty; echo "<$l>"' </dev/null` + "\n")
 	s.send("secret\n")
@@ -285,6 +294,7 @@ func TestShellGetsTheTerminalBack(t *testing.T) {
 }
 
 func TestCtrlZIsIgnoredWithoutAShell(t *testing.T) {
+	testenv.Need(t, testenv.TTYDevice)
 	// The wrapper leads the session, as with ssh -t or script(1). If it stopped, no shell could
 	// continue it.
 	cmd := wrapper("1s", "sh", "-c", `echo begun; read line; echo "<$line>"; exit 2`)
@@ -299,6 +309,7 @@ func TestCtrlZIsIgnoredWithoutAShell(t *testing.T) {
 }
 
 func TestWindowSizeReachesTheCommand(t *testing.T) {
+	testenv.Need(t, testenv.TTYDevice)
 	cmd := wrapper("1s", "sh", "-c", `trap 'stty size; exit 0' WINCH; echo begun; while :; do sleep 0.02; done`)
 	s := newScreen(t, cmd)
 	s.expect("begun\r\n")

@@ -265,6 +265,7 @@ func TestSubscribeRate(t *testing.T) {
 }
 
 func TestAnswersDoNotAllocate(t *testing.T) {
+	testenv.Need(t, testenv.Pidfds)
 	if testenv.Race {
 		t.Skip("the race detector allocates")
 	}

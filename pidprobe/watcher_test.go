@@ -64,8 +64,12 @@ func TestWatcherReportsDeath(t *testing.T) {
 	c.becomeZombie() // it is reported before it is reaped
 	expectDeath(t, dead, p)
 	t.Logf("reported %v after its input ended", time.Since(began))
-	if all, polled := w.Len(); all != 1 || polled != 0 {
-		t.Errorf("%d processes are watched, %d of them polled; want 1 and 0", all, polled)
+	wantPolled := 1
+	if testenv.Has(testenv.Pidfds) {
+		wantPolled = 0
+	}
+	if all, polled := w.Len(); all != 1 || polled != wantPolled {
+		t.Errorf("%d processes are watched, %d of them polled; want 1 and %d", all, polled, wantPolled)
 	}
 	if len(dead) != 0 {
 		t.Errorf("a second death is reported: %+v", <-dead)
@@ -184,6 +188,7 @@ func startMany(t *testing.T, n int) (*child, []Process) {
 }
 
 func TestTenThousandProcessesAreWatched(t *testing.T) {
+	testenv.Need(t, testenv.Pidfds)
 	// The test watches each process several times, with different host names. Such a watch
 	// costs as much as one of a new process, but starting a new process would take far longer.
 	processes, names := 2000, 5
@@ -299,6 +304,7 @@ func watchForTest() {
 }
 
 func TestWatcherPollsWithoutFreeDescriptors(t *testing.T) {
+	testenv.Need(t, testenv.Pidfds)
 	const n = 60
 	c, all := startMany(t, n)
 	cmd := exec.Command("/bin/sh", "-c", "ulimit -n 40; exec "+os.Args[0])
@@ -337,6 +343,7 @@ func TestWatcherPollsWithoutFreeDescriptors(t *testing.T) {
 // Go's runtime raises the soft limit of open files to the hard limit, so the watcher can use
 // more descriptors than the soft limit allowed.
 func TestSoftLimitIsRaised(t *testing.T) {
+	testenv.Need(t, testenv.Pidfds)
 	_, all := startMany(t, 60)
 	cmd := exec.Command("/bin/sh", "-c", "ulimit -Sn 40 && ulimit -Hn 400 && exec "+os.Args[0])
 	cmd.Env = append(os.Environ(), "PIDPROBE_TEST_MAIN=watch")

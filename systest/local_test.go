@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
@@ -25,12 +27,26 @@ func (u *user) localFiles(name string) []string {
 
 // localServers returns the processes of the user's local servers, one for each host name.
 func (u *user) localServers() (list []pidprobe.Process) {
+	if !testenv.Has(testenv.SocketPeers) {
+		return u.localServersByHome()
+	}
 	for _, link := range u.localFiles("run") {
 		dir, _ := os.Readlink(link)
 		if c, err := net.Dial("unix", filepath.Join(dir, "sock")); err == nil {
 			cred, err := transport.PeerCredentials(c.(*net.UnixConn))
 			must(u.t, errors.Join(err, c.Close()))
 			list = append(list, must1(pidprobe.Lookup(cred.Pid))(u.t))
+		}
+	}
+	return list
+}
+
+func (u *user) localServersByHome() (list []pidprobe.Process) {
+	for _, s := range must1(procfs.Table())(u.t) {
+		home, _ := procfs.Of(s.PID).Getenv("HOME")
+		p, err := pidprobe.Lookup(s.PID)
+		if err == nil && home == u.home && s.Name() == "lockerd" {
+			list = append(list, p)
 		}
 	}
 	return list

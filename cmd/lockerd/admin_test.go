@@ -16,6 +16,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
@@ -62,6 +63,12 @@ func TestBusyAdminSocketIsAnErrorOnlyWithAdminOption(t *testing.T) {
 		t.Errorf("a second node on the same socket: got %v, want an error about --admin", err)
 	}
 	a, log, err := listen(nil)
+	if !testenv.Has(testenv.SocketPeers) {
+		if a != nil || err != nil || !strings.Contains(log, "has no admin socket") {
+			t.Errorf("without --admin: got %v, %v, log %q; want no socket, and a warning", a, err, log)
+		}
+		return
+	}
 	if err != nil || !strings.HasPrefix(address(a), "@") || !strings.Contains(log, "[WARN]") {
 		t.Fatalf("without --admin: got %v, %v, log %q; want a socket without a file, and a warning", a, err, log)
 	}
@@ -71,6 +78,7 @@ func TestBusyAdminSocketIsAnErrorOnlyWithAdminOption(t *testing.T) {
 // The processes that are connected to the admin socket are not frozen, nor are their
 // descendants.
 func TestAdminClientsAreNotFrozen(t *testing.T) {
+	testenv.Need(t, testenv.SocketPeers)
 	var none *adminPort
 	if got := none.connected(); got != nil {
 		t.Errorf("without a socket: got %v, want no processes", got)

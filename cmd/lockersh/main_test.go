@@ -100,7 +100,7 @@ func TestScripts(t *testing.T) {
 	}
 	// This process may have inherited files that are open on another mount. CRIU refuses to
 	// checkpoint processes with such files, so the scripts must not inherit them.
-	if err := unix.CloseRange(3, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC); err != nil {
+	if err := unix.CloseRange(3, math.MaxInt32, unix.CLOSE_RANGE_CLOEXEC); err != nil {
 		t.Fatal(err)
 	}
 	testscript.Run(t, testscript.Params{
@@ -111,6 +111,12 @@ func TestScripts(t *testing.T) {
 				return os.Getuid() == 0 && !testing.Short(), nil
 			case "kcmp":
 				return testenv.HasKcmp(), nil
+			case "sigmasks":
+				return testenv.Has(testenv.SignalMasks), nil
+			case "peers":
+				return testenv.Has(testenv.SocketPeers), nil
+			case "wchan":
+				return testenv.Has(testenv.WaitChannels), nil
 			case "race":
 				return testenv.Race, nil
 			case "criu":

@@ -107,6 +107,9 @@ func TestStatusZeroMeansTheLockIsHeld(t *testing.T) {
 				if shell == "bash" {
 					testenv.Slow(t)
 				}
+				if c.name == "repeated in a substitution" {
+					testenv.Need(t, testenv.WaitChannels)
+				}
 				t.Parallel()
 				cmd, said := script(t, shell, c.script), new(strings.Builder)
 				cmd.Stderr = said

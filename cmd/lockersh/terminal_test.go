@@ -14,6 +14,7 @@ import (
 
 	"github.com/creack/pty"
 
+	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testsig"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -97,6 +98,7 @@ func TestCtrlCWithdrawsAWaitingRequest(t *testing.T) {
 // Ctrl-Z stops the processes that a killed command has left running. lockersh must stop with
 // them, or the shell would wait forever.
 func TestCtrlZWorksAfterTheCommandWasKilled(t *testing.T) {
+	testenv.Need(t, testenv.TTYDevice)
 	testsig.Default()
 	server := fakeServer(t, func(q transport.Request) []byte {
 		switch q.Verb {

@@ -188,6 +188,10 @@ func TestCommandKeepsThePIDOfPidwatch(t *testing.T) {
 // TestCommandEndsWithTheWatchedProcess uses pidwatch as a barrier, as its manual describes: the
 // command sleeps until another process has ended.
 func TestCommandEndsWithTheWatchedProcess(t *testing.T) {
+	if !testenv.Has(testenv.Pidfds) { // pidwatch must then poll
+		reactionTimes(t)
+		return
+	}
 	// If pidwatch polled once a second, the median would be half a second. Other programs may
 	// keep the processors busy for a while, so there are three tries.
 	for try := 1; ; try++ {
@@ -355,6 +359,7 @@ func TestKillerProgramGetsTheSignal(t *testing.T) {
 
 // The watch ignores SIGHUP and SIGPIPE for itself. The killer must not inherit that.
 func TestKillerProgramIgnoresNoSignals(t *testing.T) {
+	testenv.Need(t, testenv.SignalMasks)
 	dir := t.TempDir()
 	script := "#!/bin/sh\ngrep SigIgn /proc/self/status >" + dir + "/ignored\nkill -TERM $2\n"
 	if err := os.WriteFile(dir+"/killer", []byte(script), 0o755); err != nil {

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // TestMain lets the test binary run as uriexec.
@@ -173,6 +174,7 @@ func TestCommandLine(t *testing.T) {
 }
 
 func TestIgnoredSignalsStayIgnored(t *testing.T) {
+	testenv.Need(t, testenv.SignalMasks)
 	const script = `trap "" HUP INT QUIT; exec "$@"`
 	const command = `grep SigIgn /proc/self/status`
 	without, _, _ := execute(t, "sh", "-c", script, "sh", "sh", "-c", command)

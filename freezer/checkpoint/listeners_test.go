@@ -20,6 +20,7 @@ import (
 // process. Then it checks whether a saved socket of a job can use the same port, at the same
 // address or at another one.
 func TestPortsAreTakenOnlyWhereTheyOverlap(t *testing.T) {
+	testenv.Need(t, testenv.SocketDiag) // without it, CRIU saves no socket
 	t.Parallel()
 	for _, c := range []struct {
 		other, saved string

@@ -19,7 +19,7 @@ const outsideVariable = "CHECKPOINT_TEST_OUTSIDE"
 // closeInheritedFiles makes sure that the processes that we start inherit no files on mounts
 // outside our mount namespace. CRIU could not find these mounts.
 func closeInheritedFiles() error {
-	if err := unix.CloseRange(3, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC); err != nil {
+	if err := unix.CloseRange(3, math.MaxInt32, unix.CLOSE_RANGE_CLOEXEC); err != nil {
 		return err
 	}
 	null, err := os.Open(os.DevNull)

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
@@ -201,6 +202,7 @@ func TestPipesKeepTheirStreamsDuringTheSave(t *testing.T) {
 // to outside processes are only reported. In each script, only the process of the shell
 // function job (or of the command below wrapped) is checked.
 func TestPipesAtOtherDescriptors(t *testing.T) {
+	testenv.Need(t, testenv.MountIDs)
 	t.Parallel()
 	const prelude = `mkfifo f; job() { exec sh -c 'echo $$; exec sleep 1000'; }; ` +
 		`wrapped() { cp /bin/sh lockersh; exec ./lockersh -c 'sh -c "echo \$\$; exec sleep 1000" & sleep 1000'; }; `

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 func TestSlowNamesDoNotHoldUpOthers(t *testing.T) {
@@ -68,6 +70,7 @@ func TestHostRuleMatchesAtTheHostsOwnNode(t *testing.T) {
 }
 
 func TestClosedConnectionMayBeFromAWebServer(t *testing.T) {
+	testenv.Need(t, testenv.SocketDiag)
 	if runtime.GOOS != "linux" {
 		t.Skip("needs sock_diag(7)")
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/internal/conn/tie"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -60,6 +61,9 @@ func TestOnlyAnOrderlyCloseOfADirectTieLeavesATrace(t *testing.T) {
 			nodetest.Must(t, err)
 			defer conn.Close()
 			settings := strings.ReplaceAll(c.settings, "ENDS", fmt.Sprint(conn.LocalAddr(), " ", addr))
+			if c.dialer == nil {
+				settings += insteadOfMark(conn)
+			}
 			fmt.Fprintf(conn, "proto 2\npid 7\nhostname desk\n%stie %x\nVERSION\n", settings, secret)
 			replies := bufio.NewScanner(conn)
 			replies.Scan() // the protocol's version
@@ -99,12 +103,20 @@ func TestANodeForgetsOldClosesOfTies(t *testing.T) {
 	}
 }
 
+// insteadOfMark returns the setting that proves a direct connection, if this kernel does not show the mark.
+func insteadOfMark(conn net.Conn) string {
+	if testenv.Has(testenv.TCPDetails) {
+		return ""
+	}
+	return fmt.Sprintln("tied", conn.LocalAddr(), conn.RemoteAddr())
+}
+
 // greetTie returns a connection and the server's answer to its greeting.
 func greetTie(t *testing.T, addr net.Addr, user string, secret tie.Secret, round any) (net.Conn, tie.Answer) {
 	conn, err := tie.UsualMark.Dial(t.Context(), "tcp", addr.String())
 	nodetest.Must(t, err)
 	t.Cleanup(func() { conn.Close() })
-	fmt.Fprintf(conn, "proto 2\nuser desk_7_%s\npid 7\nhostname desk\ntie %x %v\nVERSION\n", user, secret, round)
+	fmt.Fprintf(conn, "proto 2\nuser desk_7_%s\npid 7\nhostname desk\n%stie %x %v\nVERSION\n", user, insteadOfMark(conn), secret, round)
 	replies := bufio.NewScanner(conn)
 	replies.Scan() // the protocol's version
 	replies.Scan()

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/internal/conn/streams"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -86,6 +87,7 @@ func startTestServer(t testing.TB, n *nodetest.Node, network string, change func
 }
 
 func TestEndOfARollCallSparesThoseOfOtherStreams(t *testing.T) {
+	testenv.Need(t, testenv.TCPDetails)
 	if runtime.GOOS == "darwin" {
 		t.Skip("macOS does not say when a packet has arrived")
 	}

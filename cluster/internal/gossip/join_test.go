@@ -180,7 +180,11 @@ func TestIPv6NodeListensOnIPv6(t *testing.T) {
 	lo, err := unix.NewIfreq("lo")
 	nodetest.Must(t, err)
 	lo.SetUint16(unix.IFF_UP)
-	nodetest.Must(t, errors.Join(unix.IoctlIfreq(fd, unix.SIOCSIFFLAGS, lo), unix.Close(fd)))
+	err = errors.Join(unix.IoctlIfreq(fd, unix.SIOCSIFFLAGS, lo), unix.Close(fd))
+	if errors.Is(err, unix.ENOTTY) {
+		t.Skip("this kernel or sandbox lacks SIOCSIFFLAGS")
+	}
+	nodetest.Must(t, err)
 	ln, err := net.Listen("tcp", "[::1]:0")
 	if err != nil {
 		t.Skipf("this host has no IPv6: %v", err)

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 const leaderlessVariable = "EXECUTOR_TEST_LEADERLESS"
@@ -39,6 +40,10 @@ func startLeaderless(t *testing.T) int {
 	}
 	t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
 	patiently.Until(t, "the end of the first thread", func() bool { return stateOf(cmd.Process.Pid) == 'Z' })
+	_, err := procfs.Of(cmd.Process.Pid).Threads()
+	if procfs.Gone(err) && stateOf(cmd.Process.Pid) == 'Z' {
+		t.Skip("this kernel or sandbox hides the threads of such a process")
+	}
 	return cmd.Process.Pid
 }
 

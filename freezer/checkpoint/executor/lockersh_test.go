@@ -13,6 +13,7 @@ import (
 
 	"github.com/lockerd/lockerd/internal/holding/batch"
 	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/job"
 )
 
@@ -36,6 +37,7 @@ func atWrapper() {
 
 // If a hold names a lockersh, the job is the command of that lockersh.
 func TestJobOfLockershIsItsCommand(t *testing.T) {
+	testenv.Need(t, testenv.SignalMasks)
 	dir := t.TempDir()
 	lockersh, runner := filepath.Join(dir, "lockersh"), filepath.Join(dir, batch.Program)
 	for path, from := range map[string]string{lockersh: "/proc/self/exe", runner: "/bin/sh"} {

@@ -57,7 +57,7 @@ func TestMain(m *testing.M) {
 	if err == nil {
 		// This process may have inherited files that are open on another mount. CRIU would not
 		// find that mount.
-		err = unix.CloseRange(3, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC)
+		err = unix.CloseRange(3, math.MaxInt32, unix.CLOSE_RANGE_CLOEXEC)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)

@@ -57,7 +57,7 @@ func TestMain(m *testing.M) {
 	}
 	// This process may have inherited files that are open on another mount. CRIU refuses to
 	// checkpoint processes with such files.
-	if err := unix.CloseRange(3, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC); err != nil {
+	if err := unix.CloseRange(3, math.MaxInt32, unix.CLOSE_RANGE_CLOEXEC); err != nil {
 		panic(err)
 	}
 	os.Exit(testenv.Isolated(m).Run())

@@ -15,6 +15,7 @@ import (
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/freezer/internal/selfwire"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 func touch(t *testing.T, path string) {
@@ -217,6 +218,7 @@ func TestCheckpointWithoutAServerFails(t *testing.T) {
 }
 
 func TestCatchesReportsSignalHandlers(t *testing.T) {
+	testenv.Need(t, testenv.SignalMasks)
 	t.Parallel()
 	j := &job{dir: t.TempDir()}
 	for _, c := range []struct {

@@ -9,11 +9,14 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // If forward cannot examine a process, it says so. Otherwise the signal would go to another process,
 // or the command would be saved without a word at a moment that does not suit it.
 func TestForwardReportsALackOfDescriptors(t *testing.T) {
+	testenv.Need(t, testenv.SignalMasks)
 	const variable = "LOCKERD_TEST_FREE_DESCRIPTORS"
 	var free int
 	if _, err := fmt.Sscan(os.Getenv(variable), &free); err != nil {

@@ -22,7 +22,7 @@ func setUpNamespaces() error {
 	}
 	// Inherited files are open on mounts outside the new namespace. CRIU would not find these
 	// mounts.
-	if err := unix.CloseRange(3, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC); err != nil {
+	if err := unix.CloseRange(3, math.MaxInt32, unix.CLOSE_RANGE_CLOEXEC); err != nil {
 		return err
 	}
 	null, err := os.Open(os.DevNull)

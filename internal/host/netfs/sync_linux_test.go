@@ -11,11 +11,13 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testfs"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
 func TestSyncOpensOnlyTheWantedFileSystem(t *testing.T) {
+	testenv.Need(t, testenv.MountIDs)
 	var want, got unix.Stat_t
 	if err := unix.Stat("/proc", &want); err != nil {
 		t.Fatal(err)

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 func TestChildrenOfAllThreadsAreFound(t *testing.T) {
@@ -90,6 +92,7 @@ func TestProcessWithAnOddNameIsReadCorrectly(t *testing.T) {
 	if d.Name() != oddName || d.Argv0() != "my shell" {
 		t.Errorf("got the name %q and argv[0] %q, want %q and %q", d.Name(), d.Argv0(), oddName, "my shell")
 	}
+	testenv.Need(t, testenv.SignalMasks)
 	if got, err := d.Status("PPid"); err != nil || got != strconv.Itoa(os.Getpid()) {
 		t.Errorf("got the parent %q, %v; want %d", got, err, os.Getpid())
 	}
@@ -122,6 +125,7 @@ func TestOpenFileHasItsNameFlagsAndMount(t *testing.T) {
 	if got := maps.Collect(files); err != nil || got[3] != os.DevNull {
 		t.Errorf("got the files %v, %v; want %s at 3", got, err, os.DevNull)
 	}
+	testenv.Need(t, testenv.MountIDs)
 	flags, id, ok := Of(pid).FDInfo(3)
 	if !ok || flags&syscall.O_ACCMODE != syscall.O_WRONLY {
 		t.Errorf("got the flags %o, %v; want O_WRONLY", flags, ok)
@@ -172,4 +176,25 @@ func pidsOf(list []Stat) (pids []int) {
 		pids = append(pids, int(s.PID))
 	}
 	return pids
+}
+
+func TestChildHasOurNamespace(t *testing.T) {
+	pid, _ := startShell(t, nil)
+	ours, ourErr := Self.Namespace("pid")
+	theirs, theirErr := Of(pid).Namespace("pid")
+	if ours == 0 || ours != theirs {
+		t.Errorf("got %d (%v) for us, and %d (%v) for our child", ours, ourErr, theirs, theirErr)
+	}
+}
+
+func TestOurThreadsAreNotChildrenOfOurParent(t *testing.T) {
+	if os.Getppid() == 0 {
+		t.Skip("the parent is in another pid namespace")
+	}
+	for _, id := range Of(os.Getppid()).Children() {
+		_, err := os.Stat(Self.Path("task/" + strconv.Itoa(id)))
+		if err == nil && id != os.Getpid() {
+			t.Errorf("our thread %d counts as a child", id)
+		}
+	}
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/host/netfs"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
@@ -47,6 +48,7 @@ func listen(t *testing.T, host string) (net.Listener, netip.AddrPort) {
 }
 
 func TestConnectionLagsWhileItsPeerDoesNotRead(t *testing.T) {
+	testenv.Need(t, testenv.TCPDetails)
 	for _, host := range []string{"127.0.0.1", "::1"} {
 		t.Run(host, func(t *testing.T) {
 			_, address := listen(t, host)

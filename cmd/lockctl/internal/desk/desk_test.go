@@ -7,6 +7,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // echo is a node that answers with the address and the cookies of a request.
@@ -25,6 +27,7 @@ func (echo) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func TestOnlyTheOwnersPageReachesTheNode(t *testing.T) {
+	testenv.Need(t, testenv.SocketDiag)
 	me := uint32(os.Getuid())
 	for _, c := range []struct {
 		owner                uint32
