@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/host/reexec"
 )
 
@@ -53,10 +54,15 @@ func notifyChildren() chan os.Signal {
 func (j *Job) reapChildren(changed chan os.Signal) {
 	defer signal.Stop(changed)
 	defer close(j.changes)
+	options := syscall.WUNTRACED | syscall.WCONTINUED | syscall.WNOHANG
+	// Before Linux 4.7, only WALL reports traced threads. A process cannot end until they are reaped.
+	// With WALL, gVisor would report the stop of a child under the id of any of its threads.
+	if !procfs.IsGVisor() {
+		options |= syscall.WALL
+	}
 	for {
 		var status syscall.WaitStatus
-		// Before Linux 4.7, only WALL reports traced threads. A process cannot end until they are reaped.
-		pid, err := syscall.Wait4(-1, &status, syscall.WUNTRACED|syscall.WCONTINUED|syscall.WALL|syscall.WNOHANG, nil)
+		pid, err := syscall.Wait4(-1, &status, options, nil)
 		if err == nil && pid == 0 {
 			<-changed
 			continue
