@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -40,6 +41,10 @@ func TestExamplesInDocsPrintWhatTheyShow(t *testing.T) {
 				return strings.Split(sh.output(), end)[typed-1]
 			}
 			for _, e := range examplesOf(t, "../docs/"+page+".md") {
+				if strings.Contains(e.output, "--reentrant") && !testenv.Has(testenv.WaitChannels) {
+					t.Logf("without wchan, this example would wait: %s", e.command)
+					continue
+				}
 				err := matches(run(e.command), e.output)
 				for limit := time.Now().Add(time.Minute); err != nil && strings.HasPrefix(e.command, "lockctl") && time.Now().Before(limit); {
 					time.Sleep(100 * time.Millisecond)
