@@ -32,7 +32,6 @@ import (
 //	hidden          no mount can be opened
 //	stalled, lost   a connection has had many timeouts, or one
 //	lossy, full     two connections lose packets in turn; the filer reads slowly
-//	acked           the filer has acknowledged all bytes
 //	syn             a ping of another process gets no answer
 //	stuck, busy     the kernel has calls for the filer, without a connection or with one
 //	old             the kernel does not show these calls
@@ -86,8 +85,6 @@ v4 c6336464 4e51 0:53         2:0                               no`)
 		port, timeouts = port+step/3%2, 2
 	case s.has("full"):
 		queued, timer = 1<<20-step, 4
-	case s.has("acked"):
-		queued, timer = 0, 0
 	case s.has("syn"):
 		port, state, queued, timeouts = 40000, 2, 1, 4
 	}
@@ -208,10 +205,6 @@ func TestWaitLastsAsLongAsCallsMayArrive(t *testing.T) {
 		synced      string
 	}{
 		"healthy":                     {&site{}, files, 1, 2, "0:51"},
-		"idle":                        {&site{always: "acked"}, files, 0, 1, "0:51"},
-		"unanswered call":             {&site{always: "acked busy"}, files, 1, 2, "0:51"},
-		"idle on an old kernel":       {&site{always: "acked old"}, files, 1, 2, "0:51"},
-		"idle after an outage":        {&site{always: "acked", during: "stalled", to: second}, files, 120, 125, "0:51"},
 		"bind mount":                  {&site{}, named(fact.NewMount("0:51", "filer:/export/a")), 1, 2, "0:51"},
 		"hidden mount":                {&site{always: "hidden"}, files, 1, 2, "all"},
 		"lossy link":                  {&site{always: "lossy busy hidden"}, files, 1, 2, "all"},

@@ -90,31 +90,19 @@ func (k kernel) volumes() (volumes []volume) {
 	return volumes
 }
 
-// A connection is a TCP connection to a server.
+// A connection is a TCP connection with bytes that its peer has not acknowledged in time.
 type connection struct {
 	port     uint16 // the local one
 	queued   uint32 // bytes
 	timeouts uint32 // since the last acknowledgement
-	lags     bool   // it has had a timeout, or the server's window is full
 }
 
 func (c connection) isNoFurtherThan(before connection) bool {
 	return c.port == before.port && c.queued >= before.queued && c.timeouts >= before.timeouts
 }
 
-// hasDeliveredAll reports whether the server has received every call so far. A killed process takes its call out of
-// the RPC client's queue, but not out of TCP. A call moves from the first to the second, so the order matters.
-func (k kernel) hasDeliveredAll(server netip.AddrPort) bool {
-	return k.queue(server.Addr()) == queueEmpty && len(k.sending(server)) == 0
-}
-
-// lagging lists the connections with calls that the server has not acknowledged in time.
-func (k kernel) lagging(server netip.AddrPort) []connection {
-	return slices.DeleteFunc(k.sending(server), func(c connection) bool { return !c.lags })
-}
-
-// sending lists the connections with calls that the server has yet to acknowledge.
-func (k kernel) sending(server netip.AddrPort) (list []connection) {
+// lagging lists such connections to a server.
+func (k kernel) lagging(server netip.AddrPort) (list []connection) {
 	table, peer := "proc/self/net/tcp", ""
 	if server.Addr().Is6() {
 		table += "6"
@@ -128,8 +116,8 @@ func (k kernel) sending(server netip.AddrPort) (list []connection) {
 		if len(row) < 9 || row[2] != peer {
 			continue
 		}
-		c, hasCalls := parseConnection(row)
-		if hasCalls {
+		c, lags := parseConnection(row)
+		if lags {
 			list = append(list, c)
 		}
 	}
@@ -137,7 +125,7 @@ func (k kernel) sending(server netip.AddrPort) (list []connection) {
 }
 
 // parseConnection follows get_tcp4_sock.
-func parseConnection(row []string) (c connection, hasCalls bool) {
+func parseConnection(row []string) (c connection, lags bool) {
 	const synSent, windowProbeTimer, firstUserPort = 2, 4, 1024
 	number := func(column string, base int) uint32 {
 		first, _, _ := strings.Cut(column, ":")
@@ -146,12 +134,11 @@ func parseConnection(row []string) (c connection, hasCalls bool) {
 	}
 	_, port, _ := strings.Cut(row[1], ":")
 	c = connection{port: uint16(number(port, 16)), queued: number(row[4], 16), timeouts: max(number(row[6], 16), number(row[8], 10))}
-	hasCalls = c.queued > 1 // a SYN or a FIN counts as one byte
+	hasCalls := c.queued > 1 // a SYN or a FIN counts as one byte
 	if number(row[3], 16) == synSent {
 		hasCalls = c.port < firstUserPort // any other may be a ping that a firewall drops
 	}
-	c.lags = c.timeouts > 0 || number(row[5], 16) == windowProbeTimer
-	return c, hasCalls
+	return c, hasCalls && (c.timeouts > 0 || number(row[5], 16) == windowProbeTimer)
 }
 
 // A queueState describes the kernel's unanswered calls to a host. Later states take precedence.

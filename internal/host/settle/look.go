@@ -37,10 +37,7 @@ const (
 	troubled               // calls of the kernel do not get through
 	unneeded               // the server does not answer this process, but the kernel has no call for it
 	healthy
-	idle // healthy, and no call of this host is on its way
 )
-
-func (h health) isGood() bool { return h == healthy || h == idle }
 
 // look examines the connections first, because a repair soon wipes out their signs of an outage.
 func (h *Host) look(ctx context.Context, s server) health {
@@ -55,8 +52,6 @@ func (h *Host) look(ctx context.Context, s server) health {
 		connected := eventually(ctx, func() bool { return h.kernel.queue(s.address.Addr()) != queueStuck })
 		if !connected {
 			found = unknown
-		} else if h.kernel.hasDeliveredAll(s.address) {
-			found = idle
 		}
 	case unknown:
 		switch h.kernel.queue(s.address.Addr()) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/lockerd/lockerd/internal/host/netfs"
@@ -72,14 +73,16 @@ func (w *waiter) awaitUnwatched(ctx context.Context) {
 			continue
 		}
 		// An outage of the other servers could end unnoticed meanwhile, so the wait covers them too.
-		var mounts []fact.Mount
-		for _, other := range w.unwatched {
-			mounts = append(mounts, other.mount)
+		var waits sync.WaitGroup
+		for _, each := range w.unwatched {
+			waits.Go(func() {
+				err := w.awaitAnswers(ctx, []fact.Mount{each.mount})
+				if err != nil {
+					_ = ctxtime.Sleep(ctx, LongCalm) // the loss of a mount must not shorten the wait
+				}
+			})
 		}
-		err := w.awaitAnswers(ctx, mounts)
-		if err != nil {
-			_ = ctxtime.Sleep(ctx, LongCalm) // the loss of a mount must not shorten the wait
-		}
+		waits.Wait()
 		return
 	}
 }

@@ -1,6 +1,7 @@
 package settle
 
 import (
+	"io/fs"
 	"testing"
 	"testing/fstest"
 	"time"
@@ -44,6 +45,27 @@ func TestPodWaitsLongOnlyAfterASlowAnswer(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestLostMountDoesNotEndThePodsWaitForAnother(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		const outage = 400 * time.Second
+		s := &site{during: "drop hang", to: outage}
+		h := s.startInPod(t)
+		lost, ask := fact.NewMount("0:99", "filer:/lost"), h.asks.call
+		table := append(h.kernel.mounts(), procfs.Mount{Dev: 99, Type: "nfs4", Source: "filer:/lost"})
+		h.kernel.mounts = func() []procfs.Mount { return table }
+		h.asks.call = func(device string) error {
+			if device == lost.Device {
+				return fs.ErrPermission
+			}
+			return ask(device)
+		}
+		took := s.await(t, h, named(lost, onFiler))
+		if took < outage+LongCalm {
+			t.Errorf("waited %v, want at least %v", took, outage+LongCalm)
+		}
+	})
 }
 
 func TestContainerNeedsALongCalmOnTheJobsOwnMounts(t *testing.T) {

@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// briefCalm lets TCP notice the loss of a call that was sent just before the kill. An idle server needs none.
+	// briefCalm lets TCP notice the loss of a call that was sent just before the kill. It also lets the server finish
+	// a call that has arrived. The kill may have removed that call from our queues, so empty queues prove nothing.
 	briefCalm = time.Second
 	// LongCalm follows an outage. It covers a server's grace period of 90 s, and the client's pause of 15 s before its next try.
 	LongCalm = 2 * time.Minute
@@ -25,11 +26,10 @@ type watch struct {
 	name           string
 	mayBeUnrelated bool // the job may never have used the server
 	unknownSince   time.Time
-	wasIdle        bool // at the latest look
 }
 
-// awaitCalm watches the servers for at least this long unless all are idle, and until LongCalm after their last trouble.
-// It reports whether it had to wait longer. It also returns when ctx ends.
+// awaitCalm watches the servers for at least this long, and until LongCalm after their last trouble. It reports whether
+// it had to wait longer. It also returns when ctx ends.
 func (w *waiter) awaitCalm(ctx context.Context, least time.Duration) (hadTrouble bool) {
 	if len(w.watches) > 0 && least > 0 {
 		w.reason.set(Wait{Server: w.watches[0].name})
@@ -42,7 +42,7 @@ func (w *waiter) awaitCalm(ctx context.Context, least time.Duration) (hadTrouble
 		case obstacle != nil:
 			w.reason.set(*obstacle)
 			hadTrouble, pause = true, lookPause-time.Since(w.origin)%lookPause
-		case isLast, !slices.ContainsFunc(w.watches, func(s *watch) bool { return !s.wasIdle }):
+		case isLast:
 			return hadTrouble
 		}
 		_ = ctxtime.Sleep(ctx, pause) // the loop's condition looks at ctx
@@ -65,8 +65,7 @@ func (w *waiter) lookAtAll(ctx context.Context) *Wait {
 		if err != nil {
 			return nil
 		}
-		s.wasIdle = found == idle
-		if found.isGood() && !s.unknownSince.IsZero() { // so it was an outage, and no firewall
+		if found == healthy && !s.unknownSince.IsZero() { // so it was an outage, and no firewall
 			w.noteTrouble(s.address)
 		}
 		if found != unknown {
@@ -78,7 +77,7 @@ func (w *waiter) lookAtAll(ctx context.Context) *Wait {
 		case found == troubled, found == unknown && time.Since(s.unknownSince) < doubtTime:
 			away = cmp.Or(away, &Wait{Server: s.name})
 		case w.hadTroubleLately(s.address):
-			recovered = cmp.Or(recovered, &Wait{Server: s.name, Recovered: found.isGood()})
+			recovered = cmp.Or(recovered, &Wait{Server: s.name, Recovered: found == healthy})
 		}
 	}
 	return cmp.Or(away, recovered)
