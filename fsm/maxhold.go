@@ -51,7 +51,7 @@ func (m *Machine) beyondMaxHold(a *Acquire, locks []string) string {
 	}
 	advice := "give lockersh --hold " + most + " or less; libraries call it hold_limit or HoldLimit"
 	if m.format >= formatRounds {
-		advice += ". With any library, the program must stop by itself when the lock is lost"
+		advice += ". With --for or any library, the program must stop by itself at that time"
 	}
 	if a.Wants().Pass.Reserves() && !a.Guests {
 		advice = "reserve with --for " + most + " or less, or with such a limit in a library"
