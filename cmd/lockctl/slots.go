@@ -192,7 +192,8 @@ func (p *program) printIdleReasons(cmd *cobra.Command, lock string) {
 		fmt.Fprintf(p.errs, "lockctl: cannot say why jobs wait beside idle slots: %v\n", err)
 		return
 	}
-	if lines := explain.IdleLines(why); len(lines) > 0 {
+	lines := append(explain.BarredLines(why, func(string) bool { return false }), explain.IdleLines(why)...)
+	if len(lines) > 0 {
 		fmt.Fprintf(p.out, "\n%s\n", strings.Join(lines, "\n"))
 	}
 }

@@ -63,12 +63,22 @@ func stoppedLines(why api.Why, yours func(owner string) bool) (lines []string) {
 	if why.Stopped > len(why.SlotStops) {
 		lines = append(lines, fmt.Sprintf("%d slots are stopped in all: see lockctl pauses", why.Stopped))
 	}
+	return append(lines, BarredLines(why, yours)...)
+}
+
+// BarredLines names the waiters that cannot do without a stopped slot.
+func BarredLines(why api.Why, yours func(owner string) bool) (lines []string) {
 	shown := make(map[bool]int)
 	for _, b := range why.Barred {
 		own := yours(transport.FromUTF8(b.Owner))
 		shown[own]++
 		if shown[own] <= maxBarredLines {
-			lines = append(lines, fmt.Sprintf("%s at place %d %s; it waits for lockctl resume, and others pass", Name(b.Owner), b.Place, Lack(b)))
+			waiter := Name(b.Owner)
+			isDeferred := slices.ContainsFunc(why.Waiters, func(w api.Waiter) bool { return w.Place == b.Place && w.Deferred })
+			if !isDeferred {
+				waiter += fmt.Sprint(" at place ", b.Place)
+			}
+			lines = append(lines, fmt.Sprintf("%s %s; it waits for lockctl resume, and others pass", waiter, Lack(b)))
 		}
 	}
 	return lines
