@@ -49,7 +49,10 @@ func TestWaiterSurvivesTheLeadersDeath(t *testing.T) {
 // TestQueueKeepsItsOrderWhenTheLeaderDies: the leader dies while a thousand old clients get the
 // lock one after the other. Every client gets it, in the order of their requests.
 func TestQueueKeepsItsOrderWhenTheLeaderDies(t *testing.T) {
-	const waiters = 1000
+	waiters := 1000
+	if testing.Short() {
+		waiters = 100 // so that a slow machine queues them all within the first one's minute
+	}
 	f := start(t, farm.Options{Servers: 3})
 	lead := leader(t, f)
 	followers := f.Followers(lead)

@@ -61,6 +61,9 @@ func inside(t *testing.T, namespaces uintptr, files ...*os.File) bool {
 			break
 		}
 	}
+	if err == nil && testing.Short() && strings.Contains(string(out), "--- SKIP: "+t.Name()+" ") {
+		t.Skipf("%s", out)
+	}
 	if err != nil || !strings.Contains(string(out), "--- PASS: "+t.Name()+" ") {
 		t.Errorf("the run inside new namespaces ended with %v:\n%s", err, out)
 	} else {

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/systest/farm"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -54,7 +55,7 @@ func TestTranscriptsInDocsMatchARealNode(t *testing.T) {
 	if !inside(t, syscall.CLONE_NEWNET) {
 		return
 	}
-	program(t, "ip", "link", "set", "lo", "up")
+	testenv.StartLoopback(t)
 	n := start(t, farm.Options{}).Nodes[0]
 	for _, steps := range pageTranscripts(t) {
 		words := map[string]string{"$PID": strconv.Itoa(os.Getpid()), "$HOST": n.Hostname()}

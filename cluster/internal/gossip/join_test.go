@@ -2,7 +2,6 @@ package gossip
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -21,6 +20,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // unconnected returns a Gossip without a memberlist. The test tells it about members.
@@ -175,16 +175,7 @@ func TestIPv6NodeListensOnIPv6(t *testing.T) {
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 		t.Skipf("cannot make a network namespace: %v; run this test as root", err)
 	}
-	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
-	nodetest.Must(t, err)
-	lo, err := unix.NewIfreq("lo")
-	nodetest.Must(t, err)
-	lo.SetUint16(unix.IFF_UP)
-	err = errors.Join(unix.IoctlIfreq(fd, unix.SIOCSIFFLAGS, lo), unix.Close(fd))
-	if errors.Is(err, unix.ENOTTY) {
-		t.Skip("this kernel or sandbox lacks SIOCSIFFLAGS")
-	}
-	nodetest.Must(t, err)
+	testenv.StartLoopback(t)
 	ln, err := net.Listen("tcp", "[::1]:0")
 	if err != nil {
 		t.Skipf("this host has no IPv6: %v", err)
