@@ -84,6 +84,9 @@ func TestQueueKeepsItsOrderWhenTheLeaderDies(t *testing.T) {
 			}
 		})
 	}
+	// A new leader passes over the waiters of a node that it has not heard from. A node that has just joined
+	// tells the followers with its next ping, within a second, and no status shows that.
+	time.Sleep(3 * time.Second)
 	must(t, holder.unlock("holder", "one", grantTime))
 	served := func(n int) func() error {
 		return func() error {
