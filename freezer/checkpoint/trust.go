@@ -36,6 +36,8 @@ func fromTrust(path string, err error) error {
 // user's directories are writable for the group, so the command covers the later steps too.
 func trustAdvice(path string, first *trust.Error) string {
 	switch {
+	case isPublic(path):
+		return "choose a path of your own"
 	case first.Foreign && rootless():
 		return "use chown and chmod so that only you can write it"
 	case first.Foreign:
@@ -55,6 +57,12 @@ func trustAdvice(path string, first *trust.Error) string {
 	}
 	slices.Sort(words)
 	return fmt.Sprintf(`run "%s %s"`, command, strings.Join(slices.Compact(words), " "))
+}
+
+// isPublic reports whether other users may need to write to a path, as to /tmp or /dev/null. A chmod would break the host.
+func isPublic(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode()&(os.ModeSticky|os.ModeDevice) != 0
 }
 
 // Trust returns [ErrUntrusted] if anybody but root and the current user can write, replace or

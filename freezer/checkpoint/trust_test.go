@@ -165,3 +165,17 @@ func TestAdvisedChmodMakesAFileTrusted(t *testing.T) {
 		})
 	}
 }
+
+func TestNoChmodIsAdvisedForWhatAllUsersNeed(t *testing.T) {
+	sticky := t.TempDir()
+	err := os.Chmod(sticky, os.ModeSticky|0o777)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, path := range []string{sticky, os.DevNull} {
+		err := Trust(path)
+		if !errors.Is(err, ErrUntrusted) || strings.Contains(err.Error(), "chmod") {
+			t.Errorf("%s: got the error %v, want a refusal without chmod", path, err)
+		}
+	}
+}
