@@ -132,6 +132,7 @@ func (p *program) checks() []check {
 		{Name: "waits", For: []string{forJobs}, look: hostcheck.Waits},
 		{Name: "signals", For: []string{forJobs}, look: hostcheck.Signals},
 		{Name: "peers", For: []string{forJobs}, look: hostcheck.Peers},
+		{Name: "mounts", For: []string{forJobs}, look: hostcheck.Mounts},
 		{Name: "programs", For: []string{forJobs}, look: hostcheck.Programs},
 		{Name: "root", For: []string{forProcesses, forFileSystems}, look: hostcheck.Root},
 		{Name: "proc", For: []string{forProcesses, forFileSystems, forCheckpoints}, look: hostcheck.Proc},

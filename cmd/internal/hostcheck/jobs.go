@@ -76,3 +76,12 @@ func Peers(context.Context) Result {
 	}
 	return Fine("a nested call finds its job, even below sudo or env -i")
 }
+
+// Mounts checks that lockersh can tell a file on a file server from a local one.
+func Mounts(context.Context) Result {
+	if procfs.IsGVisor() {
+		return Limited("run jobs that write shared files outside the sandbox",
+			"gVisor hides the types of mounts, so lockersh cannot protect files on NFS")
+	}
+	return Fine("lockersh can see which files are on a file server")
+}
