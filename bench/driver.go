@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/test/loadgen"
 )
 
@@ -34,14 +35,17 @@ type driver struct {
 // A cost is what one turn of a driver has measured.
 type cost struct {
 	turn
-	cpu float64 // of the driver and its children, in milliseconds for each pair
+	cpu   float64 // of the driver and its descendants, in milliseconds for each pair
+	pairs int
 }
 
 // startDriver starts a program, which ends with ctx at the latest.
 func startDriver(ctx context.Context, env, command []string) (*driver, error) {
 	d := &driver{cmd: exec.CommandContext(ctx, command[0], command[1:]...)}
 	d.cmd.Env, d.cmd.Stderr, d.cmd.WaitDelay = env, &d.errors, time.Second
-	d.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+	// Linux may share the cores equally among sessions (sched(7), autogroup). lockersh makes a session
+	// of its own, so each driver gets one too.
+	d.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
 	in, err := d.cmd.StdinPipe()
 	if err != nil {
 		return nil, err
@@ -92,11 +96,31 @@ func (d *driver) pairs(threads int, length time.Duration) (cost, error) {
 		times = append(times, time.Duration(n)*time.Microsecond)
 	}
 	t, err := newTurn(times, elapsed)
-	return cost{t, (after - before).Seconds() * 1000 / float64(len(times))}, err
+	return cost{t, (after - before).Seconds() * 1000 / float64(len(times)), len(times)}, err
 }
 
-// cpuTime returns the CPU time of a process and of the children that it has waited for.
+// cpuTime returns the CPU time of a process and of its descendants, including those that still run.
 func cpuTime(pid int) (time.Duration, error) {
+	table, err := procfs.Table()
+	if err != nil {
+		return 0, err
+	}
+	sum, err := chargedTime(pid)
+	if err != nil {
+		return 0, err
+	}
+	for _, p := range procfs.Descendants(table, pid) {
+		t, err := chargedTime(int(p.PID))
+		if err != nil && !procfs.Gone(err) {
+			return 0, err
+		}
+		sum += t
+	}
+	return sum, nil
+}
+
+// chargedTime returns the CPU time of a process and of the children that it has waited for.
+func chargedTime(pid int) (time.Duration, error) {
 	const tick = 10 * time.Millisecond
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {

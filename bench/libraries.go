@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,7 +10,9 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"text/tabwriter"
+	"time"
 
 	"github.com/lockerd/lockerd/systest/farm"
 )
@@ -17,20 +20,25 @@ import (
 // driverVariable makes this program the driver of the Go library.
 const driverVariable = "VERSUS_DRIVER"
 
-// pythonLibraries are the usual clients of the peers.
-var pythonLibraries = map[string]string{"etcd": "etcd3", "zookeeper": "kazoo"}
+// warmPairs is the number of pairs after which the JIT compiler of a language has done its work.
+var warmPairs = map[string]int{"Java": 50_000, "Node": 3_000}
+
+// longestWarmUp bounds the time for the pairs of warmPairs.
+const longestWarmUp = 90 * time.Second
 
 // A library is one contestant of --libraries.
 type library struct {
-	name    string
-	command []string // starts its driver
-	env     []string
-	peer    bool // it is the Python client of another product
-	python  bool // it is our Python client, which the report compares with the peers
+	language string
+	variant  string   // how our client reaches the cluster, or the name of the peer's library
+	command  []string // starts its driver
+	env      []string
+	peer     bool // it is the client of another product
 
 	driver *driver
 	costs  [][]cost // indexed by the number of threads and by the round
 }
+
+func (l *library) name() string { return l.language + ", " + l.variant }
 
 // compareLibraries measures what a lock costs a program in each language.
 func (o *options) compareLibraries(ctx context.Context, out io.Writer) (err error) {
@@ -65,7 +73,8 @@ func (o *options) compareLibraries(ctx context.Context, out io.Writer) (err erro
 	if err != nil {
 		return err
 	}
-	return printLibraries(out, fmt.Sprintf("lockerd%s; servers of each: %d; rounds: %d", versions, o.servers, o.rounds), o.clients, all)
+	products := strings.Join(append([]string{"lockerd"}, versions...), ", ")
+	return printLibraries(out, fmt.Sprintf("%s; servers of each: %d; rounds: %d", products, o.servers, o.rounds), o.clients, all)
 }
 
 // ourLibraries returns each installed language twice: beside the agent, and with TLS to the servers.
@@ -101,7 +110,7 @@ func (o *options) ourLibraries(d *daemons, l *lockerd, socket string) ([]*librar
 			return nil, err
 		}
 		for _, language := range languages {
-			language.name += ", " + way.name
+			language.variant = way.name
 			language.env = append(farm.Environ(), "LOCKERD_CLIENT_CONFIG="+config, "PATH="+bin+":"+os.Getenv("PATH"),
 				"PYTHONPATH="+filepath.Join(o.source, "client/python"), driverVariable+"=1")
 			all = append(all, &language)
@@ -112,18 +121,26 @@ func (o *options) ourLibraries(d *daemons, l *lockerd, socket string) ([]*librar
 
 // languages leaves out Java and Node if they are not installed.
 func (o *options) languages(d *daemons, self string) ([]library, error) {
-	found := []library{{name: "Go", command: []string{self}}, {name: "Python", command: o.pythonDriver("lockerd"), python: true}}
+	found := []library{{language: "Go", command: []string{self}}, {language: "Python", command: o.pythonDriver("lockerd")}}
 	if isInstalled("javac") {
-		output, err := exec.CommandContext(d.ctx, "javac", "-d", d.dir, "-sourcepath", filepath.Join(o.source, "client/java/src/main/java"), o.driverFile("Pairs.java")).CombinedOutput()
+		err := compile(d.ctx, "javac", "-d", d.dir, "-sourcepath", filepath.Join(o.source, "client/java/src/main/java"), o.driverFile("Pairs.java"))
 		if err != nil {
-			return nil, fmt.Errorf("javac: %w: %s", err, reason(string(output)))
+			return nil, err
 		}
-		found = append(found, library{name: "Java", command: []string{"java", "-cp", d.dir, "Pairs"}})
+		found = append(found, library{language: "Java", command: []string{"java", "-cp", d.dir, "Pairs"}})
 	}
 	if isInstalled("node") {
-		found = append(found, library{name: "Node", command: []string{"node", o.driverFile("pairs.mjs"), filepath.Join(o.source, "client/node/lockerd.mjs")}})
+		found = append(found, library{language: "Node", command: o.nodeDriver("lockerd", filepath.Join(o.source, "client/node/lockerd.mjs"))})
 	}
 	return found, nil
+}
+
+func compile(ctx context.Context, command ...string) error {
+	output, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("%s: %w: %s", command[0], err, reason(string(output)))
+	}
+	return nil
 }
 
 // isInstalled tells the user of a missing program.
@@ -143,32 +160,8 @@ func (o *options) pythonDriver(args ...string) []string {
 	return append([]string{o.python, "-B", o.driverFile("pairs.py")}, args...)
 }
 
-// peerLibraries starts the servers of the other products.
-func (o *options) peerLibraries(d *daemons) (all []*library, versions string, err error) {
-	for _, p := range peers {
-		name := pythonLibraries[p.name]
-		if name == "" || o.peers[p.name] == "" {
-			continue
-		}
-		missing := exec.CommandContext(d.ctx, o.python, "-c", "import "+name).Run()
-		if missing != nil {
-			return nil, "", fmt.Errorf("%s cannot import %s: install Debian's python3-%[2]s, name another --python, or give --alone", o.python, name)
-		}
-		addrs, err := farm.Loopback(o.servers)
-		if err != nil {
-			return nil, "", err
-		}
-		version, _, err := p.start(d, o.peers[p.name], addrs)
-		if err != nil {
-			return nil, "", fmt.Errorf("cannot start %s: %w", p.name, err)
-		}
-		command := o.pythonDriver(name)
-		for _, a := range addrs {
-			command = append(command, a.Client())
-		}
-		all, versions = append(all, &library{name: "Python, " + name, command: command, peer: true}), versions+", "+version
-	}
-	return all, versions, nil
+func (o *options) nodeDriver(args ...string) []string {
+	return append([]string{"node", o.driverFile("pairs.mjs")}, args...)
 }
 
 // measureLibraries lets the libraries take turns. Each round begins with a different one.
@@ -176,12 +169,13 @@ func (o *options) measureLibraries(ctx context.Context, all []*library) (err err
 	for _, l := range all {
 		l.driver, err = startDriver(ctx, l.env, l.command)
 		if err != nil {
-			return fmt.Errorf("cannot start %s: %w", l.name, err)
+			return fmt.Errorf("cannot start %s: %w", l.name(), err)
 		}
 		defer l.driver.stop()
 		l.costs = make([][]cost, len(o.clients))
-		if _, err := l.driver.pairs(slices.Max(o.clients), min(firstWarmUp, 2*o.length)); err != nil {
-			return fmt.Errorf("warm up %s: %w", l.name, err)
+		err := l.warm(slices.Max(o.clients), o.length)
+		if err != nil {
+			return fmt.Errorf("warm up %s: %w", l.name(), err)
 		}
 	}
 	for round := range o.rounds {
@@ -191,12 +185,32 @@ func (o *options) measureLibraries(ctx context.Context, all []*library) (err err
 				l := all[(i+round)%len(all)]
 				c, err := l.measure(threads, o)
 				if err != nil {
-					return fmt.Errorf("measure %s with %d threads: %w", l.name, threads, err)
+					return fmt.Errorf("measure %s with %d threads: %w", l.name(), threads, err)
 				}
 				l.costs[w] = append(l.costs[w], c)
 			}
 		}
 	}
+	return nil
+}
+
+// warm runs a library until its code is compiled. Turns of less than a second give only rough
+// figures, so they get only a short warm-up.
+func (l *library) warm(threads int, length time.Duration) error {
+	if length < time.Second {
+		_, err := l.driver.pairs(threads, 2*length)
+		return err
+	}
+	fmt.Fprintln(os.Stderr, "warming up", l.name())
+	done := 0
+	for range longestWarmUp / firstWarmUp {
+		c, err := l.driver.pairs(threads, firstWarmUp)
+		done += c.pairs
+		if err != nil || done >= warmPairs[l.language] {
+			return err
+		}
+	}
+	fmt.Fprintf(os.Stderr, "versus: the warm-up of %s has ended after %d of %d locks, so its figures may be too low\n", l.name(), done, warmPairs[l.language])
 	return nil
 }
 
@@ -208,40 +222,35 @@ func (l *library) measure(threads int, o *options) (cost, error) {
 	return l.driver.pairs(threads, o.length)
 }
 
-// ratioToBest compares a rate with that of the fastest peer of each round, and returns the median.
-func ratioToBest(ours []cost, peers [][]cost) float64 {
-	var values []float64
-	for round, c := range ours {
-		best := 0.0
-		for _, peer := range peers {
-			best = max(best, peer[round].turn[rate])
+// ratiosToPeers compares our library with each peer of its language. Each ratio is the median of
+// the ratios within the rounds. work is an index of costs.
+func (l *library) ratiosToPeers(all []*library, work int) string {
+	var ratios []string
+	for _, other := range all {
+		if l.peer || !other.peer || other.language != l.language {
+			continue
 		}
-		values = append(values, c.turn[rate]/best)
+		var values []float64
+		for round, c := range l.costs[work] {
+			values = append(values, c.turn[rate]/other.costs[work][round].turn[rate])
+		}
+		ratios = append(ratios, fmt.Sprintf("%.2f of %s", median(values), other.variant))
 	}
-	return median(values)
+	return cmp.Or(strings.Join(ratios, ", "), "-")
 }
 
 func printLibraries(out io.Writer, about string, threads []int, all []*library) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(w, "%s\n\nthreads\tlibrary\tper second\tp50 ms\tp99 ms\tCPU ms\tratio to the best peer\n", about)
+	fmt.Fprintf(w, "%s\n\nthreads\tlibrary\tper second\tp50 ms\tp99 ms\tCPU ms\tratios to the peers\n", about)
 	for i, n := range threads {
-		var peers [][]cost
-		for _, l := range all {
-			if l.peer {
-				peers = append(peers, l.costs[i])
-			}
-		}
 		for _, l := range all {
 			var turns []turn
 			var cpu []float64
 			for _, c := range l.costs[i] {
 				turns, cpu = append(turns, c.turn), append(cpu, c.cpu)
 			}
-			m, compared := medians(turns), "-"
-			if l.python && len(peers) > 0 {
-				compared = fmt.Sprintf("%.2f", ratioToBest(l.costs[i], peers))
-			}
-			fmt.Fprintf(w, "%d\t%s\t%.0f\t%.2f\t%.2f\t%.2f\t%s\n", n, l.name, m[rate], m[p50], m[p99], median(cpu), compared)
+			m := medians(turns)
+			fmt.Fprintf(w, "%d\t%s\t%.0f\t%.2f\t%.2f\t%.2f\t%s\n", n, l.name(), m[rate], m[p50], m[p99], median(cpu), l.ratiosToPeers(all, i))
 		}
 	}
 	return w.Flush()

@@ -124,8 +124,8 @@ func parse(args []string) (*options, error) {
 }
 
 func (o *options) checkLibraries(hasClients bool) error {
-	if o.keys || o.line || o.baseline != "" || o.peers["redis"] != "" {
-		return errors.New("--libraries excludes --keys, --line, --baseline and --redis")
+	if o.keys || o.line || o.baseline != "" {
+		return errors.New("--libraries excludes --keys, --line and --baseline")
 	}
 	if !hasClients {
 		o.clients = []int{1, 16}

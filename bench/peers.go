@@ -28,11 +28,16 @@ type peer struct {
 	start    func(d *daemons, program string, addrs []farm.Address) (version string, systems []*system, err error)
 }
 
-var peers = []*peer{
-	{name: "etcd", programs: []string{"etcd"}, install: "Debian's etcd-server or conda-forge's etcd", start: startEtcd},
-	{name: "zookeeper", programs: []string{"zkServer.sh", "/usr/share/zookeeper/bin/zkServer.sh"}, install: "Debian's zookeeper", start: startZooKeeper},
-	{name: "redis", programs: []string{"redis-server"}, install: "Debian's or conda-forge's redis-server", single: true, start: startRedis},
-}
+var (
+	etcdPeer      = &peer{name: "etcd", programs: []string{"etcd"}, install: "Debian's etcd-server or conda-forge's etcd", start: startEtcd}
+	zooKeeperPeer = &peer{name: "zookeeper", programs: []string{"zkServer.sh", "/usr/share/zookeeper/bin/zkServer.sh"}, install: "Debian's zookeeper", start: startZooKeeper}
+	redisPeer     = &peer{name: "redis", programs: []string{"redis-server"}, install: "Debian's or conda-forge's redis-server", single: true, start: startRedis}
+
+	peers = []*peer{etcdPeer, zooKeeperPeer, redisPeer}
+
+	// disklessRedisPeer runs the program of redisPeer with other options. Only --libraries measures it.
+	disklessRedisPeer = &peer{name: redisPeer.name, install: redisPeer.install, single: true, start: startDisklessRedis}
+)
 
 // find returns the path of the peer's server program.
 func (p *peer) find() (path string, err error) {

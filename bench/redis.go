@@ -16,9 +16,16 @@ import (
 // startRedis starts a server that writes each change to disk before it answers, as the other systems
 // do. By default, Redis answers without waiting for the disk.
 func startRedis(d *daemons, program string, addrs []farm.Address) (version string, systems []*system, err error) {
-	a := addrs[0]
-	err = d.run(program, "--bind", a.Host, "--port", fmt.Sprint(a.Port), "--dir", filepath.Clean(d.dir),
-		"--appendonly", "yes", "--appendfsync", "always", "--save", "")
+	return runRedis(d, program, addrs[0], "--appendonly", "yes", "--appendfsync", "always")
+}
+
+// startDisklessRedis starts a server that keeps its locks only in memory.
+func startDisklessRedis(d *daemons, program string, addrs []farm.Address) (version string, systems []*system, err error) {
+	return runRedis(d, program, addrs[0], "--appendonly", "no")
+}
+
+func runRedis(d *daemons, program string, a farm.Address, args ...string) (version string, systems []*system, err error) {
+	err = d.run(program, append(args, "--bind", a.Host, "--port", fmt.Sprint(a.Port), "--dir", filepath.Clean(d.dir), "--save", "")...)
 	if err != nil {
 		return "", nil, err
 	}

@@ -6,25 +6,36 @@ import java.util.concurrent.FutureTask;
 
 /** The driver of the Java package. See driver.go. */
 public class Pairs {
-    static List<String> pairs(String name, long end) throws Exception {
+    /** Takes and releases one lock. */
+    interface Pair {
+        void run(String name) throws Exception;
+    }
+
+    static List<String> pairs(Pair pair, String name, long end) throws Exception {
         var times = new ArrayList<String>();
         for (long began = System.nanoTime(); began - end < 0; began = System.nanoTime()) {
-            try (var lock = Lockerd.acquire(name)) {
-                lock.status(0);
-            }
+            pair.run(name);
             times.add(Long.toString((System.nanoTime() - began) / 1000));
         }
         return times;
     }
 
     public static void main(String[] args) throws Exception {
+        drive(name -> {
+            try (var lock = Lockerd.acquire(name)) {
+                lock.status(0);
+            }
+        });
+    }
+
+    static void drive(Pair pair) throws Exception {
         for (var input = new Scanner(System.in); input.hasNextInt(); ) {
             int threads = input.nextInt();
             long end = System.nanoTime() + input.nextLong() * 1_000_000;
             var parts = new ArrayList<FutureTask<List<String>>>();
             for (int i = 0; i < threads; i++) {
                 var name = "java-" + i;
-                parts.add(new FutureTask<>(() -> pairs(name, end)));
+                parts.add(new FutureTask<>(() -> pairs(pair, name, end)));
                 new Thread(parts.get(i)).start();
             }
             var times = new ArrayList<String>();

@@ -1,13 +1,36 @@
-// The driver of the Node package: pairs.mjs PATH-OF-lockerd.mjs. See driver.go.
+// The driver of the Node libraries: pairs.mjs lockerd PATH-OF-lockerd.mjs, or pairs.mjs etcd3|redlock HOST:PORT... See driver.go.
+import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
 import { pathToFileURL } from "node:url";
 
-const { withLock } = await import(pathToFileURL(process.argv[2]));
+/**
+ * Returns the function that takes and releases a lock. All tasks share the client.
+ * @param {string} library
+ * @param {string[]} args
+ * @returns {Promise<(name: string) => Promise<unknown>>}
+ */
+async function connect(library, args) {
+  const require = createRequire(`${process.cwd()}/`); // unlike import, it searches NODE_PATH
+  if (library === "etcd3") {
+    const { Etcd3 } = require("etcd3");
+    const etcd = new Etcd3({ hosts: args, grpcOptions: { "grpc.enable_http_proxy": 0 } });
+    return (name) => etcd.lock(name).do(() => {});
+  }
+  if (library === "redlock") {
+    const [Redlock, Redis] = [require("redlock"), require("ioredis")];
+    const redlock = new Redlock(args.map((server) => new Redis(`redis://${server}`)));
+    return async (name) => redlock.release(await redlock.acquire([name], 30_000));
+  }
+  const { withLock } = await import(pathToFileURL(args[0]));
+  return (name) => withLock(name, () => {});
+}
+
+const pair = await connect(process.argv[2], process.argv.slice(3));
 
 async function pairs(name, end) {
   const times = [];
   for (let began = performance.now(); began < end; began = performance.now()) {
-    await withLock(name, () => {});
+    await pair(name);
     times.push(Math.round((performance.now() - began) * 1000));
   }
   return times;
