@@ -42,7 +42,7 @@ func (m *Machine) countedWait(c *claim, now Millis) Millis {
 	if c.backlog == nil {
 		return whole
 	}
-	counted, blocked := whole, Millis(0)
+	counted, blocked := min(whole, m.clock.Between(c.backlog.movedUp, now)), Millis(0)
 	if w.Admitted != 0 {
 		counted = min(counted, max(m.steadyTime(now), w.Admitted)-w.Admitted)
 	}

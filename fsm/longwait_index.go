@@ -17,6 +17,10 @@ type waitGroups struct {
 type backlog struct {
 	key   backlogKey
 	seats rankTree
+
+	// movedUp is the time of the latest grant to its oldest waiter, whose hold may have ended since. No snapshot has it, so a
+	// restored table knows only of the grants to its present holders.
+	movedUp Millis
 }
 
 type backlogKey struct {
@@ -35,6 +39,13 @@ func (g *waitGroups) remove(c *claim) {
 	g.of(c).count(rank{ticket: c.wait.Ticket}, nil, -1)
 	if c.backlog != nil && c.backlog.seats.n == 0 {
 		delete(g.backlogs, c.backlog.key)
+	}
+}
+
+// noteGrant is called before a granted waiter is removed. b may be nil.
+func (b *backlog) noteGrant(c *claim, now Millis) {
+	if b != nil && b.seats.first().claim == c {
+		b.movedUp = now
 	}
 }
 
