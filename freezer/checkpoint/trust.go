@@ -47,16 +47,16 @@ func trustAdvice(path string, first *trust.Error) string {
 	if first.Part != trust.Last {
 		steps = append(steps, trust.Writable(path, os.Geteuid())...)
 	}
-	command := "chmod go-w"
+	advice := `run "chmod go-w %s"`
 	var words []string
 	for _, step := range steps {
 		if int(step.Owner) != os.Geteuid() {
-			command = "sudo chmod go-w"
+			advice = `choose a path of your own, or, if no other user needs to write there, run "sudo chmod go-w %s"`
 		}
 		words = append(words, shellword.Last(jsonname.Encode(step.Path)))
 	}
 	slices.Sort(words)
-	return fmt.Sprintf(`run "%s %s"`, command, strings.Join(slices.Compact(words), " "))
+	return fmt.Sprintf(advice, strings.Join(slices.Compact(words), " "))
 }
 
 // isPublic reports whether other users may need to write to a path, as to /tmp or /dev/null. A chmod would break the host.

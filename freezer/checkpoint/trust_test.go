@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/lockerd/lockerd/freezer/internal/trust"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
@@ -163,6 +164,14 @@ func TestAdvisedChmodMakesAFileTrusted(t *testing.T) {
 				t.Errorf("after the advised command: %v", err)
 			}
 		})
+	}
+}
+
+func TestChmodOfAnotherUsersDirectoryHasItsCondition(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "project")
+	advice := trustAdvice(path, &trust.Error{Part: trust.Last, Path: path, Owner: uint32(os.Geteuid() + 1), Mode: 0o2775})
+	if !strings.HasPrefix(advice, "choose a path of your own, or, if no other user") || !strings.Contains(advice, "sudo chmod go-w") {
+		t.Errorf("got the advice %q", advice)
 	}
 }
 
