@@ -72,6 +72,26 @@ func TestGivingUpOnAnIdlePoolNamesItsStoppedSlot(t *testing.T) {
 	}
 }
 
+func TestGivingUpLooksPastAPoolWithIdleSlots(t *testing.T) {
+	cyd := []api.Holder{{Hold: api.Hold{Owner: "cyd"}}}
+	table := map[string]api.Why{
+		"roomy":  {Lock: "roomy", Holds: 1, Used: 1, Slots: 4},
+		"capped": {Lock: "capped", Holds: 1, Holders: cyd, Used: 1, Slots: 4, PerUser: 1},
+		"db":     {Lock: "db", Holds: 1, Holders: cyd},
+	}
+	look := func(name string) (api.Why, error) { return table[name], nil }
+	for locks, want := range map[string]string{
+		"roomy free db": "; 1 of 4 slots are in use; db is held by cyd",
+		"roomy capped":  "; 1 of 4 slots are in use; capped is held by cyd; 1 of 4 slots are in use, and each user may have 1",
+		"db capped":     "",
+	} {
+		got := firstObstacle(strings.Fields(locks), "me", look)
+		if got != want {
+			t.Errorf("%s: got %q, want %q", locks, got, want)
+		}
+	}
+}
+
 func TestWaitAndRefusalNameTheJobForWhichACapKeepsRoom(t *testing.T) {
 	why := api.Why{
 		Holds: 1, Used: 1, Slots: 4, PerUser: 2, Rooms: []api.Room{{User: "ann", Has: 1, Owner: "h_2_ann", Needs: 2}},

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -202,16 +203,27 @@ func (s *runState) gaveUp(l *client.Locker, err error) busy {
 }
 
 // firstObstacle returns the obstacle of the first lock that is held, or else of the first one with stopped or kept slots.
+// A held pool that has idle slots may not be in the way at all, so the next held locks then follow by name.
 func firstObstacle(locks []string, owner string, look func(name string) (api.Why, error)) (text string) {
+	const maxHeld = 4
+	held := 0
 	for _, name := range locks {
 		why, err := look(name)
 		switch {
 		case err != nil:
 			return text
-		case why.Holds > 0:
-			return obstacle(why, owner)
-		case text == "":
+		case why.Holds == 0:
+			text = cmp.Or(text, obstacle(why, owner))
+			continue
+		case held == 0:
 			text = obstacle(why, owner)
+		case len(why.Holders) > 0:
+			text += fmt.Sprintf("; %s is held by %s%s", explain.Name(why.Lock), explain.Name(why.Holders[0].Owner), obstacle(why, owner))
+		}
+		held++
+		hasIdleSlots := why.Used > 0 && why.Used < why.Slots
+		if !hasIdleSlots || held == maxHeld {
+			break
 		}
 	}
 	return text

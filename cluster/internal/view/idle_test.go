@@ -58,7 +58,7 @@ func TestWaiterBesideAnIdleSlotIsToldTheReason(t *testing.T) {
 		word, reason string
 	}{
 		"a cap":       {capped, []fsm.Acquire{job("ann", 1), job("ann", 2)}, "at the cap", "ann waits at the cap of 2"},
-		"another cap": {fair, []fsm.Acquire{job("ann", 1, "seat"), job("ann", 1, "seat")}, "at the cap of another pool", "ann waits at the cap of another pool"},
+		"another cap": {fair, []fsm.Acquire{job("ann", 1, "seat"), job("ann", 1, "seat")}, "at the cap of another pool", "the cap of another pool holds back a job of ann"},
 		"room beyond the list": {
 			capped, append(slices.Clone(sweep), job("bob", 1), job("bob", 2), job("bob", 1)),
 			"behind its user's first job", "bob has 1 of the 2 slots per user, and the cap keeps room for h_41_bob (train), which needs 2",

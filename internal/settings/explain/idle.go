@@ -90,7 +90,7 @@ func atCap(user string, why api.Why) string {
 }
 
 func atOtherCap(user string) string {
-	return Name(user) + " waits at the cap of another pool, and other users pass"
+	return "the cap of another pool holds back a job of " + Name(user) + ", and other users pass; see lockctl why for that job's other locks"
 }
 
 func room(r api.Room, why api.Why) string {
