@@ -23,7 +23,10 @@ func (n *Node) newLiveness() *liveness.Watch {
 		Writes:     n.writes,
 		Sync:       n.cfg.Sync,
 		Ask:        n.cfg.AskMount,
-		Kept:       func(ctx context.Context, c fsm.KeptBy) { _, _ = n.Submit(ctx, c) }, // only an explanation is lost
+		Kept: func(ctx context.Context, c fsm.KeptBy) error {
+			_, err := n.Submit(ctx, c)
+			return err
+		},
 		Unsure: func(ctx context.Context, c fsm.Unsure) error {
 			res, err := n.Submit(ctx, c)
 			if err == nil && res.Code == fsm.Refused { // until all nodes are upgraded

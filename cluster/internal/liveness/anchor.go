@@ -1,13 +1,9 @@
 package liveness
 
 import (
-	"fmt"
 	"slices"
-	"time"
 
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/rules/ctxtime"
-	"github.com/lockerd/lockerd/internal/rules/fact"
 )
 
 // An anchor is a client connection that a process and all its descendants inherit. The connection
@@ -35,6 +31,7 @@ func (l *Watch) Anchor(fence fsm.Fence, over func()) (lift func()) {
 	l.anchors[fence][a] = struct{}{}
 	delete(l.anchorless, fence)
 	l.forgetSync(fence)
+	l.watchStatus(fence)
 	return func() { l.removeAnchor(fence, a) }
 }
 
@@ -115,27 +112,4 @@ func (l *Watch) Anchored(fences []fsm.Fence) (list []fsm.Fence) {
 		}
 	}
 	return list
-}
-
-// explainAfter is the delay of explainAnchored. Most anchors close right after their process has
-// ended, and are not worth a log entry.
-const explainAfter = time.Second
-
-// explainAnchored lets users see why the holds of a dead process last. The caller holds l.mu.
-func (l *Watch) explainAnchored(w *watchedProcess) {
-	for f := range w.fences {
-		if l.Kept == nil || l.anchors[f] == nil {
-			continue
-		}
-		text := fmt.Sprintf("processes that pid %d has left behind", w.process.PID)
-		l.Run(func() {
-			_ = ctxtime.Sleep(l.Context, explainAfter)
-			l.mu.Lock()
-			kept := l.fences[f] == w && l.anchors[f] != nil
-			l.mu.Unlock()
-			if kept && l.Context.Err() == nil {
-				l.Kept(l.Context, fsm.KeptBy{Fence: f, Text: text, Kind: fact.KeptLeftovers})
-			}
-		})
-	}
 }

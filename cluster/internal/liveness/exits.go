@@ -14,7 +14,7 @@ const (
 	// reapPatience is how long the report of such a process waits for its parent to reap it.
 	reapPatience = 500 * time.Millisecond
 
-	// maxExits limits the descriptors that this file keeps open.
+	// maxExits limits the descriptors that this file keeps open, and likewise those of leftovers.go.
 	maxExits = 4096
 )
 

@@ -87,6 +87,7 @@ type Watch struct {
 	anchorDue    map[fsm.Fence]time.Time            // see Config.AnchorWait
 	anchorless   map[fsm.Fence]bool                 // see Watch.noteAnchorless
 	exits        map[fsm.Fence]Exit                 // see Watch.watchExit; nil until the process is found
+	statuses     map[*watchedProcess]exitStatus     // see Watch.watchStatus
 	syncs        map[fsm.Fence]*holdSync            // the holds of dead processes that wait for a sync, or have had it
 	settler      *settle.Host
 }
@@ -114,8 +115,9 @@ type Config struct {
 	Writes func(context.Context, []fsm.Fence) ([]Writes, error)
 	// Sync and Ask are those of [settle.Calls]. If Sync is nil, no report waits for writes.
 	Sync, Ask func(ctx context.Context, device string) error
-	// Kept, if not nil, tells the cluster that only an anchor or a sync keeps a hold.
-	Kept func(context.Context, fsm.KeptBy)
+	// Kept, if not nil, tells the cluster that only an anchor or a sync keeps a hold. It returns nil when the
+	// cluster has answered.
+	Kept func(context.Context, fsm.KeptBy) error
 	// Unsure, if not nil, tells the cluster whether this node can tell that a holder lives. It returns nil
 	// when the table has the text.
 	Unsure func(context.Context, fsm.Unsure) error
@@ -137,6 +139,7 @@ func New(c Config, hosts ...string) *Watch {
 		anchorless: make(map[fsm.Fence]bool),
 		renewed:    make(map[fsm.Fence]bool),
 		exits:      make(map[fsm.Fence]Exit),
+		statuses:   make(map[*watchedProcess]exitStatus),
 		syncs:      make(map[fsm.Fence]*holdSync),
 		settler:    settle.NewHost(c.Context, settle.Calls{Sync: c.Sync, Ask: c.Ask, Run: c.Run}),
 		anchors:    make(map[fsm.Fence]map[*anchor]struct{}),
@@ -325,6 +328,7 @@ func (l *Watch) addFence(p fsm.Process, f fsm.Fence, late bool) {
 func (l *Watch) giveFence(w *watchedProcess, f fsm.Fence) {
 	l.fences[f] = w
 	w.fences[f] = struct{}{}
+	l.watchStatus(f)
 	l.report(w)
 	l.tellDoubt(w)
 }
@@ -450,6 +454,7 @@ func (l *Watch) dropIfUnused(w *watchedProcess) {
 		}
 	}
 	delete(l.dead, w)
+	l.closeStatus(w)
 }
 
 // died is called by the watcher when a process has ended. If a later request names the same pid,

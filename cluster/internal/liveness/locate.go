@@ -53,6 +53,7 @@ func (l *Watch) tryLocate(w *watchedProcess, ended bool) (done bool) {
 		l.watched[w.key] = w
 		l.watch(w, true)
 		l.rewatchExits(w)
+		l.rewatchStatus(w)
 	}
 	return true
 }

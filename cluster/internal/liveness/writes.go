@@ -124,7 +124,7 @@ func (l *Watch) syncHold(ctx context.Context, writes Writes) {
 			l.Log.Warn("cannot sync the writes of a killed job, so its lock stays held; will retry", "fence", writes.Fence, "error", w.Failure)
 		}
 		if l.Kept != nil {
-			l.Kept(ctx, fsm.KeptBy{Fence: writes.Fence, Text: explain.KeptByWait(w), Kind: fact.KeptWrites})
+			_ = l.Kept(ctx, fsm.KeptBy{Fence: writes.Fence, Text: explain.KeptByWait(w), Kind: fact.KeptWrites}) // only an explanation is lost
 		}
 	})
 }
