@@ -33,6 +33,9 @@ until lockctl break frees the lock. If the job was the command of a lockersh, th
 ends with status 79. The cluster can keep only one hold for a job, so it refuses a job that has
 several holds. One hold may cover several locks (lockersh --all).
 
+--suspend and --kill refuse a job of lockersh that has a worker or daemon whose parent has ended.
+Such a process cannot be saved, and its work would be lost.
+
 If the checkpoint is refused or fails, the job keeps running. The node must run with --executors
 checkpoint, and needs CRIU. docs/reference/checkpoint.md says what can be saved. To save the command of a
 lockersh, start that lockersh with --checkpointable.`,

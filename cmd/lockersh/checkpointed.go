@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
 	"github.com/lockerd/lockerd/internal/holding/batch"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/job"
@@ -53,6 +54,7 @@ func prepareBatch(s *runState) (code int, err error) {
 	if err != nil {
 		return exitUnavailable, err
 	}
+	s.batch.Success = options.FormatStatuses(s.opt.Success)
 	text, code, err := s.batch.check(path)
 	if err != nil {
 		return code, err

@@ -33,6 +33,10 @@ func keepMoved(text string) int {
 	if err != nil {
 		return failed(exitUsage, fmt.Errorf("%s is only for a lockerd of the same release: %w", batch.MovedOption, err))
 	}
+	success, err := options.ParseStatuses(m.Success)
+	if err != nil {
+		return failed(exitUsage, fmt.Errorf("the checkpoint has an invalid --success-status: %w", err))
+	}
 	unix.CloseOnExec(batch.MovedLockershFD)
 	j, notice := new(work.Job), cmp.Or(m.Notice, options.NoticeDefault)
 	signals := make(chan os.Signal)
@@ -53,7 +57,7 @@ func keepMoved(text string) int {
 		return failed(job.StartCode(err), err)
 	}
 	hasJob.Store(true)
-	exit, err := adoptMoved(j, jsonname.Decode(m.Socket), notice)
+	exit, err := adoptMoved(j, jsonname.Decode(m.Socket), notice, success)
 	if err != nil {
 		// The hold stays as it is. If the job has not run, the end of the shepherd suspends it again.
 		defer j.Close()
@@ -70,7 +74,7 @@ func keepMoved(text string) int {
 }
 
 // adoptMoved waits until the job runs, takes its hold over, and keeps it to the end.
-func adoptMoved(j *work.Job, socket string, notice time.Duration) (holder.Exit, error) {
+func adoptMoved(j *work.Job, socket string, notice time.Duration, success holder.Statuses) (holder.Exit, error) {
 	command := os.NewFile(batch.MovedLockershFD, "command")
 	go func() { // the shepherd has a copy of the command's end, so no end of file comes by itself
 		<-j.Ended()
@@ -83,6 +87,7 @@ func adoptMoved(j *work.Job, socket string, notice time.Duration) (holder.Exit, 
 		return holder.Exit{}, err
 	}
 	terms := holder.MovedTerms(h.Failover, notice)
+	terms.Success = success
 	w := &will{Will: work.Will{
 		Ref:   holdref.Ref{User: transport.ToUTF8(jsonname.Decode(h.Owner)), Hosts: []string{transport.ToUTF8(socket)}, Fence: h.Fence},
 		Terms: terms, PID: j.PID(), Since: client.Clock(), Limit: client.NoLimit, Notice: holder.Notice(terms.Grace),

@@ -105,6 +105,8 @@ type Lock struct {
 	PinnedBy string `json:"pinned_by,omitempty"`
 	// WritesTo is the path, if writes to a network file system did that. Earlier releases omit it.
 	WritesTo string `json:"writes_to,omitempty"`
+	// SuccessStatus is the job's --success-status of lockersh, such as "24,143". Earlier releases omit it.
+	SuccessStatus string `json:"success_status,omitempty"`
 }
 
 // Part describes one member of the context file, which is a tar archive.

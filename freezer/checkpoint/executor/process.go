@@ -32,8 +32,12 @@ func jobOf(pid int, hold *Hold) (int, error) {
 		if command := procfs.Worker(pid); command != pid && command != 0 {
 			all = []int{command} // a shepherd also adopts the command's daemons
 		}
-		if len(all) != 1 {
-			return 0, fmt.Errorf("process %d is lockersh, which cannot be saved itself, and has %d children: name the child to checkpoint", pid, len(all))
+		switch {
+		case len(all) == 0:
+			return 0, fmt.Errorf("process %d is lockersh, which cannot be saved itself, and runs no command", pid)
+		case len(all) > 1:
+			return 0, fmt.Errorf("process %d is lockersh, which cannot be saved itself, and has %d children, of which a checkpoint can save only one: %s; %s",
+				pid, len(all), nameProcesses(all), detachedRemedy)
 		}
 		pid = all[0]
 	}

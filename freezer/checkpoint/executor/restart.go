@@ -109,7 +109,7 @@ func (x *Executor) restart(ctx context.Context, order uint64, s RestartSpec, m *
 		return "", err
 	}
 	defer forget()
-	p, unkept, err := x.startParentFor(s, hold)
+	p, unkept, err := x.startParentFor(s, m, hold)
 	if err != nil {
 		return "", err
 	}

@@ -42,6 +42,9 @@ func (x *Executor) prepareCheckpoint(ctx context.Context, order uint64, s Checkp
 	if err == nil && s.Suspend {
 		err = checkOnlyHold(holds, hold)
 	}
+	if err == nil && o.Signal == syscall.SIGKILL {
+		err = checkNothingIsLost(pid)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -51,9 +54,12 @@ func (x *Executor) prepareCheckpoint(ctx context.Context, order uint64, s Checkp
 	}
 	// The file lists the job's locks. findSuspended reads this list, and refuses a restart unless the
 	// table keeps a suspended hold for the file.
+	success := successStatusOf(pid)
 	for _, h := range holds {
 		for _, name := range h.Locks {
-			o.Locks = append(o.Locks, checkpoint.Lock{Name: name, Owner: h.Owner, Mode: h.Mode, Fence: h.Fence, PinnedBy: h.PinnedBy, WritesTo: h.WritesTo})
+			o.Locks = append(o.Locks, checkpoint.Lock{
+				Name: name, Owner: h.Owner, Mode: h.Mode, Fence: h.Fence, PinnedBy: h.PinnedBy, WritesTo: h.WritesTo, SuccessStatus: success,
+			})
 		}
 	}
 	return func(ctx context.Context) (string, error) {
@@ -122,17 +128,34 @@ func (x *Executor) save(ctx context.Context, o checkpoint.Order, pid int, sus *s
 	if o.Suspended {
 		return x.saveAndSuspend(ctx, o, pid, sus)
 	}
+	if o.Signal == syscall.SIGKILL {
+		o.Safe = func(*checkpoint.Manifest) error { // a process may have become detached since Prepare
+			err := checkNothingIsLost(pid)
+			if err != nil {
+				return fmt.Errorf("the job runs on, and %s has only a part of it: %w", o.File, err)
+			}
+			return nil
+		}
+	}
 	r, err := checkpoint.Checkpoint(ctx, o)
 	if err != nil {
 		return "", explainConnection(err, pid)
 	}
-	return describe(r, o.Signal), nil
+	text := describe(r, o.Signal)
+	if o.Signal != syscall.SIGKILL {
+		text += describeOmitted(pid)
+	}
+	return text, nil
 }
 
 // saveAndSuspend writes the file, suspends the job's hold, and then ends the job.
 func (x *Executor) saveAndSuspend(ctx context.Context, o checkpoint.Order, pid int, sus *suspension) (string, error) {
 	o.Safe = func(m *checkpoint.Manifest) error {
 		sus.manifest = m
+		err := checkNothingIsLost(pid) // a process may have become detached since Prepare
+		if err != nil {
+			return sus.discardFile(err)
+		}
 		return x.suspend(ctx, sus)
 	}
 	r, err := checkpoint.Checkpoint(ctx, o)

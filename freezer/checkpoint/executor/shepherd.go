@@ -16,7 +16,7 @@ import (
 
 // startParentFor starts the parent of a job, under lockersh if the job has a hold. If that is not
 // possible, unkept says so, as the end of a text for the user.
-func (x *Executor) startParentFor(s RestartSpec, hold *Hold) (p *parent, unkept string, err error) {
+func (x *Executor) startParentFor(s RestartSpec, m *checkpoint.Manifest, hold *Hold) (p *parent, unkept string, err error) {
 	const consequence = ", so the lock does not fail over, and a break does not end the job"
 	lockersh, missing := product.FindPart("lockersh")
 	switch {
@@ -29,6 +29,7 @@ func (x *Executor) startParentFor(s RestartSpec, hold *Hold) (p *parent, unkept 
 		p, err = startUnderLockersh(lockersh, batch.Moved{
 			Path: procfs.Of(os.Getpid()).Path("exe"), Argv: []string{parentName, underLockersh},
 			Socket: jsonname.Encode(x.Socket), Status: jsonname.Encode(s.File + statusSuffix), Notice: hold.Notice,
+			Success: m.Locks[0].SuccessStatus,
 		})
 		return p, "", err
 	}

@@ -69,6 +69,9 @@ type Job struct {
 	Apart    bool          `json:"apart,omitempty"` // lockersh-checkpoint is the first process of a new pid namespace
 
 	MovesOnly bool `json:"moves_only,omitempty"` // --checkpoint-every 0: only a checkpoint that ends the command is kept, for one restore
+
+	// Success is the list of --success-status. A node reads it in the runner's arguments when it migrates the job.
+	Success string `json:"success,omitempty"`
 }
 
 // maxName is how many bytes the lock's name may take in a file name. A whole file name can have

@@ -30,6 +30,8 @@ type Moved struct {
 	Socket string        // the node's client port for such jobs
 	Status string        // the file for the job's exit status
 	Notice time.Duration // how long the job may take to end after a break; 0 if not known
+
+	Success string `json:",omitempty"` // see Job.Success
 }
 
 // MovedHold describes the hold of a moved job. Its texts are in the form of package jsonname.

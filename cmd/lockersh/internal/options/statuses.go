@@ -1,0 +1,28 @@
+package options
+
+import (
+	"strconv"
+	"strings"
+
+	"github.com/lockerd/lockerd/internal/holding/holder"
+)
+
+// FormatStatuses returns a set as a value of --success-status, or "" if it is empty.
+func FormatStatuses(set holder.Statuses) string {
+	var words []string
+	for status := range 256 {
+		if set.Has(status) {
+			words = append(words, strconv.Itoa(status))
+		}
+	}
+	return strings.Join(words, ",")
+}
+
+// ParseStatuses reads batch.Job.Success.
+func ParseStatuses(text string) (set holder.Statuses, err error) {
+	var list statusList
+	if text != "" {
+		err = list.Set(text)
+	}
+	return list.set, err
+}
