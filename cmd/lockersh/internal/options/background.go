@@ -39,15 +39,18 @@ func (s *Options) warnOfBackground(goos string, r *raw, fs *pflag.FlagSet, words
 	s.warn("the command starts work with & and does not wait, so that work runs on without the lock; to hold the lock until it ends, %s; if you mean it, give --no-wait-all", remedy)
 }
 
+// otherShells have "-c" and "&", but their other options are not known here.
+const otherShells = "csh tcsh fish posh hush pdksh lksh oksh loksh rksh rzsh"
+
 // inlineScript returns the text that a shell runs with -c among its options, or "". It knows more spellings than
 // shellText, which must not change, because it decides the program of a job in stored results.
 func inlineScript(words []string) string {
 	if len(words) == 0 {
 		return ""
 	}
-	scripts := make([]bool, len(words))
+	scripts, name := make([]bool, len(words)), strings.TrimRight(filepath.Base(words[0]), "0123456789.")
 	for _, p := range interpreters {
-		if p.isShell && lists(p.names, filepath.Base(words[0])) {
+		if p.isShell && lists(p.names, name) {
 			p.markScripts(words[1:], scripts[1:])
 		}
 	}
@@ -55,7 +58,10 @@ func inlineScript(words []string) string {
 	if i >= 0 {
 		return words[i]
 	}
-	text, _ := shellText(words, true) // it takes any name that ends with sh
+	if !lists(otherShells, name) { // shellText would also take deploy.sh and ssh
+		return ""
+	}
+	text, _ := shellText(words, true)
 	return text
 }
 
@@ -94,7 +100,9 @@ func endsInBackground(text string) (background bool) {
 			return false
 		}
 		endsAtOnce := step.name() == "" || lists("done fi esac } disown trap exit : true echo printf logger", step.name())
-		background = step.background || background && endsAtOnce
+		// The reader of a pipe ends only after all writers, also those that a loop or a group has left in the background.
+		isAwaited := step.piped && (step.name() == "" || lists("done fi esac }", step.name()))
+		background = step.background || background && endsAtOnce && !isAwaited
 	}
 	return background && complete
 }
@@ -108,6 +116,7 @@ func trapMayEndWork(words []string) bool {
 type shellStep struct {
 	words      []string
 	background bool // "&" follows it
+	piped      bool // "|" or "|&" follows it
 }
 
 // name returns the step's program or builtin, or "" if it only sets variables.
@@ -123,7 +132,10 @@ func (s shellStep) name() string {
 // shellSteps splits a shell text. complete is false if it has stopped at syntax that it does not know.
 func shellSteps(text string) (steps []shellStep, complete bool) {
 	var words []string
-	endStep := func(background bool) { steps, words = append(steps, shellStep{words, background}), nil }
+	endStep := func(background bool) {
+		piped := strings.HasPrefix(text, "|") && !strings.HasPrefix(text, "||")
+		steps, words = append(steps, shellStep{words, background, piped}), nil
+	}
 	for {
 		text = strings.TrimLeft(text, " \t")
 		begins := func(prefix string) bool { return strings.HasPrefix(text, prefix) }
@@ -134,7 +146,7 @@ func shellSteps(text string) (steps []shellStep, complete bool) {
 			size = strings.IndexByte(text+"\n", '\n')
 		case begins("\\\n"):
 			size = 2
-		case slices.ContainsFunc([]string{"&&", "|&", ";&"}, begins):
+		case slices.ContainsFunc([]string{"&&", "||", "|&", ";&"}, begins):
 			endStep(false)
 			size = 2
 		case begins("&") && !begins("&>"):

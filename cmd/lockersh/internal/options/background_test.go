@@ -20,6 +20,8 @@ func TestTextThatEndsInTheBackgroundGetsAWarning(t *testing.T) {
 			`trap "rm -f t" EXIT; secret & echo $! >p`, `trap '' HUP; secret &`, `secret & trap - EXIT`, "secret trap &",
 			"secret & exit 0", "secret & true", "for i in 1 2; do secret $i & done", "if a; then (secret &); fi", "a & wait; secret &", "--kill-rest·secret &",
 			"--·bash·-e·-c·secret &", "--·bash·-euo·pipefail·-c·secret &", "--·bash·--norc·-c·-x·--·secret &", "--·sh·-ce·secret &",
+			"for i in 1 2; do secret & done || echo failed", "secret & echo started | logger", "{ a & } | logger; secret &", "--·tcsh·-c·secret &", "--·ksh93·-c·secret &",
+			"./deploy.sh·-c·secret&b=1", // without --, the shell gets the words without their quotes
 		},
 		false: {
 			"job", "a && b", "a & b & wait", "for i in 1 2; do job & done; wait", "server & client", "job & wait $!; exit", "job 2>&1", "job >&-",
@@ -28,6 +30,8 @@ func TestTextThatEndsInTheBackgroundGetsAWarning(t *testing.T) {
 			"trap wait EXIT; job &", "f() { job & }", "cat <<E\njob &", "job & echo $! >pid; wait", "job & p=$!; A=1 client", "server & echo hello | client", "perl·-e·print $&", "case a in a) job ;& esac",
 			"--wait-all·job &", "--no-wait-all·job &", "--kill-rest=always·job &", "--reentrant·job &",
 			"--·bash·-e·script·-c·job &", "--·bash·-e·-c·job·&", "--·bash·-o·noclobber·job &", "--·bash·-c·-o",
+			"for i in 1 2; do job $i & done | logger", "for i in 1 2; do job & done 2>&1 | logger -t job", "{ a & b & } |& logger", "(job &) | logger",
+			"if a; then job & fi | logger; echo over", "--·./deploy.sh·-c·a&b=1", "./deploy.sh -c 'a&b=1'", "--·publish·-c·a&", "--·./deploy.sh·-c·a&>b",
 		},
 	} {
 		for _, line := range lines {
