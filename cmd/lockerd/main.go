@@ -67,7 +67,9 @@ func main() {
 }
 
 // run is the program. It returns its exit code.
-func run(args []string, getenv func(string) string, signals <-chan os.Signal, stdout, stderr io.Writer) int {
+func run(args []string, getenv func(string) string, signals <-chan os.Signal, stdout, errs io.Writer) int {
+	stderr := &logOutput{to: errs}
+	defer stderr.finish()
 	o, fs, err := parse(args, getenv)
 	switch {
 	case err != nil:
@@ -94,8 +96,7 @@ func run(args []string, getenv func(string) string, signals <-chan os.Signal, st
 	if o.debug {
 		level = hclog.Debug
 	}
-	output := &logOutput{to: stderr}
-	log := hclog.New(&hclog.LoggerOptions{Name: "lockerd", Level: level, Output: stderr, Mutex: output})
+	log := hclog.New(&hclog.LoggerOptions{Name: "lockerd", Level: level, Output: stderr, Mutex: &stderr.logging})
 	if names := unknownVariables(fs, os.Environ()); len(names) > 0 {
 		log.Warn("unknown LOCKERD_ variables in the environment: are they misspelled?", "names", names)
 	}
@@ -126,7 +127,7 @@ func run(args []string, getenv func(string) string, signals <-chan os.Signal, st
 	}
 	defer ports.close()
 	cfg := o.cluster(ports, log)
-	cfg.Crash = output.crash
+	cfg.Crash = stderr.crash
 	cfg.Memory = usableMemory(memlimit.FromSystem)
 	if cfg.Executor, err = o.openExecutor(ports, log); err != nil {
 		return printError(stderr, err)
