@@ -79,7 +79,7 @@ func (srv *server) ownReport() health.Report {
 	return health.Report{
 		DiskLow: srv.space.IsLow(), DiskHangs: srv.diskHangs(), DiskWrite: srv.diskWrites.Value(), Memory: srv.cfg.Memory,
 		LimitsAgents: srv.cfg.Access.LimitAgents, SnapshotFailed: srv.compaction.failure.Load() != nil, BackupFailed: srv.backupsFail(),
-		LacksLink: srv.lacksLink(),
+		LacksLink: srv.lacksLink(), LostFiles: srv.lostFiles.Load() != nil,
 	}
 }
 
@@ -133,6 +133,9 @@ func (srv *server) addLimits(f *health.Facts) {
 	}
 	if err := srv.compaction.failure.Load(); err != nil {
 		f.Snapshot = *err
+	}
+	if err := srv.lostFiles.Load(); err != nil {
+		f.LostFiles = *err
 	}
 	f.History, f.Flaw = srv.history.Err(), srv.replica.Flaw()
 	now := srv.replica.Now()

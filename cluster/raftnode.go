@@ -51,7 +51,7 @@ func (srv *server) openRaft(mux *transport.Mux) error {
 		}
 		srv.history.Start() // the open stores keep other servers out of the directory
 		srv.closers = append(srv.closers, func() error { srv.history.Close(); return closeStores() })
-		stores = s
+		stores, srv.stores = s, s
 	}
 	srv.disk = raftstore.NewDisk(stores, srv.life.fail)
 	srv.disk.Wrote = srv.diskWrites.Since

@@ -61,7 +61,9 @@ type server struct {
 	addressTaken  atomic.Bool  // see watchAddress
 
 	disk       *raftstore.Disk
-	closers    []func() error // close the files, once all goroutines have ended
+	stores     *raftstore.Stores     // nil with Config.Stores
+	lostFiles  atomic.Pointer[error] // see checkFiles
+	closers    []func() error        // close the files, once all goroutines have ended
 	space      raftstore.Space
 	diskWrites health.Mean
 	volume     atomic.Pointer[health.Disk] // the latest measurement, or nil

@@ -10,7 +10,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 )
 
-// watchDisk measures the free space. While the disk is nearly full, a leader
+// watchDisk checks the server's files, and measures the free space. While the disk is nearly full, a leader
 // refuses new holds and tries to hand leadership to another server. It also ends the warning of a flaw that has passed.
 func (srv *server) watchDisk() {
 	t := time.NewTicker(raftstore.CheckEvery)
@@ -22,6 +22,7 @@ func (srv *server) watchDisk() {
 		case <-t.C:
 		}
 		if srv.cfg.DataDir != "" {
+			srv.checkFiles()
 			srv.measureSpace()
 		}
 		srv.replica.Recheck()
@@ -34,7 +35,9 @@ func (srv *server) watchDisk() {
 func (srv *server) measureSpace() {
 	var s unix.Statfs_t
 	if err := unix.Statfs(srv.cfg.DataDir, &s); err != nil {
-		srv.log.Warn("cannot measure the free disk space", "path", srv.cfg.DataDir, "error", err)
+		if srv.lostFiles.Load() == nil { // otherwise checkFiles has logged the cause
+			srv.log.Warn("cannot measure the free disk space", "path", srv.cfg.DataDir, "error", err)
+		}
 		return
 	}
 	free, needed := int64(s.Bavail)*s.Bsize, srv.cfg.MinFreeBytes

@@ -105,6 +105,21 @@ func Check(dir string) error {
 	return err
 }
 
+// CheckIdentity returns an error unless dir still has the identity of a running server. An empty cluster matches all.
+func CheckIdentity(dir, id, cluster string) error {
+	path := filepath.Join(dir, IdentityFile)
+	b, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	var found Identity
+	err = json.Unmarshal(b, &found)
+	if err != nil || found.ID != id || cluster != "" && found.Cluster != cluster {
+		return fmt.Errorf("%s was replaced", path)
+	}
+	return nil
+}
+
 // ForAgent makes a new identity for an agent. If an earlier start has saved Machine, Boot and Past
 // in dir, they are kept. The agent also works without a writable directory. But then, after a
 // reboot of its machine, it cannot report that the processes of earlier boots have ended.

@@ -55,6 +55,7 @@ type Facts struct {
 	Local
 
 	Disk         Disk
+	LostFiles    error // names a file of this server that was deleted or replaced
 	Snapshot     error // why the last snapshot has failed
 	Flaw         error // see fsm.Machine.Flaw
 	History      error // why the history loses records
@@ -148,6 +149,8 @@ func (l Local) Ready() error {
 
 const checkStorage = "check the storage; the server returns by itself when its disk answers"
 
+const saveFirst = `make a backup with lockctl snapshot save FILE before you stop any server; then follow "A server's files were deleted or replaced" on the troubleshooting page`
+
 const makeRoom = "make room, because a leader with a full disk refuses new locks"
 
 func (l Local) fullDisk() string {
@@ -213,6 +216,9 @@ func (f *Facts) checkNode(p *findings) {
 	}
 	if f.DiskLow {
 		p.add(api.Critical, "disk", makeRoom, "%s", f.fullDisk())
+	}
+	if f.LostFiles != nil {
+		p.add(api.Warning, "disk", saveFirst, "files of server %s were deleted or replaced, so it may lose its data when it stops: %v", f.Name, f.LostFiles)
 	}
 	if f.History != nil {
 		p.add(api.Warning, "history", "check the disk of the data directory; locks are not affected", "cannot write the history: %v", f.History)

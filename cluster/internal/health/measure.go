@@ -19,9 +19,10 @@ type Report struct {
 
 	LimitsAgents bool
 	LacksLink    bool // it does not reach some other server
+	LostFiles    bool // see Facts.LostFiles
 }
 
-// Append encodes a report. Bits 0 to 5 of the first byte are DiskLow, DiskHangs, LimitsAgents, SnapshotFailed, BackupFailed and LacksLink.
+// Append encodes a report. Bits 0 to 6 of the first byte are DiskLow, DiskHangs, LimitsAgents, SnapshotFailed, BackupFailed, LacksLink and LostFiles.
 // Two varints follow: DiskWrite and the Unix time, both in milliseconds. A third has Memory, unless that is 0.
 func (r Report) Append(b []byte, now time.Time) []byte {
 	if b = append(b, 0); r.DiskLow {
@@ -41,6 +42,9 @@ func (r Report) Append(b []byte, now time.Time) []byte {
 	}
 	if r.LacksLink {
 		b[len(b)-1] |= 32
+	}
+	if r.LostFiles {
+		b[len(b)-1] |= 64
 	}
 	b = binary.AppendVarint(binary.AppendVarint(b, r.DiskWrite.Milliseconds()), now.UnixMilli())
 	if r.Memory != 0 {
@@ -79,6 +83,7 @@ func (h *Heard) Note(b []byte, now time.Time) {
 	h.latest = Report{DiskLow: b[0]&1 != 0, DiskHangs: b[0]&2 != 0, DiskWrite: time.Duration(write) * time.Millisecond}
 	h.latest.LimitsAgents, h.latest.LacksLink = b[0]&4 != 0, b[0]&32 != 0
 	h.latest.SnapshotFailed, h.latest.BackupFailed = b[0]&8 != 0, b[0]&16 != 0
+	h.latest.LostFiles = b[0]&64 != 0
 	h.latest.Memory, _ = binary.Varint(b[1+n+k:])
 	h.ahead = append(h.ahead[max(len(h.ahead)-clockSamples+1, 0):], time.UnixMilli(clock).Sub(now))
 }

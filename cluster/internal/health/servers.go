@@ -69,6 +69,9 @@ func (f *Facts) checkServers(p *findings) {
 		if r.DiskHangs && s.ID != f.ID {
 			p.add(api.Warning, "disk", checkStorage, "the disk of server %s hangs", name)
 		}
+		if r.LostFiles && s.ID != f.ID {
+			p.add(api.Warning, "disk", saveFirst, "files of server %s were deleted or replaced, so it may lose its data when it stops", name)
+		}
 		if r.DiskWrite >= slowDisk {
 			p.add(api.Warning, "slow-disk", "give its data directory a disk that other programs do not keep busy",
 				"server %s needs %v on average to write to its disk", name, r.DiskWrite.Round(time.Millisecond))

@@ -21,7 +21,6 @@ const (
 	boltMagic      = 0xED0CDAED
 	boltPageHeader = 16
 	boltMetaSize   = 64
-	boltMaxPage    = 64 << 10
 )
 
 // The buckets of raft-boltdb: the log, which maps each index to an entry, and the other values
@@ -80,49 +79,56 @@ func Spans(path string) (logSpans, error) {
 // of the file causes a fault that lockerd cannot catch. A file that does not exist or is empty
 // counts as new, and is accepted.
 func checkBoltSize(path string) error {
-	f, err := os.Open(path)
-	if errors.Is(err, fs.ErrNotExist) {
+	meta, err := readBoltMeta(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
 		return nil
-	}
-	if err != nil {
+	case err != nil, meta.fileSize == 0:
 		return err
+	case meta.size == 0:
+		return errors.New("it is not a log of Raft")
+	case meta.fileSize < meta.size:
+		return fmt.Errorf("it is too short: it has %d bytes of %d", meta.fileSize, meta.size)
+	}
+	return nil
+}
+
+// boltMeta is the later valid meta record of a file. Without one, transaction and size are 0.
+type boltMeta struct {
+	transaction uint64
+	size        int64 // the bytes that the file must have
+	fileSize    int64 // the bytes that it has
+}
+
+func readBoltMeta(path string) (latest boltMeta, err error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return latest, err
 	}
 	defer func() { _ = f.Close() }()
 	info, err := f.Stat()
 	if err != nil {
-		return err
+		return latest, err
 	}
-	if info.Size() == 0 {
-		return nil
-	}
-	head := make([]byte, 2*boltMaxPage)
-	n, err := f.ReadAt(head, 0)
-	if err != nil && !errors.Is(err, io.EOF) {
-		return err
-	}
-	head = head[:n]
-	var pages, last uint64
-	pageSize := int64(os.Getpagesize())
-	for _, at := range []int{boltPageHeader, int(pageSize) + boltPageHeader} {
-		if len(head) < at+boltMetaSize {
+	latest.fileSize = info.Size()
+	meta := make([]byte, boltMetaSize)
+	for _, at := range []int{boltPageHeader, os.Getpagesize() + boltPageHeader} {
+		_, err := f.ReadAt(meta, int64(at))
+		if errors.Is(err, io.EOF) {
 			continue
 		}
-		meta := head[at : at+boltMetaSize]
+		if err != nil {
+			return latest, err
+		}
 		sum := fnv.New64a()
 		_, _ = sum.Write(meta[:boltMetaSize-8])
 		if binary.NativeEndian.Uint32(meta) != boltMagic || binary.NativeEndian.Uint64(meta[boltMetaSize-8:]) != sum.Sum64() {
 			continue
 		}
-		pageSize = int64(binary.NativeEndian.Uint32(meta[8:]))
-		if txid := binary.NativeEndian.Uint64(meta[48:]); txid >= last {
-			last, pages = txid, binary.NativeEndian.Uint64(meta[40:])
+		pageSize, pages := binary.NativeEndian.Uint32(meta[8:]), binary.NativeEndian.Uint64(meta[40:])
+		if txid := binary.NativeEndian.Uint64(meta[48:]); txid >= latest.transaction {
+			latest.transaction, latest.size = txid, int64(pages)*int64(pageSize)
 		}
 	}
-	switch {
-	case pages == 0:
-		return errors.New("it is not a log of Raft")
-	case info.Size() < int64(pages)*pageSize:
-		return fmt.Errorf("it is too short: it has %d bytes of %d", info.Size(), int64(pages)*pageSize)
-	}
-	return nil
+	return latest, nil
 }

@@ -46,6 +46,7 @@ type segments struct {
 	dir     string
 	end     *logEnd
 	failure *atomic.Pointer[error] // the first error from writing segments.json or creating a segment
+	files   *ownFiles
 }
 
 // watchedFiles records the first error from creating a segment file, for segments.StoreLogs.
@@ -85,11 +86,13 @@ func openSegmentsOn(files types.VFS, dir string, list *segmentMeta, log hclog.Lo
 	if err != nil {
 		return nil, err
 	}
+	list.files.noteOpen(end.f.Name())
+	files = notedSegments{files, &list.files}
 	w, err := wal.Open(dir, wal.WithSegmentFiler(segment.NewFiler(dir, watchedFiles{files, &list.failure})), wal.WithMetaStore(list), wal.WithSegmentSize(segmentSize), wal.WithLogger(log.Named("log")))
 	if err != nil {
 		return nil, errors.Join(err, end.Close())
 	}
-	return &segments{w, dir, end, &list.failure}, nil
+	return &segments{w, dir, end, &list.failure, &list.files}, nil
 }
 
 // GetLog implements raft.LogStore. It works around two flaws of raft-wal:
@@ -212,6 +215,7 @@ type segmentMeta struct {
 	deferred *types.PersistentState // set during a move: CommitState stores the list here, not in the file
 
 	failure atomic.Pointer[error] // see segments.failure
+	files   ownFiles              // the list, the segments and their end
 }
 
 type segmentListFile struct {
@@ -235,6 +239,7 @@ func (m *segmentMeta) Load(string) (s types.PersistentState, err error) {
 	if crc32.Checksum(f.State, castagnoli) != f.Sum {
 		return s, Damaged(m.path, errors.New("its checksum is wrong"))
 	}
+	m.files.noteFinished(m.path)
 	err = json.Unmarshal(f.State, &s)
 	return s, err
 }
@@ -253,6 +258,8 @@ func (m *segmentMeta) CommitState(s types.PersistentState) error {
 	if err != nil {
 		return err
 	}
+	m.files.forget(m.path)
+	defer m.files.noteFinished(m.path)
 	if err = atomicfile.Write(m.path, append(b, '\n'), 0o600); err != nil {
 		m.failure.CompareAndSwap(nil, &err)
 	}

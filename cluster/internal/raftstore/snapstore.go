@@ -24,7 +24,8 @@ import (
 // own.
 type checkedSnapshots struct {
 	*raft.FileSnapshotStore
-	dir string // contains a subdirectory for each snapshot
+	dir    string // contains a subdirectory for each snapshot
+	latest latestSnapshot
 }
 
 // Files of a snapshot; the names are Raft's.
@@ -203,6 +204,7 @@ func (c *checkedSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, e
 	if err != nil {
 		return nil, nil, errors.Join(Damaged(filepath.Join(c.dir, id, metaFile), err), r.Close())
 	}
+	c.latest.noteIntact(filepath.Join(c.dir, id), meta.Index)
 	stripped := *meta
 	stripped.Size -= sumSize
 	return &stripped, r, nil

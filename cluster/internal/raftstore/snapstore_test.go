@@ -23,7 +23,7 @@ func TestSnapshotsAreChecked(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &checkedSnapshots{files, filepath.Join(dir, snapshotDir)}
+	s := &checkedSnapshots{FileSnapshotStore: files, dir: filepath.Join(dir, snapshotDir)}
 	servers := raft.Configuration{Servers: []raft.Server{{ID: "a1", Address: "10.0.0.1:1753"}, {Suffrage: raft.Nonvoter, ID: "b2", Address: "10.0.0.2:1753"}}}
 	_, trans := raft.NewInmemTransport("")
 	sink, err := s.Create(1, 1205, 7, servers, 1100, trans)
@@ -113,7 +113,7 @@ func TestDamagedMetadataSayWhatIsWrong(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &checkedSnapshots{files, filepath.Join(dir, snapshotDir)}
+	s := &checkedSnapshots{FileSnapshotStore: files, dir: filepath.Join(dir, snapshotDir)}
 	_, trans := raft.NewInmemTransport("")
 	sink, err := s.Create(1, 1205, 7, raft.Configuration{}, 1100, trans)
 	if err == nil {
@@ -157,7 +157,7 @@ func TestFailedSnapshotsLeaveNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &checkedSnapshots{files, filepath.Join(dir, snapshotDir)}
+	s := &checkedSnapshots{FileSnapshotStore: files, dir: filepath.Join(dir, snapshotDir)}
 	_, trans := raft.NewInmemTransport("")
 	for name, end := range map[string]func(raft.SnapshotSink) error{"close": raft.SnapshotSink.Close, "cancel": raft.SnapshotSink.Cancel} {
 		sink, err := s.Create(1, 1205, 7, raft.Configuration{}, 1100, trans)

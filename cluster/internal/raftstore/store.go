@@ -36,6 +36,8 @@ type Stores struct {
 	// Skipped lists the directories of some damaged snapshots. Each of them ends with entries that this
 	// server now lacks: they are neither in the log nor in an undamaged snapshot.
 	Skipped []string
+
+	files *fileCheck // see CheckFiles
 }
 
 // Options say how to open the stores of a data directory.
@@ -110,7 +112,7 @@ func Open(o Options) (s *Stores, closeStores func() error, err error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	s = &Stores{Log: log, Stable: stable, Snapshot: snaps, ID: o.ID, Skipped: skipped}
+	s = &Stores{Log: log, Stable: stable, Snapshot: snaps, ID: o.ID, Skipped: skipped, files: newFileCheck(path, log, snaps)}
 	if len(spans) == 0 {
 		if err := s.undoHalfBootstrap(); err != nil {
 			return nil, nil, fmt.Errorf("reset the term in %s: %w", path, err)
@@ -138,12 +140,12 @@ func (s *Stores) undoHalfBootstrap() error {
 
 // openSnapshots opens the snapshots, and checks that the log has all entries that follow them.
 // For skipped, see Stores.Skipped.
-func (o *Options) openSnapshots(log *checkedLog, spans logSpans) (_ raft.SnapshotStore, skipped []string, _ error) {
+func (o *Options) openSnapshots(log *checkedLog, spans logSpans) (_ *checkedSnapshots, skipped []string, _ error) {
 	files, err := raft.NewFileSnapshotStoreWithLogger(o.Dir, snapshotsRetained, o.Log.Named("snapshot"))
 	if err != nil {
 		return nil, nil, fmt.Errorf("open snapshots: %w", err)
 	}
-	snaps := &checkedSnapshots{files, filepath.Join(o.Dir, snapshotDir)}
+	snaps := &checkedSnapshots{FileSnapshotStore: files, dir: filepath.Join(o.Dir, snapshotDir)}
 	snaps.discard("*") // an earlier process may have left an unfinished snapshot
 	start, damaged, err := startIndex(snaps)
 	if err != nil {
