@@ -10,6 +10,8 @@ type Jobs struct {
 	Job   string `json:"job,omitempty"`   // the parameter job; a node that is too old for it lists all jobs, and leaves this out
 	Named bool   `json:"named,omitempty"` // the same for the parameter named
 
+	Filtered bool `json:"filtered,omitempty"` // lock rules may hide jobs of this query from the caller
+
 	Forgotten []Forgotten `json:"forgotten,omitempty"` // open failures that may belong to the query, and that no job shows
 
 	// Recorded says that the lock table has the open failures, so gaps in the history hide none. Until all nodes are

@@ -30,6 +30,7 @@ type Status struct {
 
 	Executors   bool   `json:"executors,omitempty"`    // the node can carry out orders
 	AdminSocket string `json:"admin_socket,omitempty"` // path of the admin socket on the node's host
+	Filtered    bool   `json:"filtered,omitempty"`     // lock rules may hide locks from the caller, unless it has a token that shows them
 
 	Leader     string `json:"leader"` // the leader's name; empty if there is no leader or its name is not known yet
 	LeaderID   string `json:"leader_id"`

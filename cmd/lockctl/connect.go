@@ -11,7 +11,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/getopt"
@@ -100,9 +99,11 @@ func (p *program) where() string {
 // statusTime bounds each request of statusAt.
 const statusTime = 3 * time.Second
 
-// hungTime bounds the wait for this host's node, if the node of another host has answered. The reason
-// for that may be that this host's node hangs.
-const hungTime = 400 * time.Millisecond
+// timedOut is the error of a request that had this time limit.
+type timedOut time.Duration
+
+func (t timedOut) Error() string { return fmt.Sprintf("timeout after %v", time.Duration(t)) }
+func (timedOut) Unwrap() error   { return context.DeadlineExceeded }
 
 // statusAt asks the node at an admin socket for its status. If socket is empty, it asks an HTTP port.
 func (p *program) statusAt(ctx context.Context, socket string) (api.Status, error) {
@@ -114,7 +115,7 @@ func (p *program) statusWithin(ctx context.Context, socket string, limit time.Du
 	if err != nil {
 		return api.Status{}, err
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("timeout after %v", limit))
+	ctx, cancel := context.WithTimeoutCause(ctx, limit, timedOut(limit))
 	defer cancel()
 	return c.Status(ctx)
 }
@@ -124,55 +125,9 @@ func onlyThisHost(o admin.Options) bool {
 	return len(o.Addrs) == 0 || len(o.Addrs) == 1 && slices.Contains([]string{admin.DefaultAddr, "127.0.0.1"}, strings.Trim(strings.TrimPrefix(o.Addrs[0], "http://"), "/"))
 }
 
-// A scope says whether a command must reach the node at --addr itself, or any node of its cluster.
-type scope bool
-
-const (
-	sameNode    scope = false
-	sameCluster scope = true
-)
-
 // actAsOwner makes lockctl state the user that the caller's holds name, which --break owner compares.
 // After su or sudo -E, that is not the login name.
 func (p *program) actAsOwner() { p.user = account.Name() }
-
-// findAdminSocket makes lockctl use an admin socket on this host instead of --addr, if the user may
-// use that socket. It tries the path that the node at --addr reports, and then the default path.
-// With sameNode, the socket must lead to the node at --addr. With sameCluster, it may lead to any
-// node of the same cluster.
-//
-// If the user gave no address and the default address does not answer, there is no node to compare
-// with. findAdminSocket then accepts any node at the default path.
-func (p *program) findAdminSocket(cmd *cobra.Command, in scope) {
-	if p.socket != "" || p.roleChosen() {
-		return
-	}
-	o, err := p.options()
-	if err != nil {
-		return // the command's own request reports the error
-	}
-	want, err := p.statusAt(cmd.Context(), "")
-	if err != nil && (p.addr != "" || !onlyThisHost(o)) {
-		return
-	}
-	if len(o.Addrs) != 1 || strings.Contains(o.Addrs[0], ",") {
-		in = sameCluster // the user has not chosen a node
-	}
-	limit := statusTime
-	if err == nil && want.Host != client.FQDN() {
-		limit = hungTime
-	}
-	for _, socket := range slices.Compact([]string{want.AdminSocket, p.admin}) {
-		if socket == "" {
-			continue
-		}
-		got, failed := p.statusWithin(cmd.Context(), socket, limit)
-		if failed == nil && (err != nil || got.ID == want.ID || in == sameCluster && got.Cluster != "" && got.Cluster == want.Cluster) {
-			p.socket = socket
-			return
-		}
-	}
-}
 
 // useAdminSocket chooses where to send an order. With --admin, the order goes to that socket.
 // Without --admin, it goes to the default admin socket. In three cases it goes to the HTTP port

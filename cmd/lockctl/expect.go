@@ -59,10 +59,10 @@ recovered. It cannot see that a running program hangs. For scheduled jobs, use l
 				return errors.New("--running 0 would always pass, because the number is a minimum; add --standbys, or expect a holder")
 			}
 			q.Lock, q.User = transport.ToUTF8(args[0]), transport.ToUTF8(q.User)
-			p.findAdminSocket(cmd, sameNode) // the admin socket also shows the locks that lock rules hide
+			p.chooseAdminSocket(cmd.Context(), sameNode) // the admin socket also shows the locks that lock rules hide
 			e.Service, err = ask(cmd.Context(), p, with((*admin.Client).Service, q))
 			if err != nil {
-				return err
+				return p.demotion.checkError(err)
 			}
 			e.OK = !e.lacksHolders() && !e.lacksStandbys()
 			switch {

@@ -51,7 +51,8 @@ if its host has been silent for too long or its hold is stuck, and has a WARNING
 
 With --check, jobs lists only the jobs in these states. With --within, it also lists as LATE those that have
 not succeeded in that time. The exit status is 0 if there are none, 1 if there are some or no job matches,
-and 69 if the cluster cannot tell. Add --named, so that experiments that nobody repeats raise no alarm.`,
+and 69 if the cluster cannot tell, or if root lacks the admin socket and lock rules may hide jobs. Add --named,
+so that experiments that nobody repeats raise no alarm.`,
 		Example: `  lockctl jobs
   lockctl jobs ci/ --user alice --failed
   lockctl jobs --named --check --quiet
@@ -72,10 +73,13 @@ and 69 if the cluster cannot tell. Add --named, so that experiments that nobody 
 				}
 				q.Prefix = parsePattern(args[0]).text
 			}
-			q.Failed = q.Failed && !check    // a check must know whether any job matches
-			p.findAdminSocket(cmd, sameNode) // the admin socket also shows the locks that lock rules hide
+			q.Failed = q.Failed && !check                // a check must know whether any job matches
+			p.chooseAdminSocket(cmd.Context(), sameNode) // the admin socket also shows the locks that lock rules hide
 			all, err := p.allJobs(cmd.Context(), q)
-			if err != nil {
+			switch {
+			case err != nil && check:
+				return p.demotion.checkError(err)
+			case err != nil:
 				return err
 			}
 			if len(all.Jobs) == 0 {
@@ -83,8 +87,13 @@ and 69 if the cluster cannot tell. Add --named, so that experiments that nobody 
 				p.noteJobName(cmd.Context(), q.Lock+q.Prefix, "jobs")
 			}
 			if check {
-				return p.checkJobs(all, span, quiet)
+				err = p.checkJobs(all, span, quiet)
+				if err != nil || !quiet {
+					p.noteFilter(all)
+				}
+				return err
 			}
+			p.noteFilter(all)
 			p.noteGaps(all)
 			defer p.printLostFailures(all)
 			if q.Failed {
@@ -119,6 +128,7 @@ func (p *program) allJobs(ctx context.Context, q admin.JobQuery) (all api.Jobs, 
 		all.Jobs, q.After = append(all.Jobs, page.Jobs...), page.Next
 		all.Since, all.Gaps, all.Stale = page.Since, all.Gaps || page.Gaps, all.Stale || page.Stale
 		all.Forgotten, all.Recorded = page.Forgotten, page.Recorded
+		all.Filtered = all.Filtered || page.Filtered
 	}
 	if all.Stale {
 		fmt.Fprintln(p.errs, staleNote)
@@ -130,6 +140,16 @@ func (p *program) allJobs(ctx context.Context, q admin.JobQuery) (all api.Jobs, 
 func (p *program) noteGaps(all api.Jobs) {
 	if all.Gaps {
 		fmt.Fprintln(p.errs, "lockctl: some runs may be missing, because no reachable server has a part of the history: see lockctl history")
+	}
+}
+
+func (p *program) noteFilter(all api.Jobs) {
+	switch {
+	case !all.Filtered:
+	case p.demotion.cause != "":
+		fmt.Fprintf(p.errs, "lockctl: lock rules may hide some jobs, because %s; check that lockerd runs on this host, or give a token\n", p.demotion.cause)
+	default:
+		fmt.Fprintln(p.errs, "lockctl: lock rules may hide some jobs from you; an administrator sees all")
 	}
 }
 
@@ -176,7 +196,7 @@ func (p *program) checkJobs(all api.Jobs, within time.Duration, quiet bool) erro
 			fmt.Fprintln(p.out, "NOT OK:", summary)
 		}
 		return errors.Join(p.printJobs(bad, within, ""), exitStatus(exitRefused))
-	case all.Stale:
+	case all.Stale, all.Filtered && p.demotion.cause != "":
 		return exitStatus(exitNoAnswer)
 	case all.Gaps && !all.Recorded:
 		p.noteGaps(all)

@@ -102,7 +102,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	if errors.Is(err, admin.ErrNotSent) && errors.Is(err, errNoAnswer) && p.socket == "" {
 		err = fmt.Errorf("%w (give another node's HTTP port with --addr; lockerd --http opens it to other hosts)", err)
 	}
-	fmt.Fprintf(stderr, "lockctl: %s\n", getopt.Printable(err.Error()))
+	fmt.Fprintf(stderr, "lockctl: %s\n", getopt.Printable(p.demotion.explain(err).Error()))
 	var start startError
 	switch {
 	case errors.As(err, &start):
@@ -137,6 +137,8 @@ type program struct {
 	wide    bool
 	local   bool
 	credentials
+
+	demotion demotion // see chooseAdminSocket
 }
 
 func newRoot(p *program) *cobra.Command {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
@@ -56,6 +57,15 @@ func (a *Control) HasRules() bool { return a.rules.Load().any() }
 
 // HidesLocks reports whether Sees can return false.
 func (a *Control) HidesLocks() bool { return len(a.rules.Load()[list]) > 0 }
+
+// MayHide reports whether the lock rules could hide from the caller a lock whose name begins with prefix. It looks
+// only at the rules, so its answer does not reveal whether such a lock is in use.
+func (a *Control) MayHide(c Caller, prefix string) bool {
+	r := a.rules.Load()
+	return !r.allow(c, list, prefix) || slices.ContainsFunc(r[list], func(rule allowed) bool {
+		return strings.HasPrefix(rule.prefix, prefix) && !r.allow(c, list, rule.prefix)
+	})
+}
 
 // may returns an error if a lock rule forbids an action for one of the locks.
 func (a *Control) may(c Caller, act action, locks []string) error {

@@ -43,6 +43,7 @@ func (p *webPort) status(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	s.AdminSocket = p.socketPath()
+	s.Filtered = p.access.HidesLocks() && p.access.MayHide(connected(r), "") // checking a token would need a leader
 	answer(w, http.StatusOK, p.forViewer(r, s))
 }
 

@@ -20,7 +20,9 @@ func (p *webPort) jobs(ctx context.Context, h historyRead) (any, error) {
 		Lock: h.query.Lock, Prefix: h.query.Prefix, User: h.query.User, Failed: h.query.Failed,
 		After: []byte(transport.FromUTF8(h.request.URL.Query().Get("after"))), Recent: h.recent, Job: h.job(), Named: h.named,
 	}
-	return history.JobSource(node.Jobs).Visible(ctx, q, h.sees, h.admin)
+	page, err := history.JobSource(node.Jobs).Visible(ctx, q, h.sees, h.admin)
+	page.Filtered = q.Prefix && p.access.MayHide(h.who, string(q.Lock)) // readHistory refuses the name of a hidden lock
+	return page, err
 }
 
 // job returns the parameter with the name of a job.

@@ -1,0 +1,107 @@
+package main
+
+import (
+	"fmt"
+	"net"
+	"net/http"
+	"path/filepath"
+	"regexp"
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/internal/test/testwait"
+)
+
+// runAs makes lockctl act as root or as an ordinary user, with this default admin socket.
+func runAs(t *testing.T, root bool, socket string) {
+	was := isRoot
+	isRoot = root
+	t.Cleanup(func() { isRoot = was })
+	t.Setenv("LOCKERD_ADMIN", socket)
+}
+
+// ruledNode is the HTTP port of a server on another host. Its lock rules hide the lock "hidden".
+func ruledNode(w http.ResponseWriter, r *http.Request) {
+	q := r.URL.Query()
+	switch {
+	case r.Method == http.MethodPost, q.Get("lock") == "hidden":
+		w.WriteHeader(http.StatusForbidden)
+		fmt.Fprint(w, `{"error":"a lock rule forbids it"}`)
+	case r.URL.Path == "/v1/status":
+		fmt.Fprint(w, `{"name":"s1","id":"s1","cluster":"c","host":"far.invalid","ready":true,"filtered":true}`)
+	case r.URL.Path == "/v1/service":
+		fmt.Fprint(w, `{"lock":"open","job":"open","running":1,"holds":1}`)
+	case q.Get("user") == "failing":
+		fmt.Fprint(w, `{"jobs":[{"lock":"open","open_failures":1}],"recorded":true,"filtered":true}`)
+	default:
+		fmt.Fprintf(w, `{"jobs":[{"lock":"open"}],"recorded":true,"filtered":%v}`, q.Get("lock") == "")
+	}
+}
+
+func TestFilteredViewIsNeverSilentForRoot(t *testing.T) {
+	addr := serve(t, http.HandlerFunc(ruledNode))
+	const demoted = `root cannot use the admin socket: .*no lockerd listens.*\n$`
+	for _, c := range []struct {
+		root      bool
+		args      string
+		code      int
+		out, errs string
+	}{
+		{true, "jobs --check", 69, `^$`, `^lockctl: lock rules may hide some jobs, because ` + demoted},
+		{true, "jobs --check --quiet", 69, `^$`, demoted},
+		{true, "jobs --check --json", 69, `^$`, demoted},
+		{true, "jobs --check --user failing", 1, `^NOT OK`, demoted},
+		{true, "jobs --check --lock hidden", 69, `^$`, `^lockctl: .*a lock rule forbids it .*` + demoted},
+		{true, "expect hidden", 69, `^$`, `^lockctl: .*a lock rule forbids it .*` + demoted},
+		{true, "jobs --check --lock open --quiet", 0, `^$`, `^$`},
+		{true, "expect open --quiet", 0, `^$`, `^$`},
+		{true, "jobs", 0, `open`, demoted},
+		{true, "jobs --lock hidden", 1, `^$`, `^lockctl: refused: a lock rule forbids it .*` + demoted},
+		{true, "locks", 0, ``, `^lockctl: warning: lock rules may hide some locks, because ` + demoted},
+		{false, "jobs --check", 0, `^OK`, `^lockctl: lock rules may hide some jobs from you.*\n$`},
+		{false, "jobs --check --quiet", 0, `^$`, `^$`},
+		{false, "jobs --check --lock hidden", 1, `^$`, `forbids it\n$`},
+		{false, "expect hidden", 1, `^$`, `forbids it\n$`},
+		{false, "locks", 0, ``, `^$`},
+	} {
+		runAs(t, c.root, filepath.Join(t.TempDir(), "none"))
+		code, out, errs := lockctl(t, addr, c.args)
+		if code != c.code || !regexp.MustCompile(c.out).MatchString(out) || !regexp.MustCompile(c.errs).MatchString(errs) {
+			t.Errorf("%s, as root %v: got %d, %q, %q; want %d, %q, %q", c.args, c.root, code, out, errs, c.code, c.out, c.errs)
+		}
+	}
+}
+
+func listenAsAgent(t *testing.T) net.Listener {
+	ln, err := net.Listen("unix", filepath.Join(t.TempDir(), "a"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { ln.Close() })
+	runAs(t, true, ln.Addr().String())
+	return ln
+}
+
+func TestRootWaitsForADistantLeader(t *testing.T) {
+	go http.Serve(listenAsAgent(t), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/v1/status" {
+			time.Sleep(hungTime + hungTime/2)
+		}
+		fmt.Fprint(w, `{"id":"w1","cluster":"c","leader":"s2"}`)
+	}))
+	addr := serve(t, http.HandlerFunc(ruledNode))
+	testwait.Within(t, 30*time.Second, "a transfer over the admin socket", func() error { // a busy machine may miss hungTime
+		if code, _, errs := lockctl(t, addr, "transfer"); code != 0 {
+			return fmt.Errorf("status %d: %s", code, errs)
+		}
+		return nil
+	})
+}
+
+func TestRootIsToldOfAHungAgent(t *testing.T) {
+	listenAsAgent(t)
+	code, _, errs := lockctl(t, serve(t, &fake{code: 200, body: `{"id":"s1","host":"far.invalid"}`}), "locks")
+	if want := `^lockctl: warning: .*an ordinary user's rights.*timeout after 400ms\n$`; code != 0 || !regexp.MustCompile(want).MatchString(errs) {
+		t.Errorf("got %d, %q; want 0, %q", code, errs, want)
+	}
+}
