@@ -36,3 +36,19 @@ func TestRefusalSaysThatALibraryStopsNoProgram(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+// Only a stricter limit spares the jobs that were there before it. In each story, the change is 3 s old.
+func TestChangedTimeLimitOfAPool(t *testing.T) {
+	change := func(to string) string {
+		return "tick now=5000; slots p 1 maxhold=60000; tick now=20000; slots p " + to + "; tick now=23000; "
+	}
+	tightened := change("1 maxhold=10000")
+	for name, steps := range map[string]string{
+		"tightened, an older job queues again": tightened + "a1 p take=1 limit=60000 seniority=4000; = a1",
+		"tightened, a newer job is refused":    tightened + "a1 p take=1 limit=60000 seniority=2000; ? at most 10s",
+		"loosened":                             change("1 maxhold=120000") + "a1 p take=1 seniority=4000; ? at most 2m",
+		"only a new count":                     change("2 maxhold=60000") + "a1 p take=1 seniority=4000; ? at most 1m",
+	} {
+		t.Run(name, func(t *testing.T) { playPool(t, steps) })
+	}
+}
