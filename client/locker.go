@@ -51,12 +51,12 @@ type commons struct {
 	servers   servers
 	listing   listing
 	home      home
-	host      string               // this host's name: see FQDN
-	boot      string               // the scope in which Options.PID is valid: see pidprobe.Here
-	start     uint64               // start time of the process Options.PID, to detect a reused pid; 0 if unknown
-	idle      atomic.Pointer[conn] // the connection of the last Unlock, for the next Lock
-	ties      *tie.Keeper          // nil if the holds get no ties
-	unsettled tasks                // releases that go on in the background
+	host      string                 // this host's name: see FQDN
+	boot      string                 // the scope in which Options.PID is valid: see pidprobe.Here
+	start     uint64                 // start time of the process Options.PID, to detect a reused pid; 0 if unknown
+	idle      []atomic.Pointer[conn] // the connections of the last Unlocks, for the next Locks
+	ties      *tie.Keeper            // nil if the holds get no ties
+	unsettled tasks                  // releases that go on in the background
 }
 
 // WaitedFor returns the owner that had the lock when the latest call of Lock began to wait. It
@@ -82,7 +82,7 @@ func New(o Options) (*Locker, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &commons{servers: servers{seek.NewList(list)}, host: FQDN(), boot: pidprobe.Here()}
+	c := &commons{servers: servers{seek.NewList(list)}, host: FQDN(), boot: pidprobe.Here(), idle: make([]atomic.Pointer[conn], 1)}
 	c.listing.names, c.listing.guessed = list, from.guessed
 	if from.file != "" {
 		c.listing.path, _ = filepath.Abs(from.file) // it fails only without a working directory, and then so does the reading
@@ -413,30 +413,48 @@ const idleTime = time.Second
 func (l *Locker) keepIdle(c *conn) {
 	if c.idle == nil {
 		c.idle = time.AfterFunc(idleTime, func() {
-			if l.idle.CompareAndSwap(c, nil) {
+			if l.swapIdle(c, nil) {
 				c.close()
 			}
 		})
 	} else {
 		c.idle.Reset(idleTime)
 	}
-	if old := l.idle.Swap(c); old != nil {
+	kept := l.swapIdle(nil, c)
+	if kept {
+		return
+	}
+	if old := l.idle[0].Swap(c); old != nil {
 		old.idle.Stop()
 		old.close()
 	}
 }
 
-// takeIdle returns the connection that keepIdle has kept, or nil.
-func (l *Locker) takeIdle() *conn {
-	c := l.idle.Swap(nil)
-	if c != nil {
-		c.idle.Stop()
+// swapIdle puts c into the first place that has old, and reports whether there is one.
+func (l *Locker) swapIdle(old, c *conn) bool {
+	for i := range l.idle {
+		swapped := l.idle[i].CompareAndSwap(old, c)
+		if swapped {
+			return true
+		}
 	}
-	return c
+	return false
+}
+
+// takeIdle returns a connection that keepIdle has kept, or nil.
+func (l *Locker) takeIdle() *conn {
+	for i := range l.idle {
+		c := l.idle[i].Swap(nil)
+		if c != nil {
+			c.idle.Stop()
+			return c
+		}
+	}
+	return nil
 }
 
 func (l *Locker) closeIdle() {
-	if c := l.takeIdle(); c != nil {
+	for c := l.takeIdle(); c != nil; c = l.takeIdle() {
 		c.close()
 	}
 }

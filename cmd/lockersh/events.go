@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -26,16 +27,25 @@ type event struct {
 	Ticket  string              `json:"ticket,omitempty"`
 	Hold    string              `json:"hold,omitempty"`
 	Outer   string              `json:"outer,omitempty"`
+	Shared  bool                `json:"shared,omitempty"`
+	WaitMS  *int64              `json:"wait_ms,omitempty"`
 	Cause   string              `json:"cause,omitempty"`
 	By      string              `json:"by,omitempty"`
 	Message string              `json:"message,omitempty"`
 }
 
 func emit(e event) {
+	var line bytes.Buffer
+	e.encode(&line)
+	_, _ = stdout.Write(line.Bytes()) // a caller that has closed its end wants no events
+}
+
+// encode appends the event as one line.
+func (e event) encode(to *bytes.Buffer) {
 	e.Holder, e.By = transport.ToUTF8(e.Holder), transport.ToUTF8(e.By)
-	out := json.NewEncoder(stdout)
+	out := json.NewEncoder(to)
 	out.SetEscapeHTML(false)
-	_ = out.Encode(e) // a caller that has closed its end wants no events
+	_ = out.Encode(e) // every event has an encoding
 }
 
 // emitError leaves room in the outlet for the events of the hold, in case the caller reads late.
@@ -94,28 +104,34 @@ const unknownLine = "unknown"
 
 // read reads exit statuses until r ends, or until releaseLine. It passes each other line to refuse, unless the line is blank.
 func (in *input) read(r *bufio.Reader, refuse func(error)) {
-	for {
+	for !in.released {
 		line, long, err := r.ReadLine()
 		if err != nil {
 			return
 		}
-		text := strings.TrimSpace(strings.TrimPrefix(string(line), "\ufeff"))
-		status, err := strconv.ParseUint(text, 10, 8)
-		switch {
-		case long:
+		if long {
 			refuse(fmt.Errorf("a line of %d or more bytes is too long for an exit status, and has no effect; to release the lock, write the line release", maxInputLine))
-		case text == releaseLine:
-			in.released = true
-			return
-		case text == unknownLine:
-			in.status, in.hasStatus = 0, false
-		case err == nil:
-			in.status, in.hasStatus = uint8(status), true
-		case text != "":
-			refuse(fmt.Errorf("the line %s is not an exit status from 0 to 255, and has no effect; to release the lock, write the line release", transport.Excerpt(text)))
+		} else {
+			in.take(string(line), refuse)
 		}
 		for long {
 			_, long, _ = r.ReadLine() // after an error, long is false
 		}
+	}
+}
+
+// take applies one line of the input.
+func (in *input) take(line string, refuse func(error)) {
+	text := strings.TrimSpace(strings.TrimPrefix(line, "\ufeff"))
+	status, err := strconv.ParseUint(text, 10, 8)
+	switch {
+	case text == releaseLine:
+		in.released = true
+	case text == unknownLine:
+		in.status, in.hasStatus = 0, false
+	case err == nil:
+		in.status, in.hasStatus = uint8(status), true
+	case text != "":
+		refuse(fmt.Errorf("the line %s is not an exit status from 0 to 255, and has no effect; to release the lock, write the line release", transport.Excerpt(text)))
 	}
 }

@@ -3,7 +3,8 @@
 // It has four modes. By default, the command runs below a shepherd (attempt.go), which keeps the lock if
 // lockersh ends first (heir.go). With --exec, the command replaces lockersh (exec.go). With --for, there is
 // no command, and an existing process gets the lock (process.go). With --stdio, lockersh holds the lock for
-// the program that has started it (stdio.go).
+// the program that has started it (stdio.go). The clients for Java and Node let one process serve many such
+// calls (helper.go).
 //
 // This package has the messages and the exit statuses, and waits for the lock. From the first
 // request to the exit, the rules are in internal/holding/holder, and internal/holding/keep carries them out.
@@ -89,6 +90,9 @@ func run(args []string) int {
 	if len(args) == 2 && args[0] == batch.MovedOption {
 		return keepMoved(args[1])
 	}
+	if slices.Equal(args, helperArguments) {
+		return serveCalls()
+	}
 	began := time.Now()
 	opt, err := parseOptions(args, began)
 	if errors.As(err, new(serverHangs)) {
@@ -113,6 +117,15 @@ func run(args []string) int {
 	defer clientconfig.Pin(opt.Config)() // the helpers of the job get these servers, and must find the same hold
 	s := newRunState(opt)
 	s.waitBegan = began
+	if opt.Stdio {
+		defer s.session.close()
+	}
+	return s.carryOut()
+}
+
+// carryOut does what the options say, and returns the exit status.
+func (s *runState) carryOut() int {
+	var err error
 	s.setHooks()
 	for _, line := range s.opt.Warnings {
 		fmt.Fprintln(stderr, "lockersh:", line)
@@ -207,7 +220,7 @@ func failed(code int, err error) int {
 		}
 		return 128 + int(err)
 	case misuse:
-		fmt.Fprintf(os.Stderr, "%%Error: %v; see lockersh -h\n", err)
+		fmt.Fprintf(stderr, "%%Error: %v; see lockersh -h\n", err)
 		return exitUsage
 	}
 	fmt.Fprintln(stderr, "lockersh:", err)

@@ -115,6 +115,9 @@ func (m message) write() {
 }
 
 func (o outlet) Write(text []byte) (int, error) {
+	if out := helperOutput.Load(); out != nil {
+		return out.Write(text)
+	}
 	switch {
 	case hasJob.Load(), writesAtEnd.Load(), len(netfs.Streams(o.fd)) > 0:
 	case o == stdout:

@@ -52,6 +52,9 @@ func (s *runState) refreshBriefly(ctx context.Context, l *client.Locker) {
 	ctx, cancel := context.WithTimeout(ctx, briefStall)
 	defer cancel()
 	_, err := s.runRefresh(ctx, func(netfs.Progress) error { return checkStillHeld(l) })
+	if err != nil && s.session.isShared() {
+		s.session.helper.site.retire() // each further call could leave a thread behind that hangs
+	}
 	if s.log != nil {
 		s.log.unrefreshed = err != nil
 	}

@@ -2,8 +2,8 @@ package main
 
 import (
 	"fmt"
-	"os"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/lockerd/lockerd/client"
@@ -21,6 +21,8 @@ type runState struct {
 	job    job.Options
 
 	call      *callState
+	session   *session           // nil without --stdio
+	try       *timedTry          // nil unless --timeout is that of a try
 	siteTerms *options.SiteTerms // nil unless the job may still take the failover time of the servers
 	log       *jobLog            // nil without --log
 	files     jobFiles
@@ -42,20 +44,33 @@ type runState struct {
 }
 
 func newRunState(opt options.Options) *runState {
-	s := &runState{opt: opt, locker: opt.Request(), job: opt.Job()}
+	if opt.Stdio {
+		return newRunStateFor(&opt, ownSession())
+	}
+	return newRunStateFor(&opt, nil)
+}
+
+// inheritedHolds returns the value of holdsVariable, for which it may have to ask the ancestors of this process.
+var inheritedHolds = sync.OnceValue(func() string { return job.Getenv(holdsVariable) })
+
+func newRunStateFor(opt *options.Options, c *session) *runState {
+	s := &runState{opt: *opt, session: c, locker: opt.Request(), job: opt.Job()}
 	s.call, s.locker.Job.Began = new(callState), time.Now()
 	if opt.Batch != nil {
 		s.batch = &batchCommand{Job: *opt.Batch}
 	}
+	if opt.Stdio && c.isTry && s.locker.WaitLimit > 0 {
+		s.makeTry()
+	}
 	if !opt.List {
-		s.outer = outerHolds(job.Getenv(holdsVariable))
+		s.outer = outerHolds(inheritedHolds())
 	}
 	switch {
 	case opt.Stdio && opt.Reentrant:
-		s.outer = append(s.outer, callerHolds(os.Getenv(insideVariable))...)
+		s.outer = append(s.outer, callerHolds(c.inside)...)
 		s.outer = s.outer[max(0, len(s.outer)-transport.MaxInside):]
 	case opt.Stdio:
-		s.enclosing = callerHolds(os.Getenv(insideVariable))
+		s.enclosing = callerHolds(c.inside)
 	}
 	for _, h := range s.outer {
 		if h.yieldsTo(&s.locker) { // a program may replace or preempt its own work, but the cluster spares the holds of Inside

@@ -13,15 +13,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
-	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
-	"github.com/lockerd/lockerd/internal/conn/tie"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
 	"github.com/lockerd/lockerd/internal/host/pidfd"
-	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/job"
-	"github.com/lockerd/lockerd/pidprobe"
 )
 
 // errInputEnded is the result of --stdio if the caller has given up its wait.
@@ -33,21 +28,13 @@ var errInputEnded = errors.New("the input has ended before the grant: --stdio ho
 // death of only one of the two frees nothing. But then only our release ends the hold of a caller that
 // lives on, so lockersh stays until the cluster has confirmed it: see awaitSettlement.
 func holdForCaller(s *runState) (code int, err error) {
-	signals := leaveCallersGroup()
-	defer job.Release(signals)
-	tie.DeclareSole() // on a host without a node, nothing else could tell the cluster that both processes are gone
-	caller := s.nameCaller()
-	exit := pidfd.WatchExit(int(caller.PID))
-	defer exit.Close()
-	in := readInput()
-	in.success, in.caller = s.opt.Success, exit
-	in.named = s.locker.Job.Name != "" || s.locker.Once > 0 || s.locker.Newest || s.locker.Replace
-	s.locker.Hooks.Waiting = func(owner string) { emit(event{Event: "waiting", Holder: owner}) }
+	c := s.joinCaller()
+	signals, caller, in := c.signals, c.caller.Process, c.in
 	s.locker.Hooks.Untied = func(cause string) {
 		// Programs usually give --quiet, so this warning ignores it.
 		fmt.Fprintf(stderr, "lockersh: if lockersh is killed, its lock stays held: no node watches it, and %s; give --lease, or run an agent on this host\n", cause)
 	}
-	l, err := client.New(s.locker)
+	l, err := c.newLocker(s.callerRequest())
 	if err != nil {
 		return exitUsage, misuse{err}
 	}
@@ -73,29 +60,55 @@ func holdForCaller(s *runState) (code int, err error) {
 		giveBack(l, f.RunStatus())
 		return f.Status, f.Err
 	}
-	hold := keep.NewHold(context.Background(), l, new(work.Anchor))
+	anchor, endAnchor := c.newAnchor()
+	defer endAnchor()
+	hold := keep.NewHold(context.Background(), l, anchor)
 	f = keep.LossBeforeStart(l)
 	if f != nil {
 		giveBack(l, 0)
 		return f.Status, f.Err
 	}
-	if pidprobe.Check(caller) == pidprobe.Dead {
+	if c.caller.hasEnded() {
 		release(l)
 		return exitLost, fmt.Errorf("process %d, which has started lockersh, has ended", caller.PID)
 	}
 	s.tellOutlook(l, mount, hold.LacksNode())
-	emit(s.granted(l.Grant(), l.Ticket(), tokenOf(s.ownHold(l, s.locker.PID))))
-	return keep.RunForCaller(context.Background(), hold, in.ended, in.result, s.callerFrontend(l, signals, in, mount)).Status, nil
+	c.emit(s.granted(l.Grant(), l.Ticket(), tokenOf(s.ownHold(l, s.locker.PID))))
+	return c.keep(hold, s.callerFrontend(l, signals, in, mount)).Status, nil
 }
 
 // lendToCaller is holdForCaller for --reentrant, if an outer lockersh has the hold g.
 func (s *runState) lendToCaller(g client.Grant) int {
-	defer job.Release(leaveCallersGroup())
-	in := readInput()
-	emit(s.granted(g, "", s.lender))
-	<-in.ended
-	emit(event{Event: "released"})
+	c := s.joinCaller()
+	e := s.granted(g, "", s.lender)
+	e.Shared, e.WaitMS = s.locker.Shared, s.waitLeft()
+	c.emit(e)
+	<-c.in.ended
+	c.emit(event{Event: "released"})
 	return 0
+}
+
+// waitLeft returns how many milliseconds the call may still wait, or nil if it has no limit.
+func (s *runState) waitLeft() *int64 {
+	var left int64
+	switch {
+	case s.locker.Try:
+	case s.locker.WaitLimit > 0:
+		left = max(s.locker.WaitLimit-time.Since(s.waitBegan), 0).Milliseconds()
+	default:
+		return nil
+	}
+	return &left
+}
+
+// joinCaller opens the session, and makes the request name the caller.
+func (s *runState) joinCaller() *session {
+	c := s.session
+	c.open()
+	c.caller.nameIn(&s.locker)
+	c.in.success, c.in.caller = s.opt.Success, c.caller.exit
+	c.in.named = s.locker.Job.Name != "" || s.locker.Once > 0 || s.locker.Newest || s.locker.Replace
+	return c
 }
 
 // leaveCallersGroup keeps the caller's signals from ending or stopping lockersh. It returns the signals
@@ -111,40 +124,25 @@ func leaveCallersGroup() chan os.Signal {
 	return signals
 }
 
-// nameCaller makes the request name the calling process, and returns that process.
-func (s *runState) nameCaller() pidprobe.Process {
-	pid := os.Getppid()
-	if pid == 0 { // the caller is in another pid namespace
-		pid = os.Getpid()
-	}
-	s.locker.PID = pid
-	options.Describe(&s.locker, procfs.Of(pid).Args(), true)
-	p, err := pidprobe.Lookup(int32(pid))
-	if err != nil {
-		return pidprobe.Process{PID: int32(pid)}
-	}
-	return p
-}
-
 // tellCaller prints the holder's news as events.
 func (s *runState) tellCaller(t holder.Tell) {
 	switch t.News {
 	case holder.LockEnding:
-		emit(event{Event: "ending", Cause: t.Loss.Cause, By: t.Loss.By})
+		s.session.emit(event{Event: "ending", Cause: t.Loss.Cause, By: t.Loss.By})
 	case holder.LockLost:
-		emit(event{Event: "lost", Cause: t.Loss.Cause, By: t.Loss.By})
+		s.session.emit(event{Event: "lost", Cause: t.Loss.Cause, By: t.Loss.By})
 	case holder.LockReleased:
-		emit(event{Event: "released", Cause: t.Loss.Cause, By: t.Loss.By})
+		s.session.emit(event{Event: "released", Cause: t.Loss.Cause, By: t.Loss.By})
 	case holder.ReleaseFailed:
 		message := fmt.Sprint("no server has confirmed the release: ", t.Err)
 		if errors.Is(t.Err, context.DeadlineExceeded) {
 			message = fmt.Sprintf("no server has confirmed the release within %v; lockersh keeps trying", t.Patience)
 		}
-		emit(event{Event: "unconfirmed", Message: message})
+		s.session.emit(event{Event: "unconfirmed", Message: message})
 	case holder.FlushFailed:
-		emit(event{Event: "error", Message: flushFailure(t.Err)})
+		s.session.emit(event{Event: "error", Message: flushFailure(t.Err)})
 	case holder.WritesPending:
-		emit(event{Event: "error", Message: writesPending})
+		s.session.emit(event{Event: "error", Message: writesPending})
 	case holder.SignalIgnored:
 		if isUsableTerminal(syscall.Stdin) {
 			s.notice("--stdio keeps the lock until its input ends: press Ctrl-D")
@@ -155,7 +153,7 @@ func (s *runState) tellCaller(t holder.Tell) {
 // reportDenial tells the caller why it does not get the lock, unless err is nil.
 func (s *runState) reportDenial(err error) {
 	if err != nil {
-		emit(event{Event: "denied", Outer: s.lender, Cause: denialCause(err), Message: err.Error()})
+		s.session.emit(event{Event: "denied", Outer: s.lender, Cause: denialCause(err), Message: err.Error()})
 	}
 }
 
@@ -215,5 +213,12 @@ func (in *input) hasEnded() bool {
 		return true
 	default:
 		return false
+	}
+}
+
+// end is for an input that only one goroutine at a time feeds. It may be repeated.
+func (in *input) end() {
+	if !in.hasEnded() {
+		close(in.ended)
 	}
 }

@@ -76,7 +76,9 @@ func withWaitLimit(limit time.Duration) (context.Context, context.CancelFunc) {
 // that an earlier lockersh took; "earlier" lists the fences of such holds (see releaseNew).
 func (s *runState) awaitLock(l *client.Locker, signals <-chan os.Signal, killed <-chan struct{}, earlier []uint64) (code int, err error) {
 	s.call.asker = l
-	defer func() { awaitWithdrawal(err) }()
+	if !s.session.isShared() { // there it would wait for the other calls too
+		defer func() { awaitWithdrawal(err) }()
+	}
 	var observers sync.WaitGroup
 	defer observers.Wait()
 	ctx, cancel := context.WithCancelCause(context.Background())
@@ -119,7 +121,7 @@ func (s *runState) awaitLock(l *client.Locker, signals <-chan os.Signal, killed 
 		})
 	}
 	answer := make(chan error, 1)
-	go func() { answer <- l.Lock(ctx) }()
+	go func() { answer <- s.lock(ctx, l) }()
 	giveUp := func() {
 		if len(earlier) > 0 {
 			// An earlier lockersh took the lock for this process with the same request id, so

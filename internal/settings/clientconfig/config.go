@@ -56,6 +56,11 @@ func Load() (Config, error) {
 	if c := pinned.Load(); c != nil {
 		return *c, nil
 	}
+	return LoadUnpinned()
+}
+
+// LoadUnpinned is [Load] without regard to [Pin].
+func LoadUnpinned() (Config, error) {
 	if run := supervisor.Load(); run != nil {
 		return loadUnder(*run)
 	}

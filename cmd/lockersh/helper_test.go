@@ -1,0 +1,79 @@
+package main
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// helperTools let a script be the caller of a helper. A summary has the number, the event and the cause of each line about a call.
+const helperTools = `
+start() { rm -f in; mkfifo in; : >events; lockersh --stdio --version calls <in >events & helper=$!; exec 3>in; }
+say() { printf '%s\n' "$@" >&3; }
+lock() { n=$1; shift; say "$n ${VERB:-lock} [\"\"$(printf ',"%s"' "$@")]"; }
+event() { await grep -q "^$1 {\"event\":\"$2\"" events; }
+field() { sed -n "s/^$1 .*\"$2\":\"\([^\"]*\)\".*/\1/p" events; }
+summary() { exec 3>&-; wait $helper; sed -n 's/^\([1-9]\) {"event":"\([a-z]*\)"\(,"cause":"\([a-z]*\)"\)*.*/\1 \2 \4/p' events | sort -s -k1,1; }
+busy() { lockersh --lock ${1:-$A} --try --quiet true 3>&-; echo $?; }
+replace() { ids=$(field 0 message); token=$(field 1 hold); kill -9 $helper; wait $helper; start; }
+`
+
+func TestHelperServesManyCalls(t *testing.T) {
+	const granted = `start; lock 1 $A; event 1 granted; `
+	script := startNode(t)
+	for _, c := range []struct{ name, script, out string }{
+		{"calls exclude each other", granted + `lock 2 $A; event 2 waiting; say "1 0" "1 release"; event 2 granted; summary; busy`, "1 granted 1 released 2 waiting 2 granted 2 released 0"},
+		{"a wait delays no loss", granted + `lock 2 $A; event 2 waiting; lock 3 $B --hold 0.1; event 3 ending; say "2 close"; event 2 settled; summary`, "1 granted 1 released 2 waiting 2 denied cancelled 2 settled 3 granted 3 ending limit 3 released limit"},
+		{"a signal ends only waits", granted + `lock 2 $A; event 2 waiting; kill $helper; event 2 settled; busy; summary`, "75 1 granted 1 released 2 waiting 2 denied cancelled 2 settled"},
+		{"the same options with another name", `start; lock 1 $A --name $B --all; event 1 granted; say "1 release"; event 1 released; lock 2 $B --name $B --all; event 2 granted; busy; busy $B`, "0 75"},
+		{"a try", granted + `VERB=try; lock 2 $A --timeout 1ms; event 2 settled; summary`, "1 granted 1 released 2 (waiting 2 denied busy|denied unavailable) 2 settled"},
+		{
+			"calls that need a process", `start; lock 1 $A --files .; lock 2 $A --ticket -; lock 3 $A --path /s; lock 4 $A --wrong; lock 5 ""; lock 6 $(printf %0200000d 0)
+			for n in 1 2 3 4 5 6; do event $n alone; done; summary`, "1 alone 2 alone 3 alone 4 alone 5 alone 6 alone",
+		},
+		{"bad lines", granted + `say x "1 lock []" '1 lock ["","b"]' "1 x"; event 1 error; grep -c '^!lockersh: ' events; busy; summary`, "3 75 1 granted 1 error 1 released"},
+		{
+			"a new configuration", `: >client.toml; export LOCKERD_CLIENT_CONFIG=client.toml; ` + granted + `printf '[lockersh]\npriority = 1\n' >client.toml
+			sleep 1.1; lock 2 $B; event 2 retired; summary`, "1 granted 1 released 2 retired",
+		},
+		{
+			"an idle helper", `exec 7>file; ` + granted + `say "1 release"; await eval '[ $(readlink /proc/$helper/cwd) = / ]'
+			ls -l /proc/$helper/fd | grep -c /file; [ /proc/$helper/fd/1 -ef /proc/$helper/fd/2 ]; echo $?; wait $helper; tail -1 events`, `0 0 0 \{"event":"retired"\}`,
+		},
+		{
+			"the hold of a killed helper", granted + `replace; say "1 adopt [\"$ids\",\"1\",\"$token\",\"$A\"]"; event 1 adopted; busy; say "1 release"; event 1 released; busy`,
+			"75 0",
+		},
+		{"a grant that the caller has missed", granted + `replace; busy; say "1 adopt [\"$ids\",\"1\",\"\",\"$A\"]"; event 1 settled; busy`, "75 0"},
+		{"a borrower leaves its lender's hold", granted + `replace; say "1 adopt [\"$ids\",\"2\",\"$token\",\"$A\"]" "1 release"; event 1 settled; busy`, "75"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			cmd, said := script(t, "sh", helperTools+c.script), new(strings.Builder)
+			cmd.Stderr = said
+			out, err := cmd.Output()
+			if got := strings.Join(strings.Fields(string(out)), " "); err != nil || !regexp.MustCompile("^"+c.out+"$").MatchString(got) {
+				t.Errorf("got the output %q, %v; want %q. The messages:\n%s", got, err, c.out, said)
+			}
+		})
+	}
+}
+
+func FuzzOrders(f *testing.F) {
+	f.Add("1 lock [\"\",\"a\",\"--try\"]\n1 0\n1 release\n2 try [\"\",\"\\u0000\"]\n2 close")
+	f.Add(`3 adopt ["00112233445566778899 8899aabbccddeeff0011","1","MS8yL2V4Y2x1c2l2ZS9h","a"]`)
+	f.Fuzz(func(t *testing.T, text string) {
+		lines := 0
+		var last order
+		readOrders(strings.NewReader(text+"\n42 close\n43 clo"), func(o order, err error) {
+			lines, last = lines+1, o
+			words := strings.Join(append(o.options, o.name), "")
+			if err == nil && (o.number == 0 || len(o.orphan.ids) > maxPrefixes || strings.Contains(words, anyName)) {
+				t.Errorf("the order %+v was accepted", o)
+			}
+		})
+		if lines != strings.Count(text, "\n")+2 || last.number != 42 || last.verb != verbClose {
+			t.Errorf("got %d orders up to %+v, want one for each whole line", lines, last)
+		}
+	})
+}
