@@ -59,11 +59,12 @@ func (a *Control) HasRules() bool { return a.rules.Load().any() }
 func (a *Control) HidesLocks() bool { return len(a.rules.Load()[list]) > 0 }
 
 // MayHide reports whether the lock rules could hide from the caller a lock whose name begins with prefix. It looks
-// only at the rules, so its answer does not reveal whether such a lock is in use.
+// only at the rules, so its answer does not reveal whether such a lock is in use. It goes by the prefix's
+// last slash, because a caller could otherwise find the name in a rule letter by letter.
 func (a *Control) MayHide(c Caller, prefix string) bool {
-	r := a.rules.Load()
+	r, stem := a.rules.Load(), prefix[:strings.LastIndexByte(prefix, '/')+1]
 	return !r.allow(c, list, prefix) || slices.ContainsFunc(r[list], func(rule allowed) bool {
-		return strings.HasPrefix(rule.prefix, prefix) && !r.allow(c, list, rule.prefix)
+		return strings.HasPrefix(rule.prefix, stem) && !r.allow(c, list, rule.prefix)
 	})
 }
 
