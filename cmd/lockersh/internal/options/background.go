@@ -95,13 +95,15 @@ func leavesRedirectedWork(text string) (leaves bool) {
 // at syntax that it does not know, and with a trap that may end the work.
 func endsInBackground(text string) (background bool) {
 	steps, complete := shellSteps(text)
+	redirects := false // background work has an output of its own, so it holds no pipe open
 	for _, step := range steps {
 		if step.name() == "trap" && trapMayEndWork(step.words) {
 			return false
 		}
 		endsAtOnce := step.name() == "" || lists("done fi esac } disown trap exit : true echo printf logger", step.name())
 		// The reader of a pipe ends only after all writers, also those that a loop or a group has left in the background.
-		isAwaited := step.piped && (step.name() == "" || lists("done fi esac }", step.name()))
+		redirects = redirects || step.background && step.redirectsOutput()
+		isAwaited := step.piped && !redirects && (step.name() == "" || lists("done fi esac }", step.name()))
 		background = step.background || background && endsAtOnce && !isAwaited
 	}
 	return background && complete
@@ -127,6 +129,10 @@ func (s shellStep) name() string {
 		}
 	}
 	return ""
+}
+
+func (s shellStep) redirectsOutput() bool {
+	return regexp.MustCompile(`(^|[^2-9>])>`).MatchString(strings.Join(s.words, " "))
 }
 
 // shellSteps splits a shell text. complete is false if it has stopped at syntax that it does not know.

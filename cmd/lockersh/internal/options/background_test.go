@@ -21,6 +21,7 @@ func TestTextThatEndsInTheBackgroundGetsAWarning(t *testing.T) {
 			"secret & exit 0", "secret & true", "for i in 1 2; do secret $i & done", "if a; then (secret &); fi", "a & wait; secret &", "--kill-rest·secret &",
 			"--·bash·-e·-c·secret &", "--·bash·-euo·pipefail·-c·secret &", "--·bash·--norc·-c·-x·--·secret &", "--·sh·-ce·secret &",
 			"for i in 1 2; do secret & done || echo failed", "secret & echo started | logger", "{ a & } | logger; secret &", "--·tcsh·-c·secret &", "--·ksh93·-c·secret &",
+			"for i in 1 2; do secret >log 2>&1 & done | logger",
 			"./deploy.sh·-c·secret&b=1", // without --, the shell gets the words without their quotes
 		},
 		false: {
@@ -31,7 +32,7 @@ func TestTextThatEndsInTheBackgroundGetsAWarning(t *testing.T) {
 			"--wait-all·job &", "--no-wait-all·job &", "--kill-rest=always·job &", "--reentrant·job &",
 			"--·bash·-e·script·-c·job &", "--·bash·-e·-c·job·&", "--·bash·-o·noclobber·job &", "--·bash·-c·-o",
 			"for i in 1 2; do job $i & done | logger", "for i in 1 2; do job & done 2>&1 | logger -t job", "{ a & b & } |& logger", "(job &) | logger",
-			"if a; then job & fi | logger; echo over", "--·./deploy.sh·-c·a&b=1", "./deploy.sh -c 'a&b=1'", "--·publish·-c·a&", "--·./deploy.sh·-c·a&>b",
+			"if a; then job 2>>errors & fi | logger; echo over", "--·./deploy.sh·-c·a&b=1", "./deploy.sh -c 'a&b=1'", "--·publish·-c·a&", "--·./deploy.sh·-c·a&>b",
 		},
 	} {
 		for _, line := range lines {
