@@ -48,6 +48,7 @@ func runAsChild(s *runState) (code int, err error) {
 		return code, err
 	}
 	defer leaveOutputs()
+	s.inheritKillRest()
 	var current atomic.Pointer[attempt]
 	signals := s.batch.notify(s, func() bool { return current.Load().work.Paused.Load() })
 	err = s.adoptSiteFailover(signals)

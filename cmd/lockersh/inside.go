@@ -28,13 +28,15 @@ type outerHold struct {
 	common uint64 // see runState.jobFence
 	saved  bool   // the job may be saved to disk, and a connection to the cluster would prevent that
 
+	endsRest bool // see runState.endsRest
+
 	// Only insideVariable carries these fields.
 	token string
 	yielding
 }
 
 func newOuterHold(h outer.Hold) outerHold {
-	return outerHold{Outer: h.Outer, pid: h.PID, mode: h.Mode, owner: h.Owner, common: h.Common, saved: h.Saved}
+	return outerHold{Outer: h.Outer, pid: h.PID, mode: h.Mode, owner: h.Owner, common: h.Common, saved: h.Saved, endsRest: h.EndsRest}
 }
 
 // outerHolds reads a value of holdsVariable.
@@ -58,7 +60,7 @@ func (s *runState) holdsValue(l *client.Locker, pid int) string {
 func (s *runState) ownHold(l *client.Locker, pid int) outerHold {
 	own := outerHold{
 		Outer: transport.Outer{Fence: l.Fence(), ID: l.Grant().ID}, pid: pid, mode: s.mode(len(l.Slots()) > 0 && l.Grant().Takes == nil),
-		owner: l.User(), common: s.jobFence(l.Fence()), saved: s.batch != nil,
+		owner: l.User(), common: s.jobFence(l.Fence()), saved: s.batch != nil, endsRest: s.endsRest(),
 		yielding: yielding{s.locker.Replace, s.locker.PreemptAfter != 0, int(s.locker.Priority)},
 	}
 	if l.Grant().Takes != nil && (s.locker.Amounts != nil || s.opt.Ticket != "" || s.locker.Divide != 0) || s.opt.Ticket != "" && own.mode == exclusive {
@@ -78,6 +80,9 @@ func (h outerHold) words() []string {
 	}
 	if h.saved {
 		words = append(words, "saved")
+	}
+	if h.endsRest {
+		words = append(words, "kill-rest")
 	}
 	return words
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // Variable lists the holds, the innermost last. Each is a word FENCE:REQUEST/PID/MODE/OWNER. The words
-// "common=FENCE" and "saved" may follow it.
+// "common=FENCE", "saved" and "kill-rest" may follow it.
 const Variable = "LOCKER_HOLDS"
 
 // Hold is the hold of an outer lockersh.
@@ -22,6 +22,8 @@ type Hold struct {
 
 	Common uint64 // the fence that the job shares with its guests
 	Saved  bool   // the job may be saved to disk
+
+	EndsRest bool // the job's other processes are ended if its command is cut short
 }
 
 // Parse reads a value of [Variable]. It keeps only the innermost transport.MaxInside holds.
@@ -31,11 +33,12 @@ func Parse(value string) (list []Hold) {
 		if f := strings.SplitN(word, "/", 4); len(f) == 4 {
 			id, ok := transport.ParseOuter(f[0])
 			if pid, err := strconv.Atoi(f[1]); ok && err == nil {
-				list = append(list, Hold{id, pid, f[2], f[3], id.Fence, false})
+				list = append(list, Hold{id, pid, f[2], f[3], id.Fence, false, false})
 			}
 		} else if len(list) > 0 {
 			last := &list[len(list)-1]
 			last.Saved = last.Saved || word == "saved"
+			last.EndsRest = last.EndsRest || word == "kill-rest"
 			_, _ = fmt.Sscanf(word, "common=%d", &last.Common) // any other word changes nothing
 		}
 	}

@@ -1,0 +1,27 @@
+package main
+
+import (
+	"os"
+
+	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/job"
+)
+
+// endsRest reports whether the other processes of the job must end when its command is cut short.
+func (s *runState) endsRest() bool {
+	return (s.job.Rest == job.EndRest || s.job.Rest == job.KillRest) && !s.job.WaitAll
+}
+
+// inheritKillRest turns --kill-rest on if this lockersh is itself the command of a lockersh that ends the rest of its job.
+//
+// On a host without a node, this process would otherwise stay while leftovers keep its lock. The outer lockersh would
+// take that for a running command, and keep its own lock too. With a node, it would end the same leftovers.
+func (s *runState) inheritKillRest() {
+	if len(s.outer) == 0 || s.job.Rest != job.AwaitRest {
+		return
+	}
+	h := s.outer[len(s.outer)-1]
+	if h.endsRest && h.pid == os.Getppid() && procfs.Worker(h.pid) == os.Getpid() {
+		s.job.Rest = job.EndRest
+	}
+}
