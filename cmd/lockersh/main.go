@@ -190,6 +190,7 @@ func (s *runState) ended(code int, err error) int {
 		if s.opt.Verbose {
 			fmt.Fprintln(stderr, "lockersh:", err)
 		}
+		s.warnOfEmptiedOutput()
 		return 0
 	case err == nil, s.opt.Quiet && (errors.As(err, new(busy)) || errors.Is(err, errInputEnded)):
 		return code

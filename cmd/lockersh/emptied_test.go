@@ -1,0 +1,41 @@
+package main
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestSkippedCallSaysThatItsShellHasEmptiedTheOutput(t *testing.T) {
+	t.Parallel()
+	script := startNode(t)
+	const once = `once() { lockersh --lock $A --once 1h "$@"; }; once 'echo dump >out'; `
+	for _, c := range []struct {
+		name, script, left string
+		warns              bool
+	}{
+		{"emptied", `once echo again >out`, "", true},
+		{"emptied while the first call writes", `{ echo rest >>out; once echo again; } >out`, "rest", true},
+		{"with exec", `once --exec echo again >out`, "", true},
+		{"redirected inside", `once 'echo again | cat >out'`, "dump", false},
+		{"appended", `once echo again >>out`, "dump", false},
+		{"not truncated", `once echo again 1<>out`, "dump", false},
+		{"discarded", `once echo again >/dev/null`, "dump", false},
+		{"log of both streams", `once echo again >out 2>&1`, "", false},
+		{"output of a whole script", `{ echo begin; once echo again; } >out`, "begin", false},
+		{"with a log", `once --log log echo again >out`, "", false},
+		{"quiet", `once --quiet echo again >out`, "", false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			cmd, said := script(t, "sh", once+c.script+"; echo $?; cat out"), new(strings.Builder)
+			cmd.Stderr = said
+			out, err := cmd.Output()
+			if want := strings.TrimSpace("0\n" + c.left); err != nil || strings.TrimSpace(string(out)) != want {
+				t.Errorf("got the status and the file %q, %v; want %q", out, err, want)
+			}
+			if got := said.String(); (got != "") != c.warns || strings.Contains(got, "has emptied its output file") != c.warns {
+				t.Errorf("lockersh said %q; want a warning: %v", got, c.warns)
+			}
+		})
+	}
+}
