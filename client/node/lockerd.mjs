@@ -4,7 +4,6 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { createInterface } from "node:readline";
 
 /**
  * @typedef {object} Hold
@@ -45,15 +44,28 @@ export class LockError extends Error {
 const MAX_INSIDE = 8; // lockersh takes 16 outer holds, with those of the job around this program
 const QUIET = /^--?q(u|ui|uie|uiet)?$/i;
 const HANDLE_PATIENCE_MS = 5000;
+const STATUS_KILLED = 1; // it is written in advance, and counts if this program writes no later status
+const STATUS_LOST = 76; // of work whose helper was killed
+const LONGEST_TIMER_MS = 2 ** 31 - 1;
+const HELPER_ARGUMENTS = ["--stdio", "--version", "calls"]; // a lockersh that is too old for them prints its version
+const HELPER_RETRY_MS = 10_000; // after a helper has not started
+const NEEDS_OWN_PROCESS = /^--(files|ticket|local|dhost|port|path)(=|$)/; // it only saves time: a helper refuses these options too
+const VARIABLES = ["PATH", "HOME", "USER", "LOGNAME", "LOCKER_HOLDS", "LOCKERSH_FENCE_FILE", "LOCKERD_CLIENT_CONFIG"].concat(
+  ["HOST", "PORT", "KEY_FILE", "TLS_CERT", "TLS_KEY", "TLS_CA"].map((name) => `IPCLOCKER_${name}`),
+);
 /** @type {typeof Symbol.asyncDispose} Node has it from 18.18 on. */
 const asyncDispose = Symbol.asyncDispose ?? Symbol.for("Symbol.asyncDispose");
 
 /** @type {Set<Call>} The calls between their grant and the end of their work. */
 const working = new Set();
+/** @type {Set<Call>} The calls before their work. */
+const asking = new Set();
 /** @type {AsyncLocalStorage<Call[]>} The calls of withLock whose work has started the running code. */
 const enclosing = new AsyncLocalStorage();
 /** @type {Set<string>} */
 const warned = new Set();
+/** @type {Map<number, Turns>} By fence, for the holds of the job around this program. */
+const jobTurns = new Map();
 
 /**
  * Replaces the status that was written in advance. A normal exit during the work is no failure, and no success.
@@ -62,6 +74,7 @@ const warned = new Set();
  */
 function reportExit(code) {
   for (const call of working) call.write(code & 255 || "unknown");
+  for (const call of asking) call.write("unknown");
 }
 
 /**
@@ -116,6 +129,15 @@ export async function acquire(name, settings = {}) {
   return { ...call.hold(), release, [asyncDispose]: () => release(undefined) };
 }
 
+/**
+ * @param {Set<Call>} calls
+ * @param {Call} call
+ */
+function forget(calls, call) {
+  calls.delete(call);
+  if (working.size + asking.size === 0) process.off("exit", reportExit);
+}
+
 function enclosingCalls() {
   return (enclosing.getStore() ?? []).filter((call) => working.has(call));
 }
@@ -132,7 +154,7 @@ async function take(name, options, signal, ignored) {
   if (typeof options === "string" || !options?.[Symbol.iterator]) throw new TypeError('options must be a list, as in ["--lease", "30"]');
   const given = [...options];
   const quiet = given.some((word) => QUIET.test(word));
-  const args = ["--stdio", "--quiet", "--name", name, ...given];
+  const args = ["--name", name, ...given];
   for (const [i, word] of args.entries()) {
     if (/^--(name|lock|take|slots)$/.test(args[i - 1]) || /^--(name|lock|take|slots)=/.test(word)) checkName(word);
   }
@@ -141,20 +163,34 @@ async function take(name, options, signal, ignored) {
     const example = /timeout|wait/i.test(key) ? '"--timeout", "5s"' : '"--lease", "30"';
     warnOnce(what, `${what} is ignored; give the options of lockersh, as in { options: [${example}] }`);
   }
+  const words = [name, ...given].map(String);
+  let alone = words.some((word) => NEEDS_OWN_PROCESS.test(word) || word.includes("\0"));
+  let outers = enclosingCalls();
   const timer = watchHandles(name);
   try {
     for (;;) {
       signal?.throwIfAborted();
-      const outers = enclosingCalls()
+      const inside = [...outers]
         .sort((a, b) => Number(a.has(name)) - Number(b.has(name)))
-        .slice(-MAX_INSIDE);
-      const call = new Call(name, await startLockersh(args, outers), quiet, signal);
+        .slice(-MAX_INSIDE)
+        .map((call) => call.answer.hold)
+        .join(" ");
+      const link = (!alone && Helper.begin(words, inside)) || (await OwnLink.start(words, inside));
+      const call = new Call(name, link, quiet, signal);
+      if (working.size + asking.size === 0) process.on("exit", reportExit);
+      asking.add(call);
       try {
         await call.awaitGrant(outers);
       } finally {
-        if (!working.has(call)) call.close();
+        if (!working.has(call)) {
+          call.write("unknown");
+          call.close();
+        }
+        forget(asking, call);
       }
       if (working.has(call)) return call;
+      if (call.answer.event === "alone") alone = true;
+      else if (call.answer.event !== "retired") outers = outers.filter((outer) => outer.lends());
     }
   } finally {
     clearTimeout(timer);
@@ -197,16 +233,60 @@ function warnOnce(topic, message) {
   warned.add(topic);
 }
 
-/** One lockersh, from its start to the release. */
+/** The queue of the calls that borrow one hold. Shared calls wait only for exclusive ones. */
+class Turns {
+  size = 0;
+  /** @type {Promise<unknown>} */
+  #allEnded = Promise.resolve();
+  #exclusiveEnded = this.#allEnded;
+  /** @type {Turns | undefined} */
+  #ofShared;
+
+  /**
+   * Returns a promise for the beginning of a turn, and the function that ends the turn or gives it up.
+   *
+   * @param {boolean} shared
+   */
+  join(shared) {
+    const begun = shared ? this.#exclusiveEnded : this.#allEnded;
+    let end = () => {};
+    const ended = new Promise((resolve) => (end = () => resolve(this.size--)));
+    this.size++;
+    this.#allEnded = this.#allEnded.then(() => ended);
+    if (!shared) this.#exclusiveEnded = this.#allEnded;
+    return { begun, end };
+  }
+
+  /** Shared calls run side by side, so the calls inside them need one queue. */
+  ofShared() {
+    return (this.#ofShared ??= new Turns());
+  }
+}
+
+/** One request, from its start to the release. */
 class Call {
   isHandle = false;
-  /** The event "granted" or "denied". */
-  answer = { event: "", name: "", names: [""], fence: 0, slots: /** @type {number[]} */ ([]), hold: "", outer: "", cause: "", message: "" };
+  /** The event that has ended the wait. */
+  answer = {
+    event: "",
+    name: "",
+    names: [""],
+    fence: 0,
+    slots: /** @type {number[]} */ ([]),
+    hold: "",
+    outer: "",
+    shared: false,
+    wait_ms: Infinity,
+    cause: "",
+    message: "",
+  };
   #name;
-  #lockersh;
+  #link;
   #signal;
   #stop = new AbortController();
-  #passOn = () => this.#stop.abort(this.#signal?.reason);
+  #passOn = () => this.#abort(this.#signal?.reason);
+  /** @type {(answer: object) => void} It ends the wait for an answer or a turn. */
+  #wake = () => {};
   #loss = "";
   /** @type {Promise<unknown>} */
   #answered;
@@ -214,62 +294,101 @@ class Call {
   #last;
   /** @type {Call | undefined} The call whose hold this reentrant call uses. */
   #lender;
+  /** @type {Call} The first lender of the hold, or this call. */
+  #taker = this;
   /** @type {Set<Call>} */
   #borrowers = new Set();
+  /** @type {Turns | undefined} Those of the borrowers. */
+  #turns;
+  /** @type {(() => void) | undefined} */
+  #endTurn;
 
   /**
    * @param {string} name
-   * @param {Awaited<ReturnType<typeof startLockersh>>} lockersh
+   * @param {OwnLink | SharedLink} link
    * @param {boolean} quiet The program itself has given --quiet.
    * @param {AbortSignal} [signal]
    */
-  constructor(name, lockersh, quiet, signal) {
+  constructor(name, link, quiet, signal) {
     this.#name = name;
-    this.#lockersh = lockersh;
+    this.#link = link;
     this.#signal = signal;
     /** @type {(answer: object) => void} */
     let onAnswer;
     /** @type {(last: { event: string, cause?: string }) => void} */
     let onLast;
-    this.#answered = new Promise((resolve) => (onAnswer = resolve));
+    this.#answered = new Promise((resolve) => (this.#wake = onAnswer = resolve));
     this.#last = new Promise((resolve) => (onLast = resolve));
-    lockersh.stdin.on("error", () => {}); // lockersh has ended, which "close" reports
-    lockersh.on("close", () => {
+    link.onFailure = () => {
       onAnswer({ event: "denied", cause: "failed", message: "lockersh has ended" });
-      onLast({ event: "unconfirmed", cause: "failed" });
       this.#lose("failed");
-    });
-    createInterface(lockersh.stdout).on("line", (line) => {
-      const e = JSON.parse(line);
-      if (e.event === "granted" || e.event === "denied") onAnswer(e);
+    };
+    link.onEnd = () => {
+      onLast({ event: "unconfirmed", cause: "failed" });
+      link.onFailure();
+    };
+    link.onEvent = (e) => {
+      if (e.event === "granted" || e.event === "denied" || e.event === "alone" || e.event === "retired") onAnswer(e);
       if (e.event === "nested" && !quiet) console.error(`lockersh: ${e.message}; otherwise --quiet hides this line`);
-      if (e.event === "ending" || e.event === "lost") this.#lose(e.cause);
+      if (e.event === "ending" || e.event === "lost") this.#lose(e.cause ?? "");
       if (e.event === "released" || e.event === "unconfirmed") onLast(e);
-    });
-    this.#stop.signal.addEventListener("abort", () => onAnswer({}));
+    };
     signal?.addEventListener("abort", this.#passOn);
   }
 
   /**
-   * Adds the call to working, unless the work of the outer hold that lockersh has chosen is over by now.
+   * Adds the call to working, unless it must be repeated: with another lockersh, or without an outer hold that is no longer lent.
    *
-   * @param {Call[]} outers
+   * @param {Call[]} outers The innermost is last.
    */
   async awaitGrant(outers) {
     this.#signal?.throwIfAborted(); // during the start of lockersh
-    const { event, outer, cause, message } = Object.assign(this.answer, await this.#answered);
+    const { event, fence, hold, outer, cause, message } = Object.assign(this.answer, await this.#answered);
     if (!event) throw this.#stop.signal.reason;
-    const lender = outers.find((call) => outer && call.answer.hold === outer);
-    if (lender && !working.has(lender)) return;
+    if (event === "alone" || event === "retired") return;
+    // A hold of the job around this program has no token. A part of a pool has a token of its own.
+    const borrowsWhole = fence > 0 && hold === outer;
+    const lender = [...outers].reverse().find(({ answer }) => answer.hold === outer && (outer || (borrowsWhole && answer.fence === fence)));
+    if (lender && !lender.lends()) return;
     if (event !== "granted") throw new LockError(cause, message);
+    if (borrowsWhole) await this.#awaitTurn(lender);
     if (lender) {
+      if (!lender.lends()) return;
       if (lender.#loss) throw this.#lossBy(lender.#loss);
       lender.#borrowers.add(this);
       this.#lender = lender;
+      this.#taker = lender.#taker;
     }
-    this.write(1); // the last status counts, so the run has failed if this program is killed
-    if (working.size === 0) process.on("exit", reportExit);
+    this.write(STATUS_KILLED);
     working.add(this);
+  }
+
+  /** @param {Call | undefined} lender */
+  async #awaitTurn(lender) {
+    const { fence, shared, wait_ms } = this.answer;
+    const turns = lender ? (lender.#turns ??= new Turns()) : (jobTurns.get(fence) ?? new Turns());
+    if (!lender) jobTurns.set(fence, turns);
+    if (shared) this.#turns = turns.ofShared();
+    const { begun, end } = turns.join(shared);
+    this.#endTurn = () => {
+      end();
+      if (!lender && turns.size === 0) jobTurns.delete(fence);
+    };
+    this.#stop.signal.throwIfAborted();
+    let timer;
+    const inTime = await new Promise((resolve) => {
+      this.#wake = resolve;
+      begun.then(() => resolve(true));
+      if (wait_ms <= LONGEST_TIMER_MS) timer = setTimeout(resolve, wait_ms, false);
+    });
+    clearTimeout(timer);
+    this.#stop.signal.throwIfAborted();
+    if (!inTime) throw new LockError("busy", `the lock ${this.#name} is busy: another reentrant call of this program uses its hold`);
+  }
+
+  /** Reports whether a further call may borrow this call's hold. A chain of borrowers could otherwise keep it for ever. */
+  lends() {
+    return working.has(this) && working.has(this.#taker);
   }
 
   /** @returns {Hold} */
@@ -283,14 +402,14 @@ class Call {
     return this.answer.names.includes(String(name));
   }
 
-  /** @param {number | string} line */
-  write(line) {
-    if (this.#lockersh.stdin.writable) this.#lockersh.stdin.write(`${line}\n`);
+  /** @param {number | string} status */
+  write(status) {
+    this.#link.setStatus(status);
   }
 
   /** @param {boolean} alive */
   keepProgramAlive(alive) {
-    for (const part of [this.#lockersh, /** @type {import("node:net").Socket} */ (this.#lockersh.stdout)]) part[alive ? "ref" : "unref"]();
+    this.#link.keepProgramAlive(alive);
   }
 
   /**
@@ -300,18 +419,21 @@ class Call {
    */
   async end(status) {
     const loss = this.#loss;
-    this.write(status);
-    working.delete(this);
-    if (working.size === 0) process.off("exit", reportExit);
-    await this.#releaseIfUnused();
+    forget(working, this);
+    if ([...this.#borrowers].some((inner) => working.has(inner))) {
+      const effect = "it has run beside that work, keeps the lock, and cannot lend it";
+      warnOnce("outlasts", `a reentrant call for ${this.#name} outlasts its outer work: ${effect}; await it, or leave --reentrant out`);
+    }
+    await this.#releaseIfUnused(status);
     if (loss) throw this.#lossBy(loss);
   }
 
-  async #releaseIfUnused() {
+  /** @param {number | string} [status] */
+  async #releaseIfUnused(status) {
     if (working.has(this)) return;
     this.keepProgramAlive(this.#borrowers.size === 0);
-    if (this.#borrowers.size > 0) return;
-    this.#lockersh.stdin.end("release\n");
+    if (this.#borrowers.size > 0) return status === undefined ? undefined : this.write(status);
+    this.#link.release(status);
     const { event, cause, message } = await this.#last;
     this.close();
     if (this.#lender) {
@@ -324,16 +446,21 @@ class Call {
 
   close() {
     this.#signal?.removeEventListener("abort", this.#passOn);
-    this.#lockersh.stdin.end();
-    // Without a server, lockersh goes on releasing. That must not keep this program alive.
-    this.#lockersh.unref();
-    this.#lockersh.stdout.destroy();
+    this.#endTurn?.();
+    this.#endTurn = undefined;
+    this.#link.close();
+  }
+
+  /** @param {unknown} reason */
+  #abort(reason) {
+    this.#stop.abort(reason);
+    this.#wake({});
   }
 
   /** @param {string} cause */
   #lose(cause) {
     this.#loss ||= cause;
-    this.#stop.abort(this.#lossBy(cause));
+    this.#abort(this.#lossBy(cause));
     for (const inner of this.#borrowers) inner.#lose(cause);
   }
 
@@ -343,19 +470,374 @@ class Call {
   }
 }
 
+/** Connects a call with its lockersh. The call sets the three functions. */
+class Link {
+  /** @type {(e: { event: string, cause?: string, message?: string }) => void} */
+  onEvent = () => {};
+  /** The call has lost its lock or its place, but a release may still work. */
+  onFailure = () => {};
+  /** No further event comes. */
+  onEnd = () => {};
+}
+
+/** A lockersh for one call. */
+class OwnLink extends Link {
+  #lockersh;
+
+  /**
+   * @param {string[]} words The name of the lock, and the options.
+   * @param {string} inside The tokens of the outer holds.
+   */
+  static async start(words, inside) {
+    const env = { ...process.env, LOCKER_INSIDE: inside };
+    const lockersh = spawnLockersh(["--stdio", "--quiet", "--name", ...words], env);
+    try {
+      await once(lockersh, "spawn");
+    } catch (error) {
+      const { code, message } = /** @type {NodeJS.ErrnoException} */ (error);
+      const why = code === "ENOENT" ? "it is not in PATH; install the package lockerd-client, or add its directory to PATH" : message;
+      throw new LockError("failed", `cannot start lockersh: ${why}`);
+    }
+    return new OwnLink(lockersh);
+  }
+
+  /** @param {ReturnType<typeof spawnLockersh>} lockersh */
+  constructor(lockersh) {
+    super();
+    this.#lockersh = lockersh;
+    lockersh.on("close", () => this.onEnd());
+    readLines(lockersh, (line) => this.onEvent(JSON.parse(line)));
+  }
+
+  /** @param {number | string} status */
+  setStatus(status) {
+    send(this.#lockersh, `${status}\n`);
+  }
+
+  /** @param {number | string} [status] */
+  release(status) {
+    this.#lockersh.stdin.end(`${status ?? ""}\nrelease\n`);
+  }
+
+  /** @param {boolean} alive */
+  keepProgramAlive(alive) {
+    keepAlive(this.#lockersh, alive);
+  }
+
+  close() {
+    this.#lockersh.stdin.end();
+    // Without a server, lockersh goes on releasing. That must not keep this program alive.
+    this.#lockersh.unref();
+    this.#lockersh.stdout.destroy();
+  }
+}
+
+/** A call in a helper. If that helper is killed, a new one adopts the call, so that its lock still comes free. */
+class SharedLink extends Link {
+  /** @type {Helper} The latest one. */
+  #helper;
+  /** The call's number in that helper, or 0 if the helper has no further events for it. */
+  #number = 0;
+  #words;
+  #token = "";
+  /** @type {number | string} The first one goes with the request, because each write is costly. */
+  #status = STATUS_KILLED;
+  /** The line that has ended the call's input. */
+  #ending = "";
+  #awaited = false;
+  /** @type {string[] | undefined} After the death of the first helper, it says which request that helper has sent. */
+  #origin;
+  /** The helper has shown that it works, so it is worth replacing at once. */
+  #proven = true;
+  /** No helper looks after the hold, so its release needs a new one. */
+  #abandoned = false;
+
+  /**
+   * @param {Helper} helper
+   * @param {string[]} words
+   * @param {string} inside
+   */
+  constructor(helper, words, inside) {
+    super();
+    this.#helper = helper;
+    this.#words = words;
+    this.keepProgramAlive(true);
+    this.#number = helper.add(this, "lock", [inside, ...words], this.#status);
+  }
+
+  /** @param {{ event: string, hold?: string }} e */
+  receive(e) {
+    const isLast = e.event === "released" || e.event === "settled" || e.event === "alone" || e.event === "retired";
+    if (isLast) {
+      this.#helper.remove(this.#number);
+      this.#number = 0;
+    }
+    if (!this.#origin) {
+      if (e.event === "granted") this.#token = e.hold ?? "";
+      this.onEvent(e);
+    } else if (e.event === "adopted") {
+      this.#proven = true;
+    } else if (isLast || e.event === "unconfirmed") {
+      this.#proven = false;
+      this.onEnd();
+    }
+  }
+
+  /**
+   * Handles the death of the helper.
+   *
+   * @param {string} ids
+   * @param {() => Helper} heir
+   */
+  orphan(ids, heir) {
+    if (!this.#origin && !this.#ending) this.#status = STATUS_LOST;
+    this.#origin ??= [ids, String(this.#number), this.#token];
+    this.#number = 0;
+    if (this.#proven) this.#moveTo(heir());
+    else if (this.#ending) this.onEnd();
+    else this.#abandoned = true;
+    this.onFailure();
+  }
+
+  isOrphan() {
+    return this.#origin !== undefined;
+  }
+
+  /** @param {Helper} heir */
+  #moveTo(heir) {
+    const awaited = this.#awaited;
+    this.keepProgramAlive(false);
+    this.#helper = heir;
+    this.keepProgramAlive(awaited);
+    this.#proven = this.#abandoned = false;
+    this.#number = heir.add(this, "adopt", [...(this.#origin ?? []), ...this.#words], this.#status);
+    if (this.#ending) this.#send(undefined, this.#ending);
+  }
+
+  /**
+   * @param {number | string | undefined} status
+   * @param {string} [ending]
+   */
+  #send(status, ending) {
+    const number = this.#number;
+    if (number) this.#helper.send((status === undefined ? "" : `${number} ${status}\n`) + (ending ? `${number} ${ending}\n` : ""));
+  }
+
+  /** @param {number | string} status */
+  setStatus(status) {
+    if (!this.#origin && !this.#ending && status !== this.#status) this.#send((this.#status = status));
+  }
+
+  /** @param {number | string} [status] */
+  release(status) {
+    this.#end("release", this.#origin ? undefined : status);
+  }
+
+  /**
+   * @param {string} line
+   * @param {number | string} [status]
+   */
+  #end(line, status) {
+    if (this.#ending) return;
+    this.#ending = line;
+    this.#status = status ?? this.#status;
+    if (this.#abandoned) this.#moveTo(this.#helper.startHeir());
+    else this.#send(status, line);
+  }
+
+  /** @param {boolean} alive */
+  keepProgramAlive(alive) {
+    if (alive !== this.#awaited) this.#helper.countAwaited(alive ? 1 : -1);
+    this.#awaited = alive;
+  }
+
+  close() {
+    this.#end("close");
+    this.keepProgramAlive(false);
+  }
+}
+
+/** One lockersh for many calls. It ends by itself when it is idle. cmd/lockersh/helperlines.go describes its lines. */
+class Helper {
+  /** @type {Helper | undefined} The helper for new calls. */
+  static #current;
+  /** @type {ReturnType<typeof spawnLockersh> | undefined} */
+  #lockersh;
+  #place;
+  /** @type {Map<number, SharedLink>} */
+  #links = new Map();
+  #count = 0;
+  #awaited = 0;
+  #ids = "";
+  #ready = false;
+  /** When the helper has ended, if it has. */
+  #ended = 0;
+
+  /**
+   * Returns nothing if the call needs a lockersh of its own.
+   *
+   * @param {string[]} words
+   * @param {string} inside
+   */
+  static begin(words, inside) {
+    const summary = summarizePlace();
+    let helper = Helper.#current;
+    if (!helper || helper.#place.summary !== summary || (helper.#ended && performance.now() - helper.#ended > HELPER_RETRY_MS)) {
+      helper = new Helper({ summary, env: { ...process.env }, cwd: workingDirectory() });
+    }
+    return helper.#ended ? undefined : new SharedLink(helper, words, inside);
+  }
+
+  /** @param {{ summary: string, env: NodeJS.ProcessEnv, cwd?: string }} place */
+  constructor(place) {
+    this.#place = place;
+    const isHere = place.summary === summarizePlace();
+    if (isHere) {
+      if (Helper.#current) Helper.#current.#retire();
+      Helper.#current = this;
+    }
+    try {
+      const lockersh = spawnLockersh(HELPER_ARGUMENTS, place.env, isHere ? undefined : place.cwd);
+      lockersh.on("error", () => this.#end()); // the call's own lockersh fails too, and the call reports that
+      lockersh.stdout.on("close", () => this.#end());
+      readLines(lockersh, (line) => this.#receive(line));
+      keepAlive(lockersh, false);
+      this.#lockersh = lockersh;
+    } catch {
+      process.nextTick(() => this.#end());
+    }
+  }
+
+  /** Starts a helper that has the settings of this one. */
+  startHeir() {
+    return new Helper(this.#place);
+  }
+
+  /**
+   * Begins a call, and returns its number.
+   *
+   * @param {SharedLink} link
+   * @param {string} verb
+   * @param {string[]} words
+   * @param {number | string} status
+   */
+  add(link, verb, words, status) {
+    this.#links.set(++this.#count, link);
+    this.send(`${this.#count} ${verb} ${JSON.stringify(words)}\n${this.#count} ${status}\n`);
+    return this.#count;
+  }
+
+  /** @param {number} number */
+  remove(number) {
+    this.#links.delete(number);
+    if (Helper.#current !== this) this.#retire();
+  }
+
+  /** @param {string} text */
+  send(text) {
+    if (this.#lockersh) send(this.#lockersh, text);
+  }
+
+  /**
+   * The helper keeps the program alive while a call wants that.
+   *
+   * @param {number} change
+   */
+  countAwaited(change) {
+    this.#awaited += change;
+    if (this.#lockersh) keepAlive(this.#lockersh, this.#awaited > 0);
+  }
+
+  /** Lets the helper end after its last call. It may have rights that the program has given up. */
+  #retire() {
+    if (Helper.#current === this) Helper.#current = undefined;
+    if (this.#links.size === 0) this.#lockersh?.stdin.end();
+  }
+
+  /** @param {string} line */
+  #receive(line) {
+    const number = /^(\d+) (?=\{)/.exec(line);
+    if (!number) {
+      if (this.#ready) console.error(line.replace(/^!/, ""));
+      return;
+    }
+    const e = JSON.parse(line.slice(number[0].length));
+    if (e.event === "ready") this.#ready = true;
+    if (e.event === "ids") this.#ids = e.message;
+    if (e.event === "retired") this.#retire();
+    if (e.event === "retired" && number[1] === "0") for (const link of this.#links.values()) link.receive(e);
+    this.#links.get(Number(number[1]))?.receive(e);
+  }
+
+  #end() {
+    if (this.#ended) return;
+    this.#ended = performance.now();
+    const links = [...this.#links.values()];
+    this.#links.clear();
+    this.#lockersh?.stdin.end();
+    if (this.#ready) this.#retire(); // otherwise the next calls need not try again
+    /** @type {Helper | undefined} */
+    let heir;
+    for (const link of links) {
+      if (this.#ready || link.isOrphan()) link.orphan(this.#ids, () => (heir ??= this.startHeir()));
+      else link.receive({ event: "alone" });
+    }
+  }
+}
+
+function workingDirectory() {
+  try {
+    return process.cwd();
+  } catch {
+    return undefined; // it has been removed
+  }
+}
+
+/** Returns a text that changes with all that a lockersh takes from its parent. */
+function summarizePlace() {
+  let text = `${workingDirectory()}\0${process.getuid?.()} ${process.geteuid?.()} ${process.getgid?.()} ${process.getegid?.()}`;
+  for (const name of VARIABLES) text += `\0${process.env[name]}`;
+  return text;
+}
+
 /**
  * @param {string[]} args
- * @param {Call[]} outers
+ * @param {NodeJS.ProcessEnv} env
+ * @param {string} [cwd]
  */
-async function startLockersh(args, outers) {
-  const env = { ...process.env, LOCKER_INSIDE: outers.map((call) => call.answer.hold).join(" ") };
-  const lockersh = spawn("lockersh", args, { env, stdio: ["pipe", "pipe", "inherit"] });
-  try {
-    await once(lockersh, "spawn");
-  } catch (error) {
-    const { code, message } = /** @type {NodeJS.ErrnoException} */ (error);
-    const why = code === "ENOENT" ? "it is not in PATH; install the package lockerd-client, or add its directory to PATH" : message;
-    throw new LockError("failed", `cannot start lockersh: ${why}`);
-  }
-  return lockersh;
+function spawnLockersh(args, env, cwd) {
+  return spawn("lockersh", args, { env, cwd, stdio: ["pipe", "pipe", "inherit"] });
+}
+
+/**
+ * Passes on each whole line. A killed lockersh may leave half of one.
+ *
+ * @param {ReturnType<typeof spawnLockersh>} lockersh
+ * @param {(line: string) => void} onLine
+ */
+function readLines(lockersh, onLine) {
+  let rest = "";
+  lockersh.stdin.on("error", () => {}); // lockersh has ended, and so does its output
+  lockersh.stdout.on("error", () => {}); // "close" follows
+  lockersh.stdout.setEncoding("utf8").on("data", (text) => {
+    const lines = (rest + text).split("\n");
+    rest = lines.pop() ?? "";
+    for (const line of lines) onLine(line);
+  });
+}
+
+/**
+ * @param {ReturnType<typeof spawnLockersh>} lockersh
+ * @param {string} text
+ */
+function send(lockersh, text) {
+  if (lockersh.stdin.writable) lockersh.stdin.write(text);
+}
+
+/**
+ * @param {ReturnType<typeof spawnLockersh>} lockersh
+ * @param {boolean} alive
+ */
+function keepAlive(lockersh, alive) {
+  for (const part of [lockersh, /** @type {import("node:net").Socket} */ (lockersh.stdout)]) part[alive ? "ref" : "unref"]();
 }

@@ -1,5 +1,6 @@
 package io.github.lockerd;
 
+import java.io.ByteArrayOutputStream;
 import java.io.IOException;
 import java.nio.charset.Charset;
 import java.nio.charset.StandardCharsets;
@@ -8,11 +9,15 @@ import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.HashSet;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 import java.util.regex.Pattern;
 
 /**
@@ -48,8 +53,14 @@ public final class Lockerd implements AutoCloseable {
     private static final Pattern NO_SUCH_FILE = Pattern.compile("error(=|: )2\\b");
     private static final String ENDED = "{\"cause\":\"failed\",\"message\":\"lockersh has ended\"}";
     private static final String NOT_IN_PATH = "it is not in PATH; install the package lockerd-client, or add its directory to PATH";
-    private static final Pattern NAMING_OPTION = Pattern.compile("--(name|lock|take|slots)");
+    private static final List<String> NAMING_OPTIONS = List.of("--name", "--lock", "--take", "--slots");
+    // This list only saves time: a helper refuses these options too.
+    private static final List<String> NEED_OWN_PROCESS = List.of("--files", "--ticket", "--local", "--dhost", "--port", "--path");
     private static final Pattern QUIET = Pattern.compile("(?i)--?q(u|ui|uie|uiet)?");
+    private static final Pattern FENCE = Pattern.compile("\"fence\":(\\d+)");
+    private static final Pattern SLOTS = Pattern.compile("\"slots\":\\[(.*?)]");
+    private static final String STATUS_LOST = "76"; // of work whose helper was killed
+    private static final long BRIEF_MILLIS = 100; // how long a message or an idle helper may delay the program
     private static final Duration LONGEST_TIMEOUT = Duration.ofDays(100 * 365); // lockersh refuses more than 292 years
     private static final int MAX_INSIDE = 8; // lockersh takes 16 outer holds, with those of the job around this program
 
@@ -63,8 +74,10 @@ public final class Lockerd implements AutoCloseable {
         """.formatted(NOT_IN_PATH);
 
     private static final ThreadLocal<List<Lockerd>> TAKEN = ThreadLocal.withInitial(ArrayList::new);
+    private static CompletableFuture<?> printed = CompletableFuture.completedFuture(null); // the latest message; the class guards it
 
-    private final Process lockersh;
+    private final boolean quiet;
+    private Link link; // set before the call is handed out
     private final CompletableFuture<String> answer = new News<>();
     private final CompletableFuture<String> lost = new News<>();
     private final CompletableFuture<String> last = new News<>();
@@ -75,29 +88,45 @@ public final class Lockerd implements AutoCloseable {
 
     /**
      * Waits for the lock. The options are those of lockersh, such as "--timeout", "10m". An interrupt ends the wait.
-     * With "--reentrant", the call uses a hold that this thread has taken, and has not closed.
+     * With "--reentrant", the call uses a hold that this thread has taken, and has not closed. So in a pool of threads,
+     * a task borrows the hold of an earlier task of its thread, even if that task has handed the hold to another thread.
      */
     public static Lockerd acquire(String name, String... options) throws IOException, InterruptedException {
-        var command = new ArrayList<>(List.of("lockersh", "--stdio", "--quiet", "--name", name));
-        command.addAll(List.of(options));
-        checkNames(command);
-        boolean quiet = List.of(options).stream().anyMatch(QUIET.asMatchPredicate());
+        return take(name, List.of(options), false);
+    }
+
+    private static Lockerd take(String name, List<String> options, boolean isTry) throws IOException, InterruptedException {
+        var words = new ArrayList<>(List.of(name));
+        words.addAll(options);
+        checkNames(words);
+        boolean quiet = false;
+        boolean alone = false;
+        for (String option : options) {
+            quiet |= QUIET.matcher(option).matches();
+            alone |= NEED_OWN_PROCESS.contains(option.split("=", 2)[0]);
+        }
         while (true) {
             List<Lockerd> outers = outerHolds(name);
-            var lock = new Lockerd(start(command, outers));
+            var tokens = new ArrayList<String>();
+            for (Lockerd outer : outers) {
+                tokens.add(outer.token());
+            }
+            String inside = String.join(" ", tokens);
+            var lock = new Lockerd(quiet);
+            lock.link = alone ? lock.new OwnLink(words, inside, isTry) : lock.new SharedLink(words, inside, isTry);
             boolean granted = false;
             try {
-                startThread(() -> lock.readEvents(quiet));
                 granted = lock.awaitGrant(outers);
             } finally {
                 if (!granted) {
-                    lock.lockersh.getOutputStream().close();
+                    lock.link.end("close");
                 }
             }
             if (granted) {
                 TAKEN.get().add(lock);
                 return lock;
             }
+            alone |= text(lock.answer.join(), "event").equals("alone");
         }
     }
 
@@ -106,13 +135,13 @@ public final class Lockerd implements AutoCloseable {
         return tryAcquire(name, Duration.ZERO, options);
     }
 
-    /** Waits for the lock, at most for this time. The result is empty if the lock is still busy. */
+    /** Waits for the lock, at most for this time. The result is empty if the lock is still busy, which is no failed job. */
     public static Optional<Lockerd> tryAcquire(String name, Duration timeout, String... options) throws IOException, InterruptedException {
         var all = new ArrayList<>(List.of(options));
         Duration limit = timeout.compareTo(LONGEST_TIMEOUT) > 0 ? LONGEST_TIMEOUT : timeout;
         all.add(0, limit.isNegative() || limit.toMillis() == 0 ? "--try" : "--timeout=" + limit.toMillis() + "ms");
         try {
-            return Optional.of(acquire(name, all.toArray(String[]::new)));
+            return Optional.of(take(name, all, true));
         } catch (LockException e) {
             if (e.word.equals("busy")) {
                 return Optional.empty();
@@ -122,33 +151,46 @@ public final class Lockerd implements AutoCloseable {
     }
 
     /** Refuses a name that has lost characters, because it would mean another lock. */
-    private static void checkNames(List<String> command) throws LockException {
-        for (int i = 1; i < command.size(); i++) {
-            String word = command.get(i);
+    private static void checkNames(List<String> words) throws LockException {
+        String previous = "--name";
+        for (String word : words) {
             if (word.indexOf(0) >= 0) {
                 throw new LockException("failed", "cannot pass a name or an option with a NUL character to lockersh");
             }
-            boolean isName = NAMING_OPTION.matcher(command.get(i - 1)).matches() || NAMING_OPTION.matcher(word).lookingAt();
-            if (isName && word.codePoints().anyMatch(c -> c == 0xFFFD || Character.getType(c) == Character.SURROGATE)) {
+            boolean isName = NAMING_OPTIONS.contains(previous) || NAMING_OPTIONS.contains(word.split("=", 2)[0]);
+            previous = word;
+            if (isName && isDamaged(word)) {
                 throw new LockException("failed", "the lock name has U+FFFD or half of a surrogate pair, so it was damaged when it was read"
                     + " or cut; if it comes from an argument or a file, start Java with LC_ALL=C.UTF-8");
             }
         }
     }
 
+    private static boolean isDamaged(String name) {
+        for (int i = 0; i < name.length(); i = name.offsetByCodePoints(i, 1)) {
+            if (name.charAt(i) == 0xFFFD || Character.getType(name.codePointAt(i)) == Character.SURROGATE) {
+                return true;
+            }
+        }
+        return false;
+    }
+
     /** Returns the open holds of this thread that matter most to a call: those of the same lock, and the latest. */
     private static List<Lockerd> outerHolds(String name) {
         TAKEN.get().removeIf(lock -> lock.closed);
         var holds = new ArrayList<>(TAKEN.get());
+        if (holds.isEmpty()) {
+            return holds;
+        }
         String quoted = '"' + name.replace("\\", "\\\\").replace("\"", "\\\"") + '"';
         holds.sort(Comparator.comparing(lock -> lock.answer.join().contains(quoted)));
         return holds.subList(Math.max(0, holds.size() - MAX_INSIDE), holds.size());
     }
 
-    private static Process start(List<String> command, List<Lockerd> outers) throws LockException {
+    private static Process start(List<String> command, Map<String, String> variables) throws LockException {
         boolean direct = PASSES_UTF_8 || command.stream().flatMapToInt(String::chars).allMatch(c -> c < 128);
         var builder = new ProcessBuilder(direct ? command : throughShell(command)).redirectError(ProcessBuilder.Redirect.INHERIT);
-        builder.environment().put("LOCKER_INSIDE", String.join(" ", outers.stream().map(Lockerd::token).toList()));
+        builder.environment().putAll(variables);
         try {
             return builder.start();
         } catch (IOException e) {
@@ -179,15 +221,15 @@ public final class Lockerd implements AutoCloseable {
         thread.start();
     }
 
-    private Lockerd(Process lockersh) {
-        this.lockersh = lockersh;
+    private Lockerd(boolean quiet) {
+        this.quiet = quiet;
     }
 
     private String token() {
         return text(answer.join(), "hold");
     }
 
-    /** Returns false if the call must be repeated, because the outer hold that lockersh has chosen is closed by now. */
+    /** Returns false if the call must be repeated: with another lockersh, or because the chosen outer hold is closed by now. */
     private boolean awaitGrant(List<Lockerd> outers) throws LockException, InterruptedException {
         String event;
         try {
@@ -196,12 +238,14 @@ public final class Lockerd implements AutoCloseable {
             throw new AssertionError(e); // no future completes with an exception
         }
         String token = text(event, "outer");
-        Lockerd outer = outers.stream().filter(lock -> !token.isEmpty() && lock.token().equals(token)).findFirst().orElse(null);
-        if (text(event, "event").equals("granted")) {
+        Lockerd outer = token.isEmpty() ? null : outers.stream().filter(lock -> lock.token().equals(token)).findFirst().orElse(null);
+        String kind = text(event, "event");
+        if (kind.equals("granted")) {
             return outer == null || outer.lendTo(this);
-        } else if (outer != null && outer.closed) {
+        } else if (kind.equals("alone") || kind.equals("retired") || outer != null && outer.closed) {
             return false;
         }
+        awaitMessages();
         throw new LockException(text(event, "cause"), text(event, "message"));
     }
 
@@ -229,12 +273,12 @@ public final class Lockerd implements AutoCloseable {
 
     /** The fence is larger than that of every earlier hold. */
     public long fence() {
-        return Long.parseLong(find(answer.join(), "\"fence\":(\\d+)"));
+        return Long.parseLong(find(answer.join(), FENCE));
     }
 
     /** The numbers of the granted slots. */
     public List<Integer> slots() {
-        return Pattern.compile("\\d+").matcher(find(answer.join(), "\"slots\":\\[(.*?)]")).results().map(n -> Integer.valueOf(n.group())).toList();
+        return Pattern.compile("\\d+").matcher(find(answer.join(), SLOTS)).results().map(n -> Integer.valueOf(n.group())).toList();
     }
 
     /** Completes with the cause when the work must stop. Check isDone() between two steps, or add an action. */
@@ -244,12 +288,7 @@ public final class Lockerd implements AutoCloseable {
 
     /** Sets the exit status that the history and --once-retry see. 0 means success. The last status counts, also if this program is killed. */
     public void status(int status) {
-        try {
-            lockersh.getOutputStream().write((status + "\n").getBytes());
-            lockersh.getOutputStream().flush();
-        } catch (IOException e) {
-            // lockersh has ended, which lost() and close() report.
-        }
+        link.setStatus(Integer.toString(status));
     }
 
     /**
@@ -287,11 +326,7 @@ public final class Lockerd implements AutoCloseable {
     }
 
     private void release() throws LockException {
-        try (var input = lockersh.getOutputStream()) {
-            input.write("release\n".getBytes());
-        } catch (IOException e) {
-            // lockersh has ended, or this is a second call. The last event says what has happened.
-        }
+        link.end("release");
         String event = last.join();
         failIfLost(text(event, "cause"));
         if (!text(event, "event").equals("released")) {
@@ -299,36 +334,435 @@ public final class Lockerd implements AutoCloseable {
         }
     }
 
-    private void readEvents(boolean quiet) {
-        try (var events = lockersh.inputReader(StandardCharsets.UTF_8)) {
-            for (String line; (line = events.readLine()) != null; ) {
-                switch (text(line, "event")) {
-                    case "granted", "denied" -> answer.complete(line);
-                    case "ending", "lost" -> lose(text(line, "cause"));
-                    case "released", "unconfirmed" -> last.complete(line);
-                    case "nested" -> {
-                        if (!quiet) {
-                            System.err.println("lockersh: " + text(line, "message") + "; otherwise --quiet hides this line");
-                        }
-                    }
-                    default -> { }
+    /** Handles an event of this call. It never blocks, because the same thread reads the events of other calls. */
+    private void onEvent(String kind, String event) {
+        switch (kind) {
+            case "granted", "denied", "alone", "retired" -> answer.complete(event);
+            case "ending", "lost" -> lose(text(event, "cause"));
+            case "released", "unconfirmed" -> last.complete(event);
+            case "nested" -> {
+                if (!quiet) {
+                    print("lockersh: " + text(event, "message") + "; otherwise --quiet hides this line");
                 }
             }
-        } catch (IOException e) {
-            // It counts as the end of the output.
+            default -> { }
         }
+    }
+
+    /** Ends the call's wait or its work, because its lockersh has ended. */
+    private void onFailure() {
         answer.complete(ENDED);
-        if (last.complete(ENDED)) {
+        if (!last.isDone()) {
             lose("failed");
         }
     }
 
-    private static String text(String event, String field) {
-        return find(event, "\"" + field + "\":\"((?:[^\"\\\\]++|\\\\.)*+)\"").replaceAll("\\\\([\"\\\\])", "$1");
+    /** Says that no further event comes. */
+    private void onEnd() {
+        onFailure();
+        last.complete(ENDED);
     }
 
-    private static String find(String event, String pattern) {
-        var match = Pattern.compile(pattern).matcher(event);
+    /** Prints in another thread, because standard error may block. */
+    private static synchronized void print(String message) {
+        printed = printed.handleAsync((result, failure) -> {
+            System.err.println(message);
+            return null;
+        }, Lockerd::startThread);
+    }
+
+    /** Keeps the messages ahead of an exception or the exit. */
+    private static void awaitMessages() throws InterruptedException {
+        CompletableFuture<?> latest;
+        synchronized (Lockerd.class) {
+            latest = printed;
+        }
+        try {
+            latest.get(BRIEF_MILLIS, TimeUnit.MILLISECONDS);
+        } catch (ExecutionException | TimeoutException e) {
+            // Standard error is blocked or broken.
+        }
+    }
+
+    /** Connects a call with its lockersh. */
+    private interface Link {
+        void setStatus(String status);
+
+        /** Ends the call's input with the line "release" or "close". Only the first such line counts. */
+        void end(String line);
+    }
+
+    /** A running lockersh. Its method run reads the output. */
+    private abstract static class Lockersh implements Runnable {
+        final Process process;
+
+        Lockersh(Process process) {
+            this.process = process;
+        }
+
+        /** Gets each whole line. A killed lockersh may leave half of one. */
+        abstract void onLine(String line);
+
+        abstract void onOutputEnd();
+
+        @Override
+        public void run() {
+            var line = new ByteArrayOutputStream();
+            var buffer = new byte[8192];
+            try (var output = process.getInputStream()) {
+                for (int size; (size = output.read(buffer)) >= 0; ) {
+                    int from = 0;
+                    for (int i = 0; i < size; i++) {
+                        if (buffer[i] == '\n') {
+                            line.write(buffer, from, i - from);
+                            onLine(line.toString(StandardCharsets.UTF_8));
+                            line.reset();
+                            from = i + 1;
+                        }
+                    }
+                    line.write(buffer, from, size - from);
+                }
+            } catch (IOException e) {
+                // It counts as the end of the output.
+            }
+            onOutputEnd();
+        }
+
+        void send(String line) {
+            try {
+                process.getOutputStream().write(line.concat("\n").getBytes(StandardCharsets.UTF_8));
+                process.getOutputStream().flush();
+            } catch (IOException e) {
+                // lockersh has ended, and so does its output.
+            }
+        }
+
+        void closeInput() {
+            try {
+                process.getOutputStream().close();
+            } catch (IOException e) {
+                // As in send.
+            }
+        }
+    }
+
+    /** A lockersh for one call. */
+    private final class OwnLink extends Lockersh implements Link {
+        OwnLink(List<String> words, String inside, boolean isTry) throws LockException {
+            super(start(join(List.of("lockersh", "--stdio", "--quiet", "--name"), words), Map.of("LOCKER_INSIDE", inside, "LOCKER_TRY", isTry ? "1" : "")));
+            startThread(this);
+        }
+
+        @Override
+        void onLine(String line) {
+            onEvent(text(line, "event"), line);
+        }
+
+        @Override
+        void onOutputEnd() {
+            onEnd();
+        }
+
+        @Override
+        public void setStatus(String status) {
+            send(status);
+        }
+
+        @Override
+        public void end(String line) {
+            if (line.equals("release")) {
+                send(line);
+            }
+            closeInput();
+        }
+    }
+
+    /** A call in a helper. If that helper is killed, a new one adopts the call, so that its lock still comes free. */
+    private final class SharedLink implements Link {
+        private final List<String> words;
+
+        // The link guards these fields. A thread may block while it holds the link, so receive does not use them.
+        private Helper helper; // null if there is none; the end of an orphan then needs a new one
+        private long number;
+        private String status = "unknown";
+        private String ending; // the line that has ended the input
+
+        private volatile String token = "";
+        private volatile List<String> origin; // after the death of the first helper, it says which request that helper has sent
+        private volatile boolean proven = true; // the helper has shown that it works, so it is worth replacing at once
+        private volatile boolean over; // the last event has come
+
+        SharedLink(List<String> words, String inside, boolean isTry) {
+            this.words = words;
+            synchronized (this) {
+                Helper chosen = Helper.current();
+                if (!begin(chosen, isTry ? "try" : "lock", List.of(inside))) {
+                    refuse(chosen != null && chosen.ready ? "retired" : "alone");
+                }
+            }
+        }
+
+        /** Returns false if there is no helper, or if it has ended. */
+        private boolean begin(Helper chosen, String verb, List<String> first) {
+            number = chosen == null ? 0 : chosen.add(this, verb, join(first, words));
+            helper = number == 0 ? null : chosen;
+            return helper != null;
+        }
+
+        void refuse(String kind) {
+            receive(kind, "{\"event\":\"" + kind + "\"}");
+        }
+
+        void receive(String kind, String event) {
+            over |= Helper.isLast(kind);
+            if (origin == null) {
+                if (kind.equals("granted")) {
+                    token = text(event, "hold");
+                }
+                onEvent(kind, event);
+            } else if (kind.equals("adopted")) {
+                proven = true;
+            } else if (over || kind.equals("unconfirmed")) {
+                onEnd();
+            }
+        }
+
+        /** Handles the death of the helper. passTo follows. */
+        synchronized void fail(String ids) {
+            if (origin == null) {
+                origin = List.of(ids, Long.toString(number), token);
+                status = ending == null ? STATUS_LOST : status;
+            }
+            onFailure();
+        }
+
+        synchronized void passTo(Helper heir) {
+            moveTo(proven ? heir : null);
+        }
+
+        private void moveTo(Helper heir) {
+            proven = false;
+            if (begin(heir, "adopt", origin)) {
+                send(status);
+                send(ending);
+            } else if (ending != null) {
+                onEnd();
+            }
+        }
+
+        private void send(String line) {
+            if (helper != null && line != null && !over) {
+                helper.send(Long.toString(number).concat(" ").concat(line));
+            }
+        }
+
+        @Override
+        public synchronized void setStatus(String latest) {
+            if (origin == null && ending == null) {
+                status = latest;
+                send(status);
+            }
+        }
+
+        @Override
+        public synchronized void end(String line) {
+            if (ending != null) {
+                return;
+            }
+            ending = line;
+            if (helper == null && origin != null) {
+                moveTo(Helper.startNew());
+            } else {
+                send(line);
+            }
+        }
+    }
+
+    /** One lockersh for many calls. It ends by itself when it is idle. cmd/lockersh/helperlines.go describes its lines. */
+    private static final class Helper extends Lockersh {
+        // A lockersh that is too old for these arguments prints its version.
+        private static final List<String> COMMAND = List.of("lockersh", "--stdio", "--version", "calls");
+        private static final long RETRY_NANOS = TimeUnit.SECONDS.toNanos(10); // after a helper has not started
+        private static Helper current; // for new calls; the class guards it
+
+        private final long began = System.nanoTime();
+        private final Map<Long, SharedLink> links = new ConcurrentHashMap<>();
+        private final Thread atExit = new Thread("lockersh") {
+            @Override
+            public void run() {
+                try {
+                    endIfIdle();
+                    awaitMessages();
+                } catch (InterruptedException e) {
+                    // The exit goes on.
+                }
+            }
+        };
+        private long count; // the helper guards it
+        private String ids = ""; // only the reader uses it
+        private volatile boolean ready;
+        private volatile boolean retired;
+        private volatile boolean ended; // the helper guards its changes
+
+        private Helper() throws LockException {
+            super(start(COMMAND, Map.of()));
+        }
+
+        /** Returns the helper for a new call, or null. */
+        static synchronized Helper current() {
+            boolean mayWork = current != null && current.ended && (current.ready || System.nanoTime() - current.began > RETRY_NANOS);
+            return current == null || current.retired || mayWork ? startNew() : current;
+        }
+
+        /** Returns null if lockersh does not start. */
+        static synchronized Helper startNew() {
+            try {
+                current = new Helper();
+            } catch (LockException e) {
+                return null; // the call's own lockersh fails too, and the call reports that
+            }
+            startThread(current);
+            return current;
+        }
+
+        static boolean isLast(String kind) {
+            return kind.equals("released") || kind.equals("settled") || kind.equals("alone") || kind.equals("retired");
+        }
+
+        /** Begins a call, and returns its number. The result is 0 if the helper has ended. */
+        synchronized long add(SharedLink link, String verb, List<String> words) {
+            if (ended || retired) {
+                return 0;
+            }
+            var line = new StringBuilder().append(++count).append(' ').append(verb).append(" [");
+            for (String word : words) {
+                line.append('"');
+                for (char c : word.toCharArray()) {
+                    if (c < ' ' || c == '"' || c == '\\') {
+                        line.append("\\u%04x".formatted((int) c));
+                    } else {
+                        line.append(c);
+                    }
+                }
+                line.append("\",");
+            }
+            line.setCharAt(line.length() - 1, ']');
+            links.put(count, link);
+            send(line.toString());
+            return count;
+        }
+
+        @Override
+        void onLine(String line) {
+            int blank = line.indexOf(' ');
+            if (blank < 1 || !Character.isDigit(line.charAt(0)) || !line.startsWith("{", blank + 1)) {
+                if (ready) {
+                    print(line.startsWith("!") ? line.substring(1) : line);
+                }
+                return;
+            }
+            long number = Long.parseLong(line, 0, blank, 10);
+            String kind = text(line, "event");
+            retired |= kind.equals("retired");
+            SharedLink link = isLast(kind) ? links.remove(number) : links.get(number);
+            if (link != null) {
+                link.receive(kind, line);
+            } else if (kind.equals("ready")) {
+                ready = true;
+            } else if (kind.equals("ids")) {
+                ids = text(line, "message");
+            } else if (kind.equals("retired")) {
+                refuseAll(kind);
+            }
+        }
+
+        private void refuseAll(String kind) {
+            synchronized (this) {
+                ended = true;
+            }
+            for (var i = links.values().iterator(); i.hasNext(); ) {
+                SharedLink link = i.next();
+                if (link.origin == null) {
+                    i.remove();
+                    link.refuse(kind);
+                }
+            }
+        }
+
+        @Override
+        public void run() {
+            try {
+                Runtime.getRuntime().addShutdownHook(atExit);
+            } catch (IllegalStateException e) {
+                // The program is exiting already.
+            }
+            super.run();
+            try {
+                Runtime.getRuntime().removeShutdownHook(atExit);
+            } catch (IllegalStateException e) {
+                // Likewise.
+            }
+        }
+
+        @Override
+        void onOutputEnd() {
+            synchronized (this) {
+                ended = true;
+            }
+            closeInput();
+            if (!ready) {
+                refuseAll("alone");
+            }
+            boolean needsHeir = false;
+            for (SharedLink link : links.values()) {
+                needsHeir |= link.proven;
+                link.fail(ids);
+            }
+            Helper heir = needsHeir ? current() : null;
+            for (SharedLink link : links.values()) {
+                link.passTo(heir);
+            }
+            links.clear();
+        }
+
+        /** Saves time at the exit: the JVM waits for about 300 ms while a thread is in a system call for a child process. */
+        private void endIfIdle() throws InterruptedException {
+            if (!links.isEmpty()) { // a thread may then be blocked in add
+                return;
+            }
+            synchronized (this) {
+                if (!links.isEmpty()) {
+                    return;
+                }
+                retired = true;
+                closeInput();
+            }
+            process.waitFor(BRIEF_MILLIS, TimeUnit.MILLISECONDS);
+        }
+    }
+
+    private static List<String> join(List<String> first, List<String> second) {
+        var all = new ArrayList<>(first);
+        all.addAll(second);
+        return all;
+    }
+
+    private static String text(String event, String field) {
+        String key = "\"".concat(field).concat("\":\"");
+        int at = event.indexOf(key);
+        if (at < 0) {
+            return "";
+        }
+        var text = new StringBuilder();
+        for (int i = at + key.length(); i < event.length() - 1 && event.charAt(i) != '"'; i++) {
+            boolean escaped = event.charAt(i) == '\\' && "\"\\".indexOf(event.charAt(i + 1)) >= 0;
+            text.append(event.charAt(escaped ? ++i : i));
+        }
+        return text.toString();
+    }
+
+    private static String find(String event, Pattern pattern) {
+        var match = pattern.matcher(event);
         return match.find() ? match.group(1) : "";
     }
 }

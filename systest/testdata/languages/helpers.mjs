@@ -1,0 +1,24 @@
+// Checks which lockersh serves a call. The folder "old" has a lockersh that cannot be a helper.
+
+import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
+import { readFileSync } from "node:fs";
+import { acquire, withLock } from "./lockerd.mjs";
+
+const count = (pattern) => Number(spawnSync("pgrep", ["-c", "-P", process.pid, "-f", "--", pattern]).stdout);
+
+const handles = await Promise.all(Array.from({ length: 50 }, (_, i) => acquire(`many${i}`)));
+assert.equal(count("--stdio"), 1);
+await withLock("own", () => assert.equal(count("--name own"), 1), { options: ["--file", "."] });
+await Promise.all(handles.map((handle) => handle.release()));
+
+// A later call sees the program's new variables and directory.
+process.env.USER = "bob";
+await withLock("user", () => assert.match(String(spawnSync("lockersh", ["--locklist"]).stdout), /user .*_bob\n/));
+process.chdir("old");
+process.env.LOCKERD_CLIENT_CONFIG = "client.toml";
+await withLock("user", () => assert.match(String(spawnSync("lockersh", ["--locklist", "--json"]).stdout), /"lease_ms": 3600000/));
+
+process.env.PATH = `${process.cwd()}:${process.env.PATH}`;
+await withLock("a", () => withLock("b", () => assert.equal(count("--name"), 2)));
+assert.equal(readFileSync("asked", "utf8"), "\n");
