@@ -22,3 +22,12 @@ func TestCrashedServiceUnderTwoLocksFreesBothWithoutANode(t *testing.T) {
 	d.expect(0, "", "rm go-on")
 	d.awaitOutput("Nothing is held", "lockctl locks")
 }
+
+func TestInnerWaitAllInheritsNoKillRest(t *testing.T) {
+	d := newDesk(t)
+	d.use(d.start(farm.Options{}).Nodes[0])
+	const crash = ` -- sh -c '{ sleep 1; echo finished; } & kill -9 $$' 2>/dev/null`
+	for _, option := range []string{"--kill-rest", "--lease 1m"} {
+		d.expect(137, "finished", "lockersh --lock model "+option+" -- lockersh --lock gpu --wait-all"+crash)
+	}
+}

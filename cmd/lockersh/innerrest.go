@@ -17,7 +17,7 @@ func (s *runState) endsRest() bool {
 // On a host without a node, this process would otherwise stay while leftovers keep its lock. The outer lockersh would
 // take that for a running command, and keep its own lock too. With a node, it would end the same leftovers.
 func (s *runState) inheritKillRest() {
-	if len(s.outer) == 0 || s.job.Rest != job.AwaitRest {
+	if len(s.outer) == 0 || s.job.Rest != job.AwaitRest || s.job.WaitAll {
 		return
 	}
 	h := s.outer[len(s.outer)-1]
