@@ -2,8 +2,11 @@ package main
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/conn/tie"
 )
 
 // helperTools let a script be the caller of a helper. A summary has the number, the event and the cause of each line about a call.
@@ -76,4 +79,17 @@ func FuzzOrders(f *testing.F) {
 			t.Errorf("got %d orders up to %+v, want one for each whole line", lines, last)
 		}
 	})
+}
+
+// Beside an agent, a hold without ties can outlast the ties of many restarts of that agent.
+func TestHoldWithoutTiesStaysAdoptable(t *testing.T) {
+	ids := requestIDs{out: newLineWriter(func([]byte) {})}
+	held := ids.choose(nil, 1)
+	for i := range byte(2 * maxPrefixes) {
+		ids.choose([]byte{i, i, i, i, i, i, i, i}, uint64(i)+2)
+	}
+	isKnown := slices.ContainsFunc(ids.announced, func(prefix tie.Key) bool { return callID(prefix, 1) == held })
+	if !isKnown || len(ids.announced) > maxPrefixes {
+		t.Errorf("the helper announces %x; want at most %d prefixes, with that of %x", ids.announced, maxPrefixes, held)
+	}
 }

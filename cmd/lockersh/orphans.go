@@ -46,7 +46,11 @@ func (r *requestIDs) choose(key []byte, number uint64) [16]byte {
 	prefix := r.untied
 	copy(prefix[:], key)
 	if !slices.Contains(r.announced, prefix) {
-		r.announced = append(r.announced[max(0, len(r.announced)+1-maxPrefixes):], prefix)
+		if len(r.announced) == maxPrefixes {
+			oldest := slices.IndexFunc(r.announced, func(p tie.Key) bool { return p != r.untied }) // that one is in use for ever
+			r.announced = slices.Delete(r.announced, oldest, oldest+1)
+		}
+		r.announced = append(r.announced, prefix)
 		var words []string
 		for _, p := range r.announced {
 			words = append(words, hex.EncodeToString(p[:]))
