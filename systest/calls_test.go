@@ -118,3 +118,26 @@ func killAndJudge(t *testing.T, here, elsewhere shell, command, victims string) 
 	}
 	must(t, outsider.Wait())
 }
+
+// The helper is stopped, so that it reads nothing before the exit.
+func TestCleanExitOfNodeWithManyHoldsIsNoFailure(t *testing.T) {
+	testenv.Slow(t)
+	t.Parallel()
+	needInterpreters(t, "node")
+	d := newDesk(t)
+	d.use(start(t, farm.Options{}).Nodes[0])
+	copyPrograms(t, d.dir, "exits.mjs")
+	d.expect(0, "^$", "helper=$(node exits.mjs); kill -CONT $helper")
+	d.awaitOutput("Nothing is held", "lockctl locks")
+	d.expect(0, "^OK", "lockctl jobs --check")
+}
+
+func TestJavaEndsAHelperThatItHasReplaced(t *testing.T) {
+	testenv.Slow(t)
+	t.Parallel()
+	needInterpreters(t, "javac")
+	d := newDesk(t)
+	d.use(start(t, farm.Options{}).Nodes[0])
+	copyPrograms(t, d.dir, "Moves.java")
+	d.expect(0, "^$", `top=$PWD; javac -d . *.java && mkdir 0 && cd 0 && java -ea -cp "$top" Moves "$top"`)
+}

@@ -66,6 +66,8 @@ const enclosing = new AsyncLocalStorage();
 const warned = new Set();
 /** @type {Map<number, Turns>} By fence, for the holds of the job around this program. */
 const jobTurns = new Map();
+/** @type {Map<ReturnType<typeof spawnLockersh>, string> | undefined} During reportExit, the text for each lockersh. */
+let lastLines;
 
 /**
  * Replaces the status that was written in advance. A normal exit during the work is no failure, and no success.
@@ -73,8 +75,12 @@ const jobTurns = new Map();
  * @param {number} code
  */
 function reportExit(code) {
+  // A socket takes only a few hundred writes, however short they are, and Node repeats no write after the exit.
+  const texts = (lastLines = new Map());
   for (const call of working) call.write(code & 255 || "unknown");
   for (const call of asking) call.write("unknown");
+  lastLines = undefined;
+  for (const [lockersh, text] of texts) send(lockersh, text);
 }
 
 /**
@@ -831,7 +837,8 @@ function readLines(lockersh, onLine) {
  * @param {string} text
  */
 function send(lockersh, text) {
-  if (lockersh.stdin.writable) lockersh.stdin.write(text);
+  if (lastLines) lastLines.set(lockersh, (lastLines.get(lockersh) ?? "") + text);
+  else if (lockersh.stdin.writable) lockersh.stdin.write(text);
 }
 
 /**

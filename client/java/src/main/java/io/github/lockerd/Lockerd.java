@@ -591,7 +591,10 @@ public final class Lockerd implements AutoCloseable {
             @Override
             public void run() {
                 try {
-                    endIfIdle();
+                    boolean ends = endIfIdle();
+                    if (ends) { // the JVM waits for about 300 ms while a thread is in a system call for a child process
+                        process.waitFor(BRIEF_MILLIS, TimeUnit.MILLISECONDS);
+                    }
                     awaitMessages();
                 } catch (InterruptedException e) {
                     // The exit goes on.
@@ -674,6 +677,9 @@ public final class Lockerd implements AutoCloseable {
             } else if (kind.equals("retired")) {
                 refuseAll(kind);
             }
+            if (retired) { // if each call replaces the helper, the resting ones would pile up
+                endIfIdle();
+            }
         }
 
         private void refuseAll(String kind) {
@@ -725,19 +731,19 @@ public final class Lockerd implements AutoCloseable {
             links.clear();
         }
 
-        /** Saves time at the exit: the JVM waits for about 300 ms while a thread is in a system call for a child process. */
-        private void endIfIdle() throws InterruptedException {
+        /** Lets the helper end at once, unless it has a call. The result says whether it ends. */
+        private boolean endIfIdle() {
             if (!links.isEmpty()) { // a thread may then be blocked in add
-                return;
+                return false;
             }
             synchronized (this) {
                 if (!links.isEmpty()) {
-                    return;
+                    return false;
                 }
                 retired = true;
                 closeInput();
             }
-            process.waitFor(BRIEF_MILLIS, TimeUnit.MILLISECONDS);
+            return true;
         }
     }
 
