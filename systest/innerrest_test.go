@@ -31,3 +31,11 @@ func TestInnerWaitAllInheritsNoKillRest(t *testing.T) {
 		d.expect(137, "finished", "lockersh --lock model "+option+" -- lockersh --lock gpu --wait-all"+crash)
 	}
 }
+
+// The step becomes a child of the outer shepherd, which may still be there when the step begins.
+func TestStepInTheBackgroundInheritsNoKillRest(t *testing.T) {
+	d := newDesk(t)
+	d.use(d.start(farm.Options{}).Nodes[0])
+	d.expect(0, "", "cat >steps <<'END'\nlockersh --lock gpu$1 -- sh -c '{ sleep 1; echo finished; } & kill -9 $$' 2>/dev/null &\nEND")
+	d.expect(0, `^(finished\n){12}$`, "for i in $(seq 12); do lockersh --lock model --lease 1m -- sh steps $i; done | cat")
+}

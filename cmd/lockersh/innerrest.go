@@ -2,14 +2,18 @@ package main
 
 import (
 	"os"
+	"path/filepath"
+	"slices"
 
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/job"
 )
 
-// endsRest reports whether the other processes of the job must end when its command is cut short.
+// endsRest reports whether the other processes of the job must end when its command is cut short, and that command
+// names a lockersh. The inner call cannot tell that alone: after the end of a script, a step in the background looks like the command.
 func (s *runState) endsRest() bool {
-	return (s.job.Rest == job.EndRest || s.job.Rest == job.KillRest) && !s.job.WaitAll
+	namesLockersh := slices.ContainsFunc(s.job.Argv, func(word string) bool { return filepath.Base(word) == "lockersh" })
+	return namesLockersh && (s.job.Rest == job.EndRest || s.job.Rest == job.KillRest) && !s.job.WaitAll
 }
 
 // inheritKillRest turns --kill-rest on if this lockersh is itself the command of a lockersh that ends the rest of its job.
