@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"runtime"
 	"slices"
 	"sync"
 	"syscall"
@@ -34,6 +35,7 @@ type helper struct {
 	callerLives context.Context // ends when the caller is known to have ended
 	lockers     lockers.Group
 	site        *helperSite
+	in          *os.File
 	out         *lineWriter
 	ids         requestIDs
 	room        int // for calls
@@ -59,6 +61,8 @@ func serveCalls() int {
 	}
 	signals := leaveCallersGroup()
 	h.leaveCallersFiles()
+	_ = syscall.SetNonblock(syscall.Stdin, true) // only for speed: the wait for a line then occupies no thread
+	h.in = os.NewFile(uintptr(syscall.Stdin), "input")
 	h.out.emit(0, event{Event: eventReady})
 	h.mu.Lock()
 	h.rest = time.AfterFunc(restTime, h.endIfIdle)
@@ -86,6 +90,7 @@ func serveCalls() int {
 	h.out.flush(flushTime)
 	job.Release(signals)
 	awaitSettlement(parent, reexec.Streams{syscall.Stdin, syscall.Stdout, syscall.Stderr})
+	runtime.KeepAlive(h.in) // the collector would close its descriptor
 	return 0
 }
 
@@ -125,8 +130,7 @@ func (h *helper) leaveCallersFiles() {
 
 // read serves the input until it ends.
 func (h *helper) read() {
-	_ = syscall.SetNonblock(syscall.Stdin, true) // only for speed: the wait for a line then occupies no thread
-	readOrders(os.NewFile(uintptr(syscall.Stdin), "input"), func(o order, err error) {
+	readOrders(h.in, func(o order, err error) {
 		h.out.awaitRoom()
 		if err == nil {
 			err = h.dispatch(o)
@@ -153,6 +157,7 @@ func (h *helper) dispatch(o order) error {
 		return h.begin(o)
 	case c == nil || c.in.hasEnded(): // a late line
 	case o.verb == verbClose:
+		c.in.unused = true
 		c.in.end()
 	default:
 		c.in.take(o.verb, func(refusal error) { c.emit(event{Event: "error", Message: refusal.Error()}) })

@@ -23,7 +23,7 @@ import (
 //	7 lock ["INSIDE","NAME","OPTION",...]                  begins a call; INSIDE is the value of insideVariable
 //	7 try ["INSIDE","NAME","OPTION",...]                   does the same with tryVariable
 //	7 adopt ["IDS","NUMBER","HOLD","NAME","OPTION",...]    takes over a call of a killed helper: see orphan
-//	7 close                                                is the end of the call's input
+//	7 close                                                ends the input of a call whose work has not begun
 //	7 LINE                                                 is any other line of that input
 //
 // A line of the output is a number and an event, or "!" and a message for the user. The number 0 means the helper itself.

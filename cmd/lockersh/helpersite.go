@@ -23,7 +23,7 @@ const anyName = "\x00"
 
 // A helperSite gives each call of a helper the directory and the settings that a lockersh of its own would have.
 type helperSite struct {
-	dir      string // the caller's working directory
+	dir      string // the caller's working directory, or "" if it has been removed
 	config   clientconfig.Config
 	terminal bool // see options.Parse
 
@@ -43,10 +43,7 @@ func newHelperSite() (*helperSite, error) {
 	if slices.ContainsFunc(outerHolds(inheritedHolds()), func(h outerHold) bool { return h.saved }) {
 		return nil, errors.New("the connections of an idle helper would prevent a checkpoint")
 	}
-	dir, err := syscall.Getwd()
-	if err != nil {
-		return nil, err
-	}
+	dir, _ := syscall.Getwd() // without it, this helper can still adopt the holds of a killed one
 	if mayHaveFileServer() {
 		clientconfig.Supervise(unlessStalled)
 	}
@@ -70,6 +67,9 @@ func (at *helperSite) enter(o order) (opt *options.Options, refusal string) {
 	at.mu.Lock()
 	defer at.mu.Unlock()
 	at.calls++
+	if at.dir == "" && o.verb != verbAdopt {
+		return nil, eventAlone
+	}
 	at.retired = at.retired || !at.refresh()
 	if at.retired && o.verb != verbAdopt { // the caller asks only once
 		return nil, eventRetired

@@ -163,6 +163,7 @@ type input struct {
 	status    uint8
 	hasStatus bool
 	released  bool // by the line release
+	unused    bool // see verbClose
 	success   holder.Statuses
 	caller    *pidfd.Exit
 	named     bool // the job has a name, given or implied, so the death of its caller is a failure
@@ -187,6 +188,9 @@ const (
 )
 
 func (in *input) result() holder.InputEnded {
+	if in.unused {
+		return holder.InputEnded{Unused: true}
+	}
 	saidNothing := !in.released && !in.hasStatus
 	if saidNothing && in.named {
 		in.caller.AwaitExiting(callerSleepTime, callerExitTime)

@@ -31,6 +31,9 @@ func (s *step) releaseForCaller(e InputEnded) {
 	if s.flush.failed && r.Status == 0 {
 		r.As, r.Status = Finished, StatusOutputLost
 	}
+	if e.Unused {
+		r = Release{As: NotRun, Patience: ReleaseTime}
+	}
 	s.beginRelease()
 	s.release(r)
 }

@@ -116,6 +116,7 @@ type (
 		Accepted  bool // Status is one of --success-status
 		HasStatus bool // the caller has reported Status as the result of its work
 		Died      bool // the caller has died without a release
+		Unused    bool // the caller had given up its wait before it saw the grant
 	}
 )
 
