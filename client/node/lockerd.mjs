@@ -4,6 +4,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
+import { existsSync } from "node:fs";
 
 /**
  * @typedef {object} Hold
@@ -43,7 +44,7 @@ export class LockError extends Error {
 
 const MAX_INSIDE = 8; // lockersh takes 16 outer holds, with those of the job around this program
 const QUIET = /^--?q(u|ui|uie|uiet)?$/i;
-const HANDLE_PATIENCE_MS = 5000;
+const PATIENCE_MS = 5000;
 const STATUS_KILLED = 1; // it is written in advance, and counts if this program writes no later status
 const STATUS_LOST = 76; // of work whose helper was killed
 const LONGEST_TIMER_MS = 2 ** 31 - 1;
@@ -100,6 +101,7 @@ export async function withLock(name, work, { options = [], signal, ...ignored } 
   try {
     result = await enclosing.run([...enclosingCalls(), call], work, call.hold());
   } catch (error) {
+    call.hasThrown = true;
     await call.end(1).catch(() => {}); // the work's own error says more
     // Node's own functions wrap the signal's reason in an AbortError, which would hide the loss.
     const wrapper = /** @type {Partial<Error> | null | undefined} */ (error);
@@ -227,7 +229,7 @@ function watchHandles(name) {
   const warning =
     `a call waits for the lock ${name}, which this program holds through acquire; ` +
     "if the calls are nested, use withLock for the outer one, and --reentrant for the inner one";
-  return own && setTimeout(() => working.has(own) && warnOnce("handle", warning), HANDLE_PATIENCE_MS);
+  return own && setTimeout(() => working.has(own) && warnOnce("handle", warning), PATIENCE_MS);
 }
 
 /**
@@ -272,6 +274,7 @@ class Turns {
 /** One request, from its start to the release. */
 class Call {
   isHandle = false;
+  hasThrown = false;
   /** The event that has ended the wait. */
   answer = {
     event: "",
@@ -355,11 +358,11 @@ class Call {
     // A hold of the job around this program has no token. A part of a pool has a token of its own.
     const borrowsWhole = fence > 0 && hold === outer;
     const lender = [...outers].reverse().find(({ answer }) => answer.hold === outer && (outer || (borrowsWhole && answer.fence === fence)));
-    if (lender && !lender.lends()) return;
+    if (lender && !this.#mayBorrow(lender)) return;
     if (event !== "granted") throw new LockError(cause, message);
-    if (borrowsWhole) await this.#awaitTurn(lender);
+    if (borrowsWhole) await this.#awaitTurn(lender, outers);
     if (lender) {
-      if (!lender.lends()) return;
+      if (!this.#mayBorrow(lender)) return;
       if (lender.#loss) throw this.#lossBy(lender.#loss);
       lender.#borrowers.add(this);
       this.#lender = lender;
@@ -369,8 +372,25 @@ class Call {
     working.add(this);
   }
 
-  /** @param {Call | undefined} lender */
-  async #awaitTurn(lender) {
+  /**
+   * One error in Promise.all ends the outer work, while the other calls go on. They probably await their own nested calls, which
+   * would then queue behind them for ever.
+   *
+   * @param {Call} lender
+   */
+  #mayBorrow(lender) {
+    if (working.has(lender) && lender.#taker.hasThrown) {
+      const cause = `the outer work under the lock ${this.#name} has failed, so its hold is not lent again`;
+      throw new LockError("deadlock", `${cause}; let that work wait for its calls, as with Promise.allSettled`);
+    }
+    return lender.lends();
+  }
+
+  /**
+   * @param {Call | undefined} lender
+   * @param {Call[]} outers
+   */
+  async #awaitTurn(lender, outers) {
     const { fence, shared, wait_ms } = this.answer;
     const turns = lender ? (lender.#turns ??= new Turns()) : (jobTurns.get(fence) ?? new Turns());
     if (!lender) jobTurns.set(fence, turns);
@@ -381,6 +401,11 @@ class Call {
       if (!lender && turns.size === 0) jobTurns.delete(fence);
     };
     this.#stop.signal.throwIfAborted();
+    const blocksOthers = outers.some((outer) => outer.#endTurn && outer.answer.fence !== fence);
+    const warning =
+      `a reentrant call waits for its turn at the lock ${this.#name}, while it has a turn at another lock; ` +
+      "if calls nest these locks in both orders, they wait for each other: use one order";
+    const watch = blocksOthers ? setTimeout(warnOnce, PATIENCE_MS, "order", warning) : undefined;
     let timer;
     const inTime = await new Promise((resolve) => {
       this.#wake = resolve;
@@ -388,6 +413,7 @@ class Call {
       if (wait_ms <= LONGEST_TIMER_MS) timer = setTimeout(resolve, wait_ms, false);
     });
     clearTimeout(timer);
+    clearTimeout(watch);
     this.#stop.signal.throwIfAborted();
     if (!inTime) throw new LockError("busy", `the lock ${this.#name} is busy: another reentrant call of this program uses its hold`);
   }
@@ -703,7 +729,7 @@ class Helper {
       Helper.#current = this;
     }
     try {
-      const lockersh = spawnLockersh(HELPER_ARGUMENTS, place.env, isHere ? undefined : place.cwd);
+      const lockersh = spawnLockersh(HELPER_ARGUMENTS, place.env, isHere || !existsSync(place.cwd ?? "") ? undefined : place.cwd);
       lockersh.on("error", () => this.#end()); // the call's own lockersh fails too, and the call reports that
       lockersh.stdout.on("close", () => this.#end());
       readLines(lockersh, (line) => this.#receive(line));

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
-import { readFileSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmdirSync } from "node:fs";
 import { acquire, withLock } from "./lockerd.mjs";
 
 const count = (pattern) => Number(spawnSync("pgrep", ["-c", "-P", process.pid, "-f", "--", pattern]).stdout);
@@ -11,6 +11,29 @@ const handles = await Promise.all(Array.from({ length: 50 }, (_, i) => acquire(`
 assert.equal(count("--stdio"), 1);
 await withLock("own", () => assert.equal(count("--name own"), 1), { options: ["--file", "."] });
 await Promise.all(handles.map((handle) => handle.release()));
+
+// A call that is aborted before it sees its grant is no run.
+const once = ["--once", "1h"];
+const abort = new AbortController();
+const aborted = withLock("nightly", assert.fail, { options: once, signal: abort.signal });
+await null;
+while (!String(spawnSync("lockersh", ["--locklist"]).stdout).includes("nightly"));
+abort.abort();
+await assert.rejects(aborted, { name: "AbortError" });
+await withLock("nightly", () => {}, { options: once });
+
+// A killed helper is replaced even if the program's directory is gone.
+const home = process.cwd();
+for (const leave of [() => {}, () => process.chdir(home)]) {
+  process.chdir(mkdtempSync(`${home}/release`));
+  const handle = await acquire("deploy");
+  rmdirSync(process.cwd());
+  leave();
+  process.kill(Number(spawnSync("pgrep", ["-n", "-P", process.pid, "-f", "--", "--stdio"]).stdout), "SIGKILL");
+  await assert.rejects(handle.release(0), { code: "failed" });
+  process.chdir(home);
+  await withLock("deploy", () => {}, { options: ["--timeout", "20"] });
+}
 
 // A later call sees the program's new variables and directory.
 process.env.USER = "bob";

@@ -51,6 +51,24 @@ await outer(async () => {
   await inner(fenceOf, "--try");
 });
 
+// An error ends the outer work early. A call that is nested deeper then fails, and does not queue behind its own caller.
+if (process.argv[2] !== "job") {
+  const [begun, finish] = [gate(), gate()];
+  let deep;
+  const failing = outer(() => {
+    deep = inner(async () => {
+      begun.open();
+      await finish;
+      await inner(fenceOf);
+    });
+    return Promise.all([deep, begun.then(() => Promise.reject(new Error("sibling")))]);
+  });
+  await assert.rejects(failing, { message: "sibling" });
+  finish.open();
+  await assert.rejects(deep, { code: "deadlock" });
+  await withLock("account", fenceOf, { options: ["--try"] });
+}
+
 // After the outer work, a chain of calls that are not awaited needs a hold of its own.
 for (let i = 0; i < 2 && process.argv[2] !== "job"; i++) {
   const [begun, finish] = [gate(), gate()];
