@@ -4,6 +4,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
@@ -34,7 +35,10 @@ func TestClonesAreReaped(t *testing.T) {
 		reaped = c.pid == pid
 		j.resume <- !reaped
 	}
+	if want := !procfs.IsGVisor(); reaped != want { // see reapChildren
+		t.Errorf("the clone was reaped: %v, want %v", reaped, want)
+	}
 	if !reaped {
-		t.Error("the clone was not reaped")
+		_, _ = syscall.Wait4(pid, nil, syscall.WALL, nil)
 	}
 }
