@@ -126,10 +126,12 @@ system:
 
 # These tests are complete only without the race detector. It allocates memory, makes thousands of
 # forks too slow, and lets the C library start the threads, which matters at the limit of tasks.
+# The last one needs the checkout, which the copy of .ci/as-newcomer lacks.
 norace:
 	$(TEST) -p 1 -run 'CostOfAPair|TenThousandProcesses' ./cluster ./pidprobe
 	$(TEST) -run 'TestMachine$$|Fork|GuardKilledWhileFreezing|CancelledFreeze|KnowsItsOwnThaw' ./freezer
 	$(TEST) -run '^TestScripts$$/^limits-' ./cmd/lockersh
+	$(TEST) -run TestTablesFitTheCheckout ./scripts/check
 
 # Without the race detector, the random tests run all their rounds, and those of ./cluster use all
 # processors. No test here may depend on real time, because .ci/run gives them only idle processors.
