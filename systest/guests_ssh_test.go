@@ -122,7 +122,7 @@ END
 		{"ssh", "ssh to several hosts", `^(upgraded deploy\n){2}$`},
 		{"sweep", "A sweep over reserved GPUs", `^.*reserved.*\n(0\.\d+ on [0-3]\n){6}$`},
 	} {
-		recipe := commandsBelow(t, "../docs/guides/recipes.md", c.title)[0]
+		recipe := recipeBlocks(t, c.title)[0]
 		j := f.startFirst(testjob.Spec{Lock: c.lock, Holder: train + recipe})
 		testwait.Within(t, time.Minute, c.title, isTrue(func() bool { return j.Exit() != nil }))
 		must(t, matches(j.Output(), c.want))
@@ -136,7 +136,7 @@ func TestCancellingTheRecipeForSeveralHostsEndsTheUpgrade(t *testing.T) {
 	}
 	f.asRoot(f.servers[0].Machine, `printf '#!/bin/sh\necho upgrading; exec sleep 200\n' >/run/home/upgrade; chmod 755 /run/home/upgrade
 		mount -n -t tmpfs -o mode=755 bin /usr/local/bin && install "$1" /usr/local/bin`, lockersh)
-	recipe := commandsBelow(t, "../docs/guides/recipes.md", "ssh to several hosts")[0]
+	recipe := recipeBlocks(t, "ssh to several hosts")[0]
 	j := f.startFirst(testjob.Spec{Lock: "ssh", Holder: `{ exec ` + recipe + `
 } >out &
 until grep -qs upgrading out; do sleep 0.1; done

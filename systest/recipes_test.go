@@ -14,10 +14,24 @@ import (
 	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
-const (
-	recipesPage = "../docs/guides/recipes.md"
-	cronPage    = "../docs/guides/once.md"
-)
+const cronPage = "../docs/guides/once.md"
+
+func recipePages(t *testing.T) []string {
+	t.Helper()
+	return must1(filepath.Glob("../docs/guides/recipes*.md"))(t)
+}
+
+// recipeBlocks returns the commands of the recipe with this heading, on whichever page it is.
+func recipeBlocks(t *testing.T, heading string) []string {
+	t.Helper()
+	for _, page := range recipePages(t) {
+		if strings.Contains(string(must1(os.ReadFile(page))(t)), "\n## "+heading+"\n") {
+			return commandsBelow(t, page, heading)
+		}
+	}
+	t.Fatalf("no page has the recipe %q", heading)
+	return nil
+}
 
 // prints runs a script as an ordinary user, and compares its output.
 func (f *jobFarm) prints(t *testing.T, lock, script, want string) {
@@ -41,8 +55,8 @@ func TestRecipesForCron(t *testing.T) {
 	f.install(lockctl)
 	job := commandsBelow(t, cronPage, "Schedule the job")
 	check := commandsBelow(t, cronPage, "Add a check")
-	missed := commandsBelow(t, recipesPage, "Make up a missed run")
-	after := commandsBelow(t, recipesPage, "Run B only after today's A")
+	missed := recipeBlocks(t, "Make up a missed run")
+	after := recipeBlocks(t, "Run B only after today's A")
 
 	// The programs note their runs. In the zone TZ, it is 9:00. After the function midnight, date says
 	// that the day is 5 s old, so all earlier runs are from yesterday.
@@ -94,7 +108,7 @@ trap 'trap "" HUP TERM; sleep 1; echo ends >>runs; >ended; exit 143' HUP TERM
 sleep 200 & wait
 END
 		mount -n -t tmpfs -o mode=755 bin /usr/local/bin && install "$1" /usr/local/bin`, lockersh)
-	recipe := commandsBelow(t, recipesPage, "Ansible")
+	recipe := recipeBlocks(t, "Ansible")
 	for _, pipelining := range []string{"True", "False"} {
 		f.prints(t, pipelining, `cat >deploy.yml <<'END'
 `+recipe[1]+`END
@@ -110,7 +124,7 @@ kill $!
 // saveRecipes writes the blocks of a section to scripts with these names.
 func (d *desk) saveRecipes(heading string, names ...string) {
 	d.t.Helper()
-	blocks := commandsBelow(d.t, recipesPage, heading)
+	blocks := recipeBlocks(d.t, heading)
 	for i, name := range names {
 		must(d.t, os.WriteFile(d.path(name), []byte(blocks[i]), 0o600))
 	}

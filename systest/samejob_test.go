@@ -144,7 +144,10 @@ func TestEachRecipeIsRedUntilItsRepair(t *testing.T) {
 		echo "#!/bin/sh" >git; echo 1 | tee parts >other/parts`)
 	notShell := regexp.MustCompile(`(?m)^ *(ExecStart=|.* \* \* \*  |#.*|\[\w+\]$|[A-Z]\w*=\S*( lockerd.service)?$)|--once \S+( \+\S+)?( --once-retry)?`)
 	local := strings.NewReplacer("/usr/local/bin/", "./", "sleep $delay", ":", "--take 5", "--slots 40 --take 5", "~/ckpt", "ckpt", `\%`, "%", "$(date +%Hh%Mm)", "9h", `$(date +\%Hh)`, "9h", `"$@"`, `"$@"; ./work`)
-	recipes := commandsBelow(t, cronPage, "Schedule the job")[0] + string(must1(os.ReadFile(recipesPage))(t))
+	recipes := commandsBelow(t, cronPage, "Schedule the job")[0]
+	for _, page := range recipePages(t) {
+		recipes += string(must1(os.ReadFile(page))(t))
+	}
 	tried := 0
 	for _, block := range regexp.MustCompile(`(?m)(^    .*\n)+`).FindAllString(recipes, -1) {
 		isTranscript, isPlaybook := strings.HasPrefix(block, "    $ "), strings.Contains(block, "tasks:")

@@ -127,7 +127,7 @@ func TestStatusZeroMeansTheLockIsHeld(t *testing.T) {
 
 // The manual's script locks itself. If it is killed, its child keeps the lock.
 func TestScriptOfTheManualLocksItself(t *testing.T) {
-	page, err := os.ReadFile("../../docs/guides/recipes.md")
+	page, err := os.ReadFile("../../docs/guides/recipes-hosts.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -40,5 +40,5 @@ recipe() {
 		/^    / || /^$/ && block { block = block substr($0, 5) "\n"; next }
 		index(block, text) { exit }
 		{ block = "" }
-		END { printf "%s", block; exit !index(block, text) }' docs/guides/once.md docs/guides/recipes.md
+		END { printf "%s", block; exit !index(block, text) }' docs/guides/once.md docs/guides/recipes*.md
 }
