@@ -67,6 +67,42 @@ exec 4>'so far'; echo 10% >&4; `+untilFile("moved")+`
 	d.eventually("status 0\nw1\n$", "cd /run/ann; cat third.log starts")
 }
 
+// A job writes to files whose modes forbid that, as git, cp and tar do. It continues once where it was saved, and once from an earlier point.
+func TestJobContinuesInFilesThatItCannotOpenAgain(t *testing.T) {
+	d := newUserHosts(t, "w1 w2")
+	if d == nil {
+		return
+	}
+	d.expect(0, "", `cat >/run/ann/job <<'END'
+exec 3>object 4<>secret 5>deleted 6<deleted
+chmod 444 object deleted; chmod 0 secret; rm deleted
+for fd in 3 4 5; do echo one >&$fd; done
+echo begun; `+untilFile("more")+`
+[ -e end ] || echo a long line that is not repeated >&3
+`+untilFile("end")+`
+for fd in 3 4 5; do echo two >&$fd; done
+stat -c %a object secret; cat <&6
+`+"END\nchmod 644 /run/ann/job")
+	const job = "lockersh --lock job --checkpoint ckpt -- sh job"
+	runUntil := func(host, name, pattern, script string) {
+		d.expect(0, "", startAsAnn(host, name, job+" & echo $! >pid; wait $!"))
+		d.eventually(pattern, script)
+		d.expect(0, "", asAnn(host, "kill $(cat pid)"))
+		d.eventually("last checkpoint is kept.*\nstatus 143\n", "cat /run/ann/"+name+".log")
+	}
+	runUntil("w1", "first", "(?m)^begun$", "cat /run/ann/first.log")
+	d.expect(0, "", asAnn("w1", "cp -a ckpt early; touch more"))
+	runUntil("w2", "second", "one\na long line", "cat /run/ann/object")
+	d.expect(0, "^444\n0\n$", "cd /run/ann; stat -c %a object secret")
+
+	// A restart that is killed leaves the wider mode.
+	d.expect(0, "", asAnn("w1", "rm ckpt/*.ckpt; mv early/*.ckpt ckpt; chmod 600 secret; touch end"))
+	d.expect(0, "", startAsAnn("w1", "third", job))
+	d.eventually("repeats its work(?s:.*)status 0\n", "cat /run/ann/third.log")
+	d.expect(0, "\n444\n0\none\ntwo\n$", "cat /run/ann/first.log")
+	d.expect(0, "^one\ntwo\none\ntwo\n$", "cd /run/ann; cat object secret")
+}
+
 // The job's regular checkpoints have worked, and only the drain finds out that it has got a worker outside its tree.
 func TestDrainNamesOrKeepsAJobWhoseLastCheckpointFails(t *testing.T) {
 	d := newUserHosts(t, "w1")

@@ -13,8 +13,8 @@ import (
 
 // awaitCommit adds the hook to the order, if the commit has anything to do. The caller must pass the result of the
 // restore through finish.
-func (p *Plan) awaitCommit(o *restoreOrder, private *privateDir, outputs []Position) (finish func(error) error, err error) {
-	if p.Commit == nil && len(outputs) == 0 {
+func (p *Plan) awaitCommit(o *restoreOrder, private *privateDir, outputs []Position, modes savedModes) (finish func(error) error, err error) {
+	if p.Commit == nil && len(outputs) == 0 && len(modes) == 0 {
 		return func(err error) error { return err }, nil
 	}
 	dir, removeDir, err := hookDir(private, p.File)
@@ -44,6 +44,9 @@ func (p *Plan) awaitCommit(o *restoreOrder, private *privateDir, outputs []Posit
 		}
 		if failure == nil {
 			failure = cutBack(outputs)
+		}
+		if failure == nil {
+			failure = modes.narrow()
 		}
 		if failure == nil {
 			failure = h.release()

@@ -79,13 +79,13 @@ func readGhosts(images string) (map[uint32]*ghost, error) {
 	return byFile, nil
 }
 
-// own gives the file to our user and group, unless we are root.
+// own gives the file to our user and group, and lets us read and write it, unless we are root.
 func (g *ghost) own() error {
 	uid, gid := uint32(os.Geteuid()), uint32(os.Getegid())
-	if !rootless() || g.entry.GetUid() == uid && g.entry.GetGid() == gid {
+	if !rootless() || g.entry.GetUid() == uid && g.entry.GetGid() == gid && g.entry.GetMode()&ownerAccess == ownerAccess {
 		return nil
 	}
-	g.entry.Uid, g.entry.Gid, g.entry.Mode = &uid, &gid, proto.Uint32(g.entry.GetMode()&^(unix.S_ISUID|unix.S_ISGID))
+	g.entry.Uid, g.entry.Gid, g.entry.Mode = &uid, &gid, proto.Uint32(g.entry.GetMode()&^(unix.S_ISUID|unix.S_ISGID)|ownerAccess)
 	message, err := proto.Marshal(g.entry)
 	if err != nil {
 		return err
@@ -166,19 +166,21 @@ func editGhosts(images string) (dir string, err error) {
 		return "", err
 	}
 	moving, parent, err := placeGhosts(images, ghosts)
-	if err != nil || len(moving) == 0 {
-		return "", err
+	if err == nil && len(moving) > 0 {
+		dir, err = os.MkdirTemp(parent, ghostDirPrefix)
 	}
-	dir, err = os.MkdirTemp(parent, ghostDirPrefix)
-	if err != nil {
+	if err != nil || len(ghosts) == 0 {
 		return "", err
 	}
 	return dir, editImage(filepath.Join(images, "files.img"), func(e *fdinfo.FileEntry) bool {
-		r := e.GetReg()
-		if r == nil || !moving[ghosts[e.GetId()]] {
+		r, g := e.GetReg(), ghosts[e.GetId()]
+		if r == nil || g == nil {
 			return false
 		}
-		r.Name, r.MntId, r.Mode = proto.String(filepath.Join(dir, filepath.Base(r.GetName()))), proto.Int32(anyMount), nil
+		r.Mode = nil // own may have changed it
+		if moving[g] {
+			r.Name, r.MntId = proto.String(filepath.Join(dir, filepath.Base(r.GetName()))), proto.Int32(anyMount)
+		}
 		return true
 	})
 }

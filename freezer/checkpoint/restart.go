@@ -286,7 +286,13 @@ func (p *Plan) start(ctx context.Context, private *privateDir, j *Job) (err erro
 		return err
 	}
 	o.streams = append(o.streams, shared...)
-	finish, err := p.awaitCommit(o, private, outputs)
+	modes := savedModes{}
+	defer func() { _ = modes.narrow() }() // only after a failure, whose own error matters more
+	err = modes.widen(private.images())
+	if err != nil {
+		return err
+	}
+	finish, err := p.awaitCommit(o, private, outputs, modes)
 	if err != nil {
 		return err
 	}
