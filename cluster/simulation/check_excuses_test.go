@@ -49,6 +49,7 @@ const (
 
 const (
 	guarantees     = "reference/guarantees.md"
+	evidencePage   = "design/evidence.md"
 	lockershPage   = "reference/lockersh.md"
 	statusesPage   = "reference/exit-statuses.md"
 	lockctlPage    = "reference/lockctl.md"
@@ -129,7 +130,7 @@ var (
 		isStopped := reaperStands || relayStands
 		return isStopped && commandIsExcused && containerIsExcused
 	}}
-	closedTies = excuse{guarantees, "A program without a node closes its library's connections, and then sends no ping for 14 s", func(j *fateJob, h *holdFate) bool {
+	closedTies = excuse{evidencePage, "A program without a node closes its library's connections, and then sends no ping for 14 s", func(j *fateJob, h *holdFate) bool {
 		closed, t := j.wrapper.stolenAt, j.task
 		lacksNode := !hasNode(j) || j.host.hindered.affects(t.asked, h.endedOrNow())
 		patience := pingPatience
@@ -138,7 +139,7 @@ var (
 		}
 		return j.wrapper.tiesStolen() && lacksNode && h.reportedDead && t.hindered.divide(closed, h.endedOrNow()).longestAffected >= patience
 	}}
-	bothKilled = excuse{guarantees, "are both gone, and the last of them was killed", func(j *fateJob, h *holdFate) bool {
+	bothKilled = excuse{evidencePage, "are both gone, and the last of them was killed", func(j *fateJob, h *holdFate) bool {
 		anchored := slices.ContainsFunc(j.anchors, (*fateAnchor).isWatched) && h.reportedDead
 		isNoted := h.Stranded() || h.Details().Outside != "" && h.reportedDead
 		stranded := j.work.container.exists() && isNoted && !h.endedBy(fsm.CauseBroken, fsm.CauseLimit, fsm.CauseLease)
@@ -146,11 +147,11 @@ var (
 		mayEnd := isFreed || !stranded && j.hasOrdinaryEnd(h)
 		return !j.library && j.reaper() == nil && j.reaperKilled && !anchored && mayEnd
 	}}
-	lateMove = excuse{guarantees, "the other one does not reach a server within two seconds of the report", func(j *fateJob, h *holdFate) bool {
+	lateMove = excuse{evidencePage, "the other one does not reach a server within two seconds of the report", func(j *fateJob, h *holdFate) bool {
 		namesDead := h.reportedDead && !j.host.processOf(h.Process).lives()
 		return !j.library && namesDead && h.orphaned && j.task.hindered.affects(h.lost.Add(-2*time.Second), h.endedOrNow())
 	}}
-	cloneIsReboot = excuse{guarantees, "A clone of the host starts while its original is silent", func(j *fateJob, h *holdFate) bool {
+	cloneIsReboot = excuse{evidencePage, "A clone of the host starts while its original is silent", func(j *fateJob, h *holdFate) bool {
 		c := j.host.clone
 		if c == nil || c.cards != j.host.cards || !h.reportedDead {
 			return false
