@@ -140,6 +140,11 @@ func TestRecipesForDevicesAndQueues(t *testing.T) {
 	d.expect(0, `^<a  b><><\$x;'><--try>$`, `sh with-gpu printf '<%s>' 'a  b' '' "\$x;'" --try`)
 	d.expect(0, "^1\n$", `lockersh --lock gpu/outside --slots 8 --for $$; sh with-gpu printenv CUDA_VISIBLE_DEVICES`)
 
+	d.saveRecipes("Devices with labels", "devices", "labels")
+	d.expect(0, "^board3\n$", `sed -i 's/^ *//' devices; sh labels`)
+	d.expect(0, "^board4\n$", `lockersh --lock board3 -- sh labels`)
+	d.expect(0, "no device has these labels", `! sed s/wifi/sonar/ labels | sh`)
+
 	d.saveRecipes("Boards in turn", "next", "each")
 	d.expect(0, "^board2\nboard3\nboard1\n$", `for n in 1 2 3; do ID=$n sh next; done`)
 	d.expect(0, "^board1\n$", `ID=1 lockersh --lock board2 -- sh next`)
@@ -164,6 +169,29 @@ func TestRecipeRetriesErrorsButNotCancellations(t *testing.T) {
 	for status, runs := range map[int]int{0: 1, 1: 3, 76: 1, 81: 1, 100: 3, 127: 1, 128: 3, 143: 1, 255: 3} {
 		d.expect(status, fmt.Sprintf("^(run\n){%d}$", runs), fmt.Sprintf("STATUS=%d sh retry 2>/dev/null", status))
 	}
+}
+
+func TestRecipeAlertsOnlyAfterThreeFailures(t *testing.T) {
+	testenv.NeedProgram(t, "jq")
+	d := newResultsDesk(t)
+	d.saveRecipes("Alert only after three failures in a row", "check")
+	const run = "lockersh --lock import --job import -- %s || :; sh check"
+	d.expect(1, "^import has no runs\n$", "sh check")
+	for _, command := range []string{"false", "true", "false", "false"} {
+		d.expect(0, "^$", fmt.Sprintf(run, command))
+	}
+	d.expect(1, `^import has failed three times in a row, last at 2\S+Z\n$`, fmt.Sprintf(run, "false"))
+	d.expect(0, "^$", fmt.Sprintf(run, "true"))
+	d.expect(1, "^import has finished no run since", "sed s/3600/-3600/ check | sh")
+}
+
+func TestRecipeEndsAJobAtTheLimitOfItsReservation(t *testing.T) {
+	d := newResultsDesk(t)
+	d.saveRecipes("A job whose time limit can be extended", "job", "extend")
+	d.expect(0, "", `printf '#!/bin/sh\n>started; until [ -e end ]; do sleep 0.05; done\n' >train; chmod +x train`)
+	const start = awaitFunction + "rm -f started end; sh job & await test -e started; "
+	d.expect(0, "", start+`sh extend; >end; wait $!; lockersh --lock "gpu/$(hostname)" --timeout 1m true`)
+	d.expect(76, "limit; ending the command", start+"sed s/6h/1s/ extend | sh; wait $!")
 }
 
 // GPU 7 fails its test, and the test of GPU 2 hangs and ignores SIGTERM.

@@ -141,7 +141,7 @@ func TestEachRecipeIsRedUntilItsRepair(t *testing.T) {
 	d := newResultsDesk(t)
 	d.expect(0, "", `for p in nightly report scheduler float vacuum upgrade ansible-playbook deploy bazel gradlew terraform flash test convert sim solve simulate train post psql git import load-test
 		do cp work $p; cp work other/$p; done; printf '#!/bin/sh\nshift; exec "$@"\n' >ssh; chmod +x ssh; mkdir -m 700 ckpt
-		echo "#!/bin/sh" >git; echo 1 | tee parts >other/parts`)
+		echo "#!/bin/sh" >git; echo 1 | tee parts >other/parts; echo board3 arm wifi | tee devices >other/devices`)
 	notShell := regexp.MustCompile(`(?m)^ *(ExecStart=|.* \* \* \*  |#.*|\[\w+\]$|[A-Z]\w*=\S*( lockerd.service)?$)|--once \S+( \+\S+)?( --once-retry)?`)
 	local := strings.NewReplacer("/usr/local/bin/", "./", "sleep $delay", ":", "--take 5", "--slots 40 --take 5", "~/ckpt", "ckpt", `\%`, "%", "$(date +%Hh%Mm)", "9h", `$(date +\%Hh)`, "9h", `"$@"`, `"$@"; ./work`)
 	recipes := commandsBelow(t, cronPage, "Schedule the job")[0]
@@ -153,7 +153,8 @@ func TestEachRecipeIsRedUntilItsRepair(t *testing.T) {
 		isTranscript, isPlaybook := strings.HasPrefix(block, "    $ "), strings.Contains(block, "tasks:")
 		lacksCRIU := strings.Contains(block, "--checkpoint") && (os.Getenv("LOCKERD_CRIU") == "" || os.Geteuid() != 0)
 		staysRed := strings.Contains(block, "unless-failed") // its purpose is not to run again; it has a test of its own
-		if !strings.Contains(block, "lockersh --") || isTranscript || isPlaybook || lacksCRIU || staysRed {
+		isWrapped := strings.HasPrefix(block, "    tmux ") || strings.HasPrefix(block, "    as-project ")
+		if !strings.Contains(block, "lockersh --") || isTranscript || isPlaybook || lacksCRIU || staysRed || isWrapped {
 			continue
 		}
 		if strings.Contains(block, "--once") && tried > 0 { // each needs a schedule of its own; B asks for the first one
