@@ -3,6 +3,7 @@ package lockerd_test
 import (
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -31,8 +32,24 @@ func anchors(text string) map[string]bool {
 // heading in that file.
 func TestLinksInDocsAreValid(t *testing.T) {
 	testenv.Sequential(t)
+	checkLinks(t, ".")
+}
+
+// The packages and archives have only a part of the source, which must include all that the manual links to.
+func TestLinksInTheInstalledManualAreValid(t *testing.T) {
+	testenv.Sequential(t)
+	dir := filepath.Join(t.TempDir(), "with blank")
+	out, err := exec.Command("scripts/install-manual", dir).CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	checkLinks(t, dir)
+}
+
+func checkLinks(t *testing.T, top string) {
+	t.Helper()
 	pages := 0
-	err := filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
+	err := filepath.WalkDir(top, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || isHidden(d) || filepath.Ext(path) != ".md" {
 			return err
 		}

@@ -42,7 +42,7 @@ type rule struct {
 	manual        bool     // it takes long or needs a special machine, so the plan only names it
 }
 
-const packaging = "deploy/lockerd.* deploy/*.service scripts/build-for scripts/install scripts/licenses scripts/manpages " +
+const packaging = "deploy/lockerd.* deploy/*.service scripts/build-for scripts/install scripts/install-manual scripts/licenses scripts/manpages " +
 	"scripts/programs scripts/stage scripts/test-root.sh "
 
 // linters are cheap, and run before the tests.
