@@ -66,19 +66,25 @@ func takePictures(t *testing.T, browser context.Context) {
 	b.picture("console-lock.png", "/console/lock?name=gpu", "dark", 1000, 860)
 	b.picture("console-graph.png", "/console/graph", "light", 1000, 400)
 	inventLab(n)
-	b.picture("console-pools.png", "/console/pools", "light", 1100, 782)
+	b.picture("console-pools.png", "/console/pools", "light", 1100, 924)
 }
 
 func inventLab(n *consoletest.Node) {
 	n.With(func(f *consoletest.Facts) { f.Status.Problems = nil })
 	n.Apply(fsm.SetSlots{Lock: "matlab", Count: 4})
+	n.Apply(fsm.SetSlots{Lock: "gpu", Count: 8, Fair: true, MaxHold: 12 * 3_600_000, By: "ann@lock1"})
 	n.Reserve("dan", "gpu", 1, "demo", 3*time.Hour)
 	n.Reserve("carol", "board3", 0, "flashing", 30*time.Hour)
-	for i, user := range []string{"alice", "bob", "ci"} {
+	// Bob's later jobs are deferred, and the job of ci passes them.
+	for i, job := range []struct {
+		user  string
+		slots uint32
+	}{{"alice", 1}, {"bob", 4}, {"bob", 2}, {"bob", 2}, {"bob", 2}, {"ci", 2}} {
 		host := fmt.Sprint("farm", i+1)
 		n.Apply(fsm.Acquire{
-			Owner: user, Locks: []string{"gpu"}, Block: true, Limit: 5_400_000, Process: fsm.Process{Host: host, PID: int32(5100 + i)},
-			Extras: fsm.Extras{Command: "train", Terms: &fsm.Terms{Take: uint32(1 + 3*min(i, 1))}},
+			Owner: fmt.Sprint(host, "_", 5100+i, "_", job.user), Locks: []string{"gpu"}, Block: true, Limit: 5_400_000,
+			Process: fsm.Process{Host: host, PID: int32(5100 + i)},
+			Extras:  fsm.Extras{Command: "train", Terms: &fsm.Terms{Take: job.slots}},
 		})
 		n.Advance(13 * time.Second)
 	}
