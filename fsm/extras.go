@@ -3,6 +3,7 @@ package fsm
 import (
 	"encoding/binary"
 	"errors"
+	"math"
 
 	"github.com/lockerd/lockerd/internal/rules/request"
 )
@@ -86,13 +87,20 @@ func WithoutRuns(c Command) (Command, error) {
 
 // Aged returns c with a delay added to its Age, if c is a request with Once or Newest. Both count from
 // the client's first attempt, not from the request's arrival at the table. So each node that delays
-// the request must call Aged.
+// the request must call Aged. The Age of a [Call] grows too, because it dates the job's results.
 func Aged(c Command, by Millis) Command {
-	if a, ok := c.(Acquire); ok && a.Ages() {
-		a.Age += by
-		return a
+	a, isAcquire := c.(Acquire)
+	hasAge := isAcquire && (a.Ages() || a.Call.stated())
+	if !hasAge || by == 0 {
+		return c
 	}
-	return c
+	if a.Ages() {
+		a.Age += by
+	}
+	if a.Call.stated() {
+		a.Call.Age = uint32(min(Millis(a.Call.Age)+by, math.MaxUint32))
+	}
+	return a
 }
 
 // Flags of Extras. The list is closed: a new field gets a tag.

@@ -168,7 +168,7 @@ func (p *Requests) send(c *Call) {
 		return
 	}
 	command := c.Command
-	if c.Claim != nil && c.Claim.request.Ages() {
+	if c.Claim != nil && !c.Claim.attach {
 		command = fsm.Aged(command, fsm.Millis(time.Since(c.Claim.made).Milliseconds()))
 	}
 	c.sent++

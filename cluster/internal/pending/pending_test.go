@@ -543,3 +543,24 @@ func TestHolderGetsOneNoticeWhicheverMessageIsLost(t *testing.T) {
 		pt.wantTold(name+", later", "released 5")
 	}
 }
+
+// A call that seems to begin only now would not close the failure of its own lost grant.
+func TestRequestThatIsSentAgainKeepsTheDateOfItsCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pt, request := newPendingTest(t), amy
+		request.Call = fsm.Call{Digest: 1, Age: 500}
+		pt.pending.Add(&Call{Command: request, Claim: pt.pending.NewClaim(pt.notify), Finish: func(fsm.Ask, fsm.Result) {}})
+		pt.wantSent("at first", request)
+
+		time.Sleep(time.Minute)
+		pt.pending.SetRoute(pt.route)
+		request.Call.Age = 60_500
+		pt.wantSent("to a new leader", request)
+
+		pt.answer(7, 1, fsm.Result{Code: fsm.Queued})
+		time.Sleep(time.Minute)
+		pt.pending.Reconcile(pt.pending.ClaimStates())
+		request.Call.Age = 120_500
+		pt.wantSent("after the table has lost it", request)
+	})
+}
