@@ -85,3 +85,35 @@ func TestRunningAgentOrdersRenewalsAfterAnUpgrade(t *testing.T) {
 		}
 	})
 }
+
+// A RENEW without a time moves the hold to another server. A program that counts as gone would raise an alarm about its children.
+func TestLeaderHearsAProgramAfterALateRenewal(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		s := newSim(t, 0)
+		defer s.close()
+		s.serveClients()
+		s.grow(3)
+		leader := s.leader()
+		time.Sleep(5 * time.Second)
+		for _, way := range [][2]string{{"n1", "n2"}, {"n2", "n3"}, {"n3", "n1"}} {
+			own, other := way[0], way[1]
+			j := s.newOverloadJob(own, own, client.Options{})
+			defer j.Close()
+			must(t, j.Lock(t.Context()))
+			fence := fsm.Fence(j.Fence())
+			_, err := leader.Submit(t.Context(), fsm.NoteHadTies{Fences: []fsm.Fence{fence}})
+			must(t, err)
+			old, _, err := s.nodes[other].Attach(t.Context(), own, fence, func(fsm.Event) {})
+			must(t, err)
+			old.Forget()
+			time.Sleep(30 * time.Second)
+
+			lead := leader.router.leading.Load()
+			var h *fsm.Hold
+			lead.server.replica.View(func(m *fsm.Machine) { h = m.Hold(fence) })
+			if !lead.askTies(t.Context(), []*fsm.Hold{h})[fence].Holder.Connected {
+				t.Errorf("the program at %s counts as gone after a late renewal through %s", own, other)
+			}
+		}
+	})
+}

@@ -21,7 +21,7 @@ func (lead *leaderTerm) askTies(ctx context.Context, holds []*fsm.Hold) map[fsm.
 	var ages holderAges
 	var promised map[fsm.Fence]bool
 	var asked sync.WaitGroup
-	asked.Go(func() { ages, _ = lead.askHolders(ctx, holds) })
+	asked.Go(func() { ages = lead.askPrograms(ctx, holds) })
 	asked.Go(func() {
 		promised, _ = askAboutHolds(ctx, lead, holds, peerwire.FrameTieQuery, fsm.FormatHangups, lead.server.holders.Ties)
 	})
@@ -33,6 +33,45 @@ func (lead *leaderTerm) askTies(ctx context.Context, holds []*fsm.Hold) map[fsm.
 		reports[h.Fence] = evidence.TieReport{Sight: sights[tie.KeyOf(h.ID)], Holder: tie.Holder{Connected: connected, Quiet: age}, Promised: promised[h.Fence]}
 	}
 	return reports
+}
+
+// askPrograms is askHolders, but it also asks the other servers about each program with ties that the node of its
+// hold does not hear. A late RENEW may have moved that hold to a connection which the program has left.
+func (lead *leaderTerm) askPrograms(ctx context.Context, holds []*fsm.Hold) holderAges {
+	ages, _ := lead.askHolders(ctx, holds)
+	var unheard []fsm.Fence
+	questions := make(map[*peer][]fsm.Fence)
+	lead.peers.mu.Lock()
+	for _, h := range holds {
+		if _, isHeard := ages[h.Fence]; isHeard || !evidence.HadTies(h) {
+			continue
+		}
+		unheard = append(unheard, h.Fence)
+		for p := range lead.peers.all {
+			isAsked := p == lead.peers.byIncarnation[h.Ask.Node]
+			if !isAsked && !p.hello.Agent && p.hello.Format >= fsm.FormatHosts {
+				questions[p] = append(questions[p], h.Fence)
+			}
+		}
+	}
+	lead.peers.mu.Unlock()
+	maps.Copy(ages, lead.server.holders.Ages(unheard))
+	var mu sync.Mutex
+	var asked sync.WaitGroup
+	for p, fences := range questions {
+		asked.Go(func() {
+			got, _ := decoded[holderAges](p.query(ctx, peerwire.FrameHolderQuery, fences, hostQueryWait))
+			mu.Lock()
+			defer mu.Unlock()
+			for fence, age := range got {
+				if known, isHeard := ages[fence]; !isHeard || age < known {
+					ages[fence] = age
+				}
+			}
+		})
+	}
+	asked.Wait()
+	return ages
 }
 
 // askSights asks all servers about the ties of some holds. It asks an agent only about its own clients.
