@@ -308,11 +308,12 @@ func (b blow) restartNode(h *fateHost) {
 	})
 }
 
-// startClone starts a copy of a host, mostly with the same network cards.
+// startClone starts a copy of a host and its data directory, mostly with the same network cards.
 func (b blow) startClone() {
 	h := b.host
 	name := "clone-of-" + h.name
 	h.clone = &fateHost{fates: b.fates, name: name, peerAddress: peerPort(name), hostname: h.name, cards: pickOne(b.rng, []string{h.cards, h.cards, name}), kind: agentHost, rate: 1}
+	h.clone.nodeBoots = slices.Clone(h.nodeBoots)
 	b.note("", "a clone of %s runs for %v, with the network cards of %s", h, b.lasts, h.clone.cards)
 	h.clone.powerOn()
 	b.until(func() { h.clone.powerOff() })

@@ -14,6 +14,16 @@ var mistakes = []mistake{
 		simulation("lock agent clone cut time", 14, "UNPROTECTED"),
 	},
 	{
+		"copied-data-is-reboot", "a clone with other network cards counts as a reboot, because of its data directory",
+		"cluster/internal/evidence/reboot.go", "is.Cards == was.Cards && (data || address)", "data || is.Cards == was.Cards && address",
+		simulation("lock agent clone cut time", 1, "UNPROTECTED"),
+	},
+	{
+		"copied-data-outweighs-record", "a data directory ends a boot that is known to have a clone",
+		"cluster/internal/evidence/reboot.go", "case c.known[id] == nil:", "case c.known[id] == nil, len(c.after(id)) > 0:",
+		simulation("lock agent clone cut time", 1, "UNPROTECTED"),
+	},
+	{
 		"silence-is-reboot", "a boot that stays away counts as ended without a successor",
 		"cluster/internal/evidence/reboot.go", "own || len(next) > 0 && stayedAway", "own || stayedAway",
 		simulation("lock agent cut", 1, "UNPROTECTED"),
