@@ -226,7 +226,8 @@ func (f *fates) monitorStatus() {
 		f.judgeWaits(s)
 		troubled := slices.DeleteFunc(f.recentHolds(asked), (*holdFate).isWell)
 		s.Problems = slices.DeleteFunc(s.Problems, func(p api.Problem) bool {
-			return p.Check == waitCheck || f.isTrueDeadlock(p) || slices.ContainsFunc(troubled, func(h *holdFate) bool { return h.concerns(p) })
+			isTrue := f.isTrueDeadlock(p) || f.isTrueLongFreeze(p)
+			return p.Check == waitCheck || isTrue || slices.ContainsFunc(troubled, func(h *holdFate) bool { return h.concerns(p) })
 		})
 		lock := ""
 		for _, h := range f.recentHolds(asked) {

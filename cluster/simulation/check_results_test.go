@@ -407,7 +407,8 @@ var unseenEndExcuses = []excuse{
 		hasRebooted := j.wrapper.died.IsZero() // a node reports that when it is back
 		nodeWasAway := !hasRebooted && j.host.away.affects(earlier(j.wrapper.died, end), h.ended)
 		isMute := !j.shepherd.exitsWell || j.courier.hasFailed()
-		lacksNode := !hasNode(j) || j.wrapper.unfound || nodeWasAway
+		nodeAwaitedLeader := !hasRebooted && !j.wrapper.hasPidfd && j.host.hindered.affects(j.wrapper.died, j.wrapper.died) // to hear of its holds
+		lacksNode := !hasNode(j) || j.wrapper.unfound || nodeWasAway || nodeAwaitedLeader
 		return isMute && lacksNode
 	}},
 	{lockctlPage, "So can a death at the moment of the grant, before the node has heard of it", func(j *fateJob, h *holdFate) bool {
@@ -502,8 +503,14 @@ func (h *holdFate) hasEndedBadly() bool {
 	isLost := j.toldOfLoss || j.keeperHasMetLimit() || h.hasOutlastedLimit() || h.endedBy(fsm.CauseBroken, fsm.CauseLimit, fsm.CauseLease, fsm.CauseFailover, fsm.CauseUnreserved)
 	isKilled := (j.cutShort || j.courier.hasFailed()) && !h.succeeded
 	hasExitedWithError := j.library && j.wrapper.hasFailed() && h.reportedDead // as after an unconfirmed release
-	isLostToClone := j.overlapped && cloneIsReboot.applies(j, h)
+	isLostToClone := cloneIsReboot.applies(j, h) && (j.overlapped || h.endedUnheardBesideClone())
 	return isLost || isLostToClone || isKilled || hasExitedWithError
+}
+
+// endedUnheardBesideClone is true if the clone has reported the death, before the job could report its own end.
+func (h *holdFate) endedUnheardBesideClone() bool {
+	host := h.job.host
+	return h.ended.After(host.clone.booted) && host.away.wasSo(h.ended, h.ended) && !h.succeeded
 }
 
 // hasOutlastedLimit goes by the holder's clock, which counts outages too. Its client then reports the loss itself.

@@ -418,7 +418,8 @@ func (j *fateJob) keeperHasMetLimit() bool {
 
 var (
 	savedWithLock = excuse{statusesPage, "the command was saved, and the cluster [keeps its lock]", func(j *fateJob, h *holdFate) bool {
-		return j.charge.status == holder.StatusSuspended && j.saved && h.endedBySuspension
+		hasFile := j.saved || j.moved // a restart that fails leaves the lock with the file
+		return j.charge.status == holder.StatusSuspended && hasFile && h.endedBySuspension
 	}}
 	leavesFlush = excuse{lockershPage, "A cancelled lockersh may exit earlier, but the lock stays", func(j *fateJob, _ *holdFate) bool {
 		return j.charge.status == 128+int(syscall.SIGTERM) && j.task.cancelled && j.terms.Flushes

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/lockerd/lockerd/cluster"
@@ -25,6 +26,7 @@ type fateFreeze struct {
 
 	nodes  int // as the table has counted them
 	guards []*fateGuard
+	frozen time.Time // when the latest of them has frozen
 	ended  time.Time
 }
 
@@ -115,7 +117,7 @@ func (g *fateGuard) Freeze(ctx context.Context) (string, error) {
 		g.thawAfter(2*time.Second, g.mishap)
 	}
 	g.host.locked(func() {
-		g.hasFrozen = g.life.Err() == nil
+		g.hasFrozen, g.order.frozen = g.life.Err() == nil, time.Now()
 		if len(g.order.guards) < g.order.nodes {
 			g.host.fail("", "INCONSISTENT: %s freezes for order %d before all nodes are ready", g.host, g.task.Order)
 		}
@@ -133,6 +135,21 @@ func (g *fateGuard) Done() <-chan struct{} { return g.life.Done() }
 func (g *fateGuard) Err() error            { return context.Cause(g.life) }
 func (g *fateGuard) Cause() string         { return fmt.Sprint(g.Err()) }
 func (g *fateGuard) isFrozen() bool        { return g.hasFrozen && g.life.Err() == nil }
+
+// longFreeze is the time of the warning in reference/monitoring.md.
+const longFreeze = 5 * time.Minute
+
+// isTrueLongFreeze reports whether a finding names an order that has been frozen for that long. It needs f.mu.
+func (f *fates) isTrueLongFreeze(p api.Problem) bool {
+	return p.Check == "freeze" && slices.ContainsFunc(f.freezes, func(z *fateFreeze) bool {
+		if z.frozen.IsZero() {
+			return false
+		}
+		isNamed := strings.HasPrefix(p.Text, fmt.Sprintf("order %d ", z.guards[0].task.Order))
+		lasts := z.ended.IsZero() || time.Since(z.ended) < 2*askTime
+		return isNamed && lasts && time.Since(z.frozen) >= longFreeze-tick
+	})
+}
 
 // judgeOrders is called after each entry. It needs f.mu.
 func (f *fates) judgeOrders(m *fsm.Machine) {

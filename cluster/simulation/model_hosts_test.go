@@ -62,7 +62,7 @@ type fateHost struct {
 
 	boots      int
 	booted     time.Time
-	nodeBoots  []string    // those in which its node has started
+	nodeBoots  []string    // those in which its node has started, as its data directory lists them
 	kernel     *fateKernel // nil while the power is off
 	node       *simNode    // nil unless it runs
 	lastNode   *simNode    // the latest to open its ports; it accepts clients before its start is complete
@@ -250,6 +250,9 @@ func (h *fateHost) killNode() {
 	}
 	h.node, h.nodeKilled = nil, time.Now()
 	close(n.dead)
+	if h.kernel != nil {
+		h.kernel.closePidfds()
+	}
 	h.net.Kill(h.peerAddress)
 	h.net.Kill(simPort(h.name))
 	h.tasks.Go(func() {

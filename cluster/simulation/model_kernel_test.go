@@ -116,6 +116,13 @@ func (k *fateKernel) WatchExit(p pidprobe.Process) liveness.Exit {
 	return exit
 }
 
+// closePidfds follows the death of the node. It needs f.mu.
+func (k *fateKernel) closePidfds() {
+	for _, p := range k.processes {
+		p.hasPidfd = p.hasPidfd && p.dead
+	}
+}
+
 type fateExit struct{ process *fateProcess } // nil if the kernel does not tell
 
 func (e fateExit) Outcome(time.Duration) (outcome pidfd.Outcome) {

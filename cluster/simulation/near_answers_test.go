@@ -47,6 +47,9 @@ var nearAnswers = []nearCase{
 	near("`--exec` and `--stdio` need one", "stdio", all(vanished, ends(fsm.CauseProcessGone, 0), hindered(5, 0), func(s *scene) {
 		s.wrapper.died, s.host.away = ago(1), during(5, 0)
 	}), func(s *scene) { s.shepherd.exitsWell = true }, ends(fsm.CauseOwner, 0), func(s *scene) { s.host.away = timeline{} }, func(s *scene) { s.wrapper.died = time.Time{} }),
+	near("`--exec` and `--stdio` need one", "stdio", all(vanished, ends(fsm.CauseProcessGone, 0), func(s *scene) {
+		s.wrapper.died, s.host.hindered = ago(1), during(15, 0)
+	}), func(s *scene) { s.wrapper.hasPidfd = true }, func(s *scene) { s.host.hindered = during(30, 20) }),
 	near("`--exec` and `--stdio` need one", "exec", all(onDesk, vanished, ends(fsm.CauseProcessGone, 0)), onAgent, ends(fsm.CauseOwner, 0),
 		func(s *scene) { s.shepherd.exitsWell = true }, ends(fsm.CauseUnreserved, 0), all(ends(fsm.CauseLimit, 0), reportedDead)),
 	near("So can a death at the moment", "for", all(ends(fsm.CauseProcessGone, 0), func(s *scene) { s.wrapper.died = s.h.granted }),
@@ -69,6 +72,8 @@ var nearAnswers = []nearCase{
 		func(s *scene) { s.courier.exitsWell = true }, func(s *scene) { s.courier = nil }, func(s *scene) { s.h.succeeded = true }),
 	near("A run has failed if it ends with another status", "", all(reportedDead, cloned, func(s *scene) { s.overlapped = true }),
 		func(s *scene) { s.overlapped = false }, func(s *scene) { s.host.clone = nil }),
+	near("A run has failed if it ends with another status", "", all(reportedDead, cloned, func(s *scene) { s.h.ended, s.host.away = ago(9), during(11, 0) }),
+		func(s *scene) { s.host.away = during(11, 10) }, func(s *scene) { s.h.ended = ago(10.5) }, func(s *scene) { s.h.succeeded = true }),
 	near("unknown. It closes only the earlier failures", "exec", followsCall(""), followsCall("exec"), func(s *scene) { s.library = false }),
 	near("The failure is open until the waiter asks again", "", all(neverBegan, vanished, func(s *scene) { s.task.unreachable = during(9, 5) }),
 		func(s *scene) { s.task.unreachable = during(90, 80) }, func(s *scene) { s.began = ago(60) }),

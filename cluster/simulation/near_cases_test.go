@@ -232,6 +232,8 @@ var nearCases = []nearCase{
 		func(s *scene) { s.work.besideEnded = ago(41) }, exits(1)),
 	near("the command was saved, and the cluster", "", all(exits(holder.StatusSuspended), func(s *scene) { s.saved, s.h.endedBySuspension = true, true }),
 		exits(0)),
+	near("the command was saved, and the cluster", "", all(exits(holder.StatusSuspended), func(s *scene) { s.moved, s.h.endedBySuspension = true, true }),
+		func(s *scene) { s.h.endedBySuspension = false }, func(s *scene) { s.moved = false }),
 	near("A cancelled lockersh may exit earlier", "files", all(cancelled, exits(143)), exits(0), func(s *scene) { s.terms.Flushes = false }),
 	near("the [containers]", "docker", all(cutShort, exits(143)), exits(0), func(s *scene) { s.options = nil }),
 	near("So sudo gets", "", all(cutShort, exits(137), sudoTold(1)), exits(0), func(s *scene) { s.work.sudoTold = time.Time{} }),
