@@ -74,8 +74,8 @@ func TestJobContinuesInFilesThatItCannotOpenAgain(t *testing.T) {
 		return
 	}
 	d.expect(0, "", `cat >/run/ann/job <<'END'
-exec 3>object 4<>secret 5>deleted 6<deleted
-chmod 444 object deleted; chmod 0 secret; rm deleted
+exec 3>object 4<>secret 5>deleted 6<deleted 7>twin; ln twin link; exec 8<link
+chmod 444 object deleted twin; chmod 0 secret; rm deleted
 for fd in 3 4 5; do echo one >&$fd; done
 echo begun; `+untilFile("more")+`
 [ -e end ] || echo a long line that is not repeated >&3
@@ -94,6 +94,12 @@ stat -c %a object secret; cat <&6
 	d.expect(0, "", asAnn("w1", "cp -a ckpt early; touch more"))
 	runUntil("w2", "second", "one\na long line", "cat /run/ann/object")
 	d.expect(0, "^444\n0\n$", "cd /run/ann; stat -c %a object secret")
+
+	// A restart that fails leaves the modes as they were.
+	d.expect(0, "", asAnn("w1", "mv link away"))
+	d.expect(0, "", startAsAnn("w1", "refused", job))
+	d.eventually("cannot be restored.*link.*\nstatus 71\n", "cat /run/ann/refused.log")
+	d.expect(0, "^444\n0\n$", "cd /run/ann; mv away link; stat -c %a object secret")
 
 	// A restart that is killed leaves the wider mode.
 	d.expect(0, "", asAnn("w1", "rm ckpt/*.ckpt; mv early/*.ckpt ckpt; chmod 600 secret; touch end"))

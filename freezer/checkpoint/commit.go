@@ -8,13 +8,13 @@ import (
 	"slices"
 )
 
-// A restart changes the job's files only at its commit: when CRIU has restored the processes, and before their first step.
-// CRIU waits in its hook meanwhile. The job would notice SIGSTOP and SIGCONT, and anybody could end such a stop too early.
+// A restart changes the contents of the job's files only at its commit: when CRIU has restored the processes, and before their
+// first step. CRIU waits in its hook meanwhile. The job would notice SIGSTOP and SIGCONT, and anybody could end such a stop too early.
 
 // awaitCommit adds the hook to the order, if the commit has anything to do. The caller must pass the result of the
 // restore through finish.
-func (p *Plan) awaitCommit(o *restoreOrder, private *privateDir, outputs []Position, modes savedModes) (finish func(error) error, err error) {
-	if p.Commit == nil && len(outputs) == 0 && len(modes) == 0 {
+func (p *Plan) awaitCommit(o *restoreOrder, private *privateDir, outputs []Position, widened *widenedFiles) (finish func(error) error, err error) {
+	if p.Commit == nil && len(outputs) == 0 && len(*widened) == 0 {
 		return func(err error) error { return err }, nil
 	}
 	dir, removeDir, err := hookDir(private, p.File)
@@ -46,7 +46,7 @@ func (p *Plan) awaitCommit(o *restoreOrder, private *privateDir, outputs []Posit
 			failure = cutBack(outputs)
 		}
 		if failure == nil {
-			failure = modes.narrow()
+			failure = widened.narrow()
 		}
 		if failure == nil {
 			failure = h.release()

@@ -286,13 +286,13 @@ func (p *Plan) start(ctx context.Context, private *privateDir, j *Job) (err erro
 		return err
 	}
 	o.streams = append(o.streams, shared...)
-	modes := savedModes{}
-	defer func() { _ = modes.narrow() }() // only after a failure, whose own error matters more
-	err = modes.widen(private.images())
+	var widened widenedFiles
+	defer func() { _ = widened.narrow() }() // only after a failure, whose own error matters more
+	err = widened.widen(private.images())
 	if err != nil {
 		return err
 	}
-	finish, err := p.awaitCommit(o, private, outputs, modes)
+	finish, err := p.awaitCommit(o, private, outputs, &widened)
 	if err != nil {
 		return err
 	}
