@@ -33,6 +33,8 @@ type Locker struct {
 	tied   *tie.Use // of held; nil without ties
 	lastID [16]byte // of the latest call of Lock
 
+	away [][16]byte // the requests that count as lost waiters until comeBack
+
 	current atomic.Pointer[hold] // the current hold, for the methods that do not lock mutex
 	lapsed  atomic.Pointer[hold] // see hold.owesReport
 

@@ -22,27 +22,50 @@ func Settle(ctx context.Context) error { return allUnsettled.wait(ctx) }
 // them, their pauses grow, up to about a minute.
 const settleCrowd = 64
 
-// settle repeats an UNLOCK in the background until the cluster has confirmed or refused it. The
-// request id in q must be a random one. The UNLOCK then cannot end a later hold, however late it is.
-func (l *Locker) settle(q transport.Request) {
+// settle repeats an UNLOCK, and any FAIL before it, in the background until the cluster has confirmed or refused it.
+// Its request id must be a random one. The UNLOCK then cannot end a later hold, however late it is.
+func (l *Locker) settle(requests ...transport.Request) {
 	allUnsettled.add()
 	l.unsettled.add()
 	go func() {
 		defer allUnsettled.done()
 		defer l.unsettled.done()
 		ctx := context.Background()
-		send := func(c *conn) error {
-			defer c.close()
-			if err := c.requireProto2(ctx, "has no request ids"); err != nil {
-				return err
-			}
-			return c.confirm(ctx, &q)
-		}
+		send := func(c *conn) error { return c.confirmByID(ctx, requests...) }
 		var backoff seek.Backoff
 		for errors.Is(l.tryEachOnce(ctx, connect, send), errAgain) {
 			time.Sleep(backoff.Next() * time.Duration(min(1+allUnsettled.count()/settleCrowd, 60)))
 		}
 	}()
+}
+
+// confirmByID is confirmAll for requests that only a server with request ids may get. It closes the connection.
+func (c *conn) confirmByID(ctx context.Context, requests ...transport.Request) error {
+	defer c.close()
+	err := c.requireProto2(ctx, "has no request ids")
+	if err != nil {
+		return err
+	}
+	return c.confirmAll(ctx, requests)
+}
+
+// confirmAll confirms the requests in their order. A FAIL that the server does not accept is left out.
+func (c *conn) confirmAll(ctx context.Context, requests []transport.Request) error {
+	for _, q := range requests {
+		var err error
+		isReport := q.Verb == transport.VerbFail
+		if isReport {
+			err = c.require(ctx, transport.FeatureFail)
+		}
+		if err == nil {
+			err = c.confirm(ctx, &q)
+		}
+		isUnwanted := isReport && (errors.Is(err, ErrUnsupported) || errors.Is(err, ErrRefused))
+		if err != nil && !isUnwanted {
+			return err
+		}
+	}
+	return nil
 }
 
 // confirm sends a request, and returns the error in its answer.

@@ -3,8 +3,10 @@ package client
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/conn/lockers"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -17,6 +19,9 @@ const (
 	// After that, the withdrawal goes on in the background.
 	cancelTime = time.Second
 )
+
+// timeoutStatus is the status of a run that gives up at its time limit, as in transport.TimeoutSetting.
+const timeoutStatus = 75
 
 // noteUnanswered is called when we leave a server without a final answer. The server may still have
 // our request queued, or may have granted it, so noteUnanswered sets needsWithdrawal. It does not
@@ -42,7 +47,8 @@ func (a *attempt) withdraw(c *conn) {
 }
 
 // withdrawByNewConn withdraws the request over a new connection. If a server that we lost has
-// granted the request meanwhile, this also releases the lock.
+// granted the request meanwhile, this also releases the lock. A failure goes first, because the
+// withdrawal takes back the cluster's own note of a lost waiter.
 func (a *attempt) withdrawByNewConn() {
 	ctx, cancel := context.WithTimeout(context.Background(), cancelTime)
 	defer cancel()
@@ -50,12 +56,20 @@ func (a *attempt) withdrawByNewConn() {
 	// it has granted. So release the lock over another connection.
 	q := a.newRequest(transport.VerbUnlock)
 	q.ID, q.Exit.NotRun = a.id, a.opts.statesCall() // a plain release would close the earlier deaths of its job
+	requests := []transport.Request{q}
+	switch f := a.failure(); {
+	case f == nil:
+	case f.Status == 0:
+		a.noteAway(ctx, f.Reason)
+	default:
+		requests = []transport.Request{*a.asFailure(f.Status, f.Reason), q}
+	}
 	err := a.tryEachOnce(ctx, connect, func(c *conn) error {
 		defer c.close()
-		return c.confirm(ctx, &q)
+		return c.confirmAll(ctx, requests)
 	})
 	if err != nil && !errors.Is(err, ErrRefused) && a.ownID {
-		a.settle(q)
+		a.settle(requests...)
 	}
 }
 
@@ -66,12 +80,33 @@ func (a *attempt) isRun() bool {
 	return o.Record || o.Once > 0 || o.Job.Reports || isNamedCommand
 }
 
+// hasTimedOut reports whether the request is a run whose time limit has passed.
+func (a *attempt) hasTimedOut() bool {
+	return a.isRun() && !a.until.IsZero() && !time.Now().Before(a.until)
+}
+
+// failure returns what the withdrawal must carry, or nil if the call has not failed.
+func (a *attempt) failure() *lockers.Failure {
+	if a.hasTimedOut() {
+		return &lockers.Failure{Err: ErrTimeout, Status: timeoutStatus, Reason: "its time limit has ended the wait"}
+	}
+	f, _ := errors.AsType[*lockers.Failure](a.cause())
+	return f
+}
+
 // cancel sends CANCEL on the request's own connection, and reports whether the server has
 // confirmed it. A grant that was already on its way arrives before the confirmation.
 func (a *attempt) cancel(c *conn) bool {
 	request := "CANCEL\n\n"
-	if a.isRun() && !a.until.IsZero() && !time.Now().Before(a.until) {
+	switch f := a.failure(); {
+	case f == nil:
+	case f.Err == ErrTimeout:
 		request = transport.TimeoutSetting + request
+	case f.Status != 0: // earlier servers would take "exit none N" for a timeout; they ignore this, and get a FAIL later
+		request = fmt.Sprintf("exit %d\nreason %s\n%s", f.Status, f.Reason, request)
+	case a.ownID:
+		request = fmt.Sprintf("away 1\nreason %s\n%s", f.Reason, request)
+		a.away = append(a.away, a.id)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), cancelAnswer)
 	defer cancel()

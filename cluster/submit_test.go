@@ -54,3 +54,31 @@ func TestSentCommandFailsAfterAWholeGracePeriod(t *testing.T) {
 		}
 	})
 }
+
+// The withdrawal of a waiter waits for the next leader, so its failure must do so too.
+func TestFailureOutlastsALongTimeWithoutALeader(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := unopened(t, Config{Name: "n", NoLeaderGrace: time.Second})
+		n.pending.Answer(fsm.Ask{}, fsm.Result{Node: 7})
+		n.role = knownFormat{n.role}
+		n.pending.SetRoute(new(silentLeader))
+		n.pending.SetRoute(nil)
+		time.Sleep(time.Minute)
+		failure := fsm.GiveUp{Owner: "amy", Locks: []string{"a"}}
+		for _, c := range []fsm.Command{failure, fsm.Release{Owner: "amy", Fence: 1}} {
+			_, err := n.Submit(t.Context(), c)
+			if !errors.Is(err, ErrNoLeader) {
+				t.Errorf("%T: got %v, want %v", c, err, ErrNoLeader)
+			}
+		}
+		var next silentLeader
+		n.pending.SetRoute(&next)
+		if want := []fsm.Command{failure}; !reflect.DeepEqual(next.got, want) {
+			t.Errorf("the next leader got %+v, want %+v", next.got, want)
+		}
+	})
+}
+
+type knownFormat struct{ role }
+
+func (knownFormat) format() uint64 { return fsm.LatestFormat }

@@ -69,6 +69,9 @@ func (x *Extras) appendJob(dst []byte) []byte {
 	if x.Exit.Success {
 		dst = appendBool(dst, "success", true)
 	}
+	if x.Away {
+		dst = appendBool(dst, "away", true)
+	}
 	if x.SignOff {
 		dst = appendBool(dst, "sign_off", true)
 	}
@@ -101,6 +104,8 @@ func (x *Extras) takeJob(key string, rest []byte) (fault *Fault) {
 		x.Call.Name, fault = freeText("job", rest, MaxName)
 	case "call":
 		fault = x.Call.take(rest)
+	case "away":
+		x.Away = isTrue(rest)
 	case "sign_off":
 		x.SignOff = isTrue(rest)
 	case "died":

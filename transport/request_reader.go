@@ -20,7 +20,7 @@ type Reader struct {
 	searched int  // number of bytes after in.start that takeVerb has searched without finding a verb
 	begun    bool // Next has checked the first byte of the connection
 
-	timedOut bool // see TimedOut
+	taken *Extras // see Taken
 }
 
 // NewReader reads requests from src.
@@ -91,7 +91,15 @@ func (r *Reader) Buffered() int { return r.in.buffered() }
 func (r *Reader) TakeCancel() bool { return r.takeVerb(VerbCancel) }
 
 // TimedOut reports whether the CANCEL that TakeCancel has just taken came with [TimeoutSetting].
-func (r *Reader) TimedOut() bool { return r.timedOut }
+func (r *Reader) TimedOut() bool { return r.Taken().Exit.IsTimeout() }
+
+// Taken returns the settings of the verb that TakeCancel or TakeHere has just taken.
+func (r *Reader) Taken() Extras {
+	if r.taken == nil {
+		return Extras{}
+	}
+	return *r.taken
+}
 
 // TakeHere is like TakeCancel, for the verb HERE.
 func (r *Reader) TakeHere() bool { return r.takeVerb(VerbHere) }
@@ -114,7 +122,7 @@ func (r *Reader) takeVerb(verb Verb) bool {
 				line, _ := r.in.next()
 				r.take(line)
 			}
-			r.timedOut = r.set.Exit.IsTimeout()
+			r.taken = new(r.set.Extras)
 			r.set.Extras, r.faults[setExtras] = Extras{}, nil
 			return true
 		default:

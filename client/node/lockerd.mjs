@@ -557,6 +557,7 @@ class OwnLink extends Link {
   }
 
   close() {
+    send(this.#lockersh, "close\n"); // a grant that is on its way is no run; after a release, the input has ended
     this.#lockersh.stdin.end();
     // Without a server, lockersh goes on releasing. That must not keep this program alive.
     this.#lockersh.unref();

@@ -60,7 +60,7 @@ func runAsChild(s *runState) (code int, err error) {
 		s.notice("a killed command's processes may outlast the lock, and the lock cannot fail over, because %v", err)
 	}
 	call := keep.Call{
-		Terms: s.holderTerms(), Request: s.locker, Clock: client.Clock, Announce: s.announceAttempt,
+		Terms: s.holderTerms(), Request: s.locker, Clock: client.Clock, Announce: s.announceAttempt, Leave: s.call.leave,
 		Sleep: func(d time.Duration) *keep.Failure { return sleep(d, signals) },
 		Prepare: func(request *client.Options) (keep.Attempt, *keep.Failure) {
 			a := &attempt{runState: *s, signals: signals}

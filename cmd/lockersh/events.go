@@ -99,12 +99,15 @@ const maxInputLine = 256
 // releaseLine counts as the end of the input. A forked child of the caller can keep the input itself open.
 const releaseLine = "release"
 
+// closeLine is releaseLine for a call whose work has not begun, so that its hold does not count as a run.
+const closeLine = "close"
+
 // unknownLine takes back the status of an earlier line.
 const unknownLine = "unknown"
 
 // read reads exit statuses until r ends, or until releaseLine. It passes each other line to refuse, unless the line is blank.
 func (in *input) read(r *bufio.Reader, refuse func(error)) {
-	for !in.released {
+	for !in.hasLastLine() {
 		line, long, err := r.ReadLine()
 		if err != nil {
 			return
@@ -127,6 +130,8 @@ func (in *input) take(line string, refuse func(error)) {
 	switch {
 	case text == releaseLine:
 		in.released = true
+	case text == closeLine:
+		in.unused = true
 	case text == unknownLine:
 		in.status, in.hasStatus = 0, false
 	case err == nil:

@@ -63,13 +63,13 @@ func runInPlace(s *runState) (code int, err error) {
 	s.expectNeighbours(l.Grant())
 	mount, f := s.prepareFiles(context.Background(), l, signals, nil)
 	if f != nil {
-		giveBack(l, f.RunStatus())
+		s.call.giveBack(l, f.RunStatus())
 		return f.Status, f.Err
 	}
 	// From here on, we return only if the command cannot run.
 	code, err = executeUnder(l, s, signals, keeper, id, mount)
 	if errors.As(err, new(signalled)) { // release first, because the function failed may not return after SIGINT
-		release(l)
+		s.call.giveBack(l, 0)
 		return code, err
 	}
 	// Print the reason first, because the release may take some time.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/conn/lockers"
 	"github.com/lockerd/lockerd/internal/rules/request"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/pidprobe"
@@ -16,10 +17,19 @@ import (
 // failureReportTime is how long the report of a failed call may delay the exit.
 const failureReportTime = 1800 * time.Millisecond
 
+// The cluster sees the death of a call only while the call has a request. So the withdrawal of a request carries the
+// failure. If the result is not known by then, the call is away: it counts as a lost waiter until it asks again, or
+// has reported its result.
+const (
+	awayReason = "the call has left the queue without a run: it waits for tasks, or was killed"
+	awayTime   = time.Second // how long the note, or its end, may delay the call
+)
+
 // callState is what the exit of lockersh must know of the attempts before it. All copies of a runState share it.
 type callState struct {
 	asker      *client.Locker // of the latest request, or nil
-	accounted  bool           // a hold, our own or an outer one, has the result
+	away       *client.Locker // has the note that the call is away; nil if there is none
+	accounted  bool           // a hold, our own or an outer one, has the result, or the call has sent its report
 	unrestored bool           // the latest attempt could not restore the job
 	gaveWay    bool           // the job waits to continue, and the cluster keeps its run open until it does so anywhere
 
@@ -27,6 +37,53 @@ type callState struct {
 	callerLeft   bool
 	callerStatus int
 }
+
+// leave notes that the call is away. It must come before the call gives the grant of l back.
+func (c *callState) leave(l *client.Locker) {
+	ctx, cancel := context.WithTimeout(context.Background(), awayTime)
+	defer cancel()
+	lockers.NoteAway(ctx, l, awayReason)
+	c.noteAway(l)
+}
+
+// noteAway replaces the note of an earlier request by that of l.
+func (c *callState) noteAway(l *client.Locker) {
+	if c.away != l {
+		c.comeBack()
+	}
+	c.away = l
+}
+
+// comeBack ends the note, because the cluster has a request of the call again, or its result.
+func (c *callState) comeBack() {
+	if c.away == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), awayTime)
+	defer cancel()
+	lockers.ComeBack(ctx, c.away)
+	c.away = nil
+}
+
+// giveBack releases a grant that the call cannot use. If status is 0, reportFailure must follow.
+func (c *callState) giveBack(l *client.Locker, status int) {
+	if status == 0 {
+		c.leave(l)
+	}
+	giveBack(l, status)
+}
+
+// asCause returns the cause with which err ends a wait. It is err itself if the call has not failed.
+func (s *runState) asCause(err error) error {
+	status, reason := s.describeFailure(exitStatus(err), err)
+	if status == 0 {
+		return err
+	}
+	return &lockers.Failure{Err: err, Status: uint8(status), Reason: reason}
+}
+
+// undecided is the cause for a wait that ends before the result of the call is known.
+var undecided = &lockers.Failure{Err: context.Canceled, Reason: awayReason}
 
 // reportFailure tells the cluster if lockersh ends without having run its job. The user gets the error itself, so
 // a report that fails adds no second line.
@@ -39,18 +96,28 @@ func (s *runState) reportFailure(code int, err error) {
 	}
 	status, reason := s.describeFailure(code, err)
 	if reason == "" {
+		if !errors.Is(err, client.ErrNoServer) && !errors.Is(err, errInputEnded) { // after these, the job may have failed
+			s.call.comeBack()
+		}
 		return
 	}
+	s.call.accounted = true
 	if s.log != nil && errors.As(err, new(*job.StartError)) {
 		fmt.Fprintln(s.log.file, "lockersh:", err)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), failureReportTime)
 	defer cancel()
+	sent := make(chan error, 1)
 	go func() { // the start of a local server, or a key file that hangs, ignores ctx; the exit ends this goroutine
-		defer cancel()
-		_ = s.sendFailure(ctx, uint8(status), reason)
+		sent <- s.sendFailure(ctx, uint8(status), reason)
 	}()
-	<-ctx.Done()
+	select {
+	case err := <-sent:
+		if err == nil {
+			s.call.comeBack()
+		}
+	case <-ctx.Done():
+	}
 }
 
 func (s *runState) sendFailure(ctx context.Context, status uint8, reason string) (err error) {

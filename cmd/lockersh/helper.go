@@ -156,12 +156,9 @@ func (h *helper) dispatch(o order) error {
 	case o.beginsCall():
 		return h.begin(o)
 	case c == nil || c.in.hasEnded(): // a late line
-	case o.verb == verbClose:
-		c.in.unused = true
-		c.in.end()
 	default:
 		c.in.take(o.verb, func(refusal error) { c.emit(event{Event: "error", Message: refusal.Error()}) })
-		if c.in.released {
+		if c.in.hasLastLine() {
 			c.in.end()
 		}
 	}

@@ -37,7 +37,7 @@ const (
 	verbLock  = "lock"
 	verbTry   = "try"
 	verbAdopt = "adopt"
-	verbClose = "close"
+	verbClose = closeLine
 )
 
 const (

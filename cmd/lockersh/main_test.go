@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -86,7 +87,7 @@ func aware() {
 //	breaklock NAME           breaks a lock
 func TestScripts(t *testing.T) {
 	testsig.Default()
-	server := filepath.Join(testenv.Programs(t, "lockerd", "cr_checkpoint", "cr_restart", "../../internal/test/refuse"), "lockerd")
+	server := filepath.Join(testenv.Programs(t, "lockerd", "lockctl", "cr_checkpoint", "cr_restart", "../../internal/test/refuse"), "lockerd")
 	example, err := filepath.Abs("../../docs/examples/checkpoint.c")
 	if err != nil {
 		t.Fatal(err)
@@ -195,7 +196,7 @@ func (n *node) start(ts *testscript.TestScript) {
 	ts.Check(err)
 	defer log.Close()
 	n.cmd = exec.Command(n.path, "--path", filepath.Join(n.dir, "sock"), "--data-dir", filepath.Join(n.dir, "data"),
-		"--peer", "127.0.0.1:0", "--gossip", "off", "--http", "off", "--admin", "off")
+		"--peer", "127.0.0.1:0", "--gossip", "off", "--http", "off", "--admin", cmp.Or(ts.Getenv("ADMIN"), "off"))
 	n.cmd.Stderr = log
 	n.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	ts.Check(n.cmd.Start())

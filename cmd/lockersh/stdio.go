@@ -40,6 +40,9 @@ func holdForCaller(s *runState) (code int, err error) {
 	}
 	code, err = s.awaitLock(l, signals, in.ended, nil)
 	if in.hasEnded() {
+		if err == nil && !in.hasLastLine() {
+			s.call.leave(l)
+		}
 		if err == nil {
 			release(l)
 		}
@@ -57,7 +60,10 @@ func holdForCaller(s *runState) (code int, err error) {
 	}
 	mount, f := s.refreshForCaller(l, signals, in)
 	if f != nil {
-		giveBack(l, f.RunStatus())
+		s.call.giveBack(l, f.RunStatus())
+		if errors.Is(f.Err, errInputEnded) {
+			s.call.noteCallersEnd(in, caller)
+		}
 		return f.Status, f.Err
 	}
 	anchor, endAnchor := c.newAnchor()
@@ -65,11 +71,11 @@ func holdForCaller(s *runState) (code int, err error) {
 	hold := keep.NewHold(context.Background(), l, anchor)
 	f = keep.LossBeforeStart(l)
 	if f != nil {
-		giveBack(l, 0)
+		s.call.giveBack(l, 0)
 		return f.Status, f.Err
 	}
 	if c.caller.hasEnded() {
-		release(l)
+		s.call.giveBack(l, 0)
 		return exitLost, fmt.Errorf("process %d, which has started lockersh, has ended", caller.PID)
 	}
 	s.tellOutlook(l, mount, hold.LacksNode())
@@ -163,7 +169,7 @@ type input struct {
 	status    uint8
 	hasStatus bool
 	released  bool // by the line release
-	unused    bool // see verbClose
+	unused    bool // by closeLine
 	success   holder.Statuses
 	caller    *pidfd.Exit
 	named     bool // the job has a name, given or implied, so the death of its caller is a failure
@@ -210,6 +216,9 @@ func (in *input) endsWithin(limit time.Duration) bool {
 		return false
 	}
 }
+
+// hasLastLine reports whether the caller has ended the input with a line, and so on purpose.
+func (in *input) hasLastLine() bool { return in.released || in.unused }
 
 func (in *input) hasEnded() bool {
 	select {

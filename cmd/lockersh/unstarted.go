@@ -13,7 +13,7 @@ import (
 // releaseUnstarted releases a lock whose command has not started. If the command itself is the cause, the
 // cluster lists a failure. In no case does the hold count for --once.
 func (s *runState) releaseUnstarted(l *client.Locker, cause error) {
-	giveBack(l, s.noteUnstarted(l, cause))
+	s.call.giveBack(l, s.noteUnstarted(l, cause))
 }
 
 // noteUnstarted returns the status for keep.GiveBack. If the command itself is the cause, the log gets the error.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/conn/lockers"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -48,6 +49,7 @@ func (s *runState) setHooks() {
 func (s *runState) openChannels() {
 	s.queued, s.inLine, s.deadlock = make(chan int, 1), make(chan int, 1), make(chan string, 1)
 	s.locker.Hooks.Place = func(n int) {
+		s.call.comeBack()
 		offer(s.queued, n)
 		offer(s.inLine, n)
 	}
@@ -106,7 +108,7 @@ func (s *runState) awaitLock(l *client.Locker, signals <-chan os.Signal, killed 
 	if s.opt.Process > 0 {
 		observers.Go(func() {
 			if err := s.watchOwnHolds(ctx, l, earlier); err != nil {
-				cancel(err)
+				cancel(s.asCause(err))
 			}
 		})
 	}
@@ -116,13 +118,13 @@ func (s *runState) awaitLock(l *client.Locker, signals <-chan os.Signal, killed 
 	if len(s.outer) > 0 {
 		observers.Go(func() {
 			if err := s.watchDeadlock(ctx); err != nil {
-				cancel(err)
+				cancel(s.asCause(err))
 			}
 		})
 	}
 	answer := make(chan error, 1)
 	go func() { answer <- s.lock(ctx, l) }()
-	giveUp := func() {
+	giveUp := func(cause error) {
 		if len(earlier) > 0 {
 			// An earlier lockersh took the lock for this process with the same request id, so
 			// cancelling the request could end that hold. Wait for the answer first: it is
@@ -133,14 +135,24 @@ func (s *runState) awaitLock(l *client.Locker, signals <-chan os.Signal, killed 
 			case <-time.After(anchorTime):
 			}
 		}
-		cancel(nil)
-		if <-answer == nil {
+		cancel(cause)
+		isGranted := <-answer == nil
+		mayHaveFailed := errors.As(cause, new(*lockers.Failure))
+		switch {
+		case isGranted && mayHaveFailed:
+			s.call.leave(l)
+		case cause == undecided:
+			s.call.noteAway(l)
+		}
+		if isGranted {
 			releaseNew(l, earlier)
 		}
 	}
 	select {
 	case err := <-answer:
 		switch {
+		case err == nil:
+			s.call.comeBack()
 		case errors.Is(err, client.ErrBusy) && s.opt.Verbose:
 			s.explainWait(ctx, l)
 		case errors.Is(err, client.ErrBusy), errors.Is(err, client.ErrSkipped):
@@ -156,10 +168,19 @@ func (s *runState) awaitLock(l *client.Locker, signals <-chan os.Signal, killed 
 		}
 		return exitStatus(err), err
 	case sig := <-signals:
-		giveUp()
-		return 0, signalled(sig.(syscall.Signal))
+		err := signalled(sig.(syscall.Signal))
+		if s.opt.Stdio { // the caller may stop too, and then decides
+			giveUp(undecided)
+		} else {
+			giveUp(s.asCause(err))
+		}
+		return 0, err
 	case <-killed:
-		giveUp()
+		if s.opt.Stdio && s.session.in.hasLastLine() {
+			giveUp(nil)
+		} else {
+			giveUp(undecided)
+		}
 		if sig := delayedSignal(signals); sig != 0 {
 			return 0, signalled(sig)
 		}

@@ -55,8 +55,7 @@ func (s *session) hasGivenUp(q *transport.Request, answer error) bool {
 	return f == errGaveUp || f.Word == transport.WordTimeout
 }
 
-// endWait withdraws a request that gets this answer. If it is a run that has given up, the cluster first notes that
-// its job has failed.
+// endWait withdraws a request that gets this answer. If its job has failed, the cluster notes that first.
 func (s *session) endWait(h *sessionHold, answer error) {
 	ctx, cancel := context.WithTimeout(s.ctx, cancelWait)
 	defer cancel()
@@ -79,12 +78,25 @@ func (s *session) noteGiveUp(ctx context.Context, h *sessionHold, answer error) 
 	q := &h.request
 	isNamedCommand := q.Call.Name != "" && q.Command != ""
 	isRun := q.Job.Reports || q.Record || q.Once != 0 || isNamedCommand
-	gaveUp = isRun && s.hasGivenUp(q, answer)
-	if gaveUp {
+	if isRun && s.hasGivenUp(q, answer) {
 		a := s.withUser(acquireCommand(q), q)
 		_, _ = s.node.Submit(ctx, a.GiveUp(h.claim.Ask(), millis(time.Since(h.arrived)))) // the withdrawal matters more, and follows anyway
+		return true
 	}
-	return gaveUp
+	return errors.Is(answer, errCancelled) && s.noteCancel(ctx, h, s.in.Taken())
+}
+
+// noteCancel records the failure that the settings of a CANCEL carry, and reports whether there is one.
+func (s *session) noteCancel(ctx context.Context, h *sessionHold, x transport.Extras) (failed bool) {
+	switch {
+	case x.Away:
+		s.reportWait(ctx, h, func(c *fsm.GiveUp) { c.Lost, c.Reason = true, x.Reason })
+	case x.Exit.Known && x.Exit.Status != 0:
+		s.reportWait(ctx, h, func(c *fsm.GiveUp) { c.Exit, c.Reason = fsm.Unstarted(x.Exit.Status), x.Reason })
+	default:
+		return false
+	}
+	return true
 }
 
 // callOf returns the Call of a request whose other terms are in a. Some terms already say that one run stands for
@@ -150,6 +162,9 @@ func (s *session) noteFailure(q *transport.Request) bool {
 	a := s.withUser(acquireCommand(q), q)
 	c := a.GiveUp(fsm.Ask{}, fsm.Millis(q.Call.Age))
 	c.Exit, c.Reason = exitOf(q.Exit), q.Reason
+	if q.Away {
+		c.Exit, c.Lost, c.Waited = fsm.ExitUnknown, true, 0 // the age of its Call covers the wait
+	}
 	res, err := s.node.Submit(s.ctx, c)
 	switch {
 	case err != nil:

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
 func TestRunThatGivesUpHasFailedHoweverFarItsRequestHasCome(t *testing.T) {
@@ -42,5 +43,58 @@ func TestRunThatGivesUpHasFailedHoweverFarItsRequestHasCome(t *testing.T) {
 				t.Errorf("after %q: got %d results, failed: %v; want failed: %v", lines.Text(), len(results), failed, c.fails)
 			}
 		})
+	}
+}
+
+func TestWithdrawalCarriesTheFailure(t *testing.T) {
+	const id = "request 0123456789abcdef0123456789abcdef"
+	const lock = "proto 2\nuser U\nlogin ann\nreports 1\ncall 1\nlocks a\nblock 1\n" + id + " 1\nLOCK\n"
+	for _, state := range []string{"queued", "granted", "unanswered"} {
+		for name, c := range map[string]struct {
+			end, reason string
+			lasts       bool
+		}{
+			"failed":  {"exit 143\nreason a signal\nCANCEL\n", "a signal", true},
+			"away":    {"away 1\nreason no room\nCANCEL\n", "no room", false},
+			"hung up": {"", "the waiting call was killed or cut off", false},
+		} {
+			if c.end == "" && state == "granted" {
+				continue // a hold outlasts its connection
+			}
+			t.Run(state+", "+name, func(t *testing.T) {
+				t.Parallel()
+				n := nodetest.New(t)
+				switch state {
+				case "queued":
+					n.LockAs(t, "bob", "a")
+				case "unanswered":
+					n.Stall = make(chan struct{})
+				}
+				reasons := func() (list []string) {
+					for _, r := range n.Results("a") {
+						if r.Failure != nil {
+							list = append(list, r.Failure.Reason)
+						}
+					}
+					return list
+				}
+				_, addr := startTestServer(t, n, "tcp", nil)
+				ask := func(text string) {
+					conn := nodetest.DialTest(t, addr)
+					io.WriteString(conn, text)
+					conn.(interface{ CloseWrite() error }).CloseWrite()
+					io.Copy(io.Discard, conn)
+				}
+				ask(lock + c.end)
+				testwait.Until(t, "the failure is open", func() bool { return len(reasons()) > 0 })
+				if got := reasons(); len(got) != 1 || got[0] != c.reason {
+					t.Errorf("got the failures %q, want %q", got, c.reason)
+				}
+				ask("proto 2\nuser U\nlocks a\n" + id + "\nexit none\nUNLOCK\n")
+				if got := reasons(); (len(got) > 0) != c.lasts {
+					t.Errorf("after the release of the request: got the failures %q", got)
+				}
+			})
+		}
 	}
 }

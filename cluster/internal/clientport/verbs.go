@@ -450,6 +450,9 @@ func (s *session) cancelLast(q *transport.Request) bool {
 	if s.flush() != nil {
 		return false
 	}
+	ctx, cancel := context.WithTimeout(s.ctx, cancelWait)
+	defer cancel()
+	s.noteCancel(ctx, h, q.Extras)
 	exit := acquireCommand(&h.request).Undone()
 	if q.Exit.IsTimeout() { // the grant has come too late, so the run has failed
 		exit = exitOf(q.Exit)

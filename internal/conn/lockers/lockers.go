@@ -1,5 +1,5 @@
 // Package lockers gives lockersh a part of package client that is no public API: many Lockers that share their
-// connections and ties.
+// connections and ties, and withdrawals that carry a failure.
 //
 // Package client imports this package, so the types of client cannot be named here. Each options is a
 // client.Options, and each locker is a *client.Locker.

@@ -23,6 +23,8 @@ type Call struct {
 	Prepare func(request *client.Options) (Attempt, *Failure)
 	// Announce tells the user why another attempt follows.
 	Announce func(holder.Verdict)
+	// Leave is called before a grant goes back without a result. It may be nil.
+	Leave func(*client.Locker)
 	// Sleep fails if a signal ends it.
 	Sleep func(time.Duration) *Failure
 }
@@ -167,7 +169,12 @@ func (s *attempts) useGrant(ctx context.Context, a Attempt, j Job, l *client.Loc
 	terms.Guest = s.Request.Ticket != "" || s.Request.Divide != 0
 	terms.Writes.Watched = terms.WatchesWrites(IsWhole(&s.Request, l.Grant()))
 	j.bequeath = a.Bequeath
-	giveBack := func(status int) { GiveBack(ctx, l, status, front.Tell) }
+	giveBack := func(status int) {
+		if status == 0 && s.Leave != nil {
+			s.Leave(l)
+		}
+		GiveBack(ctx, l, status, front.Tell)
+	}
 	failure = a.Wake()
 	if failure == nil {
 		granted(l.Grant().Since)

@@ -14,13 +14,15 @@ await Promise.all(handles.map((handle) => handle.release()));
 
 // A call that is aborted before it sees its grant is no run.
 const once = ["--once", "1h"];
-const abort = new AbortController();
-const aborted = withLock("nightly", assert.fail, { options: once, signal: abort.signal });
-await null;
-while (!String(spawnSync("lockersh", ["--locklist"]).stdout).includes("nightly"));
-abort.abort();
-await assert.rejects(aborted, { name: "AbortError" });
-await withLock("nightly", () => {}, { options: once });
+for (const [name, options] of Object.entries({ nightly: once, alone: [...once, "--files", "."] })) {
+  const abort = new AbortController();
+  const aborted = withLock(name, assert.fail, { options, signal: abort.signal });
+  await null;
+  while (!String(spawnSync("lockersh", ["--locklist"]).stdout).includes(name));
+  abort.abort();
+  await assert.rejects(aborted, { name: "AbortError" });
+  await withLock(name, () => {}, { options });
+}
 
 // A killed helper is replaced even if the program's directory is gone.
 const home = process.cwd();

@@ -209,6 +209,7 @@ class _Request:
         if not self.fence:
             self._switch(None)
         if self._in_cluster and not self.reserved and not self._is_copy():
+            self._report_timeout()
             self.give_back(math.inf)  # the ties stay until then, because the program may end first
         self._switch(None)
         _requests.discard(self)
@@ -402,7 +403,29 @@ class _Request:
                 conn.read()
         return Busy(f"{call.name} was not granted within {call.timeout} s: the wait began behind {conn.waits_for}")
 
+    def _report_timeout(self) -> None:
+        """Comes before the withdrawal, which takes back the cluster's note of a lost waiter. A second report adds no failure."""
+        call = self._call
+        gave_up = isinstance(self.error, (Busy, Unavailable)) and call.timeout != 0 and time.monotonic() >= call.deadline
+        if not gave_up or not call.reports or self.terms.secret:
+            return
+
+        def text(conn: _Connection) -> str:
+            if "fail" not in conn.features:
+                raise _Unwanted
+            return f"{self._describe(conn)}request {self.id}\nexit none 75\nreason its time limit has ended the wait\nFAIL\n"
+
+        with contextlib.suppress(_Unwanted, Error):
+            _Search(self.servers, text, final=_FINAL_ERRORS).run(math.inf)[0].close()
+
     def _lock_text(self, conn: _Connection) -> str:
+        text = self._describe(conn)
+        self._turn += 1
+        self._in_cluster = True
+        return f"{text}request {self.id} {self._turn}\nLOCK\n"
+
+    def _describe(self, conn: _Connection) -> str:
+        """Returns the settings of a LOCK or a FAIL."""
         call, terms = self._call, self.terms
         text = f"choice {call.choice.kind}\nblock {call.timeout != 0:d}\nautounlock 1\n{terms.settings(conn)}"
         if terms.newest or terms.once:
@@ -421,9 +444,7 @@ class _Request:
             self._signs_off = self._has_name() and not call.reports and _runs_exit_handlers()
         if self._signs_off:
             text += "sign_off 1\n"
-        self._turn += 1
-        self._in_cluster = True
-        return f"{self._settings}{self._process}{text}request {self.id} {self._turn}\nLOCK\n"
+        return f"{self._settings}{self._process}{text}"
 
     def _has_one_server(self) -> bool:
         return sum(len(name.addresses) for name in self.servers.names.all()) < 2

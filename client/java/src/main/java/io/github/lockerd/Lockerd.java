@@ -470,9 +470,7 @@ public final class Lockerd implements AutoCloseable {
 
         @Override
         public void end(String line) {
-            if (line.equals("release")) {
-                send(line);
-            }
+            send(line);
             closeInput();
         }
     }

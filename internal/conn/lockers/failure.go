@@ -1,0 +1,27 @@
+package lockers
+
+import "context"
+
+// A Failure is the cause of a context that ends a call of Lock. The withdrawal of the request then carries the
+// failure, so the cluster knows of it even if the process dies at once.
+type Failure struct {
+	Err error
+
+	// Status is the exit status of the call. 0 says that the result is not known yet. The call then counts as a
+	// lost waiter until [ComeBack].
+	Status uint8
+	Reason string // one line
+}
+
+func (f *Failure) Error() string { return f.Err.Error() }
+func (f *Failure) Unwrap() error { return f.Err }
+
+// Package client sets these functions.
+var (
+	// NoteAway lets the locker's call count as a lost waiter. Use it before the call gives a grant back: the cluster
+	// cannot see the death of a call that has no request. Servers that are too old ignore the note.
+	NoteAway func(ctx context.Context, locker any, reason string)
+
+	// ComeBack takes back NoteAway, and a [Failure] without a status. After the end of ctx, it goes on in the background.
+	ComeBack func(ctx context.Context, locker any)
+)

@@ -1,0 +1,76 @@
+package systest
+
+import (
+	"bufio"
+	"context"
+	"io"
+	"net"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"testing"
+)
+
+// lastWordProxy passes on no report after the first withdrawal, as if the client had died at that moment. It also
+// swallows the verb lost.
+func lastWordProxy(t *testing.T, target, lost string) string {
+	var withdrawn atomic.Bool
+	return startProxy(t, target, func(front, back net.Conn, all *sync.WaitGroup) {
+		hangUp := func() { _, _ = front.Close(), back.Close() }
+		defer context.AfterFunc(t.Context(), hangUp)()
+		all.Go(func() {
+			defer hangUp()
+			_, _ = io.Copy(front, back)
+		})
+		for lines := bufio.NewScanner(front); lines.Scan(); {
+			switch line := lines.Text(); {
+			case line == lost:
+				continue
+			case line == "FAIL" && withdrawn.Load():
+				return
+			case line == "CANCEL", line == "UNLOCK":
+				withdrawn.Store(true)
+			}
+			_, _ = io.WriteString(back, lines.Text()+"\n") // after an error, the other direction ends
+		}
+	})
+}
+
+func TestCallThatDiesAfterItsWithdrawalHasFailed(t *testing.T) {
+	d, n := newLedgerDesk(t)
+	const (
+		call    = "lockersh --lock $L --job export "
+		busy    = "lockersh --lock $L --for $$; "
+		waits   = " & until lockctl locks $L | grep -q waits; do sleep 0.05; done; "
+		granted = " & until lockctl locks $L | grep -q waits || ! kill -0 $!; do sleep 0.05; done; lockersh --lock $L --for $$ --release"
+		badFile = "--fence-fd 9 9>/dev/full "
+		away    = "has left the queue without a run"
+	)
+	python := "PYTHONPATH=" + must1(filepath.Abs("../client/python"))(t) + " python3 -B -c 'import lockerd, sys\nwith lockerd.Lock(sys.argv[1], 1): pass' $L"
+	for lock, c := range map[string]struct{ before, call, lost, failure string }{
+		"signal":       {busy, call + "true" + waits + "kill $!", "", "exit 143"},
+		"exec-signal":  {busy, call + "--exec true" + waits + "kill $!", "", "exit 143"},
+		"stdio-signal": {busy + "mkfifo in; ", call + "--stdio <>in" + waits + "kill $!", "", away},
+		"shepherd":     {busy, call + "true" + waits + "kill -9 $(cat /proc/$!/task/*/children)", "", away + "|killed or cut off"},
+		"unused":       {"", call + badFile + "true", "", away},
+		"exec-unused":  {"", call + badFile + "--exec true", "", away},
+		"late-grant":   {busy, call + "--lease 60 --timeout 2 true" + granted, "RENEW", "exit 75|gave up"},
+		"python":       {busy, python, "CANCEL", "exit 75"},
+	} {
+		t.Run(lock, func(t *testing.T) {
+			if lock == "python" {
+				needInterpreters(t, "python3")
+			}
+			d := *d
+			d.t = t
+			if c.lost == "" {
+				c.lost = "no verb"
+			}
+			proxy := lastWordProxy(t, n.Client(), c.lost)
+			d.expect(0, "", "L="+lock+"; "+c.before+"set +e; IPCLOCKER_HOST="+proxy+" "+c.call+"; wait")
+			d.eventually("(?s)FAILED.*("+c.failure+")", "lockctl jobs --check "+lock+"; lockctl jobs --json "+lock)
+		})
+	}
+	d.expect(0, `"open_failures": 1,`, "L=reported; "+call+badFile+"true || lockctl jobs --json $L")
+	d.expect(0, "^$", "lockctl jobs --json reported | grep '"+away+"' || :")
+}
