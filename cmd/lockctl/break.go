@@ -262,8 +262,13 @@ func nowHint(h api.Hold) string {
 	if stopsItself || h.Reserved {
 		return hint
 	}
-	if explain.Facts(h).Pin == fact.PinWrites {
-		return "; its pending writes may then damage the next holder's files, even if its job has ended: switch the host off" + hint
+	const lateWrites = "; its pending writes may then damage the next holder's files, even if its job has ended: "
+	facts := explain.Facts(h)
+	if facts.Writes.KeepLock() && !h.RebootFrees { // a dead pod looks like a host that is down, but its kernel lives
+		return lateWrites + "if only the job or its container was killed, " + explain.SyncStep + "; otherwise switch the host off; then use --now"
+	}
+	if facts.Pin == fact.PinWrites {
+		return lateWrites + "switch the host off" + hint
 	}
 	return "; waiting does not end its job, which may then run beside the next holder: end it on its host" + hint
 }

@@ -21,12 +21,15 @@ func TestBreakWarnsThatWaitingEndsNoSilentJob(t *testing.T) {
 }
 
 func TestBreakWarnsOfPendingWrites(t *testing.T) {
-	got := nowHint(api.Hold{
-		Failover: 20_000, Pinned: true, PinnedBy: "writes to /nfs",
-		Doubt: &api.Doubt{State: api.HostSilent}, Ending: &api.Ending{Left: 10_000},
-	})
-	if !strings.Contains(got, "switch the host off") {
-		t.Errorf("got %q", got)
+	for _, hasNode := range []bool{false, true} {
+		got := nowHint(api.Hold{
+			Failover: 20_000, Pinned: true, PinnedBy: "writes to /nfs", RebootFrees: hasNode,
+			Doubt: &api.Doubt{State: api.HostSilent}, Ending: &api.Ending{Left: 10_000},
+		})
+		mayBePod := !hasNode
+		if !strings.Contains(got, "switch the host off") || strings.Contains(got, "run sync") != mayBePod {
+			t.Errorf("with a node: %v: got %q", hasNode, got)
+		}
 	}
 }
 
