@@ -174,7 +174,7 @@ async function take(name, options, signal, ignored) {
   const words = [name, ...given].map(String);
   let alone = words.some((word) => NEEDS_OWN_PROCESS.test(word) || word.includes("\0"));
   let outers = enclosingCalls();
-  const timer = watchHandles(name);
+  const timer = watchHandles(name, words.includes("--reentrant"));
   try {
     for (;;) {
       signal?.throwIfAborted();
@@ -223,12 +223,13 @@ function checkName(name) {
  * Warns of a long wait behind a handle of this program. Node cannot tell which code a handle belongs to.
  *
  * @param {string} name
+ * @param {boolean} isReentrant
  */
-function watchHandles(name) {
+function watchHandles(name, isReentrant) {
   const own = [...working].find((call) => call.isHandle && call.has(name));
   const warning =
     `a call waits for the lock ${name}, which this program holds through acquire; ` +
-    "if the calls are nested, use withLock for the outer one, and --reentrant for the inner one";
+    `if the calls are nested, use withLock for the outer one${isReentrant ? "" : ", and --reentrant for the inner one"}`;
   return own && setTimeout(() => working.has(own) && warnOnce("handle", warning), PATIENCE_MS);
 }
 

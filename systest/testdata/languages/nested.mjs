@@ -18,14 +18,37 @@ function begin(...options) {
   });
 }
 
+/** Returns the first warning that has this text. */
+const warning = (text) => new Promise((resolve) => process.on("warning", ({ message }) => message.includes(text) && resolve(message)));
+
 async function waitBehindHandleGetsAWarning() {
   const handle = await acquire("handle");
   const second = acquire("handle", { options: ["--reentrant"] });
-  await new Promise((resolve) => process.on("warning", ({ message }) => message.includes("through acquire") && resolve()));
+  assert.doesNotMatch(await warning("through acquire"), /--reentrant/);
   await handle.release();
   assert.ok((await second).fence > handle.fence); // this handle stays open, and must not keep the program alive
 }
-const slowCheck = waitBehindHandleGetsAWarning();
+
+async function nestingInBothOrdersGetsAWarning() {
+  const abort = new AbortController();
+  const inner = (name, work) => withLock(name, work, { options: ["--reentrant"], signal: abort.signal });
+  let [begun, onBoth] = [0];
+  const bothHaveTurns = new Promise((resolve) => (onBoth = resolve));
+  const nest = (first, second) =>
+    inner(first, async () => {
+      if (++begun === 2) onBoth();
+      await bothHaveTurns;
+      await inner(second, fenceOf);
+    });
+  const work = async () => {
+    const calls = Promise.allSettled([nest("left", "right"), nest("right", "left")]);
+    await warning("in both orders");
+    abort.abort();
+    await calls;
+  };
+  await withLock("left", () => withLock("right", work));
+}
+const slowCheck = Promise.all([waitBehindHandleGetsAWarning(), nestingInBothOrdersGetsAWarning()]);
 
 // A reentrant call uses the hold, also through a hold of another lock.
 await locked(async ({ fence }) => {
