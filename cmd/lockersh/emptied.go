@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// warnOfEmptiedOutput is for a call that --once has skipped. In "lockersh --once 10m -- dump >FILE", the caller's
-// shell has already truncated the file that another call has written.
+// warnOfEmptiedOutput is for a call with --once that is skipped, or finds the lock busy. In "lockersh --once 10m -- dump >FILE",
+// the caller's shell has already truncated the file that another call has written.
 func (s *runState) warnOfEmptiedOutput() {
 	if s.opt.LogPath == "" && outputWasEmptied() { // with --log, no call writes to the file
 		s.notice("this call is skipped, but > has emptied its output file: redirect inside the quoted command, or use >>")

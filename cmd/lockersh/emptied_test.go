@@ -39,3 +39,17 @@ func TestSkippedCallSaysThatItsShellHasEmptiedTheOutput(t *testing.T) {
 		})
 	}
 }
+
+func TestCallBehindAnEarlierRunSaysThatItsShellHasEmptiedTheOutput(t *testing.T) {
+	t.Parallel()
+	script := startNode(t)
+	const text = `lockersh --lock $A 'touch held; until [ -e end ]; do sleep 0.05; done' &
+		until [ -e held ]; do sleep 0.05; done
+		lockersh --lock $A --try --busy-status 0 "$@" echo again >out; touch end; wait`
+	for options, warns := range map[string]bool{"--once 1s": true, "": false} {
+		out, err := script(t, "sh", "rm -f held end; set -- "+options+"; "+text).CombinedOutput()
+		if err != nil || strings.Contains(string(out), "has emptied its output file") != warns {
+			t.Errorf("with the options %q, lockersh said %q, %v; want a warning: %v", options, out, err, warns)
+		}
+	}
+}

@@ -185,6 +185,9 @@ func (s *runState) ended(code int, err error) int {
 	if code == job.CodeNotFound && err == nil {
 		s.explainNotFound()
 	}
+	if errors.As(err, new(busy)) && s.locker.Once > 0 {
+		s.warnOfEmptiedOutput()
+	}
 	switch {
 	case errors.Is(err, client.ErrSkipped):
 		if s.opt.Verbose {
