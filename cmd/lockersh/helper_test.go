@@ -31,8 +31,8 @@ func TestHelperServesManyCalls(t *testing.T) {
 		{"the same options with another name", `start; lock 1 $A --name $B --all; event 1 granted; say "1 release"; event 1 released; lock 2 $B --name $B --all; event 2 granted; busy; busy $B`, "0 75"},
 		{"a try", granted + `VERB=try; lock 2 $A --timeout 1ms; event 2 settled; summary`, "1 granted 1 released 2 (waiting 2 denied busy|denied unavailable) 2 settled"},
 		{
-			"calls that need a process", `start; lock 1 $A --files .; lock 2 $A --ticket -; lock 3 $A --path /s; lock 4 $A --wrong; lock 5 ""; lock 6 $(printf %0200000d 0)
-			for n in 1 2 3 4 5 6; do event $n alone; done; summary`, "1 alone 2 alone 3 alone 4 alone 5 alone 6 alone",
+			"calls that need a process", granted + `lock 2 $B --files .; lock 3 $B --ticket -; lock 4 $B --path /s; lock 5 $B --wrong; lock 6 ""; lock 7 $(printf %0200000d 0)
+			for n in 2 3 4 5 6 7; do event $n alone; done; summary`, "1 granted 1 released 2 alone 3 alone 4 alone 5 alone 6 alone 7 alone",
 		},
 		{"bad lines", granted + `say x "1 lock []" '1 lock ["","b"]' "1 x"; event 1 error; grep -c '^!lockersh: ' events; busy; summary`, "3 75 1 granted 1 error 1 released"},
 		{
