@@ -94,7 +94,7 @@ func (n *Node) submit(ctx context.Context, cmd fsm.Command, claim *Claim) (_ fsm
 	}
 	if d := n.pending.Leaderless(); d > n.cfg.NoLeaderGrace {
 		if _, isFailure := cmd.(fsm.GiveUp); isFailure { // it waits for a leader, as the withdrawal of its request does
-			n.pending.Add(&newCall(cmd, nil).Call)
+			n.pending.AddIfRoom(cmd)
 		}
 		return fsm.Result{}, n.router.noLeader()
 	}

@@ -79,6 +79,36 @@ func TestFailureOutlastsALongTimeWithoutALeader(t *testing.T) {
 	})
 }
 
+func TestLongOutageKeepsNoOutdatedNoteAndNoEndlessList(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := unopened(t, Config{Name: "n", NoLeaderGrace: time.Second})
+		n.pending.Answer(fsm.Ask{}, fsm.Result{Node: 7})
+		n.role = knownFormat{n.role}
+		failure := fsm.GiveUp{Owner: "amy", Locks: []string{"a"}}
+		lost := failure
+		lost.Call.Digest, lost.Lost = 1, true
+		for _, c := range []fsm.Command{lost, failure, lost} {
+			n.Submit(t.Context(), c)
+			time.Sleep(25 * time.Minute)
+		}
+		var next silentLeader
+		n.pending.SetRoute(&next)
+		if want := []fsm.Command{failure, lost}; !reflect.DeepEqual(next.got, want) {
+			t.Errorf("the next leader got %+v, want %+v", next.got, want)
+		}
+
+		n.pending.SetRoute(nil)
+		time.Sleep(time.Minute)
+		const many = 40_000
+		for range many {
+			n.Submit(t.Context(), failure)
+		}
+		if s := n.pending.State(); len(s.Open)+s.Unnumbered >= many {
+			t.Errorf("the node keeps all %d failures", many)
+		}
+	})
+}
+
 type knownFormat struct{ role }
 
 func (knownFormat) format() uint64 { return fsm.LatestFormat }

@@ -164,8 +164,23 @@ func (m *Machine) needsNoReport(c *GiveUp) bool {
 		}
 	}
 	_, skipped := m.ranFor(new(c.request()), m.ago(c.Waited))
-	return skipped && c.Exit != ExitUnknown
+	return skipped && c.Exit != ExitUnknown && !m.hasUnusedGrant(c)
 }
+
+// hasUnusedGrant reports whether the lock's holder is the failed call itself. A failure comes before the release, and
+// that hold is no run that could have skipped the call.
+func (m *Machine) hasUnusedGrant(c *GiveUp) bool {
+	l := m.locks.get(c.Locks[0])
+	if m.format < formatUnusedGrants || l == nil || l.holders.head == nil {
+		return false
+	}
+	h := l.holders.head.claim.hold
+	isClientsNote := c.Lost && c.Ask == (Ask{}) // such a note has an ID of its own
+	return h.Owner == c.Owner && (isClientsNote || h.ID == c.ID && c.ID != (RequestID{}))
+}
+
+// formatUnusedGrants is the first format with hasUnusedGrant.
+const formatUnusedGrants = 14
 
 // isLedgersWait reports whether only the ledger can tell if a failed wait still counts: its request may have been repeated.
 func (m *Machine) isLedgersWait(run *JobRun) bool {

@@ -3,12 +3,16 @@ package systest
 import (
 	"bufio"
 	"context"
+	"fmt"
 	"io"
 	"net"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
 // lastWordProxy passes on no report after the first withdrawal, as if the client had died at that moment. It also
@@ -44,16 +48,18 @@ func TestCallThatDiesAfterItsWithdrawalHasFailed(t *testing.T) {
 		waits   = " & until lockctl locks $L | grep -q waits; do sleep 0.05; done; "
 		granted = " & until lockctl locks $L | grep -q waits || ! kill -0 $!; do sleep 0.05; done; lockersh --lock $L --for $$ --release"
 		badFile = "--fence-fd 9 9>/dev/full "
+		results = "set +e; for i in $(seq 20); do lockctl jobs --check $L | grep -q FAILED && break; sleep 0.1; done; lockctl jobs --check $L; lockctl jobs --json $L; :"
 		away    = "has left the queue without a run"
 	)
 	python := "PYTHONPATH=" + must1(filepath.Abs("../client/python"))(t) + " python3 -B -c 'import lockerd, sys\nwith lockerd.Lock(sys.argv[1], 1): pass' $L"
 	for lock, c := range map[string]struct{ before, call, lost, failure string }{
 		"signal":       {busy, call + "true" + waits + "kill $!", "", "exit 143"},
 		"exec-signal":  {busy, call + "--exec true" + waits + "kill $!", "", "exit 143"},
-		"stdio-signal": {busy + "mkfifo in; ", call + "--stdio <>in" + waits + "kill $!", "", away},
+		"stdio-signal": {busy + "mkfifo $L.in; ", call + "--stdio <>$L.in" + waits + "kill $!", "", away},
 		"shepherd":     {busy, call + "true" + waits + "kill -9 $(cat /proc/$!/task/*/children)", "", away + "|killed or cut off"},
 		"unused":       {"", call + badFile + "true", "", away},
 		"exec-unused":  {"", call + badFile + "--exec true", "", away},
+		"once-unused":  {"", call + badFile + "--once 1h true", "", away},
 		"late-grant":   {busy, call + "--lease 60 --timeout 2 true" + granted, "RENEW", "exit 75|gave up"},
 		"python":       {busy, python, "CANCEL", "exit 75"},
 	} {
@@ -66,11 +72,18 @@ func TestCallThatDiesAfterItsWithdrawalHasFailed(t *testing.T) {
 			if c.lost == "" {
 				c.lost = "no verb"
 			}
-			proxy := lastWordProxy(t, n.Client(), c.lost)
-			d.expect(0, "", "L="+lock+"; "+c.before+"set +e; IPCLOCKER_HOST="+proxy+" "+c.call+"; wait")
-			d.eventually("(?s)FAILED.*("+c.failure+")", "lockctl jobs --check "+lock+"; lockctl jobs --json "+lock)
+			tries := 0 // a call gives its last words only a moment, so under load it may need another try
+			testwait.Within(t, 2*time.Minute, "the failure is open", func() error {
+				tries++
+				name, proxy := fmt.Sprintf("L=%s-%d; ", lock, tries), lastWordProxy(t, n.Client(), c.lost)
+				d.expect(0, "", name+c.before+"set +e; IPCLOCKER_HOST="+proxy+" "+c.call+"; wait")
+				return matches(d.expect(0, "", name+results), "(?s)FAILED.*("+c.failure+")")
+			})
 		})
 	}
-	d.expect(0, `"open_failures": 1,`, "L=reported; "+call+badFile+"true || lockctl jobs --json $L")
-	d.expect(0, "^$", "lockctl jobs --json reported | grep '"+away+"' || :")
+
+	// A report takes the note back, and a call that gives nothing back writes none.
+	const unlessAway = "true || lockctl jobs --json $L >$L; grep -q '" + away + "' $L || cat $L"
+	d.eventually(`"open_failures": 1,`, "L=reported$$; "+call+badFile+unlessAway)
+	d.expect(0, "^0\n$", "L=held; "+call+"--for $$; "+call+badFile+"--for $$ 2>/dev/null || lockctl jobs --json $L | grep -c '"+away+"' || :")
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"syscall"
 	"time"
 
@@ -44,6 +45,13 @@ func (c *callState) leave(l *client.Locker) {
 	defer cancel()
 	lockers.NoteAway(ctx, l, awayReason)
 	c.noteAway(l)
+}
+
+// leaveIfNew is leave before releaseNew, which gives no earlier hold back.
+func (c *callState) leaveIfNew(l *client.Locker, earlier []uint64) {
+	if !slices.Contains(earlier, l.Fence()) {
+		c.leave(l)
+	}
 }
 
 // noteAway replaces the note of an earlier request by that of l.

@@ -85,7 +85,7 @@ func lockForProcess(s *runState) (code int, err error) {
 	}
 	defer func() {
 		if err != nil {
-			s.call.leave(l)
+			s.call.leaveIfNew(l, earlier)
 			releaseNew(l, earlier)
 		} else {
 			_ = l.Close() // the process keeps the lock

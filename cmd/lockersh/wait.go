@@ -140,7 +140,7 @@ func (s *runState) awaitLock(l *client.Locker, signals <-chan os.Signal, killed 
 		mayHaveFailed := errors.As(cause, new(*lockers.Failure))
 		switch {
 		case isGranted && mayHaveFailed:
-			s.call.leave(l)
+			s.call.leaveIfNew(l, earlier)
 		case cause == undecided:
 			s.call.noteAway(l)
 		}

@@ -46,10 +46,16 @@ func TestRunThatGivesUpHasFailedHoweverFarItsRequestHasCome(t *testing.T) {
 	}
 }
 
+const callSettings = "proto 2\nuser U\nlogin ann\nreports 1\ncall 1\nlocks a\nblock 1\n"
+
 func TestWithdrawalCarriesTheFailure(t *testing.T) {
 	const id = "request 0123456789abcdef0123456789abcdef"
-	const lock = "proto 2\nuser U\nlogin ann\nreports 1\ncall 1\nlocks a\nblock 1\n" + id + " 1\nLOCK\n"
-	for _, state := range []string{"queued", "granted", "unanswered"} {
+	for _, state := range []string{"queued", "granted", "unanswered", "queued once", "granted once", "unanswered once"} {
+		title, lock := state, callSettings+id+" 1\nLOCK\n"
+		state, once := strings.CutSuffix(state, " once")
+		if once {
+			lock = callSettings + "once 3600\n" + id + " 1\nLOCK\n"
+		}
 		for name, c := range map[string]struct {
 			end, reason string
 			lasts       bool
@@ -61,7 +67,7 @@ func TestWithdrawalCarriesTheFailure(t *testing.T) {
 			if c.end == "" && state == "granted" {
 				continue // a hold outlasts its connection
 			}
-			t.Run(state+", "+name, func(t *testing.T) {
+			t.Run(title+", "+name, func(t *testing.T) {
 				t.Parallel()
 				n := nodetest.New(t)
 				switch state {
@@ -96,5 +102,38 @@ func TestWithdrawalCarriesTheFailure(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+func TestOnlyTheRunOfAnotherCallExcusesAFailure(t *testing.T) {
+	const own, other = "request 0123456789abcdef0123456789abcdef 1\n", "request fedcba9876543210fedcba9876543210 1\n"
+	const fail = "exit none 75\nFAIL\n"
+	for name, c := range map[string]struct {
+		report string
+		failed bool
+	}{
+		"the holder":      {own + fail, true},
+		"its note":        {other + "away 1\nexit none\nFAIL\n", true},
+		"another request": {other + fail, false},
+		"another owner":   {"user V\n" + other + fail, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			n := nodetest.New(t)
+			_, addr := startTestServer(t, n, "tcp", nil)
+			for _, text := range []string{own + "LOCK\n", c.report} {
+				conn := nodetest.DialTest(t, addr)
+				io.WriteString(conn, callSettings+"once 3600\n"+text)
+				conn.(interface{ CloseWrite() error }).CloseWrite()
+				io.Copy(io.Discard, conn)
+			}
+			failed := false
+			for _, r := range n.Results("a") {
+				failed = failed || r.Failure != nil
+			}
+			if failed != c.failed || n.Holder("a") != "U" {
+				t.Errorf("got a failure: %v, want %v; the holder is %q", failed, c.failed, n.Holder("a"))
+			}
+		})
 	}
 }

@@ -30,6 +30,10 @@ import (
 // commands, so maxOpen must stay below the table's limit (fsm's maxAnswers).
 const maxOpen = 32 << 10
 
+// lostNoteLife is how long the note of a lost waiter may wait for a leader. The waiter may have succeeded through another
+// node. The table can tell that only while it remembers the request's turn, for an hour (fsm's turnSpan).
+const lostNoteLife = 50 * time.Minute
+
 // ResendPause is the pause before a bounced command is sent again. A node that does not lead bounces
 // commands, that is, tells the sender to retry. A newly elected leader needs about this long before it
 // accepts commands.
@@ -54,6 +58,8 @@ type Call struct {
 	counted  limit
 	repeated bool // a copy with an earlier number may have taken effect
 	sent     int  // how often it was sent
+
+	expires time.Time // only for the note of a lost waiter: see lostNoteLife
 }
 
 // Requests keeps every command that this node has made until it is answered, and every claim
@@ -109,8 +115,24 @@ func (p *Requests) reset() {
 func (p *Requests) Add(c *Call) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.add(c)
+}
+
+// AddIfRoom is Add for a command for which nothing waits. It drops the command if the node already keeps maxOpen others.
+func (p *Requests) AddIfRoom(command fsm.Command) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.open)+len(p.unnumbered)+len(p.held)+len(p.backlog) < maxOpen {
+		p.add(&Call{Command: command})
+	}
+}
+
+func (p *Requests) add(c *Call) {
 	if a, ok := c.Command.(fsm.Acquire); ok && c.Claim != nil {
 		c.Claim.request = a
+	}
+	if g, ok := c.Command.(fsm.GiveUp); ok && g.Lost {
+		c.expires = time.Now().Add(lostNoteLife)
 	}
 	if p.route == nil {
 		c.stall()
@@ -163,6 +185,19 @@ func (p *Requests) Abandon(c *Call) {
 	}
 }
 
+// dropExpired drops the notes that are older than lostNoteLife.
+func (p *Requests) dropExpired() {
+	now := time.Now()
+	expired := func(c *Call) bool { return !c.expires.IsZero() && now.After(c.expires) }
+	p.unnumbered, p.backlog = slices.DeleteFunc(p.unnumbered, expired), slices.DeleteFunc(p.backlog, expired)
+	for _, c := range p.open {
+		if expired(c) {
+			p.close(c)
+		}
+	}
+	p.number()
+}
+
 func (p *Requests) send(c *Call) {
 	if p.route == nil {
 		return
@@ -197,6 +232,7 @@ func (p *Requests) SetRoute(r Route) {
 	}
 	if r != nil {
 		p.noRouteSince = time.Time{}
+		p.dropExpired()
 	}
 	p.route = r
 	p.resend()

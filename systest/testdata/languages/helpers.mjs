@@ -18,9 +18,11 @@ for (const [name, options] of Object.entries({ nightly: once, alone: [...once, "
   const abort = new AbortController();
   const aborted = withLock(name, assert.fail, { options, signal: abort.signal });
   await null;
-  while (!String(spawnSync("lockersh", ["--locklist"]).stdout).includes(name));
+  const isHeld = () => String(spawnSync("lockersh", ["--locklist"]).stdout).includes(name);
+  while (!isHeld());
   abort.abort();
   await assert.rejects(aborted, { name: "AbortError" });
+  while (isHeld()) await new Promise(setImmediate); // until then, the hold may count as a run
   await withLock(name, () => {}, { options });
 }
 
