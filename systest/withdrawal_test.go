@@ -87,3 +87,32 @@ func TestCallThatDiesAfterItsWithdrawalHasFailed(t *testing.T) {
 	d.eventually(`"open_failures": 1,`, "L=reported$$; "+call+badFile+unlessAway)
 	d.expect(0, "^0\n$", "L=held; "+call+"--for $$; "+call+badFile+"--for $$ 2>/dev/null || lockctl jobs --json $L | grep -c '"+away+"' || :")
 }
+
+func TestPythonJobThatDiesOutOfItsWaitHasFailed(t *testing.T) {
+	needInterpreters(t, "python3")
+	d, _ := newLedgerDesk(t)
+	d.env = append(d.env, "PYTHONPATH="+must1(filepath.Abs("../client/python"))(t))
+	d.expect(0, "", `cat >waits.py <<'END'
+import asyncio, lockerd, signal, sys
+name = sys.argv[1]
+def end(*_):
+    raise {"exit": SystemExit(3), "clean": SystemExit(), "ctrl-c": KeyboardInterrupt()}.get(name, OSError())
+async def wait():
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, asyncio.current_task().cancel)
+    async with lockerd.Lock(name, job="export"): pass
+signal.signal(signal.SIGTERM, end)
+try:
+    if name == "cancel": asyncio.run(wait())
+    with lockerd.Lock(name, job="export"): pass
+except OSError:
+    if name != "caught": raise
+END`)
+	const call = "lockersh --lock $L --for $$; python3 -B waits.py $L 2>/dev/null & " +
+		"until lockctl locks $L | grep -q waits; do sleep 0.05; done; sleep 0.2; kill $!; wait $! || :; lockctl jobs --json $L >$L; "
+	for _, name := range []string{"exit", "raise", "cancel"} {
+		d.eventually("has died during the wait", "L="+name+"; "+call+"cat $L")
+	}
+	for _, name := range []string{"clean", "ctrl-c", "caught"} {
+		d.expect(0, "^$", "L="+name+"; "+call+"grep 'has died' $L || :")
+	}
+}

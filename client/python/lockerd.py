@@ -2884,6 +2884,9 @@ def _disown_ties() -> list[_Family]:
 
 _Result = TypeVar("_Result")
 _requests: set[_Request] = set()  # the requests whose threads run
+_abandoned: dict[object, tuple[_Request, float, int]] = {}  # by job: the request, when its wait has ended, and the exit status
+_MAX_ABANDONED = 64
+_DEATH_TIME = 60  # seconds; a later death of the program has nothing to do with the end of a wait
 
 
 def _call_in_thread(function: Callable[[], _Result], keeps_thread: bool = False) -> _Result:
@@ -2896,6 +2899,16 @@ def _call_in_thread(function: Callable[[], _Result], keeps_thread: bool = False)
 
 
 _IMPORTED_BY = os.getpid()
+
+
+def _exit_status(exception: object) -> int:
+    """Returns the status of a program that ends with this exception, or without one."""
+    if exception is None or isinstance(exception, GeneratorExit):  # the consumer of a generator needs no more
+        return 0
+    if isinstance(exception, SystemExit):
+        code = 0 if exception.code is None else exception.code
+        return int(code) if isinstance(code, int) and 0 <= code <= 255 else 1
+    return 130 if isinstance(exception, KeyboardInterrupt) else 1
 
 
 def _default_owner(host: str) -> str:
@@ -3122,6 +3135,7 @@ class _Request:
                     self.terms = self.terms._replace(take=0)
 
     def _obtain(self) -> None:
+        _abandoned.pop(self._job(), None)
         self._host = socket.gethostname()
         call, host = self._call, _full_name(self._host)
         user = f"user {self._user(host)}\n"
@@ -3247,16 +3261,28 @@ class _Request:
         """Comes before the withdrawal, which takes back the cluster's note of a lost waiter. A second report adds no failure."""
         call = self._call
         gave_up = isinstance(self.error, (Busy, Unavailable)) and call.timeout != 0 and time.monotonic() >= call.deadline
-        if not gave_up or not call.reports or self.terms.secret:
-            return
+        if gave_up and call.reports and not self.terms.secret:
+            self.report_failure(self.servers, 75, "its time limit has ended the wait")
 
+    def _job(self) -> object:
+        return self._call.name, self.terms.job
+
+    def abandon(self, use: _Interest, reason: BaseException) -> None:
+        """Notes that an exception has ended the wait of a named job. See _report_deaths."""
+        is_own_wait = use is self._first and self._turn > 0 and not self.terms.secret
+        if is_own_wait and self._has_name() and not isinstance(reason, (Error, KeyboardInterrupt)):
+            _abandoned[self._job()] = self, time.monotonic(), _exit_status(reason) if isinstance(reason, SystemExit) else 0
+            for job in list(_abandoned)[:-_MAX_ABANDONED]:
+                _abandoned.pop(job, None)
+
+    def report_failure(self, servers: _Servers, status: int, reason: str, deadline: float = math.inf) -> None:
         def text(conn: _Connection) -> str:
             if "fail" not in conn.features:
                 raise _Unwanted
-            return f"{self._describe(conn)}request {self.id}\nexit none 75\nreason its time limit has ended the wait\nFAIL\n"
+            return f"{self._describe(conn)}request {self.id}\nexit none {status}\nreason {reason}\nFAIL\n"
 
         with contextlib.suppress(_Unwanted, Error):
-            _Search(self.servers, text, final=_FINAL_ERRORS).run(math.inf)[0].close()
+            _Search(servers, text, final=_FINAL_ERRORS).run(math.inf, deadline)[0].close()
 
     def _lock_text(self, conn: _Connection) -> str:
         text = self._describe(conn)
@@ -3594,9 +3620,26 @@ def _runs_exit_handlers() -> bool:
     return os.getpid() == _IMPORTED_BY and multiprocessing.parent_process() is None
 
 
+def _crash() -> object:
+    """Returns the uncaught exception that ends the program, or None. At a prompt, there is none."""
+    return None if hasattr(sys, "ps1") else getattr(sys, "last_value", None)
+
+
+@atexit.register
+def _report_deaths() -> None:
+    """Reports the named jobs that have not run because the program dies. It runs after _finish_releases."""
+    crash, now = _crash(), time.monotonic()
+    for request, ended, exit_status in () if isinstance(crash, KeyboardInterrupt) else list(_abandoned.values()):
+        status = exit_status if crash is None else 1
+        if status and now - ended < _DEATH_TIME and not request._is_copy():
+            request.report_failure(
+                _Servers(request.cluster), status, "its caller has died during the wait", now + _SHORT_PATIENCE
+            )
+
+
 @atexit.register
 def _sign_off() -> None:
-    has_crashed = hasattr(sys, "last_value") and not hasattr(sys, "ps1")  # an uncaught exception, and no prompt
+    has_crashed = _crash() is not None
     deadline = time.monotonic() + _SHORT_PATIENCE
     for request in () if has_crashed else _requests.copy():
         request.sign_off(deadline)
@@ -4192,6 +4235,7 @@ class _Use:
     def withdrawing(self, reason: BaseException) -> Iterator[float]:
         self._notify()
         if self.request:
+            self.request.abandon(self, reason)
             patience = _SHORT_PATIENCE if isinstance(reason, Error) else _TICK
             yield from _until(self.request.is_settled, time.monotonic() + patience)
         self._turns.failed[self.caller] = next(_serials)
@@ -4820,16 +4864,6 @@ class Lock:
 
     def _wish(self) -> Choice:
         return self._choice or _single(self.name)
-
-
-def _exit_status(exception: object) -> int:
-    """Returns the status of a program that ends with this exception, or without one."""
-    if exception is None or isinstance(exception, GeneratorExit):  # the consumer of a generator needs no more
-        return 0
-    if isinstance(exception, SystemExit):
-        code = 0 if exception.code is None else exception.code
-        return int(code) if isinstance(code, int) and 0 <= code <= 255 else 1
-    return 130 if isinstance(exception, KeyboardInterrupt) else 1
 
 
 # ---- __init__.py: A client of lockerd for Python 3.8 and newer. It needs only the standard library.

@@ -16,7 +16,7 @@ from ._config import _recent_cluster, _remember_cluster
 from ._connection import _encode
 from ._decorator import _decorate
 from ._errors import Error
-from ._request import _call_in_thread, _Request, _requests
+from ._request import _call_in_thread, _exit_status, _Request, _requests
 from ._terms import (
     _MAX_REASON,
     _MAX_TAKE,
@@ -376,13 +376,3 @@ class Lock:
 
     def _wish(self) -> Choice:
         return self._choice or _single(self.name)
-
-
-def _exit_status(exception: object) -> int:
-    """Returns the status of a program that ends with this exception, or without one."""
-    if exception is None or isinstance(exception, GeneratorExit):  # the consumer of a generator needs no more
-        return 0
-    if isinstance(exception, SystemExit):
-        code = 0 if exception.code is None else exception.code
-        return int(code) if isinstance(code, int) and 0 <= code <= 255 else 1
-    return 130 if isinstance(exception, KeyboardInterrupt) else 1

@@ -133,6 +133,7 @@ class _Use:
     def withdrawing(self, reason: BaseException) -> Iterator[float]:
         self._notify()
         if self.request:
+            self.request.abandon(self, reason)
             patience = _SHORT_PATIENCE if isinstance(reason, Error) else _TICK
             yield from _until(self.request.is_settled, time.monotonic() + patience)
         self._turns.failed[self.caller] = next(_serials)
