@@ -176,7 +176,8 @@ func (m *Machine) hasUnusedGrant(c *GiveUp) bool {
 	}
 	h := l.holders.head.claim.hold
 	isClientsNote := c.Lost && c.Ask == (Ask{}) // such a note has an ID of its own
-	return h.Owner == c.Owner && (isClientsNote || h.ID == c.ID && c.ID != (RequestID{}))
+	isSameRequest := h.ID == c.ID && c.ID != (RequestID{})
+	return h.Owner == c.Owner && (isSameRequest || isClientsNote)
 }
 
 // formatUnusedGrants is the first format with hasUnusedGrant.
