@@ -176,7 +176,8 @@ func (f *fates) noteCommands(e fsm.Entry) {
 
 // findCause looks at the commands, because the event of a hold that was ending repeats the cause of its notice.
 func (h *holdFate) findCause(e fsm.Entry) {
-	h.reportedDead = h.Orphaned() != nil || h.ReturnBy() != 0
+	diedBeforeGuests := h.reportedDead && h.Lingers()
+	h.reportedDead = diedBeforeGuests || h.Orphaned() != nil || h.ReturnBy() != 0
 	h.metBreak = false
 	for _, p := range e.Proposals {
 		c, isBreak := p.Command.(fsm.Break)
