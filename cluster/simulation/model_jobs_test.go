@@ -374,6 +374,8 @@ func (j *fateJob) killProcess(p *fateProcess) {
 	j.cutShort, j.reaperKilled = true, p != j.decoy && !hasHeir
 	j.signalled = j.signalled || p == j.decoy
 	j.shepherdKilled = j.shepherdKilled || p == j.shepherd
+	keepsPause := p == j.shepherd && p.stands() && j.work.tree != nil && j.work.tree.Herd.Held // in spite of a new deadline
+	j.cutShortInPause = j.cutShortInPause || keepsPause
 	j.exit(p)
 }
 
