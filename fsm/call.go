@@ -28,6 +28,8 @@ type Call struct {
 
 func (c *Call) stated() bool { return c.Digest != 0 }
 
+func (c *Call) growOlder(by Millis) { c.Age = uint32(min(Millis(c.Age)+by, math.MaxUint32)) }
+
 func (c *Call) tagged(t *tags) {
 	if !t.reads && *c == (Call{}) { // every request passes here several times
 		return

@@ -3,7 +3,6 @@ package fsm
 import (
 	"encoding/binary"
 	"errors"
-	"math"
 
 	"github.com/lockerd/lockerd/internal/rules/request"
 )
@@ -87,8 +86,13 @@ func WithoutRuns(c Command) (Command, error) {
 
 // Aged returns c with a delay added to its Age, if c is a request with Once or Newest. Both count from
 // the client's first attempt, not from the request's arrival at the table. So each node that delays
-// the request must call Aged. The Age of a [Call] grows too, because it dates the job's results.
+// the request must call Aged. The Age of a [Call] grows too, because it dates the job's results. That is
+// also true for the Call of a [GiveUp].
 func Aged(c Command, by Millis) Command {
+	if g, isFailure := c.(GiveUp); isFailure && g.Call.stated() {
+		g.Call.growOlder(by)
+		return g
+	}
 	a, isAcquire := c.(Acquire)
 	hasAge := isAcquire && (a.Ages() || a.Call.stated())
 	if !hasAge || by == 0 {
@@ -98,7 +102,7 @@ func Aged(c Command, by Millis) Command {
 		a.Age += by
 	}
 	if a.Call.stated() {
-		a.Call.Age = uint32(min(Millis(a.Call.Age)+by, math.MaxUint32))
+		a.Call.growOlder(by)
 	}
 	return a
 }

@@ -59,7 +59,7 @@ type Call struct {
 	repeated bool // a copy with an earlier number may have taken effect
 	sent     int  // how often it was sent
 
-	expires time.Time // only for the note of a lost waiter: see lostNoteLife
+	failed time.Time // only for a GiveUp: when the node has got it
 }
 
 // Requests keeps every command that this node has made until it is answered, and every claim
@@ -131,8 +131,8 @@ func (p *Requests) add(c *Call) {
 	if a, ok := c.Command.(fsm.Acquire); ok && c.Claim != nil {
 		c.Claim.request = a
 	}
-	if g, ok := c.Command.(fsm.GiveUp); ok && g.Lost {
-		c.expires = time.Now().Add(lostNoteLife)
+	if _, isFailure := c.Command.(fsm.GiveUp); isFailure {
+		c.failed = time.Now()
 	}
 	if p.route == nil {
 		c.stall()
@@ -188,7 +188,10 @@ func (p *Requests) Abandon(c *Call) {
 // dropExpired drops the notes that are older than lostNoteLife.
 func (p *Requests) dropExpired() {
 	now := time.Now()
-	expired := func(c *Call) bool { return !c.expires.IsZero() && now.After(c.expires) }
+	expired := func(c *Call) bool {
+		failure, _ := c.Command.(fsm.GiveUp)
+		return failure.Lost && now.Sub(c.failed) > lostNoteLife
+	}
 	p.unnumbered, p.backlog = slices.DeleteFunc(p.unnumbered, expired), slices.DeleteFunc(p.backlog, expired)
 	for _, c := range p.open {
 		if expired(c) {
@@ -203,8 +206,11 @@ func (p *Requests) send(c *Call) {
 		return
 	}
 	command := c.Command
-	if c.Claim != nil && !c.Claim.attach {
+	switch {
+	case c.Claim != nil && !c.Claim.attach:
 		command = fsm.Aged(command, fsm.Millis(time.Since(c.Claim.made).Milliseconds()))
+	case !c.failed.IsZero():
+		command = fsm.Aged(command, fsm.Millis(time.Since(c.failed).Milliseconds()))
 	}
 	c.sent++
 	p.route.Send(fsm.Proposal{Ask: fsm.Ask{Node: p.node, Seq: c.seq}, Floor: p.floor, Command: command})

@@ -564,3 +564,20 @@ func TestRequestThatIsSentAgainKeepsTheDateOfItsCall(t *testing.T) {
 		pt.wantSent("after the table has lost it", request)
 	})
 }
+
+// A call that seems to have failed only now would be newer than the calls that have done its work.
+func TestFailureThatWaitsForALeaderKeepsTheDateOfItsCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pt := newPendingTest(t)
+		failure := fsm.GiveUp{Owner: "amy", Locks: []string{"a"}}
+		failure.Call = fsm.Call{Digest: 1, Age: 500}
+		pt.pending.SetRoute(nil)
+		pt.pending.AddIfRoom(failure)
+		for _, age := range []uint32{60_500, 120_500} {
+			time.Sleep(time.Minute)
+			pt.pending.SetRoute(pt.route)
+			failure.Call.Age = age
+			pt.wantSent("to a new leader", failure)
+		}
+	})
+}
