@@ -93,6 +93,7 @@ func TestLongOutageKeepsNoOutdatedNoteAndNoEndlessList(t *testing.T) {
 		}
 		var next silentLeader
 		n.pending.SetRoute(&next)
+		lost.Call.Age = uint32((25 * time.Minute).Milliseconds())
 		if want := []fsm.Command{failure, lost}; !reflect.DeepEqual(next.got, want) {
 			t.Errorf("the next leader got %+v, want %+v", next.got, want)
 		}

@@ -61,6 +61,14 @@ func (u *user) killLocalServers() {
 	}
 }
 
+// removeLocalServers tries again, because a helper of the last call may start another server.
+func (u *user) removeLocalServers() {
+	testwait.Within(u.t, time.Minute, "the end of the local servers", func() error {
+		u.killLocalServers()
+		return os.RemoveAll(filepath.Join(u.home, ".local/state/lockerd-local"))
+	})
+}
+
 func TestFiftyFirstCallsStartOneLocalServer(t *testing.T) {
 	t.Parallel()
 	u := newUser(t, nil)

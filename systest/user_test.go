@@ -24,7 +24,7 @@ type user struct {
 func newUser(t *testing.T, f *farm.Farm) *user {
 	u := &user{t: t, home: t.TempDir(), farm: f}
 	must(t, os.Mkdir(filepath.Join(u.home, "run"), 0o700))
-	t.Cleanup(u.killLocalServers)
+	t.Cleanup(u.removeLocalServers)
 	return u
 }
 
