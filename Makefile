@@ -33,7 +33,7 @@ CYCLONEDX   := github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0
 APIDIFF     := golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5
 RELEASE     := d067149c
 GOTEST      ?= go test
-TESTLIMIT   ?= 8m
+TESTLIMIT   ?= 15m
 FUZZTIME    ?= 3s
 # For make soak. Without the question mark, because GNU time reads its format from the variable TIME.
 TIME        = 10m
@@ -74,7 +74,7 @@ check:
 
 # Most tests wait more than they compute, so more packages run at a time than a small machine has
 # processors. The longest begin first. The seeds and stories of the simulation are left to make sim, where they repeat exactly.
-# A package takes about a minute at most, so one that reaches TESTLIMIT hangs. Go then names the test.
+# A package takes about a minute at most, and five under gVisor. So one that reaches TESTLIMIT hangs. Go then names the test.
 test:
 	$(TEST) -timeout $(TESTLIMIT) -short -p 4 -skip 'SimulatedFates|RareFates' ./cluster ./client ./cmd/lockersh ./systest ./...
 

@@ -194,6 +194,11 @@ func TestSubscriptionLimits(t *testing.T) {
 	for i := range maxSourceSubscriptions {
 		// Above the rate limit, the server accepts the subscription only at a later question.
 		testwait.Until(t, "an accepted subscription", func() bool { return subscribe(t, conn, own, fmt.Sprint("h", i)) })
+		s.subs.mu.Lock()
+		for _, sub := range s.subs.byAsker {
+			sub.renewed = time.Since(s.start) + time.Hour // on a slow machine, the first ones would expire meanwhile
+		}
+		s.subs.mu.Unlock()
 	}
 	time.Sleep(time.Second / 10) // so that the rate limit allows new ones
 	if subscribe(t, conn, own, "more") {
