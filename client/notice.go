@@ -155,11 +155,13 @@ func (h *hold) noteOwnLoss() {
 func (h *hold) owesReport() bool {
 	o := &h.l.opts
 	isNamed := o.Job.Name != "" || o.ages()
-	isAdopted := h.ID != h.l.lastID
 	hasFailed := o.Record && h.exit.Known && h.exit.Status != 0
 	hasResult := isNamed || hasFailed
-	return h.lapsed && hasResult && !o.Job.Reports && !isAdopted
+	return h.lapsed && hasResult && !o.Job.Reports && !h.isAdopted()
 }
+
+// isAdopted reports whether another Locker has asked for the hold.
+func (h *hold) isAdopted() bool { return h.ID != h.l.lastID }
 
 // reportLapse releases the hold of Locker.lapsed as a failure. It may free the lock, so only the user's own
 // release may call it: the work has stopped only then.
@@ -176,10 +178,11 @@ func (l *Locker) reportLapse(ctx context.Context) {
 }
 
 // outlastsNotice reports whether the next holder may wait for the release of this ending hold after its notice.
+// An adopted hold counts, because its Locker may lack the options of the request.
 func (h *hold) outlastsNotice() bool {
 	o, loss := &h.l.opts, h.loss.Load()
 	mayKeepOuterHold := o.Divide != 0 && o.Failover > 0 // it does if it has ever been pinned
 	awaitedByNewer := o.Awaited && loss.Cause == CauseReplaced
 	awaitsPause := o.Failover > o.Notice
-	return loss.GivesWay() || o.Ticket != "" || mayKeepOuterHold || awaitedByNewer || awaitsPause
+	return loss.GivesWay() || o.Ticket != "" || mayKeepOuterHold || awaitedByNewer || awaitsPause || h.isAdopted()
 }

@@ -82,6 +82,43 @@ func TestFailedReleaseOfAnAwaitedHoldIsReported(t *testing.T) {
 	}
 }
 
+// A shepherd knows a hold by its grant, and not by the options that let it outlast its notice.
+func TestFailedReleaseOfAnAdoptedHoldIsReported(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"guest", "awaited"} {
+		s := lockertest.Start(t)
+		plain := client.Options{Locks: []string{"x"}, User: "old", Dial: s.Dial, Notice: time.Minute}
+		o, end := plain, func(context.Context) {}
+		if kind == "guest" {
+			parent, err := client.Acquire(t.Context(), client.Options{Locks: o.Locks, Dial: s.Dial, Guests: true, Notice: time.Minute})
+			wantError(t, "the parent", err, nil)
+			o.Ticket, end = parent.Ticket(), func(ctx context.Context) { _ = parent.Unlock(ctx) }
+		} else {
+			o.Replace, o.Awaited = true, true
+			newer := o
+			newer.User, end = "new", func(ctx context.Context) { _, _ = client.Acquire(ctx, newer) }
+		}
+		o.KeepOnClose = true
+		first, err := client.Acquire(t.Context(), o)
+		wantError(t, kind+": Acquire", err, nil)
+		grant := first.Grant()
+		wantError(t, kind+": Close", first.Close(), nil)
+		heir, err := client.Adopt(plain, grant)
+		wantError(t, kind+": Adopt", err, nil)
+		waiting, giveUp := context.WithCancel(t.Context())
+		go func() { <-heir.Lost(); giveUp() }()
+		end(waiting)
+		<-waiting.Done()
+		wantError(t, kind+": the server's Close", s.Close(), nil)
+		brief, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+		err = heir.Unlock(brief)
+		cancel()
+		if err == nil || errors.Is(err, client.ErrLost) {
+			t.Errorf("%s: Unlock returned %v, although the hold still keeps the lock", kind, err)
+		}
+	}
+}
+
 // An outage can delay the release of finished work until after its limit. That work must not run again.
 func TestOnlySucceedCountsAfterANotice(t *testing.T) {
 	t.Parallel()
