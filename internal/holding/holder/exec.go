@@ -36,15 +36,11 @@ func (s *step) endCommand() {
 	s.do(EndJob{})
 }
 
-// confirmEnd is called if the cluster was right about the command's end. The release only tells how it has ended. A hold
-// that still stands gets none, because other processes and writes may be left.
+// confirmEnd is called if the cluster was right about the command's end. The release only tells how it has ended. If the
+// hold still stands, it stays for guests alone, and no release ends it.
 func (s *step) confirmEnd() {
 	s.doubtUntil = 0
-	if s.holdOver {
-		s.releaseExec()
-	} else {
-		s.exit(0)
-	}
+	s.releaseExec()
 }
 
 func (s *step) endExec(survivors int) {
