@@ -88,7 +88,8 @@ func TestFailedReleaseOfAnAdoptedHoldIsReported(t *testing.T) {
 	for _, kind := range []string{"guest", "awaited"} {
 		s := lockertest.Start(t)
 		plain := client.Options{Locks: []string{"x"}, User: "old", Dial: s.Dial, Notice: time.Minute}
-		o, end := plain, func(context.Context) {}
+		o := plain
+		var end func(context.Context)
 		if kind == "guest" {
 			parent, err := client.Acquire(t.Context(), client.Options{Locks: o.Locks, Dial: s.Dial, Guests: true, Notice: time.Minute})
 			wantError(t, "the parent", err, nil)
