@@ -73,7 +73,10 @@ func (p *pausable) pause(t *testing.T) int {
 func standsStill() bool {
 	return !slices.ContainsFunc(descendants(), func(d process) bool {
 		stat, err := procfs.Read(d.pid)
-		inVfork := stat.State == 'D' && slices.ContainsFunc(descendants(), func(child process) bool { return child.parent == d.pid })
+		inVfork := stat.State == 'D' && slices.ContainsFunc(descendants(), func(child process) bool {
+			childStat, err := procfs.Read(child.pid)
+			return child.parent == d.pid && err == nil && childStat.State == 'T'
+		})
 		isHelper := isShepherd(d.pid) || d.parent == os.Getpid() // our other child is the sentinel
 		return !isHelper && (err != nil || stat.State != 'T' && !stat.Ended() && !inVfork)
 	})
