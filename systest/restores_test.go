@@ -95,6 +95,9 @@ stat -c %a object secret; cat <&6
 	runUntil("w2", "second", "one\na long line", "cat /run/ann/object")
 	d.expect(0, "^444\n0\n$", "cd /run/ann; stat -c %a object secret")
 
+	// On w2, the job has gone on counting pids from where w1 was. If w1 used one of those, lockersh would wait for it.
+	d.expect(0, "", onHost("w1", "echo 20000 >/proc/sys/kernel/ns_last_pid"))
+
 	// A restart that fails leaves the modes as they were.
 	d.expect(0, "", asAnn("w1", "mv link away"))
 	d.expect(0, "", startAsAnn("w1", "refused", job))
