@@ -24,6 +24,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/raftnet"
 	"github.com/lockerd/lockerd/internal/conn/keys"
 	"github.com/lockerd/lockerd/internal/conn/keys/keystest"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -253,7 +254,7 @@ func TestGossipNeedsTheKeyAndProvesNoRole(t *testing.T) {
 		}
 		return err
 	})
-	agent := Config{Name: "a", Agent: true, Gossip: freeUDP(t), Join: []string{k.cfg.Gossip}, Logger: hclog.NewNullLogger()}
+	agent := Config{Name: "a", Agent: true, Gossip: testenv.FreeAddress(t), Join: []string{k.cfg.Gossip}, Logger: hclog.NewNullLogger()}
 	agent.Access.KeyFile = keystest.File(t, keys.Client, k.key)
 	if _, err := Open(t.Context(), agent); !errors.Is(err, ErrAccess) {
 		t.Errorf("an agent with a client key: got %v, want %v", err, ErrAccess)

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // TestNodeRefusesNamesTooLongForGossip gives a node names that do not fit into a gossip
@@ -20,7 +22,7 @@ func TestNodeRefusesNamesTooLongForGossip(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer ln.Close()
-	c.PeerListener, c.Gossip = ln, freeUDP(t)
+	c.PeerListener, c.Gossip = ln, testenv.FreeAddress(t)
 	if n, err := Open(t.Context(), c); err == nil || !strings.Contains(err.Error(), "give a shorter --name or --advertise") {
 		t.Errorf("got error %v, want advice to give shorter names", err)
 		if n != nil {
@@ -33,9 +35,9 @@ func TestNodeRefusesNamesTooLongForGossip(t *testing.T) {
 // answers. The agent keeps trying, and joins as soon as one of the addresses answers.
 func TestAgentRetriesItsJoinAddresses(t *testing.T) {
 	f := newFarm(t, 1)
-	late := freeUDP(t)
+	late := testenv.FreeAddress(t)
 	agent, err := Open(t.Context(), Config{
-		Name: "agent", Agent: true, Join: []string{"no-such-host.invalid:1754", late}, Gossip: freeUDP(t), PidstatPort: -1, Logger: testLogger("agent"),
+		Name: "agent", Agent: true, Join: []string{"no-such-host.invalid:1754", late}, Gossip: testenv.FreeAddress(t), PidstatPort: -1, Logger: testLogger("agent"),
 	})
 	if err != nil {
 		t.Fatal(err)

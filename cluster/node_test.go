@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"os"
 	"path/filepath"
@@ -35,7 +34,7 @@ func newFarm(t testing.TB, servers int, configure ...func(*Config)) *farm {
 	var join []string
 	for i := range servers {
 		dir := filepath.Join(t.TempDir(), fmt.Sprint(i))
-		gossip := freeUDP(t)
+		gossip := testenv.FreeAddress(t)
 		join = append(join, gossip)
 		f.confs = append(f.confs, Config{
 			Name: fmt.Sprintf("n%d", i+1), Version: "test", DataDir: dir, BootstrapExpect: servers,
@@ -64,7 +63,7 @@ func newFarm(t testing.TB, servers int, configure ...func(*Config)) *farm {
 
 func (f *farm) start(i int) *Node {
 	f.t.Helper()
-	addr := "127.0.0.1:0"
+	addr := testenv.FreeAddress(f.t)
 	if f.nodes[i] != nil {
 		addr = f.nodes[i].self.addr
 	}
@@ -80,28 +79,6 @@ func (f *farm) start(i int) *Node {
 	}
 	f.nodes[i] = n
 	return n
-}
-
-// freeUDP returns an address whose port is free for both UDP and TCP. memberlist needs both.
-// The port is below 32768, so that no outgoing connection takes it before it is used
-// (ip_local_port_range in ip(7)).
-func freeUDP(t testing.TB) string {
-	t.Helper()
-	for range 100 {
-		u, err := net.ListenPacket("udp", fmt.Sprint("127.0.0.1:", 10000+rand.N(22000)))
-		if err != nil {
-			continue
-		}
-		addr := u.LocalAddr().String()
-		l, err := net.Listen("tcp", addr)
-		_ = u.Close()
-		if err == nil {
-			_ = l.Close()
-			return addr
-		}
-	}
-	t.Fatal("no port is free for both UDP and TCP")
-	return ""
 }
 
 func (f *farm) leader() *Node {

@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // selfSigned makes a certificate for 127.0.0.1 and a pool that trusts it.
@@ -81,7 +83,7 @@ func TestDialerChecksTheServersCertificate(t *testing.T) {
 }
 
 func TestDialerErrors(t *testing.T) {
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	ln, err := net.Listen("tcp", testenv.FreeAddress(t))
 	if err != nil {
 		t.Fatal(err)
 	}

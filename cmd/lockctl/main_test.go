@@ -19,6 +19,7 @@ import (
 	"github.com/lockerd/lockerd/internal/conn/keys"
 	"github.com/lockerd/lockerd/internal/conn/keys/keystest"
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 const holdsJSON = `{"holds":[{"lock":"a","locks":["a","b"],"owner":"alice","fence":7,"mode":"slots","slots":3,"host":"h","pid":42,"granted_ms_ago":1500,"left_ms":61000,"autounlock":true,"waiters":1}],
@@ -166,12 +167,7 @@ func TestExitCodes(t *testing.T) {
 	}
 	silent := ln.Addr().String() // it accepts connections, and never answers
 	defer ln.Close()
-	dead, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	refusing := dead.Addr().String()
-	dead.Close()
+	refusing := testenv.FreeAddress(t)
 	other := serve(t, http.NotFoundHandler()) // an HTTP server that is not a lockerd
 	garbage := serve(t, &fake{code: 200, body: "<html>"})
 	for _, c := range []struct {

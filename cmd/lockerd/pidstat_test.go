@@ -2,10 +2,8 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
@@ -21,23 +19,6 @@ import (
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/pidprobe"
 )
-
-// freeUDP returns a UDP port of loopback that was free a moment ago. The port is below the range
-// that the kernel chooses from, so a test that listens on port 0 cannot take it.
-func freeUDP(t *testing.T) string {
-	t.Helper()
-	for {
-		conn, err := net.ListenPacket("udp", fmt.Sprint("127.0.0.1:", 20_000+rand.IntN(10_000)))
-		if errors.Is(err, syscall.EADDRINUSE) {
-			continue
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer conn.Close()
-		return port(conn)
-	}
-}
 
 func port(conn net.PacketConn) string { return fmt.Sprint(conn.LocalAddr().(*net.UDPAddr).Port) }
 
@@ -56,7 +37,7 @@ func ask(t *testing.T, port string, pid int) (pidprobe.Verdict, error) {
 func TestNodeAnswersPidstat(t *testing.T) {
 	for _, form := range []string{"flag", "environment", "file"} {
 		t.Run(form, func(t *testing.T) {
-			want := freeUDP(t)
+			want := testenv.FreePort(t)
 			var cmd *exec.Cmd
 			switch form {
 			case "flag":
@@ -208,7 +189,7 @@ func TestBadPidstatPortsAreExplained(t *testing.T) {
 // A container may share the IP address of its host while it has its own pid namespace. So a node in a
 // container answers pidstat only with --pidstat-port.
 func TestContainerAnswersPidstatOnlyIfAsked(t *testing.T) {
-	free := freeUDP(t)
+	free := testenv.FreePort(t)
 	for _, c := range []struct {
 		args    []string
 		here    string

@@ -56,7 +56,7 @@ func ask(t *testing.T, port int, text string) (string, error) {
 // foreground starts pidstatd --nofork and returns its port.
 func foreground(t *testing.T, args ...string) (*exec.Cmd, int) {
 	t.Helper()
-	cmd := command(t, append([]string{"--nofork", "--host", "127.0.0.1", "--port", freePort(t)}, args...)...)
+	cmd := command(t, append([]string{"--nofork", "--host", "127.0.0.1", "--port", testenv.FreePort(t)}, args...)...)
 	out, err := cmd.StderrPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -76,17 +76,6 @@ func foreground(t *testing.T, args ...string) (*exec.Cmd, int) {
 		t.Fatalf("pidstatd logged %q, want the address that it serves on", line)
 	}
 	return cmd, n
-}
-
-// freePort returns a UDP port that was free a moment ago.
-func freePort(t *testing.T) string {
-	t.Helper()
-	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	return fmt.Sprint(conn.LocalAddr().(*net.UDPAddr).Port)
 }
 
 func TestForegroundServesUntilASignal(t *testing.T) {
@@ -111,7 +100,7 @@ func TestForegroundServesUntilASignal(t *testing.T) {
 }
 
 func TestDebugLogsCounters(t *testing.T) {
-	port := freePort(t)
+	port := testenv.FreePort(t)
 	cmd := command(t, "--debug", "--host", "127.0.0.1", "--port", port)
 	out, err := cmd.StderrPipe()
 	if err != nil {
@@ -160,7 +149,7 @@ func TestServesAfterBadQuestions(t *testing.T) {
 }
 
 func TestBackgroundProcessIsADaemon(t *testing.T) {
-	port := freePort(t)
+	port := testenv.FreePort(t)
 	cmd := command(t, "-po", port)
 	// Run returns only when the background process, too, has closed these pipes.
 	var out, errs bytes.Buffer

@@ -52,7 +52,7 @@ func TestPortsAreTakenOnlyWhereTheyOverlap(t *testing.T) {
 			for word := range slices.Chunk(a.AsSlice(), 4) {
 				s.SrcAddr = append(s.SrcAddr, binary.NativeEndian.Uint32(word))
 			}
-			version, host := "6", net.JoinHostPort(c.other, "0")
+			version, host := "6", net.JoinHostPort(c.other, testenv.FreePort(t))
 			if netip.MustParseAddr(c.other).Is4() {
 				version = "4"
 			}
