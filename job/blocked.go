@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/host/outsiders"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
@@ -28,7 +29,7 @@ func listBlindly(root int) (all []descendant) {
 	}
 	outside := make(map[int]bool)
 	for pid, parent := range procfs.Below(root) {
-		besideJob := parent == root && (outsiders.has(pid) || procfs.Of(pid).Name() == procfs.DecoyName)
+		besideJob := parent == root && (outsiders.Has(pid) || procfs.Of(pid).Name() == procfs.DecoyName)
 		outside[pid] = outside[parent] || besideJob
 		if !outside[pid] {
 			all = append(all, descendant{pid, parent})

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/host/outsiders"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/host/reexec"
 )
@@ -25,7 +26,7 @@ func (j *Job) Decoy() (pid int, killed <-chan struct{}, err error) {
 		return 0, nil, err
 	}
 	argv := []string{procfs.DecoyName, strconv.Itoa(sock), strconv.Itoa(os.Getpid())}
-	pid, _, err = outsiders.start(reexec.Program, argv, os.Environ(), nil)
+	pid, _, err = outsiders.Start(reexec.Program, argv, os.Environ(), nil)
 	_ = unix.Close(sock)
 	if err == nil {
 		_, err = io.ReadFull(ours, []byte{0})

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/host/outsiders"
 	"github.com/lockerd/lockerd/internal/host/threads"
 )
 
@@ -216,7 +217,7 @@ func (c change) ended() bool { return c.status.Exited() || c.status.Signaled() }
 // deliver passes a change to the reader of j.changes, and reports whether the reaping must go on.
 func (j *Job) deliver(c change) bool {
 	if c.ended() {
-		outsiders.reaped(c.pid, c.status)
+		outsiders.Reaped(c.pid, c.status)
 	}
 	j.changes <- c
 	return <-j.resume
@@ -260,7 +261,7 @@ func Prepare(o Options) (*Job, error) {
 		j.link = newLink(gate)
 		// A shell that executes us in its own process leaves us its children, such as the tee of
 		// "exec > >(tee log)". We must not wait for them if we take the shepherd's place.
-		outsiders.add(children())
+		outsiders.Add(children())
 	}
 	started := make(chan error)
 	go j.wait(path, sock, started)
@@ -342,9 +343,10 @@ func (j *Job) OpenOrReport(changes []string, inherited *os.File, undo func(error
 		j.Abandon()
 		return err
 	}
+	outsiders.BeginJob()
 	if j.link != nil && os.Getpid() == 1 {
 		// The first process of a container adopts all orphans, also the helpers that it has started since Prepare.
-		outsiders.add(slices.DeleteFunc(children(), func(pid int) bool { return pid == j.pid }))
+		outsiders.Add(slices.DeleteFunc(children(), func(pid int) bool { return pid == j.pid }))
 	}
 	select {
 	case j.opened <- struct{}{}:

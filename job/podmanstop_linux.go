@@ -10,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/lockerd/lockerd/internal/host/outsiders"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
@@ -138,6 +139,6 @@ func (d *driver) retireContainer(conmon int) {
 	d.retired[conmon] = true
 	if c := containerOf(conmon); c.podman != nil {
 		argv, env := c.call("update", "--restart", "no")
-		_, _, _ = outsiders.start(argv[0], argv, env, nil) // if that fails, as before Podman 5.1, the policy stays
+		_, _, _ = outsiders.Start(argv[0], argv, env, nil) // if that fails, as before Podman 5.1, the policy stays
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/host/outsiders"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/host/reexec"
 	"github.com/lockerd/lockerd/internal/host/threads"
@@ -132,6 +133,7 @@ func (s *shepherd) start(o *opening, inherited int) (r report) {
 		<-s.signals
 	}
 	s.halts = catch(make(chan os.Signal, 16), syscall.SIGCONT) // report.Wakes must miss none once the command runs
+	outsiders.BeginJob()
 	s.job = newJob(Options{Signals: s.signals})
 	s.job.pid, s.job.deadline = os.Getpid(), s.deadline
 	s.job.memo.Store(s.memo)

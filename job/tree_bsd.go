@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/host/bsdproc"
+	"github.com/lockerd/lockerd/internal/host/outsiders"
 )
 
 // process is an entry of the process table.
@@ -173,7 +174,7 @@ func (k *descendantFinder) signal(s syscall.Signal) int {
 // below lists the living descendants of this process, without the outsiders, and without those for
 // which skip returns true. These systems have no shepherd, so the root is always this process.
 func below(_ int, skip func(pid int) bool) []process {
-	return slices.DeleteFunc(own.find(), func(p process) bool { return outsiders.has(p.pid) || skip(p.pid) })
+	return slices.DeleteFunc(own.find(), func(p process) bool { return outsiders.Has(p.pid) || skip(p.pid) })
 }
 
 // children lists all descendants, because macOS gives our orphans to launchd.

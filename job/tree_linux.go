@@ -7,6 +7,7 @@ import (
 	"slices"
 	"syscall"
 
+	"github.com/lockerd/lockerd/internal/host/outsiders"
 	"github.com/lockerd/lockerd/internal/host/pidfd"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"golang.org/x/sys/unix"
@@ -22,6 +23,9 @@ type process struct {
 
 func (p process) name() string { return cmp.Or(procfs.Of(p.pid).Name(), "process") }
 
+// isOutsider reports whether a child is not part of the job.
+func isOutsider(pid int) bool { return outsiders.Has(pid) || outsiders.IsServer(pid) }
+
 // children lists our children, with the zombies, and without the outsiders.
 func children() []int {
 	if unix.Waitid(unix.P_ALL, 0, nil, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil) == unix.ECHILD {
@@ -31,7 +35,7 @@ func children() []int {
 	if len(pids) == 0 {
 		return []int{unknownChild}
 	}
-	return slices.DeleteFunc(pids, outsiders.has)
+	return slices.DeleteFunc(pids, isOutsider)
 }
 
 // adopted lists our children that were orphans, and perhaps others. Linux gives an orphan to the first
@@ -40,7 +44,7 @@ func adopted(forker int) []int {
 	if !procfs.ListsChildren() {
 		return children()
 	}
-	return slices.DeleteFunc(procfs.Self.ChildrenOfThreads(os.Getpid(), forker), outsiders.has)
+	return slices.DeleteFunc(procfs.Self.ChildrenOfThreads(os.Getpid(), forker), isOutsider)
 }
 
 // below lists the living descendants of the subreaper root, parents first. It leaves out the trees of
@@ -63,7 +67,7 @@ func walk(root int, skip func(pid int) bool) (all []process, complete bool) {
 			if seen[pid] {
 				continue
 			}
-			besideJob := parent == root && (outsiders.has(pid) || skip(pid))
+			besideJob := parent == root && (isOutsider(pid) || skip(pid))
 			if besideJob {
 				continue
 			}

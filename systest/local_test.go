@@ -142,6 +142,61 @@ func TestLogoutDoesNotFreeTheLockOfAKilledCommand(t *testing.T) {
 	u.start(nil, "touch end; lockersh --local --lock a echo next").want(0, "next\n")
 }
 
+// The survivor of lockersh and the shepherd starts the next server. The job is a chain of orphans, so it
+// would leave the survivor's tree at any moment in which that process adopts none.
+func TestJobStaysWatchedWhileItsLocalServerStarts(t *testing.T) {
+	t.Parallel()
+	for victim, pid := range map[string]string{"lockersh": `$(cut -d" " -f4 /proc/$PPID/stat)`, "shepherd": "$PPID"} {
+		t.Run(victim, func(t *testing.T) {
+			u := newUser(t, nil)
+			u.start(nil, `echo '[ ! -e hop ] || sh hop &' >hop; lockersh --local --lock a 'sh hop; kill -9 `+pid+`; exec sleep 600' &`).want(0, "(?s).*")
+			u.until(nil, "lockctl --local why a", "ended")
+			for range 3 {
+				u.killLocalServers()
+				testwait.Within(t, time.Minute, "a new local server", func() error {
+					if len(u.localServers()) == 0 {
+						return errors.New("none answers")
+					}
+					return nil
+				})
+			}
+			u.start(nil, "lockersh --local --lock a --timeout 2 --quiet echo twice").want(75, "(lockersh: gave up .*\n)?")
+			u.start(nil, "rm hop; lockersh --local --lock a --timeout 60 echo next").want(0, "next\n")
+		})
+	}
+}
+
+// The server does not end while it has a hold. So a job that counted it as its own would never end.
+func TestLocalServerIsNoPartOfTheJobThatStartsIt(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		options, end string
+		status       int
+	}{
+		"wait-all":  {"--wait-all", "true", 0},
+		"killed":    {"", "kill -9 $$", 137},
+		"kill-rest": {"--kill-rest", "kill -9 $$", 137},
+	} {
+		t.Run(name, func(t *testing.T) {
+			u := newUser(t, nil)
+			// lockersh is stopped, so that a process below it starts the server.
+			job := u.start(nil, `lockersh --local --lock a `+c.options+` 'outer=$(cut -d" " -f4 /proc/$PPID/stat); kill -STOP $outer; echo stopped
+				until [ -e restart ]; do sleep 0.1; done; lockersh --local --lock b echo restarted; kill -CONT $outer
+				until [ -e end ]; do sleep 0.1; done; `+c.end+`'; exit`)
+			job.shows("stopped\n")
+			u.killLocalServers()
+			u.start(nil, "touch restart").want(0, "")
+			job.shows("restarted\n")
+			server := u.localServers()[0]
+			u.start(nil, "touch end; lockersh --local --lock a --timeout 60 echo next").expect(0, "^next\n$")
+			job.want(c.status, "(?s).*")
+			if pidprobe.Check(server) != pidprobe.Alive {
+				t.Error("the server has ended with the job")
+			}
+		})
+	}
+}
+
 func TestIdleLocalServerEndsAndKeepsItsData(t *testing.T) {
 	t.Parallel()
 	u := newUser(t, nil)

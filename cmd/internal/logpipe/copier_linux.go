@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/host/netfs"
+	"github.com/lockerd/lockerd/internal/host/outsiders"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/host/reexec"
 	"github.com/lockerd/lockerd/internal/host/sockowner"
@@ -54,7 +55,7 @@ func New(file *os.File) (p *Pipe, err error) {
 func (c *copier) serve(p *Pipe) error {
 	var life *os.File
 	var err error
-	reexec.WithoutAdopting(func() { life, err = c.start(p.Address) })
+	outsiders.StartOrphan(func() { life, err = c.start(p.Address) })
 	if err != nil {
 		_ = unix.Close(c.port)
 		return fmt.Errorf("cannot start %s: %w", name, err)

@@ -42,6 +42,3 @@ func descriptors(known int) (list []int, err error) {
 	}
 	return list, nil
 }
-
-// WithoutAdopting only calls f, because these systems run none of the orphans that need it on Linux.
-func WithoutAdopting(f func()) { f() }

@@ -10,9 +10,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 
-	"github.com/lockerd/lockerd/internal/host/reexec"
+	"github.com/lockerd/lockerd/internal/host/outsiders"
 )
 
 // maxLog limits the server's log, in bytes. A larger log is emptied when a server is started.
@@ -93,25 +92,23 @@ func launch(ctx context.Context, home string, log *os.File) error {
 		return err
 	}
 	defer ready.Close()
-	// The shell exits at once, so the server is not our child. The server must not inherit our
+	// The shell exits at once, so the server is an orphan. The server must not inherit our
 	// environment. Suppose we are part of a command that another lockersh runs. Our environment
 	// then marks us as part of that command (see job.Mark). A server with this mark would be killed
 	// together with the command.
 	sh := exec.Command("/bin/sh", "-c", `"$0" --local &`, program)
-	sh.Dir, sh.Stdout, sh.Stderr, sh.SysProcAttr = "/", out, log, &syscall.SysProcAttr{Setsid: true}
+	sh.Dir, sh.Stdout, sh.Stderr = "/", out, log
 	sh.Env = []string{"HOME=" + home, "XDG_RUNTIME_DIR=" + os.Getenv("XDG_RUNTIME_DIR")}
-	reexec.WithoutAdopting(func() {
-		if err = sh.Start(); err == nil {
-			_ = sh.Wait() // can fail, because package job reaps all children, and may get the shell first
-		}
-	})
-	if err = errors.Join(err, out.Close()); err != nil {
+	executed, err := outsiders.LaunchServer(sh)
+	err = errors.Join(err, out.Close())
+	if err != nil {
 		return err
 	}
 	defer context.AfterFunc(ctx, func() { _ = ready.Close() })()
 	if _, err := io.Copy(io.Discard, ready); err != nil {
 		return fmt.Errorf("%w; see %s", context.Cause(ctx), log.Name())
 	}
+	executed()
 	return nil
 }
 
