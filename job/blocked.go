@@ -30,7 +30,8 @@ func listBlindly(root int) (all []descendant) {
 	outside := make(map[int]bool)
 	for pid, parent := range procfs.Below(root) {
 		besideJob := parent == root && (outsiders.Has(pid) || procfs.Of(pid).Name() == procfs.DecoyName)
-		outside[pid] = outside[parent] || besideJob
+		isServer := procfs.Of(pid).Name() == "lockerd" && outsiders.IsServer(pid) // only the name is sure not to block
+		outside[pid] = outside[parent] || besideJob || isServer
 		if !outside[pid] {
 			all = append(all, descendant{pid, parent})
 		}

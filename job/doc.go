@@ -27,7 +27,7 @@
 // The shepherd is a subreaper (prctl(2), PR_SET_CHILD_SUBREAPER). No descendant can leave its tree,
 // whatever session, user or environment it has. So the kernel says which processes are the job, and
 // when the last one has ended. The shepherd exists from [Prepare] until [Job.Close], so a lock can be
-// tied to its pid.
+// tied to its pid. Only the processes of package internal/host/outsiders are in the tree, but not in the job.
 //
 // With Options.Dormant, the shepherd begins as a mere fork of this process, with one thread. It executes
 // the program at [Job.Wake], and keeps its pid.

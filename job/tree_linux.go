@@ -48,7 +48,7 @@ func adopted(forker int) []int {
 }
 
 // below lists the living descendants of the subreaper root, parents first. It leaves out the trees of
-// the outsiders, and of those children of root for which skip returns true.
+// the outsiders, of a local server at any depth, and of those children of root for which skip returns true.
 func below(root int, skip func(pid int) bool) []process {
 	all, _ := walk(root, skip)
 	return all
@@ -67,8 +67,8 @@ func walk(root int, skip func(pid int) bool) (all []process, complete bool) {
 			if seen[pid] {
 				continue
 			}
-			besideJob := parent == root && (isOutsider(pid) || skip(pid))
-			if besideJob {
+			besideJob := parent == root && (outsiders.Has(pid) || skip(pid))
+			if besideJob || outsiders.IsServer(pid) {
 				continue
 			}
 			switch p, ok := readProcess(pid); {

@@ -61,6 +61,20 @@ func (u *user) killLocalServers() {
 	}
 }
 
+// replaceLocalServer kills the server, and returns the one that a running call starts in its place.
+func (u *user) replaceLocalServer() (server pidprobe.Process) {
+	u.killLocalServers()
+	testwait.Within(u.t, time.Minute, "a new local server", func() error {
+		servers := u.localServers()
+		if len(servers) == 0 {
+			return errors.New("none answers")
+		}
+		server = servers[0]
+		return nil
+	})
+	return server
+}
+
 // removeLocalServers tries again, because a helper of the last call may start another server.
 func (u *user) removeLocalServers() {
 	testwait.Within(u.t, time.Minute, "the end of the local servers", func() error {
@@ -146,19 +160,16 @@ func TestLogoutDoesNotFreeTheLockOfAKilledCommand(t *testing.T) {
 // would leave the survivor's tree at any moment in which that process adopts none.
 func TestJobStaysWatchedWhileItsLocalServerStarts(t *testing.T) {
 	t.Parallel()
-	for victim, pid := range map[string]string{"lockersh": `$(cut -d" " -f4 /proc/$PPID/stat)`, "shepherd": "$PPID"} {
+	for _, victim := range []string{"lockersh", "shepherd"} {
 		t.Run(victim, func(t *testing.T) {
 			u := newUser(t, nil)
-			u.start(nil, `echo '[ ! -e hop ] || sh hop &' >hop; lockersh --local --lock a 'sh hop; kill -9 `+pid+`; exec sleep 600' &`).want(0, "(?s).*")
+			// lockersh passes a signal on only when it knows of the start. An earlier kill would end the whole job.
+			u.start(nil, `echo '[ ! -e hop ] || sh hop &' >hop
+				lockersh --local --lock a 'shepherd=$PPID lockersh=$(cut -d" " -f4 /proc/$PPID/stat); trap "kill -9 $`+victim+`" USR1
+					sh hop; kill -USR1 $lockersh; while [ -e hop ]; do sleep 0.1; done' &`).want(0, "(?s).*")
 			u.until(nil, "lockctl --local why a", "ended")
 			for range 3 {
-				u.killLocalServers()
-				testwait.Within(t, time.Minute, "a new local server", func() error {
-					if len(u.localServers()) == 0 {
-						return errors.New("none answers")
-					}
-					return nil
-				})
+				u.replaceLocalServer()
 			}
 			u.start(nil, "lockersh --local --lock a --timeout 2 --quiet echo twice").want(75, "(lockersh: gave up .*\n)?")
 			u.start(nil, "rm hop; lockersh --local --lock a --timeout 60 echo next").want(0, "next\n")
@@ -173,22 +184,20 @@ func TestLocalServerIsNoPartOfTheJobThatStartsIt(t *testing.T) {
 		options, end string
 		status       int
 	}{
-		"wait-all":  {"--wait-all", "true", 0},
-		"killed":    {"", "kill -9 $$", 137},
+		"wait-all":  {"--wait-all", "touch end", 0},
+		"killed":    {"", "touch end; kill -9 $$", 137},
 		"kill-rest": {"--kill-rest", "kill -9 $$", 137},
 	} {
 		t.Run(name, func(t *testing.T) {
 			u := newUser(t, nil)
-			// lockersh is stopped, so that a process below it starts the server.
-			job := u.start(nil, `lockersh --local --lock a `+c.options+` 'outer=$(cut -d" " -f4 /proc/$PPID/stat); kill -STOP $outer; echo stopped
-				until [ -e restart ]; do sleep 0.1; done; lockersh --local --lock b echo restarted; kill -CONT $outer
-				until [ -e end ]; do sleep 0.1; done; `+c.end+`'; exit`)
-			job.shows("stopped\n")
-			u.killLocalServers()
-			u.start(nil, "touch restart").want(0, "")
-			job.shows("restarted\n")
-			server := u.localServers()[0]
-			u.start(nil, "touch end; lockersh --local --lock a --timeout 60 echo next").expect(0, "^next\n$")
+			// The outer lockersh is stopped, so that the inner one starts the server.
+			job := u.start(nil, `lockersh --local --lock a `+c.options+` 'outer=$(cut -d" " -f4 /proc/$PPID/stat); kill -STOP $outer
+				until [ $(cut -d" " -f3 /proc/$outer/stat) = T ]; do sleep 0.1; done
+				lockersh --local --lock b "echo inner; until [ -e end ]; do sleep 0.1; done" &
+				until [ -e replaced ]; do sleep 0.1; done; kill -CONT $outer; `+c.end+`'; exit`)
+			job.shows("inner\n")
+			server := u.replaceLocalServer()
+			u.start(nil, "touch replaced; lockersh --local --lock a --timeout 60 echo next").expect(0, "^next\n$")
 			job.want(c.status, "(?s).*")
 			if pidprobe.Check(server) != pidprobe.Alive {
 				t.Error("the server has ended with the job")

@@ -1,8 +1,10 @@
 package outsiders
 
 import (
+	"os"
 	"os/exec"
-	"slices"
+	"path/filepath"
+	"strings"
 
 	"github.com/lockerd/lockerd/internal/host/procfs"
 )
@@ -10,11 +12,16 @@ import (
 // The server of lockersh --local serves all jobs of its user, and does not end while it has a hold. So it is an
 // outsider for every job, whichever process has started it, and whichever has adopted it.
 
-// LaunchServer starts a shell that runs "lockerd --local" in the background, and exits. Call executed when the
-// server runs, or has ended. From then on, [IsServer] recognises it.
-func LaunchServer(shell *exec.Cmd) (executed func(), err error) {
+// ServerInput is the name of an empty file. The server has it as its standard input, and is recognised by that.
+// The program's name would not do, because lockerd may be a script that runs another file.
+const ServerInput = "input-of-local-server"
+
+// LaunchServer starts a shell that runs the server in the background, and exits. The shell and the server must
+// get [ServerInput]. Call the returned function once the server runs or has ended. Until then, the shell's whole
+// session counts as outsiders, because a new process does not have its input at once.
+func LaunchServer(shell *exec.Cmd) (launched func(), err error) {
 	StartOrphan(func() {
-		executed, err = startSession(shell)
+		launched, err = startSession(shell)
 		switch {
 		case err != nil:
 		case hasJob: // only the job may reap: its list of children can miss one while another is reaped
@@ -23,16 +30,14 @@ func LaunchServer(shell *exec.Cmd) (executed func(), err error) {
 			_ = shell.Wait() // can fail, because a job that waits for its start may get the shell first
 		}
 	})
-	return executed, err
+	return launched, err
 }
 
-// IsServer reports whether a process is a server of [LaunchServer]. A lockerd that the job runs itself has the
-// job's session, or leads its own.
+// IsServer reports whether a process is a server of [LaunchServer].
 func IsServer(pid int) bool {
-	session, dir := sessionOf(pid), procfs.Of(pid)
-	if session == pid || int64(session) == jobSession.Load() || dir.Name() != "lockerd" {
+	if int64(sessionOf(pid)) == jobSession.Load() { // saves the look at most processes of a job
 		return false
 	}
-	args := dir.Args()
-	return len(args) > 0 && slices.Equal(args[1:], []string{"--local"})
+	input, _ := os.Readlink(procfs.Of(pid).FDPath(0))
+	return filepath.Base(strings.TrimSuffix(input, " (deleted)")) == ServerInput
 }

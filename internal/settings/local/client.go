@@ -65,7 +65,7 @@ func start(ctx context.Context, dir string) error {
 		oldSize, err = 0, log.Truncate(0)
 	}
 	if err == nil {
-		err = launch(ctx, strings.TrimSuffix(filepath.Dir(dir), statesDir), log)
+		err = launch(ctx, dir, log)
 	}
 	if err != nil || !needed() {
 		return err
@@ -80,13 +80,18 @@ func start(ctx context.Context, dir string) error {
 }
 
 // launch runs lockerd as a daemon, and waits until the daemon's standard output is closed. This
-// happens when the daemon is ready, or when it has ended. With home as its HOME, a lockerd of any
-// version chooses the same state directory as this client.
-func launch(ctx context.Context, home string, log *os.File) error {
+// happens when the daemon is ready, or when it has ended. With the HOME that launch gives it, a
+// lockerd of any version chooses the state directory dir too.
+func launch(ctx context.Context, dir string, log *os.File) error {
 	program, err := findServer()
 	if err != nil {
 		return err
 	}
+	input, err := os.OpenFile(filepath.Join(dir, outsiders.ServerInput), os.O_RDONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	defer input.Close()
 	ready, out, err := os.Pipe()
 	if err != nil {
 		return err
@@ -96,10 +101,10 @@ func launch(ctx context.Context, home string, log *os.File) error {
 	// environment. Suppose we are part of a command that another lockersh runs. Our environment
 	// then marks us as part of that command (see job.Mark). A server with this mark would be killed
 	// together with the command.
-	sh := exec.Command("/bin/sh", "-c", `"$0" --local &`, program)
-	sh.Dir, sh.Stdout, sh.Stderr = "/", out, log
-	sh.Env = []string{"HOME=" + home, "XDG_RUNTIME_DIR=" + os.Getenv("XDG_RUNTIME_DIR")}
-	executed, err := outsiders.LaunchServer(sh)
+	sh := exec.Command("/bin/sh", "-c", `"$0" --local <"$1" &`, program, input.Name())
+	sh.Dir, sh.Stdin, sh.Stdout, sh.Stderr = "/", input, out, log
+	sh.Env = []string{"HOME=" + strings.TrimSuffix(filepath.Dir(dir), statesDir), "XDG_RUNTIME_DIR=" + os.Getenv("XDG_RUNTIME_DIR")}
+	launched, err := outsiders.LaunchServer(sh)
 	err = errors.Join(err, out.Close())
 	if err != nil {
 		return err
@@ -108,7 +113,7 @@ func launch(ctx context.Context, home string, log *os.File) error {
 	if _, err := io.Copy(io.Discard, ready); err != nil {
 		return fmt.Errorf("%w; see %s", context.Cause(ctx), log.Name())
 	}
-	executed()
+	launched()
 	return nil
 }
 

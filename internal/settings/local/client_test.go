@@ -3,7 +3,13 @@ package local
 import (
 	"os"
 	"path/filepath"
+	"runtime"
+	"strconv"
+	"strings"
+	"syscall"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/host/outsiders"
 )
 
 func TestStartSaysHowTheServerEnded(t *testing.T) {
@@ -28,6 +34,29 @@ func TestStartSaysHowTheServerEnded(t *testing.T) {
 		if err := start(t.Context(), dir); err == nil || err.Error() != want {
 			t.Errorf("%s: got %v, want %s", script, err, want)
 		}
+	}
+}
+
+func TestServerIsRecognisedUnderAnyName(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("the local server runs only on Linux")
+	}
+	dir := t.TempDir()
+	t.Setenv("PATH", dir)
+	script := "#!/bin/sh\necho $$ >&2; exec /bin/sleep 60 >&- 2>&-\n"
+	err := os.WriteFile(filepath.Join(dir, "lockerd"), []byte(script), 0o700)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = start(t.Context(), dir) // fails, because this server has no socket
+	log, _ := os.ReadFile(filepath.Join(dir, "log"))
+	pid, err := strconv.Atoi(strings.TrimSpace(string(log)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer syscall.Kill(pid, syscall.SIGKILL)
+	if !outsiders.IsServer(pid) || outsiders.IsServer(os.Getpid()) {
+		t.Errorf("IsServer is %v for the server, and %v for its caller", outsiders.IsServer(pid), outsiders.IsServer(os.Getpid()))
 	}
 }
 

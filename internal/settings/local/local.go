@@ -6,11 +6,12 @@
 // and the host's name, and not on XDG_RUNTIME_DIR or XDG_STATE_HOME, which cron jobs lack. The
 // directory contains:
 //
-//	data/        the server's data
-//	log          its log
-//	run          a link to the directory with its sockets
-//	server.lock  locked while the server runs, so there is only one
-//	start.lock   locked while a client starts the server, so that no other client starts one
+//	data/                  the server's data
+//	input-of-local-server  its standard input, which tells jobs that it is not theirs
+//	log                    its log
+//	run                    a link to the directory with its sockets
+//	server.lock            locked while the server runs, so there is only one
+//	start.lock             locked while a client starts the server, so that no other client starts one
 package local
 
 import (
