@@ -30,7 +30,8 @@ func listBlindly(root int) (all []descendant) {
 	outside := make(map[int]bool)
 	for pid, parent := range procfs.Below(root) {
 		besideJob := parent == root && (outsiders.Has(pid) || procfs.Of(pid).Name() == procfs.DecoyName)
-		isServer := procfs.Of(pid).Name() == "lockerd" && outsiders.IsServer(pid) // only the name is sure not to block
+		// A look at a descriptor may wait for execve(2), but the name does not. So a server of another name is missed here.
+		isServer := procfs.Of(pid).Name() == "lockerd" && outsiders.IsServer(pid)
 		outside[pid] = outside[parent] || besideJob || isServer
 		if !outside[pid] {
 			all = append(all, descendant{pid, parent})

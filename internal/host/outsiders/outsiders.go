@@ -17,7 +17,7 @@ var (
 	sessions = map[int]bool{}                    // they cover orphans
 )
 
-// Has reports whether a child is listed as an outsider. It never waits for a file server.
+// Has reports whether a child is listed as an outsider. It reads nothing from /proc, but waits for a start that is under way.
 func Has(pid int) bool {
 	mu.Lock()
 	defer mu.Unlock()
