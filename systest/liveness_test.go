@@ -200,7 +200,7 @@ func TestHolderDeathsAreNoticedWhileLeadersDie(t *testing.T) {
 		})
 	}
 	kills := 0
-	for ; m.count() < crowd*rounds && ctx.Err() == nil; kills++ {
+	for moved := 0; moved < crowd*rounds && ctx.Err() == nil; kills, moved = kills+1, m.count() {
 		if kills < leastKills {
 			close(begun[kills])
 		}
@@ -216,6 +216,14 @@ func TestHolderDeathsAreNoticedWhileLeadersDie(t *testing.T) {
 			must(t, n.Start())
 		}
 		ready(t, f)
+		// A node reports no death just after its start: see AnchorWait in package liveness. Without this
+		// wait, two servers could lead in turn, and always be killed before that time is over.
+		must(t, farm.Await(ctx, "the next grant", func() error {
+			if m.count() == moved {
+				return fmt.Errorf("only %d of %d locks have moved, after %d leaders were killed", moved, crowd*rounds, kills+1)
+			}
+			return nil
+		}))
 	}
 	wg.Wait()
 	must(t, context.Cause(ctx))
