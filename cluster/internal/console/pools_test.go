@@ -31,6 +31,7 @@ func TestPoolShowsSlotsQueueAndUsage(t *testing.T) {
 	s.Apply(fsm.Acquire{Owner: "guest", Locks: []string{"gpu"}, Extras: fsm.Extras{Terms: &fsm.Terms{Pass: pass}}})
 	s.Apply(take("carol", 3, "gpu"))
 	s.Take("eve", "farm1", 1, "gpu")
+	s.await(pools, "", "2 of 2 free") // only the history knows this pool, and a slow read of it is cached
 	s.await(pools, "", "<b>2</b> holds")
 	s.await(pools, "", "2 still waiting")
 	s.check(pools, "", "longest wait", "!had to wait", "!median wait")
