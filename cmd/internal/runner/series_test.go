@@ -123,6 +123,7 @@ func TestFinishRecordsTheEndAndRemovesContexts(t *testing.T) {
 func FuzzEnding(f *testing.F) {
 	f.Add([]byte(`{"fence": 9, "status": 3, "host": "h", "time": "2020-01-02T03:04:05Z"}`))
 	f.Add([]byte(`{"fence": 18446744073709551615, "status": 0}`))
+	f.Add([]byte(`{"fence": 9, "host": "` + strings.Repeat("\x95", maxEnding/2) + `"}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		e, err := parseEnding(text)
 		if err != nil {
@@ -138,7 +139,14 @@ func FuzzEnding(f *testing.F) {
 		if err != nil {
 			return // encoding/json reads some times that it cannot write
 		}
-		if b, err := parseEnding(again); err != nil || b.Fence != e.Fence || b.Status != e.Status || b.Host != e.Host || !b.Time.Equal(e.Time) {
+		b, err := parseEnding(again)
+		if len(again) > maxEnding { // encoding/json writes up to six bytes for one that it has read
+			if err == nil {
+				t.Errorf("an ending of %d bytes was read, want at most %d", len(again), maxEnding)
+			}
+			return
+		}
+		if err != nil || b.Fence != e.Fence || b.Status != e.Status || b.Host != e.Host || !b.Time.Equal(e.Time) {
 			t.Errorf("%+v, written and read again, is %+v, error %v", e, b, err)
 		}
 	})
