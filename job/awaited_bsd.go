@@ -13,3 +13,6 @@ func WaitsForUs(ancestor int) (state string) {
 	}
 	return ""
 }
+
+// LeaveEndedJob does nothing, because these systems have no shepherd.
+func LeaveEndedJob(int) {}

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
@@ -39,4 +41,16 @@ func WaitsForUs(ancestor int) (state string) {
 		state, child = state+switches, parent
 	}
 	return state
+}
+
+// LeaveEndedJob makes this process a daemon of the job of a shepherd, if that job's command has ended and left it
+// behind. The job then no longer waits for this process: see Options.WaitSession.
+func LeaveEndedJob(shepherd int) {
+	if os.Getppid() != shepherd || sessionOf(0) == os.Getpid() {
+		return
+	}
+	command := askShepherd(shepherd).Command
+	if command != 0 && hasEnded(command) {
+		_, _ = unix.Setsid() // the leader of a process group stays in the job
+	}
 }

@@ -18,6 +18,37 @@ func (f *Foreign) AllEnded() <-chan struct{} {
 	return closedAfter(func() { f.awaitEnd(func(process) bool { return true }) })
 }
 
+// WorkEnded returns a channel that is closed when the command has ended, and so has the work that it has left
+// behind, however it has ended: see Options.WaitSession.
+func (f *Foreign) WorkEnded() <-chan struct{} {
+	return closedAfter(func() {
+		<-f.Ended()
+		pause := time.Millisecond
+		for work := f.findWork(); len(work) > 0; work = f.findWork() {
+			// The kernel does not report a call of setsid(2). This look is much cheaper than a search.
+			for slices.ContainsFunc(work, f.works) {
+				time.Sleep(pause)
+				pause = min(pause+pause/2, lastWorkLook)
+			}
+		}
+	})
+}
+
+// lastWorkLook is the longest time between two looks of WorkEnded.
+const lastWorkLook = 250 * time.Millisecond
+
+// findWork leaves out the shepherd of a lockersh that is itself a daemon.
+func (f *Foreign) findWork() []process {
+	found := f.descendants.find()
+	return slices.DeleteFunc(slices.Clone(found), func(p process) bool {
+		return !f.works(p) || isShepherd(p.pid) && slices.ContainsFunc(found, p.isChildOf)
+	})
+}
+
+func (f *Foreign) works(p process) bool {
+	return !hasEnded(p.pid) && (sessionOf(p.pid) == f.session || isShepherd(p.pid))
+}
+
 // closedAfter returns a channel that is closed when f has returned.
 func closedAfter(f func()) <-chan struct{} {
 	done := make(chan struct{})

@@ -41,3 +41,6 @@ func (f *Foreign) Over() <-chan struct{} {
 		f.awaitEnd(func(p process) bool { return p.unsure || sessionOf(p.pid) == f.session })
 	})
 }
+
+// isChildOf is asked only of shepherds, which these systems lack.
+func (process) isChildOf(process) bool { return false }

@@ -74,3 +74,5 @@ func (p process) await() {
 		fd.Await()
 	}
 }
+
+func (p process) isChildOf(q process) bool { return p.parent == q.pid }

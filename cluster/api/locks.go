@@ -90,7 +90,7 @@ const (
 	StandingUnconfirmed = "unconfirmed" // no reason is known why the hold is fine
 	StandingSuspended   = "suspended"   // its job waits for a restart
 	StandingOverdue     = "overdue"     // the failover time of its job has passed
-	StandingCutShort    = "cut-short"   // its command was killed or cancelled, and other processes keep it
+	StandingCutShort    = "cut-short"   // its command was killed or cancelled, or has left work behind, and other processes keep it
 	StandingStopped     = "stopped"     // only its node vouches for it
 	StandingUnproven    = "unproven"    // the cluster cannot tell whether its holder lives
 	StandingEnding      = "ending"      // a clock ends it soon
@@ -193,7 +193,7 @@ const (
 	KeptForChild     = "child"     // a child of a program that has left its hold
 	KeptForOutside   = "outside"   // work outside the job's processes, such as a container
 	KeptForWrites    = "writes"    // writes that a file server has not confirmed
-	KeptForCutShort  = "cut_short" // processes of a command that has not ended by itself
+	KeptForCutShort  = "cut_short" // processes of a command that has not ended by itself, or has left them unasked
 )
 
 // Writes says where a job writes to network file systems.

@@ -157,6 +157,8 @@ func (c fateCommand) Over() <-chan struct{} {
 	return over
 }
 
+func (c fateCommand) WorkEnded() <-chan struct{} { return c.Over() }
+
 func (c fateCommand) AllEnded() <-chan struct{} { return c.done }
 
 func (c fateCommand) End(syscall.Signal, time.Duration) (survivors int) {

@@ -257,6 +257,7 @@ func (s *runState) watchDeadlock(ctx context.Context) error {
 			warned = true
 		}
 		last = state
+		job.LeaveEndedJob(s.outer[i].pid) // a job that has queued its own successor must not wait for it
 		select {
 		case <-time.After(proofPause):
 		case <-ctx.Done():

@@ -45,6 +45,10 @@ func tellOfJob(t holder.Tell, names string, l *client.Locker, j *work.Job) {
 			say("the command was killed or cancelled; the lock %s lasts until the end of %s; --kill-rest would end such processes, and so does %s%s",
 				names, rest, breakCommand(l), beyondControl(j))
 		}
+	case holder.WorkKeepsLock:
+		if rest := j.ForDriver().Running(); rest != "" {
+			say("the command has ended, but the lock %s lasts until the end of %s; to let a server go, start it with setsid, or give --no-wait-all", names, rest)
+		}
 	case holder.RestSurvives:
 		if rest := j.ForDriver().Running(); rest != "" {
 			say("cannot end %s, even with SIGKILL; the lock %s stays held meanwhile", rest, names)

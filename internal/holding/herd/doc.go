@@ -16,6 +16,7 @@
 //   - A process with a Watcher gets SIGSTOP only if the lock could move, or for an outer job.
 //   - A job that is ended during a pause takes no further step. Only its relays run again ([Process.Relays]).
 //   - A relay gets SIGKILL only after a signal that it passes on, and after SIGALRM.
+//   - With Terms.WaitSession, no job is over while a child is left in its session, however the command has ended.
 //   - A job that has lost its lock is over only when all its processes have ended. That includes its daemons,
 //     as far as a signal reaches them.
 package herd

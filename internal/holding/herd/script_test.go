@@ -21,7 +21,7 @@ import (
 // TestScripts runs testdata/*.txt on the simulated host. Each case starts a job, whose command has the
 // pid 2. Its grace is 2 s, and its signal for a loss is HUP, or KILL with "deadly".
 //
-//	job [leave|end|kill] [waitall] [anyend] [lease] [nograce] [deadly] [TRAIT]...
+//	job [leave|end|kill] [waitall] [session] [anyend] [lease] [nograce] [deadly] [TRAIT]...
 //
 // The input has one event on each line. Each new process gets the next pid.
 //
@@ -81,6 +81,7 @@ func termsOf(has func(string) bool) herd.Terms {
 			terms.Rest = rest
 		}
 	}
+	terms.WaitSession = has("session")
 	if has("nograce") {
 		terms.Grace = 0
 	}
@@ -209,6 +210,28 @@ func TestCensusIsBounded(t *testing.T) {
 	h.Wait(herd.CensusInterval + herd.DaemonAge)
 	if got := len(h.Herd.Daemons); got != herd.MaxDaemons {
 		t.Errorf("got %d daemons, want %d", got, herd.MaxDaemons)
+	}
+}
+
+// countingHost counts the lists of adopted children.
+type countingHost struct {
+	host
+	lists int
+}
+
+func (c *countingHost) Adopted() []herd.Child {
+	c.lists++
+	return c.host.Adopted()
+}
+
+func TestCommandThatLeavesNothingCostsNoLook(t *testing.T) {
+	h := &countingHost{host: newHost(herd.Terms{Rest: herd.AwaitRest, WaitSession: true}, herdtest.Process{}, func(herd.Action) {})}
+	h.Exit(h.Find(herdtest.Command), 0)
+	reaped := h.Zombies[0].Reaped
+	h.Zombies = nil
+	h.Herd.Step(reaped, h)
+	if !h.Herd.Over() || h.Herd.Next() != 0 || h.lists+h.Looks != 0 {
+		t.Errorf("over: %v; next tick: %v; %d further lists and %d looks", h.Herd.Over(), h.Herd.Next(), h.lists, h.Looks)
 	}
 }
 

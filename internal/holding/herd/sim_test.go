@@ -39,7 +39,7 @@ func TestRandomJobsKeepTheInvariants(t *testing.T) {
 	for seed := range *seeds {
 		s := &simulation{t: t, random: rand.New(rand.NewPCG(seed, 0)), stoppedByUser: make(map[int]bool), wasHidden: make(map[int]bool)}
 		s.asked, s.detached = make(map[int]time.Duration), make(map[int]bool)
-		first := "job " + s.oneOf("", "", "leave", "end", "kill") + s.some("waitall", "anyend", "lease", "nograce", "deadly", "relays", "untraceable", "stubborn")
+		first := "job " + s.oneOf("", "", "leave", "end", "kill") + s.oneOf("", " session") + s.some("waitall", "anyend", "lease", "nograce", "deadly", "relays", "untraceable", "stubborn")
 		has := func(word string) bool { return slices.Contains(strings.Fields(first), word) }
 		s.script = []string{fmt.Sprint("# seed ", seed), first}
 		s.host = newHost(termsOf(has), traitsOf(has), s.checkAction)
@@ -183,6 +183,7 @@ func (s *simulation) checkProcesses() {
 		case over:
 			s.require(!s.Herd.WaitAll && (s.deadBy == 0 || !withinReach && s.isOfDaemon(p)), "the job is over, and %d is left", p.PID)
 			s.require(!s.cutShort || s.Herd.Rest == herd.LeaveRest || p.Session != herdtest.Reaper, "the job is over, and the worker %d is left", p.PID)
+			s.require(!s.Herd.WaitSession || s.Herd.Rest == herd.LeaveRest || p.Session != herdtest.Reaper, "the job is over, and the work %d is left", p.PID)
 			s.require(!p.Seized, "the job is over, and %d is seized", p.PID)
 		case !withinReach:
 		case s.asked[p.PID] != 0 && (s.deadBy == 0 || s.Clock <= max(s.deadBy+s.Herd.Grace, s.asked[p.PID])+herd.RelayTime+herd.AlarmTime):

@@ -130,7 +130,8 @@ const (
 	NotSavedInTime                 // the job is ended without that checkpoint
 	Staying                        // the job is not saved, and the drain lets it run on
 	RestKeepsLock                  // the command has ended, and its other processes keep the lock
-	RestSurvives                   // likewise, and they have survived SIGKILL
+	WorkKeepsLock                  // likewise, and the command has ended by itself
+	RestSurvives                   // such processes have survived SIGKILL
 	ContainersKeepLock             // the lock lasts until the Containers have ended
 	WorkAbandoned                  // the work of a client may go on without the lock
 	WorkSurvives                   // work has survived SIGKILL, and may run beside the next holder

@@ -19,6 +19,7 @@ type Terms struct {
 	Grace           time.Duration  // the time from the first signal to SIGKILL
 	LostSignal      syscall.Signal // the first signal after a loss
 	WaitAll         bool           // the job lasts until its last process has ended
+	WaitSession     bool           // the job lasts while work is left, also after an ordinary end of its command
 	AnyEnd          bool           // any end of the command ends the rest of the job
 	Success         Statuses       `json:",omitzero"` // the statuses beside 0 that count as a success
 	// MustRelease says that the end of the holding process cannot replace a release: see [Terms.NeedRelease].
@@ -29,6 +30,8 @@ type Terms struct {
 	Guest bool
 	// FirstProcess says that lockersh has pid 1 in a container, so that its exit kills the shepherd.
 	FirstProcess bool
+	// LeftWork says that lockersh has exited after an ordinary end of its command, so the job is not cut short.
+	LeftWork bool `json:",omitzero"`
 	// AcceptsLateWrites lets the lock fail over although the job writes to a network file system.
 	AcceptsLateWrites bool
 	// Writes change while the job runs: see [Bequeath].

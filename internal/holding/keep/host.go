@@ -72,6 +72,7 @@ type Anchor interface {
 type Command interface {
 	Ended() <-chan struct{}
 	Over() <-chan struct{}
+	WorkEnded() <-chan struct{}
 	AllEnded() <-chan struct{}
 	End(first syscall.Signal, grace time.Duration) (survivors int)
 }

@@ -10,7 +10,8 @@ type restOfJob struct {
 
 func (j Job) rest() restOfJob {
 	containers, terms := j.AskRelay().Running, j.terms.get()
-	names := ListNames(append(containers, j.Processes.Running()...))
+	processes := j.Processes.Running()
+	names := ListNames(append(containers, processes...))
 	status, ended, cutShort := j.Processes.CommandEnd()
 	succeeded := ended && (status == 0 || terms.Success.Has(status))
 	goesOn := terms.WaitAll || len(containers) > 0 && !terms.AnyEnd
@@ -21,6 +22,8 @@ func (j Job) rest() restOfJob {
 		return restOfJob{fact.KeptCutShort, names}
 	case succeeded && goesOn:
 		return restOfJob{fact.KeptIntended, names}
+	case ended && terms.WaitSession && len(processes) > 0: // nobody has asked for this work, so it must reach the alarm too
+		return restOfJob{fact.KeptCutShort, names}
 	}
 	return restOfJob{fact.KeptLeftovers, names}
 }

@@ -35,3 +35,12 @@ func TestOnlyASuccessLeavesItsJobToOtherProcesses(t *testing.T) {
 		}
 	}
 }
+
+func TestWorkThatWasLeftUnaskedReachesTheAlarm(t *testing.T) {
+	for _, command := range []endedCommand{{status: 0}, {status: 1}} {
+		got := Job{Processes: command, terms: newPresentTerms(holder.Terms{WaitSession: true})}.rest().kind
+		if got != fact.KeptCutShort {
+			t.Errorf("%+v: the hold is kept for %q", command, got)
+		}
+	}
+}

@@ -75,7 +75,7 @@ func missingFlockOption(refusal error, args []string) error {
 		}
 		switch m[1] + m[2] {
 		case "o", "close":
-			return errors.New("flock's -o is not needed, because processes that the command leaves behind keep the lock only with --wait-all: leave it out")
+			return errors.New("flock's -o does not exist: give --no-wait-all, so that processes that the command leaves behind keep no lock")
 		case "u", "unlock":
 			return errors.New("flock's -u does not exist: use --release to end a hold of --for")
 		}

@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/spf13/pflag"
+
 	"github.com/lockerd/lockerd/job"
 )
 
@@ -43,4 +45,13 @@ func (s *Options) readRest(r *raw) error {
 	}
 	s.job.AnyEnd = r.killRest.always
 	return nil
+}
+
+// awaitWork sets the default for the work that a command leaves at an ordinary end. macOS cannot tell that work
+// from other orphans of the session.
+func (s *Options) awaitWork(goos string, fs *pflag.FlagSet) {
+	awaits := !fs.Changed("wait-all") && !s.job.AnyEnd && goos != "darwin"
+	if s.Batch != nil { // the command has a session of its own, which only its runner knows
+		s.Batch.WaitSession = awaits
+	}
 }
