@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
-	wal "github.com/hashicorp/raft-wal"
+	"github.com/hashicorp/raft-wal/types"
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
@@ -71,7 +71,7 @@ func (c *checkedLog) GetLog(index uint64, l *raft.Log) error {
 	*l = raft.Log{}
 	err := c.LogStore.GetLog(index, l)
 	switch {
-	case errors.Is(err, raft.ErrLogNotFound), errors.Is(err, bolterrors.ErrDatabaseNotOpen), errors.Is(err, wal.ErrClosed), isHostError(err):
+	case errors.Is(err, raft.ErrLogNotFound), errors.Is(err, bolterrors.ErrDatabaseNotOpen), errors.Is(err, types.ErrClosed), isHostError(err):
 		return err
 	case err != nil:
 		return c.damaged(index, fmt.Errorf("it cannot be decoded: %w", err))

@@ -27,6 +27,8 @@ func (o *Options) openLog(old *checkedLog, spans logSpans, closing *closers) (*c
 	list := &segmentMeta{path: filepath.Join(dir, segmentList)}
 	_, err := os.Stat(list.path)
 	switch {
+	case engine == nil && (err == nil || !o.Bolt):
+		return nil, nil, errNoEngine
 	case err == nil:
 	case !errors.Is(err, fs.ErrNotExist):
 		return nil, nil, fmt.Errorf("open log: %w", err)

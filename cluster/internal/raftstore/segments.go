@@ -18,8 +18,6 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
-	wal "github.com/hashicorp/raft-wal"
-	"github.com/hashicorp/raft-wal/fs"
 	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
 
@@ -42,7 +40,7 @@ const (
 // two with bbolt. The package raft-wal writes the files. raft-wal assumes that a disk never
 // damages data, so this type adds checks for damage.
 type segments struct {
-	*wal.WAL
+	WAL
 	dir     string
 	end     *logEnd
 	failure *atomic.Pointer[error] // the first error from writing segments.json or creating a segment
@@ -76,7 +74,7 @@ func (w watchedFiles) ListDir(dir string) ([]string, error) {
 
 // openSegments opens the log in dir. The parameter list says which segments belong to it.
 func openSegments(dir string, list *segmentMeta, log hclog.Logger) (*segments, error) {
-	return openSegmentsOn(dataSyncFiles{fs.New()}, dir, list, log)
+	return openSegmentsOn(dataSyncFiles{engine.Files}, dir, list, log)
 }
 
 // openSegmentsOn is openSegments with another implementation of the file calls. A test uses
@@ -88,7 +86,7 @@ func openSegmentsOn(files types.VFS, dir string, list *segmentMeta, log hclog.Lo
 	}
 	list.files.noteOpen(end.f.Name())
 	files = notedSegments{files, &list.files}
-	w, err := wal.Open(dir, wal.WithSegmentFiler(segment.NewFiler(dir, watchedFiles{files, &list.failure})), wal.WithMetaStore(list), wal.WithSegmentSize(segmentSize), wal.WithLogger(log.Named("log")))
+	w, err := engine.Open(dir, segment.NewFiler(dir, watchedFiles{files, &list.failure}), list, segmentSize, log.Named("log"))
 	if err != nil {
 		return nil, errors.Join(err, end.Close())
 	}

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	wal "github.com/hashicorp/raft-wal"
 	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
 )
@@ -188,5 +187,5 @@ func isEntry(b []byte) (ok bool) {
 	}()
 	var l raft.Log
 	b = b[frameHeader:size]
-	return new(wal.BinaryCodec).Decode(b[:length], &l) == nil && unseal(&l) == nil
+	return engine.Decode(b[:length], &l) == nil && unseal(&l) == nil
 }

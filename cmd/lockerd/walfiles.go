@@ -1,0 +1,3 @@
+package main
+
+import _ "github.com/lockerd/lockerd/cluster/walfiles" // a server's log is in segment files
