@@ -1,9 +1,8 @@
 """Tests of wait() on this host. systest/barrier_test.go has other hosts."""
 
 import os
-from unittest import mock
 
-from support import PATIENCE, Case, private
+from support import PATIENCE, Case
 
 import lockerd
 
@@ -24,16 +23,12 @@ class Wait(Case):
         with self.assertRaisesRegex(TimeoutError, "1000 processes remain"):
             lockerd.wait((f"nowhere.invalid:{pid + 1}" for pid in range(1000)), timeout=1)
 
-    def test_absent_bare_pid_after_a_remote_one_gets_one_warning(self) -> None:
+    def test_absent_bare_pid_after_a_remote_one_is_refused(self) -> None:
         remote, live, dead = "w1.invalid:7", os.getpid(), 2000000000
-        with self.assertLogs("lockerd") as logs:
+        with self.assertRaisesRegex(ValueError, f"w1.invalid:{dead} or localhost:{dead}"):
             lockerd.wait(f"{remote} {live} {dead} {dead + 1}".split(), any=True)
-        self.assertEqual(len(logs.output), 1)
-        self.assertIn(f"w1.invalid:{dead} or localhost:{dead}", logs.output[0])
         for text in (f"{dead} {remote} {live}", f"{remote} localhost:{dead}", f"{remote} localhost:{live} {dead}"):
-            with mock.patch.object(private("_log"), "warning") as warning:
-                lockerd.wait(text.split(), any=True)
-            warning.assert_not_called()
+            self.assertTrue(lockerd.wait(text.split(), any=True).ended)
 
     def test_bad_names_are_refused(self) -> None:
         for name in ("", ":7", "w1:", "w1:0", "w1:2147483648", "w1:7\nLOCK"):

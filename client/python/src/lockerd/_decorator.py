@@ -8,7 +8,6 @@ import os
 import sys
 from typing import Any, Callable, Protocol
 
-from ._errors import _log
 from ._threads import _delaying_forks
 
 # The classes of work that runs beside its caller: the module, the name, and whether the work goes on.
@@ -38,21 +37,18 @@ def _decorate(lock: _NamedContext, function: Callable[..., Any]) -> Callable[...
 
     if inspect.isasyncgenfunction(function):
         raise TypeError('a Lock cannot decorate an asynchronous generator; use "async with" in its body')
-    warned = False
 
     def checked(result: object) -> object:
-        """It only warns. To keep the lock for the result would block others for ever if nobody uses that result."""
-        nonlocal warned
-        if not warned and _is_unfinished(result):
-            warned = True
-            _log.warning(
-                "lockerd: %s has returned unfinished work (%s), which will run without the lock %s;"
-                ' put the Lock directly above the def that does the work, or use "with" there',
-                getattr(function, "__qualname__", type(function).__name__),
-                type(result).__name__,
-                lock.name,
-            )
-        return result
+        """To keep the lock for the result instead would block others for ever if nobody uses that result."""
+        if not _is_unfinished(result):
+            return result
+        if inspect.iscoroutine(result):
+            result.close()  # or Python would add that it was never awaited
+        raise TypeError(
+            f"{getattr(function, '__qualname__', type(function).__name__)} has returned unfinished work"
+            f" ({type(result).__name__}), which the lock {lock.name} cannot cover; put the Lock directly above the def"
+            ' that does the work, or use "with" in the function if its result needs no lock'
+        )
 
     def plain(*args: Any, **kwargs: Any) -> Any:
         with lock:
@@ -77,8 +73,8 @@ def _is_unfinished(result: object) -> bool:
         known = getattr(sys.modules.get(module), name, None)
         if known in kind.__mro__:
             return bool(goes_on(result))
-    if issubclass(kind, (abc.Awaitable, abc.Generator, abc.AsyncGenerator, map, filter)):
+    if issubclass(kind, (abc.Coroutine, abc.Generator, abc.AsyncGenerator, map, filter)):
         return True
-    # Files, connections and paths are context managers too, but only to be closed.
+    # Files, connections and paths are context managers too, but only to be closed. Some can also be awaited.
     is_resource = hasattr(kind, "close") or hasattr(kind, "aclose") or issubclass(kind, (os.PathLike, memoryview))
-    return not is_resource and (hasattr(kind, "__enter__") or hasattr(kind, "__aenter__"))
+    return not is_resource and any(hasattr(kind, method) for method in ("__enter__", "__aenter__", "__await__"))

@@ -122,6 +122,8 @@ class _Use:
                     self._fail(Busy(f"{self.call.name} is in use by another thread or task that shares this Lock"))
                 _watch_workers()
                 request = self.request = _Request(self, inside)
+                if not self._blocks_thread:
+                    request.line_up()
                 _start_work(request.run)
                 yield from _until(lambda: self.ended or request.fence or request.error, math.inf)
         if self.ended or not self.request:

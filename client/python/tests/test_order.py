@@ -1,0 +1,69 @@
+"""The order of tasks that have a Lock each."""
+
+import asyncio
+import contextlib
+import socket
+from typing import Any, List
+
+from support import PATIENCE, Case
+
+import lockerd
+from lockerd import Lock
+
+
+class Order(Case):
+    async def note(self, notes: List[int], number: int, **options: Any) -> None:
+        async with Lock(self.name, **options):
+            notes.append(number)
+
+    def test_each_of_1000_bursts_keeps_its_order(self) -> None:
+        async def bursts() -> None:
+            for _ in range(1000):
+                notes: List[int] = []
+                await asyncio.gather(*[self.note(notes, number) for number in range(3)])
+                self.assertEqual(notes, [0, 1, 2])
+
+        asyncio.run(bursts())
+
+    def test_last_call_is_the_newest(self) -> None:
+        async def burst() -> List[int]:
+            notes: List[int] = []
+            async with Lock(self.name):
+                tasks = [asyncio.ensure_future(self.note(notes, number, newest=True)) for number in range(3)]
+                await asyncio.wait(tasks[:2], timeout=PATIENCE)
+            await asyncio.gather(*tasks, return_exceptions=True)
+            return notes
+
+        for _ in range(20):
+            self.assertEqual(asyncio.run(burst()), [2])
+
+    def test_cancelled_task_leaves_the_others_in_order(self) -> None:
+        async def burst(cancelled: int) -> List[int]:
+            notes: List[int] = []
+            tasks = [asyncio.ensure_future(self.note(notes, number)) for number in range(4)]
+            await asyncio.sleep(0)
+            tasks[cancelled].cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+            return notes
+
+        for cancelled in [0, 1, 2] * 5:
+            self.assertEqual(asyncio.run(burst(cancelled)), [n for n in range(4) if n != cancelled])
+
+    def test_call_without_an_answer_delays_no_timeout_and_no_other_cluster(self) -> None:
+        async def calls(silent: str) -> None:
+            first = asyncio.ensure_future(self.note([], 0, servers=silent))
+            await asyncio.sleep(0)
+            with self.assertRaises(lockerd.Unavailable):
+                await self.note([], 1, servers=silent, timeout=0.1)
+            await self.note([], 2)
+            self.assertFalse(first.done())
+            first.cancel()
+            with contextlib.suppress(asyncio.CancelledError):
+                await first
+
+        with socket.create_server(("127.0.0.1", 0)) as server:
+            asyncio.run(calls(f"127.0.0.1:{server.getsockname()[1]}"))
+
+    def test_list_is_no_name(self) -> None:
+        with self.assertRaisesRegex(TypeError, "all_of"):
+            Lock(["a", "b"])
