@@ -40,7 +40,7 @@ func TestCallsOfNode(t *testing.T) {
 	copyPrograms(t, d.dir, "turns.mjs", "helpers.mjs")
 	d.expect(0, `^\(node:\d+\) LockerdWarning: a reentrant call for account outlasts its outer work.*\n(\(Use .*\n)?$`, "node turns.mjs 2>warnings || { cat warnings; exit 1; }; grep -v 'deadlock' warnings")
 	d.expect(0, "^$", "lockersh --lock account -- node turns.mjs job")
-	d.expect(0, "^$", oldLockersh+`printf '[lockersh]\nlease = "1h"\n' >old/client.toml; node helpers.mjs`)
+	d.expect(0, "^$", oldLockersh+`printf '[lockersh]\nlease = "1h"\n' >old/client.toml; node --no-warnings helpers.mjs`)
 }
 
 func TestCallsOfJava(t *testing.T) {

@@ -1,11 +1,13 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"os"
 	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -48,18 +50,23 @@ type helper struct {
 	mu     sync.Mutex
 	calls  map[uint64]*session
 	latest uint64      // the highest number so far
+	behind int         // from the line before the next call
 	rest   *time.Timer // runs from the end of the last call
 }
 
-// serveCalls is the main function of a helper. If it cannot serve any call, it ends without a word. The caller then
-// starts a lockersh for each call, which reports what is wrong.
+// serveCalls is the main function of a helper. If it cannot serve any call, it says why, and ends. The caller then
+// starts a lockersh for each call.
+//
+// A helper ignores signals. A service manager sends TERM to all processes of a service, which may then finish its work.
 func serveCalls() int {
-	parent := os.Getppid()
+	parent, signals := callerPID(), leaveCallersGroup()
 	h, err := newHelper()
 	if err != nil {
+		var line bytes.Buffer
+		event{Event: eventAlone, Message: err.Error()}.encode(&line)
+		_ = writeAll(syscall.Stdout, append([]byte("0 "), line.Bytes()...)) // a caller that has closed its end wants no events
 		return exitUnavailable
 	}
-	signals := leaveCallersGroup()
 	h.leaveCallersFiles()
 	_ = syscall.SetNonblock(syscall.Stdin, true) // only for speed: the wait for a line then occupies no thread
 	h.in = os.NewFile(uintptr(syscall.Stdin), "input")
@@ -79,13 +86,7 @@ func serveCalls() int {
 			callerEnded()
 		}
 	}()
-	for h.open.Err() == nil {
-		select {
-		case sig := <-signals:
-			h.passOn(sig)
-		case <-h.open.Done():
-		}
-	}
+	<-h.open.Done()
 	h.running.Wait()
 	h.out.flush(flushTime)
 	job.Release(signals)
@@ -155,7 +156,11 @@ func (h *helper) dispatch(o order) error {
 	case h.open.Err() != nil: // the caller has been told to repeat this call
 	case o.beginsCall():
 		return h.begin(o)
+	case strings.HasPrefix(o.verb, behindPrefix):
+		h.behind = parseManner(o.verb).behind
 	case c == nil || c.in.hasEnded(): // a late line
+	case o.verb == turnLine:
+		offer(c.in.turn, struct{}{})
 	default:
 		c.in.take(o.verb, func(refusal error) { c.emit(event{Event: "error", Message: refusal.Error()}) })
 		if c.in.hasLastLine() {
@@ -171,13 +176,19 @@ func (h *helper) begin(o order) error {
 		return fmt.Errorf("the number %d is not new", o.number)
 	}
 	h.latest = o.number
-	if o.tooLong || len(h.calls) >= h.room {
-		h.out.emit(o.number, event{Event: eventAlone})
+	behind := h.behind
+	h.behind = 0
+	switch {
+	case o.tooLong:
+		h.out.emit(o.number, event{Event: eventAlone, Message: fmt.Sprintf("the options of a call have more than %d bytes", maxOrder)})
+		return nil
+	case len(h.calls) >= h.room:
+		h.out.emit(o.number, event{Event: eventAlone, Message: fmt.Sprintf("one lockersh has room for only %d calls at a time (see ulimit -Hn)", h.room)})
 		return nil
 	}
 	c := &session{
 		inside: o.inside, isTry: o.verb == verbTry, helper: h, number: o.number,
-		caller: h.caller, in: &input{ended: make(chan struct{})}, signals: make(chan os.Signal, 1),
+		behind: behind, caller: h.caller, in: newInput(behind > 0),
 	}
 	h.calls[c.number] = c
 	h.running.Go(func() {
@@ -191,8 +202,8 @@ func (h *helper) serve(c *session, o order) {
 	began := time.Now()
 	defer h.site.leave()
 	opt, refusal := h.site.enter(o)
-	if refusal != "" {
-		c.emit(event{Event: refusal})
+	if refusal != nil {
+		c.emit(*refusal)
 		return
 	}
 	s := newRunStateFor(opt, c)
@@ -226,15 +237,5 @@ func (h *helper) endIfIdle() {
 	if len(h.calls) == 0 && h.open.Err() == nil {
 		h.out.emit(0, event{Event: eventRetired})
 		h.stop()
-	}
-}
-
-// passOn gives a signal to each call. An idle helper ends.
-func (h *helper) passOn(sig os.Signal) {
-	h.endIfIdle()
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	for _, c := range h.calls {
-		offer(c.signals, sig)
 	}
 }

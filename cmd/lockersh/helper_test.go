@@ -27,7 +27,18 @@ func TestHelperServesManyCalls(t *testing.T) {
 	for _, c := range []struct{ name, script, out string }{
 		{"calls exclude each other", granted + `lock 2 $A; event 2 waiting; say "1 0" "1 release"; event 2 granted; summary; busy`, "1 granted 1 released 2 waiting 2 granted 2 released 0"},
 		{"a wait delays no loss", granted + `lock 2 $A; event 2 waiting; lock 3 $B --hold 0.1; event 3 ending; say "2 close"; event 2 settled; summary`, "1 granted 1 released 2 waiting 2 denied cancelled 2 settled 3 granted 3 ending limit 3 released limit"},
-		{"a signal ends only waits", granted + `lock 2 $A; event 2 waiting; kill $helper; event 2 settled; busy; summary`, "75 1 granted 1 released 2 waiting 2 denied cancelled 2 settled"},
+		{
+			"a signal ends nothing", granted + `lock 2 $A; event 2 waiting; kill $helper; kill -HUP $helper; busy; say "1 release"; event 2 granted; summary`,
+			"75 1 granted 1 released 2 waiting 2 granted 2 released",
+		},
+		{
+			"a call waits for its turn", `start; say "1 behind=1"; lock 1 $A; lock 2 $A; event 2 granted; say "1 turn"; event 1 waiting; say "2 release"; event 1 granted; summary`,
+			"1 waiting 1 granted 1 released 2 granted 2 released",
+		},
+		{
+			"the wait for a turn ends", `start; say "1 behind=1"; lock 1 $A --timeout 0.1; say "2 behind=2"; lock 2 $A; say "2 close"; event 1 settled; event 2 settled; summary; busy`,
+			"1 denied busy 1 settled 2 denied cancelled 2 settled 0",
+		},
 		{"the same options with another name", `start; lock 1 $A --name $B --all; event 1 granted; say "1 release"; event 1 released; lock 2 $B --name $B --all; event 2 granted; busy; busy $B`, "0 75"},
 		{"a try", granted + `VERB=try; lock 2 $A --timeout 1ms; event 2 settled; summary`, "1 granted 1 released 2 (waiting 2 denied busy|denied unavailable) 2 settled"},
 		{
@@ -77,6 +88,15 @@ func FuzzOrders(f *testing.F) {
 		})
 		if lines != strings.Count(text, "\n")+2 || last.number != 42 || last.verb != verbClose {
 			t.Errorf("got %d orders up to %+v, want one for each whole line", lines, last)
+		}
+	})
+}
+
+func FuzzManner(f *testing.F) {
+	f.Add("lasting behind=2 detach=-1 caller=99999999999")
+	f.Fuzz(func(t *testing.T, text string) {
+		if m := parseManner(text); min(m.behind, m.detach, m.caller) < 0 {
+			t.Errorf("got a negative number: %+v", m)
 		}
 	})
 }

@@ -23,6 +23,7 @@ import (
 //	7 lock ["INSIDE","NAME","OPTION",...]                  begins a call; INSIDE is the value of insideVariable
 //	7 try ["INSIDE","NAME","OPTION",...]                   does the same with tryVariable
 //	7 adopt ["IDS","NUMBER","HOLD","NAME","OPTION",...]    takes over a call of a killed helper: see orphan
+//	7 behind=N                                             precedes the beginning of a call that waits for turnLine
 //	7 close                                                ends the input of a call whose work has not begun
 //	7 LINE                                                 is any other line of that input
 //
@@ -38,12 +39,14 @@ const (
 	verbTry   = "try"
 	verbAdopt = "adopt"
 	verbClose = closeLine
+
+	behindPrefix = "behind=" // an older helper takes this for a late line, and skips it
 )
 
 const (
 	eventReady   = "ready"   // the first line of a helper
 	eventIDs     = "ids"     // its message is the IDS for a later adoption of this helper's calls
-	eventAlone   = "alone"   // the call has not begun, and needs a lockersh of its own
+	eventAlone   = "alone"   // the call has not begun, and needs a lockersh of its own; the message says why
 	eventRetired = "retired" // the call has not begun, and needs a new helper; with the number 0, that applies to all calls
 	eventAdopted = "adopted" // the helper looks after the hold
 	eventSettled = "settled" // the cluster has nothing left of the call

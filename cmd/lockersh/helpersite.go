@@ -63,22 +63,25 @@ func unlessStalled(work func(*netfs.Task) error) error {
 }
 
 // enter returns the options of a call, or the event that sends the call elsewhere. leave must follow in both cases.
-func (at *helperSite) enter(o order) (opt *options.Options, refusal string) {
+func (at *helperSite) enter(o order) (opt *options.Options, refusal *event) {
 	at.mu.Lock()
 	defer at.mu.Unlock()
 	at.calls++
 	if at.dir == "" && o.verb != verbAdopt {
-		return nil, eventAlone
+		return nil, &event{Event: eventAlone, Message: "the program's working directory has been removed"}
 	}
 	at.retired = at.retired || !at.refresh()
 	if at.retired && o.verb != verbAdopt { // the caller asks only once
-		return nil, eventRetired
+		return nil, &event{Event: eventRetired}
 	}
 	opt, err := at.parse(o.name, o.options)
-	if err != nil || !canShare(opt) {
-		return nil, eventAlone
+	if err != nil { // the call's own lockersh reports that
+		return nil, &event{Event: eventAlone}
 	}
-	return opt, ""
+	if !canShare(opt) {
+		return nil, &event{Event: eventAlone, Message: "their options or the defaults of client.toml name files, a ticket or other servers"}
+	}
+	return opt, nil
 }
 
 // refresh returns to the caller's directory, and reports whether that and the configuration are still the same.

@@ -21,11 +21,13 @@ import (
 type session struct {
 	inside string // the value of insideVariable
 	isTry  bool   // see tryVariable
+	behind int    // see manner
 
 	// These fields are set by open, or from the beginning in a helper.
 	caller  *caller
 	in      *input
-	signals chan os.Signal
+	signals chan os.Signal // nil if the call ignores them
+	caught  chan os.Signal // nil in a helper
 
 	helper   *helper // nil if this process has no other call
 	number   uint64  // of the call in the helper
@@ -34,20 +36,24 @@ type session struct {
 
 // ownSession returns the session of a lockersh that has only one call.
 func ownSession() *session {
-	return &session{inside: os.Getenv(insideVariable), isTry: os.Getenv(tryVariable) == "1"}
+	return &session{inside: os.Getenv(insideVariable), isTry: os.Getenv(tryVariable) == "1", behind: ownManner().behind}
 }
 
 // open begins to read the input. Until then, an option may read its value from there.
 func (c *session) open() {
-	if c.in == nil {
-		c.signals, c.caller, c.in = leaveCallersGroup(), findCaller(), readInput()
+	if c.in != nil {
+		return
+	}
+	c.caught, c.caller, c.in = leaveCallersGroup(), findCaller(), readInput(c.behind > 0)
+	if !ownManner().lasting {
+		c.signals = c.caught
 	}
 }
 
 // close undoes open, so that a signal can end a lockersh that only stays for its release.
 func (c *session) close() {
 	if c.in != nil {
-		job.Release(c.signals)
+		job.Release(c.caught)
 		c.caller.exit.Close()
 	}
 }
@@ -111,7 +117,7 @@ type caller struct {
 
 func findCaller() *caller {
 	tie.DeclareSole() // on a host without a node, nothing else could tell the cluster that both processes are gone
-	pid := os.Getppid()
+	pid := callerPID()
 	if pid == 0 { // the caller is in another pid namespace
 		pid = os.Getpid()
 	}

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"os"
 	"time"
 
 	"github.com/lockerd/lockerd/client"
@@ -14,11 +13,11 @@ import (
 const callerInterval = time.Minute
 
 // awaitSettlement follows the last event of --stdio. It waits until the cluster has confirmed the end of the request.
-// caller is the parent with which lockersh has started, or 0 if that is in another pid namespace.
+// caller is the result of callerPID at the start of lockersh.
 func awaitSettlement(caller int, streams reexec.Streams) {
 	flushMessages()
 	streams.Close()
-	settleFor(func() bool { return caller != 0 && os.Getppid() == caller }, client.Settle)
+	settleFor(func() bool { return callerRuns(caller) }, client.Settle)
 }
 
 // settleFor tries without a limit while the caller runs, because only our release ends its hold. Afterwards

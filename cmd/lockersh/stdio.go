@@ -166,6 +166,7 @@ func (s *runState) reportDenial(err error) {
 // input is the standard input of --stdio. Its other fields may be read after ended is closed.
 type input struct {
 	ended     chan struct{}
+	turn      chan struct{} // gets a value at turnLine; nil unless the call waits for that
 	status    uint8
 	hasStatus bool
 	released  bool // by the line release
@@ -175,13 +176,25 @@ type input struct {
 	named     bool // the job has a name, given or implied, so the death of its caller is a failure
 }
 
+func newInput(isBehind bool) *input {
+	in := &input{ended: make(chan struct{})}
+	if isBehind {
+		in.turn = make(chan struct{}, 1)
+	}
+	return in
+}
+
 // readInput starts the goroutine that reads the input to its end. An error counts as the end: a
 // socket is reset if the caller ends without having read all events.
-func readInput() *input {
-	in := &input{ended: make(chan struct{})}
+func readInput(isBehind bool) *input {
+	in := newInput(isBehind)
 	go func() {
 		defer close(in.ended)
-		in.read(bufio.NewReaderSize(os.Stdin, maxInputLine), emitError)
+		r := bufio.NewReaderSize(os.Stdin, maxInputLine)
+		if isBehind {
+			in.readTurn(r)
+		}
+		in.read(r, emitError)
 	}()
 	return in
 }

@@ -48,4 +48,7 @@ await withLock("user", () => assert.match(String(spawnSync("lockersh", ["--lockl
 
 process.env.PATH = `${process.cwd()}:${process.env.PATH}`;
 await withLock("a", () => withLock("b", () => assert.equal(count("--name"), 2)));
+const warned = new Promise((resolve) => process.on("warning", resolve));
+for (let i = 0; i < 10; i++) await withLock("a", () => {});
+assert.match((await warned).message, /a lockersh each.*too old/);
 assert.equal(readFileSync("asked", "utf8"), "\n");

@@ -106,7 +106,7 @@ const breakLock = (hold) => {
 await assert.rejects(locked(() => assert.rejects(locked(breakLock, "--reentrant"), { code: "broken" })), { code: "broken" });
 
 for (const release of ["release", Symbol.asyncDispose]) {
-  const handle = await acquire("db", { lease: 30, timeout: 5000 });
+  const handle = await acquire("db");
   await assert.rejects(handle.release(256), RangeError);
   await assertBusy();
   await handle[release]();
@@ -114,11 +114,14 @@ for (const release of ["release", Symbol.asyncDispose]) {
   await handle.release();
 }
 
-for (const name of [undefined, null, {}, fenceOf, "M\ufffdller", "\ud83d", "a\0"]) {
+for (const name of [undefined, null, {}, 42, ["a", "b"], new Set("a"), fenceOf, "M\ufffdller", "\ud83d", "a\0"]) {
   await assert.rejects(withLock(name, fenceOf), TypeError);
   await assert.rejects(acquire("a", { options: ["--name", name] }), TypeError);
 }
 await assert.rejects(acquire("db", fenceOf), TypeError);
 await assert.rejects(withLock("db", {}), TypeError);
-assert.equal(await withLock(42, ({ name }) => name), "42");
+await assert.rejects(withLock("db", async function* () {}), TypeError);
+for (const settings of [{ lease: 30 }, { timeout: 5000 }, ["--try"], "--try", 5000, null, AbortSignal.timeout(1)]) {
+  await assert.rejects(withLock("db", assert.fail, settings), TypeError);
+}
 await slowCheck;
