@@ -7,7 +7,10 @@ import (
 // formatStay is the first format with [Stay], Vacate.KeepUnsaved and NoteWarning.Kind.
 const formatStay = 10
 
-// Stay says that a job which gives way could not be saved. If only a [Vacate] with KeepUnsaved has asked for
+// formatStayByDefault is the first format in which only a preemptible hold needs Vacate.KeepUnsaved to stay.
+const formatStayByDefault = 15
+
+// Stay says that a job which gives way could not be saved. If only a [Vacate] that lets it stay has asked for
 // that, the hold is no longer ending. Any other ending hold is refused. Stay has no event, and can be repeated.
 // The result is NotHeld as for a [Move]. It needs format 10.
 type Stay struct {
@@ -39,8 +42,9 @@ func (c *Vacate) keepingFields(f *fields) {
 func (m *Machine) vacateHold(cl *claim, c Vacate) {
 	h, d := *cl.hold, cl.hold.Details()
 	alreadyMustGo := h.Ending != nil && !d.MayStay
+	keeps := c.KeepUnsaved || m.format >= formatStayByDefault && d.PreemptAfter == 0
 	// The guests of a job are ended by its notice, which Stay could not undo.
-	mayStay := c.KeepUnsaved && d.Movable && !d.Guests && !alreadyMustGo
+	mayStay := keeps && d.Movable && !d.Guests && !alreadyMustGo
 	if mayStay && d.WarningKind == "" && h.WarningKind() == warning.Unsaved {
 		return // its holder is too old for Stay, and would end the job
 	}

@@ -29,6 +29,7 @@ type Vacate struct {
 	Host string
 	By   string
 	// KeepUnsaved lets a Movable hold go on if its job cannot be saved: see [Stay]. It needs format 10.
+	// From format 15 on, a hold without PreemptAfter may stay in any case.
 	KeepUnsaved bool `json:",omitempty"`
 }
 

@@ -17,7 +17,7 @@ func TestAPinnedPartEndsWithTheJobThatKillsIt(t *testing.T) {
 	s := hostScene{t, start(t, farm.Options{Machines: true, Bare: 1}), t.TempDir()}
 	awaitLatestFormat(t, s.Farm)
 	s.now("lockctl slots gpu 2", "exit 0")
-	pinned := "lockersh --failover 1h --no-accept-late-writes --files " + files
+	pinned := "lockersh --failover 1h --files " + files
 	part, other := pinned+" --lock gpu --reentrant --take 1 -- ", pinned+" --lock db -- "
 	s.job(s.Bare[0], "old", "-v --lock gpu --replace --grace 0.2 -- "+part+part+other+`sh -c 'trap "" HUP TERM; echo runs; sleep 170'`)
 	s.soon("cat old; lockctl why gpu", "runs\n.*pinned by writes.*pinned by writes")

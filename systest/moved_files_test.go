@@ -20,7 +20,7 @@ func TestMovedJobStaysPinnedByItsWrites(t *testing.T) {
 	shared := testfs.New(t, t.TempDir(), t.TempDir()).Point
 	j := newJobs(t)
 	a, b, file := j.farm.Nodes[0], j.farm.Nodes[3], j.file("job.ckpt")
-	job := j.startJob(a, lockersh, "--lock", "job1", "--failover", "1h", "--no-accept-late-writes", "--files", shared, "--checkpointable", "--", "sh", "job")
+	job := j.startJob(a, lockersh, "--lock", "job1", "--failover", "1h", "--files", shared, "--checkpointable", "--", "sh", "job")
 	j.awaitProgress()
 	j.mustRun(a, lockctl, "checkpoint", "--lock", "job1", "--suspend", "--file", file)
 	waitEnded(job)

@@ -22,7 +22,7 @@ func TestJobThatIsSavedOnlyForMovesNeverMeetsNewerFiles(t *testing.T) {
 	await := func(events, script string) { d.eventually("all done", each("w3", events, script)) }
 	const (
 		all    = "move after during"
-		submit = `(set +e; lockersh --lock $job --checkpoint ~/ckpt --checkpoint-every 0 -- sh ../job.sh $kind; echo "status $?") >>~/$job.$(uname -n).log 2>&1 &`
+		submit = `(set +e; lockersh --lock $job --checkpoint ~/ckpt -- sh ../job.sh $kind; echo "status $?") >>~/$job.$(uname -n).log 2>&1 &`
 		queued = "lockctl locks --json $job | grep -q ticket"
 	)
 	// CRIU's last hook calls flock, and this one keeps the restore from ending.
@@ -96,12 +96,12 @@ func TestRefusalFailsTheDrainAndARepetitionIsSaid(t *testing.T) {
 }
 
 // The long job adds 1 to a file, and is saved between its read and its write. A short job that adds 10 has waited longer than its next host.
-func TestNoJobRunsUnnoticedInTheMiddleOfASavedOne(t *testing.T) {
+func TestNoJobRunsInTheMiddleOfASavedOneUnasked(t *testing.T) {
 	d := newUserHosts(t, "w1 w2")
 	if d == nil {
 		return
 	}
-	long := "lockersh --lock sum --checkpoint ckpt --checkpoint-every 0 -- sh -c 'n=$(cat sum); touch begun; " + untilFile("end") + "; echo $((n + 1)) >sum'"
+	long := "lockersh --lock sum --checkpoint ckpt -- sh -c 'n=$(cat sum); touch begun; " + untilFile("end") + "; echo $((n + 1)) >sum'"
 	const short = "lockersh --lock sum -- sh -c 'echo $(($(cat sum) + 10)) >sum'"
 	begin := func(host, name string) {
 		d.expect(0, "", asAnn(host, "rm -f begun end; echo 100 >sum"))
@@ -141,23 +141,29 @@ func TestNoJobRunsUnnoticedInTheMiddleOfASavedOne(t *testing.T) {
 		d.eventually("status 0\n111\n$", "cd /run/ann; cat "+name+"-short.log sum")
 	}
 
-	// Without a waiting host, another job gets the lock.
-	begin("w1", "three")
-	d.expect(0, "", asAnn("w1", "kill $(cat pid)"))
-	d.eventually("status 143", "cat /run/ann/three.log")
-	d.expect(0, "", asAnn("w2", short))
-	d.expect(0, "", startAsAnn("w2", "four", "touch end; "+long))
-	d.eventually(`(?s)another job, w2_\d+_ann, has had the lock since.*status 0`, "cat /run/ann/four.log")
-	d.eventually(`(?s) 0, continued after w2_\d+_ann .*exit 0, continued after w2_\d+_ann`, asAnn("w2", "lockctl runs sum; lockctl history sum"))
+	// Without a waiting host, another job gets the lock. The refusal outlasts the cluster's memory of that job.
+	for _, choice := range []struct{ name, calls, advice, sum string }{{"anew", "12", "ckpt", "111"}, {"continue", "2", "between", "101"}} {
+		begin("w1", choice.name)
+		d.expect(0, "", asAnn("w1", "kill $(cat pid)"))
+		d.eventually("status 143", "cat /run/ann/"+choice.name+".log")
+		d.expect(0, "", asAnn("w2", short))
+		d.expect(0, "^(71\n){"+choice.calls+"}110\n$", asAnn("w2", "touch end; for i in $(seq "+choice.calls+"); do "+long+" >>refused 2>&1 || echo $?; done; cat sum"))
+		d.expect(0, `^lockersh: sum: another job, w2_\d+_ann, has had the lock since.*\n$`, "tail -n 1 /run/ann/refused")
+		d.expect(1, "sum", asAnn("w2", "lockctl jobs --check sum"))
+		advice := `$(tail -n 1 refused | grep -o 'rm [^;]*\.` + choice.advice + `')`
+		d.expect(0, "^"+choice.sum+"\n$", asAnn("w2", `eval "`+advice+`"; `+long+" >>chosen 2>&1; cat sum"))
+	}
+	d.eventually(`(?s) 0, continued after w2_\d+_ann`, asAnn("w2", "lockctl history sum"))
 
-	// A job that repeats work overwrites a log that is not opened for appending, so the name comes again at the end.
-	loud := "lockersh --lock loud --checkpoint ckpt --checkpoint-every 1 -- sh -c '" + untilFile("last") + "; seq 5000'"
-	d.expect(0, "", startAsAnn("w1", "loud", "{ "+loud+" & echo $! >pid; wait; lockersh --lock loud true; "+loud+"; } >out 2>&1"))
+	// A killed job with regular checkpoints is refused too, also after a hold that is no command.
+	loud := "lockersh --lock loud --checkpoint ckpt --checkpoint-every 1 -- sh -c 'echo $$ >pid; " + untilFile("last") + "'"
+	d.expect(0, "", startAsAnn("w1", "loud", loud))
 	d.eventually(`loud.*\.ckpt`, "ls /run/ann/ckpt")
 	d.expect(0, "", asAnn("w1", "kill -KILL $(cat pid)"))
-	d.eventually("another job", "cat /run/ann/out")
-	d.expect(0, "", "touch /run/ann/last")
-	d.eventually(`(?s)\n5000\n.*has repeated work.*another job, w1_`, "cat /run/ann/out")
+	d.eventually("status 137", "cat /run/ann/loud.log")
+	d.expect(0, "", asAnn("w1", "touch last; lockersh --lock loud --for $$; lockersh --lock loud --for $$ --release"))
+	d.expect(0, "", startAsAnn("w1", "late", loud))
+	d.eventually("another job.*\nstatus 71", "cat /run/ann/late.log")
 
 	begin("w1", "five")
 	d.expect(0, "", asAnn("w1", "kill -KILL $(cat pid)"))

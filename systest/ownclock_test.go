@@ -25,7 +25,7 @@ while True:
     time.sleep(0.1)
 `
 
-const obedientJob = "lockersh --lock job --checkpoint ckpt -- python3 -u obedient.py"
+const obedientJob = "lockersh --lock job --checkpoint ckpt --checkpoint-every 5m -- python3 -u obedient.py"
 
 // newObedientJob returns the hosts w1 and w2, and the job's checkpoint from w1. w2 has been up a month longer.
 func newObedientJob(t *testing.T) *desk {

@@ -72,7 +72,7 @@ func TestDrainNamesTheJobsThatLoseWork(t *testing.T) {
 		return
 	}
 	// A job with an open TCP connection cannot be saved.
-	const job = `lockersh --lock unsaved --checkpoint ckpt --checkpoint-every 1 -- python3 -c 'import os, socket, time
+	const job = `lockersh --lock unsaved --preemptible --checkpoint ckpt --checkpoint-every 1 -- python3 -c 'import os, socket, time
 server = socket.create_server(("127.0.0.1", 0)); client = socket.create_connection(server.getsockname())
 print("begins", flush=True)
 while not os.path.exists("end"): time.sleep(0.05)'`

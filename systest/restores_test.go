@@ -83,7 +83,7 @@ echo begun; `+untilFile("more")+`
 for fd in 3 4 5; do echo two >&$fd; done
 stat -c %a object secret; cat <&6
 `+"END\nchmod 644 /run/ann/job")
-	const job = "lockersh --lock job --checkpoint ckpt -- sh job"
+	const job = "lockersh --lock job --checkpoint ckpt --checkpoint-every 5m -- sh job"
 	runUntil := func(host, name, pattern, script string) {
 		d.expect(0, "", startAsAnn(host, name, job+" & echo $! >pid; wait $!"))
 		d.eventually(pattern, script)
@@ -119,7 +119,11 @@ func TestDrainNamesOrKeepsAJobWhoseLastCheckpointFails(t *testing.T) {
 		return
 	}
 	start := func(job string) {
-		d.expect(0, "", startAsAnn("w1", job, "lockersh --lock "+job+" --checkpoint ckpt -- sh -c 'cr_checkpoint --self unused; ({ echo works; "+
+		agrees := " --preemptible"
+		if job == "stays" {
+			agrees = ""
+		}
+		d.expect(0, "", startAsAnn("w1", job, "lockersh --lock "+job+agrees+" --checkpoint ckpt --checkpoint-every 5m -- sh -c 'cr_checkpoint --self unused; ({ echo works; "+
 			untilFile(job+".calm")+"; } &); "+untilFile(job+".end")+"'"))
 		d.eventually("works\n", "cat /run/ann/"+job+".log")
 	}
@@ -141,6 +145,13 @@ func TestDrainNamesOrKeepsAJobWhoseLastCheckpointFails(t *testing.T) {
 	d.expect(0, "and loses "+cost+"loses"+cause+"(?s:.*)Was saved after all: recovers", onHost("lock1", "lockctl drain w1 --move --wait >/run/plain 2>&1; cat /run/plain"))
 	d.expect(0, "loses "+cost+"surprises", "cat /run/plain")
 	d.expect(0, "^loses.log\nsurprises.log\n$", "cd /run/ann; grep -l 'gets SIGTERM' *.log")
+
+	// A job without --preemptible needs no option of the drain.
+	d.expect(0, "", onHost("lock1", "lockctl resume --node w1"))
+	start("stays")
+	d.expect(0, "Cannot be saved, and runs on; its end would cost "+cost+"stays", onHost("lock1", "lockctl drain w1 --move 2>&1"))
+	d.expect(0, "", "cd /run/ann; touch stays.calm stays.end")
+	d.eventually("runs on, because it could not be saved\n(?s:.*)status 0\n", "cat /run/ann/stays.log")
 }
 
 // The job is saved between a close and a rename, and continues from there after its next step. Later, it meets an upgrade.
@@ -149,7 +160,7 @@ func TestJobNamesTheFilesThatSpoilItsCheckpoint(t *testing.T) {
 	if d == nil {
 		return
 	}
-	job := "lockersh --lock job --checkpoint ckpt -- env LD_LIBRARY_PATH=/run/lib sh -c 'touch older; echo a >part.tmp; cr_checkpoint --self unused; echo saved; " +
+	job := "lockersh --lock job --checkpoint ckpt --checkpoint-every 5m -- env LD_LIBRARY_PATH=/run/lib sh -c 'touch older; echo a >part.tmp; cr_checkpoint --self unused; echo saved; " +
 		untilFile("end") + "'"
 	d.expect(0, "", `install -D $(ldd /bin/sh | awk '/libc\.so/ { print $3 }') /run/lib/libc.so.6`)
 	d.expect(0, "", startAsAnn("w1", "first", job+" & echo $! >pid; wait $!"))
@@ -161,7 +172,7 @@ func TestJobNamesTheFilesThatSpoilItsCheckpoint(t *testing.T) {
 	d.eventually(`repeats its work(?s:.*)from now on`, "cat /run/ann/second.log")
 
 	d.expect(0, "", "cd /run/lib; cp -p libc.so.6 new; echo patched >>new; mv new libc.so.6")
-	d.expect(0, "", onHost("lock1", "lockctl drain w1 --move --keep-unsaved --wait </dev/null >/run/drain 2>&1 &"))
+	d.expect(0, "", onHost("lock1", "lockctl drain w1 --move --wait </dev/null >/run/drain 2>&1 &"))
 	d.eventually(`would cost all its work, also .*needs the old version of .*/run/lib/libc`, "cat /run/drain")
 	d.expect(0, "", "touch /run/ann/end")
 	d.eventually("(?s)let the job finish here.*status 0\n", "cat /run/ann/second.log")

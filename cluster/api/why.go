@@ -70,6 +70,9 @@ type Run struct {
 	By      string `json:"by,omitempty"`      // the user who ended it, if not its owner
 	Once    bool   `json:"once,omitempty"`    // the run counts for lockersh --once
 
+	// Harmless is set only while a job with checkpoints holds the lock: the run was one of that job, or did no work.
+	Harmless bool `json:"harmless,omitempty"`
+
 	// Moved and the fields after it are as in Record. Only the HTTP API sets them.
 	Moved   bool   `json:"moved,omitempty"`
 	MovedTo string `json:"moved_to,omitempty"`

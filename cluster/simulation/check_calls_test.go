@@ -64,7 +64,9 @@ func (j *fateJob) hasMissedSaveTime() bool {
 
 func (j *fateJob) mayStayUnsaved() bool {
 	h := j.hold()
-	mayRunOn := h.Ending == nil || h.Ending.Cause == fsm.CauseDrained && h.Details().MayStay
+	dependsOnDrain := j.has("preemptible") || j.host.upgradeAt > 0 // in the released format, only --keep-unsaved keeps a job
+	mayBeEnded := dependsOnDrain && !h.Details().MayStay
+	mayRunOn := h.Ending == nil || h.Ending.Cause == fsm.CauseDrained && !mayBeEnded
 	return h.stands() && mayRunOn
 }
 

@@ -172,10 +172,10 @@ var writeExcuses = []excuse{
 	{guarantees, "lockersh has not seen its file before the contact was lost", func(j *fateJob, h *holdFate) bool {
 		return j.failsOverUnpinned(h) && j.couldNotPin(j.work.writes.opened, h)
 	}},
-	{lockershPage, "pins the hold of a whole lock or pool, if the host has a node", func(j *fateJob, h *holdFate) bool {
+	{lockershPage, "pins the hold of a whole lock or pool", func(j *fateJob, h *holdFate) bool {
 		hasAllSlots := j.parent == nil || len(j.grant.Slots) == 0
 		isWhole := j.request.Slots == 0 && !j.request.Shared && hasAllSlots
-		return j.failsOverUnpinned(h) && (!isWhole || !hasNode(j))
+		return j.failsOverUnpinned(h) && !isWhole
 	}},
 	{guarantees, "The hold is broken or reaches its time limit, or the host is forgotten, while the file server is out of reach", func(j *fateJob, h *holdFate) bool {
 		isDue := h.endedBy(fsm.CauseBroken, fsm.CauseLimit) && h.hasHadItsNotice()

@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"maps"
 	"slices"
 	"time"
 )
@@ -64,31 +65,35 @@ func (j *fateJob) mayContinue() bool {
 	})
 }
 
-// mayHaveIntruder reports whether other work has had the lock since an earlier run of a continued job. lockctl jobs warns of that.
-func (h *holdFate) mayHaveIntruder() bool {
-	j := h.job
-	if !j.mayContinue() {
-		return false
-	}
-	hasBegun := j.hasCheckpointFromBefore()
-	for _, other := range j.host.recentHolds(time.Time{}) {
-		switch {
-		case other.Fence >= h.Fence || !overlap(other.Locks, h.Locks):
-		case j.hasCommandLineOf(other.job):
-			hasBegun = true
-		case hasBegun:
-			return true
+// savedHold returns the earlier hold whose checkpoint the job finds, or nil. It needs f.mu.
+func (j *fateJob) savedHold() (last *holdFate) {
+	for _, h := range j.host.holds {
+		isOwn := h.job != nil && h.job != j && j.hasCommandLineOf(h.job) && h.hasHadWork()
+		isLatest := last == nil || h.Fence > last.Fence
+		if isOwn && h.Fence < j.fence() && isLatest {
+			last = h
 		}
 	}
-	return false
+	if last != nil && last.job.finished {
+		return nil
+	}
+	return last
 }
 
-// hasCheckpointFromBefore reports whether the job's checkpoint is older than the story: it continues, although
-// none of its other calls has done any work.
-func (j *fateJob) hasCheckpointFromBefore() bool {
-	return !slices.ContainsFunc(j.host.allJobs, func(r *fateJob) bool {
-		return r != j && j.hasCommandLineOf(r) && !r.began.IsZero() && !r.noRun
-	})
+func (h *holdFate) hasHadWork() bool {
+	return h.job != nil && h == h.job.lastHold() && !h.job.began.IsZero() && !h.job.noRun
+}
+
+// judgeSequel wants no other work between a job that continues and the hold that has saved it. It needs f.mu.
+func (f *fates) judgeSequel(j *fateJob, saved *holdFate) {
+	for _, fence := range slices.Sorted(maps.Keys(f.holds)) {
+		other := f.holds[fence]
+		isBetween := fence > saved.Fence && fence < j.fence() && slices.Contains(other.Locks, j.lock)
+		mayBeUnrecorded := other.Run == nil && f.upgradeAt > 0 // the released format lacks such holds after a kill
+		if isBetween && !mayBeUnrecorded && other.hasHadWork() && !j.has("preemptible") {
+			f.fail(j.lock, "INTRUDED: %s continues, although %s has had the lock since its checkpoint", j, other.job)
+		}
+	}
 }
 
 func (j *fateJob) hasCommandLineOf(r *fateJob) bool {

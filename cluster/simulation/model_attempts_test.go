@@ -78,6 +78,8 @@ type fateAttempt struct {
 	*fateHandle
 	lock    *client.Locker
 	giveWay chan client.Loss
+
+	otherRun uint64 // see keep.LastOtherRun
 }
 
 // prepareAttempt implements keep.Call.Prepare for a lockersh.
@@ -184,11 +186,18 @@ func (a *fateAttempt) Bequeath(terms holder.Terms) {
 
 func (a *fateAttempt) Ready() (writesTo string, _ *keep.Failure) {
 	j := a.job
+	if j.has("checkpoint-every") {
+		var err error
+		a.otherRun, _, err = keep.LastOtherRun(j.task.waiting, a.lock, j.lock)
+		if err != nil {
+			return "", failureOf(err)
+		}
+	}
 	if !j.has("files") {
 		return "", nil
 	}
 	a.process.await(j.task.waiting, func() bool { return j.host.filerHangs == 0 })
-	if !j.lease && !j.terms.AcceptsLateWrites {
+	if !j.terms.AcceptsLateWrites {
 		a.noteWrites(j.task.waiting, a.lock, fact.WritesNamed)
 	}
 	return fateFile, nil

@@ -36,7 +36,12 @@ func (a *fateAttempt) reportCheckpoints() {
 	if !j.has("checkpoint-every") || j.noRun {
 		return
 	}
-	continues := len(j.task.runs) > 1 || j.mayContinue()
+	// After a refusal, the model's user starts the job over at once.
+	last := j.savedHold()
+	continues := last != nil && (j.has("preemptible") || uint64(last.Fence) >= a.otherRun)
+	if continues {
+		f.judgeSequel(j, last)
+	}
 	f.tasks.Go(func() {
 		var saved time.Time
 		for holds, works := true, true; holds && f.ctx.Err() == nil; saved = time.Now() {

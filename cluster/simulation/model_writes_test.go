@@ -38,7 +38,7 @@ func (j *fateJob) settleWrites() {
 }
 
 func (j *fateJob) writesMustPin() bool {
-	known := j.has("files") || j.work.writes.seen && hasNode(j)
+	known := j.has("files") || j.work.writes.seen
 	return known && j.failover && !j.terms.AcceptsLateWrites
 }
 

@@ -161,8 +161,11 @@ func newHolderKind(site fateSettings, options []string) (*holderKind, error) {
 	if k.has("fewer-slots") {
 		o.Slots = fewerSlots
 	}
-	if k.saves && o.Failover == 0 {
-		o.Lease = site.term
+	if k.saves && o.Failover == 0 && o.Lease == 0 {
+		o.Failover = site.term
+	}
+	if o.Lease > 0 && k.has("files") { // otherwise lockersh refuses the line
+		t.AcceptsLateWrites = true
 	}
 	if k.isInner() && k.has("files") { // only a hold with a failover time can be pinned
 		o.Failover = site.term

@@ -82,7 +82,7 @@ func (d *departures) follow(h api.Hold) {
 		return
 	}
 	d.saving = append(d.saving, h)
-	if isUnsaved(h) && !d.keepUnsaved && !d.named[h.Fence] {
+	if isUnsaved(h) && h.Preemptible && !d.keepUnsaved && !d.named[h.Fence] {
 		d.named[h.Fence] = true
 		d.name(h, "Cannot be saved, and loses "+unsavedWork(h))
 	}

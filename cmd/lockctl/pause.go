@@ -46,9 +46,9 @@ keeps serving. The host stays drained until lockctl resume --node NODE.
 
 With --move, the jobs with --checkpoint are saved, and continue on other waiting hosts. Other jobs
 with --preemptible are ended. All other jobs stay; --wait lists them, and waits for their end too.
-A job whose last checkpoint fails is named, with the work that it loses. --keep-unsaved lets it stay.`,
+A job that cannot be saved is named, and runs on. With --preemptible, it is ended, unless you give --keep-unsaved.`,
 		Example: `  lockctl drain n7 --wait && ssh n7 reboot
-  lockctl drain n7 --move --keep-unsaved --wait
+  lockctl drain n7 --move --wait
   lockctl resume --node n7`,
 	})
 }
@@ -115,7 +115,7 @@ func (p *program) addPauseAction(host bool, c *cobra.Command) *cobra.Command {
 	if host {
 		c.Flags().BoolVar(&anyHost, "host", false, "NODE is the name of a host on which no node runs now")
 		c.Flags().BoolVar(&move, "move", false, "ask the jobs with --checkpoint or --preemptible to give way")
-		c.Flags().BoolVar(&keepUnsaved, "keep-unsaved", false, "with --move: a job with --checkpoint runs on if its last checkpoint fails")
+		c.Flags().BoolVar(&keepUnsaved, "keep-unsaved", false, "with --move: even a job with --preemptible runs on if its last checkpoint fails")
 	} else {
 		c.Flags().StringArrayVar(&slots, "slot", nil, "stop only the slots with these `numbers`, such as 1 or 0,4-7")
 	}

@@ -34,10 +34,9 @@ type attempt struct {
 	will        *will
 	willMu      sync.Mutex // for changes while the job runs
 	hook        *lostHook
-	reports     *work.Reports // nil without --checkpoint
+	reports     *work.Reports  // nil without --checkpoint
+	otherRun    batch.OtherRun // likewise
 	stopSignals func()
-
-	intrusion atomic.Pointer[string] // the line of nameIntruder, or nil
 }
 
 // runAsChild takes the lock for the command's shepherd, runs the command and releases the lock. Like
@@ -165,6 +164,7 @@ func (a *attempt) Frontend(l *client.Locker) keep.Frontend {
 	front.Signals = notifyCancels()
 	front.Deliver = func(r holder.Release) { a.will.startCourier(r) }
 	a.addOutlook(&front, l, &a.work)
+	a.tellOfPinWithoutNode(&front)
 	front.Errands = append(front.Errands, func(ctx context.Context) { a.will.releaseKilledParts(ctx, l, &a.work) })
 	if a.log != nil {
 		front.Errands = append(front.Errands, func(ctx context.Context) { a.log.announce(ctx, l) })
@@ -200,6 +200,9 @@ func (a *attempt) bequeathSeen(writes fact.Writes) {
 
 func (a *attempt) Ready() (writesTo string, f *keep.Failure) {
 	writesTo, f = a.prepareFiles(context.Background(), a.lock, a.signals, &a.work.Warnings)
+	if f == nil && a.batch.restores() {
+		f = a.askForOtherRun()
+	}
 	if f != nil {
 		return "", f
 	}
@@ -224,7 +227,7 @@ func (a *attempt) Start(giveBack func(status int)) *keep.Failure {
 			a.Abandon()
 			return failure(exitInternal, fmt.Errorf("cannot make a socket for %s: %w", batch.Program, err))
 		}
-		a.reports, inherited, changes = ours, theirs, append(changes, change)
+		a.reports, inherited, changes = ours, theirs, append(changes, change, a.otherRun.Setting())
 	}
 	var once sync.Once
 	undo := func(cause error) { once.Do(func() { giveBack(a.noteUnstarted(a.lock, cause)) }) }
@@ -268,7 +271,6 @@ func (a *attempt) End(exit holder.Exit) holder.Runner {
 		return holder.Runner{}
 	}
 	defer a.reports.Close()
-	a.repeatIntrusion()
 	facts := a.reports.Facts(exit.Status)
 	a.call.unrestored = facts.CannotRestore
 	facts.Terminated = a.batch.terminated.Load()

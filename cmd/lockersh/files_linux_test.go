@@ -95,15 +95,17 @@ print(subprocess.call(sys.argv[1:]))' >lease
 		{"guest of slots", `lockersh --lock $A --slots 2 --guests ` + guest + writer + begun + looked + pins + finish + `>over`, "0 0"},
 		{"guest of a part", `lockctl slots $A 2 >&2; lockersh --lock $A --guests -- lockersh --ticket env --take 1 --guests ` + guest + writer + begun + looked + pins + finish + `>over`, "0 0"},
 		{"the node learns the file system", `ln -s nfs link; WHY="$LOCKCTL --admin ` + admin + ` why $A | grep -c '[a]fter a kill (file system $(mountpoint -d nfs))'"
-			for terms in --failover=off --exec --hold=1h --failover=1h --lease=1h; do lockersh --lock $A --files export --files link/new $terms "$WHY"; done; :`, "1 1 1 0 0"},
+			for terms in --failover=off --exec --hold=1h --failover=1h '--lease=1h --accept-late-writes'; do lockersh --lock $A --files export --files link/new $terms "$WHY"; done; :`, "1 1 1 1 0"},
 		{"accepted late writes", `for terms in --failover=off --exec; do lockersh --lock $A --files nfs --accept-late-writes $terms "$LOCKCTL --admin ` + admin + ` why $A | grep -c '[a]fter a kill'"; done
 			(await grep -qs granted events; why | grep -c 'after a kill' >count) | lockersh --lock $A --stdio --files nfs --accept-late-writes >events; cat count`, "0 0 0"},
 		{"a script without a release", `sh -c 'lockersh --lock $A --files nfs --for $$; '"$WORK"` + begun + `why | grep -c 'after a kill'; ` + finish + `lockersh --lock $A echo free`, "1 0 free"},
 		{"shared", `lockersh --lock $A --shared ` + writer + begun + looked + pins + finish, "0 0"},
-		{"failover", `lockersh --lock $A --failover 1h ` + writer + begun + risks + `lockctl jobs $A | grep -ci warn; ` + finish, "0 0 0"},
-		{"lease", `lockersh --lock $A --lease 1h --files nfs "$WORK"` + begun + risks + finish, "0 0"},
+		{"failover", `lockersh --lock $A --failover 1h ` + writer + begun + `await says pinned; ` + pins + finish, "1 0"},
+		{"accepted risk", `lockersh --lock $A --accept-late-writes ` + writer + begun + risks + `lockctl jobs $A | grep -ci warn; ` + finish, "0 0 0"},
+		{"lease", `lockersh --lock $A --lease 1h --files nfs echo ran; echo $?
+			lockersh --lock $A --lease 1h --accept-late-writes --files nfs "$WORK"` + begun + risks + finish, "64 0 0"},
 		{"site", `echo 'accept-late-writes = true' >>client.toml; lockersh --lock $A ` + writer + begun + risks + finish, "0 0"},
-		{"risk refused", `lockersh --lock $A --failover 1h --no-accept-late-writes --files nfs "$WORK"` + begun + pins + finish, "1 0"},
+		{"failover with files", `lockersh --lock $A --failover 1h --files nfs "$WORK"` + begun + pins + finish, "1 0"},
 
 		{"verbose", `lockersh -v --lock $A ` + writer + ` >out 2>said` + begun + `await says 'if the host fails'; await grep -q "pinned by writes to $PWD/nfs/data:" said
 			why | grep -cF -e "$(sed -n '2s/^[^ ]* [^ ]* //p' said)"; ` + finish + `grep -c 'silent for 1h0m0s; --failover' said; wc -l <said`, "1 0 1 2"},
@@ -111,9 +113,9 @@ print(subprocess.call(sys.argv[1:]))' >lease
 			lockersh -v --lock $A --failover 8 "./docker run; $WORK" >out 2>said & job=$!
 			await grep -qs 'pinned by docker' said; >close; moves() { grep 'fail.* over' said | tail -n 1 | grep -q 'silent for 8s'; }; await moves; ` + finish, "0"},
 		{
-			"verbose advice", `for terms in --failover=off --failover=1h --lease=1h --exec --hold=1h; do
+			"verbose advice", `for terms in --failover=off --accept-late-writes '--lease=1h --accept-late-writes' --exec --hold=1h; do
 			lockersh -v --lock $A --files nfs $terms true 2>&1 | grep -o -e '--[a-z0 -]* would' | sed 's/ would//'; done`,
-			"--failover --no-accept-late-writes --lease 0 --hold --accept-late-writes",
+			"--failover --no-accept-late-writes --lease 0 with --no-accept-late-writes --hold --accept-late-writes",
 		},
 		{"verbose names the risk of its advice", `for files in nfs export; do for terms in '--failover=off true' '--exec true' "--for $$"; do
 			lockersh -v --lock $A$files --files $files $terms >out 2>said; grep -c 'risk of damaged' said; done; done; :`, "1 1 1 0 0 0"},

@@ -10,13 +10,14 @@ import (
 	"github.com/lockerd/lockerd/internal/holding/keep"
 	"github.com/lockerd/lockerd/internal/host/netfs"
 	"github.com/lockerd/lockerd/internal/rules/fact"
+	"github.com/lockerd/lockerd/transport"
 )
 
 // prepareFiles is refreshFiles for a hold of our own. It also notes the file systems of --files in the hold, so that
 // the node syncs them if the work ends without a flush. w is nil unless the hold can get further warnings.
 func (s *runState) prepareFiles(ctx context.Context, l *client.Locker, signals <-chan os.Signal, w *work.Warnings) (shared string, f *keep.Failure) {
 	shared, f = s.refreshFiles(ctx, l, signals)
-	if f != nil || shared == "" || s.acceptsLateWrites() {
+	if f != nil || shared == "" || s.opt.AcceptLateWrites {
 		return shared, f
 	}
 	ctx, stop := untilSignal(ctx, signals)
@@ -33,10 +34,19 @@ func (s *runState) prepareFiles(ctx context.Context, l *client.Locker, signals <
 	return shared, nil
 }
 
-// acceptsLateWrites reports whether the lock of a killed job may move while its writes are pending. A job with
-// --checkpoint accepts that only for the sake of its failover.
-func (s *runState) acceptsLateWrites() bool {
-	return s.locker.Lease > 0 || s.opt.AcceptLateWrites && (s.locker.Failover > 0 || !s.opt.ImpliesLateWrites)
+// tellOfPinWithoutNode extends the errand that begins when the job's writes pin its hold.
+func (a *attempt) tellOfPinWithoutNode(front *keep.Frontend) {
+	noteMounts := front.NoteMounts
+	front.NoteMounts = func(ctx context.Context) {
+		a.willMu.Lock()
+		writes := a.will.Terms.Writes
+		a.willMu.Unlock()
+		if writes.NoNode {
+			a.notice("the job writes to %s, and this host has no node, so the lock %s stays held if the job is killed together with lockersh; run an agent here, or give --accept-late-writes",
+				transport.Printable(writes.Path), a.shownNames())
+		}
+		noteMounts(ctx)
+	}
 }
 
 // fileMounts returns none if a file server has stopped answering since the refresh. The node then syncs all file systems.

@@ -78,7 +78,7 @@ func (t *outlookTeller) update(change func()) {
 		t.told = line
 		t.s.notice("%s: %s", t.names, line)
 	}
-	if w := t.terms.Writes; w.Named && w.Path != "" && w.NoNode && !t.s.acceptsLateWrites() && !t.toldOfAgent {
+	if w := t.terms.Writes; w.Named && w.Path != "" && w.NoNode && !t.s.opt.AcceptLateWrites && !t.toldOfAgent {
 		t.toldOfAgent = true
 		t.s.notice("%s: --files needs an agent on this host: without one, the lock of a killed job stays held until somebody syncs here; "+
 			"run an agent, or give --accept-late-writes", t.names)
@@ -156,9 +156,6 @@ func optionsToPin(t holder.Terms) string {
 	}
 	if t.AcceptsLateWrites {
 		options = append(options, "--no-accept-late-writes")
-	}
-	if t.Writes.NoNode && !t.Writes.Named {
-		options = append(options, "--files")
 	}
 	return strings.Join(options, " with ")
 }

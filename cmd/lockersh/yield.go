@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
 	"github.com/lockerd/lockerd/internal/holding/batch"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
@@ -29,6 +28,18 @@ func (a *attempt) saveToGiveWay() {
 	}
 }
 
+// askForOtherRun learns what the runner must know before it restores the job.
+func (a *attempt) askForOtherRun() *keep.Failure {
+	ctx, stop := untilSignal(context.Background(), a.signals)
+	fence, owner, err := keep.LastOtherRun(ctx, a.lock, a.batch.Lock)
+	interruption := stop()
+	if interruption != nil {
+		return failure(exitCancelled, interruption)
+	}
+	a.otherRun = batch.OtherRun{Fence: fence, Owner: owner}
+	return failure(exitStatus(err), err)
+}
+
 // connectRunner adds the runner of --checkpoint to a frontend.
 func (a *attempt) connectRunner(front *keep.Frontend) {
 	front.GiveWay = a.giveWay
@@ -41,7 +52,7 @@ func (a *attempt) connectRunner(front *keep.Frontend) {
 		a.batch.warnOfLoss(a.work.Job, a.job.LostSignal)
 	}
 	front.Errands = append(front.Errands, func(ctx context.Context) {
-		a.reports.Pass(ctx, a.lock, &a.work.Warnings, work.ReportHooks{NotSaved: func() { offer(notSaved, struct{}{}) }, Restored: a.nameIntruder})
+		a.reports.Pass(ctx, a.lock, &a.work.Warnings, func() { offer(notSaved, struct{}{}) })
 	})
 	front.Unfinished = func(status int) bool { return !a.reports.Facts(status).Finished }
 	front.NoRun = func(status int) bool { return a.reports.NoRun(status) }

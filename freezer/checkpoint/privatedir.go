@@ -9,6 +9,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 // privateDir is a directory for CRIU's images and for the unfinished context file. Every process
@@ -29,7 +31,7 @@ type privateDir struct {
 }
 
 const (
-	privateDirPattern = ".checkpoint-*"
+	privateDirPattern = procfs.CheckpointDirPrefix + "*"
 	privateDirLock    = "lock"
 )
 

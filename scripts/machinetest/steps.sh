@@ -147,7 +147,7 @@ step_suspend() {
 # saved_job JOB HOST
 saved_job() {
 	start "$1" "$2" LOCKERD_CRIU=/run/grant/criu-for-users sh -c 'cd /nfs4.2 &&
-		exec lockersh --lock sim --checkpoint saved --checkpoint-every 30s -- /machine/three-parts >>log 2>&1'
+		exec lockersh --lock sim --accept-late-writes --checkpoint saved --checkpoint-every 30s -- /machine/three-parts >>log 2>&1'
 }
 
 # exported COMMAND... looks at the bytes of the NFS server.

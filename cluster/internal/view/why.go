@@ -135,7 +135,9 @@ func (l *Lock) Why(now time.Time, commands func([]fsm.Process) []string) api.Why
 		why.Waiters = append(why.Waiters, w)
 	}
 	for _, r := range slices.Backward(l.runs) {
-		why.Runs = append(why.Runs, describeRun(r))
+		run := describeRun(r)
+		run.Harmless = slices.ContainsFunc(l.table.Holds, r.HarmlessTo)
+		why.Runs = append(why.Runs, run)
 	}
 	if c := l.cycle; c != nil {
 		why.Deadlock = &api.Deadlock{Text: c.Text, Locks: transport.ListToUTF8(c.Locks)}

@@ -23,6 +23,15 @@ func (s *series) markRun() (undo func(), err error) {
 	return func() { _ = os.Remove(s.mark(markRuns)) }, cmp.Or(err, atomicfile.SyncDir(s.dir))
 }
 
+// commitRestore must succeed before the first step of a restored job.
+func (s *series) commitRestore() (undo func(), err error) {
+	undo, err = s.markRun()
+	if err == nil {
+		err = s.forgetBetween()
+	}
+	return undo, err
+}
+
 // markSave records that our last context has ended the job.
 func (s *series) markSave() error {
 	err := os.Rename(s.mark(markRuns), s.mark(markSaved))

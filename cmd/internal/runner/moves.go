@@ -24,7 +24,7 @@ func (r *runner) startAnew(hadContexts bool) (code int, err error) {
 		return batch.ExitOS, fmt.Errorf("note that the job runs: %w", err)
 	}
 	if hadContexts || len(marks) > 0 {
-		r.say("the job's last run has left no checkpoint of its end, so with --checkpoint-every 0 the command starts from the beginning; what that run has printed is not removed")
+		r.say("the job's last run has left no checkpoint of its end, so the command starts from the beginning; what that run has printed is not removed")
 	}
 	code, err = r.start()
 	if err != nil {

@@ -127,7 +127,7 @@ func (r *runner) restartHere(path string) (*checkpoint.Job, error) {
 	}
 	restored, err := checkpoint.Restart(context.Background(), checkpoint.Plan{
 		File: path, Trusted: r.Trust, KeepGroups: true, KeepSessions: true, LockTimeout: fileLockTimeout, CRIU: r.criu, Accept: accept,
-		Repeats: repeats, Commit: r.series.markRun, Streams: [3]*os.File{nil, os.Stdout, os.Stderr},
+		Repeats: repeats, Commit: r.series.commitRestore, Streams: [3]*os.File{nil, os.Stdout, os.Stderr},
 	})
 	if err == nil {
 		r.continueWith(restored.Manifest, repeats)

@@ -19,6 +19,7 @@ import (
 //	NAME.FENCE.NUMBER.damaged  a context that could not be read, kept for the administrator
 //	NAME.FENCE.NUMBER.trial    a context that is removed at once: see moves.go
 //	NAME.FENCE.NUMBER.ran      a mark: see marks.go
+//	NAME.between               another job has had the lock since the newest context: see between.go
 //	NAME.done                  how the job has ended, if it did so by itself
 //	NAME.earlier               how other commands with the same lock have ended before that
 //
@@ -45,6 +46,7 @@ const (
 	damagedSuffix = ".damaged"
 	trialSuffix   = ".trial"
 	markSuffix    = ".ran"
+	betweenSuffix = ".between"
 	doneSuffix    = ".done"
 	earlierSuffix = ".earlier"
 

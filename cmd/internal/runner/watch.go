@@ -318,7 +318,7 @@ func (r *runner) finished(a attempt) {
 		r.foretold, r.overdue = true, false
 		if r.MovesOnly && !a.kills {
 			r.dropContexts()
-			r.say("a trial shows that the job can be saved; with --checkpoint-every 0, only the checkpoint of a move is kept")
+			r.say("a trial shows that the job can be saved; without --checkpoint-every, only the checkpoint of a move is kept")
 		} else {
 			r.hint.saves++
 			r.noteSaved(a.report.Manifest)

@@ -14,6 +14,18 @@ import (
 	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
+// checkNotSelfSaving refuses each process of a job with lockersh --checkpoint. That job's waiters do not know our
+// file, so they would run the job again.
+func checkNotSelfSaving(pid int) error {
+	for p, err := parentOf(pid); err == nil; p, err = parentOf(p) {
+		job, _ := runnersJob(p)
+		if job.Dir != "" {
+			return errors.New("the job belongs to a lockersh --checkpoint, which saves it itself: to move it, send TERM to that lockersh, or use lockctl drain --move")
+		}
+	}
+	return nil
+}
+
 // fenceFile returns the fence file that a process's environment names, or "" if it names none.
 func fenceFile(pid int) (path string, err error) {
 	env, err := procfs.Of(pid).Environ()
@@ -38,11 +50,6 @@ func lockFenceFile(ctx context.Context, pid int) (release func(), err error) {
 	path, err := fenceFile(pid)
 	if err != nil || path == "" {
 		return func() {}, err
-	}
-	// A restart would not write the slots file on the new host.
-	slots, _ := os.ReadFile(batch.SlotsBeside(path)) // an older lockersh writes none
-	if strings.TrimSpace(string(slots)) != "" {
-		return nil, errors.New("the job belongs to a lockersh --checkpoint with slots, which saves it itself: to move it, send TERM to that lockersh")
 	}
 	// The path names the same file for us as for the job, because a checkpoint refuses a job in
 	// another mount namespace.

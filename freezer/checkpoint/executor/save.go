@@ -34,6 +34,10 @@ func (x *Executor) prepareCheckpoint(ctx context.Context, order uint64, s Checkp
 	if pid, err = jobOf(pid, hold); err != nil {
 		return nil, err
 	}
+	err = checkNotSelfSaving(pid)
+	if err != nil {
+		return nil, err
+	}
 	start, err := startOf(pid)
 	if err != nil {
 		return nil, fmt.Errorf("process %d has ended", pid)

@@ -7,18 +7,27 @@ import (
 	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
+// runnersJob returns the options of a process that is a runner.
+func runnersJob(pid int) (job batch.Job, isRunner bool) {
+	args := procfs.Of(pid).Args()
+	if len(args) < 2 || args[0] != batch.Name {
+		return job, false
+	}
+	_ = json.Unmarshal([]byte(args[1]), &job) // the runner has read the same text
+	return job, true
+}
+
 // successStatusOf returns the --success-status of the lockersh that runs pid, or "". The table does not have that list.
 // It is in the arguments of the job's runner, or after a migration in those of its lockersh.
 func successStatusOf(pid int) string {
 	for _, p := range lockershAbove(pid) {
+		job, isRunner := runnersJob(p)
 		switch args := procfs.Of(p).Args(); {
-		case len(args) > 1 && args[0] == batch.Name:
-			var job batch.Job
-			_ = json.Unmarshal([]byte(args[1]), &job) // the runner has read the same text
+		case isRunner:
 			return job.Success
 		case len(args) == 3 && args[1] == batch.MovedOption:
 			var moved batch.Moved
-			_ = json.Unmarshal([]byte(args[2]), &moved) // likewise
+			_ = json.Unmarshal([]byte(args[2]), &moved) // that lockersh has read the same text
 			return moved.Success
 		}
 	}

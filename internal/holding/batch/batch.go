@@ -70,6 +70,8 @@ type Job struct {
 
 	MovesOnly bool `json:"moves_only,omitempty"` // --checkpoint-every 0: only a checkpoint that ends the command is kept, for one restore
 
+	Preemptible bool `json:"preemptible,omitempty"` // the command continues even after another job has had its lock
+
 	WaitSession bool `json:"wait_session,omitempty"` // after an ordinary end of the command, wait for the processes of its session
 
 	// Success is the list of --success-status. A node reads it in the runner's arguments when it migrates the job.

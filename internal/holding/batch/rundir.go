@@ -41,10 +41,8 @@ const (
 )
 
 // SlotsPath returns the file of SlotsVariable for this user's job with the given lock.
-func SlotsPath(lock string) string { return SlotsBeside(FencePath(lock)) }
-
-// SlotsBeside returns the slots file of the job with the given fence file.
-func SlotsBeside(fencePath string) string {
+func SlotsPath(lock string) string {
+	fencePath := FencePath(lock)
 	return strings.TrimSuffix(fencePath, filepath.Ext(fencePath)) + slotsSuffix
 }
 

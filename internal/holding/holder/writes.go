@@ -48,9 +48,7 @@ func (t Terms) AwaitsWrites() bool { return t.Writes.Watched && t.Writes.Path ==
 
 // WritesPin reports whether the job's known writes pin the hold.
 func (t Terms) WritesPin() bool {
-	// Without a node, only a person could end the pinned hold of a killed job. A job must ask for that.
-	mayPin := t.Writes.Named || t.Writes.Path != "" && !t.Writes.NoNode
-	return mayPin && t.Failover > 0 && !t.AcceptsLateWrites
+	return t.Writes.Path != "" && t.Failover > 0 && !t.AcceptsLateWrites
 }
 
 // RisksLateWrites reports whether the lock can move in spite of the job's known writes.

@@ -219,12 +219,14 @@ func TestOnlyAWriterOfItsOwnFileIsFound(t *testing.T) {
 	defer log.Close()
 	w.Ignored = []FileID{Streams(int(log.Fd()))[0].ID}
 	for script, want := range map[string]string{
-		`exec sleep 600 <input`:                        "",
-		`exec sleep 600 3>&1 4>>log`:                   "",
-		`exec sleep 600 3>"$0"`:                        "",
-		`exec sleep 600 >>data`:                        host.Point + "/data",
-		`exec sleep 600 7<>data`:                       host.Point + "/data",
-		`exec unshare -m sh -c 'exec sleep 600 >data'`: host.Point + "/data",
+		`exec sleep 600 <input`:                                     "",
+		`exec sleep 600 3>&1 4>>log`:                                "",
+		`exec sleep 600 3>"$0"`:                                     "",
+		`mkdir .checkpoint-1; exec sleep 600 >.checkpoint-1/pages`:  "",
+		`exec bash -c 'exec -a lockersh-batch sleep 600' >job.done`: "",
+		`exec sleep 600 >>data`:                                     host.Point + "/data",
+		`exec sleep 600 7<>data`:                                    host.Point + "/data",
+		`exec unshare -m sh -c 'exec sleep 600 >data'`:              host.Point + "/data",
 	} {
 		cmd := exec.Command("sh", "-c", script, t.TempDir()+"/local")
 		cmd.Dir, cmd.Stdout = host.Point, log

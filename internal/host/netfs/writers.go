@@ -3,6 +3,7 @@ package netfs
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/rules/fact"
@@ -39,10 +40,16 @@ func (w *Writers) Find(root int) (path string, mounts []fact.Mount) {
 			byNamespace[namespace] = append(theirs, ours...)
 		}
 		for s := range byNamespace[namespace].writtenBy(process) {
-			if !slices.Contains(w.Ignored, s.ID) {
+			if !slices.Contains(w.Ignored, s.ID) && !isOfCheckpoint(process, s.Name) {
 				path, mounts = cmp.Or(path, s.Name), appendNew(mounts, s.system)
 			}
 		}
 	}
 	return path, mounts
+}
+
+// isOfCheckpoint reports whether an open file belongs to a checkpoint of the job. A late write to such a file is harmless,
+// because each hold uses names of its own. CRIU also opens such files inside the job's processes.
+func isOfCheckpoint(process procfs.Dir, path string) bool {
+	return strings.Contains(path, "/"+procfs.CheckpointDirPrefix) || process.Argv0() == procfs.RunnerName
 }

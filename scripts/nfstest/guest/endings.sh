@@ -12,7 +12,7 @@ start_old() {
 	replace) options+=(--replace) ;;
 	urgent) options+=(--preemptible --min-run 1) ;;
 	limit) options+=(--hold 50) ;;
-	lease) options+=(--lease 30) ;;
+	lease) options+=(--lease 30 --accept-late-writes) ;;
 	parent) job "$cell.parent" s1 / lockersh --lock "$cell" --guests "umask 77; echo \$LOCKER_TICKET >$ticket; until [ -e /common/cut ]; do sleep 2; done" ;;
 	reservation) as s1 / lockctl reserve "$cell" --reason test --for 1h --ticket-file "$ticket" >/dev/null ;;
 	esac

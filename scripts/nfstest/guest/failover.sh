@@ -80,7 +80,7 @@ has_stayed() {
 with_files='lockersh --lock NAME --files . --'
 
 step_failover() {
-	locker=$with_files
+	locker=${with_files/--files/--failover 60s --files}
 	lose_host
 	each has_stayed
 }
@@ -95,7 +95,7 @@ step_failover-plain() {
 }
 
 step_failover-accepted() {
-	locker='lockersh --lock NAME --failover 60s --'
+	locker='lockersh --lock NAME --failover 60s --accept-late-writes --'
 	ways+=(outer-flock own-flock new-inode fence-folder)
 	lose_host
 	[ "$(printf '%s\n' "${left[@]}" | sort -u)" != 1000 ] || wrong "no line is lost, so the steps about failover prove nothing"

@@ -19,7 +19,7 @@ func TestDefaultFailoverAppliesWhereItCan(t *testing.T) {
 		"--for 1":                         {0, 0},
 		"--lease 5 c":                     {0, 5 * time.Second},
 		"--checkpoint d c":                {time.Minute, 0},
-		"--checkpoint d --failover off c": {0, batchLeaseDefault},
+		"--checkpoint d --failover off c": {0, 0},
 	} {
 		args := strings.Fields("--lock x " + line)
 		s, err := at.parse(args)
@@ -30,6 +30,21 @@ func TestDefaultFailoverAppliesWhereItCan(t *testing.T) {
 			t.Errorf("%s: %v", line, err)
 		} else if got := [2]time.Duration{s.locker.Failover, s.locker.Lease}; got != want {
 			t.Errorf("%s: got the failover and lease %v, want %v", line, got, want)
+		}
+	}
+}
+
+func TestJobWithCheckpointsGetsAFailoverTimeAndNoLease(t *testing.T) {
+	for line, want := range map[string][2]time.Duration{ // the failover and the lease
+		"--checkpoint d c":                {batchFailover, 0},
+		"--checkpoint d --failover 10 c":  {10 * time.Second, 0},
+		"--checkpoint d --failover off c": {0, 0},
+		"--checkpoint d --lease 5 c":      {0, 5 * time.Second},
+		"--checkpointable c":              {0, 0},
+	} {
+		s, err := Parse(strings.Fields("--lock x "+line), false)
+		if got := [2]time.Duration{s.locker.Failover, s.locker.Lease}; err != nil || got != want {
+			t.Errorf("%s: got the failover and lease %v, %v; want %v", line, got, err, want)
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/lockerd/lockerd/internal/settings/clientconfig"
 )
@@ -15,13 +16,13 @@ func TestOnlyAChoiceAcceptsLateWrites(t *testing.T) {
 	}{
 		{"failover=5m", "", false},
 		{"failover=5m", "--checkpointable", false},
-		{"failover=5m", "--failover 5m", true},
-		{"failover=5m", "--checkpoint /ckpt", true},
-		{"failover=5m", "--ignore-defaults --failover 5m", true},
-		{"failover=5m", "--checkpoint /ckpt --no-accept-late-writes", false},
+		{"failover=5m", "--failover 5m", false},
+		{"failover=5m", "--checkpoint /ckpt", false},
+		{"failover=5m", "--ignore-defaults --failover 5m", false},
+		{"failover=5m", "--checkpoint /ckpt --accept-late-writes", true},
 		{"accept-late-writes=true", "--files data", true},
 		{"accept-late-writes=true", "--no-accept-late-writes", false},
-		{"accept-late-writes=false", "--failover 5m", true},
+		{"accept-late-writes=false", "--accept-late-writes", true},
 	} {
 		at := site{goos: "linux"}
 		name, value, _ := strings.Cut(c.site, "=")
@@ -32,6 +33,34 @@ func TestOnlyAChoiceAcceptsLateWrites(t *testing.T) {
 		}
 		if s.AcceptLateWrites != c.want {
 			t.Errorf("%s, %q: got %v", c.site, c.args, s.AcceptLateWrites)
+		}
+	}
+}
+
+func TestNoLeaseDefeatsAPinUnasked(t *testing.T) {
+	const refused = -1
+	for _, c := range []struct {
+		site, args string
+		lease      time.Duration
+	}{
+		{"quiet=true", "--lease 1m --files . true", refused},
+		{"quiet=true", "--lease 1m --files . --stdio", refused},
+		{"quiet=true", "--lease 1m --no-accept-late-writes true", refused},
+		{"quiet=true", "--lease 1m --files . --accept-late-writes true", time.Minute},
+		{"quiet=true", "--lease 0 --files . true", 0},
+		{"accept-late-writes=true", "--lease 1m --files . true", time.Minute},
+		{"accept-late-writes=true", "--lease 1m --files . --ignore-defaults true", refused},
+		{"accept-late-writes=false", "--lease 1m true", time.Minute},
+		{"lease=1m", "--files . true", 0},
+		{"lease=1m", "--files . --accept-late-writes true", time.Minute},
+	} {
+		at := site{goos: "linux"}
+		name, value, _ := strings.Cut(c.site, "=")
+		at.Lockersh = []clientconfig.Default{{Name: name, Value: value}}
+		s, err := at.read(strings.Fields("--lock a " + c.args))
+		isRefused := err != nil && strings.Contains(err.Error(), "give --accept-late-writes")
+		if isRefused != (c.lease == refused) || !isRefused && (err != nil || s.locker.Lease != c.lease) {
+			t.Errorf("%s, %q: got %+v, %v; want the lease %v", c.site, c.args, s, err, c.lease)
 		}
 	}
 }
@@ -59,14 +88,11 @@ func TestFilesAsPeopleTypeThem(t *testing.T) {
 
 func TestWarnsOfFilesThatStayUnprotected(t *testing.T) {
 	for args, want := range map[string]string{
-		"--files a.db b.db -- make":               "counts as the command",
-		"--files /nfs/a/ /nfs/b/ --try -- make":   "counts as the command",
-		"--files /nfs/a -- /nfs/run -- x":         "",
-		"--files /nfs/a /nfs/run x":               "",
-		"--files repo git checkout -- x":          "",
-		"--lease 1m --no-accept-late-writes make": "has no effect",
-		"--lease 0 --no-accept-late-writes make":  "",
-		"--lease 1m --files a make":               "",
+		"--files a.db b.db -- make":             "counts as the command",
+		"--files /nfs/a/ /nfs/b/ --try -- make": "counts as the command",
+		"--files /nfs/a -- /nfs/run -- x":       "",
+		"--files /nfs/a /nfs/run x":             "",
+		"--files repo git checkout -- x":        "",
 	} {
 		s, err := site{goos: "linux"}.read(strings.Fields("--lock a " + args))
 		if err != nil {
