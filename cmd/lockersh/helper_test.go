@@ -39,6 +39,10 @@ func TestHelperServesManyCalls(t *testing.T) {
 			"the wait for a turn ends", `start; say "1 behind=1"; lock 1 $A --timeout 0.1; say "2 behind=2"; lock 2 $A; say "2 close"; event 1 settled; event 2 settled; summary; busy`,
 			"1 denied busy 1 settled 2 denied cancelled 2 settled 0",
 		},
+		{
+			"an inner call that cannot get its own slots", `lockersh --lock $A --slots 2 --take 2 -- sh -c 'LOCKER_HOLDS="$LOCKER_HOLDS saved" lockersh --stdio --lock $0 --reentrant --take 1; echo $?' $A`,
+			`\{"event":"denied","cause":"failed","message":"--take cannot divide .*\} 64`,
+		},
 		{"the same options with another name", `start; lock 1 $A --name $B --all; event 1 granted; say "1 release"; event 1 released; lock 2 $B --name $B --all; event 2 granted; busy; busy $B`, "0 75"},
 		{"a try", granted + `VERB=try; lock 2 $A --timeout 1ms; event 2 settled; summary`, "1 granted 1 released 2 (waiting 2 denied busy|denied unavailable) 2 settled"},
 		{

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/lockerd/lockerd/internal/host/reexec"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -52,6 +51,10 @@ func detach() bool {
 	if parent <= 1 || ownManner().detach != parent {
 		return false
 	}
+	program, err := os.Executable() // with /proc/self/exe, ps would show the name "exe"
+	if err != nil {
+		return false
+	}
 	var env []string
 	for _, entry := range os.Environ() {
 		if strings.HasPrefix(entry, mannerVariable+"=") {
@@ -62,7 +65,7 @@ func detach() bool {
 	if holds := inheritedHolds(); holds != "" && os.Getenv(holdsVariable) == "" { // the copy has other ancestors
 		env = append([]string{holdsVariable + "=" + holds}, env...)
 	}
-	_, err := os.StartProcess(reexec.Program, os.Args, &os.ProcAttr{Env: env, Files: []*os.File{os.Stdin, os.Stdout, os.Stderr}})
+	_, err = os.StartProcess(program, os.Args, &os.ProcAttr{Env: env, Files: []*os.File{os.Stdin, os.Stdout, os.Stderr}})
 	return err == nil // a zombie is better than a failed call
 }
 

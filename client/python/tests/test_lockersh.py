@@ -10,7 +10,7 @@ from unittest import mock
 
 from support import PATIENCE, Case, private, tuned
 
-from lockerd import Busy, Deadlock, Lock, Lost, all_of, any_of
+from lockerd import Busy, Deadlock, Error, Lock, Lost, all_of, any_of
 
 
 class UnderLockersh(Case):
@@ -81,6 +81,12 @@ class UnderLockersh(Case):
                 os.environ["LOCKER_HOLDS"] = "9000006" + first  # as in a daemon of an earlier job
                 with self.assertRaises(Busy), Lock(self.name, reentrant=True, timeout=0):
                     pass
+
+    def test_hold_of_a_job_with_checkpoints_is_not_divided(self) -> None:
+        with self.lockersh("--slots", "2", "--take", "2"):
+            saved = mock.patch.dict(os.environ, LOCKER_HOLDS=os.environ["LOCKER_HOLDS"] + " saved")
+            with saved, self.assertRaisesRegex(Error, "cannot be divided"):
+                Lock(self.name, reentrant=True, take=1).acquire()
 
     def test_damaged_input_is_skipped_or_refused(self) -> None:
         choose = random.Random(1)
