@@ -116,9 +116,9 @@ save()`)
 	d.expect(0, "", asAnn("w1", "kill -KILL $(cat fourth.pid)"))
 	d.eventually("^$", onHost("w1", "ps -o args= -u 4711 || true"))
 
-	// A process that the finished job leaves behind goes on.
+	// A daemon that the finished job leaves behind goes on.
 	d.continueObedient("w1", "last")
-	d.order(`child.kill(); subprocess.Popen("until [ -e go ]; do sleep 0.05; done; echo left behind", shell=True); exit(7)`)
+	d.order(`child.kill(); subprocess.Popen("until [ -e go ]; do sleep 0.05; done; echo left behind", shell=True, start_new_session=True); exit(7)`)
 	d.eventually("job.done", "ls /run/ann/ckpt")
 	d.expect(0, "", "touch /run/ann/go")
 	d.eventually("left behind", log)
