@@ -48,11 +48,6 @@ export class LockError extends Error {
     /** lockersh's word for the cause, such as "busy". */
     code: string;
 }
-export type Lockersh = {
-    child: import("node:child_process").ChildProcess;
-    stdin: import("node:stream").Writable;
-    stdout: import("node:stream").Readable;
-};
 export type Hold = {
     /**
      * The granted lock.
@@ -90,24 +85,3 @@ export type Handle = Hold & {
 } & Record<SymbolConstructor extends {
     asyncDispose: infer S extends symbol;
 } ? S : never, () => Promise<void>>;
-/**
- * The places are in the order of their calls. count includes those that have left.
- */
-export type Line = {
-    places: Set<Place>;
-    count: number;
-};
-/** @typedef {{ places: Set<Place>, count: number }} Line The places are in the order of their calls. count includes those that have left. */
-/** A call's place among those that are on their way to the queue of one lock. Only the first of them may ask the cluster. */
-declare class Place {
-    /** @param {string} key */
-    constructor(key: string);
-    /** Returns the number of the earlier calls, or 0 if it is this call's turn. */
-    behind(): number;
-    /** @param {() => void} action */
-    onTurn(action: () => void): void;
-    /** Lets the next call go on, because this one is in the queue, or has its answer. */
-    leave(): void;
-    #private;
-}
-export {};
