@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"strings"
 	"time"
 
@@ -47,22 +46,20 @@ and lockctl unreserve ends it. Of several names, reserve takes any one.`,
 			if strings.TrimSpace(o.Reason) == "" {
 				return errors.New("reserve needs --reason: a reservation has no process, so the reason is all that waiters can see")
 			}
-			if i := slices.IndexFunc(args, func(name string) bool { return strings.Contains(name, ":") }); i >= 0 {
-				fmt.Fprintf(p.errs, "lockctl: %s is one name, as with lockersh --name; for several locks, give several arguments\n", plain(args[i]))
-			}
-			p.noteNoPrefix("reserve", args...)
 			o.Locks, o.HoldLimit = args, cmp.Or(o.HoldLimit, client.NoLimit)
-			warnings, err := pools.Apply(&o)
+			err := pools.Apply(&o)
 			if err != nil {
 				return err
 			}
 			if len(o.Locks) == 0 {
 				return errors.New("reserve needs the name of a lock, or --take NAME=N")
 			}
-			for _, line := range warnings {
-				fmt.Fprintln(p.errs, "lockctl:", line)
+			for _, name := range beforeDashes(cmd, args) {
+				err = p.checkReservedName(cmd.Context(), name)
+				if err != nil {
+					return err
+				}
 			}
-			p.noteSlotName(cmd.Context(), o.Locks)
 			if file != "" {
 				return p.reserveInFile(cmd.Context(), o, file)
 			}
@@ -83,22 +80,37 @@ and lockctl unreserve ends it. Of several names, reserve takes any one.`,
 	return c
 }
 
-// noteSlotName warns of the first name such as gpu[0] whose pool exists.
-func (p *program) noteSlotName(ctx context.Context, locks []string) {
+// beforeDashes returns the arguments before "--". Those after it are names, whatever they look like.
+func beforeDashes(cmd *cobra.Command, args []string) []string {
+	if n := cmd.ArgsLenAtDash(); n >= 0 {
+		return args[:n]
+	}
+	return args
+}
+
+// exactName ends the refusal of a name that probably protects nothing.
+const exactName = "for one lock with exactly this name, put -- before it, after all options"
+
+// checkReservedName refuses a list, a pattern, and a name such as gpu[0] whose pool exists.
+func (p *program) checkReservedName(ctx context.Context, name string) error {
+	name = transport.ToUTF8(name)
+	pool, advice := slotAdvice("pause", api.PauseRequest{Scope: api.ScopeLock, Name: name})
+	switch {
+	case strings.Contains(name, ":"):
+		return fmt.Errorf("%s is no list here: for several locks, give several arguments; %s", plain(name), exactName)
+	case strings.Contains(name, "*"):
+		return fmt.Errorf("%s; %s", noPrefix("reserve", name), exactName)
+	case pool == "":
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, hintTime)
 	defer cancel()
-	for _, name := range transport.ListToUTF8(locks) {
-		pool, advice := slotAdvice("pause", api.PauseRequest{Scope: api.ScopeLock, Name: name})
-		if pool == "" {
-			continue
-		}
-		why, err := ask(ctx, p, whyOf(pool, ""))
-		if err == nil && why.Slots > 0 { // the count may not be stored, so the advice states it
-			fmt.Fprintf(p.errs, "lockctl: %s means a lock with exactly this name, and reserves no slot; undo this with lockctl unreserve --ticket TICKET; "+
-				"for any one slot, run lockctl reserve --reason TEXT --slots %d --take 1 %s; %s\n", plain(name), why.Slots, explain.Argument(pool), advice)
-			return
-		}
+	why, err := ask(ctx, p, whyOf(pool, ""))
+	if err == nil && why.Slots > 0 { // the count may not be stored, so the advice states it
+		return fmt.Errorf("%s reserves no slot: for any one slot, run lockctl reserve --reason TEXT --slots %d --take 1 %s; %s; %s",
+			plain(name), why.Slots, explain.Argument(pool), advice, exactName)
 	}
+	return nil
 }
 
 func (p *program) reserve(ctx context.Context, o client.Options, keep func(client.Reservation) error) (err error) {

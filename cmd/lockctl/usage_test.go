@@ -15,7 +15,7 @@ func TestPoolReportsDoNotMislead(t *testing.T) {
 		{"usage a --csv", `{"lock":"a","slots":4,"until_unix_ms":1000,"in_use_ms":500,"held_ms":1500}`, ",4,50.0,1.500,"},
 		{"usage a* --csv --since 2020-01-06", `[]`, "nothing was found from Mon 2020-01-06 00:00:00"},
 		{"history --json --since 2020-01-06 --until 5pm", `{}`, "until Mon 2020-01-06 17:00:00"},
-		{"slots a:b 2", `{"lock":"a:b","stored":true}`, "store a count for each part"},
+		{"slots -- a:b 2", `{"lock":"a:b","stored":true}`, "a:b: 0 of"},
 	} {
 		code, out, errs := lockctl(t, serve(t, &fake{code: 200, body: c.body}), c.args)
 		if code != 0 || !strings.Contains(out+errs, c.want) {

@@ -46,7 +46,10 @@ func (o *options) runBarrier(ctx context.Context, stdin io.Reader, stdout, stder
 		return complain(stderr, usageError{err})
 	}
 	if o.host == "" {
-		list.warnOfMissingHost(stderr)
+		err = list.checkMissingHost()
+	}
+	if err != nil {
+		return complain(stderr, usageError{err})
 	}
 	b := client.Barrier{Processes: list.order, Any: o.any}
 	if o.port != "" {
@@ -209,9 +212,9 @@ func (l *processList) addOne(word, host string) error {
 	return nil
 }
 
-// warnOfMissingHost warns of a list such as "w1:7 8", which "echo w1:$(pgrep job)" writes. It names the first
+// checkMissingHost refuses a list such as "w1:7 8", which "echo w1:$(pgrep job)" writes. It names the first
 // bare pid that follows a process of another host, and does not exist here.
-func (l *processList) warnOfMissingHost(stderr io.Writer) {
+func (l *processList) checkMissingHost() error {
 	here, _ := os.Hostname() // without it, only localhost means this host
 	host := "localhost"      // the last one that the list has named
 	for _, p := range l.order {
@@ -221,11 +224,11 @@ func (l *processList) warnOfMissingHost(stderr io.Writer) {
 		}
 		isRemote := !strings.EqualFold(host, "localhost") && !ident.MeansHost(host, here)
 		if isRemote && pidprobe.Check(pidprobe.Process{PID: p.PID}) == pidprobe.Dead {
-			fmt.Fprintf(stderr, "pidwatch: a bare pid means this host, which has no process %d, so it counts as ended; give each pid its host, as in %v or localhost:%[1]d\n",
+			return fmt.Errorf("a bare pid means this host, which has no process %d; give each pid its host, as in %v or localhost:%[1]d",
 				p.PID, client.Process{Host: host, PID: p.PID})
-			return
 		}
 	}
+	return nil
 }
 
 // without returns a line for each process that is not in ended.

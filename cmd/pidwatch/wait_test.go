@@ -116,7 +116,7 @@ func TestSilentPidstatdGetsAWarning(t *testing.T) {
 	}
 }
 
-func TestAbsentBarePidAfterARemoteOneGetsOneWarning(t *testing.T) {
+func TestAbsentBarePidAfterARemoteOneIsRefused(t *testing.T) {
 	live, dead := startSleep(t), startSleep(t)
 	end(dead)
 	pids := strings.NewReplacer("LIVE", pidOf(live), "DEAD", pidOf(dead))
@@ -128,10 +128,9 @@ func TestAbsentBarePidAfterARemoteOneGetsOneWarning(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var said strings.Builder
-		list.warnOfMissingHost(&said)
-		if strings.Count(said.String(), "\n") != min(1, len(want)) || !strings.Contains(said.String(), pids.Replace(want)) {
-			t.Errorf("%q: got %q, want %q", text, said.String(), want)
+		err = list.checkMissingHost()
+		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), pids.Replace(want)) {
+			t.Errorf("%q: got %v, want %q", text, err, want)
 		}
 	}
 }

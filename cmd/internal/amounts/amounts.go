@@ -2,6 +2,7 @@
 package amounts
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -13,9 +14,6 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/transport"
 )
-
-// ErrNoSlots refuses --slots 0.
-var ErrNoSlots = errors.New("--slots 0 leaves no slot to take: give 1 or more, or leave the option out to take the whole lock")
 
 // Flags collects the values of both options.
 type Flags struct {
@@ -83,37 +81,32 @@ func (o *option) Set(text string) error {
 	return nil
 }
 
-// overruled returns a warning if the last value without a name has replaced another one.
-func (o *option) overruled(flag string) []string {
-	if o.last() == 0 || !slices.ContainsFunc(o.bare, func(n uint32) bool { return n != 0 && n != o.last() }) {
+// checkRepetition refuses values without a name that differ, because the last would count for every lock.
+func (o *option) checkRepetition(flag string) error {
+	if !slices.ContainsFunc(o.bare, func(n uint32) bool { return n != 0 && n != o.last() }) {
 		return nil
 	}
-	return []string{fmt.Sprintf("only the last %[1]s counts, so %[2]d applies to every lock; for different numbers, use %[1]s NAME=N", flag, o.last())}
+	return fmt.Errorf("%[1]s has different numbers: for one number for every lock, give it once; for a number for each pool, write %[1]s NAME=N", flag)
 }
 
 // Apply puts the values into options that already have Locks and All.
-func (f *Flags) Apply(o *client.Options) (warnings []string, err error) {
+func (f *Flags) Apply(o *client.Options) error {
 	o.Take, o.Slots = f.take.last(), f.slots.last()
-	if len(f.take.bare) > 0 && o.Take == 0 {
-		return nil, errors.New("--take: the number must be 1 or more")
-	}
-	statesNoSlots := len(f.slots.bare) > 0 && o.Slots == 0
-	if statesNoSlots && o.Take == 0 {
-		return nil, ErrNoSlots
-	}
-	if statesNoSlots {
-		warnings = []string{"--slots 0 has no effect, so --take gets slots only if lockctl slots has stored a count; give 1 or more, or leave --slots out"}
-	}
-	if len(f.pools) == 0 {
-		return slices.Concat(warnings, f.take.overruled("--take"), f.slots.overruled("--slots")), nil
+	switch {
+	case len(f.take.bare) > 0 && o.Take == 0:
+		return errors.New("--take: the number must be 1 or more")
+	case len(f.slots.bare) > 0 && o.Slots == 0:
+		return errors.New("--slots 0 leaves no slot to take: give 1 or more, or leave the option out to take the whole lock, or to use a stored count")
+	case len(f.pools) == 0:
+		return cmp.Or(f.take.checkRepetition("--take"), f.slots.checkRepetition("--slots"))
 	}
 	whole := slices.DeleteFunc(slices.Clone(o.Locks), func(name string) bool { return slices.Contains(f.pools, name) })
 	if len(o.Locks) > 1 && !o.All {
-		return nil, errors.New("a request with NAME=N takes all its locks, not any one of them: if you want that, add --all")
+		return errors.New("a request with NAME=N takes all its locks, not any one of them: if you want that, add --all")
 	}
 	o.Locks, o.All, o.Amounts = slices.Concat(f.pools, whole), true, make(map[string]client.Amount)
 	for _, name := range f.pools {
 		o.Amounts[name] = client.Amount{Take: f.take.named[name], Slots: f.slots.named[name]}
 	}
-	return nil, nil
+	return nil
 }

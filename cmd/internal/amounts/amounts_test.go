@@ -13,7 +13,7 @@ func FuzzEveryAmountHasItsLock(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, take, slots string) {
 		var flags Flags
-		_, _ = flags.Take().Set(take), flags.Slots().Set(slots) // a bad value must leave no trace
+		_ = flags.Take().Set(take), flags.Slots().Set(slots) // a bad value must leave no trace
 		o := client.Options{Locks: []string{"dir"}}
 		_, _ = flags.Apply(&o)
 		for name, a := range o.Amounts {

@@ -44,17 +44,11 @@ func TestManualHasTheGroupsOfTheHelp(t *testing.T) {
 
 func TestShortHelpFitsAScreen(t *testing.T) { getopttest.ShortHelp(t, ShortHelpText, Flags()) }
 
-func TestNoWaitKeepsItsMeaningAndNamesTry(t *testing.T) {
-	for args, warns := range map[string]bool{"--nowait": true, "--no-wait": true, "-NoWait": true, "--no-wait-all": false, "--nowait --quiet": false} {
-		s, err := parseArgs(strings.Fields("--lock x --wait-all " + args + " c --nowait"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if s.Job().WaitAll || s.Request().Try {
-			t.Errorf("%s does not mean --no-wait-all", args)
-		}
-		if strings.Contains(strings.Join(s.Warnings, ""), "use --try") != warns {
-			t.Errorf("%s: got the warnings %q; want a hint: %v", args, s.Warnings, warns)
+func TestNoWaitIsRefusedAndNamesTry(t *testing.T) {
+	for args, refused := range map[string]bool{"--nowait": true, "--no-wait": true, "-NoWait": true, "--no-wait-all": false, "--nowait --quiet": true} {
+		_, err := parseArgs(strings.Fields("--lock x --wait-all " + args + " c --nowait"))
+		if refused != (err != nil) || refused && !strings.Contains(err.Error(), "use --try") {
+			t.Errorf("%s: got %v", args, err)
 		}
 	}
 }

@@ -22,19 +22,17 @@ func advise(err error, args []string) error {
 	return suggest.Or(err, ", see lockersh -h")
 }
 
-// warnOfNoWait warns of --nowait. It looks like --try, but is a released abbreviation of --no-wait-all.
-func (s *Options) warnOfNoWait(r *raw, fs *pflag.FlagSet) {
-	word := getopt.Spelling(fs.Lookup("wait-all"))
-	if strings.EqualFold(strings.ReplaceAll(word, "-", ""), "nowait") && !r.try && !r.quiet {
-		s.warn("%s is short for --no-wait-all, so lockersh still waits for a busy lock; use --try to give up at once", word)
+// checkAbbreviations refuses the abbreviations that look like other options. In lockctl, --slot names one slot.
+func checkAbbreviations(fs *pflag.FlagSet) error {
+	typed := func(name string) string {
+		word, _, _ := strings.Cut(getopt.Spelling(fs.Lookup(name)), "=")
+		return strings.ToLower(strings.ReplaceAll(word, "-", ""))
 	}
-}
-
-// slotHint explains --slot, or returns "" without it. In lockctl it names one slot, but here it is a released abbreviation of --slots.
-func slotHint(fs *pflag.FlagSet) string {
-	word, _, _ := strings.Cut(getopt.Spelling(fs.Lookup("slots")), "=")
-	if strings.EqualFold(strings.TrimLeft(word, "-"), "slot") {
-		return word + " is short for --slots, so it states the size of the pool, and chooses no slot; for any one of N slots, write --slots N"
+	switch {
+	case typed("wait-all") == "nowait":
+		return errors.New("--nowait has two meanings: use --try to give up if the lock is busy, or --no-wait-all to release it when the command ends")
+	case typed("slots") == "slot":
+		return errors.New("--slot chooses no slot: for any one of N slots, write --slots N; for one particular device, give it a lock of its own, as in --lock gpu3")
 	}
-	return ""
+	return nil
 }

@@ -2,42 +2,49 @@ package options
 
 import (
 	"cmp"
+	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/lockerd/lockerd/transport"
 )
 
-// warnOfIdleShell warns of a command that only prepares its shell. In "lockersh --lock x cd DIR && job", the
-// caller's shell takes the &&, and runs the job after the release.
-func (s *Options) warnOfIdleShell(words []string, literal bool) {
-	if _, isScript := shellText(words, true); isScript {
-		literal = true // the script of sh -c stays one word
-	}
+// maxSpelling is the length of the longest command that a message repeats in full, in bytes.
+const maxSpelling = 300
+
+// checkIdleShell refuses a command that only prepares its shell. In "lockersh --lock x cd DIR && job", the
+// caller's shell takes the &&, and would run the job after the release. isUnquoted says that the user gave several words.
+func (s *Options) checkIdleShell(words []string, literal, isUnquoted bool) error {
 	text, isScript := shellText(words, literal)
 	if isScript && strings.TrimSpace(text) == "" {
-		s.warn("the command is blank, so nothing runs under the lock; is a variable not set?")
+		return errors.New("the command is blank; is a variable not set? To only wait for the lock, give the command true")
 	}
 	mayHideWork := strings.ContainsAny(text, "`(<>") || strings.Contains(text, "$'") || strings.Contains(text, "$[")
 	if mayHideWork {
-		return
+		return nil
 	}
 	var shown string
 	for _, command := range commandsOf(words, literal) {
-		outline := shellChange(command, !literal && len(words) > 1)
+		outline := shellChange(command, isUnquoted)
 		if outline == "" && len(command) > 0 {
-			return
+			return nil
 		}
 		shown = cmp.Or(shown, outline)
 	}
 	failsByItself := !isScript && words[0] != "cd" // some systems have a program cd
 	if shown == "" || failsByItself {
-		return
+		return nil
+	}
+	other := "to only wait for the lock, give the command true"
+	if strings.HasSuffix(shown, " FILE") {
+		other = "if the file is the job, write " + Quoted(shown)
 	}
 	if s.terminal && isScript && len(text) <= maxSpelling && transport.Printable(text) == text { // see nameWord
 		shown = strings.TrimRight(text, "; ")
 	}
-	s.warn("the command only prepares its own shell, so a job after && or ; runs without the lock; put the whole line in quotes: lockersh OPTIONS %s", Quoted(shown+" && JOB"))
+	return fmt.Errorf("the command only prepares its own shell, so a job after && or ; would run without the lock; "+
+		"put the whole line in quotes, as in lockersh OPTIONS %s; %s", Quoted(shown+" && JOB"), other)
 }
 
 // shellChange returns a simple command without its values if it only changes its shell, and otherwise "".

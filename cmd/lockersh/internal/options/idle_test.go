@@ -1,12 +1,13 @@
 package options
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 )
 
-func TestCommandThatOnlyChangesItsShellGetsAWarning(t *testing.T) {
-	for warns, lines := range map[bool][]string{
+func TestCommandThatOnlyChangesItsShellIsRefused(t *testing.T) {
+	for refused, lines := range map[bool][]string{
 		true: {
 			"cd·/secret", "cd", "cd secret;", "--quiet·cd·secret", "--exec·pushd·secret", "--·cd·secret", "-c·cd secret", "sh·-c·cd secret",
 			"export·A=secret", "A=secret", "A=secret·B=1", "umask·077", "ulimit·-n·9", "set·-e", "set·-o·pipefail", "unset·secret",
@@ -19,22 +20,19 @@ func TestCommandThatOnlyChangesItsShellGetsAWarning(t *testing.T) {
 	} {
 		t.Setenv("SHELL", "/bin/sh")
 		for _, line := range lines {
-			s, err := parseArgs(strings.Split("--lock·x·"+line, "·"))
-			if err != nil {
-				t.Fatalf("%s: %v", line, err)
-			}
-			if said := strings.Join(s.Warnings, "\n"); strings.Contains(said, " && JOB'") != warns || strings.Contains(said, "secret") {
-				t.Errorf("%s: got the warnings %q", line, said)
+			_, err := parseWords(line)
+			said := fmt.Sprint(err)
+			if (err != nil) != refused || strings.Contains(said, " && JOB'") != refused || strings.Contains(said, "secret") {
+				t.Errorf("%s: got %v", line, err)
 			}
 		}
 	}
 }
 
 func TestTerminalGetsTheLineWithQuotes(t *testing.T) {
-	s := Options{terminal: true}
-	s.warnOfIdleShell([]string{"cd", "/srv"}, false)
-	if len(s.Warnings) != 1 || !strings.HasSuffix(s.Warnings[0], " 'cd /srv && JOB'") {
-		t.Errorf("got %q", s.Warnings)
+	_, err := Parse([]string{"--lock", "x", "cd", "/srv"}, true)
+	if !strings.Contains(fmt.Sprint(err), " 'cd /srv && JOB'") {
+		t.Errorf("got %v", err)
 	}
 }
 
@@ -47,9 +45,9 @@ func FuzzCommandGetsAtMostOneLine(f *testing.F) {
 		firstProgram(words, literal)
 		endsInBackground(line)
 		leavesRedirectedWork(line)
-		s.warnOfIdleShell(words, literal)
-		if strings.Contains(strings.Join(s.Warnings, "\n"), "\n") {
-			t.Errorf("got %q", s.Warnings)
+		err := s.checkIdleShell(words, literal, len(words) > 1)
+		if strings.Contains(fmt.Sprint(err), "\n") {
+			t.Errorf("got %q", err)
 		}
 	})
 }

@@ -10,22 +10,20 @@ import (
 func TestAnyOneOfSeveralLocksGetsAWarningUnlessItIsClearlyMeant(t *testing.T) {
 	const never, onTerminal, always = 0, 1, 2
 	for args, want := range map[string]int{
-		"--lock deploy:prod":            always,
-		"--lock build:4.17 --lock db:1": always,
-		"--lock Foo::Bar --slots 2":     always,
-		"--lock 10.0.0.1:5432":          always,
-		"--lock b1:b2 --lock db":        always,
-		"--lock a --lock b":             onTerminal,
-		"--lock a":                      never,
-		"--lock a:":                     never,
-		"--lock gpu0:gpu1:gpu10":        never,
-		"--lock 1:2":                    never,
-		"--lock n1a --lock n2a":         never,
-		"--name deploy:prod":            never,
-		"--name a --name b":             never,
-		"--lock a:b --all":              never,
-		"--lock a:b --take 1":           never,
-		"--lock a:b --quiet":            never,
+		"--lock deploy:prod":        always,
+		"--lock Foo::Bar --slots 2": always,
+		"--lock 10.0.0.1:5432":      always,
+		"--lock a --lock b":         onTerminal,
+		"--lock a":                  never,
+		"--lock a:":                 never,
+		"--lock gpu0:gpu1:gpu10":    never,
+		"--lock 1:2":                never,
+		"--lock n1a --lock n2a":     never,
+		"--name deploy:prod":        never,
+		"--name a --name b":         never,
+		"--lock a:b --all":          never,
+		"--lock a:b --take 1":       never,
+		"--lock a:b --quiet":        always,
 	} {
 		words := strings.Fields(args + " true")
 		s, err := site{goos: "linux"}.parse(words)
@@ -35,8 +33,12 @@ func TestAnyOneOfSeveralLocksGetsAWarningUnlessItIsClearlyMeant(t *testing.T) {
 		var r raw
 		getopt.ParseCommand(flags(&r), words)
 		s.Warnings = nil
-		s.warnOfChoice(&r, false)
-		s.warnOfChoice(&r, true)
+		for _, s.terminal = range []bool{false, true} {
+			err = s.checkChoice(&r)
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
 		if len(s.Warnings) != want {
 			t.Errorf("%s: got the warnings %q", args, s.Warnings)
 		}
@@ -69,8 +71,8 @@ func TestARefusalThatComesFromColonsAdvisesName(t *testing.T) {
 	}
 }
 
-func TestListsThatBecomeOneChoiceGetAWarning(t *testing.T) {
-	for args, warns := range map[string]bool{
+func TestListsThatBecomeOneChoiceAreRefused(t *testing.T) {
+	for args, refused := range map[string]bool{
 		"--lock b1:b2 --lock s1:s2":                   true,
 		"--lock b1:b2 --lock b3:b4":                   true,
 		"--lock b1:b2 --take 1 --lock s1:s2 --take 1": true,
@@ -81,25 +83,22 @@ func TestListsThatBecomeOneChoiceGetAWarning(t *testing.T) {
 		"--lock b1: --lock :b2":                       false,
 		"--name b1:b2 --name s1:s2":                   false,
 	} {
-		s, err := parseArgs(strings.Fields(args + " true"))
-		if err != nil || warns != strings.Contains(strings.Join(s.Warnings, ""), "one choice") {
-			t.Errorf("%s: got the warnings %q, %v", args, s.Warnings, err)
+		_, err := parseArgs(strings.Fields(args + " true"))
+		if refused != (err != nil) || refused && !strings.Contains(err.Error(), "one choice") {
+			t.Errorf("%s: got %v", args, err)
 		}
 	}
 }
 
-func TestRelativePathAndSlotGetOneWarningWithAWayOut(t *testing.T) {
+func TestRelativePathAndSlotAreRefusedWithAWayOut(t *testing.T) {
 	for args, want := range map[string]string{
 		"--lock ./report": "use --name", "-xn --quiet --lock=../bin/report": "use --name", "--all --lock db:./report": "use --name",
 		"--name ./report": "", "--lock /srv/report": "", "--lock team/report": "", "--lock .report": "",
 		"--lock gpu --slot 1": "write --slots N", "--lock gpu -Slot=2": "write --slots", "--lock gpu --slots 1": "",
 	} {
-		s, err := parseArgs(strings.Fields(args + " job"))
-		if err != nil {
-			t.Fatalf("%s: %v", args, err)
-		}
-		if len(s.Warnings) != min(1, len(want)) || !strings.Contains(strings.Join(s.Warnings, ""), want) {
-			t.Errorf("%s: got the warnings %q, want %q", args, s.Warnings, want)
+		_, err := parseArgs(strings.Fields(args + " job"))
+		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", args, err, want)
 		}
 	}
 }

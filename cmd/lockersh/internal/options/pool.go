@@ -2,13 +2,12 @@ package options
 
 import (
 	"errors"
-	"slices"
+	"fmt"
 	"strings"
 
 	"github.com/spf13/pflag"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/transport"
 )
 
 // readPool reads --newest, --replace, --reason, --ticket and --print-env.
@@ -42,21 +41,12 @@ func TakeOf(o *client.Options, name string) uint32 {
 	return 0
 }
 
-// warnOfStrayAmounts warns of NAME=N where it takes no slots, so that the job would run without them.
-func (s *Options) warnOfStrayAmounts(command []string) {
-	if s.locker.Amounts == nil {
-		return // names such as shard=3 are common
+// checkStrayAmount refuses NAME=N at the start of the command of a job that takes slots with NAME=N.
+func (s *Options) checkStrayAmount(words []string) error {
+	if s.locker.Amounts == nil || len(words) < 2 || !looksLikeAmount(words[0]) {
+		return nil
 	}
-	if i := slices.IndexFunc(s.locker.Locks, looksLikeAmount); i >= 0 && !s.Quiet {
-		s.Warnings = append(s.Warnings, transport.Excerpt(s.locker.Locks[i])+" counts as the name of a lock; for slots of a pool, use --take")
-	}
-	if len(command) > 1 && looksLikeAmount(command[0]) {
-		word := "NAME=N in word 1" // see nameWord
-		if s.terminal {
-			word = transport.Excerpt(command[0])
-		}
-		s.warn("%s counts as a part of the command; for slots of a further pool, repeat --take", word)
-	}
+	return fmt.Errorf("%s has the form NAME=N, but takes no slots: for a further pool, repeat --take or --slots; to set a variable, put env before it", s.nameWord(words, 0))
 }
 
 // looksLikeAmount reports whether a word has the form NAME=N. A name in capitals is that of a variable.

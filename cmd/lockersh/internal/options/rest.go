@@ -40,9 +40,6 @@ func (s *Options) readRest(r *raw) error {
 	default:
 		s.job.Rest = job.AwaitRest
 	}
-	if r.killRest.on && s.locker.Command == "always" {
-		s.Warnings = append(s.Warnings, "the word always counts as the command here: write --kill-rest=always")
-	}
 	s.job.AnyEnd = r.killRest.always
 	return nil
 }

@@ -1,149 +1,97 @@
 package options
 
 import (
+	"os"
 	"os/exec"
 	"strings"
 	"testing"
 )
 
-func TestInnerCommandKeepsItsQuotesOrGetsAWarning(t *testing.T) {
-	for _, c := range []struct {
-		first, last   string
-		quoted, warns bool
-	}{
-		{"lockersh --lock b", "cd d && job", true, false},
-		{"/bin/lockersh --lock b lockersh --lock c", "a|b", true, false},
-		{"lockersh --lock b -c", "job arg", true, false},
-		{"lockersh --lock b", "'cd d && job'", false, false},
-		{"lockersh --lock b -c", `"job arg"`, false, false},
-		{"lockersh --lock b", `a \; b`, false, true},
-		{"lockersh --lock b", "job >log 2>&1 &", false, false},
-		{"lockersh --lock b job &&", "other", false, false},
-		{"time", "a; b", false, true},
-		{"nice lockersh --lock b", "a; b", false, true},
-		{"lockersh --lock b -- sh -c", "a; b", true, false},
-		{"flock file -c", "a; b", false, true},
-	} {
-		want := c.first + " " + c.last
-		if c.quoted {
-			want = c.first + " '" + c.last + "'"
-		}
-		var s Options
-		if got := s.shellCommand(append(strings.Fields(c.first), c.last))[2]; got != want || c.warns != (len(s.Warnings) > 0) {
-			t.Errorf("got %s with the warnings %q; want %s, warning %v", got, s.Warnings, want, c.warns)
-		}
-	}
-}
-
 // In these tables, "·" separates the words.
-func joinWords(line string) (command string, warnings []string) {
-	s := Options{terminal: true}
-	return s.shellCommand(strings.Split(line, "·"))[2], s.Warnings
+func parseWords(line string) (*Options, error) {
+	return parseArgs(strings.Split("--lock·x·"+line, "·"))
 }
 
-func TestAScriptStaysOneWord(t *testing.T) {
-	for line, want := range map[string]string{
-		"sh·-c·cd build && rm -f *.o":               `sh -c 'cd build && rm -f *.o'`,
-		"/bin/bash·-euo·pipefail·-c·a|b·&&·c":       `/bin/bash -euo pipefail -c 'a|b' && c`,
-		"env·A=1·bash·--login·-cx·--·$A":            `env A=1 bash --login -cx -- '$A'`,
-		"bash·-co·pipefail·a b":                     `bash -co pipefail 'a b'`,
-		`sh·-c·"$@"·sh·ls`:                          `sh -c '"$@"' sh ls`,
-		`sh·-c·"$dir/run" --now`:                    `sh -c '"$dir/run" --now'`,
-		"sh·-c·":                                    `sh -c ''`,
-		"python3.11·-W·error·-uc·print('a')":        `python3.11 -W error -uc 'print('\''a'\'')'`,
-		`perl·-MFile::Basename·-lne·s/\s//·-e·$a++`: `perl -MFile::Basename -lne 's/\s//' -e '$a++'`,
-		"node·--eval·f(1)":                          `node --eval 'f(1)'`,
-		"lockersh·--lock·b·sh·-c·a; b":              `lockersh --lock b sh -c 'a; b'`,
-	} {
-		if got, warnings := joinWords(line); got != want || warnings != nil {
-			t.Errorf("got %s with the warnings %q, want %s", got, warnings, want)
-		}
-	}
-}
-
-func TestOtherWordsAreJoinedAndWarnIfTheyFallApart(t *testing.T) {
-	for line, warns := range map[string]bool{
-		"cd x && make": false,
-		"cd·x·&&·make·>·log·2>&1·<in·>> a":     false,
-		"make;·(·ls·)·&":                       false,
-		"echo·$HOME·*.o·$(date -d 1am)":        false,
-		`echo·'a b'·"c; d"`:                    false,
-		"sh·-c·'cd x && make'":                 false,
-		`sh·-c·"$SCRIPT"`:                      false,
-		`sh·-c·cd\ x\ \&\&\ make`:              true,
-		"sh·-c·'cd·x·&&·make'":                 false,
-		"sh·-c·'cd x && make' >log":            true,
-		"ssh·h·'·sh·-c·a b·'":                  true,
-		"sh·-e·my script":                      true,
-		"python3·train.py·-c·a b":              true,
-		"grep·-e·a|b·file":                     true,
-		"notify·#ops·done":                     true,
-		"mv·Ann's file·Bob's file":             true,
-		"echo·it's":                            true,
-		"echo·a#b·$#·'c·#d·e'·-m'f·g'·h='i·j'": false,
-		"echo·a>b":                             true,
-		"echo·1 2":                             true,
-		"cp··a·b":                              true,
-		"psql·-c·select f(1), 2":               true,
-	} {
-		got, warnings := joinWords(line)
-		if got != strings.ReplaceAll(line, "·", " ") || warns != (len(warnings) == 1) {
-			t.Errorf("%s: got %s with the warnings %q", line, got, warnings)
-		}
-	}
-}
-
-func TestTheWarningSpellsTheCommand(t *testing.T) {
-	for line, want := range map[string]string{
-		"git·commit·-m·it's done·a b": `: -- git commit -m 'it'\''s done' 'a b'`,
-		"notify·#ops·done":            `: -- notify '#ops' done`,
-		"A=x y·make":                  `: -- env 'A=x y' make`,
-		"echo·a\nb":                   `: -- echo ...`,
-	} {
-		if _, warnings := joinWords(line); len(warnings) != 1 || !strings.HasSuffix(warnings[0], want) {
-			t.Errorf("got the warnings %q, want one that ends with %s", warnings, want)
-		}
-	}
-}
-
-// The shell itself says which words lose a backslash.
-func TestEveryLostBackslashGetsAWarning(t *testing.T) {
+func TestWordsReachTheProgramAsTheyAre(t *testing.T) {
 	for _, words := range []string{
-		`\d+`, `C:\tmp`, `a\\b`, `\;`, `a\·b`, `e\ f`, `'\d'`, `"\d"`, `"\$"`, `"a\\"`, `"'\""`, `'a·\d·b'`, `'a'·\d`,
-		`perl·-e·s/\[DRAFT\]//`, `perl·-e·s/\bx//`, `sh·-c·it's·'\d'`,
+		"old report", "·b", "it's·#ops", `\d+·C:\tmp·a\`, "a|b·a>b", `{"key":1}`, "select 1;", "{print $1}", "a\nb", "(·)·{}·!", "A=x y",
+		"-name·*.o·--exclude=*.tmp", "-exec·rm·{}·;", "sh·-c·echo $HOME >log &", "perl·-ne·$a++", `bash·-c·--·"$@"`, "lockersh·--lock·b·--·grep·>",
 	} {
-		command, warnings := joinWords("printf·%s·" + words)
-		out, err := exec.Command("/bin/sh", "-c", command).Output()
-		lost := strings.Count(string(out), `\`) < strings.Count(words, `\`)
-		if err != nil || lost != strings.Contains(strings.Join(warnings, ""), "backslash") {
-			t.Errorf("%s became %s (%v), with the warnings %q", words, out, err, warnings)
+		s, err := parseWords(`printf·%s·` + words)
+		if err != nil {
+			t.Fatalf("%s: %v", words, err)
+		}
+		argv := s.Job().Argv
+		out, err := exec.Command(argv[0], argv[1], strings.Replace(argv[2], "%s", "%s·", 1)).Output()
+		if err != nil || string(out) != words+"·" {
+			t.Errorf("%s became %s (%v)", words, out, err)
 		}
 	}
 }
 
-func TestWithoutATerminalAWarningRepeatsNoWord(t *testing.T) {
-	for line, place := range map[string]string{
-		"cd secret &&·job·--password=secret": "word 1",
-		"A=a secret·job":                     "word 1",
-		"job··secret":                        "word 2",
-		"job·#secret":                        "word 2",
-		"job·-p·secret's":                    "word 3",
-		`job·-p·secret\1`:                    "word 3",
-		"--take·gpu=1·secret=4711·job":       "word 1",
+func TestIdiomsOfIPCLockerRun(t *testing.T) {
+	program := t.TempDir() + "/my tool"
+	err := os.WriteFile(program, []byte("#!/bin/sh\necho tool \"$1\"\n"), 0o700)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line, want := range map[string]string{
+		"echo a && echo b":           "a\nb\n",
+		"false·||·cd·/·&&·echo·a  b": "a  b\n",
+		"cd / &&·echo·a  b":          "a  b\n",
+		"echo $((1+1))·b":            "2 b\n",
+		"A=it's·printenv·A":          "it's\n",
+		program + "·a  b":            "tool a  b\n",
 	} {
-		s, err := parseArgs(strings.Split("--lock·x·"+line, "·"))
-		said := strings.Join(s.Warnings, "\n")
-		if err != nil || strings.Contains(said, "secret") || !strings.Contains(said, place) {
-			t.Errorf("%s: got %q, %v; want only the position %s", line, said, err, place)
+		s, err := parseWords(line)
+		if err != nil {
+			t.Fatalf("%s: %v", line, err)
+		}
+		argv := s.Job().Argv
+		out, err := exec.Command(argv[0], argv[1:]...).Output()
+		if err != nil || string(out) != want {
+			t.Errorf("%s: got %q, %v; want %q", line, out, err, want)
 		}
 	}
 }
 
-func FuzzJoinWords(f *testing.F) {
+func TestDoubtfulLineIsRefusedAndRepeatsNoOtherWord(t *testing.T) {
+	lines := map[string]string{
+		"A=a secret·job":                  "-- env",
+		"echo 'a·secret'":                 "word 1",
+		"sh·-c·'cd secret && make'":       "word 3",
+		"--take·gpu=1·secret=4711·job":    "repeat --take",
+		"--take·gpu=1·--name·a=1·cd":      "JOB",
+		"--lock··--all·secret":            "is empty",
+		"--lock·-s·secret":                "--name",
+		"--locklist·secret":               "leave out --locklist",
+		"--take·1·--take·2·secret":        "--take NAME=N",
+		"--slots·0·--take·1·secret":       "1 or more",
+		"--kill-rest·always·secret":       "--kill-rest=always",
+		"--files·*.db·secret":             "no pattern",
+		"--files·a.db·b.db·--·secret":     "repeat the option",
+		"--lock·a:b·secret":               "one list",
+		"--all·--take·a=1·--lock·b=1·job": "use --take",
+		" ":                               "is blank",
+	}
+	for _, word := range []string{">", ">log", "2>&1", "< in", "|", ";", "&", "a;", "a b &", "$HOME", "pa$$word", "$(date)", "`date`", "*.o", "~/x", "'a b'"} {
+		lines["job·secret·"+word] = "word 3 of the command may be meant for a shell"
+	}
+	for line, want := range lines {
+		_, err := parseWords("--quiet·" + line)
+		if err == nil || strings.Contains(err.Error(), "secret") || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", line, err, want)
+		}
+	}
+}
+
+func FuzzShellLine(f *testing.F) {
 	f.Add(`sh·-c·a "b" \c·$(d e)`)
-	f.Fuzz(func(t *testing.T, line string) {
-		if _, warnings := joinWords(line); len(warnings) > 1 || strings.Contains(strings.Join(warnings, ""), "\n") {
-			t.Errorf("got the warnings %q, want at most one line", warnings)
+	f.Fuzz(func(t *testing.T, text string) {
+		s, words := Options{terminal: true}, strings.Split(text, "·")
+		line, err := s.shellLine(words)
+		if err != nil && strings.Contains(err.Error(), "\n") || len(words) > 1 && leavesQuoteOpen(line) {
+			t.Errorf("got %q, %v", line, err)
 		}
 	})
 }
