@@ -71,8 +71,8 @@ func (f *jobFarm) observe(t *testing.T, line, mode string) string {
 }
 
 var (
-	corpusLine   = regexp.MustCompile(`(?m)^(?:(warns|expands) )?([^#\n].*)$`)
-	splitWarning = regexp.MustCompile(`(?m)^lockersh: without --, the shell .*: (-- .*)COMMAND\.\.\.$`)
+	corpusLine  = regexp.MustCompile(`(?m)^(?:(refused) )?([^#\n].*)$`)
+	wordRefusal = regexp.MustCompile(`(?m)^%Error: .* may be meant for a shell: .* put (--.*) before the command;`)
 )
 
 // compareCommands runs a sample of the lines in each mode, or all.
@@ -92,19 +92,13 @@ func (f *jobFarm) compareCommands(t *testing.T, all bool) {
 			if strings.HasPrefix(want, "status 127") {
 				t.Fatalf("%s does not work without lockersh:\n%s", line, want)
 			}
-			switch {
-			case mode.name == "joined" && mark == "expands":
-				if got == want {
-					t.Errorf("%s no longer differs: remove its mark, and its row in the manual", line)
-				}
-				continue
-			case mode.name == "joined" && mark == "warns":
-				advice := splitWarning.FindAllStringSubmatch(got, -1)
+			if mode.name == "joined" && mark == "refused" {
+				advice := wordRefusal.FindAllStringSubmatch(got, -1)
 				if len(advice) != 1 {
-					t.Errorf("%s gets no warning with a spelling:\n%s", line, got)
+					t.Errorf("%s gets no refusal with a spelling:\n%s", line, got)
 					continue
 				}
-				got = f.observe(t, strings.Replace(line, "@ ", "@ "+advice[0][1], 1), mode.name)
+				got = f.observe(t, strings.Replace(line, "@ ", "@ "+advice[0][1]+" ", 1), mode.name)
 			}
 			if got != want {
 				t.Errorf("%s\n=== %s\n%s=== %s\n%s", line, mode.reference, want, mode.name, got)

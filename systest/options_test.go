@@ -126,7 +126,7 @@ func TestLockershOptionsWorkAcrossHosts(t *testing.T) {
 		_, end := u.hold(a, "--name build:4.17")
 		defer end()
 		u.start(b, "lockersh --name build:4.17 --try --quiet echo twice").want(75, "")
-		u.start(c, "lockersh --lock build:4.17 --lock db:5432 'echo $LOCKER_LOCK'").want(0, "lockersh: --lock build:4.17 takes any one of the locks .*\nbuild\n")
+		u.start(c, "lockersh --lock build:4.17 'echo $LOCKER_LOCK'").want(0, "lockersh: --lock build:4.17 takes any one of the locks .*\nbuild\n")
 		u.start(c, "lockersh --name build:4.17 --lock spare 'echo $LOCKER_LOCK'").want(0, "spare\n")
 	})
 	test("priorities and why", func(u *user) {

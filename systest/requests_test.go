@@ -30,7 +30,7 @@ func TestRequestsForSeveralPools(t *testing.T) {
 		endLater()
 	})
 	run("mistakes", func(u *user) {
-		u.start(at, "lockersh --all --lock a --take 4 --lock b --take 1 --slots 4 'echo $LOCKER_SLOTS'").want(0, ".*only the last --take.*\n0:0\n")
+		u.start(at, "lockersh --all --lock a --take 4 --lock b --take 1 --slots 4 'echo $LOCKER_SLOTS'").want(64, ".*--take has different numbers.*\n")
 		for _, options := range []string{
 			"--take a=1 --take a=2", "--take =1", "--take a=0", "--take a=1 --slots 2", "--take a=1 --lock b:c", "--take a=1 --once 1m",
 			"--lock a --take 4097", "--lock a:b --all --take 2049",

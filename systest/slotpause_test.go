@@ -22,7 +22,11 @@ func TestPoolGoesOnWithoutAStoppedSlot(t *testing.T) {
 	u.until(at, "lockctl slots gpu", "stored +2")
 
 	u.start(at, "lockctl pause 'gpu[1]'").want(64, ".*run lockctl pause --slot 1 gpu.*\n")
-	u.start(at, `T=$(lockctl reserve 'gpu[1]' --reason test) && lockctl unreserve --ticket "$T"`).want(0, ".*reserves no slot.* unreserve .* --reason TEXT --slots 3 --take 1 gpu;.*\n")
+	u.start(at, "lockctl reserve 'gpu[1]' --reason test").want(64, ".*reserves no slot.* --reason TEXT --slots 3 --take 1 gpu;.*\n")
+	for _, name := range []string{"gpu[1]", "a:b", "a*"} {
+		u.start(at, "lockctl reserve --reason test '"+name+"'").want(64, ".*put -- before it.*\n")
+		u.start(at, "T=$(lockctl reserve --reason test -- '"+name+`') && lockctl unreserve --ticket "$T"`).want(0, "")
+	}
 	u.start(at, "lockersh --lock part true && lockctl reserve 'arr[1]' --reason test --for 1 >/dev/null && lockctl reserve 'part[1]' --reason test --for 1 >/dev/null").want(0, "")
 	u.start(at, "lockctl pause gpu --slot ''").want(64, ".*--slot is empty.*\n")
 	u.start(at, "lockctl pause 'gpu*' --slot 1").want(64, ".*one pool.*\n")

@@ -57,9 +57,9 @@ func TestLockProtectsSharedFiles(t *testing.T) {
 		{"log", `echo 1 >nfs/log; take; lockersh --lock $A --log nfs/log echo 3 & await queued; echo 2 >>export/log; drop; wait
 			cat export/log; lockctl logs $A | grep -x '[0-9]'`, "1 2 3 3"},
 		{"failed refresh", `ln -s loop nfs/loop; lockersh --lock $A --files nfs/loop echo ran 2>said; echo $?; grep -c nfs/loop said; holds`, "74 1 0"},
-		{"an error before the job", `truncate -s 1G export/err; ulimit -f 10000; lockersh --lock $A --files 'warns*' true 2>>nfs/err; echo $?`, "0"},
+		{"an error before the job", `truncate -s 1G export/err; ulimit -f 10000; lockersh --lock $A:warns true 2>>nfs/err; echo $?`, "0"},
 		{"an error of the outer job", `truncate -s 1G export/err; ulimit -f 10000
-			lockersh --lock $B -- lockersh --lock $A --files 'warns*' true 2>>nfs/err; echo $?`, "74"},
+			lockersh --lock $B -- lockersh --lock $A:warns true 2>>nfs/err; echo $?`, "74"},
 		{"a refused write before an inner refresh", `mkdir export/d; mount -t tmpfs -o size=4k full export/d; echo >export/d/all; truncate -s 1M export/d/f
 			echo 'import mmap, os; mmap.mmap(os.open("nfs/d/f", os.O_RDWR), 0)[-1] = 1' >write
 			lockersh --lock $A --files nfs "python3 write; lockersh --lock $A --reentrant --files nfs true"; echo $?; umount -l export/d`, "74"},
@@ -74,7 +74,7 @@ print(subprocess.call(sys.argv[1:]))' >lease
 			python3 lease lockersh --lock $A --quiet --files nfs/a true 2>&1`, "4 0 1 1 0"},
 		{"removed by the job", `mkdir nfs/d; cd nfs/d; lockersh --lock $A --files . rmdir ../d; echo $?`, "0"},
 
-		{"pin from the start", `lockersh --lock $A --slots 2 --files nfs/new/file "$WORK"` + begun + pins + finish, "1 0"},
+		{"pin from the start", `lockersh --lock $A --slots 2 --files nfs/new "$WORK"` + begun + pins + finish, "1 0"},
 		{"local files", `lockersh --lock $A --files export "$WORK"` + begun + pins + finish, "0 0"},
 		{"writer", `lockersh --lock $A ` + writer + begun + `await says pinned; ` + pins + finish, "1 0"},
 		{"pin outlasts the file and lockersh", `lockersh --lock $A "(until test -e close; do sleep 0.05; done 3>nfs/data; $WORK); :" &

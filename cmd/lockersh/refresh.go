@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"syscall"
 	"time"
 
@@ -40,6 +41,8 @@ func (s *runState) refreshFiles(ctx context.Context, l *client.Locker, signals <
 		return shared, nil
 	case errors.Is(err, client.ErrLost):
 		return "", failure(exitLost, err)
+	case errors.As(err, new(misuse)):
+		return "", &keep.Failure{Status: exitUsage, Err: err, Listed: true}
 	case errors.As(err, new(serverHangs)):
 		return "", &keep.Failure{Status: exitTempFail, Err: err, Listed: true}
 	}
@@ -85,13 +88,31 @@ func (s *runState) runRefresh(ctx context.Context, slow func(netfs.Progress) err
 			forgetEarlierFailures(ctx, files.Streams, t)
 		}
 		result, err = files.Refresh(t)
-		return err
+		if err != nil {
+			return err
+		}
+		return checkParents(t, files.Paths)
 	}, slow)
 	if err != nil {
 		return "", err
 	}
 	s.tellOfSkipped(result)
 	return result.Shared, nil
+}
+
+// checkParents refuses a path whose directory is missing, because a mistyped path protects nothing. It must follow
+// the refresh: the last holder may have created the directory, on another host.
+func checkParents(t *netfs.Task, paths []string) error {
+	for _, path := range paths {
+		parent := filepath.Dir(filepath.Clean(path))
+		t.Visit(parent)
+		_, err := os.Stat(parent)
+		if errors.Is(err, os.ErrNotExist) {
+			return misuse{fmt.Errorf("--files: the directory %s does not exist: correct the path, and give --files once for each path; "+
+				"if the job creates that directory, name one above it", transport.Printable(parent))}
+		}
+	}
+	return nil
 }
 
 func (s *runState) tellOfSkipped(r netfs.Refreshed) {

@@ -13,9 +13,9 @@ func FuzzEveryAmountHasItsLock(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, take, slots string) {
 		var flags Flags
-		_ = flags.Take().Set(take), flags.Slots().Set(slots) // a bad value must leave no trace
+		_, _ = flags.Take().Set(take), flags.Slots().Set(slots) // a bad value must leave no trace
 		o := client.Options{Locks: []string{"dir"}}
-		_, _ = flags.Apply(&o)
+		_ = flags.Apply(&o)
 		for name, a := range o.Amounts {
 			if name == "" || a == (client.Amount{}) || !o.All || !slices.Contains(o.Locks, name) || !slices.Contains(o.Locks, "dir") {
 				t.Errorf("got %v of %q", o.Amounts, o.Locks)

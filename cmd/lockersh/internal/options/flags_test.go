@@ -76,7 +76,7 @@ func TestOptionsBeforeTheCommandAreParsed(t *testing.T) {
 }
 
 func TestOptionsBecomeSettings(t *testing.T) {
-	s, err := parseArgs([]string{"--lock", "a:b", "--lock", "c::a", "--dhost", "h:i:7", "echo", "x"})
+	s, err := parseArgs([]string{"--lock", "a:b:c::a", "--dhost", "h:i:7", "echo", "x"})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -43,8 +43,6 @@ func FuzzCommandGetsAtMostOneLine(f *testing.F) {
 		s, words := Options{terminal: true}, strings.Split(line, "·")
 		programNames(words, literal)
 		firstProgram(words, literal)
-		endsInBackground(line)
-		leavesRedirectedWork(line)
 		err := s.checkIdleShell(words, literal, len(words) > 1)
 		if strings.Contains(fmt.Sprint(err), "\n") {
 			t.Errorf("got %q", err)

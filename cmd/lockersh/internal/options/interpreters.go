@@ -1,8 +1,6 @@
 package options
 
 import (
-	"path/filepath"
-	"slices"
 	"strings"
 )
 
@@ -28,23 +26,6 @@ var interpreters = []interpreter{
 	{names: "R Rscript julia osascript groovy", letters: "e", long: "--eval"},
 	{names: "expect guile pwsh", letters: "c", long: "-Command"},
 }
-
-// findScripts marks the words that are the script of an interpreter. The interpreter may be any word,
-// because it can follow env, sudo, xargs and many others.
-func findScripts(words []string) []bool {
-	scripts := make([]bool, len(words))
-	for i, word := range words {
-		name := strings.TrimRight(filepath.Base(word), "0123456789.")
-		for _, p := range interpreters {
-			if lists(p.names, name) {
-				p.markScripts(words[i+1:], scripts[i+1:])
-			}
-		}
-	}
-	return scripts
-}
-
-func lists(list, word string) bool { return slices.Contains(strings.Fields(list), word) }
 
 // markScripts reads the options at the start of args.
 func (p interpreter) markScripts(args []string, scripts []bool) {

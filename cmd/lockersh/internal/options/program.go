@@ -19,6 +19,8 @@ var (
 	prefixes = []string{"exec", "env", "time", "nice", "nohup", "command", "{", "!", "if", "while", "until", "then", "else", "elif", "do"}
 )
 
+func lists(list, word string) bool { return slices.Contains(strings.Fields(list), word) }
+
 // runsScripts reports whether the first argument of a program is a script, unless it is an option.
 func runsScripts(program string) bool {
 	return slices.Contains([]string{

@@ -61,7 +61,6 @@ func TestDoubtfulLineIsRefusedAndRepeatsNoOtherWord(t *testing.T) {
 		"echo 'a·secret'":                 "word 1",
 		"sh·-c·'cd secret && make'":       "word 3",
 		"--take·gpu=1·secret=4711·job":    "repeat --take",
-		"--take·gpu=1·--name·a=1·cd":      "JOB",
 		"--lock··--all·secret":            "is empty",
 		"--lock·-s·secret":                "--name",
 		"--locklist·secret":               "leave out --locklist",
