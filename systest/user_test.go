@@ -32,7 +32,7 @@ func newUser(t *testing.T, f *farm.Farm) *user {
 // scripts run here, and know no cluster.
 func (u *user) shell(at *farm.Node) shell {
 	sh := shell{t: u.t, dir: u.home, attr: syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}, limit: 5 * time.Minute}
-	sh.env = []string{"PATH=" + filepath.Dir(lockersh) + ":" + os.Getenv("PATH"), "HOME=" + u.home, "XDG_RUNTIME_DIR=" + u.home + "/run", "USER=ann", testenv.NoConfig}
+	sh.env = []string{"PATH=" + filepath.Dir(lockersh) + ":" + os.Getenv("PATH"), "HOME=" + u.home, "LOCKERSH_LOCAL_HOME=" + u.home, "XDG_RUNTIME_DIR=" + u.home + "/run", "USER=ann", testenv.NoConfig}
 	if at == nil {
 		return sh
 	}

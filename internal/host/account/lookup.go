@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"os/user"
+	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -40,10 +41,14 @@ func lookupIn(passwd string, directory func(uid string) (*user.User, error), uid
 		}
 	}
 	u, err := directory(uid)
-	if err != nil {
-		return user.LookupId(uid)
+	if err == nil {
+		return u, nil
 	}
-	return u, nil
+	u, err = user.LookupId(uid)
+	if err == nil && runtime.GOOS == "linux" {
+		u.HomeDir = "" // it may be HOME
+	}
+	return u, err
 }
 
 // askGetent ignores PATH, because the answer decides about permissions.

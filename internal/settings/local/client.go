@@ -80,7 +80,7 @@ func start(ctx context.Context, dir string) error {
 }
 
 // launch runs lockerd as a daemon, and waits until the daemon's standard output is closed. This
-// happens when the daemon is ready, or when it has ended. With the HOME that launch gives it, a
+// happens when the daemon is ready, or when it has ended. With the variables that launch gives it, a
 // lockerd of any version chooses the state directory dir too.
 func launch(ctx context.Context, dir string, log *os.File) error {
 	program, err := findServer()
@@ -103,7 +103,8 @@ func launch(ctx context.Context, dir string, log *os.File) error {
 	// together with the command.
 	sh := exec.Command("/bin/sh", "-c", `"$0" --local <"$1" &`, program, input.Name())
 	sh.Dir, sh.Stdin, sh.Stdout, sh.Stderr = "/", input, out, log
-	sh.Env = []string{"HOME=" + strings.TrimSuffix(filepath.Dir(dir), statesDir), "XDG_RUNTIME_DIR=" + os.Getenv("XDG_RUNTIME_DIR")}
+	home := strings.TrimSuffix(filepath.Dir(dir), statesDir)
+	sh.Env = []string{"HOME=" + home, homeVariable + "=" + home, "XDG_RUNTIME_DIR=" + os.Getenv("XDG_RUNTIME_DIR")}
 	launched, err := outsiders.LaunchServer(sh)
 	err = errors.Join(err, out.Close())
 	if err != nil {

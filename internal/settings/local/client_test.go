@@ -1,6 +1,8 @@
 package local
 
 import (
+	"errors"
+	"net"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -61,19 +63,37 @@ func TestServerIsRecognisedUnderAnyName(t *testing.T) {
 }
 
 func TestStateOfAnEarlierVersionStaysInUse(t *testing.T) {
-	usual, old := t.TempDir(), t.TempDir()
-	for _, c := range []struct {
-		usual, old string
-		usedOld    bool
-		want       string
-	}{
-		{usual, old + "/none", true, usual},
-		{usual, old, true, old},
-		{usual, old, false, usual},
-		{usual + "/none", old, false, old},
-	} {
-		if got := keepOld(c.usual, c.old, c.usedOld); got != c.want {
-			t.Errorf("%+v: got %s", c, got)
+	dir, old, other := t.TempDir()+"/state/host", t.TempDir(), t.TempDir()
+	for _, former := range []string{old, old + "/none", other} {
+		err := adopt(dir, former)
+		if err != nil || !isSameDir(dir, old) {
+			t.Fatalf("a call with the data %s does not use the first data: %v", former, err)
+		}
+	}
+	server, err := net.Listen("unix", filepath.Join(other, clientSocket))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer server.Close()
+	err = os.Symlink(other, filepath.Join(other, "run"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if adopt(dir, other) == nil {
+		t.Error("a call is accepted although its former server may have holds")
+	}
+	err = errors.Join(os.Remove(old), adopt(dir), makeOurs(dir))
+	if err != nil {
+		t.Errorf("after the removal of the adopted data: %v", err)
+	}
+}
+
+func TestUserWithoutAHomeGetsOneDirectory(t *testing.T) {
+	home, spare := t.TempDir(), t.TempDir()+"/spare"
+	for listed, want := range map[string]string{home: home, "": spare, home + "/none": spare, os.DevNull: spare} {
+		got, err := fixedHome(listed, spare)
+		if err != nil || got != want {
+			t.Errorf("%q: got %q, %v; want %q", listed, got, err, want)
 		}
 	}
 }

@@ -40,6 +40,7 @@ func (i isolated) Run() int {
 	}
 	name, value, _ := strings.Cut(NoConfig, "=")
 	setenv(name, value)
+	setenv("LOCKERSH_LOCAL_HOME", os.DevNull) // --local fails, unless a test names a directory of its own
 	syscall.Umask(0o022)
 	chooseTempDir()
 	return i.tests.Run()
