@@ -157,7 +157,7 @@ func (c *checkedStable) GetUint64(key []byte) (uint64, error) {
 // stableKeys are the keys of the values that Raft stores besides its log. Raft treats a
 // missing value as zero. A key with a damaged name would therefore reset a term or a vote. So
 // the function Spans (boltfile.go) refuses a file that has any other key among these values.
-var stableKeys = []string{"CurrentTerm", "LastVoteTerm", "LastVoteCand"}
+var stableKeys = []string{"CurrentTerm", keyVoteTerm, keyVoteCandidate}
 
 // checkStable checks all values that Raft stores besides its log.
 func (c *checkedStable) checkStable() error {

@@ -32,6 +32,8 @@ type Disk struct {
 	stable raft.StableStore
 	fail   func(error)
 
+	voteTerm uint64 // the term of the vote whose candidate comes next; only Raft's main loop votes
+
 	// Wrote, if not nil, is called after each write with the time at which the write began.
 	Wrote func(began time.Time)
 
@@ -154,16 +156,6 @@ func (d *Disk) StoreLogs(ls []*raft.Log) error {
 // DeleteRange implements raft.LogStore.
 func (d *Disk) DeleteRange(from, to uint64) error {
 	return d.write("delete log entries", func() error { return d.log.DeleteRange(from, to) })
-}
-
-// Set implements raft.StableStore.
-func (d *Disk) Set(key, val []byte) error {
-	return d.write("write vote", func() error { return d.stable.Set(key, val) })
-}
-
-// SetUint64 implements raft.StableStore.
-func (d *Disk) SetUint64(key []byte, val uint64) error {
-	return d.write("write term", func() error { return d.stable.SetUint64(key, val) })
 }
 
 // Get implements raft.StableStore. A missing key is a normal result, not a disk error.
