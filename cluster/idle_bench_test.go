@@ -37,7 +37,7 @@ func BenchmarkIdleFarm(b *testing.B) {
 	}
 	defer f.Close()
 	server := f.Nodes[0]
-	var st Status
+	var st api.Status
 	ask(b, server, "/v1/status", &st)
 
 	gossipers := newFakeMembers(b, server.Gossip())
@@ -54,7 +54,7 @@ func BenchmarkIdleFarm(b *testing.B) {
 	}
 	until := time.Now().Add(5 * time.Minute)
 	for {
-		var members []Member
+		var members []api.Member
 		ask(b, server, "/v1/members", &members)
 		ask(b, server, "/v1/status", &st)
 		if len(members) > agents && st.Counts.Nodes > agents {

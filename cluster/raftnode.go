@@ -45,12 +45,14 @@ func (srv *server) openRaft(mux *transport.Mux) error {
 		if err := srv.checkLogExists(); err != nil {
 			return err
 		}
-		s, closeStores, err := srv.openStores()
+		hadSegments := srv.self.stored.Segments
+		s, closeStores, err := srv.openStores(srv.cfg.LogStore)
 		if err != nil {
 			return err
 		}
 		srv.history.Start() // the open stores keep other servers out of the directory
 		srv.closers = append(srv.closers, func() error { srv.history.Close(); return closeStores() })
+		srv.closers = append(srv.closers, func() error { return srv.leaveLogAsFound(hadSegments) })
 		stores, srv.stores = s, s
 	}
 	srv.disk = raftstore.NewDisk(stores, srv.life.fail)
@@ -95,11 +97,10 @@ func (srv *server) openRaft(mux *transport.Mux) error {
 }
 
 // openStores opens Raft's stores in the data directory. The log is either in raft.db or in
-// segments, as Config.LogStore says. If the log is in the other format, for example because an
-// older release has written it, openStores converts it.
-func (srv *server) openStores() (*raftstore.Stores, func() error, error) {
+// segments, as logStore says. If the log is in the other place, openStores moves it.
+func (srv *server) openStores(logStore string) (*raftstore.Stores, func() error, error) {
 	return raftstore.Open(raftstore.Options{
-		Dir: srv.cfg.DataDir, ID: srv.self.id, Log: srv.log, Bolt: srv.cfg.LogStore == LogStoreBolt,
+		Dir: srv.cfg.DataDir, ID: srv.self.id, Log: srv.log, Bolt: logStore == LogStoreBolt,
 		Moved: srv.self.stored.Segments, SetMoved: srv.self.stored.SetSegments, AllowSegments: srv.self.stored.AllowSegments,
 	})
 }

@@ -152,14 +152,7 @@ func lockForRecovery(f *os.File) (locked bool, err error) {
 // visible from every pid namespace.
 func hasLiveGuard(f *os.File) bool {
 	lock := unix.Flock_t{Type: unix.F_WRLCK}
-	if unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &lock) != nil || lock.Type != unix.F_UNLCK {
-		return true
-	}
-	rec, err := readRecord(io.NewSectionReader(f, 0, maxJournal))
-	if err != nil || rec.Boot != bootID() || rec.foreign() {
-		return false
-	}
-	return procfs.Check() != nil || rec.Guard.alive() // a guard of an older version may be alive without the lock
+	return unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &lock) != nil || lock.Type != unix.F_UNLCK
 }
 
 // undo undoes the entries of a journal in reverse order. It returns the entries that remain. An

@@ -35,12 +35,7 @@ func AppendEntry(dst []byte, e Entry) []byte {
 	return dst
 }
 
-// AppendEntryHead appends the start of an entry. The caller appends its encoded proposals.
-func AppendEntryHead(dst []byte, now Millis, proposals int) []byte {
-	return AppendUnixEntryHead(dst, now, 0, proposals)
-}
-
-// AppendUnixEntryHead is like [AppendEntryHead], but also writes Entry.Unix, unless it is 0.
+// AppendUnixEntryHead appends the start of an entry, with Entry.Unix unless that is 0. The caller appends its encoded proposals.
 func AppendUnixEntryHead(dst []byte, now, unix Millis, proposals int) []byte {
 	if unix == 0 {
 		dst = binary.AppendUvarint(append(dst, version), uint64(now))

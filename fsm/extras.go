@@ -54,17 +54,6 @@ func (x *Extras) needsNotice() bool {
 // Ages reports whether the request's Age matters: see [Aged].
 func (x *Extras) Ages() bool { return x.Once != 0 || x.Terms != nil && x.Terms.Newest }
 
-// NeedsRuns reports whether a command sets fields that need [FormatRuns]. See also [FormatOf].
-func NeedsRuns(c Command) bool {
-	switch c := c.(type) {
-	case Acquire:
-		return !c.isZero()
-	case Release:
-		return c.Exit != ExitUnknown
-	}
-	return false
-}
-
 // WithoutRuns converts c for a cluster whose format is below [FormatRuns]. It drops the fields that
 // are only informational, such as Record and Exit. It returns an error if c has a field that
 // affects the grant, such as Priority or Once.

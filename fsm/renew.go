@@ -84,18 +84,3 @@ func (m *Machine) lendFence(f Fence) {
 		m.lend(c)
 	}
 }
-
-// Timing has the fields of a [Hold] that say how urgent its renewal is.
-type Timing struct {
-	Granted, Renewed, Failover Millis
-}
-
-// Timing returns the zero value if the hold has ended. Unlike after [Machine.Hold], the next renewal needs
-// no copy of the hold.
-func (m *Machine) Timing(f Fence) Timing {
-	c := m.holds.byKey.get(uint64(f))
-	if c == nil {
-		return Timing{}
-	}
-	return Timing{c.hold.Granted, c.hold.Renewed, c.hold.Failover}
-}

@@ -28,14 +28,11 @@ func (m *Machine) hasWaiters(h *Hold) bool {
 	return slices.ContainsFunc(h.Locks, func(name string) bool { return m.QueueLen(name) > 0 })
 }
 
-// Review returns the holds that are not [Standing.Well], sorted by fence. It reads all holds, because an index
+// ReviewTroubles returns the holds that are not [Standing.Well], sorted by fence. It reads all holds, because an index
 // would be a list of bad states. It calls view once for each short piece of them, and the table may change in between.
 // It misses no hold that lasts through the review.
-func Review(view func(func(*Machine)), now Millis) (found []Finding) {
-	return review(view, now, func(*Hold, Standing, Hosts) bool { return true })
-}
-
-// ReviewTroubles is [Review] without the limited and the unproven holds. These never need a person, and a table may
+//
+// It leaves out the limited and the unproven holds. These never need a person, and a table may
 // consist of them. It counts the unproven holds that have no [Hosts.Doubt]. If holds end meanwhile, that count is approximate.
 func ReviewTroubles(view func(func(*Machine)), now Millis) (found []Finding, unproven int) {
 	found = review(view, now, func(h *Hold, s Standing, hosts Hosts) bool {
@@ -68,7 +65,7 @@ func inPieces(view func(func(*Machine)), rows func(*Machine) int, read func(m *M
 func (m *Machine) holdRows() int { return len(m.holds.claims) }
 func (m *Machine) waitRows() int { return len(m.waits.claims) }
 
-// review returns those results of Review that lists accepts.
+// review returns the holds that are not well, and that lists accepts.
 func review(view func(func(*Machine)), now Millis, lists func(*Hold, Standing, Hosts) bool) (found []Finding) {
 	var hosts Hosts
 	view(func(m *Machine) { hosts = m.records })
@@ -86,17 +83,4 @@ func review(view func(func(*Machine)), now Millis, lists func(*Hold, Standing, H
 	}, func() { found, piece = append(found, piece...), piece[:0] })
 	slices.SortFunc(found, func(a, b Finding) int { return cmp.Compare(a.Hold.Fence, b.Hold.Fence) })
 	return slices.CompactFunc(found, func(a, b Finding) bool { return a.Hold.Fence == b.Hold.Fence })
-}
-
-// Doubted returns the holds that are stranded or unsure, sorted by fence.
-//
-// Deprecated: use [Review], which also finds every other trouble.
-func (m *Machine) Doubted() (holds []*Hold) {
-	for _, c := range m.holds.claims {
-		if c.hold.Stranded() || c.hold.Unsure() != "" {
-			holds = append(holds, m.lend(c))
-		}
-	}
-	slices.SortFunc(holds, func(a, b *Hold) int { return cmp.Compare(a.Fence, b.Fence) })
-	return holds
 }

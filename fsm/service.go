@@ -48,7 +48,7 @@ func (m *Machine) hasRoomAfterOwnJob(a *Acquire, name string) bool {
 }
 
 // ServiceLocks returns the locks that named jobs hold or stand by for. Those with standbys come first, and then those
-// with the oldest holds. It calls view as [Review] does.
+// with the oldest holds. It calls view as [ReviewTroubles] does.
 func ServiceLocks(view func(func(*Machine))) []string {
 	type use struct {
 		lock  string

@@ -250,11 +250,16 @@ func tableToReview(n int, loose func(i int) bool) *Machine {
 	return m
 }
 
+// reviewAll returns all holds that are not well.
+func reviewAll(view func(func(*Machine)), now Millis) []Finding {
+	return review(view, now, func(*Hold, Standing, Hosts) bool { return true })
+}
+
 func TestReviewReadsShortPieces(t *testing.T) {
 	const n = 10 * reviewPiece
 	m := tableToReview(n, func(int) bool { return true })
 	pieces := 0
-	found := Review(func(f func(*Machine)) {
+	found := reviewAll(func(f func(*Machine)) {
 		f(m)
 		// The next hold becomes watched. The review still finds it if it has read beyond its piece.
 		c := m.holds.claims[max(0, n-pieces*reviewPiece-1)]
@@ -282,7 +287,7 @@ func TestReviewMissesNoHoldWhileOthersComeAndGo(t *testing.T) {
 	}
 	slices.Sort(want)
 	var got []Fence
-	for _, f := range Review(func(f func(*Machine)) {
+	for _, f := range reviewAll(func(f func(*Machine)) {
 		f(m)
 		for _, h := range others[:100] {
 			apply(m, Release{Fence: h.Fence})
@@ -308,7 +313,7 @@ func BenchmarkReview(b *testing.B) {
 			var held time.Duration
 			pieces := 0
 			for b.Loop() {
-				Review(func(f func(*Machine)) {
+				reviewAll(func(f func(*Machine)) {
 					began := time.Now()
 					f(m)
 					held, pieces = held+time.Since(began), pieces+1

@@ -42,28 +42,3 @@ func (s *Snapshot) Table(now Millis) Table {
 	}
 	return t
 }
-
-// Around is like [Snapshot.Table], but has only the claims of these origins, and the other claims on
-// their locks. Its cost does not grow with the rest of the table.
-func (m *Machine) Around(origins []Origin, now Millis) Table {
-	t := Table{Now: now, Away: make(map[Ticket]bool), Format: m.format, Pauses: m.pauses, Hosts: m.records, Sites: m.sites, Pools: m.pools, Settled: m.settled}
-	t.Clock, t.Deadlocks = m.clock, m.Deadlocks()
-	seen := make(map[*lock]bool)
-	for _, c := range m.claimsFrom(origins) {
-		for _, s := range c.seats() {
-			if !seen[s.lock] {
-				seen[s.lock] = true
-				t.Holds = append(t.Holds, m.Holders(s.lock.name)...)
-				t.Waits = slices.AppendSeq(t.Waits, m.Queue(s.lock.name))
-			}
-		}
-	}
-	t.Sort()
-	t.Holds, t.Waits = slices.Compact(t.Holds), slices.Compact(t.Waits)
-	for _, w := range t.Waits {
-		if m.PassedOver(w) {
-			t.Away[w.Ticket] = true
-		}
-	}
-	return t
-}

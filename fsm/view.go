@@ -69,13 +69,6 @@ func (m *Machine) Claim(a Ask) (*Hold, *Wait) {
 	return nil, nil
 }
 
-// Heir is the former name of [Machine.LatestAsk].
-//
-// Deprecated: Use LatestAsk.
-func (m *Machine) Heir(f Fence, owner string, id RequestID, locks []string) (ask Ask, ok bool) {
-	return m.LatestAsk(f, owner, id, locks)
-}
-
 // LatestAsk returns the request that a hold or a waiter belongs to now: the request that made it, or the
 // latest one that has taken it over.
 //

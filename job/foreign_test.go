@@ -15,15 +15,15 @@ import (
 	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
-// startWatched runs a script like startGuarded, but without a job and a guard, and watches it
-// with a Foreign. The script's processes are not our children, so we cannot reap them.
-func startWatched(t *testing.T, script string, members int) (*Foreign, *guarded) {
+// startWatched runs a script, in which $1 is this test binary, and watches it with a Foreign. It waits until
+// so many members have printed their pids. The script's processes are not our children, so we cannot reap them.
+func startWatched(t *testing.T, script string, members int) (*Foreign, *watched) {
 	t.Helper()
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
-	g := &guarded{id: newID(), pids: make(map[string]int)}
+	g := &watched{id: newID(), pids: make(map[string]int)}
 	// The outer shell reaps the script's shell.
 	g.Cmd = exec.Command("sh", "-c", `sh -c "$@" & echo pid $!; wait; :`, "sh", script, "sh", os.Args[0])
 	g.Env = append(os.Environ(), Mark(g.id))

@@ -71,8 +71,8 @@ func AtGate() {
 		os.Exit(waitAtGate(sock, parent, args[2], args[3:]))
 	case name == procfs.DecoyName:
 		os.Exit(decoyMain(sock, args[1]))
-	case name == guardName:
-		os.Exit(guardMain(sock, args[1]))
+	default:
+		atHelper(name, sock, args[1])
 	}
 }
 

@@ -41,7 +41,7 @@ func newSentinel() *sentinel {
 	if err != nil {
 		return nil
 	}
-	pid, err := syscall.ForkExec(reexec.Program, []string{guardName, strconv.Itoa(sock), sentinelRole}, &syscall.ProcAttr{})
+	pid, err := syscall.ForkExec(reexec.Program, []string{helperName, strconv.Itoa(sock), sentinelRole}, &syscall.ProcAttr{})
 	_ = unix.Close(sock)
 	if err != nil {
 		_ = ours.Close()

@@ -69,3 +69,6 @@ func actionOf(sig syscall.Signal) uint64 {
 	_, _, _ = syscall.RawSyscall6(unix.SYS_RT_SIGACTION, uintptr(sig), 0, uintptr(unsafe.Pointer(&kernelAction)), 8, 0, 0)
 	return kernelAction[0]
 }
+
+// atHelper does nothing, because only the BSDs run this program as a sentinel or a tether.
+func atHelper(string, int, string) {}

@@ -251,7 +251,7 @@ func TestKillsLeaveBackupsAndDataCompleteOrAbsent(t *testing.T) {
 		})
 	})
 	t.Run("upgrade", func(t *testing.T) {
-		v := newVault(t, farm.Options{Binary: filepath.Join(releasedPrograms(t), "lockerd")})
+		v := newVault(t, farm.Options{Binary: filepath.Join(programsOf(t, firstRelease), "lockerd")})
 		const holds = 200
 		w := connect(t, v.node.Client())
 		for i := range holds {

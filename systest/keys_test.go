@@ -10,7 +10,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -184,17 +183,15 @@ func TestKeyRotationFailsNoRequest(t *testing.T) {
 	d.expect(0, "", ": >end; lockersh --lock job true")
 }
 
-// TestRunningClusterGetsItsFirstKey begins with the released programs, and makes two rounds of
-// restarts under load.
+// TestRunningClusterGetsItsFirstKey makes two rounds of restarts under load.
 func TestRunningClusterGetsItsFirstKey(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t)
-	f := start(t, farm.Options{Binary: filepath.Join(releasedPrograms(t), "lockerd"), Servers: 3, Agents: 1})
+	f := start(t, farm.Options{Servers: 3, Agents: 1})
 	load := startTraffic(t, f, "")
 	for _, insecure := range []bool{true, false} {
 		for i, n := range f.Nodes {
 			must1(n.Terminate(load.ctx))(t)
-			n.SetBinary(lockerd)
 			n.SetAccess("--key-file", d.path([]string{"server.key", "agent.key"}[i/3]), fmt.Sprint("--insecure=", insecure))
 			must(t, n.Start())
 			ready(t, f)

@@ -54,16 +54,6 @@ func (d *desk) expectSuccessOf(program string) {
 	d.expect(0, `"status": ?0`, awaitFunction+`history() { lockctl history --json nightly | grep -q '"`+program+`"'; }; await history; lockctl history --json nightly`)
 }
 
-// saveReleased writes a file of the last release that users were told to copy.
-func (d *desk) saveReleased(t *testing.T, name string) {
-	t.Helper()
-	text, err := exec.Command("git", "show", "44c0e16a:docs/examples/"+name).Output()
-	if err != nil {
-		t.Skip("this checkout lacks the history:", err)
-	}
-	must(t, os.WriteFile(d.path(name), text, 0o600))
-}
-
 func TestPackageForJava(t *testing.T) {
 	testenv.Slow(t)
 	t.Parallel()
@@ -82,12 +72,6 @@ func TestPackageForJava(t *testing.T) {
 	d.expect(1, "LockException: "+noLockersh, noLocale+`java=$(command -v java); PATH=$PWD "$java" Threads`)
 	d.expect(1, "LockException: "+noLockersh, `java=$(command -v java); PATH=$PWD "$java" Export`)
 	d.expect(0, `<artifactId>lockerd</artifactId>\s*<version>1.2.3<`, "jar -xf dist/*.jar META-INF; cat META-INF/maven/io.github.lockerd/lockerd/pom.xml")
-
-	t.Run("a copy of the released file", func(t *testing.T) {
-		d.saveReleased(t, "Lockerd.java")
-		d.env, d.t = append(d.env, "CLASSPATH=old"), t
-		d.expect(0, exported, "sed -i /^import/d Export.java; javac -d old Lockerd.java Export.java; java Export")
-	})
 }
 
 func TestPackageForNode(t *testing.T) {
@@ -114,11 +98,6 @@ func TestPackageForNode(t *testing.T) {
 		needInterpreters(t, "tsc")
 		d.t = t
 		d.expect(0, "^$", `cp export.mjs export.mts; cp "$CHECKS/types.mts" .; tsc --strict --noEmit --module nodenext --skipDefaultLibCheck export.mts types.mts`)
-	})
-	t.Run("a copy of the released file", func(t *testing.T) {
-		d.saveReleased(t, "lockerd.mjs")
-		d.t = t
-		d.expect(0, exported, `sed 's|"lockerd"|"./lockerd.mjs"|' export.mjs >old.mjs; rm -r node_modules; node old.mjs`)
 	})
 }
 

@@ -126,7 +126,7 @@ func TestRestoreRefusesDirectoriesWithOtherData(t *testing.T) {
 		}
 	}
 	dir := filepath.Join(t.TempDir(), "new")
-	if _, err := OpenSurvivor(dir); err == nil || !strings.Contains(err.Error(), "cannot find the data") {
+	if _, err := OpenSurvivor(dir, 0); err == nil || !strings.Contains(err.Error(), "cannot find the data") {
 		t.Errorf("a recovery without data: got %v", err)
 	}
 	for range 2 { // until lockerd has started, a restore can be repeated
@@ -134,7 +134,7 @@ func TestRestoreRefusesDirectoriesWithOtherData(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if _, err := OpenSurvivor(dir); err == nil || !strings.Contains(err.Error(), "start lockerd") {
+	if _, err := OpenSurvivor(dir, 0); err == nil || !strings.Contains(err.Error(), "start lockerd") {
 		t.Errorf("a recovery after a restore: got %v", err)
 	}
 }

@@ -30,20 +30,17 @@ type Survivor struct {
 	// these snapshots contain are lost.
 	Skipped []string
 
-	// Omitted is the number of entries at the end of the log that Table lacks: see [OpenSurvivorBefore].
+	// Omitted is the number of entries at the end of the log that Table lacks: see [OpenSurvivor].
 	Omitted uint64
 
 	id    *datadir.Identity
 	close func() error
 }
 
-// OpenSurvivor reads the data directory of a stopped server.
-func OpenSurvivor(dir string) (*Survivor, error) { return OpenSurvivorBefore(dir, 0) }
-
-// OpenSurvivorBefore is like [OpenSurvivor], but leaves out the log entry with the index before, and all later ones.
+// OpenSurvivor reads the data directory of a stopped server. It leaves out the log entry with the index before, and all later ones.
 // With 0, it leaves out nothing. Only Table is affected: the other fields describe the whole log. So the new cluster's
 // fences, which follow from the time, are also above those of the omitted entries.
-func OpenSurvivorBefore(dir string, before uint64) (_ *Survivor, err error) {
+func OpenSurvivor(dir string, before uint64) (_ *Survivor, err error) {
 	if _, err := os.Stat(filepath.Join(dir, datadir.IdentityFile)); err != nil {
 		return nil, fmt.Errorf("cannot find the data of a server: %w (give the --data-dir of its lockerd)", err)
 	}

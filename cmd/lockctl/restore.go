@@ -131,7 +131,7 @@ node through which it came: both would send it again.`,
 			if err := n.becomeOwner(); err != nil {
 				return refusal(err)
 			}
-			s, err := backup.OpenSurvivorBefore(n.dir, before)
+			s, err := backup.OpenSurvivor(n.dir, before)
 			if err != nil {
 				return refusal(err)
 			}

@@ -351,7 +351,7 @@ func (o *options) awaitEnd(node *cluster.Node, signals <-chan os.Signal, failed 
 			if diskFailed(node.Err()) {
 				return exitDisk
 			}
-			if errors.Is(node.Err(), cluster.ErrRemoved) {
+			if errors.Is(node.Err(), cluster.ErrRemoved) || errors.Is(node.Err(), cluster.ErrOldCluster) {
 				return exitRemoved
 			}
 			return exitInternal

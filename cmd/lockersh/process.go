@@ -260,7 +260,7 @@ func (s *runState) holdsAmong(all []client.HoldInfo, shells lineage) []shellHold
 func holders(ctx context.Context, l *client.Locker, locks []string) (holds []client.HoldInfo, err error) {
 	for _, name := range locks {
 		why, err := l.Why(ctx, name)
-		if errors.Is(err, client.ErrUnsupported) || why.Holds > len(why.Holders) {
+		if why.Holds > len(why.Holders) {
 			table, err := l.HostTable(ctx)
 			return table.Holds, err
 		}

@@ -3,17 +3,13 @@ package clientport
 import (
 	"context"
 	"errors"
+	"time"
 	"hash/crc32"
 	"slices"
-	"time"
 
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
-
-// timerLead is how much earlier than the session's timer a client's own timer may end a wait: it has started before
-// the request was sent.
-const timerLead = time.Second
 
 // userOf returns the one user of a request.
 func (s *session) userOf(q *transport.Request) string { return s.caller(q).UserFor(q.User) }
@@ -44,15 +40,9 @@ func (s *session) cancelAnswer() *transport.Fault {
 }
 
 // hasGivenUp reports whether a wait that ends with this answer has reached its time limit.
-func (s *session) hasGivenUp(q *transport.Request, answer error) bool {
-	var f *transport.Fault
-	switch {
-	case !errors.As(answer, &f):
-		return false
-	case f == errCancelled && q.Login == "": // a client of an earlier release does not say why it cancels
-		return !s.waitEnd.IsZero() && time.Until(s.waitEnd) <= timerLead
-	}
-	return f == errGaveUp || f.Word == transport.WordTimeout
+func hasGivenUp(answer error) bool {
+	f, isFault := errors.AsType[*transport.Fault](answer)
+	return isFault && (f == errGaveUp || f.Word == transport.WordTimeout)
 }
 
 // endWait withdraws a request that gets this answer. If its job has failed, the cluster notes that first.
@@ -78,7 +68,7 @@ func (s *session) noteGiveUp(ctx context.Context, h *sessionHold, answer error) 
 	q := &h.request
 	isNamedCommand := q.Call.Name != "" && q.Command != ""
 	isRun := q.Job.Reports || q.Record || q.Once != 0 || isNamedCommand
-	if isRun && s.hasGivenUp(q, answer) {
+	if isRun && hasGivenUp(answer) {
 		a := s.withUser(acquireCommand(q), q)
 		_, _ = s.node.Submit(ctx, a.GiveUp(h.claim.Ask(), millis(time.Since(h.arrived)))) // the withdrawal matters more, and follows anyway
 		return true

@@ -115,23 +115,16 @@ func runsCommand(h api.Hold) bool {
 
 func keptFor(h api.Hold) fact.Kept { return Facts(h).Kept }
 
-// Facts returns the facts of a hold, also from the answer of an earlier release. The path is in the form of
-// transport.ToUTF8.
+// Facts returns the facts of a hold. The path is in the form of transport.ToUTF8.
 func Facts(h api.Hold) fact.Facts {
 	f := fact.Facts{Kept: fact.Kept(h.KeptFor), Pin: fact.Pin(h.PinKind)}
-	switch {
-	case h.Stranded:
-		f.Kept = fact.KeptOutside
-	case f.Kept == fact.KeptLeftovers && h.KeptBy != "": // nodes of format 12 have this word for writes too
-		f.Kept = ""
-	}
 	if w := h.Writes; w != nil {
 		f.Writes = fact.Writes{Kind: fact.WritesKind(w.Kind), Path: w.Path, Incomplete: w.Incomplete}
 		for _, m := range w.Mounts {
 			f.Writes.Mounts = append(f.Writes.Mounts, fact.Mount(m))
 		}
 	}
-	return f.OrTexts(fact.Texts{KeptBy: h.KeptBy, PinnedBy: h.PinnedBy, Warning: h.Warning})
+	return f
 }
 
 // places says where the user's own requests wait, or returns "".

@@ -38,7 +38,7 @@ func IdleReason(why api.Why, owner string) string {
 	}
 	ownRoom := slices.IndexFunc(why.Rooms, func(r api.Room) bool { return r.User == userOf(own) })
 	ownKept := slices.IndexFunc(why.Kept, func(k api.Kept) bool { return k.Owner == own.Owner })
-	switch h := hindrance(why, own); {
+	switch h := own.Hindrance; {
 	case own.Away || isBarred(why, own):
 		return ""
 	case ownRoom >= 0 && (h == api.HindranceRoom || i < 0):
@@ -55,7 +55,7 @@ func IdleReason(why api.Why, owner string) string {
 
 // WaitWord returns a few words for a table or a tag, if a rule of a pool holds a waiter back.
 func WaitWord(why api.Why, w api.Waiter) string {
-	switch h := hindrance(why, w); {
+	switch h := w.Hindrance; {
 	case h == api.HindranceCap:
 		return "at the cap"
 	case h == api.HindranceRoom:
@@ -68,15 +68,6 @@ func WaitWord(why api.Why, w api.Waiter) string {
 		return "deferred filler"
 	}
 	return "deferred"
-}
-
-// hindrance returns w.Hindrance. Nodes of earlier releases name only the users who are at the cap.
-func hindrance(why api.Why, w api.Waiter) string {
-	isNamed := slices.ContainsFunc(why.Waiters, func(w api.Waiter) bool { return w.Hindrance != "" })
-	if !isNamed && slices.Contains(why.AtCap, userOf(w)) {
-		return api.HindranceCap
-	}
-	return w.Hindrance
 }
 
 func userOf(w api.Waiter) string { return cmp.Or(w.User, ident.UserOf(w.Owner)) }

@@ -18,11 +18,8 @@ func Mode(h api.Hold) string {
 	if len(h.Numbers) > 0 {
 		text = Slots(h.Numbers, h.Takes, len(h.Locks))
 	}
-	switch {
-	case h.Used > 0 && h.Slots > 0:
+	if h.Used > 0 && h.Slots > 0 {
 		text += fmt.Sprintf(" (%d of %d)", h.Used, h.Slots)
-	case h.Slots > 0: // from an older server
-		text += fmt.Sprintf(" %d", h.Slots)
 	}
 	switch {
 	case h.Reserved:

@@ -81,7 +81,7 @@ func HostAdvice(h api.Host) string {
 
 func endsInTime(h api.Hold) bool { return h.Ending != nil && h.Ending.Awaits == "" }
 
-// within returns "" for a time that has passed, or that an older node has not sent.
+// within returns "" for a time that has passed.
 func within(ms int64) string {
 	if ms <= 0 {
 		return ""

@@ -3,7 +3,6 @@
 package job
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -12,15 +11,21 @@ import (
 	"github.com/lockerd/lockerd/internal/host/bsdproc"
 )
 
-// StartGuard fails with [errors.ErrUnsupported]: guards run only on Linux.
-func StartGuard(id, title string) (*Guard, error) {
-	return nil, fmt.Errorf("the guard process runs only on Linux: %w", errors.ErrUnsupported)
+
+// helperName is the first argument of a sentinel and of a tether.
+const helperName = "job-guard"
+
+// atHelper runs a sentinel or a tether to its end, if this process has the name of one.
+func atHelper(name string, sock int, role string) {
+	if name == helperName {
+		os.Exit(helperMain(sock, role))
+	}
 }
 
-// guardMain is the main function of two helper processes: the sentinel (sentinel_bsd.go) and the
+// helperMain is the main function of two helper processes: the sentinel (sentinel_bsd.go) and the
 // tether (see startTether). For a sentinel, role is sentinelRole. For a tether, role has the format
 // tetherRole, and identifies the process to kill.
-func guardMain(sock int, role string) int {
+func helperMain(sock int, role string) int {
 	socket := os.NewFile(uintptr(sock), "wrapper")
 	if role == sentinelRole {
 		return sentinelMain(socket)
@@ -46,5 +51,5 @@ func startTether(pid int) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return Detach(guardName, fmt.Sprintf(tetherRole, p.PID, p.Start))
+	return Detach(helperName, fmt.Sprintf(tetherRole, p.PID, p.Start))
 }
