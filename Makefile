@@ -5,7 +5,7 @@
 # make test-all runs the linters and all tests: see docs/develop/testing.md
 # make python generates the single file of the Python client, and make ruff mypy checks that client
 # make declarations generates the TypeScript declarations of the Node client, and make lint-node lint-java check those two clients
-# make apidiff compares the exported Go names with those of the last release
+# make apidiff compares the public Go packages with those of the last release
 # make jepsen breaks real clusters on purpose, for a few minutes, as root
 # make vmtest tests the Debian packages in a booted guest, as root
 # make nfstest tests locks on real NFS, in a booted guest

@@ -20,7 +20,7 @@ type (
 	Mount = fact.Mount
 )
 
-// KeptFor is [Locker.KeptBy] with a kind. A cluster with nodes of earlier releases keeps only the text.
+// KeptFor is [Locker.KeptBy] with a kind.
 func (l *Locker) KeptFor(ctx context.Context, kind KeptKind, text string) error {
 	h, err := l.liveHold("knows only one process of a hold")
 	if err != nil {
@@ -35,8 +35,7 @@ func (l *Locker) KeptFor(ctx context.Context, kind KeptKind, text string) error 
 // NoteWrites tells the cluster where the job writes. If the job is killed, its lock then moves only after the node of
 // its host has synced these file systems. Each call adds to the earlier ones.
 //
-// Unless text is empty, NoteWrites also sets the hold's warning, as [Locker.WarnOf] does. A cluster with nodes of
-// earlier releases keeps only that warning.
+// Unless text is empty, NoteWrites also sets the hold's warning, as [Locker.WarnOf] does.
 func (l *Locker) NoteWrites(ctx context.Context, w Writes, kind WarningKind, text string) error {
 	stated := Writes{Kind: w.Kind, Path: oneLine(w.Path, '?', fact.MaxPath), Incomplete: w.Incomplete}
 	for _, m := range w.Mounts {

@@ -39,7 +39,7 @@ func (c *Client) checkNesting(ctx context.Context, o *Options) error {
 }
 
 // nameOuterHolds lets the cluster see whether the request waits for the program's own lockersh, and then
-// calls fail. Unlike FailOnDeadlock, that needs nothing of an older server.
+// calls fail.
 func (o *Options) nameOuterHolds(holds []outer.Hold, fail context.CancelCauseFunc) {
 	for _, h := range holds {
 		o.Inside = append(o.Inside, h.Outer)

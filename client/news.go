@@ -22,7 +22,7 @@ type news struct {
 // If Options.Request is set, the list begins with the holds that Options.PID has of the locks. It has at most
 // [transport.MaxNews] entries, each for one lock, and may be 15 s old.
 //
-// ok is false if Lock does not wait, if the server is too old to tell, or if its news is overdue.
+// ok is false if Lock does not wait, if the server is one of IPC::Locker, or if its news is overdue.
 func (l *Locker) Obstacles() (holds []HoldInfo, ok bool) {
 	n := l.news.Load()
 	if n == nil || hasPassed(n.until) {

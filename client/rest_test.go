@@ -14,7 +14,7 @@ func TestHolderRestsOnlyAsLongAsItsServerAndItsTermsAllow(t *testing.T) {
 		o            Options
 		allows, want time.Duration
 	}{
-		{"an earlier server", Options{Notice: defaultNotice}, 0, usual},
+		{"a server that allows no rest", Options{Notice: defaultNotice}, 0, usual},
 		{"the default notice", Options{Notice: defaultNotice}, 10 * s, 10 * s},
 		{"a strict server", Options{}, 6 * s, 6 * s},
 		{"a wrong answer", Options{Notice: time.Hour}, time.Hour, holdtime.MaxRest},

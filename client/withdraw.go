@@ -102,7 +102,7 @@ func (a *attempt) cancel(c *conn) bool {
 	case f == nil:
 	case f.Err == ErrTimeout:
 		request = transport.TimeoutSetting + request
-	case f.Status != 0: // earlier servers would take "exit none N" for a timeout; they ignore this, and get a FAIL later
+	case f.Status != 0: // the call has failed, but not by a timeout
 		request = fmt.Sprintf("exit %d\nreason %s\n%s", f.Status, f.Reason, request)
 	case a.ownID:
 		request = fmt.Sprintf("away 1\nreason %s\n%s", f.Reason, request)

@@ -68,7 +68,7 @@ func (n nodeForSessions) Watchers(ctx context.Context, p fsm.Process) []transpor
 	if l := n.router.leaderLink(); len(ports) == 0 && l != nil {
 		ctx, cancel := context.WithTimeout(ctx, watchersWait)
 		defer cancel()
-		ports, _ = decoded[[]transport.Watcher](l.ask(ctx, peerwire.AskWatchers, mustJSON(p))) // an older leader knows none
+		ports, _ = decoded[[]transport.Watcher](l.ask(ctx, peerwire.AskWatchers, mustJSON(p))) // without an answer, none is known
 	}
 	return ports
 }

@@ -86,8 +86,6 @@ func TestPackageForNode(t *testing.T) {
 	d.expectSuccessOf("node export.mjs")
 	d.expect(0, `^\[ 0, 1 \]\nbusy\nwithdrawn\nwithdrawn\nlimit\nbusy\nlimit\nfailed\nfailed\nlimit\n$`, "node checks.mjs 2>warnings")
 	d.expect(0, selfWait, "trap 'cat warnings' EXIT; node nested.mjs 2>warnings")
-	d.expect(0, "^1\n$", `grep -c 'the setting "lease" is ignored' warnings`)
-	d.expect(0, "^1\n$", `grep -c 'the setting "timeout" is ignored.*--timeout' warnings`)
 	d.expect(0, "^for full\nfor plain\n$", `grep -v '"db"' warnings | grep -oE 'deadlock|for (plain|quiet|full|roomy)' | sort`) // db has a reentrant deadlock
 	d.saveExample("cjs", "export.cjs")
 	d.expect(0, exported, "node export.cjs")

@@ -39,7 +39,7 @@
 //	HOLDS    "hold JSON" and "waiter JSON" lines, and a blank line
 //	PING     "pong"; to "PING SECONDS", "pong SECONDS" if the holder may rest that long
 //	ANCHOR   "anchored FENCE": see below
-//	FEATURES "features WORD ...": the server's optional features; older servers do not answer
+//	FEATURES "features WORD ...": the server's optional features; IPC::Locker does not answer
 //	WHY      "why JSON": the holders, the queue and the last runs of the first lock
 //	RESERVE, UNRESERVE   confirm or end the reservation that "ticket" names
 //

@@ -38,7 +38,7 @@ func parseTie(rest []byte) (Tie, *Fault) {
 // TieChildless follows the round of a tie that no child inherits. Such a tie replaces those of earlier rounds at once.
 const TieChildless = "childless"
 
-// parseTieSecret reads SECRET [ROUND [childless]]. Like earlier releases, it ignores other words after the secret.
+// parseTieSecret reads SECRET [ROUND [childless]]. It ignores other words after the secret.
 func (x *Extras) parseTieSecret(line []byte) (fault *Fault) {
 	first, rest := word(line)
 	second, rest := word(rest)

@@ -14,7 +14,7 @@ type HistoryQuery struct {
 	Prefix string // only the locks whose names begin with this
 	Host   string
 	User   string // as the owner, or as the user who has acted
-	Failed bool   // only the holds that have failed; an older node ignores this
+	Failed bool   // only the holds that have failed
 
 	Since, Until time.Time // only the records that overlap this time
 

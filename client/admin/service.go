@@ -17,7 +17,7 @@ type ServiceQuery struct {
 }
 
 // Service counts the holds of a job that are known to run, and its standbys that could take over. If the cluster
-// cannot tell, because it has no leader or a node is too old, the error wraps [ErrNoAnswer].
+// cannot tell, because it has no leader, the error wraps [ErrNoAnswer].
 func (c *Client) Service(ctx context.Context, q ServiceQuery) (api.Service, error) {
 	minAge := strconv.FormatInt(q.MinAge.Milliseconds(), 10)
 	return call[api.Service](ctx, c, get("/v1/service", "lock", q.Lock, "job", q.Job, "user", q.User, "min_age_ms", minAge))

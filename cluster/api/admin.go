@@ -50,7 +50,7 @@ const (
 	ScopeLock   = "lock"   // one lock
 	ScopePrefix = "prefix" // all locks whose names begin with Name; "" means all locks
 	ScopeHost   = "host"   // all requests from the host Name; in a PauseRequest, Name may also be a node on that host
-	ScopeSlot   = "slot"   // some slots of the lock Name; earlier releases refuse it
+	ScopeSlot   = "slot"   // some slots of the lock Name
 )
 
 // PauseRequest is the body of POST /v1/pause and of POST /v1/resume.

@@ -57,7 +57,7 @@ type Hold struct {
 	Intruder    string `json:"intruder,omitempty"`     // the owner of another job that has had its whole lock since it was saved
 
 	Stranded bool   `json:"stranded,omitempty"` // its processes have ended, but the work in KeptBy may still run, such as a container
-	KeptFor  string `json:"kept_for,omitempty"` // what KeptBy names: "leftovers", "cut_short", "child", "outside" or "writes"; earlier releases omit it
+	KeptFor  string `json:"kept_for,omitempty"` // what KeptBy names: "leftovers", "cut_short", "child", "outside" or "writes"
 
 	On     string `json:"on,omitempty"`     // the host around its container, if Host is another name
 	Birth  string `json:"birth,omitempty"`  // tells its process from others with the same Host and PID
@@ -71,7 +71,7 @@ type Hold struct {
 	PinnedBy string `json:"pinned_by,omitempty"`   // names that process, or the file after "writes to "
 	Vouched  bool   `json:"vouched,omitempty"`     // its holder has stopped renewing it; it stays because its host's node sees the process
 
-	PinKind string  `json:"pin_kind,omitempty"` // what PinnedBy names: "process" or "writes"; earlier releases omit it
+	PinKind string  `json:"pin_kind,omitempty"` // what PinnedBy names: "process" or "writes"
 	Writes  *Writes `json:"writes,omitempty"`   // set if its job is known to write to a network file system
 
 	RebootFrees bool `json:"reboot_frees,omitempty"` // only of a pinned hold: its host has a node, so a reboot ends the hold
@@ -147,7 +147,7 @@ type Waiter struct {
 	Takes      []uint32 `json:"takes,omitempty"`      // with amounts by name: the slots of each of Locks; 0 for the lock itself
 	Newest     bool     `json:"newest,omitempty"`
 	Standby    bool     `json:"standby,omitempty"`   // it waits to replace the running job: see lockersh --standby
-	Immovable  bool     `json:"immovable,omitempty"` // it names a program, but its hold would not be movable, so it continues no saved job; earlier releases omit it
+	Immovable  bool     `json:"immovable,omitempty"` // it names a program, but its hold would not be movable, so it continues no saved job
 	Reason     string   `json:"reason,omitempty"`
 }
 

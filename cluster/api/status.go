@@ -75,7 +75,7 @@ type ServerStatus struct {
 	Leader    bool   `json:"leader"`
 	Reachable bool   `json:"reachable"`
 
-	Lag *Lag `json:"lag,omitempty"` // missing without a leader, or if the leader is of an older release
+	Lag *Lag `json:"lag,omitempty"` // missing without a leader
 }
 
 // Lag says how far a server is behind the leader's log. The leader measures it.

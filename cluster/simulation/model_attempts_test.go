@@ -241,7 +241,7 @@ func (a *fateAttempt) Start(giveBack func(status int)) (failure *keep.Failure) {
 	return failure
 }
 
-// End has an older runner half of the time, which does not report that the work has finished.
+// In half of the cases, End has a runner that was killed before it could report that the work has finished.
 func (a *fateAttempt) End(holder.Exit) (facts holder.Runner) {
 	j := a.job
 	a.process.do(func() {

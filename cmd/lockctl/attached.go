@@ -213,7 +213,7 @@ func (s *orderStream) awaitFrozen(ctx context.Context, stop *interrupts) (o orde
 }
 
 // dryRun prints what each node would freeze. A dry run is a separate action and not a flag of the
-// freeze. So an older node that does not know dry runs refuses the order, instead of really freezing.
+// freeze. So no node can overlook it, and really freeze.
 func (p *program) dryRun(ctx context.Context, req api.OrderRequest) error {
 	req.Action, req.Attached = req.Action+freezer.ActionDryRun, true
 	return p.runOrder(ctx, req, func(ctx context.Context, s *orderStream, id uint64) error {

@@ -89,8 +89,7 @@ func (p *program) printAdvice(lines []string) {
 	}
 }
 
-// onHost keeps the holds and waiters of one host and its containers. lockctl filters them itself, because
-// an older node would ignore a filter, and list all hosts.
+// onHost keeps the holds and waiters of one host and its containers.
 func onHost(t api.Locks, host string) api.Locks {
 	means := func(name string) bool { return fsm.MeansHost(strings.TrimSpace(host), transport.FromUTF8(name)) }
 	t.Holds = slices.DeleteFunc(t.Holds, func(h api.Hold) bool { return !means(h.Host) && !means(h.On) || h.Suspended != nil })

@@ -49,7 +49,7 @@ func (s *runState) waitReason(ctx context.Context, l *client.Locker) string {
 	for i, name := range s.locker.Locks {
 		why, err := l.Why(ctx, name)
 		if err != nil {
-			break // older servers do not support Why
+			break // IPC::Locker does not support Why
 		}
 		if isObstacle(why, l.User()) || i == len(s.locker.Locks)-1 {
 			return summary(why, l.User())

@@ -142,7 +142,7 @@ func (s *runState) slotsHeldBy(ctx context.Context, h outerHold, name string) (n
 		return nil, misuse{err}
 	}
 	if !h.inSlots() {
-		why, _ := l.Why(ctx, name) // an older server has no stored count
+		why, _ := l.Why(ctx, name) // IPC::Locker has no stored count
 		for n := range min(cmp.Or(why.Slots, s.locker.Slots), transport.MaxTake) {
 			numbers = append(numbers, n)
 		}

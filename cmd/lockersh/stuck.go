@@ -12,7 +12,7 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// stuckEvery is the time between two looks at the server's news. An older server sends none, and must be
+// stuckEvery is the time between two looks at the server's news. If the news is overdue, the server must be
 // asked. Later waiters then look less often, so that a long queue causes little load.
 const stuckEvery = 3 * time.Second
 
@@ -34,7 +34,7 @@ func (s *runState) watchHolders(ctx context.Context, l *client.Locker, explains 
 		}
 		switch {
 		case err != nil:
-			pause = time.Minute // an older server, or an outage
+			pause = time.Minute // a server of IPC::Locker, or an outage
 		case h == nil || ctx.Err() != nil:
 		case told && h.Writes != nil && h.Writes.Gone != 0: // syncForKilledHolders says what the wait needs
 		case explain.Silent(*h) || h.Stranded:

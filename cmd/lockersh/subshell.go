@@ -50,7 +50,7 @@ func parseLineage(owner string, pid int32) lineage {
 		}
 		l = append(l, p)
 	}
-	// If USER is not set, IPC::Locker and older releases leave the user out.
+	// If USER is not set, IPC::Locker leaves the user out.
 	if owner != l.owner() && owner != fmt.Sprintf("%s_%d_", client.FQDN(), pid) {
 		return nil
 	}

@@ -301,7 +301,7 @@ func (s *runState) describeLocks(ctx context.Context, l *client.Locker) (list []
 	for _, name := range s.locker.Locks {
 		why, err := l.Why(ctx, name)
 		if err != nil {
-			// An older server does not support Why. Any other error is reported by the wait for
+			// IPC::Locker does not support Why. Any other error is reported by the wait for
 			// the lock.
 			break
 		}

@@ -201,7 +201,7 @@ func (c *choice) vetted() (dirs []string) {
 	return dirs
 }
 
-// mayChangeAPI also counts the direct imports of a public package, which may export their types and constants.
+// mayChangeAPI also counts the direct imports of an importable package, which may export their types and constants.
 func (c *choice) mayChangeAPI() bool {
 	for dir, distance := range c.distance {
 		isLibrary := c.packages[dir] == nil || !c.packages[dir].isProgram

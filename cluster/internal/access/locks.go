@@ -28,7 +28,7 @@ type Hold struct {
 	Fence fsm.Fence `json:"fence"`
 	Owner string    `json:"owner"`
 	Locks []string  `json:"locks"`
-	User  string    `json:"user,omitempty"` // an older server sends none
+	User  string    `json:"user,omitempty"` // empty if the hold has none
 }
 
 func (h Hold) userName() string { return transport.FromUTF8(cmp.Or(h.User, UserOf(h.Owner))) }

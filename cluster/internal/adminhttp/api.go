@@ -243,8 +243,7 @@ func flag(r *http.Request, name string) (bool, error) {
 	return on, nil
 }
 
-// breakLocks answers POST /v1/break[?now=1][&wait_ms=N]. These options are not in the body,
-// because older nodes refuse fields that they do not know.
+// breakLocks answers POST /v1/break[?now=1][&wait_ms=N].
 func (p *webPort) breakLocks(w http.ResponseWriter, r *http.Request) {
 	who, ok := p.caller(w, r)
 	if !ok {
@@ -296,8 +295,7 @@ func (p *webPort) breakLocks(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// answerDryBreak answers a break with DryRun. That option is in the body, so an older node refuses
-// the request and breaks nothing.
+// answerDryBreak answers a break with DryRun.
 func answerDryBreak(w http.ResponseWriter, err error) {
 	switch {
 	case access.IsDenied(err):
@@ -310,7 +308,7 @@ func answerDryBreak(w http.ResponseWriter, err error) {
 }
 
 // breakOptions reads the parameters of a break. wait is how long the answer may wait for the broken
-// holds to end. Its default is below the timeout of older releases of lockctl.
+// holds to end.
 func breakOptions(r *http.Request) (now bool, wait time.Duration, err error) {
 	if now, err = flag(r, "now"); err != nil || !r.URL.Query().Has("wait_ms") {
 		return now, httpWait, err

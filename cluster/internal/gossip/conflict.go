@@ -26,8 +26,7 @@ const (
 	// duplicateEvery is the least time between two log lines about one duplicate id.
 	duplicateEvery = time.Minute
 
-	// addressMsg is the first byte of a message with an addressQuery. Reports of deaths begin with '{',
-	// and older releases ignore all other messages.
+	// addressMsg is the first byte of a message with an addressQuery. Reports of deaths begin with '{'.
 	addressMsg = '@'
 )
 

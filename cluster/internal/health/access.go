@@ -12,7 +12,7 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// Access is what a node announces about its access control. An older release announces nothing.
+// Access is what a node announces about its access control.
 type Access struct {
 	Policy string // digest of its lock rules and --break
 	Due    int64  // Unix time from which its certificate is due for renewal, or 0

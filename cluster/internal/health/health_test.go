@@ -183,7 +183,7 @@ func TestSlowReportsAreNoClockDifference(t *testing.T) {
 				t.Error("one slow report counts as a difference of the clocks")
 			}
 		}
-		h.Note(nil, now) // from an older release
+		h.Note(nil, now)
 		if sent.Ahead = ahead; h.Report() != sent {
 			t.Errorf("got %+v, want %+v", h.Report(), sent)
 		}

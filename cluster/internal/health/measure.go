@@ -65,7 +65,7 @@ type Heard struct {
 const clockSamples = 8
 
 // Note reads a report that has just arrived. It ignores a report that it cannot read, and also
-// an empty b: older releases send no report.
+// an empty b.
 func (h *Heard) Note(b []byte, now time.Time) {
 	if len(b) == 0 {
 		return

@@ -75,7 +75,7 @@ func (r Reader) fetchBlock(ctx context.Context, hole stretch) (b *block, next Po
 		case err != nil || !at.before(hole.before) || at.before(hole.after):
 		case p.Gap != nil:
 			next = later(next, at)
-		case p.Block != nil && eachRecord(p.Data, func(encoded) {}) == nil: // an older server sends no blocks
+		case p.Block != nil && eachRecord(p.Data, func(encoded) {}) == nil:
 			h := header{From: at, To: hole.before, First: p.Block.First, Last: p.Block.Last, Earliest: p.Block.Earliest}
 			return &block{header: h, data: p.Data}, at
 		}

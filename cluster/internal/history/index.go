@@ -294,7 +294,7 @@ func (x *index) addPage(p Page, from Position) {
 	}
 	_ = eachRecord(p.Data, func(e encoded) { // the scan has checked the data
 		r, _, err := e.decode()
-		if err != nil || !r.hasResult() { // an older server sends all kinds
+		if err != nil || !r.hasResult() {
 			return
 		}
 		for _, name := range r.Locks {

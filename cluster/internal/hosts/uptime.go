@@ -9,7 +9,7 @@ import (
 
 // The table keeps a departure as a record of its own, with one of these marks after the boot. Such a record
 // has no node and the state HostConnected, which no record of a client's origin has. So no list of hosts
-// shows it. A leader of an earlier release drops it, which can only keep a barrier shut.
+// shows it.
 const (
 	markLeft     = " left"
 	markOver     = " over"

@@ -401,7 +401,7 @@ type locator interface {
 // identify finds the key under which a process is watched. If p is named by its pid in another
 // pid namespace, inner is p.
 func (l *Watch) identify(p fsm.Process) (key pidprobe.Process, inner fsm.Process, err error) {
-	if l.place.Counts(p) || l.place.Outlived(p) { // only a leader of an earlier release sends processes of past boots
+	if l.place.Counts(p) || l.place.Outlived(p) {
 		key = Probed(p)
 		_, knowsNamespaces := l.procs.(locator)
 		key.Bare = key.Bare && knowsNamespaces

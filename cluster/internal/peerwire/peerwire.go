@@ -164,7 +164,7 @@ type StatusQuery struct {
 	Owner string   `json:"owner"`
 	Locks []string `json:"locks"`
 
-	Holders bool `json:"holders,omitempty"` // for AskWhy: all holds, and nothing else; earlier releases ignore it
+	Holders bool `json:"holders,omitempty"` // for AskWhy: all holds, and nothing else
 }
 
 // Invitation asks a server without a cluster to take part in a new one.

@@ -81,7 +81,7 @@ func (l *Local) add(p transport.Watched, w *localWatch) (key pidprobe.Process, _
 	switch missing := errors.Is(err, pidprobe.ErrDead); {
 	case errors.Is(err, errReused):
 		return key, ended
-	case missing && born.Tag == "" && l.container: // clients of earlier releases recognize these words
+	case missing && born.Tag == "" && l.container:
 		reason := "node " + l.node + " runs in a container, and finds no such process there: run a node on the host itself"
 		return key, Report{State: transport.ProcessContained, Reason: reason}
 	case missing:

@@ -23,7 +23,7 @@ func (s *series) betweenPath() string { return filepath.Join(s.dir, s.name+betwe
 // noteOtherRun must come before [series.takeOver], after which the contexts no longer show the job's previous hold.
 func (s *series) noteOtherRun() error {
 	value, isSet := os.LookupEnv(batch.OtherRunVariable)
-	if !isSet { // lockersh is of an earlier release
+	if !isSet {
 		return nil
 	}
 	_ = os.Unsetenv(batch.OtherRunVariable)

@@ -19,7 +19,7 @@ func (f *Failure) Unwrap() error { return f.Err }
 // Package client sets these functions.
 var (
 	// NoteAway lets the locker's call count as a lost waiter. Use it before the call gives a grant back: the cluster
-	// cannot see the death of a call that has no request. Servers that are too old ignore the note.
+	// cannot see the death of a call that has no request.
 	NoteAway func(ctx context.Context, locker any, reason string)
 
 	// ComeBack takes back NoteAway, and a [Failure] without a status. After the end of ctx, it goes on in the background.

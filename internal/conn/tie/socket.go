@@ -33,7 +33,7 @@ func IsDirect(conn net.Conn, claimed transport.Tie) (direct bool) {
 type Mark uint32
 
 const (
-	// UsualMark is the only mark that servers of earlier releases know.
+	// UsualMark is the mark that a tie tries first.
 	UsualMark Mark = 1111
 	// SmallMark is for a path that lowers the usual one. It fits into the 576 bytes that every IPv4 host must take.
 	SmallMark Mark = 499

@@ -56,7 +56,7 @@ const (
 	Off      Answer = "tied off"      // the server takes no ties
 	Full     Answer = "tied full"     // the user's share of the server's connections is used up
 
-	unknown Answer = "" // the server is too old to know ties
+	unknown Answer = "" // the server knows no ties, as one of IPC::Locker
 )
 
 // cause tells a user why a server has refused a tie. It is empty for the answers that say nothing about that.

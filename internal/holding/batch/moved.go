@@ -9,7 +9,7 @@ import "time"
 // lockerd-job restores the job, and is its parent. The node gives the hold to the shepherd. When the job
 // runs, lockerd-job sends the [MovedHold] to lockersh, which renews the hold from then on.
 //
-// lockersh gets MovedOption and a [Moved] in JSON as its arguments. An older lockersh refuses that option.
+// lockersh gets MovedOption and a [Moved] in JSON as its arguments.
 const MovedOption = "--keep-moved-job"
 
 // The descriptors that lockersh gets from the node. It passes the first two on to its command.
@@ -41,5 +41,5 @@ type MovedHold struct {
 	Fence    uint64
 	Failover time.Duration
 	PinnedBy string // what pinned the hold when the job was saved, or ""
-	WritesTo string // the path, if writes pinned it; earlier releases omit it
+	WritesTo string // the path, if writes pinned it; old checkpoints lack it
 }

@@ -24,8 +24,7 @@ type Report struct {
 	Facts
 }
 
-// Facts says what has become of a job under this hold. Program sends them only with Job.Facts, because an
-// older lockersh would take them for a part of the warning.
+// Facts says what has become of a job under this hold. Program sends them only with Job.Facts.
 type Facts struct {
 	Continues bool  `json:"continues,omitempty"` // the command was restored from a checkpoint
 	Repeats   bool  `json:"repeats,omitempty"`   // it had run on after that checkpoint

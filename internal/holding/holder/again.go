@@ -108,7 +108,7 @@ func (a *Attempts) After(f Facts) Verdict {
 }
 
 // MayHaveFinished reports whether the driver must read Runner.Finished from the checkpoints before it calls
-// [Attempts.After]. Probably the command could not be saved, and has got SIGTERM. But an older runner reports
+// [Attempts.After]. Probably the command could not be saved, and has got SIGTERM. But a killed runner reports
 // no end of the work.
 func (a *Attempts) MayHaveFinished(f Facts) bool {
 	return f.goesOn() && !a.checkpoints.Saved(f.Status) && f.Status != StatusLost

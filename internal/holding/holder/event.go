@@ -163,7 +163,7 @@ type Reply int
 const (
 	Accepted   Reply = iota
 	Failed           // a later try may work
-	Impossible       // the hold has ended, or the cluster is too old for the change
+	Impossible       // the hold has ended, or the server does not support the change
 )
 
 // Outcome is the result of a release.

@@ -27,7 +27,7 @@ func TestAStrandedHoldKeepsItsAdviceOnASilentHost(t *testing.T) {
 
 // The program has ended, so "if the job has ended" would lead its user to break the lock of a working child.
 func TestAdviceNamesTheChildThatKeepsAHold(t *testing.T) {
-	h := api.Hold{Host: "c1", Lock: "db", Fence: 7, KeptBy: KeptByChild, Doubt: &api.Doubt{State: api.HostUnwatched}}
+	h := api.Hold{Host: "c1", Lock: "db", Fence: 7, KeptBy: KeptByChild, KeptFor: api.KeptForChild, Doubt: &api.Doubt{State: api.HostUnwatched}}
 	got := Doubt(h)
 	warning, _, hasCommand := strings.Cut(got, "lockctl break --fence 7 db")
 	if !hasCommand || !strings.Contains(warning, "a child of it may still work on c1") {
@@ -41,12 +41,12 @@ func TestAdviceForAKilledGuestDoesNotWait(t *testing.T) {
 	for _, h := range []api.Hold{
 		{Doubt: silent},
 		{Doubt: silent, Pinned: true, Failover: 1},
-		{Doubt: silent, KeptBy: KeptByChild},
+		{Doubt: silent, KeptFor: api.KeptForChild},
 		{Doubt: unwatched},
-		{Doubt: unwatched, KeptBy: KeptByChild},
+		{Doubt: unwatched, KeptFor: api.KeptForChild},
 		{Unsure: "w1 cannot tell"},
 	} {
-		h.Lock, h.Fence, h.Under = "db", 7, 6
+		h.Lock, h.Fence, h.Under, h.NeedsPerson = "db", 7, 6, h.Doubt != unwatched
 		if got := Doubt(h); !strings.HasSuffix(got, "lockctl break --now --fence 7 db") {
 			t.Errorf("got %q", got)
 		}
@@ -55,12 +55,11 @@ func TestAdviceForAKilledGuestDoesNotWait(t *testing.T) {
 
 func TestAdviceForADeadPodBeginsWithTheFileServer(t *testing.T) {
 	for _, h := range []api.Hold{
-		{Failover: 1000, Pinned: true, PinKind: "writes", PinnedBy: "any words"},
-		{Failover: 1000, Pinned: true, PinnedBy: WritesTo("/nfs")},
+		{Failover: 1000, Pinned: true, PinKind: "writes", PinnedBy: "any words", Writes: &api.Writes{Kind: "seen"}},
 		{Writes: &api.Writes{Kind: "named"}},
 	} {
 		for _, doubt := range []*api.Doubt{{State: api.HostSilent}, {State: api.HostUnwatched}, nil} {
-			h.Host, h.Doubt = "pod", doubt
+			h.Host, h.Doubt, h.NeedsPerson = "pod", doubt, true
 			before, _, _ := strings.Cut(Doubt(h), "lockctl")
 			condition, _, advisesSync := strings.Cut(before, "run sync")
 			if !advisesSync || !strings.Contains(condition, "file server") {

@@ -15,8 +15,8 @@ func TestWaitSaysForWhatAndUntilWhen(t *testing.T) {
 		"by itself in 4m38s, unless its job answers":                       {Doubt: silent, Failover: 300_000},
 		"by itself when a job asks for it":                                 {Doubt: silent, Failover: 1000, Overdue: true},
 		"by itself in 20s":                                                 {Doubt: silent, Pinned: true, Ending: broken},
-		"pinned; if it is down, an administrator can run lockctl forget n": {Doubt: silent, Failover: 1000, Pinned: true},
-		"run lockctl break --fence 7 a":                                    {Doubt: silent, KeptBy: KeptByChild, Fence: 7, Lock: "a"},
+		"pinned; if it is down, an administrator can run lockctl forget n": {Doubt: silent, Failover: 1000, Pinned: true, NeedsPerson: true},
+		"run lockctl break --fence 7 a":                                    {Doubt: silent, KeptFor: api.KeptForChild, NeedsPerson: true, Fence: 7, Lock: "a"},
 		"its job has at most 20s left":                                     {Ending: broken},
 	} {
 		h.Host = "n"
@@ -29,10 +29,10 @@ func TestWaitSaysForWhatAndUntilWhen(t *testing.T) {
 
 func TestEachStateOfAHoldHasAWord(t *testing.T) {
 	for want, h := range map[string]api.Hold{
-		"":             {Failover: 1000, KeptBy: WithCommand + "container a"},
-		"stranded":     {Stranded: true, KeptBy: "container a"},
+		"":             {Failover: 1000, KeptBy: WithCommand + "container a", KeptFor: api.KeptForOutside},
+		"stranded":     {Stranded: true, KeptBy: "container a", KeptFor: api.KeptForOutside},
 		"unsure":       {Unsure: "no pidfd"},
-		"kept":         {KeptBy: KeptByChild},
+		"kept":         {KeptBy: KeptByChild, KeptFor: api.KeptForChild},
 		"disconnected": {ReturnIn: 1},
 		"overdue":      {Overdue: true},
 		"pinned silent ending": {

@@ -12,7 +12,7 @@ func TestFairnessIsNamedOnlyIfItIsTheCauseOfAWait(t *testing.T) {
 		"fairness":      func(*api.Why) {},
 		"a drain":       func(why *api.Why) { why.Waiters[0].Away = true },
 		"stopped slots": func(why *api.Why) { why.Barred = []api.Barred{{Place: 1}} },
-		"a cap":         func(why *api.Why) { why.AtCap = []string{"ann"} },
+		"a cap":         func(why *api.Why) { why.AtCap, why.Waiters[0].Hindrance = []string{"ann"}, api.HindranceCap },
 	} {
 		why := api.Why{Lock: "gpu", Slots: 8, Portion: 4, Queue: 1, Waiters: []api.Waiter{{Owner: "h_1_ann", Place: 1, Deferred: true}}}
 		change(&why)
