@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	programs "github.com/lockerd/lockerd/systest/farm"

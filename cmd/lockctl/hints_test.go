@@ -24,6 +24,7 @@ func TestBreakWarnsOfPendingWrites(t *testing.T) {
 	for _, hasNode := range []bool{false, true} {
 		got := nowHint(api.Hold{
 			Failover: 20_000, Pinned: true, PinnedBy: "writes to /nfs", RebootFrees: hasNode,
+			PinKind: "writes", Writes: &api.Writes{Kind: "seen", Path: "/nfs"},
 			Doubt: &api.Doubt{State: api.HostSilent}, Ending: &api.Ending{Left: 10_000},
 		})
 		mayBePod := !hasNode

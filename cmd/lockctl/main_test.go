@@ -22,7 +22,7 @@ import (
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
-const holdsJSON = `{"holds":[{"lock":"a","locks":["a","b"],"owner":"alice","fence":7,"mode":"slots","slots":3,"host":"h","pid":42,"granted_ms_ago":1500,"left_ms":61000,"autounlock":true,"waiters":1}],
+const holdsJSON = `{"holds":[{"lock":"a","locks":["a","b"],"owner":"alice","fence":7,"mode":"slots","slots":3,"used":1,"host":"h","pid":42,"granted_ms_ago":1500,"left_ms":61000,"autounlock":true,"waiters":1}],
 "waiters":[{"locks":["a","c"],"owner":"bob\u001b[31m","ticket":3,"place":1,"mode":"exclusive","choice":"any","waited_ms":20}]}`
 
 const statusJSON = `{"name":"n1","id":"i1","role":"follower","version":"2.0","started":"2020-01-01T00:00:00Z","ready":true,
@@ -82,7 +82,7 @@ func TestAnswersAreShownAsText(t *testing.T) {
 			"\nn3 at h:1753 has come back without its data: run lockctl remove 6f0c to let it join again.\n",
 		}, ""},
 		{"locks", holdsJSON, "/v1/locks", []string{
-			"a b                     alice          7      slots 3    h:42     1.5s  1m1s  1\n  waits for any of a c  ", `"bob\x1b[31m"`,
+			"a b                     alice          7      slots (1 of 3)  h:42     1.5s  1m1s  1\n  waits for any of a c  ", `"bob\x1b[31m"`,
 		}, "\x1b"},
 		{"locks", `{"holds":[],"waiters":[{"locks":["a"],"owner":"bob","place":2,"away":true}]}`, "/v1/locks", []string{"a              (not held)\n  passed over  bob ", " #2\n"}, ""},
 		{"locks", `{"holds":[{"locks":["a"],"owner":"bob","fence":7,"mode":"exclusive","suspended":{"by":"root@h1","ms_ago":61000,"context":"/c/a.7"}}]}`, "/v1/locks", []string{
