@@ -224,7 +224,7 @@ func (s *script) plainCommand() Command {
 		if s.next(2) == 0 {
 			return s.suspension()
 		}
-		if s.next(8) == 0 {
+		if s.next(8) == 0 && !s.hasMarkOfFormat12() {
 			return UseFormat{Format: uint64(2 + s.next(LatestFormat-1))}
 		}
 		fallthrough
