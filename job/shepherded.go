@@ -108,7 +108,8 @@ func (j *Job) Losing() bool {
 }
 
 // Lingers receives the command's exit if the job goes on after the command was cut short: see
-// Options.Rest. It receives the exit again after each further signal that asks the job to end.
+// Options.Rest. It receives the exit again after each further signal that asks the job to end. With
+// Options.WaitSession, it also receives the exit once if work has outlasted an ordinary end for a second or two.
 func (j *Job) Lingers() <-chan Exit { return j.lingers }
 
 // Leave leaves the job to the shepherd, which goes on when this process has exited: see

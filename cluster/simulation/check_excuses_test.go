@@ -266,16 +266,11 @@ var endingExcuses = []excuse{
 	{lockershPage, "lose the lock when it has been held for this time", func(j *fateJob, _ *holdFate) bool { return j.hasReachedLimit() }},
 }
 
-var endsByItself = excuse{guarantees, "A command that ends by itself releases the lock", func(j *fateJob, _ *holdFate) bool {
-	return j.work.endedByItself && !j.terms.WaitAll && j.work.done()
-}}
-
-// leftoverExcuses let a process outlast its command.
-var leftoverExcuses = []excuse{endsByItself}
-
-// daemonExcuses do the same for a daemon.
+// daemonExcuses let a daemon outlast its job. No other process may.
 var daemonExcuses = []excuse{
-	endsByItself,
+	{guarantees, "After an ordinary end, each process that has left the job's session is a daemon", func(j *fateJob, _ *holdFate) bool {
+		return j.work.endedByItself && !j.terms.WaitAll && j.work.done()
+	}},
 	{guarantees, "A daemon, such as ssh-agent, does not keep the lock", func(j *fateJob, _ *holdFate) bool {
 		return !j.terms.WaitAll && j.work.commandEnded.Sub(j.began) >= herd.DaemonAge && !j.work.tree.Herd.Lost
 	}},
@@ -318,7 +313,7 @@ var stayExcuses = []excuse{
 }
 
 func allExcuses() []excuse {
-	all := slices.Concat(overlapExcuses, writeExcuses, lossExcuses, endingExcuses, leftoverExcuses, daemonExcuses, stayExcuses,
+	all := slices.Concat(overlapExcuses, writeExcuses, lossExcuses, endingExcuses, daemonExcuses, stayExcuses,
 		cancelExcuses, refusalExcuses, passExcuses, waitExcuses, statusExcuses, resultExcuses, capExcuses, repeatExcuses, delayExcuses, engineExcuses, survivorExcuses,
 		unseenHoldExcuses, unseenEndExcuses, alarmExcuses)
 	slices.SortFunc(all, func(a, b excuse) int { return cmp.Compare(a.String(), b.String()) })

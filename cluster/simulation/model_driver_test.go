@@ -23,12 +23,13 @@ type fateHandle struct {
 	anchor  fateAnchorCopy
 
 	ended, alone, done latch
-	lingers            chan holder.Lingers
+	lingers            chan holder.Event
 	signals            chan os.Signal
 
 	// These fields need f.mu.
 	decoyKilled   latch
 	hasLingered   bool // since the last signal
+	knowsOfWork   bool // it has got holder.WorkStays
 	result        holder.Result
 	endedPaused   bool
 	losses, hooks int // how often the process has told of a loss, and has run --on-lost-run
@@ -63,7 +64,7 @@ func offer[T any](c chan<- T, v T) {
 func (j *fateJob) newHandle(p *fateProcess) *fateHandle {
 	return &fateHandle{
 		process: p, job: j, anchor: fateAnchorCopy{process: p}, ended: make(latch), alone: make(latch), done: make(latch),
-		decoyKilled: make(latch), lingers: make(chan holder.Lingers, 1), signals: make(chan os.Signal, 1),
+		decoyKilled: make(latch), lingers: make(chan holder.Event, 1), signals: make(chan os.Signal, 1),
 	}
 }
 
@@ -202,12 +203,12 @@ func (h *fateHandle) Result() (r holder.Result, paused bool) {
 	return r, paused
 }
 
-func (h *fateHandle) AwaitLingering(ctx context.Context) (holder.Lingers, bool) {
+func (h *fateHandle) AwaitLingering(ctx context.Context) holder.Event {
 	select {
 	case e := <-h.lingers:
-		return e, true
+		return e
 	case <-ctx.Done():
-		return holder.Lingers{}, false
+		return nil
 	}
 }
 

@@ -60,6 +60,7 @@ type fateWork struct {
 	events    []herd.Event // for a reaper that is stopped
 	timer     *time.Timer
 	lingersAt time.Time // when the holder hears that the job lingers; zero before the command is cut short
+	workAt    time.Time // likewise, for the work that a command leaves at an ordinary end
 
 	handle      *fateHandle // of the process that gets the news of the job
 	will        []byte      // nil until the shepherd knows the hold
@@ -84,7 +85,7 @@ type habit struct {
 
 // herdTerms are those that lockersh chooses by default.
 func (j *fateJob) herdTerms() herd.Terms {
-	t := herd.Terms{LostSignal: syscall.SIGTERM, Grace: j.terms.Grace, Rest: herd.AwaitRest, Pause: j.failover, WaitAll: j.terms.WaitAll}
+	t := herd.Terms{LostSignal: syscall.SIGTERM, Grace: j.terms.Grace, Rest: herd.AwaitRest, Pause: j.failover, WaitAll: j.terms.WaitAll, WaitSession: j.terms.WaitSession}
 	switch {
 	case j.saves, j.lease && !j.has("kill-rest"):
 		t.Rest = herd.KillRest
@@ -283,7 +284,7 @@ func (j *fateJob) settle() {
 		j.reportProgress()
 	}
 	w.followContainer()
-	j.excuseLeftovers()
+	j.excuseDaemons()
 	j.settleInnerCalls()
 	j.settleWrites()
 	if !w.remains() {
@@ -321,22 +322,20 @@ func (j *fateJob) endProcessesWhenDue() {
 	}
 }
 
-// excuseLeftovers finds the processes that keep no lock. They end a second later. But root's daemon stays, so that
+// excuseDaemons finds the processes that keep no lock. They end a second later. But root's daemon stays, so that
 // a lockersh which waited for it would be stuck.
-func (j *fateJob) excuseLeftovers() {
+func (j *fateJob) excuseDaemons() {
 	w := &j.work
 	if !commandLives(j) {
 		w.commandEnded = cmp.Or(w.commandEnded, time.Now())
 	}
 	for _, p := range w.tree.All {
-		h, excuses := w.habits[p.PID], leftoverExcuses
-		if h.daemon {
-			excuses, h.counted = daemonExcuses, h.counted || slices.Contains(w.tree.Herd.Daemons, p.Session)
-		}
-		if h.excused || w.commandEnded.IsZero() {
+		h := w.habits[p.PID]
+		h.counted = h.counted || h.daemon && slices.Contains(w.tree.Herd.Daemons, p.Session)
+		if !h.daemon || h.excused || w.commandEnded.IsZero() {
 			continue
 		}
-		h.excused = j.host.useExcuse(excuses, j, j.hold())
+		h.excused = j.host.useExcuse(daemonExcuses, j, j.hold())
 		switch {
 		case h.excused && h.counted && p.Barred:
 			h.endAt = time.Now().Add(forever)
@@ -397,6 +396,9 @@ func (j *fateJob) reportProgress() {
 	if w.lingersAt.IsZero() && h.CutShort() && awaitsRest {
 		w.lingersAt = time.Now().Add(100 * time.Millisecond)
 	}
+	if w.workAt.IsZero() && h.AwaitsWork() {
+		w.workAt = time.Now().Add(herd.QuietTime)
+	}
 	if k != nil && j.shepherd.dead {
 		k.alone.set()
 	}
@@ -414,7 +416,10 @@ func (j *fateJob) reportProgress() {
 		k.done.set()
 	case lingers && !k.hasLingered:
 		k.hasLingered = true
-		offer(k.lingers, holder.Lingers{Result: w.result(), Used: between(j.rng, 0, time.Second)})
+		offer[holder.Event](k.lingers, holder.Lingers{Result: w.result(), Used: between(j.rng, 0, time.Second)})
+	case h.AwaitsWork() && !time.Now().Before(w.workAt) && !k.knowsOfWork:
+		k.knowsOfWork, j.host.reached["call work-stays"] = true, true
+		offer[holder.Event](k.lingers, holder.WorkStays{Result: w.result(), HasRelay: w.container != nil})
 	}
 }
 
@@ -438,6 +443,7 @@ func (j *fateJob) setTimer() {
 		consider(j.wrapper.kernel.timeOf(w.relayUntil))
 	}
 	consider(w.lingersAt)
+	consider(w.workAt)
 	consider(w.writes.from)
 	consider(j.wrapper.kernel.timeOf(w.deadline.Until))
 	switch {

@@ -17,8 +17,8 @@ import (
 const cutShortPause = 2 * time.Second
 
 // noteCutShort returns the keep.Frontend.WatchWork of --exec and --stdio. It tells the cluster if the process of the
-// hold was killed, while other processes keep the lock.
-func noteCutShort(l *client.Locker, pid int, exit *pidfd.Exit) func(context.Context) {
+// hold was killed, while other processes keep the lock. With anyEnd, it does so after an ordinary end too.
+func noteCutShort(l *client.Locker, pid int, exit *pidfd.Exit, anyEnd bool) func(context.Context) {
 	return func(ctx context.Context) {
 		ended := exit.Await(ctx)
 		if !ended {
@@ -26,7 +26,7 @@ func noteCutShort(l *client.Locker, pid int, exit *pidfd.Exit) func(context.Cont
 		}
 		for {
 			err := ctxtime.Sleep(ctx, cutShortPause)
-			if err != nil || !wasKilled(exit) {
+			if err != nil || !anyEnd && !wasKilled(exit) {
 				return
 			}
 			err = l.KeptFor(ctx, fact.KeptCutShort, fmt.Sprintf("processes that pid %d has left behind", pid))

@@ -159,8 +159,8 @@ func handOver(keeper *os.File, s *runState, l *client.Locker, id string, anchor 
 }
 
 // keeperMain is the main function of the keeper. When the command has ended, it releases the
-// lock. When the lock is lost, it ends the command. If a signal ends the command's process, the
-// processes that it has started keep the lock until they end. If the keeper itself is killed,
+// lock. When the lock is lost, it ends the command. The work that the command
+// leaves behind keeps the lock until it ends. If the keeper itself is killed,
 // the lock still ends with the last of these processes.
 func keeperMain(socket string) int {
 	fd, err := strconv.Atoi(socket)
@@ -204,7 +204,7 @@ func keeperMain(socket string) int {
 	}
 	died := func() bool { return hasDied(exit, holder.Statuses{}) } // --exec has no --success-status
 	front := keep.Frontend{Tell: func(holder.Tell) {}, RunHook: runHook, Flush: w.files(nil).flushAfterExit(l, exit), Died: died}
-	front.WatchWork, front.Deliver = noteCutShort(l, w.PID, exit), w.startCourier
+	front.WatchWork, front.Deliver = noteCutShort(l, w.PID, exit, w.Terms.WaitSession), w.startCourier
 	return keep.RunKeeper(context.Background(), w.Terms, l, command, front).Status
 }
 

@@ -226,7 +226,7 @@ func (s *runState) refreshForCaller(l *client.Locker, signals <-chan os.Signal, 
 
 // callerFrontend returns what --stdio does for its holder. mount is from refreshFiles.
 func (s *runState) callerFrontend(l *client.Locker, signals <-chan os.Signal, in *input, mount string) keep.Frontend {
-	front := keep.Frontend{Tell: s.tellCaller, Signals: signals, WatchWork: noteCutShort(l, s.locker.PID, in.caller)}
+	front := keep.Frontend{Tell: s.tellCaller, Signals: signals, WatchWork: noteCutShort(l, s.locker.PID, in.caller, false)}
 	if s.files.needFlush() {
 		front.Flush = s.files.flushAfterInput(l, in)
 	}

@@ -37,7 +37,7 @@ func (s *runState) holderTerms() holder.Terms {
 	t := holder.Terms{
 		Lease: s.locker.Lease, Failover: s.locker.Failover,
 		Success: s.opt.Success,
-		Grace:   s.job.Grace, LostSignal: s.job.LostSignal, WaitAll: s.job.WaitAll, AnyEnd: s.job.AnyEnd,
+		Grace:   s.job.Grace, LostSignal: s.job.LostSignal, WaitAll: s.job.WaitAll, WaitSession: s.job.WaitSession, AnyEnd: s.job.AnyEnd,
 		Flushes: s.files.needFlush(), AcceptsLateWrites: s.opt.AcceptLateWrites, FirstProcess: os.Getpid() == 1,
 	}
 	if s.batch != nil {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/holding/batch"
+	"github.com/lockerd/lockerd/internal/holding/herd"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
@@ -16,9 +17,7 @@ import (
 const (
 	// lastWorkLook is the longest time between two looks at the work. The kernel does not report a call of setsid(2).
 	lastWorkLook = time.Second
-	// quietTime is how long the work may take before the user is told.
-	quietTime = 1500 * time.Millisecond
-	// maxNamed is how many processes that line names.
+	// maxNamed is how many processes the line about the work names.
 	maxNamed = 8
 )
 
@@ -48,7 +47,7 @@ func (r *runner) awaitWork() {
 			continue
 		}
 		emptyLooks = 0
-		if !told && time.Since(began) > quietTime {
+		if !told && time.Since(began) > herd.QuietTime {
 			told = true
 			r.say("the command has ended, but the lock lasts until the end of %s; to let a server go, start it with setsid, or give --no-wait-all",
 				transport.Printable(strings.Join(work[:min(len(work), maxNamed)], ", ")))

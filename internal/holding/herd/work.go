@@ -9,6 +9,9 @@ import (
 // This file has the rule of Terms.WaitSession, for the processes of a command that has ended by itself. No
 // kill has orphaned them, so they need no census: a process that has left the job's session is a daemon.
 
+// QuietTime is how long such work may take before the user is told of it.
+const QuietTime = 1500 * time.Millisecond
+
 const (
 	// firstLook is the shortest time between two looks. The kernel does not report a call of setsid(2), and
 	// a daemon may make that call after its parent has ended.

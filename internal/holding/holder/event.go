@@ -78,6 +78,12 @@ type (
 		Used time.Duration
 	}
 
+	// WorkStays reports that the command has ended by itself a while ago, and that work of it goes on: see Terms.WaitSession.
+	WorkStays struct {
+		Result
+		HasRelay bool // the job may have containers
+	}
+
 	// JobEnded reports that the job's processes have ended, or have survived SIGKILL after a loss.
 	JobEnded struct {
 		Died bool // only for the keeper: the command has not exited with status 0

@@ -124,11 +124,12 @@ func (s *step) due(at time.Duration) bool { return at != 0 && at <= s.now }
 func (Started) apply(s *step) {
 	switch {
 	case s.role == shepherd:
-		// The end of lockersh has cut the job short. It has also closed the anchor of lockersh, and users
-		// would kill the shepherd next if the hold went on naming it.
+		// The end of lockersh has closed its anchor, and users would kill the shepherd next if the hold went on naming it.
 		s.rest.needsDecoy = true
 		s.beginRest() // the command may live on, as sudo does until its work has ended
-		s.cutShort(syscall.SIGTERM, true)
+		if !s.terms.LeftWork {
+			s.cutShort(syscall.SIGTERM, true)
+		}
 		s.do(TakeAnchor{})
 	case s.anchored:
 		s.do(WatchAnchor{})

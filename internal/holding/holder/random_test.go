@@ -83,7 +83,7 @@ func (j *randomJob) choose(canBeSaved bool) string {
 		// The job may end by itself just before it is told to.
 		return fmt.Sprint("ended ", j.oneOf("0", "1", "143"), flags(j.told && j.random.IntN(4) > 0, "lost"), flags(j.expired, "expired"), j.oneOf("", " paused"))
 	}
-	return j.oneOf("containers db", "containers", "flushed", "signal TERM", "signal INT", "command-ended", "lingers 143", "lingers 137 busy",
+	return j.oneOf("containers db", "containers", "flushed", "signal TERM", "signal INT", "command-ended", "lingers 143", "lingers 137 busy", "work-stays 0",
 		"holder-killed", "anchor-closed", "cluster down", "cluster up", "client", "wait 100ms", "wait 10s", "wait 10s", j.oneOf("wait 1s", "wait 12m"))
 }
 

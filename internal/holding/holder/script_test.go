@@ -18,7 +18,7 @@ import (
 // happens to my job". Each case names a start state. The grace is 2 s, and the signal for a loss is HUP.
 //
 //	command|moved|shepherd|exec|stdio [nonode] [failover] [lease] [retry] [waitall] [anyend] [checkpoint] [lossknown] [flushes]
-//	                                  [whole] [files] [accepts] [pid1] [guest] [norun]
+//	                                  [whole] [files] [accepts] [pid1] [guest] [norun] [leftwork]
 //
 // The failover time and the lease are 100 s. The input has one event on each line.
 //
@@ -26,6 +26,7 @@ import (
 //	signal NAME                                    lockersh gets a signal
 //	command-ended, holder-killed, anchor-closed
 //	lingers STATUS [busy] [survivors]              a busy job has used much processor time
+//	work-stays STATUS [relay]
 //	ended STATUS [lost] [expired] [paused] [interrupted] [signalled] [norun] [survivors] [diskfull] [outlived]
 //	input-ended [STATUS]
 //	writes-seen, flushed [failed]
@@ -83,7 +84,7 @@ func newPlayer(t *testing.T, start string, has func(string) bool) *player {
 	p := &player{t: t, now: time.Hour, node: !has("nonode"), shepherd: true, acted: func(Action) {}}
 	terms := Terms{Grace: 2 * time.Second, LostSignal: syscall.SIGHUP, WaitAll: has("waitall"), AnyEnd: has("anyend")}
 	terms.Flushes, terms.AcceptsLateWrites = has("flushes"), has("accepts")
-	terms.FirstProcess, terms.Guest = has("pid1"), has("guest")
+	terms.FirstProcess, terms.Guest, terms.LeftWork = has("pid1"), has("guest"), has("leftwork")
 	if has("failover") {
 		terms.Failover = 100 * time.Second
 	}
@@ -156,6 +157,8 @@ func (p *player) play(words []string) {
 		p.step(AnchorClosed{})
 	case "lingers":
 		p.step(Lingers{Result: result, Used: map[bool]time.Duration{true: time.Second}[has("busy")]})
+	case "work-stays":
+		p.step(WorkStays{Result: result, HasRelay: has("relay")})
 	case "ended":
 		p.step(JobEnded{Result: result, Paused: has("paused"), Signalled: has("signalled"), NoRun: has("norun")})
 	case "input-ended":
@@ -261,7 +264,7 @@ func (p *player) step(e Event) {
 }
 
 var newsNames = map[News]string{
-	Staying:  "Staying",
+	Staying: "Staying", WorkKeepsLock: "WorkKeepsLock",
 	LockLost: "LockLost", LockEnding: "LockEnding", LeaseKilled: "LeaseKilled", LeaseOver: "LeaseOver", GivingWay: "GivingWay",
 	NotSavedInTime: "NotSavedInTime", RestKeepsLock: "RestKeepsLock", RestSurvives: "RestSurvives",
 	ContainersKeepLock: "ContainersKeepLock", WorkAbandoned: "WorkAbandoned", WorkSurvives: "WorkSurvives", DaemonSurvives: "DaemonSurvives",
@@ -281,7 +284,7 @@ func describe(action Action) string {
 	case Tell:
 		details = fmt.Sprintln(newsNames[a.News], a.Loss.Cause, strings.Join(a.Containers.Running, " "), a.Containers.Trouble)
 	case Bequeath:
-		details = a.Terms.Writes.Path + flags(a.Terms.Checkpoints.NoRun, "no run")
+		details = a.Terms.Writes.Path + flags(a.Terms.Checkpoints.NoRun, "no run") + flags(a.Terms.LeftWork, "left work")
 	case Flush:
 		details = flags(a.Killed, "killed")
 	case RunHook:

@@ -89,6 +89,20 @@ func (e Lingers) apply(s *step) {
 	}
 }
 
+// lockersh leaves the work to the shepherd as in [Lingers], but only if its exit cannot harm that work or hide its
+// failure. The shepherd renews no lease, a relay ends its containers with lockersh, and a flush may change the status.
+func (e WorkStays) apply(s *step) {
+	if s.phase != working || s.role != wrapper || s.ending.cutShort {
+		return
+	}
+	s.result = e.Result
+	s.tell(WorkKeepsLock)
+	if s.anchored && !s.terms.FirstProcess && s.terms.Lease == 0 && !e.HasRelay && !s.terms.Flushes {
+		s.terms.LeftWork = true
+		s.do(Bequeath{Terms: s.terms}, Leave{})
+	}
+}
+
 func (s *step) reportRest() {
 	if s.result.Survivors > 0 {
 		s.tell(RestSurvives)

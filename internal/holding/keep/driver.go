@@ -303,11 +303,11 @@ func (d *driver) startDecoy() {
 	})
 }
 
-// watchLingering is the errand that reports each holder.Lingers.
+// watchLingering is the errand that reports each holder.Lingers and holder.WorkStays.
 func (d *driver) watchLingering(ctx context.Context) {
 	for {
-		e, lingers := d.job.Processes.AwaitLingering(ctx)
-		if !lingers {
+		e := d.job.Processes.AwaitLingering(ctx)
+		if e == nil {
 			return
 		}
 		d.errands.report(e)

@@ -34,8 +34,8 @@ type Processes interface {
 
 	// Result describes the end of the processes, after Done is closed. See holder.JobEnded.
 	Result() (r holder.Result, paused bool)
-	// AwaitLingering waits for the next such event. It returns false when ctx has ended.
-	AwaitLingering(ctx context.Context) (holder.Lingers, bool)
+	// AwaitLingering waits for the next holder.Lingers or holder.WorkStays. It returns nil when ctx has ended.
+	AwaitLingering(ctx context.Context) holder.Event
 	// StartDecoy returns the process for holder.MoveHold. If that is the calling process, killed is nil.
 	StartDecoy() (pid int, killed <-chan struct{})
 	// NoteAbandoned is called when the job is cut short. It reports whether the answer is holder.ClientSeen.

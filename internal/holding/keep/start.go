@@ -40,8 +40,11 @@ func runJob(ctx context.Context, start *holder.Holder, hold *Hold, j Job, front 
 // RunKeeper keeps the hold of a command that has replaced lockersh: see holder.ForExec.
 func RunKeeper(ctx context.Context, terms holder.Terms, l *client.Locker, command Command, front Frontend) holder.Exit {
 	over := command.Over
-	if terms.WaitAll {
+	switch {
+	case terms.WaitAll:
 		over = command.AllEnded
+	case terms.WaitSession:
+		over = command.WorkEnded
 	}
 	d := &driver{ctx: ctx, holder: holder.ForExec(terms), hold: &Hold{lock: l}, front: front, work: work{
 		watchCommand: command.Ended, ended: over(),

@@ -50,5 +50,7 @@ func (s *Options) awaitWork(goos string, fs *pflag.FlagSet) {
 	awaits := !fs.Changed("wait-all") && !s.job.AnyEnd && goos != "darwin"
 	if s.Batch != nil { // the command has a session of its own, which only its runner knows
 		s.Batch.WaitSession = awaits
+	} else {
+		s.job.WaitSession = awaits
 	}
 }

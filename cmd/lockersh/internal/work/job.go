@@ -94,12 +94,15 @@ func (j *Job) Result() (r holder.Result, paused bool) {
 }
 
 // AwaitLingering implements keep.Processes.
-func (j *Job) AwaitLingering(ctx context.Context) (holder.Lingers, bool) {
+func (j *Job) AwaitLingering(ctx context.Context) holder.Event {
 	select {
 	case exit := <-j.Lingers():
-		return holder.Lingers{Result: resultOf(exit), Used: procfs.Of(j.PID()).ChildrenTime()}, true
+		if exit.LeftWork {
+			return holder.WorkStays{Result: resultOf(exit), HasRelay: j.Containers != nil}
+		}
+		return holder.Lingers{Result: resultOf(exit), Used: procfs.Of(j.PID()).ChildrenTime()}
 	case <-ctx.Done():
-		return holder.Lingers{}, false
+		return nil
 	}
 }
 
