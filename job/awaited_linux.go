@@ -43,14 +43,24 @@ func WaitsForUs(ancestor int) (state string) {
 	return state
 }
 
-// LeaveEndedJob makes this process a daemon of the job of a shepherd, if that job's command has ended and left it
-// behind. The job then no longer waits for this process: see Options.WaitSession.
-func LeaveEndedJob(shepherd int) {
-	if os.Getppid() != shepherd || sessionOf(0) == os.Getpid() {
-		return
-	}
-	command := askShepherd(shepherd).Command
-	if command != 0 && hasEnded(command) {
+// LeaveEndedJob makes this process a daemon of a job whose command has ended and left it behind. The job then no
+// longer waits for this process: see Options.WaitSession. holder is the job's shepherd, or a [Foreign] command.
+func LeaveEndedJob(holder int) {
+	if sessionOf(0) != os.Getpid() && isLeftBehind(holder) {
 		_, _ = unix.Setsid() // the leader of a process group stays in the job
 	}
+}
+
+func isLeftBehind(holder int) bool {
+	if hasEnded(holder) {
+		return true
+	}
+	command := askShepherd(holder).Command
+	switch session := sessionOf(0); os.Getppid() {
+	case holder:
+		return command != 0 && hasEnded(command)
+	case command: // a subreaper, such as the runner of checkpoints, which gives the real command a session of its own
+		return session != sessionOf(command) && hasEnded(session)
+	}
+	return false
 }

@@ -29,7 +29,7 @@ func TestLeftWorkKeepsTheLockAsUnderFlock(t *testing.T) {
 		{"errexit", `set -e; false & one=$!; sh worker $0 & two=$!; wait $one; wait $two`, 1},
 		{"substitution", `echo rows > >(cat; sh worker $0)`, 0},
 		{"xargs", `printf "%s\n" "sh worker $0 & exit 255" true | xargs -P2 -d "\n" -n1 sh -c`, 124},
-		{"timeout", `timeout --foreground 1h sh -c "sh worker $0 & kill -ALRM \$PPID; wait"`, 124},
+		{"timeout", `timeout --foreground 1h sh -c "sh worker $0 & until grep -q ^State:.S /proc/\$PPID/status; do :; done; kill -ALRM \$PPID; wait"`, 124},
 		{"inner", `lockersh --lock $0-inner -- sh -c "sh worker $0 &"; exit 3`, 3},
 	}
 	d := newDesk(t)
@@ -82,6 +82,15 @@ func TestLeftWorkIsNamedAndReachesTheAlarm(t *testing.T) {
 	d.expect(1, "(?s)^NOT OK.*FAILED", "lockctl jobs --check --job fails")
 }
 
+func TestQueuedSuccessorDoesNotKeepTheLockThatItWaitsFor(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.use(d.start(farm.Options{}).Nodes[0])
+	for _, options := range []string{"", "--exec", "--lease 1m"} {
+		d.expect(0, "^successor\n$", "lockersh --lock x "+options+" 'lockersh --lock x echo successor &' 2>/dev/null | cat")
+	}
+}
+
 func TestDaemonsOfRealProgramsKeepNoLock(t *testing.T) {
 	needInterpreters(t, "flock", "git", "gpg-agent", "ssh-agent", "tmux")
 	usr := filepath.Join(cmp.Or(os.Getenv(postgresEnv), "/"), "usr")
@@ -93,7 +102,7 @@ func TestDaemonsOfRealProgramsKeepNoLock(t *testing.T) {
 	if f == nil {
 		return
 	}
-	f.asRoot(f.host, `mkdir /run/usr /run/bin; mount -n --bind "$1" /run/usr; install "$2" /run/bin; install -d -m 700 -o nobody /run/me`, usr, lockersh)
+	f.asRoot(f.host, `mkdir /run/usr; mount -n --bind "$1" /run/usr; install -d -m 700 -o nobody /run/me`, usr)
 	sh := nobodyShell(t, f.host)
 	sh.dir = "/"
 	sh.env = append(sh.env, hostConfig, "HOME=/run/me", "SHELL=/bin/sh", "PATH=/run/bin:/run/usr"+strings.TrimPrefix(filepath.Dir(found[0]), usr)+":/usr/bin:/bin")
