@@ -39,7 +39,7 @@ func (s *sim) serveClients() {
 		if err != nil {
 			s.t.Fatal(err)
 		}
-		c.Clients = []net.Listener{ln}
+		c.Clients, c.Access.Plaintext = []net.Listener{ln}, "any"
 	}
 }
 

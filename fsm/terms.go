@@ -38,6 +38,7 @@ type Detail struct {
 	Pass     Pass // as in the request
 	Replace  bool
 	Reserved bool // the hold is a reservation or lingers, and no longer depends on its requester
+	Proven   bool `json:",omitempty"` // as in the first request; needs format 15
 
 	// These fields need format 7.
 	Guests  bool     `json:",omitempty"` // as in the request
@@ -119,9 +120,9 @@ func (d *Detail) isZero() bool {
 
 // detailFlags has the fields of a Detail that ordinary jobs set. Job.Digest is 0.
 type detailFlags struct {
-	job                                 Job
-	tied, hadTies, impliedName, anchors bool
-	exit                                Exit
+	job                                         Job
+	tied, hadTies, impliedName, anchors, proven bool
+	exit                                        Exit
 }
 
 // shareDetail gives all holds the same Detail if it has only the same flags, because a Detail is larger than
@@ -130,13 +131,13 @@ func (m *Machine) shareDetail(h *Hold) {
 	if h.Detail == nil || h.Detail.Job.Digest != 0 {
 		return
 	}
-	flags := detailFlags{h.Detail.Job, h.Detail.Tied, h.Detail.HadTies, h.Detail.ImpliedName, h.Detail.Anchors, h.Detail.Exit}
+	flags := detailFlags{h.Detail.Job, h.Detail.Tied, h.Detail.HadTies, h.Detail.ImpliedName, h.Detail.Anchors, h.Detail.Proven, h.Detail.Exit}
 	known := m.flagDetails[flags]
 	if known == h.Detail {
 		return
 	}
 	rest := *h.Detail
-	rest.Exit = ExitUnknown
+	rest.Exit, rest.Proven = ExitUnknown, false
 	rest.Job, rest.Tied, rest.HadTies, rest.ImpliedName, rest.Anchors = Job{}, false, false, false, false
 	switch {
 	case !rest.isZero():

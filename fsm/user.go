@@ -25,3 +25,22 @@ func userName(user, owner string) string {
 	}
 	return ident.UserOf(owner)
 }
+
+// ClaimsOfOwner returns the holds and waiters of an owner, once for each of the locks that they have.
+func (m *Machine) ClaimsOfOwner(owner string, locks []string) (holds []*Hold, waits []*Wait) {
+	var claims []*claim
+	for _, name := range locks {
+		l := m.locks.get(name)
+		if l != nil {
+			claims = l.owned(claims, owner)
+		}
+	}
+	for _, c := range claims {
+		if c.hold != nil {
+			holds = append(holds, m.lend(c))
+		} else {
+			waits = append(waits, c.wait)
+		}
+	}
+	return holds, waits
+}

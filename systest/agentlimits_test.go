@@ -33,13 +33,13 @@ func TestRootOnAWorkerDoesNotRuleTheCluster(t *testing.T) {
 	// The status stays that of the worker's own node.
 	d.expect(0, `Node +w1 \(agent\)`, onHost("w1", "lockctl --token-file admin.token status"))
 
-	// New folders for an existing cluster keep its choice.
+	// New folders for an existing cluster have the limits too.
 	again := func(key string) string {
 		return "rm -rf again; lockctl init --dir again --key-file " + key + " lock1 >steps; grep -h limit-agents steps again/server/lockerd.toml"
 	}
 	d.expect(0, "^limit-agents = true\n$", onHost("lock1", again("lockerd-cluster/server/server.key")))
 	d.expect(0, "^limit-agents = true\n$", onHost("lock1", again("/etc/lockerd/server.key")))
-	d.expect(0, "^No lockerd.toml.*\n# limit-agents", onHost("lock1", "sed -i /limit-agents/d /etc/lockerd.toml; "+again("/etc/lockerd/server.key")))
+	d.expect(0, "^limit-agents = true\n$", onHost("lock1", "sed -i /limit-agents/d /etc/lockerd.toml; "+again("/etc/lockerd/server.key")))
 	d.expect(64, "set it there", onHost("w1", "lockerd --check --config /etc/lockerd.toml --limit-agents"))
 	d.expect(64, "needs a key", onHost("w1", "lockerd --check --data-dir data --limit-agents"))
 }

@@ -19,7 +19,7 @@ type desk struct {
 	env []string
 }
 
-const deriveKeys = "lockctl keygen --agent server.key >new; mv new agent.key; lockctl keygen --client server.key >new; mv new client.key"
+const deriveKeys = "chmod 600 server.key; lockctl keygen --agent server.key >new; mv new agent.key; lockctl keygen --client server.key >new; mv new client.key"
 
 func newDesk(t *testing.T) *desk {
 	d := &desk{t: t, dir: t.TempDir()}

@@ -289,30 +289,32 @@ func TestUnsafeStartIsRefusedOrWarned(t *testing.T) {
 	d := newDesk(t)
 	d.env = append(environment(address(t), d.path("data")), d.env...)
 	for script, want := range map[string]string{
-		"lockerd --peer 0.0.0.0:0 --advertise localhost":                     `"lockctl keygen >server.key".*"lockerd --key-file server.key`,
-		"lockerd --key-file agent.key":                                       "needs one for the role server",
-		"lockctl --token-file '' transfer":                                   "is empty",
-		"lockerd --key-file missing":                                         "missing: no such file",
-		"lockerd --key-file ''":                                              "--key-file is empty",
-		"lockerd --plaintext off":                                            "no way for clients",
-		"lockerd --plaintext no":                                             "any, loopback or off",
-		"lockerd --break root":                                               "any, owner or admin",
-		"lockerd --tls-cert c":                                               "give all three",
-		"lockerd --tls-cert c --tls-key k --tls-ca a":                        "give --key-file too",
-		"lockctl keygen --agent client.key":                                  "cannot be derived",
-		"lockctl token --role admin":                                         "--key-file",
-		"lockctl token --role admin --for 0":                                 "such as 90d",
-		"lockctl token --role root --key-file server.key":                    "admin, operator or reader",
-		"IPCLOCKER_KEY_FILE=missing lockersh --lock x true":                  "missing: no such file",
-		`printf '[rule]\nprefix="a"' >c; lockerd --config c`:                 `\[\[rule\]\]`,
-		`printf '[[rule]]\ntake="*"' >c; lockerd --config c`:                 "needs a prefix",
-		`printf '[[rule]]\nprefix="a"\nport=1' >c; lockerd --config c`:       "options before the first rule",
-		`printf '[[rule]]\nprefix="a"\ntake=["ann"]' >c; lockerd --config c`: "user:NAME",
+		"lockerd --peer 0.0.0.0:0 --advertise localhost":                          `"lockctl keygen >server.key".*"lockerd --key-file server.key`,
+		"lockerd --host 0.0.0.0":                                                  "open to other hosts.*--plaintext any",
+		"cp server.key open.key; chmod 644 open.key; lockerd --key-file open.key": "all users.*chmod o-rw",
+		"lockerd --key-file agent.key":                                            "needs one for the role server",
+		"lockctl --token-file '' transfer":                                        "is empty",
+		"lockerd --key-file missing":                                              "missing: no such file",
+		"lockerd --key-file ''":                                                   "--key-file is empty",
+		"lockerd --plaintext off":                                                 "no way for clients",
+		"lockerd --plaintext no":                                                  "any, loopback or off",
+		"lockerd --break root":                                                    "any, owner or admin",
+		"lockerd --tls-cert c":                                                    "give all three",
+		"lockerd --tls-cert c --tls-key k --tls-ca a":                             "give --key-file too",
+		"lockctl keygen --agent client.key":                                       "cannot be derived",
+		"lockctl token --role admin":                                              "--key-file",
+		"lockctl token --role admin --for 0":                                      "such as 90d",
+		"lockctl token --role root --key-file server.key":                         "admin, operator or reader",
+		"IPCLOCKER_KEY_FILE=missing lockersh --lock x true":                       "missing: no such file",
+		`printf '[rule]\nprefix="a"' >c; lockerd --config c`:                      `\[\[rule\]\]`,
+		`printf '[[rule]]\ntake="*"' >c; lockerd --config c`:                      "needs a prefix",
+		`printf '[[rule]]\nprefix="a"\nport=1' >c; lockerd --config c`:            "options before the first rule",
+		`printf '[[rule]]\nprefix="a"\ntake=["ann"]' >c; lockerd --config c`:      "user:NAME",
 	} {
 		d.expect(64, `^[^\n]*`+want+`[^\n]*\n$`, script)
 	}
 	d.expect(0, "(?s)client port is open to other hosts.*HTTP port is open to other hosts", `
-		lockerd --host 0.0.0.0 --port 0 --http 0.0.0.0:0 --pidstat-port 0 2>log &
+		lockerd --plaintext any --host 0.0.0.0 --port 0 --http 0.0.0.0:0 --pidstat-port 0 2>log &
 		for i in $(seq 600); do grep -q serving log && break; sleep 0.1; done
 		kill $!; wait $!; cat log`)
 }

@@ -74,6 +74,7 @@ func (s *Server) start() (err error) {
 	defer cancel()
 	s.node, err = cluster.Open(ctx, cluster.Config{
 		Name: "lockertest", Version: product.Version, Host: client.FQDN(), DataDir: s.dir, LogStore: cluster.LogStoreBolt,
+		Access:  cluster.Access{Break: "any"}, // a test plays all users
 		Clients: []net.Listener{clients}, PeerListener: peers, PidstatPort: -1, Logger: hclog.NewNullLogger(),
 		Processes: func(dead func(pidprobe.Process), warn func(error)) (cluster.Processes, error) {
 			return pidprobe.NewWatcher(dead, warn)

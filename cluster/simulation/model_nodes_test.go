@@ -36,6 +36,7 @@ func (h *fateHost) openNode(k *fateKernel, past []string) *simNode {
 		Name: h.name, Version: "test", Agent: h.kind == agentHost, Servers: h.peers, BootstrapExpect: len(h.peers), Stores: h.disk,
 		Clients: []net.Listener{tieListener{h.listen(simPort(h.name)), h.fates, n}}, Dial: n.dialer(h), HangupGrace: fateGrace, LongWait: h.longWait(),
 		Host: h.hostname, SimulatedBoot: k.boot.String(), Processes: k.open, Sync: k.sync, PidstatPort: -1, Logger: testLogger(h.name),
+		Access:   cluster.Access{Plaintext: "any", Break: "any"},
 		Executor: fateExecutor{h}, Memory: 256 << 20,
 		Simulation: &simhooks.Hooks{
 			Machine:     &datadir.Machine{Name: h.hostname, Boot: k.boot.ID(), Cards: h.cards},

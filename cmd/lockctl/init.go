@@ -28,8 +28,7 @@ or five. init needs no node, and never overwrites a file.
 
 In the new cluster, other hosts need a key for everything but health probes and metrics.
 Root on an agent's host cannot change the servers, or give orders to other hosts (limit-agents).
-With --key-file, init uses that server key instead of a new one. It then sets limit-agents only if
-the lockerd.toml that belongs to the key does.
+With --key-file, init uses that server key instead of a new one.
 
 With --executors, administrators can freeze and checkpoint on all servers and agents. These nodes
 then run as root. To add executors to a cluster, give its --key-file and a new --dir, and install
@@ -68,7 +67,6 @@ the new folders on the hosts that need them.`,
 					return err
 				}
 			}
-			site.LimitAgents = p.keyFile == "" || sitefiles.LimitsAgents(p.keyFile)
 			if rest, ok := strings.CutPrefix(dir, "~/"); ok && account.Home() != "" {
 				dir = filepath.Join(account.Home(), rest) // shells do not expand --dir=~/farm
 			}
@@ -91,9 +89,6 @@ the new folders on the hosts that need them.`,
 				return json.NewEncoder(p.out).Encode(map[string]any{"dir": dir, "servers": site.Servers, "key": site.Keys[0].ID()})
 			}
 			fmt.Fprintf(p.out, nextSteps, plain(dir), strings.Join(site.Servers, ", "))
-			if !site.LimitAgents {
-				fmt.Fprintln(p.out, "No lockerd.toml beside the key sets limit-agents, so root on every agent's host can change the servers.\nTo prevent that, enable the line in server/lockerd.toml.")
-			}
 			if site.DNSName != "" {
 				fmt.Fprintf(p.out, "In DNS, %s must have the address of each server, from the first start on.\n", site.DNSName)
 			}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/lockerd/lockerd/cluster"
+	"github.com/lockerd/lockerd/getopt"
 )
 
 // makeKey is the advice for a node that lacks a key.
@@ -41,7 +43,58 @@ func (o *options) validateAccess() error {
 	case a.Plaintext == "off" && !o.secured() && o.path == "":
 		return usagef("--plaintext off leaves no way for clients to connect, because the node has no key: %s", makeKey)
 	}
-	return nil
+	return o.checkKeyModes()
+}
+
+// fillAccessDefaults turns on what a key implies, unless the operator has chosen.
+func (o *options) fillAccessDefaults(getenv func(string) string) {
+	o.inPod = inPod(getenv)
+	if o.set["http-private"] == "" {
+		o.access.HTTPPrivate = o.secured()
+	}
+	if o.set["limit-agents"] == "" {
+		o.access.LimitAgents = o.secured() && !o.agent
+	}
+}
+
+// validateOpenPorts refuses to serve other hosts without a key, unless the operator has chosen that.
+func (o *options) validateOpenPorts(ctx context.Context) error {
+	if o.secured() || o.access.Plaintext == "any" {
+		return nil
+	}
+	const remedy = "--plaintext any"
+	if o.path == "" {
+		err := requireLoopback(ctx, o.host, cmp.Or(o.set["host"], "--host")+" "+o.host, "is open to other hosts", remedy)
+		if err != nil {
+			return err
+		}
+	}
+	host, _, err := net.SplitHostPort(o.http)
+	if err != nil || o.access.HTTPPrivate { // the port is off, or other hosts get only the probes
+		return nil
+	}
+	return requireLoopback(ctx, host, cmp.Or(o.set["http"], "--http")+" "+o.http, "is open to other hosts", remedy)
+}
+
+// exposedKeys lists the node's key files that all users can read or write. In a pod, that is the default
+// mode of a Secret, and no other users exist.
+func (o *options) exposedKeys() (paths []string) {
+	for _, path := range []string{o.access.KeyFile, o.access.TLSKey} {
+		info, err := os.Stat(path)
+		if err == nil && info.Mode().IsRegular() && info.Mode()&0o006 != 0 && !o.inPod {
+			paths = append(paths, path)
+		}
+	}
+	return paths
+}
+
+// checkKeyModes refuses an exposed key on a server.
+func (o *options) checkKeyModes() error {
+	paths := o.exposedKeys()
+	if o.agent || len(paths) == 0 {
+		return nil
+	}
+	return usagef("all users of this host can use the key %s to administer the cluster: run chmod o-rw on it, and rotate the key if they may have read it", getopt.Quote(paths[0]))
 }
 
 // secured reports whether the node has a key or a certificate.
@@ -49,10 +102,8 @@ func (o *options) secured() bool { return o.access.KeyFile != "" || o.access.TLS
 
 // warnOfAccess warns of key files and ports that other users or hosts can use freely.
 func (o *options) warnOfAccess(ctx context.Context, ports listeners, log hclog.Logger) {
-	for _, path := range []string{o.access.KeyFile, o.access.TLSKey} {
-		if info, err := os.Stat(path); err == nil && info.Mode()&0o006 != 0 {
-			log.Warn("all users of this host can use this key to administer the cluster: run chmod o-rw on it", "file", path)
-		}
+	for _, path := range o.exposedKeys() {
+		log.Warn("all users of this host can use this key to end any hold: run chmod o-rw on it", "file", path)
 	}
 	if o.secured() && o.access.Insecure {
 		log.Warn("with --insecure, nodes without a key are trusted too: remove the option when all nodes have the key")
@@ -64,6 +115,9 @@ func (o *options) warnOfAccess(ctx context.Context, ports listeners, log hclog.L
 	if open(ports.client) && o.access.Plaintext == "any" {
 		log.Warn("the client port is open to other hosts, and clients need no key: see --key-file and --plaintext", "address", address(ports.client))
 	}
+	if o.access.HTTPPrivate {
+		return
+	}
 	if open(ports.http) && !o.secured() {
 		log.Warn("the HTTP port is open to other hosts, and the node has no key: everyone there can list and break locks; see --key-file and --break", "address", address(ports.http))
 	} else if open(ports.http) && o.access.Plaintext == "any" && o.access.Break != "admin" {
@@ -74,7 +128,11 @@ func (o *options) warnOfAccess(ctx context.Context, ports listeners, log hclog.L
 // reload handles SIGHUP: it reads the lock rules, keys and certificates again. If a file cannot be
 // used, its old content stays in use.
 func (o *options) reload(node *cluster.Node, log hclog.Logger) {
-	var errFile error
+	errFile := o.checkKeyModes()
+	if errFile != nil {
+		log.Error("SIGHUP: nothing was read again", "error", oneLine(errFile))
+		return
+	}
 	if o.config != "" {
 		fresh := &options{set: map[string]string{}}
 		errFile = fromFile(fresh, flags(fresh), o.config)

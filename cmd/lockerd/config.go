@@ -226,7 +226,10 @@ func (o *options) validate(ctx context.Context) error {
 	if err := o.validateAccess(); err != nil {
 		return err
 	}
-	return o.validateReach(ctx)
+	if err := o.validateReach(ctx); err != nil {
+		return err
+	}
+	return o.validateOpenPorts(ctx)
 }
 
 // isBelow reports whether path is dir itself, or is inside dir.
@@ -317,6 +320,11 @@ func (o *options) checkKeyless(ctx context.Context, host, option, problem string
 	if o.secured() || o.access.Insecure {
 		return nil
 	}
+	return requireLoopback(ctx, host, option, problem, "--insecure")
+}
+
+// requireLoopback returns an error for a node without a key if host is not local. remedy is the option that allows it.
+func requireLoopback(ctx context.Context, host, option, problem, remedy string) error {
 	local, err := lookUpLoopback(ctx, host)
 	switch {
 	case local:
@@ -324,7 +332,7 @@ func (o *options) checkKeyless(ctx context.Context, host, option, problem string
 	case mayPass(err):
 		return fmt.Errorf("%s: the node has no key, and cannot tell whether this name %s: %w; check the name servers", option, problem, err)
 	}
-	return usagef("%s %s, and the node has no key: %s; or give --insecure if you trust everyone on the network", option, problem, makeKey)
+	return usagef("%s %s, and the node has no key: %s; or give %s if you trust everyone on the network", option, problem, makeKey, remedy)
 }
 
 // splitAddress parses host:port. The host may be empty, and the port must be a number.

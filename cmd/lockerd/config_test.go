@@ -166,6 +166,9 @@ func TestBadOptionsAreExplained(t *testing.T) {
 		{"--peer 0.0.0.0:1753", "--peer 0.0.0.0:1753 is open to other hosts"},
 		{"--peer :1753", "is open to other hosts"},
 		{"--gossip 10.1.1.1:1754", "give --insecure"},
+		{"--host 0.0.0.0", "--host 0.0.0.0 is open to other hosts"},
+		{"--host 10.1.1.1 --insecure", "give --plaintext any"},
+		{"--http :1755", "give --plaintext any"},
 		{"--gossip [::]:1754", "give --insecure"},
 		{"--advertise 10.1.1.1", "--advertise 10.1.1.1 is for other hosts"},
 		{"--peer 0.0.0.0:1753 --insecure", "name it with --advertise"},
@@ -239,7 +242,8 @@ func TestValidOptionsAreAccepted(t *testing.T) {
 		"--agent --join 127.0.0.1:1754",
 		"--peer 0.0.0.0:1753 --gossip 0.0.0.0:1754 --advertise 10.1.1.1 --insecure --join 10.1.1.2:1754 --bootstrap-expect 3",
 		"--peer localhost:1753",
-		"--host 0.0.0.0",
+		"--host 0.0.0.0 --http 0.0.0.0:1755 --plaintext any",
+		"--http 0.0.0.0:1755 --http-private",
 	} {
 		o, _, err := parse(strings.Fields(args), env())
 		if err == nil {

@@ -209,7 +209,7 @@ func TestExitCodes(t *testing.T) {
 		{"--path " + dir + "/" + strings.Repeat("x", 120), 69, "107 bytes"},
 		{"--data-dir " + field(line, "data"), 69, "lockerd: "},
 		{"--data-dir " + plain, 69, "--data-dir"},
-		{"--host 192.0.2.77", 69, "cannot assign requested address"},
+		{"--host 192.0.2.77 --plaintext any", 69, "cannot assign requested address"},
 		{"--bogus", 64, "unknown option --bogus"},
 		{"--agent", 64, "--join"},
 	} {

@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"os"
@@ -345,13 +344,10 @@ func releaseNew(l *client.Locker, earlier []uint64) {
 
 // requestID returns an id that is always the same for one process and the same locks. So a
 // repeated request returns the existing hold.
-func requestID(p pidprobe.Process, locks []string) (id [16]byte) {
+func requestID(p pidprobe.Process, locks []string) [16]byte {
 	boot := p.Boot
 	if here := pidprobe.Here(); ident.ParseBoot(here).InContainer() {
 		boot = here
 	}
-	text := fmt.Sprintf("%d %d %s %q", p.PID, p.Start, boot, slices.Sorted(slices.Values(locks)))
-	sum := sha256.Sum256([]byte(text))
-	copy(id[:], sum[:])
-	return id
+	return transport.RequestOfProcess(p.PID, p.Start, boot, locks)
 }

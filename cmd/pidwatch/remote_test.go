@@ -149,7 +149,7 @@ func TestRemoteDeathEndsTheCommand(t *testing.T) {
 			r.start(cmd, out, "serving on")
 		},
 		"lockerd": func(r *remote) {
-			cmd := r.command(testenv.Program(t, "lockerd"), "--host", r.addr, "--port", "0", "--gossip", "off", "--http", "off",
+			cmd := r.command(testenv.Program(t, "lockerd"), "--host", r.addr, "--plaintext", "any", "--port", "0", "--gossip", "off", "--http", "off",
 				"--peer", "127.0.0.1:0", "--data-dir", t.TempDir(), "--name", "n1", "--pidstat-port", "1752", "--admin", "off")
 			out, err := cmd.StderrPipe()
 			if err != nil {

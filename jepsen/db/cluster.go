@@ -206,6 +206,8 @@ func New(o Options) (*Cluster, error) {
 		}
 		access = []string{"--key-file", key}
 	}
+	// The clients and the observers are on other hosts, have no key, and break each other's locks.
+	access = append(access, "--plaintext", "any", "--break", "any", "--http-private=false", "--limit-agents=false")
 	switchArgs, err := c.addSwitch(o)
 	if err != nil {
 		return nil, errors.Join(err, c.Close())

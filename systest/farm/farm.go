@@ -178,6 +178,12 @@ func (f *Farm) build(o Options, binary string) error {
 		case o.Hosts:
 			n.SetAccess("--insecure")
 		}
+		if !o.Init && o.Hosts {
+			n.args = append(n.args, "--plaintext", "any", "--break", "any", "--http-private=false") // o.Args can close them again
+		}
+		if !o.Init && o.Key != "" {
+			n.args = append(n.args, "--limit-agents=false")
+		}
 		if o.Wrap != nil {
 			n.command = append(o.Wrap(n.Name), n.command...)
 		}

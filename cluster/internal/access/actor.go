@@ -43,7 +43,7 @@ const noteWait = 5 * time.Second
 
 // MayReportDeathOf is like [Control.MayReportDeath]. But where only "owner" limits breaks, a caller may report
 // a process whose holds and waiters are all its own. onHost lists those of the process's host.
-func (a *Control) MayReportDeathOf(c Caller, pid int32, onHost func() (api.Locks, error)) error {
+func (a *Control) MayReportDeathOf(ctx context.Context, c Caller, pid int32, onHost func() (api.Locks, error)) error {
 	if a.cfg.Break != "owner" || a.HasRules() || !a.limitsBreaks(c) {
 		return a.MayReportDeath(c)
 	}
@@ -58,6 +58,7 @@ func (a *Control) MayReportDeathOf(c Caller, pid int32, onHost func() (api.Locks
 	for _, h := range l.Holds {
 		if h.PID == pid {
 			note(h.User, h.Owner)
+			owned = append(owned, c.IsProven() || a.isStated(ctx, fsm.Fence(h.Fence)))
 		}
 	}
 	for _, w := range l.Waiters {
@@ -69,4 +70,10 @@ func (a *Control) MayReportDeathOf(c Caller, pid int32, onHost func() (api.Locks
 		return a.MayReportDeath(c)
 	}
 	return nil
+}
+
+// isStated reports whether the user of a hold is known to be only stated.
+func (a *Control) isStated(ctx context.Context, fence fsm.Fence) bool {
+	holds, err := a.cluster.Holds(ctx, HoldQuery{Fence: fence})
+	return err == nil && len(holds) == 1 && !holds[0].Proven
 }

@@ -35,6 +35,8 @@ type Caller struct {
 	Account string
 
 	named   bool   // a token or a certificate fixes User
+	issued  bool   // a token, or a certificate of the site's own authority, proves User
+	master  bool   // the kernel has named root or the node's user, whose stated names count as proven
 	login   string // see Stating
 	proof   string // where Role or User comes from, for the log
 	tls     bool
@@ -100,6 +102,7 @@ func CallerOf(conn net.Conn) Caller {
 		if p := s.Peer(); p.Role != keys.None {
 			c.Role, c.User, c.proof = p.Role.String(), p.Name, "certificate"
 			c.named = s.HasFixedName()
+			c.issued = c.named && p.Key == "" // the client key signs certificates for any name
 			if p.Key != "" {
 				c.proof = "key " + p.Key
 			}
@@ -160,7 +163,7 @@ func (a *Control) WithToken(ctx context.Context, c Caller, text, what string) (C
 		return c, a.Refuse(c, BadToken, what, "%v", err)
 	}
 	bearer := c
-	bearer.named = true
+	bearer.named, bearer.issued, bearer.master = true, true, false
 	bearer.Role, bearer.User, bearer.proof = t.Role, t.Name, t.String()
 	switch revoked, err := a.cluster.Token(ctx, TokenQuery{ID: uint64(t.ID)}); {
 	case err != nil:

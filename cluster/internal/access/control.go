@@ -17,7 +17,7 @@ import (
 )
 
 // Config has a node's settings for access. With the zero value, the node has no credentials,
-// and every client may take, list and break every lock.
+// serves only the clients of its own host, and lets them break only their own locks.
 type Config struct {
 	// KeyFile is the path of a file that contains the cluster keys, one per line.
 	KeyFile string
@@ -29,7 +29,7 @@ type Config struct {
 	// Insecure makes a node with credentials also work with nodes that have none.
 	Insecure bool
 
-	// Plaintext says which clients may connect without TLS: "any" (the default), "loopback"
+	// Plaintext says which clients may connect without TLS: "any", "loopback" (the default)
 	// or "off". Clients on a UNIX socket always may.
 	Plaintext string
 
@@ -41,8 +41,8 @@ type Config struct {
 	// probes and metrics.
 	HTTPPrivate bool
 
-	// Break says who may break a lock: "any" (the default), "owner" or "admin". It does
-	// not limit operators and administrators.
+	// Break says who may break a lock: "any", "owner" (the default) or "admin". It does
+	// not limit root, operators and administrators.
 	Break string
 
 	Rules []Rule
@@ -51,6 +51,8 @@ type Config struct {
 	// revocations, backups, and orders and drains for other hosts. It has no effect on an agent.
 	LimitAgents bool
 }
+
+const defaultBreak = "owner"
 
 // Check returns an error if a setting has an unknown value.
 func (c Config) Check() error {
@@ -110,7 +112,7 @@ func (e configError) Unwrap() error      { return e.error }
 func New(ctx context.Context, c Config, id keys.Identity, cluster Cluster, log hclog.Logger) (*Control, error) {
 	a := Open(cluster, log)
 	a.cfg = c
-	a.cfg.Plaintext, a.cfg.Break = cmp.Or(c.Plaintext, "any"), cmp.Or(c.Break, "any")
+	a.cfg.Plaintext, a.cfg.Break = cmp.Or(c.Plaintext, "loopback"), cmp.Or(c.Break, defaultBreak)
 	err := c.Check()
 	if files := (keys.Files{Keys: c.KeyFile, Cert: c.TLSCert, CertKey: c.TLSKey, CA: c.TLSCA}); err == nil && files != (keys.Files{}) {
 		a.creds, err = keys.Load(files, id)
@@ -124,8 +126,8 @@ func New(ctx context.Context, c Config, id keys.Identity, cluster Cluster, log h
 	return a, nil
 }
 
-// Open returns the Control for the zero Config: no credentials and no lock rules. It needs no field
-// of cluster except Submit.
+// Open returns a Control without credentials and lock rules, which lets every client take and break every
+// lock. It needs no field of cluster except Submit.
 func Open(cluster Cluster, log hclog.Logger) *Control {
 	a := &Control{cfg: Config{Plaintext: "any", Break: "any"}, cluster: cluster, log: log, lookup: net.DefaultResolver.LookupNetIP}
 	a.rules.Store(&rules{})

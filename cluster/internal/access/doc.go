@@ -14,6 +14,6 @@
 //   - Only an administrator changes the cluster. A caller proves this role by its user id
 //     on a UNIX socket, by a server's certificate, or by a token.
 //   - The visitors of a proxy on this host get no rights from its address or user id.
-//   - Without lock rules and with the default settings, clients may do all that they could do
-//     with IPC::Locker.
+//   - Unless Config.Break is "any", a name that is only stated ends no hold whose user was proven. A holder
+//     shows by the id of its request that the hold is its own: see [Control.MayActAsOwner].
 package access

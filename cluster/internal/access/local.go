@@ -31,7 +31,8 @@ func (c Caller) WithLocalUser(conn net.Conn) Caller {
 
 // withUID leaves out root, the node's user and web servers: their proxies carry the requests of others.
 func (c Caller) withUID(uid uint32) Caller {
-	if uid == 0 || int(uid) == os.Getuid() || uid == overflowUID {
+	c.master = uid == 0 || int(uid) == os.Getuid()
+	if c.master || uid == overflowUID {
 		return c
 	}
 	name := userOfUID(uid)

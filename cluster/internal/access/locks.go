@@ -16,11 +16,12 @@ import (
 )
 
 // HoldQuery asks for the hold that has the given Fence. If Fence is 0, it asks for the holds of
-// Locks. Nodes send HoldQuery and [Hold] as JSON, so their lock names and owners are encoded with
-// transport.ToUTF8.
+// Locks, and with an Owner for that owner's holds and waiters. Nodes send HoldQuery and [Hold] as JSON,
+// so their lock names and owners are encoded with transport.ToUTF8.
 type HoldQuery struct {
 	Locks []string  `json:"locks,omitempty"`
 	Fence fsm.Fence `json:"fence,omitempty"`
+	Owner string    `json:"owner,omitempty"`
 }
 
 // Hold is what a Control needs to know of a hold.
@@ -29,12 +30,20 @@ type Hold struct {
 	Owner string    `json:"owner"`
 	Locks []string  `json:"locks"`
 	User  string    `json:"user,omitempty"` // empty if the hold has none
+
+	Proven bool          `json:"proven,omitempty"` // see fsm.Acquire
+	ID     fsm.RequestID `json:"id,omitzero"`      // only if Proven
+
+	PublicID bool `json:"public_id,omitempty"` // see [HasPublicID]
 }
 
 func (h Hold) userName() string { return transport.FromUTF8(cmp.Or(h.User, UserOf(h.Owner))) }
 
 // Answer looks the query up in a table.
 func (q HoldQuery) Answer(m *fsm.Machine) (answer []Hold) {
+	if q.Owner != "" {
+		return q.claimsOfOwner(m)
+	}
 	holds := []*fsm.Hold{m.Hold(q.Fence)}
 	if q.Fence == 0 {
 		for _, name := range transport.ListFromUTF8(q.Locks) {
@@ -45,10 +54,36 @@ func (q HoldQuery) Answer(m *fsm.Machine) (answer []Hold) {
 	for _, h := range holds {
 		if h != nil && !seen[h.Fence] {
 			seen[h.Fence] = true
-			answer = append(answer, Hold{Fence: h.Fence, Owner: transport.ToUTF8(h.Owner), Locks: transport.ListToUTF8(h.Locks), User: transport.ToUTF8(h.UserName())})
+			answer = append(answer, describeHold(h))
 		}
 	}
 	return answer
+}
+
+func (q HoldQuery) claimsOfOwner(m *fsm.Machine) (answer []Hold) {
+	holds, waits := m.ClaimsOfOwner(transport.FromUTF8(q.Owner), transport.ListFromUTF8(q.Locks))
+	for _, h := range holds {
+		answer = append(answer, describeHold(h))
+	}
+	for _, w := range waits {
+		answer = append(answer, describeWait(&w.Request))
+	}
+	return answer
+}
+
+func describeHold(h *fsm.Hold) Hold {
+	asked := slices.Concat(h.Locks, h.Details().Alternatives)
+	d := describeWait(&fsm.Acquire{Owner: h.Owner, Locks: asked, User: h.UserName(), Proven: h.Details().Proven, ID: h.ID, Process: h.Process})
+	d.Fence, d.Locks = h.Fence, transport.ListToUTF8(h.Locks)
+	return d
+}
+
+func describeWait(a *fsm.Acquire) Hold {
+	d := Hold{Owner: transport.ToUTF8(a.Owner), Locks: transport.ListToUTF8(a.Locks), User: transport.ToUTF8(a.UserName())}
+	if a.Proven {
+		d.Proven, d.ID, d.PublicID = true, a.ID, HasPublicID(a.ID, a.Process, a.Locks)
+	}
+	return d
 }
 
 // HasRules reports whether there are lock rules. Without them, MayTake, MayAsk, MayUse,
@@ -163,7 +198,11 @@ func (a *Control) VisibleLocks(c Caller, l api.Locks) api.Locks {
 // limitsBreaks reports whether Config.Break or a lock rule could forbid a break by this caller.
 func (a *Control) limitsBreaks(c Caller) bool {
 	r := a.rules.Load()
-	return !c.IsAdmin() && (len(r[breakLock]) > 0 || !c.isOperator() && (a.cfg.Break != "any" || len(r[take]) > 0))
+	// Root and the node's user may forward the requests of others. So rules and "admin" apply to the names that they state.
+	if c.IsAdmin() || c.isRoot() || c.master && a.cfg.Break != "admin" && !r.any() {
+		return false
+	}
+	return (len(r[breakLock]) > 0 || !c.isOperator() && (a.cfg.Break != "any" || len(r[take]) > 0))
 }
 
 // MayReportDeath returns an error if the caller may not report that a process has ended. The
@@ -212,7 +251,7 @@ func (a *Control) checkBreak(ctx context.Context, c Caller, b fsm.Break) (holds 
 		advice = fmt.Sprintf("add --fence %d to break only your own hold", holds[own].Fence)
 	}
 	for i := 0; i < len(holds) && err == nil; i++ {
-		err = a.mayEnd(c, what, advice, transport.FromUTF8(holds[i].Owner), holds[i].userName(), transport.ListFromUTF8(holds[i].Locks)) // the hold may cover more than b.Locks
+		err = a.mayEnd(c, what, advice, holds[i]) // the hold may cover more than b.Locks
 	}
 	return holds, true, err
 }
@@ -228,7 +267,7 @@ func (a *Control) MayCancel(c Caller, waits []*fsm.Wait) error {
 		advice = fmt.Sprintf("add --user %s to cancel only your own requests", transport.Excerpt(account.AsWord(c.User)))
 	}
 	for i := 0; i < len(waits) && err == nil && a.limitsBreaks(c); i++ {
-		err = a.mayEnd(c, what, advice, waits[i].Request.Owner, waits[i].Request.UserName(), waits[i].Request.Locks)
+		err = a.mayEnd(c, what, advice, describeWait(&waits[i].Request))
 	}
 	return err
 }
@@ -238,17 +277,22 @@ func (a *Control) mayBreakAny(c Caller, what string) error {
 	switch {
 	case c.Role == keys.Reader:
 		return a.Refuse(c, Permission, what, "a reader cannot break locks: use a token with the role operator")
-	case a.cfg.Break == "admin" && !c.isOperator():
+	case a.cfg.Break == "admin" && !c.isOperator() && !c.isRoot():
 		return a.Refuse(c, Permission, what, "this node runs with --break admin: only administrators and operators can break locks")
 	}
 	return a.MayConnect(c, what)
 }
 
 // mayEnd makes the checks of a break for one hold or waiter.
-func (a *Control) mayEnd(c Caller, what, advice, owner, user string, locks []string) error {
+func (a *Control) mayEnd(c Caller, what, advice string, h Hold) error {
+	owner, locks := transport.FromUTF8(h.Owner), transport.ListFromUTF8(h.Locks)
 	err := a.mayBreak(c, locks)
-	if err == nil && a.cfg.Break == "owner" && !c.isOperator() && !c.owns(user, owner) {
+	switch {
+	case err != nil, a.cfg.Break != "owner", c.isOperator():
+	case !c.owns(h.userName(), owner):
 		return a.Refuse(c, Permission, what, "this node runs with --break owner, and %s is not the user %q: %s", a.shownOwner(c, owner, locks), transport.Excerpt(c.User), advice)
+	case h.Proven && !c.IsProven():
+		return a.Refuse(c, Permission, what, "%s has proven its user, and you have only stated that name; "+howToProve, a.shownOwner(c, owner, locks))
 	}
 	return err
 }

@@ -13,7 +13,7 @@ import (
 // Policy returns a short digest of Config.Break and the lock rules, by which nodes compare them. The
 // order of rules, entries and conditions does not count. Nodes of all releases must compute the same.
 func Policy(whoBreaks string, given []Rule) string {
-	lines := []string{cmp.Or(whoBreaks, "any")}
+	lines := []string{cmp.Or(whoBreaks, defaultBreak)}
 	for _, r := range given {
 		for act, entries := range [][]string{r.Take, r.Break, r.List} {
 			if entries != nil {

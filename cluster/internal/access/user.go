@@ -9,12 +9,21 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// isProven reports whether a token, a certificate or the kernel has named the caller's user.
-func (c Caller) isProven() bool { return c.named || c.Account != "" }
+// hasFixedName reports whether a token, a certificate or the kernel has named the caller's user.
+func (c Caller) hasFixedName() bool { return c.named || c.Account != "" }
 
-// Stating returns c with the login name from a request, which may be empty. It counts only if no user is proven.
+// IsProven reports whether the caller's user is more than the caller's own word.
+func (c Caller) IsProven() bool { return c.master || c.issued || c.is(c.Account) }
+
+// isRoot reports whether the caller has proven to be root.
+func (c Caller) isRoot() bool { return c.IsProven() && (c.is("root") || c.login == "root") }
+
+// howToProve ends the refusal of a name that is only stated.
+const howToProve = "prove your name: ask the node of your own host, or use a token, or a certificate from your site's CA"
+
+// Stating returns c with the login name from a request, which may be empty. It counts only if the name is not fixed.
 func (c Caller) Stating(login string) Caller {
-	if !c.isProven() {
+	if !c.hasFixedName() {
 		c.login = login
 	}
 	return c
@@ -26,7 +35,7 @@ func (c Caller) UserFor(owner string) string {
 	switch {
 	case c.login != "":
 		return c.login
-	case c.isProven(), c.tls && c.Role == keys.Client.String():
+	case c.hasFixedName(), c.tls && c.Role == keys.Client.String():
 		return cmp.Or(account.AsWord(c.User), UserOf(owner))
 	}
 	return UserOf(owner)

@@ -45,7 +45,7 @@ func (p *webPort) output(ctx context.Context, h historyRead) (any, error) {
 	h.query.Job = h.job()
 	o, err := h.source.Output(ctx, h.query, h.sees, func(r *history.Record) error {
 		mayMove = r.MayMove()
-		return p.access.MayReadOutput(h.who, r.UserName())
+		return p.access.MayReadOutput(h.who, r.UserName(), r.Proven)
 	}, h.admin)
 	if err == nil && mayMove {
 		history.CopySequel(&o.Run, h.sequels.Job(ctx, string(h.query.Lock)))

@@ -63,6 +63,45 @@ func (s *session) checkHold(q *transport.Request) error {
 	if err != nil || exists {
 		return err
 	}
+	return s.checkMissingHold(q)
+}
+
+// checkOwner keeps a client from releasing or changing a hold under the name of an owner whose user was proven.
+func (s *session) checkOwner(q *transport.Request) *transport.Fault {
+	if !s.needsOwnerCheck(q) {
+		return nil
+	}
+	r := access.OwnerRequest{Owner: q.User, Locks: q.Locks, ID: q.ID}
+	if q.Verb != transport.VerbLock {
+		r.Fence = fsm.Fence(q.Fence)
+	}
+	if r.Fence == 0 && (r.Owner == "" || len(r.Locks) == 0) { // it names no hold
+		return nil
+	}
+	exists, err := s.cfg.Access.MayActAsOwner(s.ctx, s.caller(q), r)
+	matchesOnlyItsID := q.Verb == transport.VerbUnlock && q.ID != [16]byte{}
+	if err == nil && !exists && r.Fence != 0 && !matchesOnlyItsID {
+		err = s.checkMissingHold(q)
+	}
+	if err != nil {
+		return fault(err)
+	}
+	return nil
+}
+
+// needsOwnerCheck spares the usual requests a read: a LOCK with a random id, and those for this connection's holds.
+func (s *session) needsOwnerCheck(q *transport.Request) bool {
+	switch q.Verb {
+	case transport.VerbLock:
+		return s.cfg.Access.ChecksOwners(s.caller(q)) && (q.ID == [16]byte{} || access.HasPublicID(q.ID, processOf(q), q.Locks))
+	case transport.VerbUnlock, transport.VerbRenew, transport.VerbMove:
+		return s.held[fsm.Fence(q.Fence)] == nil && s.cfg.Access.ChecksOwners(s.caller(q))
+	}
+	return false
+}
+
+// checkMissingHold returns the error for a request whose fence no hold has, or nil if the request may go on.
+func (s *session) checkMissingHold(q *transport.Request) error {
 	if q.Verb == transport.VerbUnlock && q.Exit.Known {
 		// The hold may have ended with its process just before this UNLOCK arrived. The table
 		// still needs the exit status that the request carries, so let the request through.

@@ -20,6 +20,7 @@ func (s *session) withUser(a fsm.Acquire, q *transport.Request) fsm.Acquire {
 	if user != a.UserName() {
 		a.User = user
 	}
+	a.Proven = s.caller(q).IsProven()
 	return a
 }
 

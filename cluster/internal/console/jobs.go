@@ -183,7 +183,7 @@ func (c *Console) job(ctx context.Context, p *page) any {
 				history.CopySequel(&run, b.Job.Job)
 			}
 			b.Run = p.run(p.Query, &run)
-			if !p.Who.ReadsOutputOf(r.UserName()) {
+			if !p.Who.ReadsOutputOf(r.UserName(), r.Proven) {
 				return errOthersRun
 			}
 			return nil

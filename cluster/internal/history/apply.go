@@ -102,7 +102,7 @@ func holdRecord(h *fsm.Hold, sites fsm.Sites, now fsm.Moment) Record {
 	return Record{
 		Locks: h.Locks, Began: min(began, int64(now.Unix)), Ended: int64(now.Unix), Waited: int64(h.Waited),
 		Fence: h.Fence, Mode: h.ShownMode(), Slots: d.Numbers, Takes: d.Takes, Reserved: d.Reserved && !h.Lingers(), Under: h.Under(), Run: h.IsRun(),
-		User: d.User, Job: d.Job, JobName: h.Call.Name, Continues: d.Continues, Repeats: d.Repeats, StartedOver: d.StartedOver, Intruder: d.Intruder,
+		User: d.User, Proven: d.Proven, Job: d.Job, JobName: h.Call.Name, Continues: d.Continues, Repeats: d.Repeats, StartedOver: d.StartedOver, Intruder: d.Intruder,
 		Owner: h.Owner, Host: h.Process.Host, PID: h.Process.PID, Command: h.Command, Reason: d.Reason, On: sites.HostOf(h.Process.Origin()),
 	}
 }

@@ -74,6 +74,7 @@ type Record struct {
 	On string // see fsm.Sites.HostOf
 
 	User      string // may be empty: see UserName
+	Proven    bool   // see fsm.Acquire
 	Job       fsm.Job
 	JobName   string // see fsm.Call
 	Continues bool   // see fsm.Detail
@@ -145,8 +146,8 @@ const (
 const useReserved, useRun = 1, 2
 
 // facts lists the fields that a record stores as the bits of one number.
-func (r *Record) facts() [7]*bool {
-	return [...]*bool{&r.Job.Reports, &r.Job.Resumes, &r.Job.Attended, &r.Continues, &r.GaveUp, &r.Repeats, &r.StartedOver}
+func (r *Record) facts() [8]*bool {
+	return [...]*bool{&r.Job.Reports, &r.Job.Resumes, &r.Job.Attended, &r.Continues, &r.GaveUp, &r.Repeats, &r.StartedOver, &r.Proven}
 }
 
 var errDamaged = errors.New("the data is damaged")

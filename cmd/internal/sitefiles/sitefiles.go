@@ -40,7 +40,6 @@ type Site struct {
 
 	ReplaceAfter replacing.Silence
 	DNSName      string // from ParseDNSName, or empty
-	LimitAgents  bool
 }
 
 // ParseServers returns the host names and addresses in args. An argument may be a list, as in

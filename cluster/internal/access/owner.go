@@ -1,0 +1,70 @@
+package access
+
+import (
+	"context"
+	"slices"
+
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/rules/ident"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// OwnerRequest is a request that releases or changes the holds and waiters of the owner that it names.
+type OwnerRequest struct {
+	Owner string
+	Locks []string
+	Fence fsm.Fence // if it is set, Locks do not count
+	ID    fsm.RequestID
+}
+
+// ChecksOwners reports whether [Control.MayActAsOwner] can refuse the caller. A caller that may break every
+// hold gains nothing by an owner's name.
+func (a *Control) ChecksOwners(c Caller) bool {
+	return a.cfg.Break != "any" && !c.IsAdmin() && !c.master && !c.isRoot()
+}
+
+// MayActAsOwner returns an error if a request names the owner of a hold or waiter whose user was proven, and the
+// caller is neither that user nor the holder. A holder at another node cannot prove its user, but knows the id of
+// its request, which no list shows. If r has a Fence, exists is as in [Control.MayUse].
+func (a *Control) MayActAsOwner(ctx context.Context, c Caller, r OwnerRequest) (exists bool, err error) {
+	q := HoldQuery{Fence: r.Fence}
+	if r.Fence == 0 {
+		q.Owner, q.Locks = transport.ToUTF8(r.Owner), transport.ListToUTF8(r.Locks)
+	}
+	claims, err := a.cluster.Holds(ctx, q)
+	if err != nil {
+		return false, err
+	}
+	for _, h := range claims {
+		isMeant := r.Fence != 0 || r.ID == (fsm.RequestID{}) || r.ID == h.ID
+		if !isMeant || a.actsFor(c, r, h) {
+			continue
+		}
+		locks := transport.ListFromUTF8(h.Locks)
+		what, owner := "use the owner's name for "+transport.ExcerptList(locks), a.shownOwner(c, transport.FromUTF8(h.Owner), locks)
+		if c.IsProven() {
+			return true, a.Refuse(c, Permission, what, "%s is not the user %q: %s", owner, transport.Excerpt(c.User), askOperator)
+		}
+		return true, a.Refuse(c, Permission, what, "%s has proven its user, and you have only stated a name; "+howToProve, owner)
+	}
+	return len(claims) > 0, nil
+}
+
+// actsFor reports whether a request may release or change h.
+func (a *Control) actsFor(c Caller, r OwnerRequest, h Hold) bool {
+	switch {
+	case !h.Proven, c.IsProven() && c.is(h.userName()):
+		return true
+	case h.ID == fsm.RequestID{}: // a client of IPC::Locker has nothing to show at another node
+		return !c.IsProven() && a.cfg.Plaintext == "any"
+	case h.PublicID:
+		return r.ID == h.ID && !c.IsProven() && c.owns(h.userName(), transport.FromUTF8(h.Owner))
+	}
+	return r.ID == h.ID
+}
+
+// HasPublicID reports whether id is that of lockersh --for, which every user of the process's host can compute.
+func HasPublicID(id fsm.RequestID, p fsm.Process, locks []string) bool {
+	boots := []string{p.Boot, ident.ParseBoot(p.Boot).ID()}
+	return slices.ContainsFunc(boots, func(boot string) bool { return id == transport.RequestOfProcess(p.PID, p.Start, boot, locks) })
+}

@@ -1,0 +1,70 @@
+package access
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+func TestStatedNameHasNoRightOverAProvenUser(t *testing.T) {
+	callers := map[string]Caller{
+		"stated":      caller("client ann 192.0.2.7"),
+		"stated-root": caller("client root 192.0.2.7").Stating("root"),
+		"minted":      {Role: "client", User: "ann", named: true, Account: "bob"},
+		"bob":         {Role: "client", User: "bob", Account: "bob"},
+		"ann":         {Role: "client", User: "ann", Account: "ann"},
+		"certified":   {Role: "client", User: "ann", named: true, issued: true},
+		"root":        caller("client root 127.0.0.1").withUID(0),
+		"proxied":     caller("client root 127.0.0.1").withUID(0).BehindProxy(),
+	}
+	process, locks := fsm.Process{Host: "w1", PID: 7, Start: 9, Boot: "b/1"}, []string{"x"}
+	secret, public := fsm.RequestID{1}, transport.RequestOfProcess(7, 9, "b", locks)
+	const all, owners, namesakes = "stated stated-root minted bob ann certified root proxied", "ann certified root", "stated minted ann certified root"
+	const unproven = owners + " stated stated-root minted proxied"
+	for _, c := range []struct {
+		name             string
+		config           Config
+		proven           bool
+		id, sent         fsm.RequestID
+		breaks, releases string
+	}{
+		{"proven", Config{}, true, secret, fsm.RequestID{}, owners, owners},
+		{"the holder's id", Config{}, true, secret, secret, owners, all},
+		{"a host without a node", Config{}, false, secret, fsm.RequestID{}, namesakes, all},
+		{"no id", Config{}, true, fsm.RequestID{}, fsm.RequestID{}, owners, owners},
+		{"IPC::Locker", Config{Plaintext: "any"}, true, fsm.RequestID{}, fsm.RequestID{}, owners, unproven},
+		{"an id beside IPC::Locker", Config{Plaintext: "any"}, true, secret, fsm.RequestID{}, owners, owners},
+		{"lockersh --for", Config{}, true, public, public, owners, namesakes},
+		{"lockersh --for, without its id", Config{}, true, public, fsm.RequestID{}, owners, owners},
+		{"--break any", Config{Break: "any"}, true, secret, fsm.RequestID{}, all, all},
+		{"--break admin", Config{Break: "admin"}, true, secret, fsm.RequestID{}, "root", owners},
+	} {
+		a, m := newControl(t, c.config, hclog.NewNullLogger())
+		m.apply(fsm.UseFormat{Format: fsm.LatestFormat})
+		request := fsm.Acquire{Owner: "w1_7_ann", Locks: locks, ID: c.id, Process: process, Proven: c.proven}
+		fence := m.apply(request).Fence
+		for name, who := range callers {
+			check := func(action, allowed string, err error) {
+				t.Helper()
+				want := strings.Contains(" "+allowed+" ", " "+name+" ")
+				if (err == nil) != want {
+					t.Errorf("%s: %s by %s: got %v; want success: %v", c.name, action, name, err, want)
+				}
+			}
+			check("a break", c.breaks, a.MayBreak(t.Context(), who, fsm.Break{Locks: locks}))
+			check("a cancel", c.breaks, a.MayCancel(who, []*fsm.Wait{{Request: request}}))
+			for _, fence := range []fsm.Fence{0, fence} {
+				var err error
+				if a.ChecksOwners(who) {
+					_, err = a.MayActAsOwner(t.Context(), who, OwnerRequest{Owner: request.Owner, Locks: locks, Fence: fence, ID: c.sent})
+				}
+				check("a release", c.releases, err)
+			}
+			check("a read of the output", map[bool]string{true: "ann certified", false: "stated minted ann certified"}[c.proven], a.MayReadOutput(who, "ann", c.proven))
+		}
+	}
+}
