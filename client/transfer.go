@@ -61,6 +61,8 @@ func Adopt(o Options, g Grant) (*Locker, error) {
 // Relinquish releases every hold that Options.User has on any of Options.Locks, even if another
 // process took it. A suspended hold stays. So does that of another process with the host name and pid of
 // this Locker, as in another container. Relinquish returns ErrLost if it has released nothing.
+//
+// A node that cannot prove the caller's user releases the hold of a proven user only if Options.Request is its id.
 func (l *Locker) Relinquish(ctx context.Context) error {
 	t, err := l.Table(ctx)
 	if err != nil {
@@ -78,7 +80,16 @@ func (l *Locker) Relinquish(ctx context.Context) error {
 		if l.isNamesake(held) {
 			continue
 		}
-		err := l.release(ctx, &hold{l: l, Grant: Grant{Locks: held.Locks, Fence: held.Fence}})
+		h := &hold{l: l, Grant: Grant{Locks: held.Locks, Fence: held.Fence}}
+		err := l.release(ctx, h)
+		if errors.Is(err, ErrRefused) && l.opts.Request != [16]byte{} {
+			// The id comes second, because the owner's holds may have other ids.
+			h.ID, h.unlockSent = l.opts.Request, false
+			errByID := l.release(ctx, h)
+			if !errors.Is(errByID, ErrRefused) {
+				err = errByID
+			}
+		}
 		switch {
 		case !isOver(err):
 			return err

@@ -1,6 +1,8 @@
 package systest
 
 import (
+	"bytes"
+	"os"
 	"syscall"
 	"testing"
 	"time"
@@ -37,4 +39,47 @@ func TestRootOfADeskHasNoRightOverRootOfAWorker(t *testing.T) {
 	f := start(t, farm.Options{Servers: 1, Agents: 1, Bare: 1, Init: true})
 	must(t, f.Nodes[1].Machine.Run(testhost.AsRoot(limited(t, 2*time.Minute), provenJobs)))
 	must(t, f.Bare[0].Run(testhost.AsRoot(limited(t, 2*time.Minute), statedRoot)))
+}
+
+// Each holder waits for the file "go". Only its own release can then free its lock, because the host's node is down.
+const startHolders = `exec 2>&1; set -x; cd /run
+cat >lockerd.py
+wait_for() { until [ -e "$1" ]; do sleep 0.1; done; }
+lockersh --lock shell --for 1
+{ lockersh --lock job 'touch job.runs; until [ -e go ]; do sleep 0.1; done'; echo $? >job.status; } >job.log 2>&1 &
+{ python3 -c '
+import lockerd, os, time
+with lockerd.Lock("python", lease=20) as lock:
+    open("python.runs", "w").close()
+    while not os.path.exists("go"):
+        time.sleep(0.1)
+    assert not lock.lost.wait(20)
+'; echo $? >python.status; } >python.log 2>&1 &
+wait_for job.runs; wait_for python.runs
+`
+
+const finishHolders = `exec 2>&1; set -x; cd /run
+lockctl break job 2>&1 | grep 'prove your name'
+lockersh --lock shell --for 1 --release
+touch go
+until [ -s job.status ] && [ -s python.status ]; do sleep 0.1; done
+cat job.log python.log
+test "$(cat job.status python.status | tr -d '\n')" = 00
+lockersh --lock shell --lock job --lock python --all --try true
+`
+
+func TestProvenHoldersRenewAndReleaseThroughAnotherNode(t *testing.T) {
+	testenv.NeedRoot(t, "creating hosts needs root")
+	pythonDesk(t, "ssl")
+	t.Parallel()
+	if !inside(t, syscall.CLONE_NEWNET) {
+		return
+	}
+	f := start(t, farm.Options{Servers: 1, Agents: 1, Init: true})
+	agent := f.Nodes[1]
+	begin := testhost.AsRoot(limited(t, 2*time.Minute), startHolders)
+	begin.Stdin = bytes.NewReader(must1(os.ReadFile("../client/python/lockerd.py"))(t))
+	must(t, agent.Machine.Run(begin))
+	agent.Kill()
+	must(t, agent.Machine.Run(testhost.AsRoot(limited(t, 2*time.Minute), finishHolders)))
 }

@@ -44,7 +44,11 @@ func releaseForProcess(s *runState, p pidprobe.Process) (code int, err error) {
 	}
 	missing := s.locker.Locks
 	for _, h := range holds {
-		switch err := s.relinquish(ctx, h.HoldInfo); {
+		asked := s.locker.Locks // they may have been alternatives
+		if len(holds) > 1 {
+			asked = h.Locks
+		}
+		switch err := s.relinquish(ctx, h.HoldInfo, requestID(p, asked)); {
 		case err == nil:
 			missing = without(missing, h.Locks)
 		case !errors.Is(err, client.ErrLost):
@@ -89,9 +93,9 @@ func (s *runState) releasable(all []shellHold, p pidprobe.Process) []shellHold {
 }
 
 // relinquish releases the holds that the owner and process of h have on its locks.
-func (s *runState) relinquish(ctx context.Context, h client.HoldInfo) error {
+func (s *runState) relinquish(ctx context.Context, h client.HoldInfo, id [16]byte) error {
 	o := s.locker
-	o.User, o.PID, o.Locks, o.Amounts = h.Owner, int(h.PID), h.Locks, nil
+	o.User, o.PID, o.Locks, o.Amounts, o.Request = h.Owner, int(h.PID), h.Locks, nil, id
 	l, err := client.New(o)
 	if err != nil {
 		return err
