@@ -143,7 +143,8 @@ func Lease(d time.Duration) Option {
 }
 
 // Once returns [ErrSkipped] if another call with Once got the lock at most window ago, or gets it
-// while this call waits.
+// while this call waits. If that run has ended without a success, the error is a [*RunFailedError].
+// Calls with different values of [JobName] do not skip each other.
 func Once(window time.Duration) Option {
 	return Option{func(o *Options) error { o.Once = window; return positive("Once", window) }}
 }

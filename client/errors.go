@@ -49,7 +49,7 @@ var (
 	ErrSuperseded = errors.New("another request with the same owner and request id has replaced this one")
 
 	// ErrSkipped is returned by Lock with Options.Once when another run has done the work, or is
-	// doing it.
+	// doing it. If that run has ended without a success, the error is a [*RunFailedError] instead.
 	ErrSkipped = errors.New("skipped")
 
 	// ErrReplaced is returned by Lock with Options.Newest. The error's text names the successor.
@@ -72,6 +72,15 @@ var (
 	// ErrClosed is returned after Close by the methods that take or release a lock.
 	ErrClosed = errors.New("the locker is closed")
 )
+
+// RunFailedError is returned by Lock with Options.Once when the call is skipped because of a run that has failed, or
+// has ended without a status. It does not match [ErrSkipped], because the work is not done.
+type RunFailedError struct {
+	Status uint8 // of that run, or 76 if it has no failing status
+	text   string
+}
+
+func (e *RunFailedError) Error() string { return "skipped: " + e.text }
 
 // errAgain marks errors after which the client tries the next server, or later the same server
 // again.

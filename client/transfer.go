@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/internal/rules/birth"
 	"github.com/lockerd/lockerd/pidprobe"
+	"github.com/lockerd/lockerd/transport"
 )
 
 // Grant contains the data that another Locker needs to take over a hold.
@@ -63,7 +64,9 @@ func Adopt(o Options, g Grant) (*Locker, error) {
 // this Locker, as in another container. Relinquish returns ErrLost if it has released nothing.
 //
 // A node that cannot prove the caller's user releases the hold of a proven user only if Options.Request is its id.
-func (l *Locker) Relinquish(ctx context.Context) error {
+func (l *Locker) Relinquish(ctx context.Context) error { return l.relinquish(ctx, transport.Exit{}) }
+
+func (l *Locker) relinquish(ctx context.Context, exit transport.Exit) error {
 	t, err := l.Table(ctx)
 	if err != nil {
 		return err
@@ -80,7 +83,7 @@ func (l *Locker) Relinquish(ctx context.Context) error {
 		if l.isNamesake(held) {
 			continue
 		}
-		h := &hold{l: l, Grant: Grant{Locks: held.Locks, Fence: held.Fence}}
+		h := &hold{l: l, exit: exit, Grant: Grant{Locks: held.Locks, Fence: held.Fence}}
 		err := l.release(ctx, h)
 		if errors.Is(err, ErrRefused) && l.opts.Request != [16]byte{} {
 			// The id comes second, because the owner's holds may have other ids.

@@ -25,7 +25,7 @@ func (s *Snapshot) census() census {
 func (c *census) addHistory(h *history) {
 	c.histories++
 	c.runs += uint64(len(h.runs))
-	for _, run := range [...]*Run{h.last, h.good} {
+	for _, run := range h.runsWithOnce() {
 		if run != nil {
 			c.runs++
 		}

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// This file alone decides what opens and what closes a failure: see JobRun.opens and remedy.closes. The file samejob.go
+// This file alone decides what opens and what closes a failure: see Machine.opens and remedy.closes. The file samejob.go
 // finds the jobs that a run concerns, and failures_counted.go keeps the rules of the formats without a ledger.
 
 // formatLedger is the first format in which a job with a Call has a ledger, and which has FailedCall.Spare.
@@ -23,10 +23,27 @@ const (
 
 // opens reports whether somebody has to be told of the run. A run that a newer request has replaced was not wanted any more.
 func (r *JobRun) opens() bool {
+	return r.Saved() || r.Verdict() == VerdictFailed && r.isNews()
+}
+
+func (r *JobRun) isNews() bool {
 	status, _ := r.Exit.Status()
 	seen := r.Job.Attended && (r.Waited+r.Took < seenWithin || status == statusInterrupted)
-	failedUnseen := r.Verdict() == VerdictFailed && !seen
-	return r.Saved() || failedUnseen && r.Cause != CauseReplaced
+	return !seen && r.Cause != CauseReplaced
+}
+
+// formatStatuses is the first format in which a named job needs an exit status to be in order.
+const formatStatuses = 15
+
+// owesStatus reports whether a run without a verdict is an open failure.
+func (m *Machine) owesStatus(r *JobRun) bool {
+	return m.format >= formatStatuses && r.Call.Name != "" && r.Cause.class() != resumed
+}
+
+// opens is JobRun.opens with the rule of formatStatuses.
+func (m *Machine) opens(r *JobRun) bool {
+	lacksStatus := r.Verdict() == VerdictUnknown && m.owesStatus(r) && r.isNews()
+	return r.opens() || lacksStatus
 }
 
 // A remedy is an event that may close failures of its job.
@@ -91,7 +108,7 @@ func sequelRemedy(run *JobRun, restored bool) (r remedy, exists bool) {
 // endsCleanly reports whether the holder has come to its own end, and has told no result. Only a named job can die,
 // so any end of another job's process will do.
 func (m *Machine) endsCleanly(r *JobRun) bool {
-	if !r.strict || r.Verdict() != VerdictUnknown {
+	if !r.strict || r.Verdict() != VerdictUnknown || m.owesStatus(r) {
 		return false
 	}
 	released := r.Cause == CauseOwner && r.Exit == ExitUnknown
@@ -222,7 +239,7 @@ func (j *JobResult) setOpenFailures(open []openFailure) {
 
 // addFailure opens a failure if the run is one. The caller must call trimResults.
 func (m *Machine) addFailure(id JobID, run *JobRun) {
-	if !run.opens() {
+	if !m.opens(run) {
 		return
 	}
 	j := m.results.get(id)

@@ -164,6 +164,7 @@ func (s *script) addExtras(a Acquire) Acquire {
 	if s.next(3) == 0 {
 		a.Locks, a.Mode, a.Slots = a.Locks[:1], Exclusive, 0
 		a.Once, a.Retry, a.Age = Millis(1+s.next(100)), s.next(3) == 0, Millis(s.next(3)*10)
+		s.nameOnceJob(&a)
 	}
 	for range s.next(8) / 3 {
 		if h := s.hold(); h != nil {

@@ -57,6 +57,10 @@ type Result struct {
 
 	Left []uint32 `json:",omitempty"` // RenewHolds: the positions of the skipped renewals, from 0 and rising
 
+	// RunExit is set with Skipped if the run has ended, and is no success. It is the run's failing status, or ExitDied if
+	// the run has none: see [Exit.SkipStatus]. It is zero below format 15.
+	RunExit Exit `json:",omitempty"`
+
 	// Unsupported marks the refusal of a node that got [ErrFormat] for the command. It is not encoded.
 	Unsupported bool `json:"-"`
 }
@@ -177,6 +181,7 @@ type Event struct {
 	Autounlock bool // the claim ends with Process
 	Anchors    bool `json:",omitempty"` // EventGranted: see Acquire.Anchors
 	WantsExit  bool `json:",omitempty"` // EventGranted, EventRenewed: see [Hold.WantsExit]; needs [FormatDeaths]
+	RunExit    Exit `json:",omitempty"` // with CauseSkipped: as in Result
 	Cause      Cause
 	By         string
 	At         Millis

@@ -178,6 +178,8 @@ type Run struct {
 	Job  Job
 
 	Checkpoint uint64 `json:",omitempty"` // as in the hold's Detail; 0 before format 13
+
+	JobName string `json:",omitempty"` // with Once: the name of its job, unless that is implied; empty before format 15
 }
 
 // history contains the last runs of a lock. It is never changed, so snapshots share it. If the lock
@@ -194,13 +196,18 @@ type history struct {
 	periods    periods // zero before formatPeriods
 	excused    Millis  // a Dismiss has made the schedule's time count from this Unix time, or has set untilNextRun
 
+	// These fields are zero before formatOnceJobs.
+	unnamed onceRuns  // of the runs without a JobName, which count for every job
+	jobs    []onceJob // in the order of their first requests
+
 	established bool // other names cannot push this schedule out; last is not nil
 }
 
 // histories are the histories of all locks.
 type histories struct {
 	byName    map[string]*history
-	users     share.Counts // of the schedules
+	users     share.Counts // of the schedules, by their weights
+	further   int          // what the weights add to the number of schedules
 	nextSweep Millis       // see sweepEvery
 }
 
@@ -217,11 +224,16 @@ func (hs *histories) get(name string) history {
 }
 
 func (hs *histories) put(h history) {
-	if h.window != 0 && hs.get(h.name).window == 0 {
-		hs.users.Add(h.user, 1)
+	old := hs.get(h.name)
+	if added := h.weight() - old.weight(); added != 0 {
+		hs.users.Add(h.user, added)
 	}
+	hs.further += max(len(h.jobs), 1) - max(len(old.jobs), 1)
 	hs.byName[h.name] = &h
 }
+
+// unscheduled returns the number of histories that are no schedules.
+func (hs *histories) unscheduled() int { return len(hs.byName) - hs.schedules() + hs.further }
 
 // unsorted returns the histories in no order.
 func (hs *histories) unsorted() []*history {
@@ -235,7 +247,7 @@ func (hs *histories) unsorted() []*history {
 // trim forgets the histories whose last runs are oldest, if there are too many. It forgets a
 // quarter at a time, so that it rarely has to sort. It keeps all schedules, and those with an unfinished run longest.
 func (hs *histories) trim(format uint64) {
-	if len(hs.byName)-hs.schedules() <= maxHistories {
+	if hs.unscheduled() <= maxHistories {
 		return
 	}
 	list := slices.DeleteFunc(hs.unsorted(), func(h *history) bool { return h.window != 0 })
@@ -303,33 +315,30 @@ func (m *Machine) establish(all []*history) {
 }
 
 // ranFor reports whether a request with Once must be skipped because of a run. If so, it also
-// returns the owner of that run. The parameter asked is the moment when the client began to ask.
-func (m *Machine) ranFor(a *Acquire, asked Moment) (owner string, skip bool) {
+// returns the answer. The parameter asked is the moment when the client began to ask.
+func (m *Machine) ranFor(a *Acquire, asked Moment) (answer Result, skip bool) {
 	if a.Once == 0 {
-		return "", false
+		return Result{}, false
 	}
 	if l := m.locks.get(a.Locks[0]); l != nil && l.holders.head != nil && !a.Retry {
 		h := l.holders.head.claim.hold
-		scheduled := h.Run != nil && h.Run.Once
+		scheduled := h.Run != nil && h.Run.Once && mayBeSameJob(m.onceNameOfHold(h), m.onceNameOfRequest(a))
 		countsAsStarted := scheduled && (h.Run.Sure || !a.Block) // a request that can wait awaits the proof
 		if countsAsStarted && m.covers(h.Run, asked, a.Once) {
-			return h.Owner, true
+			return Result{Code: Skipped, Owner: h.Owner}, true
 		}
 	}
 	h := m.histories.get(a.Locks[0])
-	run := h.last
-	if a.Retry {
-		run = h.good
-	}
+	run := m.runFor(&h, a)
 	if run != nil && a.Turn > 1 && run.Owner == a.Owner && run.ID == a.ID && a.ID != (RequestID{}) {
 		// The run was an earlier grant to this same claimant. Since the client is retrying, it
 		// never received that grant, and never started its command.
-		return "", false
+		return Result{}, false
 	}
 	if run != nil && m.covers(&run.Start, asked, a.Once) {
-		return run.Owner, true
+		return Result{Code: Skipped, Owner: run.Owner, RunExit: m.runExit(run)}, true
 	}
-	return "", false
+	return Result{}, false
 }
 
 // skipWaiters ends the waiters of a lock that ranFor now skips. The caller must call grantWaiters.
@@ -340,9 +349,10 @@ func (m *Machine) skipWaiters(name string) {
 	}
 	for s := l.once.first(); s != nil; s = l.once.after(s.claim.wait.rank()) {
 		w := s.claim.wait
-		if owner, skip := m.ranFor(&w.Request, w.Asked); skip {
+		if answer, skip := m.ranFor(&w.Request, w.Asked); skip {
 			m.endWait(m.waits.byKey.get(uint64(w.Ticket)), EventWithdrawn, CauseSkipped)
-			m.events[len(m.events)-1].By = owner
+			e := &m.events[len(m.events)-1]
+			e.By, e.RunExit = answer.Owner, answer.RunExit
 		}
 	}
 }
@@ -374,6 +384,9 @@ func (m *Machine) record(h *Hold, cause Cause, by string, exit Exit) {
 	}
 	if exit.unstarted() {
 		run.Start = Start{At: run.At}
+	}
+	if run.Once {
+		run.JobName = m.rememberedName(h)
 	}
 	for _, name := range locks {
 		hist := m.histories.get(name)
@@ -413,12 +426,8 @@ func (m *Machine) recordLate(c Release, isJudged bool) {
 // noteRun stores hist after run was added to it or changed. It updates last and good, and ends the
 // waiters that must be skipped because of run. The caller must call grantWaiters.
 func (m *Machine) noteRun(hist history, run *Run) {
-	if run.Once && (hist.last == nil || hist.last.Fence <= run.Fence) {
-		hist.last = run
-	}
-	latestSuccess := run.Exit.succeeded() && (hist.good == nil || hist.good.Fence < run.Fence)
-	if run.Once && latestSuccess {
-		hist.good = run
+	if run.Once {
+		m.noteOnce(&hist, run)
 	}
 	m.histories.put(hist)
 	m.recheckPrecedence(hist.name)
@@ -430,20 +439,18 @@ func (m *Machine) noteRun(hist history, run *Run) {
 func (m *Machine) checkHistories() error {
 	hs, schedules, established := &m.histories, 0, 0
 	for _, h := range hs.unsorted() {
-		if h.window != 0 {
-			schedules++
-		}
+		schedules += int(h.weight())
 		if h.established {
 			if established++; established > maxEstablished || m.format < FormatQueues {
 				return fmt.Errorf("I21: the schedule of %s cannot be established", brief(h.name))
 			}
 		}
-		needsSchedule := len(h.runs) == 0 || h.last != nil || h.good != nil
+		needsSchedule := len(h.runs) == 0 || h.last != nil || h.good != nil || len(h.jobs) > 0
 		lacksSchedule := needsSchedule && h.window == 0
-		if checkName(h.name) != nil || len(h.runs) > MaxRuns || lacksSchedule {
+		if checkName(h.name) != nil || len(h.runs) > MaxRuns || len(h.jobs) > maxOnceJobs || lacksSchedule {
 			return fmt.Errorf("I21: the history of %s is invalid", brief(h.name))
 		}
-		for _, r := range append([]*Run{h.last, h.good}, h.runs...) {
+		for _, r := range append(h.runsWithOnce(), h.runs...) {
 			if r == nil {
 				continue
 			}
@@ -454,7 +461,7 @@ func (m *Machine) checkHistories() error {
 		}
 	}
 	tooManySchedules := schedules > share.MaxSchedules || m.memory == 0 && schedules > maxSchedules
-	if schedules != hs.schedules() || tooManySchedules || len(hs.byName)-schedules > maxHistories {
+	if schedules != hs.schedules() || tooManySchedules || hs.unscheduled() > maxHistories {
 		return fmt.Errorf("I21: there are %d histories, and %d of them are schedules", len(hs.byName), schedules)
 	}
 	return nil

@@ -8,10 +8,11 @@ import (
 	"github.com/lockerd/lockerd/internal/rules/share"
 )
 
-// Lower bounds for the size of an encoded run and history, in bytes.
+// Lower bounds for the size of an encoded run, history and job, in bytes.
 const (
 	leastRun     = 9
 	leastHistory = 6
+	leastOnceJob = 3
 )
 
 func appendMoment(b []byte, at Moment) []byte { return appendUvarints(b, at.Table, at.Unix) }
@@ -59,6 +60,9 @@ func (s *Snapshot) appendRun(b []byte, run *Run) []byte {
 	if s.format >= formatPrecedence && run.Begun {
 		b = appendUvarints(b, run.Checkpoint)
 	}
+	if s.format >= formatOnceJobs && run.Once {
+		b = appendString(b, run.JobName)
+	}
 	return b
 }
 
@@ -79,7 +83,30 @@ func (r *reader) run(format uint64) *Run {
 	if format >= formatPrecedence && run.Begun {
 		run.Checkpoint = r.uvarint()
 	}
+	if format >= formatOnceJobs && run.Once {
+		run.JobName = r.text(MaxName, "job name")
+	}
 	return run
+}
+
+func (s *Snapshot) appendOnceRuns(b []byte, o onceRuns) []byte {
+	for _, run := range [...]*Run{o.last, o.good} {
+		b = appendBool(b, run != nil)
+		if run != nil {
+			b = s.appendRun(b, run)
+		}
+	}
+	return b
+}
+
+func (r *reader) onceRuns(format uint64) (o onceRuns) {
+	for _, run := range [...]**Run{&o.last, &o.good} {
+		present := r.bool()
+		if present {
+			*run = r.run(format)
+		}
+	}
+	return o
 }
 
 func (r *reader) exit() Exit { return Exit(r.upTo(uint64(maxExit), "exit status")) }
@@ -94,10 +121,11 @@ func (s *Snapshot) appendHistory(b []byte, h *history) []byte {
 	if s.memory != 0 && h.window != 0 {
 		b = appendString(b, h.user)
 	}
-	for _, run := range [...]*Run{h.last, h.good} {
-		b = appendBool(b, run != nil)
-		if run != nil {
-			b = s.appendRun(b, run)
+	b = s.appendOnceRuns(b, onceRuns{h.last, h.good})
+	if s.format >= formatOnceJobs && h.window != 0 {
+		b = binary.AppendUvarint(s.appendOnceRuns(b, h.unnamed), uint64(len(h.jobs)))
+		for _, j := range h.jobs {
+			b = s.appendOnceRuns(appendString(b, j.name), j.onceRuns)
 		}
 	}
 	if s.format >= FormatQueues && h.last != nil {
@@ -126,10 +154,12 @@ func (r *reader) histories(m *Machine) {
 		if m.memory != 0 && h.window != 0 {
 			h.user = r.text(MaxOwner, "user name")
 		}
-		for _, run := range [...]**Run{&h.last, &h.good} {
-			present := r.bool()
-			if present {
-				*run = r.run(m.format)
+		all := r.onceRuns(m.format)
+		h.last, h.good = all.last, all.good
+		if m.format >= formatOnceJobs && h.window != 0 {
+			h.unnamed = r.onceRuns(m.format)
+			for range r.count(maxOnceJobs, leastOnceJob, "job names") {
+				h.jobs = append(h.jobs, onceJob{r.text(MaxName, "job name"), r.onceRuns(m.format)})
 			}
 		}
 		h.established = m.format >= FormatQueues && h.last != nil && r.bool()

@@ -123,7 +123,7 @@ func (m *Machine) judgeCall(h *Hold, ids []JobID, run *JobRun, ranCommand bool) 
 		if m.endsCleanly(run) {
 			closed = m.closeByCleanEnd(id.Lock, user, run)
 		}
-		if ranCommand || closed || run.opens() {
+		if ranCommand || closed || m.opens(run) {
 			m.noteCall(id.Lock, user, run, h.Run != nil && h.Run.Once)
 		}
 	}

@@ -25,6 +25,7 @@ func (m *Machine) scheduleBound() int {
 // schedule makes sure that the table can remember the run of a request with Once. If there is no room,
 // it returns the reason to refuse the request.
 func (m *Machine) schedule(a *Acquire) (refusal string) {
+	m.sweepForJob(a)
 	h := m.histories.get(a.Locks[0])
 	switch {
 	case h.window != 0:
@@ -38,7 +39,10 @@ func (m *Machine) schedule(a *Acquire) (refusal string) {
 		h.window = a.Once
 		m.histories.put(h)
 	}
-	return refusal
+	if refusal != "" {
+		return refusal
+	}
+	return m.admitJob(h.name, m.onceNameOfRequest(a))
 }
 
 func (m *Machine) roomInShare(user string) (refusal string) {
@@ -73,6 +77,8 @@ func (m *Machine) sweepSchedules() {
 	for _, h := range all {
 		if h.window != 0 && m.mayForget(h, m.ago(0)) {
 			m.histories.forgetSchedule(h)
+		} else if len(h.jobs) > 1 {
+			m.sweepJobs(new(*h))
 		}
 	}
 }
@@ -81,7 +87,8 @@ func (hs *histories) schedules() int { return int(hs.users.Total()) }
 
 func (hs *histories) forgetSchedule(h *history) {
 	delete(hs.byName, h.name)
-	hs.users.Add(h.user, -1)
+	hs.users.Add(h.user, -h.weight())
+	hs.further -= int(h.weight() - 1)
 }
 
 // assignUsers gives each schedule from the time without shares to the user of its last run.

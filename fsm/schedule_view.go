@@ -60,11 +60,13 @@ func (m *Machine) scheduleOf(h *history, unix Millis) Schedule {
 		s.Succeeded = h.good.At.Unix + h.good.Took
 	}
 	var first, previous *Run // first has opened the window of previous
-	for _, r := range h.runs {
+	for i, r := range h.runs {
 		if !r.Once {
 			continue
 		}
-		if previous == nil || previous.Exit.succeeded() || !m.covers(&first.Start, r.asked(), h.window) {
+		if previous != nil && !h.repeatsJob(i) { // the first runs of two jobs show no period
+			first = r
+		} else if previous == nil || previous.Exit.succeeded() || !m.covers(&first.Start, r.asked(), h.window) {
 			s.Runs, first = s.Runs+1, r
 		}
 		if previous != nil {

@@ -140,7 +140,7 @@ func (m *Machine) Fills(now Millis) []share.Fill {
 	var schedules share.Counts
 	needed := m.neededSchedules(now)
 	for _, h := range needed {
-		schedules.Add(h.user, 1)
+		schedules.Add(h.user, h.weight())
 	}
 	ofClaim := func(c *claim) (user, lock string) {
 		if c.hold != nil {
@@ -184,7 +184,7 @@ func (m *Machine) checkShares() error {
 	}
 	for _, h := range m.histories.unsorted() {
 		if h.window != 0 {
-			counted.histories.users.Add(h.user, 1)
+			counted.histories.users.Add(h.user, h.weight())
 		}
 	}
 	if !m.held.Equal(&counted.held) || !m.waiting.Equal(&counted.waiting) || !m.histories.users.Equal(&counted.histories.users) {

@@ -10,6 +10,13 @@ func (s *script) nameJob(a *Acquire) {
 	}
 }
 
+// nameOnceJob lets two jobs and a call without a name share a schedule.
+func (s *script) nameOnceJob(a *Acquire) {
+	if name := []string{"", "backup", "vacuum"}[len(s.b)%3]; name != "" && s.table != nil && s.table.format >= formatOnceJobs-1 {
+		a.Call = Call{Name: name, Digest: 1, Age: math.MaxUint32}
+	}
+}
+
 func (s *script) endNamed(h *Hold) Command {
 	return []Command{
 		NoteExit{Owner: h.Owner, Fence: h.Fence},
@@ -36,7 +43,7 @@ func (t *twin) noteExit(c NoteExit) Result {
 	if c.Died {
 		d.Exit = ExitDied
 	}
-	if h.Call.Name != "" {
+	if h.Call.Name != "" && !h.IsReservation() {
 		h.Detail = d.orNil()
 	}
 	return Result{Fence: h.Fence, Locks: h.Locks}

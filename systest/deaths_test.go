@@ -31,7 +31,6 @@ var silentHolders = []struct {
 	name, script string
 	needsKernel  bool
 }{
-	{"exec", `exec lockersh --lock db --job export --exec -- sh -c 'kill -$0 $$' $1`, true},
 	{"for", `lockersh --lock db --job export --for $$ || exit 0; kill -$1 $$`, true},
 	{"stdio", `rm -f in out; mkfifo in out; lockersh --lock db --job export --stdio <in >out & exec 3>in 4<out; read -r _ <&4; kill -$1 $$`, true},
 	{"stdio-accepted", `rm -f in out; mkfifo in out; lockersh --lock db --job export --success-status 143 --stdio <in >out & exec 3>in 4<out; read -r _ <&4; kill -$1 $$; kill $$`, true},
@@ -43,7 +42,7 @@ lockerd.Lock("db", once=0.5).acquire()
 assert sys.argv[1] == "0"' $1`, false},
 }
 
-func TestOnlyTheDeathOfANamedHolderIsAFailure(t *testing.T) {
+func TestNamedHolderWithoutAStatusFailsTheCheck(t *testing.T) {
 	testenv.Slow(t)
 	t.Parallel()
 	for _, h := range silentHolders {
@@ -59,12 +58,35 @@ func TestOnlyTheDeathOfANamedHolderIsAFailure(t *testing.T) {
 			must(t, os.WriteFile(d.path("holder"), []byte(h.script), 0o600))
 			const endWell = "{ sh holder 0; } 2>/dev/null || [ $? = 143 ]; " // see --success-status
 			const awaitEnd = "lockersh --lock db --quiet true; "
-			d.expect(0, "^OK", endWell+awaitEnd+"lockctl jobs --check")
+			d.expect(1, "has ended without an exit status", endWell+awaitEnd+"lockctl jobs --check")
+			d.expect(0, "OK", "lockctl dismiss db; lockctl jobs --check")
 			d.expect(1, "ended without a status", "sh holder 9 || :; "+awaitEnd+"lockctl jobs --named --check")
 			d.expect(0, `^[^\n]*RESULT[^\n]*\n[^\n]*ended without a status[^\n]*\n$`, "lockctl runs db --failed")
 			d.expect(0, "failed: no status", "lockctl runs db")
 			d.eventually(`^1\n$`, "lockctl history db --failed | grep -c 'ended without a status'")
-			d.expect(0, "^OK", endWell+awaitEnd+"lockctl jobs --check")
+			d.expect(1, "^NOT OK", endWell+awaitEnd+"lockctl jobs --check")
+		})
+	}
+}
+
+func TestNamedHolderReportsItsStatus(t *testing.T) {
+	testenv.Slow(t)
+	t.Parallel()
+	for name, script := range map[string]string{
+		"exec": `exec lockersh --lock db --job export --exec -- sh -c 'exit $0' $1`,
+		"for":  `lockersh --lock db --job export --for $$ || exit; trap 'lockersh --lock db --release --status $?' EXIT; exit $1`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			if name == "exec" && !kernelTellsExits(t) {
+				t.Skip("needs Linux 6.15")
+			}
+			d := newDesk(t)
+			d.use(start(t, farm.Options{}).Nodes[0])
+			must(t, os.WriteFile(d.path("holder"), []byte(script), 0o600))
+			const check = " || :; lockersh --lock db --quiet true; lockctl jobs --job export --check"
+			d.expect(1, "has failed.*exit 3", "sh holder 3"+check)
+			d.expect(0, "^OK", "sh holder 0"+check+" --within 1h")
 		})
 	}
 }
@@ -77,7 +99,7 @@ func TestCheckOfAJobWithoutAStatusSaysWhatIsMissing(t *testing.T) {
 	d.use(start(t, farm.Options{}).Nodes[0])
 	d.env = append(d.env, "PYTHONPATH="+must1(filepath.Abs("../client/python"))(t))
 	const run = `python3 -B -c 'import lockerd; l = lockerd.Lock("db", job="export"); l.acquire(); l.release(%s)'; lockctl jobs --lock db --job export --check`
-	d.expect(1, "^NOT OK: no such job has a result.*report its exit status", fmt.Sprintf(run, ""))
+	d.expect(1, "has ended without an exit status.*let it report one", fmt.Sprintf(run, ""))
 	d.expect(0, "^OK", fmt.Sprintf(run, "status=0"))
 }
 
@@ -98,9 +120,9 @@ p.stdin.close()
 end = time.monotonic() + 0.4
 exec(sys.argv[1])`), 0o600))
 	const check = " || :; lockersh --lock db --quiet true; lockctl jobs --lock db --job export --check"
-	d.expect(0, "^OK", "python3 caller.py 'p.wait(); os._exit(3)'"+check)
+	d.expect(1, "has ended without an exit status", "python3 caller.py 'p.wait(); os._exit(3)'"+check)
 	d.expect(1, "ended without a status", "python3 caller.py 'while time.monotonic() < end: pass\nos._exit(3)'"+check)
-	d.expect(0, "^OK", "python3 caller.py 'while p.poll() is None: pass'"+check)
+	d.expect(1, "has ended without an exit status", "lockctl dismiss db; python3 caller.py 'while p.poll() is None: pass'"+check)
 }
 
 // A waiter on the same host reports the end of the process while the keeper is stopped.
@@ -124,7 +146,7 @@ func TestKeeperReportsADeathAfterTheEndOfItsHold(t *testing.T) {
 			kill -CONT $keeper; await test ! -e /proc/$keeper/fd/0
 		}
 		endBy 9; ! lockctl jobs --job export --check || exit
-		lockctl runs db --failed | grep 'ended without a status' || exit
+		lockctl runs db --failed | grep 137 || exit
 		endBy 0; lockctl jobs --job export --check`)))
 }
 

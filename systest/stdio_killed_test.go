@@ -9,7 +9,7 @@ import (
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
-func TestNormalExitUnderALockInNodeIsNoFailure(t *testing.T) {
+func TestExitUnderALockInNodeIsNoSuccess(t *testing.T) {
 	testenv.Slow(t)
 	t.Parallel()
 	needInterpreters(t, "node")
@@ -20,7 +20,7 @@ func TestNormalExitUnderALockInNodeIsNoFailure(t *testing.T) {
 		await withLock("work", () => new Promise(() => setTimeout(() => eval(process.argv[2]))), { options: ["--job", "j"] });`), 0o600))
 	d.expect(0, "", `cp "$NODE_CLIENT" .`)
 	const check = " 2>/dev/null || :; lockersh --lock work --quiet true; lockctl jobs --lock work --check"
-	d.expect(0, "^OK", "node work.mjs 'process.exit(0)'"+check)
+	d.expect(1, "has ended without an exit status", "node work.mjs 'process.exit(0)'"+check)
 	d.expect(1, "exit 3", "node work.mjs 'process.exit(3)'"+check)
 	d.expect(1, "exit 1", "node work.mjs 'throw 7'"+check)
 }

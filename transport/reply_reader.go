@@ -143,6 +143,10 @@ func (r *ReplyReader) take(line []byte) (reply Reply, err error) {
 		r.block.Slots, r.block.Takes, err = parseNumbers(firstWord(rest))
 	case "behind":
 		r.block.Behind = isTrue(rest)
+	case "run_status":
+		var status uint64
+		status, err = replyNumber(rest, 8)
+		r.block.RunStatus = uint8(status)
 	case "cancelled_by":
 		r.block.CancelledBy = string(rest)
 	case "error":

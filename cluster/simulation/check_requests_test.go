@@ -65,7 +65,13 @@ func (j *fateJob) isOlderThan(other *fateJob) bool {
 
 // repeats has the rule of --once.
 func (j *fateJob) repeats(r *fateJob) bool {
-	return j.request.Once > 0 && r.request.Once > 0 && !r.began.IsZero() && r.fence() < j.fence()
+	return j.request.Once > 0 && j.sharesScheduleWith(r) && !r.began.IsZero() && r.fence() < j.fence()
+}
+
+// sharesScheduleWith reports whether a run of r can make the call skip.
+func (j *fateJob) sharesScheduleWith(r *fateJob) bool {
+	mayBeSameJob := j.givenName() == "" || r.givenName() == "" || j.givenName() == r.givenName()
+	return r.request.Once > 0 && mayBeSameJob
 }
 
 // repeatExcuses let a job with --once follow the run of its charge.
@@ -216,6 +222,9 @@ func (f *fates) judgeRefusal(j *fateJob, err error) {
 }
 
 func (j *fateJob) isRefusedWith(targets ...error) bool {
+	if errors.As(j.charge.refusal, new(*client.RunFailedError)) {
+		return slices.Contains(targets, client.ErrSkipped)
+	}
 	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(j.charge.refusal, target) })
 }
 
@@ -276,12 +285,12 @@ var refusalExcuses = []excuse{
 	{lockershPage, "[skip the command](#once-per-schedule) if another run began within this time", func(j *fateJob, _ *holdFate) bool {
 		return j.isRefusedWith(client.ErrSkipped) && j.hasRival(func(r *fateJob) bool {
 			grantCounts := !j.request.Retry && (r.granted || !r.began.IsZero())
-			return r.request.Once > 0 && (r.finished || grantCounts)
+			return j.sharesScheduleWith(r) && (r.finished || grantCounts)
 		})
 	}},
 	{lockershPage, "A run counts from the grant, so the job may not run at all if its host dies just then", func(j *fateJob, _ *holdFate) bool {
 		hasUnusedGrant := func(r *fateJob) bool {
-			return r.request.Once > 0 && !r.undisturbed() && r.hasHad(func(*holdFate) bool { return true })
+			return j.sharesScheduleWith(r) && !r.undisturbed() && r.hasHad(func(*holdFate) bool { return true })
 		}
 		return j.isRefusedWith(client.ErrSkipped) && (hasUnusedGrant(j) || j.hasRival(hasUnusedGrant))
 	}},

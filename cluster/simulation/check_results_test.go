@@ -388,17 +388,12 @@ var unseenEndExcuses = []excuse{
 		hasGivenUp, wasKilledUnheard := wasCutOff && j.charge.refusal != nil, isUnheard && j.cutShort
 		return j.began.IsZero() && (hasGivenUp || wasKilledUnheard)
 	}},
-	{lockctlPage, "If such a job has a name, given or implied, these rules apply", func(j *fateJob, h *holdFate) bool {
+	{lockctlPage, "its unknown result passes the check", func(j *fateJob, h *holdFate) bool {
 		hasToldStatus := j.reportsStatus() && !j.cutShort
 		endsItself := h.cause == fsm.CauseOwner || h.cause == fsm.CauseProcessGone || h.hasHarmlessCause()
-		return j.jobName() == "" && j.library && !hasToldStatus && endsItself
+		return j.needsNoStatus() && j.library && !hasToldStatus && endsItself
 	}},
-	{lockctlPage, "Go and `--for` also need a node on the host that can find the process", func(j *fateJob, h *holdFate) bool {
-		needsNode := j.has("for") || j.has("program") && !j.usesDo()
-		lacksNode := !hasNode(j) || j.wrapper.unfound || j.host.hindered.affects(earlier(j.vanished, h.ended), h.ended)
-		return needsNode && lacksNode && h.hasEndedWithProcess()
-	}},
-	{lockctlPage, "`--exec` and `--stdio` need one if lockersh is killed too", func(j *fateJob, h *holdFate) bool {
+	{lockctlPage, "A death counts as an unknown result if the cluster does not learn how the process has ended", func(j *fateJob, h *holdFate) bool {
 		end := earlier(j.vanished, h.ended)
 		reportsEnd := j.has("exec") || j.has("stdio")
 		if !reportsEnd || !h.hasEndedWithProcess() {
@@ -409,12 +404,7 @@ var unseenEndExcuses = []excuse{
 		isMute := !j.shepherd.exitsWell || j.courier.hasFailed()
 		nodeAwaitedLeader := !hasRebooted && !j.wrapper.hasPidfd && j.host.hindered.affects(j.wrapper.died, j.wrapper.died) // to hear of its holds
 		lacksNode := !hasNode(j) || j.wrapper.unfound || nodeWasAway || nodeAwaitedLeader
-		return isMute && lacksNode
-	}},
-	{lockctlPage, "So can a death at the moment of the grant, before the node has heard of it", func(j *fateJob, h *holdFate) bool {
-		p := j.wrapper
-		isAtGrant := p.died.Sub(h.granted).Abs() <= tick+hopsToNode*j.host.latency
-		return j.library && !j.usesDo() && isAtGrant && !p.hasPidfd && h.hasEndedWithProcess()
+		return j.needsNoStatus() && isMute && lacksNode
 	}},
 	{lockctlPage, "A signal ends the wait of a job that has given way with `--checkpoint`", func(j *fateJob, _ *holdFate) bool {
 		return j.noRun && j.cutShort // the model lacks the earlier run, which has left the checkpoint and stays open
@@ -438,13 +428,16 @@ var unseenEndExcuses = []excuse{
 		hasMetLimit := h.endedBy(fsm.CauseLimit) && !onlyReleaseIsLate
 		endsItself := !h.endedBy(fsm.CauseBroken, fsm.CauseLease) && !hasMetLimit || h.cause == fsm.CauseOwner
 		isExcusable := isBare && endsItself || hasGivenWay
-		return h.released && isExcusable
+		return j.needsNoStatus() && h.released && isExcusable
 	}},
 	{lockctlPage, "A call is skipped, replaced, or cancelled with `lockctl cancel` or Ctrl-C", func(j *fateJob, _ *holdFate) bool {
-		wouldBeSkipped := j.request.Once > 0 && j.hasRival(func(r *fateJob) bool { return r.request.Once > 0 && r.lastHold().job != nil })
+		wouldBeSkipped := j.request.Once > 0 && j.hasRival(func(r *fateJob) bool { return j.sharesScheduleWith(r) && r.lastHold().job != nil })
 		return j.began.IsZero() && wouldBeSkipped
 	}},
 }
+
+// needsNoStatus is true for a job without a name, and for one that may have ended in the released format.
+func (j *fateJob) needsNoStatus() bool { return j.jobName() == "" || j.host.upgradeAt > 0 }
 
 // wasNeverAnswered is true if only the request has got through a partition, and its call could never repeat it.
 func (h *holdFate) wasNeverAnswered() bool {
@@ -481,13 +474,16 @@ var alarmExcuses = []excuse{
 	{resultsPage, "A run has failed if it ends with another status, loses its lock, or is killed", func(j *fateJob, h *holdFate) bool {
 		return h.hasEndedBadly()
 	}},
-	{lockctlPage, "unknown. It closes only the earlier failures without a status", func(j *fateJob, _ *holdFate) bool {
+	{lockctlPage, "unknown. The check fails until a success or a dismissal", func(j *fateJob, h *holdFate) bool {
+		return j.jobName() != "" && !j.reportsStatus() && h.job != nil && !h.succeeded
+	}},
+	{lockctlPage, "Without a name, such a hold closes only the failures of such calls that never ran", func(j *fateJob, _ *holdFate) bool {
 		mayBeOpen := func(r *fateJob) bool {
 			hasStatus := r.reportsStatus() || r.flushFailed
 			hasPromisedStatus := r.began.IsZero() && r.request.Job.Reports
 			return hasPromisedStatus || hasStatus
 		}
-		return !j.reportsStatus() && slices.ContainsFunc(j.charge.earlier, mayBeOpen)
+		return j.jobName() == "" && !j.reportsStatus() && slices.ContainsFunc(j.charge.earlier, mayBeOpen)
 	}},
 	{lockctlPage, "The failure is open until the waiter asks again", func(j *fateJob, _ *holdFate) bool {
 		return j.began.IsZero() && j.task.unreachable.affects(j.task.asked, j.vanished)

@@ -38,7 +38,7 @@ func (p *fateProcess) reportFailure(o client.Options, status int, err error) {
 	hasRun, isUnrestored := false, false
 	p.do(func() { hasRun, isUnrestored = !p.job.began.IsZero(), p.job.noRun && status == holder.StatusTempFail })
 	silent := []error{client.ErrNoServer, client.ErrSkipped, client.ErrReplaced, client.ErrCancelled, client.ErrBusy, client.ErrTimeout}
-	isRefused := err != nil && !hasRun && !slices.ContainsFunc(silent, func(target error) bool { return errors.Is(err, target) })
+	isRefused := err != nil && !hasRun && !errors.As(err, new(*client.RunFailedError)) && !slices.ContainsFunc(silent, func(target error) bool { return errors.Is(err, target) })
 	if !isRefused && !isUnrestored {
 		return
 	}

@@ -47,6 +47,9 @@ func (j *fateJob) runBeside() error {
 	})
 	if j.has("exec") {
 		front.Died = c.hasDied
+		if j.jobName() != "" {
+			front.Status = c.status
+		}
 		keep.RunKeeper(f.ctx, j.terms, l, c, front)
 		return nil
 	}
@@ -98,6 +101,11 @@ func (c fateCommand) withOwnLoss(r holder.Release) holder.Release {
 func (c fateCommand) hasDied() bool {
 	result, _ := c.Result()
 	return result.Status != 0
+}
+
+func (c fateCommand) status() (status int, known bool) {
+	result, _ := c.Result()
+	return result.Status, true
 }
 
 // work is the main function of the process. The caller of --stdio lives until its lock is released.

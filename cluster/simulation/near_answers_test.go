@@ -40,21 +40,16 @@ var nearAnswers = []nearCase{
 		s.granted, s.h.ended, s.task.unreachable = true, ago(40), during(61, 40)
 	}), hindered(61, 40), func(s *scene) { s.task.unreachable = during(50, 40) }, func(s *scene) { s.leftQueue = ago(60) },
 		func(s *scene) { s.h.cause = fsm.CauseProcessGone }),
-	near("If such a job has a name", "exec", ends(fsm.CauseProcessGone, 0), ends(fsm.CauseBroken, 0), func(s *scene) { s.library = false },
+	near("its unknown result passes", "exec", ends(fsm.CauseProcessGone, 0), ends(fsm.CauseBroken, 0), func(s *scene) { s.library = false },
 		func(s *scene) { s.plan.name = "nightly" }),
-	near("Go and `--for` also need a node", "program", all(onDesk, ends(fsm.CauseProcessGone, 0)), onAgent, ends(fsm.CauseBroken, 0),
-		func(s *scene) { s.options = []string{"exec"} }),
-	near("`--exec` and `--stdio` need one", "stdio", all(vanished, ends(fsm.CauseProcessGone, 0), hindered(5, 0), func(s *scene) {
+	near("A death counts as an unknown result", "stdio", all(vanished, ends(fsm.CauseProcessGone, 0), hindered(5, 0), func(s *scene) {
 		s.wrapper.died, s.host.away = ago(1), during(5, 0)
 	}), func(s *scene) { s.shepherd.exitsWell = true }, ends(fsm.CauseOwner, 0), func(s *scene) { s.host.away = timeline{} }, func(s *scene) { s.wrapper.died = time.Time{} }),
-	near("`--exec` and `--stdio` need one", "stdio", all(vanished, ends(fsm.CauseProcessGone, 0), func(s *scene) {
+	near("A death counts as an unknown result", "stdio", all(vanished, ends(fsm.CauseProcessGone, 0), func(s *scene) {
 		s.wrapper.died, s.host.hindered = ago(1), during(15, 0)
 	}), func(s *scene) { s.wrapper.hasPidfd = true }, func(s *scene) { s.host.hindered = during(30, 20) }),
-	near("`--exec` and `--stdio` need one", "exec", all(onDesk, vanished, ends(fsm.CauseProcessGone, 0)), onAgent, ends(fsm.CauseOwner, 0),
+	near("A death counts as an unknown result", "exec", all(onDesk, vanished, ends(fsm.CauseProcessGone, 0)), onAgent, ends(fsm.CauseOwner, 0),
 		func(s *scene) { s.shepherd.exitsWell = true }, ends(fsm.CauseUnreserved, 0), all(ends(fsm.CauseLimit, 0), reportedDead)),
-	near("So can a death at the moment", "for", all(ends(fsm.CauseProcessGone, 0), func(s *scene) { s.wrapper.died = s.h.granted }),
-		func(s *scene) { s.wrapper.died = s.h.granted.Add(time.Second) }, func(s *scene) { s.wrapper.hasPidfd = true },
-		func(s *scene) { s.library = false }),
 	near("A signal ends the wait of a job", "checkpoint", all(cutShort, func(s *scene) { s.noRun = true }), func(s *scene) { s.noRun = false }),
 	near("So does the spare's return", "job,standby", all(neverBegan, hasRival("job,standby"), rivalIsItsReturn),
 		func(s *scene) { s.began = ago(50) }, func(s *scene) { s.request.Standby = false }, func(s *scene) { s.rival.request.Standby = false },
@@ -62,7 +57,7 @@ var nearAnswers = []nearCase{
 	near("A library reports no such error", "program", all(neverBegan, refused(client.ErrRefused)), refused(nil),
 		func(s *scene) { s.options = nil }),
 	near("a release without a status, or an exit", "program", all(ends(fsm.CauseUnreserved, 5), releases), ends(fsm.CauseBroken, 5), cutShort,
-		func(s *scene) { s.h.released = false }, func(s *scene) { s.options = []string{"exec"} }),
+		func(s *scene) { s.h.released = false }, func(s *scene) { s.options = []string{"exec"} }, func(s *scene) { s.plan.name = "nightly" }),
 	near("A call is skipped, replaced", "once", all(neverBegan, rivalHolds("once", "a")), func(s *scene) { s.rival.request.Once = 0 },
 		func(s *scene) { s.began = ago(60) }),
 
@@ -74,7 +69,8 @@ var nearAnswers = []nearCase{
 		func(s *scene) { s.overlapped = false }, func(s *scene) { s.host.clone = nil }),
 	near("A run has failed if it ends with another status", "", all(reportedDead, cloned, func(s *scene) { s.h.ended, s.host.away = ago(9), during(11, 0) }),
 		func(s *scene) { s.host.away = during(11, 10) }, func(s *scene) { s.h.ended = ago(10.5) }, func(s *scene) { s.h.succeeded = true }),
-	near("unknown. It closes only the earlier failures", "exec", followsCall(""), followsCall("exec"), func(s *scene) { s.library = false }),
+	near("unknown. The check fails until a success", "exec,job", func(*scene) {}, func(s *scene) { s.library = false }),
+	near("Without a name, such a hold closes only", "exec", followsCall(""), followsCall("exec"), func(s *scene) { s.library = false }),
 	near("The failure is open until the waiter asks again", "", all(neverBegan, vanished, func(s *scene) { s.task.unreachable = during(9, 5) }),
 		func(s *scene) { s.task.unreachable = during(90, 80) }, func(s *scene) { s.began = ago(60) }),
 }

@@ -119,7 +119,7 @@ var impliedFlags = map[string]string{
 // undrawnFlags are the other flags of lockersh.
 const undrawnFlags = "" +
 	// These change only messages, statuses, names or the way to the servers.
-	"success-status log-direct reason local verbose quiet name busy-status on-lost on-lost-run fence-fd print-env " +
+	"success-status status log-direct reason local verbose quiet name busy-status on-lost on-lost-run fence-fd print-env " +
 	"dhost port path connect-delay nonblock wait conflict-exit-code exclusive command locklist json ignore-defaults debug help version " +
 	// The seed sets these times for all jobs.
 	"grace notice min-run " +

@@ -1,26 +1,50 @@
 package main
 
 import (
+	"cmp"
+	"errors"
 	"io"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/client"
 )
 
-// warnOfEmptiedOutput is for a call with --once that is skipped, or finds the lock busy. In "lockersh --once 10m -- dump >FILE",
-// the caller's shell has already truncated the file that another call has written.
-func (s *runState) warnOfEmptiedOutput() {
-	if s.opt.LogPath == "" && outputWasEmptied() { // with --log, no call writes to the file
-		s.notice("this call is skipped, but > has emptied its output file: redirect inside the quoted command, or use >>")
-	}
+var errEmptied = errors.New("this call is skipped, but > has emptied its output file: run the job again without --once, and redirect inside the quoted command, or use >>")
+
+// isSkipped reports whether another run with --once has taken the place of the call, with or without success.
+func isSkipped(err error) bool {
+	return errors.Is(err, client.ErrSkipped) || errors.As(err, new(*client.RunFailedError))
 }
 
-// outputWasEmptied reports whether the standard output looks like that of ">FILE". A file that also takes the
+// hasEmptiedOutput is for a call with --once that is skipped, or finds the lock busy. In "lockersh --once 10m -- dump >FILE",
+// the caller's shell has already truncated the file that another call has written.
+func (s *runState) hasEmptiedOutput(err error) bool {
+	hasNotRun := isSkipped(err) || errors.As(err, new(busy))
+	writesOutput := s.opt.LogPath == "" && !s.opt.Stdio
+	return s.locker.Once > 0 && hasNotRun && writesOutput && outputWasEmptied()
+}
+
+// leaveSchedule prepares the report of errEmptied. The cluster ignores the failure of a call that it would skip, and
+// any success closes that of a spare. So the report comes from a plain call of the same job.
+func (s *runState) leaveSchedule() {
+	o := &s.locker
+	o.Job.Name, o.Job.Attended = cmp.Or(o.Job.Name, o.Locks[0]), false
+	o.Once, o.Retry, o.Standby = 0, false, false
+	s.call.asker = nil
+}
+
+// outputWasEmptied reports whether the standard output looks like that of ">FILE" for an older file. A file that also takes the
 // standard error is a log. The size of the file says nothing, because the other call may still be writing.
 func outputWasEmptied() bool {
 	var out, errs unix.Stat_t
 	outErr, errsErr := unix.Fstat(unix.Stdout, &out), unix.Fstat(unix.Stderr, &errs)
 	isLog := out.Dev == errs.Dev && out.Ino == errs.Ino
 	if outErr != nil || errsErr != nil || isLog || out.Mode&unix.S_IFMT != unix.S_IFREG || out.Nlink == 0 {
+		return false
+	}
+	// A new file gets both times at once, and a truncation changes only one. Unlike a time of birth, NFS has these too.
+	if out.Atim == out.Mtim {
 		return false
 	}
 	flags, err := unix.FcntlInt(uintptr(unix.Stdout), unix.F_GETFL, 0)

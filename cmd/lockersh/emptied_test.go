@@ -5,10 +5,10 @@ import (
 	"testing"
 )
 
-func TestSkippedCallSaysThatItsShellHasEmptiedTheOutput(t *testing.T) {
+func TestSkippedCallFailsIfItsShellHasEmptiedTheOutput(t *testing.T) {
 	t.Parallel()
 	script := startNode(t)
-	const once = `once() { lockersh --lock $A --once 1h "$@"; }; once 'echo dump >out'; `
+	const once = `once() { lockersh --lock $A --once 1h "$@"; }; once 'echo dump >out'; touch -t 202001010000 out; `
 	for _, c := range []struct {
 		name, script, left string
 		warns              bool
@@ -23,14 +23,15 @@ func TestSkippedCallSaysThatItsShellHasEmptiedTheOutput(t *testing.T) {
 		{"log of both streams", `once echo again >out 2>&1`, "", false},
 		{"output of a whole script", `{ echo begin; once echo again; } >out`, "begin", false},
 		{"with a log", `once --log log echo again >out`, "", false},
-		{"quiet", `once --quiet echo again >out`, "", false},
+		{"quiet", `once --quiet echo again >out`, "", true},
+		{"new file", `once echo again >new`, "dump", false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			cmd, said := script(t, "sh", once+c.script+"; echo $?; cat out"), new(strings.Builder)
 			cmd.Stderr = said
 			out, err := cmd.Output()
-			if want := strings.TrimSpace("0\n" + c.left); err != nil || strings.TrimSpace(string(out)) != want {
+			if want := strings.TrimSpace(map[bool]string{false: "0\n", true: "73\n"}[c.warns] + c.left); err != nil || strings.TrimSpace(string(out)) != want {
 				t.Errorf("got the status and the file %q, %v; want %q", out, err, want)
 			}
 			if got := said.String(); (got != "") != c.warns || strings.Contains(got, "has emptied its output file") != c.warns {
@@ -47,9 +48,21 @@ func TestCallBehindAnEarlierRunSaysThatItsShellHasEmptiedTheOutput(t *testing.T)
 		until [ -e held ]; do sleep 0.05; done
 		lockersh --lock $A --try --busy-status 0 "$@" echo again >out; touch end; wait`
 	for options, warns := range map[string]bool{"--once 1s": true, "": false} {
-		out, err := script(t, "sh", "rm -f held end; set -- "+options+"; "+text).CombinedOutput()
+		out, err := script(t, "sh", "rm -f held end; touch -t 202001010000 out; set -- "+options+"; "+text).CombinedOutput()
 		if err != nil || strings.Contains(string(out), "has emptied its output file") != warns {
 			t.Errorf("with the options %q, lockersh said %q, %v; want a warning: %v", options, out, err, warns)
 		}
+	}
+}
+
+func TestSkippedCallEndsWithTheStatusOfItsJobsRun(t *testing.T) {
+	t.Parallel()
+	script := startNode(t)
+	const text = `once() { lockersh --lock $A --once 1h --quiet "$@"; echo $?; }
+		once --job a 'exit 3'; once --job b echo ran; once --job a echo again; once --job b echo again`
+	out, err := script(t, "sh", text).CombinedOutput()
+	before, after, _ := strings.Cut(string(out), "lockersh: skipped: ")
+	if err != nil || before != "3\nran\n0\n" || !strings.HasSuffix(after, "has failed with status 3\n3\n0\n") {
+		t.Errorf("got %q, %v", out, err)
 	}
 }

@@ -79,6 +79,8 @@ func denialCause(err error) string {
 		return "busy"
 	case errors.Is(err, client.ErrSkipped):
 		return "skipped"
+	case errors.As(err, new(*client.RunFailedError)):
+		return "run-failed"
 	case errors.Is(err, client.ErrReplaced):
 		return "replaced"
 	case errors.Is(err, client.ErrCancelled), errors.Is(err, errInputEnded), errors.As(err, new(signalled)):

@@ -151,7 +151,7 @@ func readKeeperPID(keeper *os.File) (int, error) {
 // end.
 func handOver(keeper *os.File, s *runState, l *client.Locker, id string, anchor *os.File) error {
 	w := s.describe(l, os.Getpid())
-	w.ID = id
+	w.ID, w.Named = id, s.isNamed()
 	if err := job.Send(keeper, w.encode(), anchor); err != nil {
 		return fmt.Errorf("cannot hand the lock over to the keeper process: %w", err)
 	}
@@ -204,8 +204,16 @@ func keeperMain(socket string) int {
 	}
 	died := func() bool { return hasDied(exit, holder.Statuses{}) } // --exec has no --success-status
 	front := keep.Frontend{Tell: func(holder.Tell) {}, RunHook: runHook, Flush: w.files(nil).flushAfterExit(l, exit), Died: died}
+	if w.Named {
+		front.Status = func() (int, bool) { return exit.Status(exitPatience) }
+	}
 	front.WatchWork, front.Deliver = noteCutShort(l, w.PID, exit, w.Terms.WaitSession), w.startCourier
 	return keep.RunKeeper(context.Background(), w.Terms, l, command, front).Status
+}
+
+// isNamed reports whether the job has a name, given or implied.
+func (s *runState) isNamed() bool {
+	return s.locker.Job.Name != "" || s.locker.Once > 0 || s.locker.Newest || s.locker.Replace
 }
 
 // exitPatience is how long a release waits to learn how the process of its hold has ended.

@@ -148,7 +148,9 @@ func (s *runState) describeFailure(code int, err error) (status int, reason stri
 		return code, "its checkpoint cannot be restored on this host"
 	case err == nil, errors.As(err, new(misuse)), errors.Is(err, client.ErrNoServer):
 		return 0, ""
-	case errors.Is(err, client.ErrSkipped), errors.Is(err, client.ErrReplaced), errors.Is(err, client.ErrCancelled):
+	case errors.Is(err, errEmptied):
+		return code, "the shell of a skipped call has emptied the output file"
+	case isSkipped(err), errors.Is(err, client.ErrReplaced), errors.Is(err, client.ErrCancelled):
 		return 0, ""
 	case s.call.callerStatus != 0:
 		return s.call.callerStatus, "its caller has died during the wait"

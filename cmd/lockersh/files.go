@@ -169,6 +169,7 @@ func (s *runState) flushForProcess() error {
 	}
 	err := files.flush(context.Background()).Err
 	if err != nil {
+		s.flushFailed = true
 		return errors.New(flushFailure(err))
 	}
 	return nil

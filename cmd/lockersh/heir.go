@@ -22,6 +22,7 @@ type will struct {
 	Log       *jobLog  // nil without --log
 	Files     []string // see jobFiles.pathsForWill
 	ID        string   // for the keeper, the mark of the command's processes: see newID
+	Named     bool     // for the keeper: the job has a name, so its check needs the exit status
 
 	Neighbours  *netfs.Neighbours // see netfs.Files
 	NamedWrites *fact.Writes      // see jobFiles

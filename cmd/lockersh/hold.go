@@ -103,7 +103,10 @@ func giveBack(l *client.Locker, status int) {
 
 // exitStatus returns the exit status for an error of package client.
 func exitStatus(err error) int {
+	run, runFailed := errors.AsType[*client.RunFailedError](err)
 	switch {
+	case runFailed:
+		return int(run.Status)
 	case err == nil:
 		return 0
 	case errors.Is(err, client.ErrLost), errors.Is(err, client.ErrStale), errors.Is(err, request.ErrGrantEnded):

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/conn/lockers"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -101,5 +102,12 @@ func (s *runState) relinquish(ctx context.Context, h client.HoldInfo, id [16]byt
 		return err
 	}
 	defer l.Close()
-	return l.Relinquish(ctx)
+	if !s.opt.HasStatus {
+		return l.Relinquish(ctx)
+	}
+	status := s.opt.Status
+	if status == 0 && s.flushFailed {
+		status = exitFiles
+	}
+	return lockers.RelinquishWith(ctx, l, status)
 }

@@ -31,6 +31,7 @@ type runState struct {
 
 	shells      lineage     // with --for: see findLineage
 	shellsHeld  bool        // one of shells had a wanted lock before the request
+	flushFailed bool        // flushForProcess has failed, so the status of --release is no success
 	commonFence uint64      // see jobFence
 	outer       []outerHold // the holds that this lockersh runs under
 	enclosing   []outerHold // without --reentrant, the holds of insideVariable: see watchEnclosing

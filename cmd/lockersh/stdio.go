@@ -113,7 +113,7 @@ func (s *runState) joinCaller() *session {
 	c.open()
 	c.caller.nameIn(&s.locker)
 	c.in.success, c.in.caller = s.opt.Success, c.caller.exit
-	c.in.named = s.locker.Job.Name != "" || s.locker.Once > 0 || s.locker.Newest || s.locker.Replace
+	c.in.named = s.isNamed()
 	return c
 }
 

@@ -26,7 +26,8 @@ func TestStdioHoldsTheLockUntilItsInputEnds(t *testing.T) {
 		{"timeout", `take; start --lock $A --timeout 1; summary`, "75 waiting denied busy"},
 		{"end of input during the wait", `take; start --lock $A; event waiting; finish; queued || echo withdrawn`, "81 waiting denied cancelled withdrawn"},
 		{"slots", `start --lock $A --slots 4 --take 2; event granted; cat events; finish`, `.*"slots":\[0,1\],"pools":\{"\S+/A":\[0,1\]\},"hold":"[\w-]+"\} 0 granted released`},
-		{"once", `start --lock $A --once 1h; event granted; finish; start --lock $A --once 1h; summary`, "0 granted released 0 denied skipped"},
+		{"once", `start --lock $A --once 1h; event granted; echo 0 >&3; finish; start --lock $A --once 1h; summary`, "0 granted released 0 denied skipped"},
+		{"once without a status", `start --lock $A --once 1h; event granted; finish; start --lock $A --once 1h; summary`, "0 granted released 76 denied run-failed"},
 		{
 			"status", `run() { start --lock $A --once 1h --once-retry; event granted; printf "$1" >&3; finish; }
 			run '3\n'; run ''; run '\357\273\277 0\r\n\n'; start --lock $A --once 1h --once-retry; summary`,

@@ -155,7 +155,7 @@ func (s *runState) awaitLock(l *client.Locker, signals <-chan os.Signal, killed 
 			s.call.comeBack()
 		case errors.Is(err, client.ErrBusy) && s.opt.Verbose:
 			s.explainWait(ctx, l)
-		case errors.Is(err, client.ErrBusy), errors.Is(err, client.ErrSkipped):
+		case errors.Is(err, client.ErrBusy), isSkipped(err):
 			s.reportStuck(ctx, l)
 		case errors.Is(err, client.ErrTimeout) && l.InQueue():
 			s.reportStuck(ctx, l)

@@ -112,7 +112,7 @@ func (c *Client) acquire(o client.Options) (*Hold, error) {
 		done.Type, done.Error = history.Fail, history.Busy
 		c.env.Rec.Add(done)
 		return nil, nil
-	case errors.Is(err, client.ErrSkipped):
+	case errors.Is(err, client.ErrSkipped), errors.As(err, new(*client.RunFailedError)):
 		done.Type, done.Error = history.Fail, history.Skipped
 		c.env.Rec.Add(done)
 		return nil, nil

@@ -6,7 +6,7 @@ import json
 
 from support import PATIENCE, Case, ask, in_thread, private, tuned
 
-from lockerd import Lock, Lost, Skipped, Unavailable, any_of
+from lockerd import Lock, Lost, RunFailed, Skipped, Unavailable, any_of
 
 
 class Runs(Case):
@@ -25,6 +25,14 @@ class Runs(Case):
             self.assertRaises(Skipped, in_thread(Lock(self.name, once=600).acquire).result, PATIENCE)
         self.assertRaises(Skipped, Lock(self.name, once=600).acquire)
         self.assertEqual((self.statuses(self.name), self.table()), ([0], []))
+
+    def test_once_does_not_hide_a_failed_run(self) -> None:
+        with contextlib.suppress(SystemExit), Lock(self.name, once=600):
+            raise SystemExit(3)
+        with self.assertRaises(RunFailed) as caught:
+            Lock(self.name, once=600).acquire()
+        self.assertEqual(caught.exception.status, 3)
+        self.assertNotIsInstance(caught.exception, Skipped)
 
     def test_once_retry_counts_only_a_success(self) -> None:
         lock = Lock(self.name, once=600, once_retry=True)

@@ -127,15 +127,15 @@ func TestJobGetsAnExitStatusThatComesAfterItsHold(t *testing.T) {
 }
 
 func TestOnlyANamedJobGetsADeathThatComesAfterItsHold(t *testing.T) {
-	for name, want := range map[string]string{"export": "a 1/1!", "": "a 0/1"} {
+	for name, want := range map[string]struct{ unknown, died string }{"export": {"a 0/1!", "a 1/1!"}, "": {"a 0/1", "a 0/1"}} {
 		simulate(t, func(_ *testing.T, s *server) {
 			a := command("ann", "a")
 			a.Autounlock, a.Job.Reports, a.Call = true, false, fsm.Call{Name: name, Digest: 1}
 			fence := s.do(a).Fence
 			s.do(fsm.ProcessGone{Process: a.Process, Fences: []fsm.Fence{fence}})
-			s.wantJobs(JobQuery{}, "a 0/1")
+			s.wantJobs(JobQuery{}, want.unknown)
 			s.do(fsm.Release{Owner: a.Owner, Locks: a.Locks, Fence: fence, Exit: fsm.ExitDied})
-			s.wantJobs(JobQuery{}, want)
+			s.wantJobs(JobQuery{}, want.died)
 		})
 	}
 }

@@ -125,11 +125,11 @@ func (r *Record) isPooled() bool {
 	return r.Mode != fsm.Exclusive && !hasWhole
 }
 
-// IsRun reports whether a command has run under a hold. A named hold without a command counts if it leaves a failure.
+// IsRun reports whether a command has run under a hold. A named hold without a command counts when it has ended.
 func (r *Record) IsRun() bool {
 	_, known := r.Exit.Status()
-	hasEndedBadly := r.JobName != "" && (r.Failed() || r.Saved())
-	hasWork := r.Run || r.Command != "" || known || hasEndedBadly
+	isEndedJob := r.JobName != "" && r.Kind == Hold
+	hasWork := r.Run || r.Command != "" || known || isEndedJob
 	return r.IsHold() && !r.Reserved && r.Exit != fsm.ExitNotRun && hasWork
 }
 

@@ -200,7 +200,7 @@ func (c *Claim) resumeCall() *Call {
 				c.notify(fsm.Event{Kind: fsm.EventDeadlock, Ask: ask, Owner: c.request.Owner, Cycle: &fsm.Cycle{Text: res.Reason, Locks: res.Locks}})
 			}
 		case fsm.Skipped:
-			c.notify(fsm.Event{Kind: fsm.EventWithdrawn, Ask: ask, Owner: c.request.Owner, Cause: fsm.CauseSkipped, By: res.Owner})
+			c.notify(fsm.Event{Kind: fsm.EventWithdrawn, Ask: ask, Owner: c.request.Owner, Cause: fsm.CauseSkipped, By: res.Owner, RunExit: res.RunExit})
 		case fsm.Replaced:
 			c.notify(fsm.Event{Kind: fsm.EventWithdrawn, Ask: ask, Owner: c.request.Owner, Cause: fsm.CauseReplaced, By: res.Owner})
 		case fsm.Cancelled:

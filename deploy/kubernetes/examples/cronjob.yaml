@@ -8,7 +8,7 @@ spec:
   schedule: "0 3 * * *"
   jobTemplate:
     spec:
-      backoffLimit: 0 # within the window, a second pod would skip the job, and hide its failure
+      backoffLimit: 0 # within the window, a second pod would skip the job, and only repeat its status
       template:
         spec:
           restartPolicy: Never

@@ -24,4 +24,7 @@ var (
 
 	// ComeBack takes back NoteAway, and a [Failure] without a status. After the end of ctx, it goes on in the background.
 	ComeBack func(ctx context.Context, locker any)
+
+	// RelinquishWith is Locker.Relinquish that also reports the exit status of the work.
+	RelinquishWith func(ctx context.Context, locker any, status uint8) error
 )

@@ -67,7 +67,8 @@ type (
 type (
 	// CommandEnded reports the end of the command's own process. It may be left out before [JobEnded].
 	CommandEnded struct {
-		Died bool // as in [JobEnded]
+		Died, HasStatus bool // as in [JobEnded]
+		Status          int
 	}
 
 	// Lingers reports that the command was cut short, and that other processes of the job go on. It comes
@@ -86,7 +87,8 @@ type (
 
 	// JobEnded reports that the job's processes have ended, or have survived SIGKILL after a loss.
 	JobEnded struct {
-		Died bool // only for the keeper: the command has not exited with status 0
+		Died      bool // only for the keeper: the command has not exited with status 0
+		HasStatus bool // only for the keeper: Result.Status is the command's, and its job needs it
 		Result
 		Paused    bool // the job was paused at its deadline when it ended
 		Signalled bool // a [Signalled] is on its way

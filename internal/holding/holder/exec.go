@@ -66,6 +66,8 @@ func (s *step) execRelease(patience time.Duration) Release {
 	switch {
 	case s.loss.Cause == CauseLimit: // the cluster counts no outage, so it may not have reached the limit
 		r.As, r.Status = Finished, StatusLost
+	case s.hasStatus && (s.result.Status != 0 || !s.flush.failed):
+		r.As, r.Status = Finished, s.result.Status
 	case s.died:
 		r.As = Died
 	case s.flush.failed:

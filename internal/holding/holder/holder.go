@@ -13,6 +13,7 @@ type Holder struct {
 
 	anchored   bool   // a node watches the job, and gave it an anchor at the start
 	result     Result // the latest news of the job's end
+	hasStatus  bool   // see JobEnded.HasStatus
 	died       bool   // see JobEnded.Died
 	unfinished bool   // see JobEnded.Unfinished
 	loss       Loss   // the cause of Lost
@@ -197,7 +198,7 @@ func (e CommandEnded) apply(s *step) {
 	case s.role != keeper:
 		s.beginRest()
 	case s.doubtUntil != 0:
-		s.died = e.Died
+		s.died, s.hasStatus, s.result.Status = e.Died, e.HasStatus, e.Status
 		s.confirmEnd()
 	}
 }
@@ -207,6 +208,7 @@ func (e JobEnded) apply(s *step) {
 	case s.phase != working:
 	case s.role == keeper:
 		s.died = e.Died || e.Lost && s.loss.Cause == CauseProcess // the cause alone does not show that the job was cut short
+		s.hasStatus, s.result.Status = e.HasStatus, e.Status
 		s.endExec(e.Survivors)
 	default:
 		s.unfinished = e.Unfinished

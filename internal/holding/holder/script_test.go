@@ -149,7 +149,7 @@ func (p *player) play(words []string) {
 	case "signal":
 		p.step(Signalled{Signal: unix.SignalNum("SIG" + arg)})
 	case "command-ended":
-		p.step(CommandEnded{Died: has("died")})
+		p.step(CommandEnded{Died: has("died"), HasStatus: has("named"), Status: status})
 	case "holder-killed":
 		p.shepherd = false
 		p.step(HolderKilled{})

@@ -95,7 +95,7 @@ func (c *Call) Run(ctx context.Context) (status int, err error) {
 		facts.Spent, facts.Chance = time.Since(began), rand.Float64()
 		err = nil
 		if failure != nil {
-			err, facts.Status, facts.Skipped = failure.Err, failure.Status, errors.Is(failure.Err, client.ErrSkipped)
+			err, facts.Status, facts.Skipped = failure.Err, failure.Status, errors.Is(failure.Err, client.ErrSkipped) || errors.As(failure.Err, new(*client.RunFailedError))
 			facts.ShortOfTasks, facts.ShepherdDied = failure.ShortOfTasks, failure.ShepherdDied
 		}
 		if facts.ShortOfTasks {

@@ -38,6 +38,8 @@ type Frontend struct {
 	Unfinished func(status int) bool
 	// Died, if not nil, gives holder.JobEnded.Died.
 	Died func() bool
+	// Status, if not nil, gives the keeper the exit status of its command.
+	Status func() (status int, known bool)
 	// OutputLost, if not nil, gives holder.Result.OutputLost. It may wait for a disk, so the driver asks only after a success.
 	OutputLost func() bool
 
@@ -205,7 +207,7 @@ func (d *driver) next() holder.Event {
 		return holder.Signalled{Signal: sig.(syscall.Signal)}
 	case <-d.work.commandEnded:
 		d.work.commandEnded = nil
-		return holder.CommandEnded{Died: d.front.hasDied()}
+		return d.front.commandEnd()
 	case <-d.work.holderKilled:
 		d.work.holderKilled = nil
 		return holder.HolderKilled{}

@@ -48,7 +48,10 @@ func RunKeeper(ctx context.Context, terms holder.Terms, l *client.Locker, comman
 	}
 	d := &driver{ctx: ctx, holder: holder.ForExec(terms), hold: &Hold{lock: l}, front: front, work: work{
 		watchCommand: command.Ended, ended: over(),
-		endEvent: func() holder.Event { return holder.JobEnded{Died: front.hasDied()} },
+		endEvent: func() holder.Event {
+			e := front.commandEnd()
+			return holder.JobEnded{Died: e.Died, HasStatus: e.HasStatus, Result: holder.Result{Status: e.Status}}
+		},
 		endJob: func() holder.Event {
 			survivors := command.End(terms.LostSignal, terms.Grace)
 			return holder.JobEnded{Died: front.hasDied(), Result: holder.Result{Lost: true, Survivors: survivors}}
@@ -58,6 +61,14 @@ func RunKeeper(ctx context.Context, terms holder.Terms, l *client.Locker, comman
 }
 
 func (f *Frontend) hasDied() bool { return f.Died != nil && f.Died() }
+
+func (f *Frontend) commandEnd() holder.CommandEnded {
+	e := holder.CommandEnded{Died: f.hasDied()}
+	if f.Status != nil {
+		e.Status, e.HasStatus = f.Status()
+	}
+	return e
+}
 
 // RunForCaller keeps a hold until inputEnded is closed: see holder.ForCaller. It then gets the caller's
 // exit status from result.

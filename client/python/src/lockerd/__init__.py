@@ -25,7 +25,7 @@ IPCLOCKER_HOST or client.toml. See docs/guides/clients.md.
 
 from ._barrier import Waited, wait
 from ._children import _watch_children
-from ._errors import Busy, Cancelled, Deadlock, Error, Lost, Replaced, Skipped, Stale, Unavailable
+from ._errors import Busy, Cancelled, Deadlock, Error, Lost, Replaced, RunFailed, Skipped, Stale, Unavailable
 from ._holders import Holder, holders
 from ._lock import Lock, Reservation
 from ._terms import Choice, all_of, any_of
@@ -41,6 +41,7 @@ __all__ = [
     "Lost",
     "Replaced",
     "Reservation",
+    "RunFailed",
     "Skipped",
     "Stale",
     "Unavailable",

@@ -31,6 +31,12 @@ class Replaced(Error):
     """A newer request with newest or replace has come."""
 
 
+class RunFailed(Error):
+    """With once: the call is skipped, but the other run has ended without a success. This is no Skipped."""
+
+    status: int = 76  # of that run, if it has a failing one
+
+
 class Skipped(Error):
     """With once: another run does the work."""
 

@@ -20,11 +20,30 @@ func Describe(o *client.Options, words []string, literal bool) {
 func (s *Options) describeJob(r *raw) {
 	j := &s.locker.Job
 	j.Name, s.Success = r.job, r.success.set
+	s.Status, s.HasStatus = r.status.value, r.status.given
 	j.Reports = len(s.job.Argv) > 0 && !s.Exec
 	if s.Batch != nil {
 		j.Resumes, j.Checkpoints = s.Batch.Dir != "", s.Batch.Dir
 	}
 	j.Attended = s.terminal && !s.Stdio && s.LogPath == ""
+}
+
+// exitStatus is the value of --status.
+type exitStatus struct {
+	value uint8
+	given bool
+}
+
+func (e *exitStatus) String() string { return strconv.Itoa(int(e.value)) }
+func (e *exitStatus) Type() string   { return "N" }
+
+func (e *exitStatus) Set(text string) error {
+	status, err := strconv.ParseUint(text, 10, 8)
+	if err != nil {
+		return fmt.Errorf("%.20q is not an exit status: give a number from 0 to 255, as in --status $?", text)
+	}
+	*e = exitStatus{uint8(status), true}
+	return nil
 }
 
 // statusList is the value of --success-status. Each use of the option adds to it.

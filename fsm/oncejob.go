@@ -1,0 +1,220 @@
+package fsm
+
+import (
+	"fmt"
+	"slices"
+)
+
+// This file tells apart the jobs that run with Once under one lock: see Runs in the package comment.
+
+// formatOnceJobs is the first format with Run.JobName and Result.RunExit.
+const formatOnceJobs = 15
+
+// maxOnceJobs limits the job names of one schedule.
+const maxOnceJobs = 1024
+
+// onceRuns has the latest of some runs with Once, and the latest that has succeeded. Both may be nil.
+type onceRuns struct{ last, good *Run }
+
+func (o *onceRuns) note(run *Run) {
+	if o.last == nil || o.last.Fence <= run.Fence {
+		o.last = run
+	}
+	if run.Exit.succeeded() && (o.good == nil || o.good.Fence < run.Fence) {
+		o.good = run
+	}
+}
+
+// counting returns the run that may skip a request, or nil.
+func (o onceRuns) counting(a *Acquire) *Run {
+	if a.Retry {
+		return o.good
+	}
+	return o.last
+}
+
+// A onceJob has the runs of one job name. It exists from the job's first request on, so that its run finds room.
+type onceJob struct {
+	name string
+	onceRuns
+}
+
+// onceName returns the name that tells a request's job from the others under its lock, or "". An implied name
+// does not: a crontab may get its job name on one host after the other, and the job must still run once.
+func (m *Machine) onceName(c Call, implied bool) string {
+	if m.format < formatOnceJobs || implied {
+		return ""
+	}
+	return c.Name
+}
+
+func (m *Machine) onceNameOfRequest(a *Acquire) string { return m.onceName(a.Call, a.ImpliedName) }
+
+func (m *Machine) onceNameOfHold(h *Hold) string { return m.onceName(h.Call, h.Details().ImpliedName) }
+
+func mayBeSameJob(a, b string) bool { return a == "" || b == "" || a == b }
+
+// weight is the number of schedules for which a history counts. Its first job name is free.
+func (h *history) weight() int64 {
+	if h.window == 0 {
+		return 0
+	}
+	return int64(max(1, len(h.jobs)))
+}
+
+// findJob returns a position in h.jobs, or -1.
+func (h *history) findJob(name string) int {
+	return slices.IndexFunc(h.jobs, func(j onceJob) bool { return j.name == name })
+}
+
+// runFor returns the latest ended run that may skip a request, or nil.
+func (m *Machine) runFor(h *history, a *Acquire) *Run {
+	name := m.onceNameOfRequest(a)
+	if name == "" {
+		return onceRuns{h.last, h.good}.counting(a)
+	}
+	run := h.unnamed.counting(a)
+	if i := h.findJob(name); i >= 0 {
+		own := h.jobs[i].counting(a)
+		if own != nil && (run == nil || run.Fence < own.Fence) {
+			return own
+		}
+	}
+	return run
+}
+
+// noteOnce adds a run with Once, or its late status.
+func (m *Machine) noteOnce(h *history, run *Run) {
+	all := onceRuns{h.last, h.good}
+	all.note(run)
+	h.last, h.good = all.last, all.good
+	if m.format < formatOnceJobs {
+		return
+	}
+	if run.JobName == "" {
+		h.unnamed.note(run)
+	} else if i := h.findJob(run.JobName); i >= 0 {
+		h.jobs = slices.Clone(h.jobs)
+		h.jobs[i].note(run)
+	}
+}
+
+// admitJob makes sure that a schedule can remember the runs of a request's job, or returns the reason to refuse it.
+func (m *Machine) admitJob(lock, name string) (refusal string) {
+	h := m.histories.get(lock)
+	if name == "" || h.findJob(name) >= 0 {
+		return ""
+	}
+	if m.roomForJob(&h) != "" {
+		m.sweepJobs(&h)
+	}
+	refusal = m.roomForJob(&h)
+	if refusal == "" {
+		h.jobs = append(slices.Clip(h.jobs), onceJob{name: name})
+		m.histories.put(h)
+	}
+	return refusal
+}
+
+// sweepForJob sweeps all schedules if a request's job is new, and lacks room. That may forget the request's own schedule.
+func (m *Machine) sweepForJob(a *Acquire) {
+	h, name := m.histories.get(a.Locks[0]), m.onceNameOfRequest(a)
+	if name != "" && h.findJob(name) < 0 && m.roomForJob(&h) != "" && m.now >= m.histories.nextSweep {
+		if m.memory != 0 { // without shares, snapshots do not keep this time
+			m.histories.nextSweep = m.now + sweepEvery
+		}
+		m.sweepSchedules()
+	}
+}
+
+func (m *Machine) roomForJob(h *history) (refusal string) {
+	hs := &m.histories
+	switch {
+	case len(h.jobs) == 0:
+		return ""
+	case len(h.jobs) >= maxOnceJobs:
+		return fmt.Sprintf("%d other jobs use --once under the lock %s within its window: use more locks, or a shorter window", maxOnceJobs, brief(h.name))
+	case m.memory == 0 && hs.schedules() >= maxSchedules:
+		return fmt.Sprintf("the cluster remembers %d other names of --once: use fewer names or shorter windows", maxSchedules)
+	case m.memory != 0 && !hs.users.Fits(h.user, 1, int64(m.scheduleBound())):
+		return hs.users.Refusal("names of --once", h.user, "use fewer job names or shorter windows")
+	}
+	return ""
+}
+
+// sweepJobs forgets the jobs of a schedule whose windows have passed, and that neither hold nor want its lock.
+// It changes h, and stores it.
+func (m *Machine) sweepJobs(h *history) {
+	active := make(map[string]bool)
+	if l := m.locks.get(h.name); l != nil {
+		if l.holders.head != nil {
+			active[m.onceNameOfHold(l.holders.head.claim.hold)] = true
+		}
+		if l.once != nil {
+			for s := l.once.first(); s != nil; s = l.once.after(s.claim.wait.rank()) {
+				active[m.onceNameOfRequest(&s.claim.wait.Request)] = true
+			}
+		}
+	}
+	h.jobs = slices.DeleteFunc(slices.Clone(h.jobs), func(j onceJob) bool {
+		return !active[j.name] && (j.last == nil || j.last.At.Until(m.ago(0)) >= h.window)
+	})
+	if len(h.jobs) == 0 {
+		h.jobs = nil
+	}
+	m.histories.put(*h)
+}
+
+// rememberedName returns the JobName for the run of a hold. Only a request from before formatOnceJobs can lack its
+// place in the schedule. If there is no room either, its run counts for all jobs, as it did then.
+func (m *Machine) rememberedName(h *Hold) string {
+	name := m.onceNameOfHold(h)
+	if m.admitJob(h.Locks[0], name) != "" {
+		return ""
+	}
+	return name
+}
+
+// beginOnceJobs lets the earlier runs count for all jobs, because their names are unknown.
+func (m *Machine) beginOnceJobs() {
+	for _, old := range m.histories.unsorted() {
+		h := *old
+		h.unnamed = onceRuns{h.last, h.good}
+		m.histories.put(h)
+	}
+}
+
+// runExit returns Result.RunExit for a request that is skipped because of an ended run.
+func (m *Machine) runExit(run *Run) Exit {
+	status, _ := run.Exit.Status()
+	switch {
+	case m.format < formatOnceJobs, run.Job.Judge(run.Cause, run.Exit) == VerdictSucceeded:
+		return ExitUnknown
+	case status != 0:
+		return Exited(status)
+	}
+	return ExitDied
+}
+
+// SkipStatus returns the exit status for a call that was skipped with this Result.RunExit.
+func (e Exit) SkipStatus() uint8 {
+	if e == ExitDied {
+		return statusLost
+	}
+	status, _ := e.Status()
+	return status
+}
+
+// runsWithOnce returns the runs that a history keeps beside its list. Some may be nil.
+func (h *history) runsWithOnce() []*Run {
+	list := []*Run{h.last, h.good, h.unnamed.last, h.unnamed.good}
+	for _, j := range h.jobs {
+		list = append(list, j.last, j.good)
+	}
+	return list
+}
+
+// repeatsJob reports whether an earlier run with Once in the list may be of the same job as run i.
+func (h *history) repeatsJob(i int) bool {
+	return slices.ContainsFunc(h.runs[:i], func(r *Run) bool { return r.Once && mayBeSameJob(r.JobName, h.runs[i].JobName) })
+}
