@@ -2,10 +2,11 @@
 
 import asyncio
 import contextlib
+import gc
 import socket
 from typing import Any, List
 
-from support import PATIENCE, Case
+from support import PATIENCE, Case, in_thread, tuned
 
 import lockerd
 from lockerd import Lock
@@ -63,6 +64,29 @@ class Order(Case):
 
         with socket.create_server(("127.0.0.1", 0)) as server:
             asyncio.run(calls(f"127.0.0.1:{server.getsockname()[1]}"))
+
+    def test_cancelled_and_collected_call_lets_no_later_one_overtake(self) -> None:
+        async def calls() -> List[int]:
+            notes: List[int] = []
+            threads: List[Any] = []  # they start only when the test says so
+            with tuned(_start_work=threads.append):
+                first, second = [asyncio.ensure_future(self.note(notes, number)) for number in range(2)]
+                await asyncio.sleep(0)
+            second.cancel()
+            await asyncio.wait([second])
+            threads.pop()()
+            del second
+            await asyncio.sleep(0)
+            gc.collect()
+            try:
+                with self.assertRaisesRegex(lockerd.Busy, "earlier tasks"):
+                    await self.note(notes, 2, timeout=0.1)
+            finally:
+                in_thread(threads.pop())
+                await first
+            return notes
+
+        self.assertEqual(asyncio.run(calls()), [0])
 
     def test_list_is_no_name(self) -> None:
         with self.assertRaisesRegex(TypeError, "all_of"):
