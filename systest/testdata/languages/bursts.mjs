@@ -20,6 +20,13 @@ async function until(condition) {
   while (!condition()) await sleep(50);
 }
 
+/** Puts a shell script into PATH in place of lockersh. */
+function wrapLockersh(script) {
+  mkdirSync("wrap");
+  writeFileSync("wrap/lockersh", `#!/bin/sh\n${script}\n`, { mode: 0o755 });
+  process.env.PATH = `${process.cwd()}/wrap:${process.env.PATH}`;
+}
+
 /** Makes a call for each list of options, and returns the order of their work. */
 async function burst(name, lists, signals = []) {
   const order = [];
@@ -78,9 +85,7 @@ const checks = {
 
   async helpersDie() {
     const real = output("sh", "-c", "command -v lockersh").trim();
-    mkdirSync("wrap");
-    writeFileSync("wrap/lockersh", `#!/bin/sh\n[ ! -e trouble ] && exec ${real} "$@"\n`, { mode: 0o755 });
-    process.env.PATH = `${process.cwd()}/wrap:${process.env.PATH}`;
+    wrapLockersh(`[ ! -e trouble ] && exec ${real} "$@"`);
     const [request, { signal }] = [new AsyncLocalStorage(), new AbortController()];
     const ids = Array.from({ length: 20 }, (_, i) => i);
     const handles = await Promise.all(ids.map((id) => request.run(id, acquire, `die${id}`, { signal })));
@@ -91,6 +96,14 @@ const checks = {
     assert.deepEqual(await Promise.all(told), ids);
     rmSync("trouble");
     await until(() => !output("lockersh", "--locklist").includes("die"));
+  },
+
+  // The output of a lockersh ends before its process does.
+  async slowExit() {
+    wrapLockersh(`echo '{"event":"granted"}'; exec >&- sleep 1`);
+    const handle = await acquire("slow", { options: ALONE });
+    await sleep(300);
+    await assert.rejects(handle.release(), { code: "failed" });
   },
 
   async workers() {
