@@ -108,6 +108,30 @@ func TestNewNodeStopsInAnOldClusterAndCanGoBack(t *testing.T) {
 	}
 }
 
+// A change of the format would stop the old servers, and leave the cluster without a majority.
+func TestNewLeaderWithoutAnUpgradedMajorityKeepsTheOldFormat(t *testing.T) {
+	t.Parallel()
+	f, old := oldCluster(t)
+	ahead, behind := f.Nodes[0], f.Nodes[1]
+	before := keptHold(t, ahead)
+	behind.Kill()
+	testwait.Within(t, grantTime, "an entry that "+behind.Name+" lacks", func() error {
+		return connect(t, ahead.Client()).lock("bob", "later", grantTime)
+	})
+	f.Nodes[2].Kill()
+	restartAs(t, ahead, lockerd) // only this server can win the election
+	restartAs(t, behind, old)
+	status := must1(ahead.AwaitExit(limited(t, time.Minute)))(t)
+	if log := ahead.Log(); status != 78 || strings.Count(log, cluster.ErrOldCluster.Error()) != 1 {
+		t.Fatalf("%s has ended with %d; want 78, and the steps in one line:\n%s", ahead.Name, status, log)
+	}
+
+	restartAs(t, ahead, old)
+	if got := keptHold(t, behind); got.Owner != before.Owner || got.Fence != before.Fence {
+		t.Errorf("the old servers have the hold %+v, want %+v", got, before)
+	}
+}
+
 func TestJobThatTheFirstReleaseHasSavedContinues(t *testing.T) {
 	j := releasedJobs(t, firstRelease)
 	if j == nil {
