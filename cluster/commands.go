@@ -14,7 +14,7 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// commandWait bounds the wait for command lines from another node. Older releases never send them.
+// commandWait bounds the wait for command lines from another node.
 const commandWait = 300 * time.Millisecond
 
 // Commands returns the command lines of processes, or "" for those that are not known. The table does

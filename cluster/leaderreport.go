@@ -23,7 +23,7 @@ const (
 )
 
 // answerReports returns the function that answers peerwire.AskReport. An empty name asks for a recent
-// status of this server. Older releases answer that with an error.
+// status of this server.
 func (n *Node) answerReports() func(context.Context, string) (api.Status, error) {
 	type report struct {
 		api.Status

@@ -72,3 +72,9 @@ func (g *watched) living() (names []string) {
 	slices.Sort(names)
 	return names
 }
+
+func signalDescendants(s syscall.Signal) {
+	for _, p := range descendants() {
+		p.signal(s)
+	}
+}

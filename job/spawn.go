@@ -50,13 +50,6 @@ func KillBelow() (left int) {
 // descendants lists all living descendants of this process, without the outsiders.
 func descendants() []process { return below(os.Getpid(), func(int) bool { return false }) }
 
-// signalDescendants signals our descendants.
-func signalDescendants(s syscall.Signal) {
-	for _, p := range descendants() {
-		p.signal(s)
-	}
-}
-
 // killDescendants sends one round of SIGKILL, and returns the number of our descendants.
 func killDescendants(forRelay func(pid int) syscall.Signal) int {
 	all := descendants()

@@ -11,7 +11,6 @@ import (
 	"github.com/lockerd/lockerd/internal/host/bsdproc"
 )
 
-
 // helperName is the first argument of a sentinel and of a tether.
 const helperName = "job-guard"
 

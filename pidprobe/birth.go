@@ -20,8 +20,7 @@ import (
 // in the birth equals the server's own hash, because the same process shows a different start
 // time in each time namespace (time_namespaces(7)).
 //
-// Until it has a birth, a client may send how many milliseconds ago its wait began. Earlier releases take that for
-// the birth of another server, and ignore it.
+// Until it has a birth, a client may send how many milliseconds ago its wait began.
 //
 //	age.2500
 

@@ -258,7 +258,7 @@ func appendBool(dst []byte, key string, v bool) []byte {
 	return appendLine(dst, key, "0")
 }
 
-// AppendPing writes a PING alone. For rest, see [Request.Rest]. Earlier servers ignore it.
+// AppendPing writes a PING alone. For rest, see [Request.Rest].
 func AppendPing(dst []byte, rest time.Duration) []byte {
 	if rest == 0 {
 		return append(dst, "PING\n\n"...)

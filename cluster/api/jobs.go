@@ -14,8 +14,8 @@ type Jobs struct {
 
 	Forgotten []Forgotten `json:"forgotten,omitempty"` // open failures that may belong to the query, and that no job shows
 
-	// Recorded says that the lock table has the open failures, so gaps in the history hide none. Until all nodes are
-	// upgraded, only a failed last run and the failures of a day in a pool count as open.
+	// Recorded says that the lock table has the open failures, so gaps in the history hide none. It is false
+	// while the history still hands the failures of old data over to the table.
 	Recorded bool `json:"recorded,omitempty"`
 }
 

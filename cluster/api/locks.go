@@ -33,7 +33,7 @@ type Hold struct {
 	Doubt      *Doubt      `json:"doubt,omitempty"`     // set if the hold may have outlived its job
 
 	// Standing says why the hold is fine: watched, renewed, reserved, ending, failing-over, limited or unproven. Or it says what is
-	// wrong: stopped, flushing, overdue, silent, late, cut-short, unsure, stranded, suspended or unconfirmed. Earlier releases omit it.
+	// wrong: stopped, flushing, overdue, silent, late, cut-short, unsure, stranded, suspended or unconfirmed.
 	Standing    string `json:"standing,omitempty"`
 	NeedsPerson bool   `json:"needs_person,omitempty"` // lockctl jobs --check reports the hold
 

@@ -154,5 +154,5 @@ func whyNoOutput(r api.Record) string {
 	if r.Status != nil && *r.Status == exitNoLog {
 		return "it has reported no output; lockersh ends with 73 if it cannot open the file of --log, so check that file and its folder"
 	}
-	return "it has reported no output, which needs lockersh --log FILE and a fully upgraded cluster"
+	return "it has reported no output, which needs lockersh --log FILE"
 }

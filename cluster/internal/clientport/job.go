@@ -3,9 +3,9 @@ package clientport
 import (
 	"context"
 	"errors"
-	"time"
 	"hash/crc32"
 	"slices"
+	"time"
 
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"

@@ -158,7 +158,7 @@ func (card *poolCard) divide(holds []*fsm.Hold, most int) (runs []slotRun) {
 		for _, n := range h.SlotsOf(i) {
 			held = append(held, slotRun{from: n, size: 1, hold: h})
 		}
-		if len(h.SlotsOf(i)) == 0 { // it has the whole pool, or the cluster has an old format
+		if len(h.SlotsOf(i)) == 0 { // it has the whole pool, or was granted in an old format
 			unnumbered = append(unnumbered, slotRun{size: cmp.Or(h.ShareOf(card.Name).Take, card.Count), unnumbered: true, hold: h})
 		}
 	}

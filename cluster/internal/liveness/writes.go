@@ -16,7 +16,7 @@ import (
 // Writes says where a hold may have pending writes.
 type Writes struct {
 	Fence   fsm.Fence
-	Facts   fact.Writes `json:",omitzero"`  // zero in the answer of a server of format 12
+	Facts   fact.Writes `json:",omitzero"`
 	Devices []string    `json:",omitempty"` // none if the holder has not named them all
 }
 

@@ -45,7 +45,7 @@ const (
 	FrameAnchorQuery  = 'q' // id, []fsm.Fence as JSON: which of them are anchored at the agent?
 	FrameCommandQuery = 'c' // id, []fsm.Process as JSON: what are their command lines?
 	FrameHolderQuery  = 'H' // id, []fsm.Fence as JSON: how long ago did their clients speak?
-	FrameTieQuery     = 'T' // id, []fsm.Fence as JSON: which of them have a tied connection?
+	FrameTieQuery     = 'T' // id, []fsm.Fence as JSON: only leaders of format 14 ask, and the answer is empty
 	FrameSightQuery   = 'K' // id, []tie.Key as JSON: what has the node seen of these ties?
 	FrameSignQuery    = 'G' // id, []hosts.Sought as JSON: what does the agent hear of these hosts?
 	FrameReportQuery  = 's' // id, {}: what is the node's api.Status?

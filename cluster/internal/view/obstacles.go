@@ -19,7 +19,7 @@ type Concern struct {
 	PID  int32  `json:"pid,omitempty"`
 }
 
-// An Obstacle is a hold, as [Lock.Why] describes it, or else a drain. Older nodes read and write it as an api.Hold.
+// An Obstacle is a hold, as [Lock.Why] describes it, or else a drain.
 type Obstacle struct {
 	api.Hold
 	Drain *api.Pause `json:"drain,omitempty"` // without its counts

@@ -24,7 +24,7 @@ type Report struct {
 	Facts
 }
 
-// Facts says what has become of a job under this hold. Program sends them only with Job.Facts.
+// Facts says what has become of a job under this hold.
 type Facts struct {
 	Continues bool  `json:"continues,omitempty"` // the command was restored from a checkpoint
 	Repeats   bool  `json:"repeats,omitempty"`   // it had run on after that checkpoint

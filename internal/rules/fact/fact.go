@@ -1,7 +1,7 @@
 // Package fact has what programs must know of a hold: what keeps it, what pins it, and where its job writes.
 // Each fact travels beside a text. Programs decide by the fact, and people read the text.
 //
-// Clients and nodes of format 12 and earlier send only the texts. [Facts.OrTexts] translates those.
+// Holds from format 12 and earlier have only the texts. [Facts.OrTexts] translates those.
 package fact
 
 // MaxKind is the largest size of a [Kept] or a [Pin], in bytes. Their words are stored in the lock table, and
