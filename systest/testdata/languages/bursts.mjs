@@ -119,6 +119,7 @@ const checks = {
 
   async causes() {
     await assert.rejects(acquire("a", { options: ["--tiemout", "5"] }), { code: "failed", message: /tiemout/ });
+    for (const option of ["-h", "--version"]) await assert.rejects(acquire("a", { options: [option] }), { code: "failed", message: /remove options/ });
     await assert.rejects(acquire("a", { options: ["--reason", "x".repeat(3 << 20)] }), (e) => e instanceof LockError && e.cause.code === "E2BIG");
   },
 };
