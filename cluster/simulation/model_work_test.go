@@ -418,7 +418,7 @@ func (j *fateJob) reportProgress() {
 		k.hasLingered = true
 		offer[holder.Event](k.lingers, holder.Lingers{Result: w.result(), Used: between(j.rng, 0, time.Second)})
 	case h.AwaitsWork() && !time.Now().Before(w.workAt) && !k.knowsOfWork:
-		k.knowsOfWork, j.host.reached["call work-stays"] = true, true
+		k.knowsOfWork = true
 		offer[holder.Event](k.lingers, holder.WorkStays{Result: w.result(), HasRelay: w.container != nil})
 	}
 }
