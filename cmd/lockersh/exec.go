@@ -38,7 +38,7 @@ const keeperStartTime = 10 * time.Second
 const maxMessage = 8 << 20
 
 // runInPlace takes the lock for this process and executes the command in it, as IPC::Locker
-// does. A second process, the keeper, releases the lock when the command has ended. If the lock
+// does. A second process, the keeper, releases the lock when the work has ended. If the lock
 // is lost, the keeper ends the command.
 func runInPlace(s *runState) (code int, err error) {
 	// A mistyped command must fail at once, and not after the wait for the lock.
@@ -158,7 +158,7 @@ func handOver(keeper *os.File, s *runState, l *client.Locker, id string, anchor 
 	return nil
 }
 
-// keeperMain is the main function of the keeper. When the command has ended, it releases the
+// keeperMain is the main function of the keeper. When the job has ended, it releases the
 // lock. When the lock is lost, it ends the command. The work that the command
 // leaves behind keeps the lock until it ends. If the keeper itself is killed,
 // the lock still ends with the last of these processes.
