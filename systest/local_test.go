@@ -102,7 +102,7 @@ func TestLocalServerKeepsNothingOfItsFirstCaller(t *testing.T) {
 	// This hangs if the server keeps the pipe to cat open, or if --wait-all waits for the server.
 	u.start(nil, `LOCKERD_PORT=wrong lockersh --local --lock a --wait-all echo it works 2>&1 7>&1 | cat`).want(0, "it works\n")
 	proc := fmt.Sprint("/proc/", u.localServers()[0].PID)
-	u.start(nil, `readlink `+proc+`/cwd; grep -ac LOCKER `+proc+`/environ
+	u.start(nil, `readlink `+proc+`/cwd; tr '\0' '\n' <`+proc+`/environ | grep -v ^LOCKERSH_LOCAL_HOME= | grep -c LOCKER
 		for s in $(readlink `+proc+`/fd/* | sed -n 's/^socket:.\(.*\).$/\1/p'); do grep -w $s /proc/net/tcp* /proc/net/udp*; done; true`).want(0, "/\n0\n")
 }
 

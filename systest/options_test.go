@@ -109,7 +109,7 @@ func TestLockershOptionsWorkAcrossHosts(t *testing.T) {
 	})
 	test("the same lock inside itself", func(u *user) {
 		u.start(c, `lockersh --lock self -- sh -c 'lockersh --lock self echo ran; echo status $?'`).want(0, "lockersh: deadlock: .*--reentrant\nstatus 77\n")
-		u.start(c, `lockersh --lock self 'lockersh --lock other:self --quiet --reentrant "test \$LOCKER_LOCK\$LOCKER_FENCE = self$LOCKER_FENCE"'`).want(0, "")
+		u.start(c, `lockersh --lock self 'lockersh --lock self0:self --quiet --reentrant "test \$LOCKER_LOCK\$LOCKER_FENCE = self$LOCKER_FENCE"'`).want(0, "")
 		u.start(c, `lockersh --lock self --shared -- lockersh --lock self --reentrant echo ran`).want(77, "lockersh: deadlock: .*in one call only\n")
 		// A command may queue its next run in the background. This is not a deadlock: the next run
 		// gets the lock when the command ends.
