@@ -90,6 +90,28 @@ lockersh --docker --lock $1 -- unshare -m sh -c 'mount -n -t tmpfs private /tmp 
 lockersh --docker --lock $1 "$run"' -d --name reaper -v ${DOCKER_HOST#unix://}:/sock job true'
 want "$(docker inspect -f '{{range .HostConfig.Binds}}{{println .}}{{end}}' reaper | grep :/sock)" /var/run/docker.sock:/sock`},
 
+		{"implied", `
+lockersh --grace 1 --lock $1 -- $run --name implied job sh -c 'echo >/w/implied; while :; do sleep 0.1; done' 2>log &
+await test -e implied
+kill -KILL $!
+want "$(lockersh --lock $1 --timeout 30 -- docker inspect -f '{{.State.Status}}' implied)" exited`},
+
+		{"script", `
+start() {
+	setsid lockersh --lock $1 "$run --name $2 job sh /w/work $2; true" 2>log &
+	await sh -c "test -e $2 && lockctl why $1 | grep 'includes a container'"
+}
+start $1 obeys
+kill -TERM -$!
+want "$(lockersh --lock $1 --timeout 30 -- docker inspect -f '{{.State.Status}}' obeys)" exited
+start $1 left
+kill -KILL -$!
+await sh -c 'lockctl why script | grep "may still run"'
+if lockersh --lock $1 --try true; then fail 'the lock is held'; fi
+docker stop left
+$(grep -e --docker log | grep -o 'lockctl break [^;]*')
+lockersh --lock $1 --try true`},
+
 		// The relay outlives a kill of the others, and has the proof that frees the lock.
 		{"orphan", `
 lockersh --docker --lock $1 "echo \$PPID >shepherd; exec $run --name orphan job sh /w/work orphan" 2>log &
@@ -151,6 +173,27 @@ lockersh --lock $1 --try true`, "unit", f.cgroup, (2*failoverTime).String(), f.s
 	next := f.queueNext("cut", testjob.Probe)
 	f.cutHost()
 	f.awaitTurn(next)
+}
+
+// Nothing reports the end of a job on a host without a node, so only a pin keeps its lock from failing over.
+func TestAKilledClientWithoutANode(t *testing.T) {
+	needEngines(t)
+	t.Parallel()
+	if !inside(t, syscall.CLONE_NEWNET) {
+		return
+	}
+	f := newJobFarm(t, farm.Options{Servers: 1, Bare: 1})
+	f.startDocker()
+	f.prepareMarks()
+	must(t, f.host.Run(testhost.AsRoot(limited(t, 2*time.Minute), marksScript+`
+setsid lockersh --grace 1 --lock $1 "$run --name left job sh /w/work left; true" 2>log &
+await sh -c 'test -e left && lockctl why client | grep "includes a container"'
+kill -KILL -$!
+await grep 'is not released' log
+if lockersh --lock $1 --timeout $2 true; then fail 'the lock is held'; fi
+docker stop left
+$(grep -o 'lockctl break [^;]*' log)
+lockersh --lock $1 --timeout 30 true`, "client", (2*failoverTime).String())))
 }
 
 // TestScriptsWithPodman uses the network that a rootless Podman has by default, if the machine allows it.

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/internal/handoff"
+	"github.com/lockerd/lockerd/cmd/internal/holdref"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
 	"github.com/lockerd/lockerd/internal/conn/tie"
 	"github.com/lockerd/lockerd/internal/holding/batch"
@@ -161,6 +163,7 @@ func (a *attempt) Frontend(l *client.Locker) keep.Frontend {
 	a.expectNeighbours(l.Grant())
 	a.work.BequeathSeen = a.bequeathSeen
 	front := jobFrontend(l, &a.work, a.hook, a.files)
+	followClients(&front, l, &a.work, holdref.Of(l, &a.locker, a.opt.Config, a.opt.Local), nil, a.bequeathClients)
 	front.Signals = notifyCancels()
 	front.Deliver = func(r holder.Release) { a.will.startCourier(r) }
 	a.addOutlook(&front, l, &a.work)
@@ -195,6 +198,13 @@ func (a *attempt) bequeathSeen(writes fact.Writes) {
 	a.willMu.Lock()
 	defer a.willMu.Unlock()
 	a.will.Seen = &writes
+	a.work.Bequeath(a.will.encode())
+}
+
+func (a *attempt) bequeathClients(list []handoff.Client) {
+	a.willMu.Lock()
+	defer a.willMu.Unlock()
+	a.will.Clients = list
 	a.work.Bequeath(a.will.encode())
 }
 

@@ -1,22 +1,28 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"os"
 
+	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/docker"
+	"github.com/lockerd/lockerd/cmd/internal/handoff"
+	"github.com/lockerd/lockerd/cmd/internal/holdref"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
+	"github.com/lockerd/lockerd/internal/holding/keep"
 	"github.com/lockerd/lockerd/job"
 )
 
 // planRelay plans the relay for a job that is prepared. It returns nil without --docker. As a default,
-// that option does nothing on a host without an engine.
+// that option does nothing on a host without an engine. If only the command implies it, it does nothing whenever no relay
+// can start. The job is then protected like a script: see followClients.
 func (s *runState) planRelay(j *job.Job) (*work.Containers, error) {
 	if !s.opt.Docker.On {
 		return nil, nil
 	}
 	setup, err := docker.NewSetup()
-	if err != nil && s.opt.DockerIsDefault {
+	if err != nil && (s.opt.DockerIsDefault || s.opt.Docker.Implied) {
 		return nil, nil
 	}
 	if err != nil {
@@ -24,10 +30,23 @@ func (s *runState) planRelay(j *job.Job) (*work.Containers, error) {
 	}
 	setup.Owners, setup.Grace, setup.Pause, setup.All = []int{os.Getpid(), j.PID()}, s.job.Grace, s.locker.Failover > 0, s.opt.Docker.All
 	c, err := work.PlanRelay(setup)
+	if err != nil && s.opt.Docker.Implied {
+		return nil, nil
+	}
 	if err != nil {
 		return nil, fmt.Errorf("--docker: %w", err)
 	}
 	return c, nil
+}
+
+// followClients lets the holder keep the lock for the containers that no relay knows: see work.Job.FollowClients.
+func followClients(front *keep.Frontend, l *client.Locker, j *work.Job, hold holdref.Ref, inherited []handoff.Client, bequeath func([]handoff.Client)) {
+	note := func(ctx context.Context, text string) error {
+		return client.NoteOutside(ctx, hold.Options(), hold.Fence, text)
+	}
+	front.Errands = append(front.Errands, j.FollowClients(inherited, note, bequeath))
+	front.HasKilledClient = j.HasKilledClient
+	front.Strand = func(ctx context.Context) error { return j.Strand(ctx, l) }
 }
 
 func startRelay(c *work.Containers) error {

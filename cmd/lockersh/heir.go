@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/internal/handoff"
 	"github.com/lockerd/lockerd/cmd/internal/holdref"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
 	"github.com/lockerd/lockerd/internal/holding/keep"
@@ -64,6 +65,9 @@ func inherit(processes *job.Job, text []byte) {
 			front := jobFrontend(l, j, hook, w.files(log))
 			front.Errands = append(front.Errands, func(ctx context.Context) { w.releaseKilledParts(ctx, l, j) })
 			front.Deliver = w.startCourier
+			if processes != nil {
+				followClients(&front, l, j, w.Ref, w.Clients, func([]handoff.Client) {})
+			}
 			return front
 		}
 		err = w.Open().RunShepherd(context.Background(), j.ForDriver(), frontend)

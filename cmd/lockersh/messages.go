@@ -62,6 +62,10 @@ func tellOfJob(t holder.Tell, names string, l *client.Locker, j *work.Job) {
 	case holder.WorkAbandoned:
 		c := j.Abandoned()
 		say("the job was cut short while %s ran, whose work may go on without the lock %s; %s", c.Name, names, remedies[c.Kind])
+	case holder.LockStays:
+		c := j.Abandoned()
+		say("the job was cut short while %s ran a container, which may still run, so the lock %s is not released; stop the container, and then run %s; to have lockersh do that, %s",
+			c.Name, names, breakCommand(l), remedies[c.Kind])
 	case holder.WorkSurvives:
 		say("cannot end %s, even with SIGKILL; the next holder of %s may run beside it", j.ForDriver().Running(), names)
 	case holder.DaemonSurvives:

@@ -7,6 +7,7 @@ package handoff
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -40,6 +41,10 @@ func (k Kind) Pins() bool { return k != SSH && k != Kubernetes }
 type Client struct {
 	Kind Kind
 	Name string // such as "ssh (4711)"
+
+	PID        int
+	Start      uint64     // see procfs.Stat
+	Attachment Attachment // Detached for a client whose container another client or an inner lockersh looks after
 }
 
 var kinds = map[string]Kind{"docker": Docker, "docker-compose": Docker, "ssh": SSH, "kubectl": Kubernetes, "podman": Podman, "java": Gradle}
@@ -58,6 +63,7 @@ func kindOf(name string) Kind {
 // Find lists the clients below the process root. It leaves out Docker clients that use the
 // DOCKER_HOST relay, unless that is empty.
 func Find(root int, relay string) (clients []Client) {
+	outerRelays := strings.Fields(os.Getenv(docker.RelaysVariable))
 	for pid := range procfs.Below(root) {
 		dir := procfs.Of(pid)
 		name := dir.Name()
@@ -71,10 +77,21 @@ func Find(root int, relay string) (clients []Client) {
 			name, value, _ := strings.Cut(entry, "=")
 			env[name] = value
 		}
-		hasRelay := reaches(env["DOCKER_HOST"], relay, strings.Fields(env[docker.RelaysVariable]))
+		host, chain := env["DOCKER_HOST"], strings.Fields(env[docker.RelaysVariable])
+		hasRelay := reaches(host, relay, chain)
 		args := dir.Args()
 		if !handsOff(kind, args, hasRelay, env["CONTAINER_HOST"]+env["CONTAINER_CONNECTION"] != "") {
 			continue
+		}
+		stat, err := dir.Stat()
+		if err != nil { // it has ended
+			continue
+		}
+		attachment := Detached
+		hasInnerRelay := slices.Contains(chain, host) && !slices.Contains(outerRelays, host) && !handsOff(kind, args, true, false)
+		isPlugin := name == "docker-compose" && procfs.Of(stat.Parent).Name() == "docker"
+		if kind == Podman || kind == Docker && !hasInnerRelay && !isPlugin {
+			attachment = AttachmentOf(args)
 		}
 		if kind == Gradle {
 			name = "gradle"
@@ -82,7 +99,7 @@ func Find(root int, relay string) (clients []Client) {
 		if kind == Docker && isExec(args) {
 			kind, name = DockerExec, explain.DockerExec
 		}
-		clients = append(clients, Client{kind, fmt.Sprintf("%s (%d)", name, pid)})
+		clients = append(clients, Client{kind, fmt.Sprintf("%s (%d)", name, pid), pid, stat.Start, attachment})
 	}
 	return clients
 }
@@ -143,23 +160,6 @@ func handsOff(kind Kind, args []string, hasRelay, hasService bool) bool {
 			!slices.Contains(args, "--no-daemon") && !slices.Contains(args, "-Dorg.gradle.daemon=false")
 	}
 	return true
-}
-
-// dockerOptions are the options before the verb of Docker or Compose that have a value.
-const dockerOptions = "-H --host -c --context --config -l --log-level --tlscacert --tlscert --tlskey " +
-	"-f --file -p --project-name --project-directory --profile --env-file --ansi --parallel --progress"
-
-// isExec reports whether a client of Docker runs a command in an existing container.
-func isExec(args []string) bool {
-	for i := 1; i < len(args); i++ {
-		switch word := args[i]; {
-		case slices.Contains(strings.Fields(dockerOptions), word):
-			i++
-		case !strings.HasPrefix(word, "-") && word != "container" && word != "compose":
-			return word == "exec"
-		}
-	}
-	return false
 }
 
 // leadingOptions returns the options of a program, without those of the command that it runs. That

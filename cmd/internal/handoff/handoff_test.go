@@ -54,7 +54,7 @@ func FuzzDockerClientWithoutARelayAlwaysCounts(f *testing.F) {
 		for kind := Docker; kind <= Gradle; kind++ {
 			handsOff(kind, args, true, true)
 		}
-		isExec(args)
+		AttachmentOf(args)
 		if !handsOff(Docker, args, false, false) {
 			t.Errorf("%q does not count", command)
 		}
@@ -92,6 +92,28 @@ func TestExecIsToldFromOtherVerbsOfDocker(t *testing.T) {
 	} {
 		if got := isExec(strings.Fields(command)); got != want {
 			t.Errorf("%s: got %v, want %v", command, got, want)
+		}
+	}
+}
+
+func TestOnlyClientsThatRunAContainerAreAttached(t *testing.T) {
+	for want, commands := range map[Attachment][]string{
+		Forwarding: {
+			"docker run --rm image ls -d", "docker -H tcp://db1 container run -it image", "docker run -e -d image", "docker run --detach=false image",
+			"docker start -ai db", "docker compose -f x.yml up --build", "docker-compose compose run --rm tests pytest -d",
+			"/usr/bin/python3 /usr/bin/docker-compose up", "podman --url unix:///s run image",
+		},
+		Watching: {"docker exec db ls -d", "docker compose exec -T db vacuum", "docker wait db", "docker attach db", "docker run --sig-proxy=false image"},
+		Detached: {
+			"docker", "docker build -t run .", "docker buildx build .", "docker pull run", "docker compose build", "docker compose pull", "docker logs -f db",
+			"docker run --name db -p 1:1 -dit image", "docker run --detach=true image", "docker exec -d db vacuum", "docker start db",
+			"docker compose up db -d", "docker compose up --wait",
+		},
+	} {
+		for _, command := range commands {
+			if got := AttachmentOf(strings.Fields(command)); got != want {
+				t.Errorf("%s: got %v, want %v", command, got, want)
+			}
 		}
 	}
 }

@@ -51,11 +51,15 @@ func (s *step) poll() {
 func (s *step) awaitsSurvivors() bool {
 	// A process whose file has pending writes survives SIGKILL until the server answers.
 	mayWrite := s.terms.Flushes || s.terms.Writes.Path != ""
-	// A person or the job's own limit may risk an overlap. Another job may not.
+	return !s.holdOver && (mayWrite || !s.overlapAccepted())
+}
+
+// overlapAccepted reports whether a person or the job's own limit has ended the hold. These may risk an overlap.
+// Another job may not.
+func (s *step) overlapAccepted() bool {
 	// A guest cannot tell its own limit from that of its parent. After its own, the cluster ends the hold in time.
 	ownLimit := s.loss.Cause == CauseLimit && !s.terms.Guest || s.result.Expired
-	overlapAccepted := s.loss.Cause == CauseBroken || ownLimit
-	return !s.holdOver && (mayWrite || !overlapAccepted)
+	return s.loss.Cause == CauseBroken || ownLimit
 }
 
 func (s *step) pollWhenDue() {

@@ -17,6 +17,8 @@ type ending struct {
 	cancelled bool           // a signal to lockersh has
 	signal    syscall.Signal // the first signal for its containers, or 0 if they may run on
 	abandons  bool           // it had a client whose work may go on elsewhere
+
+	clientKilled bool // see ClientKilled
 }
 
 // leaving is the state of lockersh when the command has ended, and the rest of the job goes on.
@@ -138,7 +140,7 @@ func (s *step) leave() {
 func (e Left) apply(s *step) {
 	switch {
 	case s.phase == releasing: // the job has ended, so lockersh exits even without a shepherd
-		if !e.Accepted {
+		if !e.Accepted && !s.mustStrand() {
 			s.deliverStatus()
 		}
 		s.exit(s.result.Status)
@@ -152,7 +154,7 @@ func (e Left) apply(s *step) {
 }
 
 func (s *step) reportAbandoned() {
-	if s.ending.abandons {
+	if s.ending.abandons && !s.mustStrand() {
 		s.tell(WorkAbandoned)
 	}
 }

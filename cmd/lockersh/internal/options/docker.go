@@ -2,12 +2,20 @@ package options
 
 import (
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/lockerd/lockerd/cmd/internal/handoff"
 )
 
 // DockerMode is the value of --docker: true, false or "all".
-type DockerMode struct{ On, All bool }
+type DockerMode struct {
+	On, All bool
+	Implied bool // it is on only because the command is Docker's client
+}
 
 // Set implements pflag.Value, like String and Type.
 func (d *DockerMode) Set(text string) error {
@@ -17,10 +25,42 @@ func (d *DockerMode) Set(text string) error {
 	if err != nil && !all {
 		return errors.New("wants all, true or false")
 	}
-	*d = DockerMode{on || all, all}
+	*d = DockerMode{On: on || all, All: all}
 	return nil
 }
 
 func (d *DockerMode) String() string { return strconv.FormatBool(d.On) }
 
 func (d *DockerMode) Type() string { return "boolfunc" } // see killRest
+
+// implyDocker turns --docker on for a command that is Docker's client, unless an option or a default has decided.
+func (s *Options) implyDocker(goos string, fs *pflag.FlagSet) error {
+	if !handoff.IsDocker(s.Program) || fs.Changed("docker") || goos != "linux" {
+		return nil
+	}
+	args := dockerCommand(s.job.Argv)
+	switch {
+	case args == nil, s.Batch != nil:
+	case !s.Exec:
+		s.Docker = DockerMode{On: true, Implied: true}
+	case handoff.AttachmentOf(args) != handoff.Detached:
+		return errors.New("with --exec, the container of a killed job would run beside the next job: leave out --exec, or accept that with --no-docker")
+	}
+	return nil
+}
+
+// dockerCommand returns the words of Docker's client, if the command runs no other program. It returns nil if the command
+// may choose its own engine, because the relay would refuse that client.
+func dockerCommand(argv []string) []string {
+	commands := slices.DeleteFunc(commandsOf(argv, true), func(words []string) bool { return len(words) == 0 || words[0] == "cd" })
+	if len(commands) != 1 {
+		return nil
+	}
+	words := commands[0]
+	at := slices.IndexFunc(words, func(word string) bool { return handoff.IsDocker(word) && !isAssignment(word) })
+	choosesEngine := func(word string) bool { return strings.HasPrefix(word, "DOCKER_") || strings.HasPrefix(word, "HOME=") }
+	if at < 0 || slices.ContainsFunc(words[:at], choosesEngine) {
+		return nil
+	}
+	return words[at:]
+}

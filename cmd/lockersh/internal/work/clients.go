@@ -48,7 +48,7 @@ func (j *Job) Watch(ctx context.Context) {
 	for pause := firstLook; ctxtime.Sleep(ctx, pause) == nil; {
 		begun := time.Now()
 		j.lookForWriters(&writers)
-		found := j.findClients()
+		found := j.attached.add(j.findClients())
 		pause = max(min(2*pause, lookInterval), min(restPerLook*time.Since(begun), maxLookInterval))
 		switch {
 		case len(found) > 0:
@@ -60,7 +60,8 @@ func (j *Job) Watch(ctx context.Context) {
 	}
 }
 
-// NoteAbandoned is called when the job is cut short. It reports whether the job has or just had a client.
+// NoteAbandoned is called when the job is cut short. It reports whether the job has or just had a client,
+// apart from those of [Job.FollowClients].
 func (j *Job) NoteAbandoned() bool {
 	c := &j.clients
 	for pid := range procfs.Below(j.root()) {
@@ -69,15 +70,16 @@ func (j *Job) NoteAbandoned() bool {
 		}
 	}
 	c.abandoned = cmp.Or(c.abandoned, c.latest.Load())
-	found := j.findClients()
+	found := j.attached.add(j.findClients())
+	j.attached.cutShort()
 	if len(found) > 0 {
 		c.abandoned = &found[0]
 	}
 	return c.abandoned != nil
 }
 
-// Abandoned returns the client that the news holder.WorkAbandoned is about.
-func (j *Job) Abandoned() *handoff.Client { return j.clients.abandoned }
+// Abandoned returns the client that the news holder.WorkAbandoned or holder.LockStays is about.
+func (j *Job) Abandoned() *handoff.Client { return cmp.Or(j.attached.killed, j.clients.abandoned) }
 
 func isShepherd(pid int) bool { return procfs.Of(pid).Name() == procfs.ShepherdName }
 

@@ -37,6 +37,7 @@ type Job struct {
 	seenWrites  seenWrites
 	pin         pinLook
 	clients     clients
+	attached    attached
 }
 
 // ForDriver returns the parts that the job has.
@@ -60,7 +61,7 @@ func (j *Job) findPin() string {
 			return c.Name
 		}
 	}
-	return j.Job.PinnedBy()
+	return cmp.Or(j.attached.followedClient(), j.Job.PinnedBy())
 }
 
 // Unpaused names a part of a paused job that may work on, or returns "".

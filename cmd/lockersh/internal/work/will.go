@@ -5,6 +5,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/docker"
+	"github.com/lockerd/lockerd/cmd/internal/handoff"
 	"github.com/lockerd/lockerd/cmd/internal/holdref"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
@@ -23,8 +24,9 @@ type Will struct {
 	Slots   []uint32
 	Takes   []uint32
 	Request [16]byte
-	Outputs []netfs.FileID // see Job
-	Seen    *fact.Writes   // see Job.SeenWrites
+	Outputs []netfs.FileID   // see Job
+	Seen    *fact.Writes     // see Job.SeenWrites
+	Clients []handoff.Client // see Job.FollowClients
 
 	Since, Limit, Once, Notice time.Duration
 	Docker                     *docker.Setup // nil without a relay
