@@ -18,7 +18,7 @@ why() { lockctl why $A | grep -q "$1"; }
 start() { setsid lockersh --lock $A "$@" 2>said & job=$!; await test -s pid; }
 noted() { await why 'includes a container'; }
 stays() { await why 'a container .* may still run'; lockersh --lock $A --try true 2>/dev/null; echo $?; }
-obey() { $(grep -o 'lockctl break --fence [^;]*' said) >/dev/null; }
+obey() { $(grep 'not released' said | grep -o 'lockctl break --fence [^;]*') >/dev/null; }
 free() { lockersh --lock $A -q echo free; }
 told() { grep -c "$1" said; }
 `
@@ -30,7 +30,7 @@ told() { grep -c "$1" said; }
 	connect := fmt.Sprintf("lockctl() { %s --admin %s \"$@\"; }\n", lockctl, admin)
 	for i, c := range []struct{ name, script, out string }{
 		{"all are killed at once", script + `kill -KILL -$job` + stays, "75 1 free"},
-		{"the client ignores TERM, and is killed", script + `kill -TERM -$job; await grep -q 'lasts until' said; kill -KILL $(cat pid)` + stays, "75 1 free"},
+		{"the client ignores TERM, and is killed", script + `kill -TERM -$job; await grep -q 'lasts until.*stop the container of docker' said; kill -KILL $(cat pid)` + stays, "75 1 free"},
 		{"the script ends with the status of its client", `start './docker run; exit $?'; noted; kill -KILL $(cat pid)` + stays, "75 1 free"},
 		{"lockersh kills the client", `start --kill-rest --grace 0.1 './docker run; true'; noted; kill $job` + stays, "75 1 free"},
 		{"the command is a client without an engine", `start -- ./docker run; noted; kill -KILL $job` + stays, "75 1 free"},
@@ -38,10 +38,10 @@ told() { grep -c "$1" said; }
 		{"the shepherd is killed too", `start 'echo $PPID >shepherd; ./docker run; true'; noted
 			kill -STOP $job; kill -KILL $(cat shepherd) -$job; stays`, "75"},
 		{"a newer job waits", `start --replace --grace 0.1 './docker run; true'; noted
-			lockersh --lock $A --replace -q touch ran & await why 'may still run'; test -e ran; echo $?; obey; await test -e ran`, "1"},
+			lockersh --lock $A --replace -q touch ran & await why 'may still run'; test -e ran; echo $?; await grep -q 'not released' said; obey; await test -e ran`, "1"},
 
-		{"the container obeys TERM", `export ON_TERM='sleep 0.2; exit 143'; ` + script + `kill -TERM -$job; free; told container`, "free 0"},
-		{"the container outlives its script", script + `kill $job; await grep -q 'lasts until' said; >end; free; told container`, "free 0"},
+		{"the container obeys TERM", `export ON_TERM='sleep 0.2; exit 143'; ` + script + `kill -TERM -$job; free; told 'may still run'`, "free 0"},
+		{"the container outlives its script", script + `kill $job; await grep -q 'lasts until' said; >end; free; told 'may still run'`, "free 0"},
 		{"the container has ended long before", `start './docker run; sleep 100'; noted; >end
 			over() { ! why container; }; await over; kill -KILL -$job; free`, "free"},
 		{"a build is cancelled", `start --kill-rest --grace 0.1 './docker build; true'; kill $job; free`, "free"},

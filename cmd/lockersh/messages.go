@@ -87,6 +87,9 @@ func tellOfJob(t holder.Tell, names string, l *client.Locker, j *work.Job) {
 
 // beyondControl qualifies advice to end a job's processes.
 func beyondControl(j *work.Job) string {
+	if client := j.FollowedClient(); client != "" {
+		return "; but first stop the container of " + client + ", which would run on"
+	}
 	name := j.Job.PinnedBy()
 	if name == "" {
 		return ""

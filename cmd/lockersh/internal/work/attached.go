@@ -209,8 +209,9 @@ func (j *Job) HasKilledClient() bool {
 	return false
 }
 
-// followedClient names one of the clients that are followed, or returns "".
-func (a *attached) followedClient() string {
+// FollowedClient names one of the clients that are followed, or returns "".
+func (j *Job) FollowedClient() string {
+	a := &j.attached
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if len(a.list) == 0 {

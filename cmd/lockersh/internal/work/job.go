@@ -61,7 +61,7 @@ func (j *Job) findPin() string {
 			return c.Name
 		}
 	}
-	return cmp.Or(j.attached.followedClient(), j.Job.PinnedBy())
+	return cmp.Or(j.FollowedClient(), j.Job.PinnedBy())
 }
 
 // Unpaused names a part of a paused job that may work on, or returns "".
