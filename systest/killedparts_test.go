@@ -25,3 +25,15 @@ func TestAPinnedPartEndsWithTheJobThatKillsIt(t *testing.T) {
 	s.now("lockersh --lock gpu --replace --timeout 30 -- lockersh --lock db --timeout 30 true", "exit 0")
 	s.soon("cat old", "status 76")
 }
+
+func TestSeenWritesPinAHoldOnAHostWithoutANode(t *testing.T) {
+	if !inside(t, syscall.CLONE_NEWNET) {
+		return
+	}
+	files := testfs.New(t, t.TempDir(), t.TempDir()).Point
+	s := hostScene{t, start(t, farm.Options{Machines: true, Bare: 1}), t.TempDir()}
+	s.job(s.Bare[0], "job", "--lock db --failover 1h -- sh -c 'exec 3>"+files+"/data; until [ -e end ]; do sleep 0.1; done'")
+	s.soon("lockctl why db", "pinned by writes")
+	s.soon("cat job", "has no node, so the lock db stays held.*--accept-late-writes")
+	s.now("touch end; lockersh --lock db --timeout 30 true", "exit 0")
+}

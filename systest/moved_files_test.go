@@ -31,3 +31,23 @@ func TestMovedJobStaysPinnedByItsWrites(t *testing.T) {
 	must(t, os.WriteFile(j.file("stop"), nil, 0o644))
 	j.awaitFree(a)
 }
+
+// The job's waiters would not know the file of lockctl, and would run the job again.
+func TestLockctlLeavesRootsJobWithCheckpointsToItsLockersh(t *testing.T) {
+	needCRIU(t)
+	isInside := inside(t, syscall.CLONE_NEWPID|syscall.CLONE_NEWNS|syscall.CLONE_NEWNET|syscall.CLONE_NEWUTS)
+	if !isInside {
+		return
+	}
+	ownProc(t)
+	j := newJobs(t)
+	a := j.farm.Nodes[0]
+	j.startJob(a, lockersh, "--lock", "job1", "--checkpoint", t.TempDir(), "--checkpoint-trust", "--", "sh", "job")
+	j.awaitProgress()
+	for _, mode := range []string{"--run", "--suspend"} {
+		j.wantRefused(a, "send TERM", lockctl, "checkpoint", "--lock", "job1", mode, "--file", j.file("job.ckpt"))
+	}
+	j.awaitProgress()
+	must(t, os.WriteFile(j.file("stop"), nil, 0o644))
+	j.awaitFree(a)
+}
