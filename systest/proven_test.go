@@ -18,6 +18,16 @@ lockersh --lock held --for 1
 until lockctl logs done | grep secret; do sleep 0.1; done
 `
 
+const provenUser = `exec 2>&1; set -x
+ann() { setpriv --reuid 4100 --regid 4100 --clear-groups "$@"; }
+touch /run/ann.log; chown 4100 /run/ann.log
+ann lockersh --lock ann --log /run/ann.log -- echo hers
+until ann lockctl logs ann | grep hers; do sleep 0.1; done
+ann lockersh --lock ann --for 1
+ann lockctl break ann --now
+ann env USER=root lockctl break held 2>&1 | grep 'ask an operator'
+`
+
 const statedRoot = `exec 2>&1; set -x
 export USER=root
 lockctl logs done 2>&1 | grep 'prove your name'
@@ -38,6 +48,9 @@ func TestRootOfADeskHasNoRightOverRootOfAWorker(t *testing.T) {
 	}
 	f := start(t, farm.Options{Servers: 1, Agents: 1, Bare: 1, Init: true})
 	must(t, f.Nodes[1].Machine.Run(testhost.AsRoot(limited(t, 2*time.Minute), provenJobs)))
+	for _, n := range f.Nodes {
+		must(t, n.Machine.Run(testhost.AsRoot(limited(t, 2*time.Minute), provenUser)))
+	}
 	must(t, f.Bare[0].Run(testhost.AsRoot(limited(t, 2*time.Minute), statedRoot)))
 }
 
