@@ -4,9 +4,11 @@ import asyncio
 import contextlib
 import gc
 import socket
+import threading
 from typing import Any, List
+from unittest import mock
 
-from support import PATIENCE, Case, in_thread, tuned
+from support import PATIENCE, Case, in_thread, private, tuned
 
 import lockerd
 from lockerd import Lock
@@ -87,6 +89,33 @@ class Order(Case):
             return notes
 
         self.assertEqual(asyncio.run(calls()), [0])
+
+    def test_only_a_reader_passes_a_reader_that_has_no_answer(self) -> None:
+        request, go = private("_Request"), threading.Event()
+        take = request._take
+
+        def late_take(self: Any, *args: Any) -> None:
+            if self.terms.reason:
+                go.wait(PATIENCE)
+            take(self, *args)
+
+        async def calls() -> List[int]:
+            notes: List[int] = []
+            late = asyncio.ensure_future(self.note(notes, 1, shared=True, reason="late"))
+            await asyncio.sleep(0)
+            try:
+                await self.note(notes, 0, shared=True, timeout=PATIENCE / 2)
+                with self.assertRaisesRegex(lockerd.Busy, "earlier tasks"):
+                    await self.note(notes, -1, shared=True, newest=True, timeout=0.1)
+                others = asyncio.gather(self.note(notes, 2), self.note(notes, 3, shared=True), self.note(notes, 3, shared=True))
+                await asyncio.sleep(0)
+            finally:
+                go.set()
+            await asyncio.gather(late, others)
+            return notes
+
+        with mock.patch.object(request, "_take", late_take):
+            self.assertEqual(asyncio.run(calls()), [0, 1, 2, 3, 3])
 
     def test_list_is_no_name(self) -> None:
         with self.assertRaisesRegex(TypeError, "all_of"):

@@ -51,6 +51,20 @@ const checks = {
     }
   },
 
+  // The first reader's lockersh is late. The second reader need not wait for it, but all other calls must.
+  async readers() {
+    wrapLockersh(`case $* in *late*) until [ -e go ]; do sleep 0.05; done; esac; PATH=\${PATH#*:} exec lockersh "$@"`);
+    const order = [];
+    const call = (label, ...options) => withLock("readers", () => order.push(label), { options });
+    const late = call("late", "--shared", "--reason", "late", ...ALONE);
+    await call("reader", "--shared", "--timeout", "30");
+    await assert.rejects(call("newest", "--shared", "--newest", "--timeout", "0.1"), { message: /earlier calls/ });
+    const others = [call("writer"), call("after", "--shared"), call("after", "--shared")];
+    writeFileSync("go", "");
+    await Promise.all([late, ...others]);
+    assert.deepEqual(order, ["reader", "late", "writer", "after", "after"]);
+  },
+
   async newest() {
     for (let i = 0; i < 20; i++) {
       const holder = await acquire("newest");
