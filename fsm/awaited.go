@@ -58,16 +58,22 @@ func (h *Hold) awaited() bool {
 
 // awaitedTime is EndingTime for an awaited hold. Only the holder's own clock stops it without
 // contact: it pauses after its Failover, and ends after its Limit.
-func (h *Hold) awaitedTime() (span Millis) {
-	until := func(at Millis) Millis { return max(at, h.Ending.At) - h.Ending.At }
+func (h *Hold) awaitedTime() Millis {
 	if h.Failover != 0 && !h.Pin.Pinned {
-		return max(h.Notice, until(h.Renewed+h.Failover))
+		return max(h.Notice, h.Ending.until(h.Renewed+h.Failover))
 	}
+	return h.limitedTime()
+}
+
+// limitedTime is EndingTime if only the hold's Limit counts.
+func (h *Hold) limitedTime() Millis {
 	if h.Limit != 0 && h.Limit < maxTime {
-		return until(max(h.Granted+h.Limit, h.Renewed)) + h.Notice
+		return h.Ending.until(max(h.Granted+h.Limit, h.Renewed)) + h.Notice
 	}
 	return 0
 }
+
+func (e *Ending) until(at Millis) Millis { return max(at, e.At) - e.At }
 
 // takesNotice reports whether a notice with this cause counts. It replaces only an earlier one that is milder.
 func (h *Hold) takesNotice(cause Cause) bool {

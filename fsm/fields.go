@@ -10,6 +10,7 @@ func (c *Break) fields(f *fields) {
 	f.text(&c.By, MaxOwner, "user name")
 	numberField(f, &c.Fence)
 	f.byKind(kindBreakNow, &c.Now)
+	f.byKind(kindBreakWary, &c.Wary)
 }
 
 func (c *NodeJoin) fields(f *fields) {

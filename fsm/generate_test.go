@@ -89,7 +89,8 @@ func (s *script) command() Command {
 		c.Notice = Millis(s.next(3) * 40)
 		return c
 	case Break:
-		c.Now = s.next(4) == 0
+		n := s.next(4)
+		c.Now, c.Wary = n == 0, n > 1 && s.table != nil && s.table.format >= formatWary
 		return c
 	case ProcessGone, Unpause, NodesBack, OrderEnd:
 		h := s.hold()

@@ -160,8 +160,9 @@ func guestCause(cause Cause) Cause {
 // noticeGuests passes on the notice that a hold has just got.
 func (m *Machine) noticeGuests(c *claim) {
 	for _, g := range m.guests[c.hold.Fence] {
-		if g.hold.showsTicket() && g.hold.Notice != 0 {
-			m.giveNotice(g, guestCause(c.hold.Ending.Cause), c.hold.Ending.By)
+		e := c.hold.Ending
+		if g.hold.showsTicket() && g.hold.Notice != 0 && g.hold.takesNotice(guestCause(e.Cause)) {
+			m.beginEnding(g, Ending{Cause: guestCause(e.Cause), By: e.By, Wary: e.Wary})
 		}
 	}
 }

@@ -30,7 +30,7 @@ func (s HostState) String() string {
 	return word(int(s), "connected", "pidstatd", "unwatched", "silent")
 }
 
-// Host is the leader's record of an origin. The table never changes it, and reads it only for [Sites] and Paused.Computer.
+// Host is the leader's record of an origin. The table never changes it, and reads it only for [Sites], Paused.Computer and Break.Wary.
 type Host struct {
 	Origin
 	State HostState
@@ -158,7 +158,7 @@ func (m *Machine) forget(c Forget) Result {
 			updated := *h
 			updated.Notice = max(h.Notice, 1) // only a hold with a Notice can be ending
 			m.replaceHold(cl, &updated)
-			m.giveNotice(cl, CauseBroken, c.By)
+			m.noticeBreak(cl, c.By, false)
 		default:
 			m.endHold(cl, CauseBroken, c.By)
 		}

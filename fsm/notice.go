@@ -28,15 +28,22 @@ type Ending struct {
 	Cause Cause  // CauseBroken, CauseLimit, CauseReplaced, CauseUnreserved or one that GivesWay; any cause if the hold lingers
 	By    string // empty with CauseLimit
 	At    Millis // Hold.Notice counts from here
+
+	// These fields need CauseBroken and format 15: see Wary breaks in the package comment.
+	Wary     bool `json:",omitempty"` // as in the [Break]
+	Outlived bool `json:",omitempty"` // the holder was seen alive when its time was over
 }
 
 // EndingTime returns how long an ending hold may last after Ending.At. That is its Notice, or longer
 // with a Failover: a holder that is cut off works on until that time has passed since its last renewal.
 // The answer to a later renewal tells of the Ending, so renewals gain at most Failover in all.
-// The result is 0 if no time ends the hold: see Awaited holds and Giving way in the package comment.
+// The result is 0 if no time ends the hold: see Awaited holds, Wary breaks and Giving way in the package comment.
 func (h *Hold) EndingTime() Millis {
 	if h.GivingWay() {
 		return 0
+	}
+	if h.Ending.Outlived {
+		return h.limitedTime()
 	}
 	if h.awaited() {
 		return h.awaitedTime()
@@ -100,14 +107,18 @@ func (m *Machine) evict(c *claim, cause Cause, by string) {
 }
 
 func (m *Machine) giveNotice(c *claim, cause Cause, by string) {
-	if !c.hold.takesNotice(cause) {
-		return
+	if c.hold.takesNotice(cause) {
+		m.beginEnding(c, Ending{Cause: cause, By: by})
 	}
+}
+
+// beginEnding starts the notice of a hold, in place of any earlier one.
+func (m *Machine) beginEnding(c *claim, ending Ending) {
 	h := *c.hold
-	h.Ending = &Ending{Cause: cause, By: by, At: m.now}
+	ending.At, h.Ending = m.now, &ending
 	m.replaceHold(c, &h)
 	e := m.holdEvent(EventEnding, &h)
-	e.Cause, e.By = cause, by
+	e.Cause, e.By = ending.Cause, ending.By
 	m.events = append(m.events, e)
 	// A node that has lost the answer to its request may lose the event too.
 	m.amendAnswer(h.Ask, func(r *Result) { r.Ending = h.Ending })
@@ -185,6 +196,8 @@ func (m *Machine) checkNotice(h *Hold) error {
 		return fmt.Errorf("I22: the notice of fence %d is too long", h.Fence)
 	case h.Ending != nil && (!mayBeEnding || h.Ending.At > m.now):
 		return fmt.Errorf("I22: fence %d is ending without a notice, or in the future", h.Fence)
+	case h.Ending != nil && h.Ending.Wary && m.format < formatWary:
+		return fmt.Errorf("I22: fence %d has a wary break in format %d", h.Fence, m.format)
 	case h.Orphaned() != nil && (!mayBeOrphaned || *h.Orphaned() > m.now):
 		return fmt.Errorf("I22: fence %d is orphaned without a notice and autounlock, or in the future", h.Fence)
 	}
@@ -256,12 +269,25 @@ func (r *reader) notice(h *Hold) {
 	}
 }
 
+// These flags share a byte with the cause of an encoded Ending.
+const (
+	endingWary     = 0x80
+	endingOutlived = 0x40
+)
+
 func appendEnding(b []byte, e *Ending) []byte {
-	return appendUvarints(appendString(append(b, byte(e.Cause)), e.By), e.At)
+	first := byte(e.Cause) | flagIf(e.Wary, endingWary) | flagIf(e.Outlived, endingOutlived)
+	return appendUvarints(appendString(append(b, first), e.By), e.At)
 }
 
 func (r *reader) ending() *Ending {
-	e := &Ending{Cause: Cause(r.byte()), By: r.text(MaxOwner, "user name"), At: r.millis()}
+	first := r.byte()
+	e := &Ending{Cause: Cause(first &^ (endingWary | endingOutlived)), By: r.text(MaxOwner, "user name"), At: r.millis()}
+	e.Wary, e.Outlived = first&endingWary != 0, first&endingOutlived != 0
+	strayWary, strayOutlived := e.Wary && e.Cause != CauseBroken, e.Outlived && !e.Wary
+	if strayWary || strayOutlived {
+		r.fail("a hold cannot be ending with cause %d", first)
+	}
 	if e.Cause == CauseNone || e.Cause > CauseUnreserved && !e.Cause.GivesWay() {
 		r.fail("a hold cannot be ending with cause %d", e.Cause)
 	}

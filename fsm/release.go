@@ -114,6 +114,9 @@ func (m *Machine) breakLocks(c Break) Result {
 		if left > 0 && !c.Now {
 			return refused(cl.hold.stillEndingText(left))
 		}
+		if c.Wary && cl.hold.Notice == 0 && m.seesAlive(cl.hold) {
+			return refused(cl.hold.untoldText())
+		}
 	}
 	var r Result
 	var ended, owners names
@@ -124,7 +127,7 @@ func (m *Machine) breakLocks(c Break) Result {
 		if c.Now || cl.hold.Notice == 0 || cl.hold.Stranded() {
 			m.endHold(cl, CauseBroken, c.By)
 		} else {
-			m.evict(cl, CauseBroken, c.By)
+			m.noticeBreak(cl, c.By, c.Wary)
 			r.Fence = max(r.Fence, cl.hold.Fence)
 		}
 		ended.add(cl.hold.Locks...)

@@ -36,6 +36,7 @@ var traits = map[string]func(h *Hold, host *Host){
 	"renewed":     func(h *Hold, _ *Host) { h.Renewed = afterAll },
 	"tied":        func(h *Hold, _ *Host) { h.Detail.Tied = true },
 	"hung-up":     func(h *Hold, _ *Host) { h.setReturnBy(2 * afterAll) },
+	"outlived":    func(h *Hold, _ *Host) { h.Ending.Wary, h.Ending.Outlived = true, true },
 	"orphaned":    func(h *Hold, _ *Host) { h.setOrphaned(new(Millis(0))) },
 	"unsure":      func(h *Hold, _ *Host) { h.setUnsure("cannot tell") },
 	"stranded":    func(h *Hold, _ *Host) { h.strand(0) },
@@ -112,6 +113,8 @@ var samples = []struct {
 
 	{"CauseBroken", StandingEnding, StandingLate},
 	{"CauseBroken HostSilent", StandingEnding, StandingLate},
+	{"CauseBroken outlived", StandingWatched, StandingLate},
+	{"CauseBroken outlived HostSilent", StandingSilent, StandingLate},
 	{"CauseBroken awaited guest", StandingWatched, StandingLate},
 	{"CauseLimit", StandingEnding, StandingLate},
 	{"CauseLimit HostSilent failover patient", StandingEnding, StandingEnding},
@@ -214,7 +217,7 @@ func TestEachFieldOfAHoldIsClassified(t *testing.T) {
 				"Warning WarningTurn WarningKind Intruder", // the list of jobs has these as warnings
 		},
 		reflect.TypeFor[trouble]():    {"orphaned keptBy stated restDue", "due pinnedBy goneAt attachSent"}, // goneAt comes with Unsure
-		reflect.TypeFor[Ending]():     {"Cause At", "By"},
+		reflect.TypeFor[Ending]():     {"Cause At Outlived", "By Wary"},
 		reflect.TypeFor[Pin]():        {"Pinned", "Turn"},
 		reflect.TypeFor[Suspension](): {"", "By At Context ContextID Job Ended"},
 		reflect.TypeFor[Host]():       {"Origin State", "Heard Note Node Alias Below Computer Cloned"},

@@ -22,11 +22,11 @@ func (t *twin) dueHolds() {
 			}
 			if h.Ending == nil || h.GivingWay() && !h.reserved() {
 				due(h.Granted, h.Limit, CauseLimit)
-			} else if twinAwaits(h) && h.Failover != 0 && !h.Pin.Pinned {
+			} else if twinAwaits(h) && h.Failover != 0 && !h.Pin.Pinned && !h.Ending.Outlived {
 				due(0, max(h.Ending.At+h.Notice, h.Renewed+h.Failover), CauseNone)
-			} else if twinAwaits(h) && h.Limit != 0 {
+			} else if (twinAwaits(h) || h.Ending.Outlived) && h.Limit != 0 {
 				due(max(h.Ending.At, h.Renewed, h.Granted+h.Limit), h.Notice, CauseNone)
-			} else if !h.reserved() && !twinAwaits(h) {
+			} else if !h.reserved() && !twinAwaits(h) && !h.Ending.Outlived {
 				end := h.Ending.At + h.Notice
 				due(0, max(end, min(h.Renewed, end)+h.Failover), CauseNone)
 			}
@@ -56,18 +56,35 @@ func (t *twin) dueHolds() {
 			t.giveNotice(first, cause, "")
 		case cause == CauseProcessGone:
 			t.holderGone(first)
+		case cause == CauseNone && first.Ending.Wary && !first.Ending.Outlived && twinSees(first):
+			t.hold(first.Fence).Ending = &Ending{CauseBroken, first.Ending.By, first.Ending.At, true, true}
 		default:
 			t.drop(first, cause, "")
 		}
 	}
 }
 
-func (t *twin) giveNotice(h Hold, cause Cause, by string) {
+// twinSees reports whether the holder counts as alive. The twin has no records of hosts.
+func twinSees(h Hold) bool {
+	hasProcess := h.Tied() || h.Process.Host != "" && h.Process.PID != 0
+	return h.NeedsWatcher() && hasProcess && h.Suspended == nil && !h.reserved() && !h.Stranded() && h.Unsure() == ""
+}
+
+func (t *twin) noticeBreak(h Hold, by string, wary bool) {
+	if e := h.Ending; e != nil && e.Wary && (!wary || e.Outlived && !twinSees(h)) {
+		h.Ending = nil
+	}
+	t.beginEnding(h, CauseBroken, by, wary)
+}
+
+func (t *twin) giveNotice(h Hold, cause Cause, by string) { t.beginEnding(h, cause, by, false) }
+
+func (t *twin) beginEnding(h Hold, cause Cause, by string, wary bool) {
 	sterner := h.GivingWay() && !cause.GivesWay() || cause == CauseBroken && twinAwaits(h) && !h.showsTicket()
 	if h.Ending != nil && !sterner {
 		return
 	}
-	ending := &Ending{cause, by, t.now}
+	ending := &Ending{Cause: cause, By: by, At: t.now, Wary: wary}
 	t.hold(h.Fence).Ending = ending
 	e := holdEvent(h)
 	e.Cause, e.By = cause, by
@@ -78,7 +95,7 @@ func (t *twin) giveNotice(h Hold, cause Cause, by string) {
 	}
 	for _, g := range t.guests(h.Fence, false) {
 		if g.Notice != 0 {
-			t.giveNotice(g, guestCause(cause), by)
+			t.beginEnding(g, guestCause(cause), by, wary)
 		}
 	}
 }

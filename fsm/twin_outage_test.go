@@ -97,7 +97,7 @@ func (t *twin) forget(c Forget) {
 			t.suspend(slices.IndexFunc(t.holds, func(o Hold) bool { return o.Fence == h.Fence }), *h.Resumed, CauseProcessGone)
 		case c.Wait && !(twinAwaits(*h) && h.Pin.Pinned) && h.Failover != 0 && t.now <= h.Renewed+h.Failover:
 			h.Notice = max(h.Notice, 1)
-			t.giveNotice(*h, CauseBroken, c.By)
+			t.noticeBreak(*h, c.By, false)
 		default:
 			t.drop(*h, CauseBroken, c.By)
 		}

@@ -78,6 +78,9 @@ func (c Release) validate() error {
 }
 
 func (c Break) validate() error {
+	if c.Now && c.Wary {
+		return errors.New("a break cannot be both immediate and wary")
+	}
 	return cmp.Or(checkText("user name", c.By, MaxOwner), checkNames(c.Locks))
 }
 

@@ -548,7 +548,7 @@ func (s *site) underLock() {
 	s.expect(0, "Nothing is held", "n1", "locks", "--lock", "batch")
 
 	s.expect(76, "thawed too early: order [0-9]+: .*(lock|hold)", "n1", "fsfreeze", "--lock", "batch", "--node", all, s.data, "--",
-		"sh", "-c", "lockctl break batch --by somebody && sleep 1000")
+		"sh", "-c", "lockctl break --now batch --by somebody && sleep 1000")
 	s.wantWritable("after the lock was broken")
 
 	id := strings.TrimSpace(s.expect(0, `^\d+\n$`, "n1", "fsfreeze", "--lock", "batch", "--node", "n2,n3", s.data))

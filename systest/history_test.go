@@ -16,7 +16,7 @@ func TestHistoryTellsWhoHeldAndWhoBrokeALock(t *testing.T) {
 	server, agent, u := f.Nodes[0], f.Nodes[1], newUser(t, f)
 	u.until(server, "lockctl status --json", `"format": ([7-9]|\d\d)`)
 	u.start(agent, "echo exit 3 >job.sh; lockersh --lock db/a -- sh job.sh secret").want(3, "")
-	u.start(server, "lockersh --lock db/b --for $$ --notice 0 && lockctl break db/b --by =eve >/dev/null && lockctl runs db/b").
+	u.start(server, "lockersh --lock db/b --for $$ --notice 0 && lockctl break --now db/b --by =eve >/dev/null && lockctl runs db/b").
 		want(0, `HOST .*\n.* lost: broken .*_ann +=eve\n`)
 	u.start(server, "lockctl pause 'db/*' --reason upgrade").want(0, "(?s).*")
 	u.until(agent, "lockctl history 'db/*'", `START .*\n.* db/\* .* pause +\(upgrade\)\n.* db/b +root@.* break +\(as =eve\)\n.* db/b +root .* broken by =eve .*\n.* db/a +root .* exit 3 +sh job.sh\n$`)

@@ -94,7 +94,7 @@ func TestContainersAreToldApartAndCountForTheirHost(t *testing.T) {
 	s.now(". ./prelude; pod third 'lockersh --try --lock other true'", "drained.*exit 75")
 	s.soon("touch release-a; cat released-a", "^76\n")
 	s.now("lockctl why pool", "1 of 2 slots.*: b\n")
-	s.now(". ./prelude; lockctl break --host $HOST", "Broken: pool")
+	s.now(". ./prelude; lockctl break --now --host $HOST", "Broken: pool")
 	s.soon(". ./prelude; lockctl history --host $HOST | grep -c ' pod '", "^2\n")
 }
 

@@ -27,9 +27,9 @@ refused bob lockctl break da db | grep -e '--fence [0-9]'
 test "$(bob lockctl break --prefix d --dry-run | cut -d, -f1)" = 'Would break: da'
 ann lockersh --lock da true & bob lockersh --lock da true &
 until refused bob lockctl cancel da --dry-run | grep -e '--user bob'; do sleep 0.1; done
-bob lockctl break da; wait
+bob lockctl break --now da; wait
 
-ann lockctl break db --by cleanup
+ann lockctl break --now db --by cleanup
 until lockctl history db | grep 'ann_lee@corp.*as cleanup'; do sleep 0.1; done
 
 sleep 600 >&- 2>&- & job=$!

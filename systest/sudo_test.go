@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/test/testhost"
 	"github.com/lockerd/lockerd/internal/test/testjob"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
@@ -32,8 +33,12 @@ func newSudoScene(t *testing.T, locks ...string) sudoScene {
 
 // work starts a job, and waits for its one worker. The command is a script.
 func (s sudoScene) work(lock, options, command string) *testjob.Job {
+	return s.workOn(s.Bare[0], lock, options, command)
+}
+
+func (s sudoScene) workOn(host *testhost.Host, lock, options, command string) *testjob.Job {
 	j := startLogged(s.T, s.site, testjob.Spec{
-		Name: "first", Lock: lock, Host: s.Bare[0], Env: []string{"IPCLOCKER_HOST=" + s.Nodes[0].Host},
+		Name: "first", Lock: lock, Host: host, Env: []string{"IPCLOCKER_HOST=" + s.Nodes[0].Host},
 		Shape: testjob.Shape{Workers: 1, Command: []string{"sh", "-c", command}}, Holder: `exec lockersh ` + options + ` -- "$@"`,
 	})
 	awaitWorkers(s.T, j)
@@ -93,6 +98,22 @@ func TestWorkBelowSudoIsAlwaysAskedToStop(t *testing.T) {
 	awaitEnd("lease")
 	must(t, s.Heal(s.Bare[0]))
 	awaitEnd("paused")
+}
+
+func TestBreakLeavesTheLockToWorkThatSurvivesKill(t *testing.T) {
+	needJobPrograms(t)
+	t.Parallel()
+	if !inside(t, syscall.CLONE_NEWNET) {
+		return
+	}
+	s := newSudoScene(t, "db")
+	must(t, s.site.Mount(s.Nodes[0].Machine))
+	j := s.workOn(s.Nodes[0].Machine, "db", "--lock db --grace 0.2", "sudo -n /bin/sh -c '/run/jobs/bin/worker 1; true'")
+	s.now("lockctl break db", "db stays held.*--now.*exit 1")
+	s.now("lockersh --lock db --try true", "exit 75")
+	s.now("lockctl why db", "outlasted its notice.*break --now")
+	must(t, j.Finish())
+	s.now("lockersh --lock db --timeout 60 true", "exit 0")
 }
 
 func TestWorkBelowSudoThatGetsNoSignal(t *testing.T) {

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -16,19 +17,29 @@ import (
 // Break ends the holds of locks. If nothing was held, the lists of the answer are empty. A holder
 // such as lockersh first gets time to end its job. Break waits until all broken holds have ended,
 // which may take longer than Options.Timeout.
+//
+// No lock moves while a node sees its holder alive. The error is [ErrStillHeld] if such a holder outlives its
+// time, and [ErrRefused] if it has asked for none.
 func (c *Client) Break(ctx context.Context, r api.BreakRequest) (api.BreakAnswer, error) {
 	a, err := c.breakAndWait(ctx, r)
 	if err != nil || len(a.Ending) == 0 {
 		return a, err
 	}
+	var stillHeld error
 	for ; len(a.Ending) > 0; a.Ending = a.Ending[1:] {
 		r.Fence = a.Ending[0]
-		if err := c.awaitBroken(ctx, r); err != nil {
+		switch err := c.awaitBroken(ctx, r); {
+		case errors.Is(err, ErrStillHeld):
+			stillHeld = cmp.Or(stillHeld, err)
+		case err != nil:
 			// err is not wrapped: ErrNotSent or ErrRefused would say that nothing was broken.
 			return a, fmt.Errorf("the locks are broken, but there is %w whether their jobs have ended: %v", ErrNoAnswer, err)
 		}
 	}
 	a.Ending = nil
+	if stillHeld != nil {
+		return api.BreakAnswer{}, stillHeld
+	}
 	if kept, ok := ctx.Value(jsonKey{}).(*json.RawMessage); ok {
 		*kept, err = json.Marshal(a)
 	}

@@ -29,6 +29,9 @@ var (
 	// ErrNotSent means that no node has received the request, so it is safe to send it again.
 	ErrNotSent = errors.New("the request was not sent")
 
+	// ErrStillHeld means that a broken holder lives on after its notice, and so keeps its lock. It has been told to stop.
+	ErrStillHeld = errors.New("the break has not freed the lock")
+
 	// ErrThawed means that a freeze has ended, or may have ended, before the request to thaw. A copy
 	// that was made during this freeze may be inconsistent.
 	ErrThawed = errors.New("thawed too early")
@@ -38,7 +41,7 @@ var (
 )
 
 // StatusError is an error that a node has answered with. It wraps [ErrNoAnswer] if the node got no
-// answer from its cluster, and [ErrRefused] otherwise.
+// answer from its cluster, [ErrStillHeld] for such a break, and [ErrRefused] otherwise.
 type StatusError struct {
 	Node    string // address or socket
 	Code    int    // HTTP status
@@ -49,6 +52,9 @@ func (e *StatusError) Error() string {
 	if e.Code == http.StatusServiceUnavailable {
 		return fmt.Sprintf("%v from the cluster: %s says: %s", ErrNoAnswer, e.Node, e.Message)
 	}
+	if e.Code == http.StatusLocked {
+		return e.Message
+	}
 	// Every release words this refusal as encoding/json does.
 	_, field, isUnknown := strings.Cut(e.Message, "read the request: json: unknown field ")
 	if isUnknown && e.Code == http.StatusBadRequest {
@@ -58,8 +64,11 @@ func (e *StatusError) Error() string {
 }
 
 func (e *StatusError) Unwrap() error {
-	if e.Code == http.StatusServiceUnavailable {
+	switch e.Code {
+	case http.StatusServiceUnavailable:
 		return ErrNoAnswer
+	case http.StatusLocked:
+		return ErrStillHeld
 	}
 	return ErrRefused
 }

@@ -66,10 +66,9 @@ var overlapExcuses = []excuse{
 			return false
 		}
 		waited := h.hasHadItsNotice() || h.released && j.hasAwaitedSurvivors(h)
-		mayRisk := h.endedBy(fsm.CauseBroken) || h.endedByOwnLimit()
 		hasExpired := j.lease && j.late() // by its own clock; after an earlier loss, that is no news
-		isGivenUp := mayRisk && waited
-		return h.endedBy(fsm.CauseLease) || hasExpired || isGivenUp
+		isGivenUp, isOverrun := h.endedByOwnLimit() && waited, h.endedBy(fsm.CauseBroken) && h.hasHadItsNotice()
+		return h.endedBy(fsm.CauseLease) || hasExpired || isGivenUp || isOverrun
 	}},
 	{guarantees, "The job calls sudo after it has lost contact, or up to 3 s before", func(j *fateJob, h *holdFate) bool {
 		untold := j.work.hasProcess(func(p *herdtest.Process, habit *habit) bool { return p.Barred && j.couldNotPin(habit.born, h) })

@@ -321,9 +321,10 @@ func (b blow) startClone() {
 
 const operator = "operator"
 
+// breakHold breaks as lockctl does, and for every fourth fence as IPC::Locker does.
 func (f *fates) breakHold(h *holdFate, now bool) {
 	h.broken = true
-	c := fsm.Break{Locks: h.Locks, Fence: h.Fence, By: operator, Now: now}
+	c := fsm.Break{Locks: h.Locks, Fence: h.Fence, By: operator, Now: now, Wary: !now && h.Fence%4 != 0}
 	f.inBackground(func() { f.submit(c) })
 }
 

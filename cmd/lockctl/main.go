@@ -113,7 +113,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		return exitReplaced
 	case errors.Is(err, client.ErrCancelled):
 		return exitCancelled
-	case errors.Is(err, errRefused):
+	case errors.Is(err, errRefused), errors.Is(err, admin.ErrStillHeld):
 		return exitRefused
 	case errors.Is(err, errNoAnswer):
 		return exitNoAnswer

@@ -33,7 +33,7 @@ func newControl(t *testing.T, c Config, log hclog.Logger) (*Control, *table) {
 	m := &table{Machine: fsm.New(), beforeSubmit: func() {}}
 	a, err := New(t.Context(), c, keys.Identity{}, Cluster{
 		Submit: func(_ context.Context, c fsm.Command) (fsm.Result, error) { m.beforeSubmit(); return m.apply(c), nil },
-		Holds:  func(_ context.Context, q HoldQuery) ([]Hold, error) { return q.Answer(m.Machine), nil },
+		Holds:  func(_ context.Context, q HoldQuery) ([]Hold, error) { return q.Answer(m.Machine, m.Now()), nil },
 		Token:  func(context.Context, TokenQuery) (bool, error) { return false, nil },
 	}, log)
 	if err != nil {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
@@ -35,12 +34,15 @@ type Hold struct {
 	ID     fsm.RequestID `json:"id,omitzero"`      // only if Proven
 
 	PublicID bool `json:"public_id,omitempty"` // see [HasPublicID]
+
+	Survivor fsm.Fence `json:"survivor,omitempty"` // see [fsm.Machine.Survivor]
+	Host     string    `json:"host,omitempty"`     // of the Survivor
 }
 
 func (h Hold) userName() string { return transport.FromUTF8(cmp.Or(h.User, UserOf(h.Owner))) }
 
 // Answer looks the query up in a table.
-func (q HoldQuery) Answer(m *fsm.Machine) (answer []Hold) {
+func (q HoldQuery) Answer(m *fsm.Machine, now fsm.Millis) (answer []Hold) {
 	if q.Owner != "" {
 		return q.claimsOfOwner(m)
 	}
@@ -54,7 +56,10 @@ func (q HoldQuery) Answer(m *fsm.Machine) (answer []Hold) {
 	for _, h := range holds {
 		if h != nil && !seen[h.Fence] {
 			seen[h.Fence] = true
-			answer = append(answer, describeHold(h))
+			d := describeHold(h)
+			survivor, host := m.Survivor(h.Fence, now)
+			d.Survivor, d.Host = survivor, transport.ToUTF8(host)
+			answer = append(answer, d)
 		}
 	}
 	return answer
@@ -305,38 +310,6 @@ func (a *Control) shownOwner(c Caller, owner string, locks []string) string {
 	return fmt.Sprintf("the owner %q", transport.Excerpt(owner))
 }
 
-// AwaitBroken waits until the holds that b has broken have ended, or until ctx ends. res is the
-// result of Break. AwaitBroken returns the fences of the holds that were still ending at its last look.
-func (a *Control) AwaitBroken(ctx context.Context, b fsm.Break, res fsm.Result) (ending []uint64) {
-	if res.Code != fsm.Done || res.Fence == 0 {
-		return nil
-	}
-	ending = []uint64{uint64(res.Fence)}
-	// It polls, because an agent gets no events about the holds of other hosts.
-	for pause := 5 * time.Millisecond; a.cluster.Holds != nil; pause = min(2*pause, 200*time.Millisecond) {
-		look, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second) // the first look counts even if ctx has ended
-		holds, err := a.cluster.Holds(look, HoldQuery{Locks: transport.ListToUTF8(b.Locks), Fence: b.Fence})
-		cancel()
-		if err == nil {
-			ending = nil
-			for _, h := range holds {
-				if h.Fence <= res.Fence {
-					ending = append(ending, uint64(h.Fence))
-				}
-			}
-		}
-		if ending == nil {
-			break
-		}
-		select {
-		case <-ctx.Done():
-			return ending
-		case <-time.After(pause):
-		}
-	}
-	return ending
-}
-
 // mayBreak applies the lock rules to a break. A lock without a rule for Break can be broken by
 // operators, and by the callers that may take it.
 func (a *Control) mayBreak(c Caller, locks []string) error {
@@ -354,7 +327,7 @@ func (a *Control) breakEach(ctx context.Context, b fsm.Break, holds []Hold) (all
 		all.Code = fsm.NotHeld // becomes Done if the loop breaks the hold
 	}
 	for _, h := range holds {
-		res, err := a.cluster.Submit(ctx, fsm.Break{Locks: b.Locks, By: b.By, Fence: h.Fence, Now: b.Now})
+		res, err := a.cluster.Submit(ctx, fsm.Break{Locks: b.Locks, By: b.By, Fence: h.Fence, Now: b.Now, Wary: b.Wary})
 		if res.Code == fsm.Refused && len(all.Locks) > 0 {
 			res.Locks, res.Broken = all.Locks, all.Broken
 			res.Reason += "; before that, holds were broken on " + transport.ExcerptList(all.Locks)

@@ -264,7 +264,7 @@ func (p *webPort) breakLocks(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
 	defer cancel()
 	who = claiming(who, r, req.By)
-	b := fsm.Break{Locks: req.Locks, By: req.By, Fence: fsm.Fence(req.Fence), Now: now}
+	b := fsm.Break{Locks: req.Locks, By: req.By, Fence: fsm.Fence(req.Fence), Now: now, Wary: !now}
 	if req.DryRun {
 		answerDryBreak(w, p.access.MayBreak(ctx, who, b))
 		return
@@ -287,10 +287,15 @@ func (p *webPort) breakLocks(w http.ResponseWriter, r *http.Request) {
 		failNode(w, fmt.Errorf("unexpected answer from the lock table: %v", res.Code))
 	default:
 		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(wait + watchWrite)) // if it fails, so does the write
+		ending, err := p.access.AwaitBroken(waiting, b, res)
+		if err != nil {
+			fail(w, http.StatusLocked, err)
+			return
+		}
 		answer(w, http.StatusOK, api.BreakAnswer{
 			Locks:  transport.ListToUTF8(orEmpty(res.Locks)),
 			Owners: transport.ListToUTF8(orEmpty(res.Broken)),
-			Ending: p.access.AwaitBroken(waiting, b, res),
+			Ending: ending,
 		})
 	}
 }

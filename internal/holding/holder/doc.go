@@ -52,9 +52,9 @@
 // # Invariants
 //
 //   - The lock is released only after the job's processes and containers have ended. The one exception is
-//     work that survives SIGKILL after a break or the job's own limit, if no write can be pending. For a
+//     work that survives SIGKILL after the job's own limit, if no write can be pending. For a
 //     guest, no time limit counts as its own.
-//   - Without such a break or limit, the lock is not released if a killed client may have left its container running.
+//   - Without a break or such a limit, the lock is not released if a killed client may have left its container running.
 //   - The lock is released only after the flush, however long that takes.
 //   - None of these rules keeps a process waiting for long when its hold is over.
 //   - A job is ended only if its lock is lost, or if it has not been saved in time to give way.

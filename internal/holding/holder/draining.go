@@ -51,15 +51,13 @@ func (s *step) poll() {
 func (s *step) awaitsSurvivors() bool {
 	// A process whose file has pending writes survives SIGKILL until the server answers.
 	mayWrite := s.terms.Flushes || s.terms.Writes.Path != ""
-	return !s.holdOver && (mayWrite || !s.overlapAccepted())
+	return !s.holdOver && (mayWrite || !s.metOwnLimit()) // after a break, the cluster decides whether the hold stays
 }
 
-// overlapAccepted reports whether a person or the job's own limit has ended the hold. These may risk an overlap.
-// Another job may not.
-func (s *step) overlapAccepted() bool {
-	// A guest cannot tell its own limit from that of its parent. After its own, the cluster ends the hold in time.
-	ownLimit := s.loss.Cause == CauseLimit && !s.terms.Guest || s.result.Expired
-	return s.loss.Cause == CauseBroken || ownLimit
+// metOwnLimit reports whether the job's own limit has ended the hold. That may risk an overlap.
+// A guest cannot tell its own limit from that of its parent. After its own, the cluster ends the hold in time.
+func (s *step) metOwnLimit() bool {
+	return s.loss.Cause == CauseLimit && !s.terms.Guest || s.result.Expired
 }
 
 func (s *step) pollWhenDue() {

@@ -18,7 +18,7 @@ type randomJob struct {
 	lost, askedToGiveWay bool
 	told, ended          bool // the job has got EndJob, or has ended
 	expired, suspended   bool
-	broken, over         bool // the hold
+	over                 bool // the hold
 	flushing, flushed    bool
 	released, exited     bool
 	stranded             bool
@@ -72,7 +72,7 @@ func (j *randomJob) choose(canBeSaved bool) string {
 	case n < 8 && !j.lost:
 		cause := j.oneOf(CauseBroken, "replaced", CauseSuspended, CausePreempted)
 		j.lost, j.suspended = true, cause == CauseSuspended
-		j.broken, j.over = cause == CauseBroken, j.suspended || j.random.IntN(3) == 0
+		j.over = j.suspended || j.random.IntN(3) == 0
 		return "lost " + cause + flags(!j.over, "ending")
 	case n < 4 && !j.over:
 		j.over = true
@@ -101,7 +101,7 @@ func (j *randomJob) check(action Action) {
 		j.require(j.ended && !j.flushing, "the flush comes early, or twice")
 		j.flushing = true
 	case Release:
-		mustGiveUp := j.over || (j.broken || j.expired) && !j.holder.terms.Flushes
+		mustGiveUp := j.over || j.expired && !j.holder.terms.Flushes
 		j.require(j.ended && (len(j.containers.Running) == 0 || mustGiveUp), "the lock is released while its work runs")
 		j.require(j.flushed || !j.holder.terms.Flushes || j.over, "the lock is released while writes are pending")
 		j.require(!j.killed || j.over || j.broken || j.expired, "the lock is released while the container of a killed client may run")

@@ -29,7 +29,8 @@ func (ClientKilled) apply(s *step) {
 
 // mustStrand reports whether the lock stays after the end of the job.
 func (s *step) mustStrand() bool {
-	return s.ending.clientKilled && !s.holdOver && !s.overlapAccepted()
+	overlapAccepted := s.loss.Cause == CauseBroken || s.metOwnLimit()
+	return s.ending.clientKilled && !s.holdOver && !overlapAccepted
 }
 
 // strand is given the patience of a release. The shepherd tries longer, because its exit might free the lock.

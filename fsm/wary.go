@@ -1,0 +1,73 @@
+package fsm
+
+import "fmt"
+
+// This file has the rule for the break of a living holder: see Wary breaks in the package comment.
+
+// formatWary is the first format with Break.Wary.
+const formatWary = 15
+
+// seesAlive reports whether a node, a pidstatd or a tie would have reported the end of the holder.
+func (m *Machine) seesAlive(h *Hold) bool {
+	if !h.Autounlock || h.Suspended != nil || h.reserved() || h.Stranded() || h.Unsure() != "" {
+		return false
+	}
+	o := h.Process.Origin()
+	_, watches := m.records.sightOf(h)
+	// An unwatched origin gets a record only if one of its holds needs a watcher.
+	sightIsKnown := m.records.Find(o) != nil || h.NeedsWatcher() || m.sites.names[o.BootID()] != nil
+	return watches && sightIsKnown
+}
+
+// noticeBreak gives notice to a broken hold.
+func (m *Machine) noticeBreak(c *claim, by string, wary bool) {
+	e := c.hold.Ending
+	overrules := e != nil && e.Wary && !wary
+	lostSight := e != nil && e.Outlived && !m.seesAlive(c.hold)
+	if overrules || lostSight || c.hold.takesNotice(CauseBroken) {
+		m.beginEnding(c, Ending{Cause: CauseBroken, By: by, Wary: wary})
+	}
+}
+
+// outlivesBreak reports whether a broken hold stays, although its time is over.
+func (m *Machine) outlivesBreak(h *Hold) bool {
+	return h.Ending.Wary && !h.Ending.Outlived && m.seesAlive(h)
+}
+
+func (m *Machine) awaitHolder(c *claim) {
+	h, e := *c.hold, *c.hold.Ending
+	e.Outlived, h.Ending = true, &e
+	m.replaceHold(c, &h)
+}
+
+// Survivor returns f and its holder's host if that holder lives on after its notice, and so keeps the lock.
+// Otherwise it returns those of such a guest, or 0.
+func (m *Machine) Survivor(f Fence, now Millis) (_ Fence, host string) {
+	c := m.holds.byKey.get(uint64(f))
+	if c != nil && m.survives(c.hold, now) {
+		return f, c.hold.Process.Host
+	}
+	for _, g := range m.guests[f] {
+		found, host := m.Survivor(g.hold.Fence, now)
+		if found != 0 {
+			return found, host
+		}
+	}
+	return 0, ""
+}
+
+// survives does not wait for the mark Outlived, which a Failover may delay.
+func (m *Machine) survives(h *Hold, now Millis) bool {
+	e := h.Ending
+	if e == nil || h.GivingWay() {
+		return false
+	}
+	waits := e.Wary || h.EndingTime() == 0
+	isLate := waits && now > e.At+h.Notice
+	return e.Outlived || isLate && m.seesAlive(h)
+}
+
+func (h *Hold) untoldText() string {
+	return fmt.Sprintf("%s stays held, because a break cannot stop its holder, process %d on %s: end that process, or add --now to let the next job run beside it",
+		brief(h.Locks[0]), h.Process.PID, brief(h.Process.Host))
+}
