@@ -159,7 +159,7 @@ func positive[T uint32 | time.Duration](option string, v T) error {
 // NewClient reads the configuration. It does not contact a server.
 func NewClient(config Config) (*Client, error) {
 	o := Options{Hosts: config.Hosts, KeyFile: config.KeyFile, TLS: config.TLS, Dial: config.Dial, Simulated: config.Simulated}
-	o.Autounlock, o.HoldLimit, o.tied = true, NoLimit, true
+	o.tied = true
 	o.NeedFence = true // a server of IPC::Locker would grant a lock to all goroutines of a process
 	base, err := New(o)
 	if err != nil {

@@ -10,7 +10,8 @@
 //
 // # Locker
 //
-// Locker is for Go what IPC::Locker is for Perl. It has all [Options], with the defaults of Perl.
+// Locker is for Go what IPC::Locker is for Perl. It has all [Options]. Unlike in Perl, a hold
+// has no time limit by default, and ends with its process.
 // A [Locker] takes a lock for one owner. It can also take any one of several locks, or all of them
 // at once. [Locker.Lock] waits for the lock, and [Locker.Unlock] releases it. [Locker.Lost] reports
 // that the hold has ended without Unlock. [Locker.Fence] returns the hold's fence, with which the

@@ -17,11 +17,9 @@ import (
 func ExampleAcquire() {
 	ctx := context.Background()
 	lock, err := client.Acquire(ctx, client.Options{
-		Hosts:      exampleServer(),
-		Locks:      []string{"one_per_farm"},
-		Autounlock: true,           // release the lock at once if this process dies
-		HoldLimit:  client.NoLimit, // the default is 30 minutes
-		WaitLimit:  time.Minute,
+		Hosts:     exampleServer(),
+		Locks:     []string{"one_per_farm"},
+		WaitLimit: time.Minute,
 	})
 	if err != nil {
 		log.Print(err)

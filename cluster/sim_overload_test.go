@@ -43,6 +43,7 @@ type overloadJob struct {
 func (s *sim) newOverloadJob(agent, name string, o client.Options) *overloadJob {
 	j, boot := new(overloadJob), time.Now().Add(-time.Hour)
 	o.Hosts, o.Locks, o.User, o.HoldLimit = []string{"/agent.sock", "192.0.2.1:1"}, []string{name}, name, client.NoLimit
+	o.KeepOnClose = true // this turns autounlock off: the process exists only for the client
 	o.Simulated = &clienthost.Process{
 		Host: agent, PID: 1000, Clock: func() time.Duration { return time.Since(boot) }, Ended: func(int) bool { return false },
 		Dial: func(ctx context.Context, server string) (net.Conn, error) {

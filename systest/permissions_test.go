@@ -85,7 +85,7 @@ func TestOnlyAdministratorsAdminister(t *testing.T) {
 		}
 	}
 	d.expect(1, "executors", "lockctl --token-file admin.token freeze --node n1 --tree 4194303") // the order has reached the node
-	d.expect(0, "^Broken: x", "lockctl --token-file operator.token break x")
+	d.expect(0, "^Broken: x", "lockctl --token-file operator.token break --now x")
 
 	testwait.Within(t, time.Minute, "the revocation", func() error { return d.shell().run("lockctl token revoke admin.token").Wait() })
 	for _, n := range f.Nodes[:2] {

@@ -53,6 +53,7 @@ func Holder(args []string, in io.Reader, out io.Writer) error {
 	}
 	l, err := client.New(client.Options{
 		User: args[0], Locks: args[1:2], Hosts: args[2:], HoldLimit: client.NoLimit, Lease: holderLease,
+		KeepOnClose:  true, // this turns autounlock off, so only the lease ends the hold
 		ConnectTries: 1 << 20, ConnectDelay: retryDelay, ConnectTimeout: connectTimeout,
 	})
 	if err != nil {
