@@ -71,8 +71,12 @@ func twinSees(h Hold) bool {
 }
 
 func (t *twin) noticeBreak(h Hold, by string, wary bool) {
-	if e := h.Ending; e != nil && e.Wary && (!wary || e.Outlived && !twinSees(h)) {
+	switch e := h.Ending; {
+	case e == nil:
+	case e.Outlived && !wary, e.Outlived && !twinSees(h):
 		h.Ending = nil
+	case e.Wary && !wary:
+		t.hold(h.Fence).Ending = &Ending{Cause: e.Cause, By: e.By, At: e.At}
 	}
 	t.beginEnding(h, CauseBroken, by, wary)
 }

@@ -21,11 +21,15 @@ func (m *Machine) seesAlive(h *Hold) bool {
 
 // noticeBreak gives notice to a broken hold.
 func (m *Machine) noticeBreak(c *claim, by string, wary bool) {
-	e := c.hold.Ending
-	overrules := e != nil && e.Wary && !wary
-	lostSight := e != nil && e.Outlived && !m.seesAlive(c.hold)
-	if overrules || lostSight || c.hold.takesNotice(CauseBroken) {
+	h := *c.hold
+	spares := wary && m.seesAlive(&h)
+	isOutlived := h.Ending != nil && h.Ending.Outlived
+	switch {
+	case h.takesNotice(CauseBroken), isOutlived && !spares:
 		m.beginEnding(c, Ending{Cause: CauseBroken, By: by, Wary: wary})
+	case h.Ending.Wary && !wary:
+		h.Ending = &Ending{Cause: CauseBroken, By: h.Ending.By, At: h.Ending.At}
+		m.replaceHold(c, &h)
 	}
 }
 

@@ -38,7 +38,7 @@ func TestBrokenScriptGetsItsNotice(t *testing.T) {
 	for lock, notice := range map[string]string{"b": "0.2", "untold": "0"} {
 		const fails = `lockctl: [^\n]*stays held[^\n]*--now[^\n]*\n1\n75\n`
 		d.expect(0, `^(`+fails+`){2}Broken: .*\n0\n$`, tools+`L=`+lock+`; lockersh --lock $L --for $$ --notice `+notice+`
-			for again in 1 2; do timeout 60 lockctl break $L 2>&1; echo $?; try $L; done; lockctl break --now $L; try $L`)
+			for again in 1 2; do timeout 60 lockctl break $L 2>&1; echo $?; try $L 2>/dev/null; done; lockctl break --now $L; try $L`)
 	}
 	d.expect(0, `^75\ntold\n$`, tools+`trap ': >told' USR1; lockersh --lock c --for $$ --on-lost USR1; lockersh --lock c --for $$ --quiet
 		lockctl break c >/dev/null 2>&1 & await test -e told; try c; rm told; lockersh --lock c --release 2>/dev/null

@@ -324,7 +324,7 @@ const operator = "operator"
 // breakHold breaks as lockctl does, and for every fourth fence as IPC::Locker does.
 func (f *fates) breakHold(h *holdFate, now bool) {
 	h.broken = true
-	c := fsm.Break{Locks: h.Locks, Fence: h.Fence, By: operator, Now: now, Wary: !now && h.Fence%4 != 0}
+	c := fsm.Break{Locks: h.Locks, Fence: h.Fence, By: operator, Now: now, Wary: !now && h.Fence%4 != 1}
 	f.inBackground(func() { f.submit(c) })
 }
 

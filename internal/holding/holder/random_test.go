@@ -18,7 +18,7 @@ type randomJob struct {
 	lost, askedToGiveWay bool
 	told, ended          bool // the job has got EndJob, or has ended
 	expired, suspended   bool
-	over                 bool // the hold
+	broken, over         bool // the hold
 	flushing, flushed    bool
 	released, exited     bool
 	stranded             bool
@@ -72,7 +72,7 @@ func (j *randomJob) choose(canBeSaved bool) string {
 	case n < 8 && !j.lost:
 		cause := j.oneOf(CauseBroken, "replaced", CauseSuspended, CausePreempted)
 		j.lost, j.suspended = true, cause == CauseSuspended
-		j.over = j.suspended || j.random.IntN(3) == 0
+		j.broken, j.over = cause == CauseBroken, j.suspended || j.random.IntN(3) == 0
 		return "lost " + cause + flags(!j.over, "ending")
 	case n < 4 && !j.over:
 		j.over = true
