@@ -11,7 +11,7 @@ import (
 const stdioTools = `
 start() { rm -f in; mkfifo in; : >events; lockersh --stdio --quiet "$@" <in >events & holder=$!; exec 3>in; }
 event() { await grep -q "^{\"event\":\"$1\"" events; }
-summary() { wait $holder; echo $?; sed 's/^{"event":"\([a-z]*\)"\(,"cause":"\([a-z]*\)"\)*.*/\1 \3/' events; }
+summary() { wait $holder; echo $?; sed 's/^{"event":"\([a-z]*\)"\(,"cause":"\([a-z-]*\)"\)*.*/\1 \3/' events; }
 finish() { exec 3>&-; summary; }
 busy() { lockersh --lock $A --try --quiet true 3>&-; echo $?; }
 `
