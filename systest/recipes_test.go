@@ -71,7 +71,7 @@ morning() { rm date; hash -r; }
 			"alert", "job() {\n" + cronCommand(job[0]) + "}\ncheck() {\n" + cronCommand(check[0]) + `}
 			check; >fail; job; job; check | head -1; rm fail
 			lockersh --lock nightly --log nightly.log -- ./nightly; until check >/dev/null 2>&1; do sleep 0.1; done; check; cat runs`,
-			`^NOT OK: no such job has a result.*\nlockctl: alert, .* on \S+: exit 1; .*\nlast line\n(lockctl: .*\n)*NOT OK: 1 of 1 .*\n(lockctl: .*\n)*(./nightly\n){2}$`,
+			`^NOT OK: no such job has a result.*\nlockctl: alert, .* on \S+: exit 1; .*\nlast line\nlockersh: skipped: .*status 1\nlockctl: alert, .*\nlast line\n(lockctl: .*\n)*NOT OK: 1 of 1 .*\n(lockctl: .*\n)*(./nightly\n){2}$`,
 		},
 		{
 			"missed", "job() {\n" + cronCommand(missed[0]) + `}
