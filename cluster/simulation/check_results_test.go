@@ -431,7 +431,7 @@ var unseenEndExcuses = []excuse{
 		return j.needsNoStatus() && h.released && isExcusable
 	}},
 	{lockctlPage, "A call is skipped, replaced, or cancelled with `lockctl cancel` or Ctrl-C", func(j *fateJob, _ *holdFate) bool {
-		wouldBeSkipped := j.request.Once > 0 && j.hasRival(func(r *fateJob) bool { return j.sharesScheduleWith(r) && r.lastHold().job != nil })
+		wouldBeSkipped := j.request.Once > 0 && j.hasRival(func(r *fateJob) bool { return j.mayBeSkippedBy(r) && r.lastHold().job != nil })
 		return j.began.IsZero() && wouldBeSkipped
 	}},
 }
