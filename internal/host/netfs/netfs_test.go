@@ -224,6 +224,7 @@ func TestOnlyAWriterOfItsOwnFileIsFound(t *testing.T) {
 		`exec sleep 600 3>"$0"`:                                     "",
 		`mkdir .checkpoint-1; exec sleep 600 >.checkpoint-1/pages`:  "",
 		`exec bash -c 'exec -a lockersh-batch sleep 600' >job.done`: "",
+		`exec sleep 600 >.checkpoint-1.tmp`:                         host.Point + "/.checkpoint-1.tmp",
 		`exec sleep 600 >>data`:                                     host.Point + "/data",
 		`exec sleep 600 7<>data`:                                    host.Point + "/data",
 		`exec unshare -m sh -c 'exec sleep 600 >data'`:              host.Point + "/data",
