@@ -13,8 +13,8 @@ import (
 // Users see the text in [Locker.Why]. It is cut to 512 bytes.
 //
 // Any process of the holder's host may call NoteOutside. Pass the holder's options, with its User, and
-// the fence of the hold. The errors are those of [Locker.Move]. A cluster with nodes of earlier
-// releases only shows the text, as after [Locker.KeptBy].
+// the fence of the hold. A node that cannot prove the caller's user may refuse an empty text, unless
+// Options.Request is the ID of the [Grant]. The other errors are those of [Locker.Move].
 func NoteOutside(ctx context.Context, o Options, fence uint64, text string) error {
 	if fence == 0 {
 		return fmt.Errorf("%w: a note of outside work needs a hold with a fence", ErrUnsupported)
@@ -25,5 +25,5 @@ func NoteOutside(ctx context.Context, o Options, fence uint64, text string) erro
 	}
 	q := l.newRequest(transport.VerbKeptBy)
 	q.Processes, q.Outside = oneLine(text, '?', transport.MaxProcesses), uint64(Clock().Microseconds())
-	return (&hold{Grant: Grant{Locks: q.Locks, Fence: fence}, l: l}).amend(ctx, q)
+	return (&hold{Grant: Grant{Locks: q.Locks, Fence: fence, ID: o.Request}, l: l}).amend(ctx, q)
 }

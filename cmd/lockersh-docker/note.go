@@ -85,7 +85,7 @@ func (r *relay) keepNote(hold *holdref.Ref) {
 		if text != "" && r.ties == nil {                // on a host without a node, only ties tell our kill from the death of the host
 			r.openTies(o)
 		}
-		err := r.ask(func(ctx context.Context) error { return client.NoteOutside(ctx, o, hold.Fence, text) })
+		err := r.ask(func(ctx context.Context) error { return hold.NoteOutside(ctx, text) })
 		n.text, n.stale, n.failed, last = text, err != nil, err != nil, time.Now()
 		n.over = errors.Is(err, client.ErrLost) || errors.Is(err, client.ErrUnsupported)
 		r.announce()

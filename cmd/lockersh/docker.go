@@ -41,10 +41,7 @@ func (s *runState) planRelay(j *job.Job) (*work.Containers, error) {
 
 // followClients lets the holder keep the lock for the containers that no relay knows: see work.Job.FollowClients.
 func followClients(front *keep.Frontend, l *client.Locker, j *work.Job, hold holdref.Ref, inherited []handoff.Client, bequeath func([]handoff.Client)) {
-	note := func(ctx context.Context, text string) error {
-		return client.NoteOutside(ctx, hold.Options(), hold.Fence, text)
-	}
-	front.Errands = append(front.Errands, j.FollowClients(inherited, note, bequeath))
+	front.Errands = append(front.Errands, j.FollowClients(inherited, hold.NoteOutside, bequeath))
 	front.HasKilledClient = j.HasKilledClient
 	front.Strand = func(ctx context.Context) error { return j.Strand(ctx, l) }
 }

@@ -35,7 +35,7 @@ func (s *runState) describe(l *client.Locker, pid int) *will {
 	return &will{
 		Will: work.Will{
 			Ref: holdref.Of(l, o, s.opt.Config, s.opt.Local), Terms: s.holderTerms(),
-			PID: pid, Request: g.ID, Slots: g.Slots, Takes: g.Takes,
+			PID: pid, Slots: g.Slots, Takes: g.Takes,
 			Since: g.Since, Limit: o.HoldLimit, Once: o.Once, Notice: o.Notice,
 		},
 		Common: s.commonFence, OnLostRun: transport.ToUTF8(s.onLostRun()), Log: s.log, Files: s.files.pathsForWill(),

@@ -52,18 +52,18 @@ func (a *Control) MayReportDeathOf(ctx context.Context, c Caller, pid int32, onH
 		return err
 	}
 	var owned []bool
-	note := func(user, owner string) {
-		owned = append(owned, c.owns(transport.FromUTF8(cmp.Or(user, UserOf(owner))), transport.FromUTF8(owner)))
+	note := func(user, owner string, q HoldQuery) {
+		isNamesake := c.owns(transport.FromUTF8(cmp.Or(user, UserOf(owner))), transport.FromUTF8(owner))
+		owned = append(owned, isNamesake && (c.IsProven() || a.isStated(ctx, q)))
 	}
 	for _, h := range l.Holds {
 		if h.PID == pid {
-			note(h.User, h.Owner)
-			owned = append(owned, c.IsProven() || a.isStated(ctx, fsm.Fence(h.Fence)))
+			note(h.User, h.Owner, HoldQuery{Fence: fsm.Fence(h.Fence)})
 		}
 	}
 	for _, w := range l.Waiters {
 		if w.PID == pid {
-			note(w.User, w.Owner)
+			note(w.User, w.Owner, HoldQuery{Owner: w.Owner, Locks: w.Locks})
 		}
 	}
 	if len(owned) == 0 || slices.Contains(owned, false) {
@@ -72,8 +72,8 @@ func (a *Control) MayReportDeathOf(ctx context.Context, c Caller, pid int32, onH
 	return nil
 }
 
-// isStated reports whether the user of a hold is known to be only stated.
-func (a *Control) isStated(ctx context.Context, fence fsm.Fence) bool {
-	holds, err := a.cluster.Holds(ctx, HoldQuery{Fence: fence})
-	return err == nil && len(holds) == 1 && !holds[0].Proven
+// isStated reports whether the users of the holds and waiters that q finds are known to be only stated.
+func (a *Control) isStated(ctx context.Context, q HoldQuery) bool {
+	claims, err := a.cluster.Holds(ctx, q)
+	return err == nil && !slices.ContainsFunc(claims, func(h Hold) bool { return h.Proven })
 }

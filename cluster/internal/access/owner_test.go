@@ -1,11 +1,13 @@
 package access
 
 import (
+	"net/netip"
 	"strings"
 	"testing"
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -66,5 +68,28 @@ func TestStatedNameHasNoRightOverAProvenUser(t *testing.T) {
 			}
 			check("a read of the output", map[bool]string{true: "ann certified", false: "stated minted ann certified"}[c.proven], a.MayReadOutput(who, "ann", c.proven))
 		}
+	}
+}
+
+func TestStatedNameCannotReportTheDeathOfAProvenWaiter(t *testing.T) {
+	for _, proven := range []bool{false, true} {
+		a, m := newControl(t, Config{}, hclog.NewNullLogger())
+		m.apply(fsm.UseFormat{Format: fsm.LatestFormat})
+		locks := []string{"x"}
+		m.apply(fsm.Acquire{Owner: "bob", Locks: locks})
+		m.apply(fsm.Acquire{Owner: "w1_7_ann", Locks: locks, Block: true, Proven: proven})
+		err := a.MayReportDeathOf(t.Context(), caller("client ann 192.0.2.7"), 7, func() (api.Locks, error) {
+			return api.Locks{Waiters: []api.Waiter{{Owner: "w1_7_ann", Locks: locks, PID: 7}}}, nil
+		})
+		if IsDenied(err) != proven {
+			t.Errorf("got %v; want a refusal: %v", err, proven)
+		}
+	}
+}
+
+func TestVisitorCannotProveTheNameOfItsProxy(t *testing.T) {
+	proxy := Caller{User: "ann", Account: "ann", unix: true, IP: netip.MustParseAddr("127.0.0.1")}
+	if proxy.BehindProxy().Claiming("ann").IsProven() {
+		t.Error("the name that a visitor states counts as proven")
 	}
 }

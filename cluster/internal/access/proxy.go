@@ -20,7 +20,7 @@ func (c Caller) BehindProxy() Caller {
 	if c.unix {
 		c.Role, c.User, c.proof, c.unix = keys.None.String(), "", "", false
 	}
-	c.proxied, c.master = true, false
+	c.proxied, c.master, c.Account = true, false, ""
 	return c
 }
 

@@ -96,6 +96,9 @@ func (s *session) needsOwnerCheck(q *transport.Request) bool {
 		return s.cfg.Access.ChecksOwners(s.caller(q)) && (q.ID == [16]byte{} || access.HasPublicID(q.ID, processOf(q), q.Locks))
 	case transport.VerbUnlock, transport.VerbRenew, transport.VerbMove:
 		return s.held[fsm.Fence(q.Fence)] == nil && s.cfg.Access.ChecksOwners(s.caller(q))
+	case transport.VerbKeptBy:
+		saysWorkHasEnded := q.Synced != nil || q.Outside != 0 && q.Processes == "" // either can end the hold of a killed job
+		return saysWorkHasEnded && s.cfg.Access.ChecksOwners(s.caller(q))
 	}
 	return false
 }

@@ -3,6 +3,7 @@ package holdref
 
 import (
 	"cmp"
+	"context"
 	"os"
 	"path/filepath"
 
@@ -25,6 +26,7 @@ type Ref struct {
 	Keys    [4]string // likewise: the fields of keys.Files
 	Locks   []string
 	Fence   uint64
+	Request [16]byte // only the holder may learn it
 }
 
 // Of describes the hold of l, which was made with the options o. isLocal stands for --local.
@@ -33,7 +35,7 @@ func Of(l *client.Locker, o *client.Options, config clientconfig.Config, isLocal
 	return Ref{
 		User: transport.ToUTF8(l.User()), Hosts: transport.ListToUTF8(o.Hosts), Port: transport.ToUTF8(o.Port), Family: o.Family, Local: isLocal,
 		Servers: transport.ListToUTF8(config.Servers), Keys: [4]string(transport.ListToUTF8([]string{files.Keys, files.Cert, files.CertKey, files.CA})),
-		Locks: transport.ListToUTF8(g.Locks), Fence: g.Fence,
+		Locks: transport.ListToUTF8(g.Locks), Fence: g.Fence, Request: g.ID,
 	}
 }
 
@@ -76,4 +78,11 @@ func (r *Ref) Options() client.Options {
 		o.Dial = local.Dial
 	}
 	return o
+}
+
+// NoteOutside is [client.NoteOutside] for the hold.
+func (r *Ref) NoteOutside(ctx context.Context, text string) error {
+	o := r.Options()
+	o.Request = r.Request
+	return client.NoteOutside(ctx, o, r.Fence, text)
 }

@@ -23,7 +23,6 @@ type Will struct {
 	PID     int // the process that the hold names
 	Slots   []uint32
 	Takes   []uint32
-	Request [16]byte
 	Outputs []netfs.FileID   // see Job
 	Seen    *fact.Writes     // see Job.SeenWrites
 	Clients []handoff.Client // see Job.FollowClients
