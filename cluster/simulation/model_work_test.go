@@ -85,7 +85,8 @@ type habit struct {
 
 // herdTerms are those that lockersh chooses by default.
 func (j *fateJob) herdTerms() herd.Terms {
-	t := herd.Terms{LostSignal: syscall.SIGTERM, Grace: j.terms.Grace, Rest: herd.AwaitRest, Pause: j.failover, WaitAll: j.terms.WaitAll, WaitSession: j.terms.WaitSession}
+	t := herd.Terms{LostSignal: syscall.SIGTERM, Grace: j.terms.Grace, Rest: herd.AwaitRest, Pause: j.failover, WaitAll: j.terms.WaitAll}
+	t.WaitSession = j.terms.WaitSession || j.saves // the real runner waits for the work in the same way
 	switch {
 	case j.saves, j.lease && !j.has("kill-rest"):
 		t.Rest = herd.KillRest
@@ -396,7 +397,8 @@ func (j *fateJob) reportProgress() {
 	if w.lingersAt.IsZero() && h.CutShort() && awaitsRest {
 		w.lingersAt = time.Now().Add(100 * time.Millisecond)
 	}
-	if w.workAt.IsZero() && h.AwaitsWork() {
+	awaitsWork := h.AwaitsWork() && !j.saves
+	if w.workAt.IsZero() && awaitsWork {
 		w.workAt = time.Now().Add(herd.QuietTime)
 	}
 	if k != nil && j.shepherd.dead {
@@ -417,7 +419,7 @@ func (j *fateJob) reportProgress() {
 	case lingers && !k.hasLingered:
 		k.hasLingered = true
 		offer[holder.Event](k.lingers, holder.Lingers{Result: w.result(), Used: between(j.rng, 0, time.Second)})
-	case h.AwaitsWork() && !time.Now().Before(w.workAt) && !k.knowsOfWork:
+	case awaitsWork && !time.Now().Before(w.workAt) && !k.knowsOfWork:
 		k.knowsOfWork = true
 		offer[holder.Event](k.lingers, holder.WorkStays{Result: w.result(), HasRelay: w.container != nil})
 	}

@@ -15,7 +15,7 @@ const storyFolder = "testdata/stories"
 // rareGoals has the goals that few seeds reach, by the stored story that reaches them. TestRareFates checks that it does.
 var rareGoals = map[string][]string{
 	"a-cap-closes-a-deadlock":                                        {"command FindDeadlocks"},
-	"a-command-fails-while-its-worker-runs":                          {"step WorkStays"},
+	"a-command-ends-while-its-worker-runs":                           {"step WorkStays"},
 	"a-flush-outlasts-the-notice-of-a-break":                         {"step NoticeOver"},
 	"a-program-dies-in-a-pod-that-its-node-has-found-late":           {"call locate-fails"},
 	"a-program-dies-while-its-node-is-in-doubt":                      {"call watch-doubts"},
