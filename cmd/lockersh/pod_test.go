@@ -18,8 +18,10 @@ func TestForInAContainerNeedsOnlyAWatcher(t *testing.T) {
 			switch q.Verb {
 			case transport.VerbAnchor:
 				return transport.Status{Fault: &transport.Fault{Word: transport.WordElsewhere}}.Append([]byte(watchers), 2)
-			case transport.VerbHolds:
-				return transport.AppendHoldsEnd(nil)
+			case transport.VerbFeatures:
+				return transport.AppendFeatures(nil)
+			case transport.VerbWhy:
+				return []byte("why {}\n\n")
 			}
 			return granted(q)
 		})
