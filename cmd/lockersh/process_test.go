@@ -36,9 +36,11 @@ func TestRepeatedForEndsEarlyOnlyOnAnotherHost(t *testing.T) {
 						return tc.firstAnswer
 					}
 					return transport.AppendAnchored(nil, q.Fence)
-				case transport.VerbHolds:
-					hold := fmt.Appendf(nil, `{"locks":["x"],"owner":%q,"pid":%d,"fence":7}`, client.DefaultUser(os.Getpid()), os.Getpid())
-					return transport.AppendHoldsEnd(transport.AppendHold(nil, hold))
+				case transport.VerbFeatures:
+					return transport.AppendFeatures(nil)
+				case transport.VerbWhy:
+					why := fmt.Appendf(nil, `{"holds":1,"holders":[{"locks":["x"],"owner":%q,"pid":%d,"fence":7}]}`, client.DefaultUser(os.Getpid()), os.Getpid())
+					return append(transport.AppendWhy(nil, why), '\n')
 				case transport.VerbLock:
 					locks.Add(1)
 				}
