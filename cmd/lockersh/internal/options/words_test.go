@@ -42,6 +42,7 @@ func TestIdiomsOfIPCLockerRun(t *testing.T) {
 		"echo $((1+1))·b":            "2 b\n",
 		"A=it's·printenv·A":          "it's\n",
 		program + "·a  b":            "tool a  b\n",
+		"true·&&·A=1·" + program:     "tool \n",
 	} {
 		s, err := parseWords(line)
 		if err != nil {
@@ -60,6 +61,12 @@ func TestDoubtfulLineIsRefusedAndRepeatsNoOtherWord(t *testing.T) {
 		"A=a secret·job":                  "-- env",
 		"echo 'a·secret'":                 "word 1",
 		"sh·-c·'cd secret && make'":       "word 3",
+		"make·&&·A=secret make install":   "word 3",
+		"make·||·rm secret":               "word 3",
+		"cd secret &&·./export --all":     "word 2",
+		"rm·a·&&·grep·>·secret":           "quote this word inside",
+		"grep·>·secret":                   "put -- before",
+		"A=secret·make all":               "word 2",
 		"--take·gpu=1·secret=4711·job":    "repeat --take",
 		"--lock··--all·secret":            "is empty",
 		"--lock·-s·secret":                "--name",
