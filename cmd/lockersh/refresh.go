@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"time"
 
@@ -91,7 +92,7 @@ func (s *runState) runRefresh(ctx context.Context, slow func(netfs.Progress) err
 		if err != nil {
 			return err
 		}
-		return checkParents(t, files.Paths)
+		return checkPaths(t, files.Paths)
 	}, slow)
 	if err != nil {
 		return "", err
@@ -100,10 +101,17 @@ func (s *runState) runRefresh(ctx context.Context, slow func(netfs.Progress) err
 	return result.Shared, nil
 }
 
-// checkParents refuses a path whose directory is missing, because a mistyped path protects nothing. It must follow
-// the refresh: the last holder may have created the directory, on another host.
-func checkParents(t *netfs.Task, paths []string) error {
+// checkPaths refuses a path whose directory is missing, and a missing file whose name looks like a pattern, because they
+// protect nothing. It must follow the refresh: the last holder may have created them, on another host.
+func checkPaths(t *netfs.Task, paths []string) error {
 	for _, path := range paths {
+		if strings.ContainsAny(path, "[{") {
+			t.Visit(path)
+			_, err := os.Lstat(path)
+			if errors.Is(err, os.ErrNotExist) {
+				return misuse{fmt.Errorf("--files: %s does not exist, and is not read as a pattern: give --files once for each path, or name the directory", transport.Printable(path))}
+			}
+		}
 		parent := filepath.Dir(filepath.Clean(path))
 		t.Visit(parent)
 		_, err := os.Stat(parent)
