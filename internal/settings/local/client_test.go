@@ -97,3 +97,15 @@ func TestUserWithoutAHomeGetsOneDirectory(t *testing.T) {
 		}
 	}
 }
+
+func TestHomeThatTakesNoDataIsAnErrorWithAWayOut(t *testing.T) {
+	home := t.TempDir()
+	err := os.WriteFile(home+"/.local", nil, 0o600)
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, err := fixedHome(home, t.TempDir())
+	if err == nil || !strings.Contains(err.Error(), homeVariable) {
+		t.Errorf("got %q, %v", got, err)
+	}
+}
