@@ -190,6 +190,8 @@ func (m *Machine) runExit(run *Run) Exit {
 	switch {
 	case m.format < formatOnceJobs, run.Job.Judge(run.Cause, run.Exit) == VerdictSucceeded:
 		return ExitUnknown
+	case run.Exit.accepted(): // the holder says that the work is done, although its hold was ending
+		return ExitUnknown
 	case status != 0:
 		return Exited(status)
 	}
