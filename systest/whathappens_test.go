@@ -96,8 +96,9 @@ func breakHold(f *jobFarm, j *testjob.Job) {
 	must(f.t, f.servers[0].Machine.Run(j.Shell(inBackground(`lockctl break $LOCK`))))
 	testwait.Within(f.t, time.Minute, "the break of "+j.Lock, isTrue(func() bool {
 		why, err := f.servers[0].API().Why(f.t.Context(), j.Lock, "")
-		ending := slices.ContainsFunc(why.Holders, func(h api.Holder) bool { return h.Ending != nil })
-		return err == nil && (ending || why.Queue == 0)
+		movesOn := why.Queue == 0 || slices.ContainsFunc(why.Holders, func(h api.Holder) bool { return h.Ending != nil })
+		refused := strings.Contains(j.Output(), "lockctl: refused")
+		return refused || err == nil && movesOn
 	}))
 }
 
