@@ -37,7 +37,7 @@ lockctl locks | grep held
 lockersh --lock own --log /run/own.log -- echo mine
 until lockctl logs own | grep mine; do sleep 0.1; done
 lockersh --lock own --for $$ --hold 1h
-lockctl break own
+lockctl break own --now
 `
 
 func TestRootOfADeskHasNoRightOverRootOfAWorker(t *testing.T) {

@@ -265,6 +265,16 @@ func TestEndingHoldShowsItsCauseAndItsProcesses(t *testing.T) {
 	s.check("/console/lock?name=a", "", "kept by &lt;cc1&gt; (4711)")
 }
 
+func TestButtonSaysNowIfOnlyThatEndsTheHold(t *testing.T) {
+	s := serve(t)
+	p := fsm.Process{Host: "farm1", PID: 7}
+	s.Apply(fsm.Acquire{Owner: "alice", Locks: []string{"told"}, Process: p, Autounlock: true, Extras: fsm.Extras{Notice: 1000}})
+	s.Apply(fsm.Acquire{Owner: "alice", Locks: []string{"untold"}, Process: p, Autounlock: true})
+	s.await("/console/lock?name=untold", s.Token(keys.Admin), "Break now")
+	s.check("/console/lock?name=untold", s.Token(keys.Admin), "now=1", "may go on running")
+	s.check("/console/lock?name=told", s.Token(keys.Admin), "/v1/break", "!now=1")
+}
+
 func TestRecorderEndsWithServer(t *testing.T) {
 	s := serve(t)
 	nodetest.Must(t, s.web.Config.Close())
