@@ -16,6 +16,7 @@ func TestWordsReachTheProgramAsTheyAre(t *testing.T) {
 	for _, words := range []string{
 		"old report", "·b", "it's·#ops", `\d+·C:\tmp·a\`, "a|b·a>b", `{"key":1}`, "select 1;", "{print $1}", "a\nb", "(·)·{}·!", "A=x y",
 		"-name·*.o·--exclude=*.tmp", "-exec·rm·{}·;", "sh·-c·echo $HOME >log &", "perl·-ne·$a++", `bash·-c·--·"$@"`, "lockersh·--lock·b·--·grep·>",
+		"ann@web-1.example:/var/log/*.gz·web:~/*.gz·s3://bucket/*", "-cp·app.jar:lib/*", `-regex·.*\.log`,
 	} {
 		s, err := parseWords(`printf·%s·` + words)
 		if err != nil {
@@ -80,7 +81,7 @@ func TestDoubtfulLineIsRefusedAndRepeatsNoOtherWord(t *testing.T) {
 		"--all·--take·a=1·--lock·b=1·job": "use --take",
 		" ":                               "is blank",
 	}
-	for _, word := range []string{">", ">log", "2>&1", "< in", "|", ";", "&", "a;", "a b &", "$HOME", "pa$$word", "$(date)", "`date`", "*.o", "~/x", "'a b'"} {
+	for _, word := range []string{">", ">log", "2>&1", "< in", "|", ";", "&", "a;", "a b &", "$HOME", "pa$$word", "$(date)", "`date`", "*.o", "log-12:*", "/srv/a:/*", "~/x", "'a b'"} {
 		lines["job·secret·"+word] = "word 3 of the command may be meant for a shell"
 	}
 	for line, want := range lines {
