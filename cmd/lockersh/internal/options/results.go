@@ -1,6 +1,7 @@
 package options
 
 import (
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -40,7 +41,7 @@ func (e *exitStatus) Type() string   { return "N" }
 func (e *exitStatus) Set(text string) error {
 	status, err := strconv.ParseUint(text, 10, 8)
 	if err != nil {
-		return fmt.Errorf("%.20q is not an exit status: give a number from 0 to 255, as in --status $?", text)
+		return errors.New("wants an exit status from 0 to 255, as in --status $?")
 	}
 	*e = exitStatus{uint8(status), true}
 	return nil

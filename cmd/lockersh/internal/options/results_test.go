@@ -37,3 +37,10 @@ func FuzzStatusListHasOnlyItsNumbers(f *testing.F) {
 		}
 	})
 }
+
+func TestWrongStatusIsNamedOnce(t *testing.T) {
+	_, err := parseArgs([]string{"--lock", "a", "--release", "--status", "300"})
+	if err == nil || strings.Count(err.Error(), "300") != 1 || !strings.Contains(err.Error(), "0 to 255") {
+		t.Errorf("got %v", err)
+	}
+}
