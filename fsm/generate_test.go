@@ -111,7 +111,7 @@ func (s *script) command() Command {
 				return KeptBy{Fence: h.Fence, Text: s.owner(), Kind: []fact.Kept{fact.KeptWrites, fact.KeptCutShort}[s.next(2)]}
 			}
 			if s.table.format >= formatFacts && s.next(3) == 0 {
-				return NoteWarning{Owner: h.Owner, Fence: h.Fence, Turn: 1, Writes: &fact.Writes{Kind: fact.WritesSeen, Mounts: []fact.Mount{fact.NewMount("0:53", s.owner())}}}
+				return NoteWarning{Owner: h.Owner, Fence: h.Fence, Turn: 1, Writes: &fact.Writes{Kind: fact.WritesSeen, Mounts: []fact.Mount{fact.NewMount("0:53", s.owner())}, Incomplete: h.Fence%2 == 0}}
 			}
 			if s.table.format >= formatWarning && s.next(2) == 0 {
 				return NoteWarning{Owner: s.owner(), Fence: h.Fence, Turn: uint64(1 + s.next(5)), Text: []string{"", "full"}[s.next(2)]}

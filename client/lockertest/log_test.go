@@ -6,9 +6,12 @@ import (
 	"testing"
 )
 
+// With -json, package testing replaces os.Stderr later.
+var stderr = os.Stderr
+
 func TestStandardLogStaysAsItIs(t *testing.T) {
 	Start(t)
-	if log.Flags() != log.LstdFlags || log.Writer() != os.Stderr {
+	if log.Flags() != log.LstdFlags || log.Writer() != stderr {
 		t.Errorf("package log has the flags %d, and writes to a %T", log.Flags(), log.Writer())
 	}
 }

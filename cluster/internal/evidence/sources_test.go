@@ -136,13 +136,14 @@ func TestAReportedDeathFreesNothingWhileAChildMayLive(t *testing.T) {
 	}
 }
 
-func TestOnlyARebootShowsThatANamedHolderHasDied(t *testing.T) {
+// Such a holder leaves no status, whoever has noticed its end.
+func TestTheDeathOfANamedHolderIsAFailure(t *testing.T) {
 	for name, judge := range deathJudges {
 		s := newScene(t)
 		s.play("connect s1\nconnect w1\nwait 1s\ntake a w1 named\ntake a s1\nlose w1")
 		judge(s)
 		failed := slices.ContainsFunc(s.table.Results("a"), func(j *fsm.JobResult) bool { return j.Failure != nil })
-		if s.table.Hold(1) != nil || failed != (name == "a later boot") {
+		if s.table.Hold(1) != nil || !failed {
 			t.Errorf("%s: failed is %v\n%s", name, failed, &s.out)
 		}
 	}
