@@ -67,9 +67,16 @@ type Dismiss struct {
 	By      string
 	For     Millis
 	Retired bool // the jobs will not run again, so nobody expects their successes
+
+	// Stated says that the caller has not proven its user. The table then refuses a selection with a run of a proven user.
+	// It is dropped below format 15.
+	Stated bool `json:",omitempty"`
 }
 
 func (c Dismiss) kind() byte {
+	if c.Stated {
+		return kindDismissStated
+	}
 	if c.Job != "" {
 		return kindDismissJob
 	}
@@ -82,6 +89,12 @@ func (c *Dismiss) jobFields(f *fields) {
 	if f.reads && c.Job == "" {
 		f.r.fail("an empty job name")
 	}
+}
+
+func (c *Dismiss) statedFields(f *fields) {
+	c.fields(f)
+	f.text(&c.Job, MaxName, "job name")
+	f.byKind(kindDismissStated, &c.Stated)
 }
 
 func (c *Dismiss) fields(f *fields) {
@@ -123,6 +136,9 @@ func (d *dismissal) selects(lock, user string, inTrouble bool) bool {
 func (m *Machine) dismissJobs(c Dismiss) Result {
 	if m.format < FormatResults {
 		return refused(ErrFormat.Error())
+	}
+	if c.Stated && m.selectsProven(c.Selection) {
+		return refused("a selected job has proven its user, and you have only stated that name; prove your name: ask the node of your own host, or use a token, or a certificate from your site's CA")
 	}
 	d := &dismissal{Dismiss: c}
 	refusal := m.replaceMutes(d)

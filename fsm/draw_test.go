@@ -81,6 +81,12 @@ func (d *drawer) command(types []reflect.Type) Command {
 		}
 	})
 	c = v.Interface().(Command)
+	if note, ok := c.(NoteWarning); ok && note.Writes != nil && note.Fence%2 == 0 { // a redraw rarely leaves such a note valid
+		writes := *note.Writes
+		writes.Incomplete = true
+		note.Writes = &writes
+		c = note
+	}
 	if reopen, ok := c.(Reopen); ok {
 		for i := range reopen.Failures {
 			run := &reopen.Failures[i].Run

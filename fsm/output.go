@@ -27,9 +27,16 @@ type Output struct {
 	Size  uint64
 	Tail  string
 	User  string `json:",omitempty"` // of the caller, as for an Acquire; dropped below [FormatResults]
+
+	// Key is 0 if the caller has proven its user, and otherwise a hash of the id that it has sent. The history
+	// shows the output for the run of a proven user only if Key is 0 or that of the run. It is dropped below format 15.
+	Key uint64 `json:",omitempty"`
 }
 
 func (o Output) kind() byte {
+	if o.Key != 0 {
+		return kindOutputKey
+	}
 	if o.User != "" {
 		return kindOutputUser
 	}
@@ -41,6 +48,15 @@ func (o *Output) userFields(f *fields) {
 	f.text(&o.User, MaxOwner, "user name")
 	if f.reads && o.User == "" {
 		f.r.fail("an output without its user")
+	}
+}
+
+func (o *Output) keyFields(f *fields) {
+	o.fields(f)
+	f.text(&o.User, MaxOwner, "user name")
+	numberField(f, &o.Key)
+	if f.reads && o.Key == 0 {
+		f.r.fail("an output without its key")
 	}
 }
 
@@ -65,7 +81,7 @@ func (o Output) validate() error {
 	if len(o.Path) > maxOutputPath || len(o.Tail) > maxOutputTail {
 		return fmt.Errorf("an output can have a path of %d bytes, and %d bytes of text", maxOutputPath, maxOutputTail)
 	}
-	if o.User != "" && len(o.Locks) == 0 {
+	if (o.User != "" || o.Key != 0) && len(o.Locks) == 0 {
 		return errors.New("an output needs the locks of its run")
 	}
 	return cmp.Or(checkText("owner", o.Owner, MaxOwner), checkText("user name", o.User, MaxOwner), checkNames(o.Locks))

@@ -2,27 +2,52 @@ package fsm
 
 import "testing"
 
-func TestRequestKeepsWhetherItsUserWasProven(t *testing.T) {
-	for _, proven := range []bool{true, false} {
-		m := New()
-		m.format = LatestFormat
-		apply(m, Acquire{Owner: "bob", Locks: []string{"a"}})
-		request := Acquire{Owner: "ann", ID: RequestID{1}, Locks: []string{"a"}, Block: true, Proven: proven}
-		apply(m, request)
-		request.Proven = !proven // the repeats come through another node
-		apply(m, request)
-		apply(m, Release{Owner: "bob", Locks: []string{"a"}})
-		apply(m, request)
-		holds, _ := m.ClaimsOfOwner("ann", request.Locks)
-		if len(holds) != 1 || holds[0].Details().Proven != proven {
-			t.Errorf("got the holds %+v; want one with Proven %v", holds, proven)
+func TestPublicIDServesOnlyItsOwnRequest(t *testing.T) {
+	for _, waits := range []bool{false, true} {
+		b := newJobBench(t, LatestFormat)
+		if waits {
+			b.do(Acquire{Owner: "bob", Locks: []string{"a", "b"}, Choice: All})
+		}
+		a := Acquire{Owner: "ann", ID: RequestID{1}, Locks: []string{"a", "b"}, Block: true, Process: Process{Host: "h", PID: 7}, Proven: true, PublicID: true}
+		first := b.do(a)
+		a.Proven = false
+		if r := b.do(a); r.Code != first.Code || r.Fence != first.Fence {
+			t.Errorf("a repeat: got %+v, want %+v", r, first)
+		}
+		a.Process.PID, a.PublicID = 8, false
+		if r := b.do(a); r.Code != Refused {
+			t.Errorf("another process: got %+v, want a refusal", r)
 		}
 	}
 }
 
-func TestFormat14DropsProven(t *testing.T) {
-	c, err := ForFormat(Acquire{Locks: []string{"a"}, Proven: true}, 14)
-	if err != nil || c.(Acquire).Proven {
-		t.Errorf("got %+v, %v; want the request without Proven", c, err)
+func TestRandomIDServesNoOtherProvenUser(t *testing.T) {
+	b := newJobBench(t, LatestFormat)
+	a := Acquire{Owner: "ann", ID: RequestID{1}, Locks: []string{"a"}, Proven: true}
+	b.do(a)
+	a.User = "bob"
+	if r := b.do(a); r.Code != Refused {
+		t.Errorf("another proven user: got %+v, want a refusal", r)
+	}
+	a.Proven = false
+	if r := b.do(a); r.Code != Granted {
+		t.Errorf("the holder at another node: got %+v, want its hold", r)
+	}
+}
+
+func TestStatedNameDismissesNoFailureOfAProvenUser(t *testing.T) {
+	for _, proven := range []bool{false, true} {
+		b := newJobBench(t, LatestFormat)
+		a := callRequest("deploy", "deploy", "db")
+		a.Proven = proven
+		b.do(Release{Fence: b.do(a).Fence, Exit: Exited(3)})
+		c := Dismiss{Selection: Selection{Prefix: true, User: a.UserName()}, Stated: true}
+		if r := b.do(c); (r.Code == Refused) != proven || (r.Place == 0) != proven {
+			t.Errorf("got %+v; want a refusal: %v", r, proven)
+		}
+		c.Stated = false
+		if r := b.do(c); (r.Place == 1) != proven {
+			t.Errorf("got %+v; want a failure that was still open: %v", r, proven)
+		}
 	}
 }

@@ -182,7 +182,10 @@ func resultFields(format uint64) (lists func(*results, *fields), result func(*Jo
 	if format < formatLedger {
 		return (*results).sameJobListFields, (*JobResult).deathFields
 	}
-	return (*results).sameJobListFields, (*JobResult).ledgerFields
+	if format < formatProven {
+		return (*results).sameJobListFields, (*JobResult).ledgerFields
+	}
+	return (*results).sameJobListFields, (*JobResult).provenFields
 }
 
 // listFields has the time of the handover, and the two short lists. The results of the jobs follow them.

@@ -39,6 +39,7 @@ type Detail struct {
 	Replace  bool
 	Reserved bool // the hold is a reservation or lingers, and no longer depends on its requester
 	Proven   bool `json:",omitempty"` // as in the first request; needs format 15
+	PublicID bool `json:",omitempty"` // likewise
 
 	// These fields need format 7.
 	Guests  bool     `json:",omitempty"` // as in the request

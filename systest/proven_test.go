@@ -15,6 +15,7 @@ import (
 const provenJobs = `exec 2>&1; set -x
 lockersh --lock done --log /run/done.log -- echo secret
 lockersh --lock held --for 1
+lockersh --lock failed false || true
 until lockctl logs done | grep secret; do sleep 0.1; done
 `
 
@@ -33,6 +34,7 @@ export USER=root
 lockctl logs done 2>&1 | grep 'prove your name'
 lockctl break held 2>&1 | grep 'prove your name'
 lockctl locks | grep held
+lockctl dismiss failed 2>&1 | grep 'prove your name'
 
 lockersh --lock own --log /run/own.log -- echo mine
 until lockctl logs own | grep mine; do sleep 0.1; done
@@ -55,11 +57,12 @@ func TestRootOfADeskHasNoRightOverRootOfAWorker(t *testing.T) {
 }
 
 // Each holder waits for the file "go". Only its own release can then free its lock, because the host's node is down.
+// One client renews without its id, as those of format 14 do. It must learn of its loss before its lock moves.
 const startHolders = `exec 2>&1; set -x; cd /run
 cat >lockerd.py
 wait_for() { until [ -e "$1" ]; do sleep 0.1; done; }
 lockersh --lock shell --for 1
-{ lockersh --lock job 'touch job.runs; until [ -e go ]; do sleep 0.1; done'; echo $? >job.status; } >job.log 2>&1 &
+{ lockersh --lock job --log /run/job.out 'touch job.runs; until [ -e go ]; do sleep 0.1; done; echo last words'; echo $? >job.status; } >job.log 2>&1 &
 { python3 -c '
 import lockerd, os, time
 with lockerd.Lock("python", lease=20) as lock:
@@ -68,17 +71,27 @@ with lockerd.Lock("python", lease=20) as lock:
         time.sleep(0.1)
     assert not lock.lost.wait(20)
 '; echo $? >python.status; } >python.log 2>&1 &
-wait_for job.runs; wait_for python.runs
+sed 's/request {self.id}\\nsent/sent/' lockerd.py >without_id.py
+python3 -c '
+import without_id
+lock = without_id.Lock("refused", lease=20)
+lock.acquire()
+open("refused.runs", "w").close()
+if lock.lost.wait(100):
+    open("refused.told", "w").close()
+' >refused.log 2>&1 &
+wait_for job.runs; wait_for python.runs; wait_for refused.runs
 `
 
 const finishHolders = `exec 2>&1; set -x; cd /run
 lockctl break job 2>&1 | grep 'prove your name'
 lockersh --lock shell --for 1 --release
 touch go
+lockersh --lock refused test -e refused.told
 until [ -s job.status ] && [ -s python.status ]; do sleep 0.1; done
 cat job.log python.log
 test "$(cat job.status python.status | tr -d '\n')" = 00
-lockersh --lock shell --lock job --lock python --all --try true
+lockersh --lock shell --lock python --all --try true
 `
 
 func TestProvenHoldersRenewAndReleaseThroughAnotherNode(t *testing.T) {
@@ -95,4 +108,5 @@ func TestProvenHoldersRenewAndReleaseThroughAnotherNode(t *testing.T) {
 	must(t, agent.Machine.Run(begin))
 	agent.Kill()
 	must(t, agent.Machine.Run(testhost.AsRoot(limited(t, 2*time.Minute), finishHolders)))
+	must(t, f.Nodes[0].Machine.Run(testhost.AsRoot(limited(t, 2*time.Minute), "lockctl logs job | grep 'last words'; lockersh --lock job --try true")))
 }

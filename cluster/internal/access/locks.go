@@ -33,7 +33,8 @@ type Hold struct {
 	Proven bool          `json:"proven,omitempty"` // see fsm.Acquire
 	ID     fsm.RequestID `json:"id,omitzero"`      // only if Proven
 
-	PublicID bool `json:"public_id,omitempty"` // see [HasPublicID]
+	PublicID bool `json:"public_id,omitempty"` // see fsm.Acquire
+	NodeAway bool `json:"node_away,omitempty"` // only with PublicID: the leader has noted that no connected node watches its host
 
 	Survivor fsm.Fence `json:"survivor,omitempty"` // see [fsm.Machine.Survivor]
 	Host     string    `json:"host,omitempty"`     // of the Survivor
@@ -56,7 +57,7 @@ func (q HoldQuery) Answer(m *fsm.Machine, now fsm.Millis) (answer []Hold) {
 	for _, h := range holds {
 		if h != nil && !seen[h.Fence] {
 			seen[h.Fence] = true
-			d := describeHold(h)
+			d := describeHold(h, m.Hosts())
 			survivor, host := m.Survivor(h.Fence, now)
 			d.Survivor, d.Host = survivor, transport.ToUTF8(host)
 			answer = append(answer, d)
@@ -68,25 +69,27 @@ func (q HoldQuery) Answer(m *fsm.Machine, now fsm.Millis) (answer []Hold) {
 func (q HoldQuery) claimsOfOwner(m *fsm.Machine) (answer []Hold) {
 	holds, waits := m.ClaimsOfOwner(transport.FromUTF8(q.Owner), transport.ListFromUTF8(q.Locks))
 	for _, h := range holds {
-		answer = append(answer, describeHold(h))
+		answer = append(answer, describeHold(h, m.Hosts()))
 	}
 	for _, w := range waits {
-		answer = append(answer, describeWait(&w.Request))
+		answer = append(answer, describeWait(&w.Request, m.Hosts()))
 	}
 	return answer
 }
 
-func describeHold(h *fsm.Hold) Hold {
-	asked := slices.Concat(h.Locks, h.Details().Alternatives)
-	d := describeWait(&fsm.Acquire{Owner: h.Owner, Locks: asked, User: h.UserName(), Proven: h.Details().Proven, ID: h.ID, Process: h.Process})
-	d.Fence, d.Locks = h.Fence, transport.ListToUTF8(h.Locks)
+func describeHold(h *fsm.Hold, hosts fsm.Hosts) Hold {
+	a := fsm.Acquire{Owner: h.Owner, Locks: h.Locks, User: h.UserName(), Proven: h.Details().Proven, PublicID: h.Details().PublicID, ID: h.ID, Process: h.Process}
+	d := describeWait(&a, hosts)
+	d.Fence = h.Fence
 	return d
 }
 
-func describeWait(a *fsm.Acquire) Hold {
+func describeWait(a *fsm.Acquire, hosts fsm.Hosts) Hold {
 	d := Hold{Owner: transport.ToUTF8(a.Owner), Locks: transport.ListToUTF8(a.Locks), User: transport.ToUTF8(a.UserName())}
 	if a.Proven {
-		d.Proven, d.ID, d.PublicID = true, a.ID, HasPublicID(a.ID, a.Process, a.Locks)
+		d.Proven, d.ID, d.PublicID = true, a.ID, a.PublicID
+		host := hosts.Find(a.Process.Origin())
+		d.NodeAway = a.PublicID && host != nil && host.State != fsm.HostConnected
 	}
 	return d
 }
@@ -272,7 +275,7 @@ func (a *Control) MayCancel(c Caller, waits []*fsm.Wait) error {
 		advice = fmt.Sprintf("add --user %s to cancel only your own requests", transport.Excerpt(account.AsWord(c.User)))
 	}
 	for i := 0; i < len(waits) && err == nil && a.limitsBreaks(c); i++ {
-		err = a.mayEnd(c, what, advice, describeWait(&waits[i].Request))
+		err = a.mayEnd(c, what, advice, describeWait(&waits[i].Request, nil))
 	}
 	return err
 }

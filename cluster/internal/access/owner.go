@@ -2,9 +2,11 @@ package access
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/host/account"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -42,6 +44,10 @@ func (a *Control) MayActAsOwner(ctx context.Context, c Caller, r OwnerRequest) (
 		}
 		locks := transport.ListFromUTF8(h.Locks)
 		what, owner := "use the owner's name for "+transport.ExcerptList(locks), a.shownOwner(c, transport.FromUTF8(h.Owner), locks)
+		if c.showsPublicID(r, h) {
+			// This is no final refusal: the node may just have stopped, so the holder must ask again.
+			return true, fmt.Errorf("%s has proven its user, and the node of its host still counts as connected; "+howToProve, owner)
+		}
 		if c.IsProven() {
 			return true, a.Refuse(c, Permission, what, "%s is not the user %q: %s", owner, transport.Excerpt(c.User), askOperator)
 		}
@@ -55,13 +61,32 @@ func (a *Control) actsFor(c Caller, r OwnerRequest, h Hold) bool {
 	switch {
 	case !h.Proven, c.IsProven() && c.is(h.userName()):
 		return true
-	case h.ID == fsm.RequestID{}: // a client of IPC::Locker has nothing to show at another node
-		return !c.IsProven() && a.cfg.Plaintext == "any"
+	case c.isOtherThan(h.userName()):
+		return false
+	case h.ID == fsm.RequestID{}: // a client of IPC::Locker has nothing to show at another node, and does not ask again
+		return a.cfg.Plaintext == "any"
 	case h.PublicID:
-		return r.ID == h.ID && !c.IsProven() && c.owns(h.userName(), transport.FromUTF8(h.Owner))
+		return h.NodeAway && c.showsPublicID(r, h)
 	}
 	return r.ID == h.ID
 }
+
+// isOtherThan reports whether the caller is proven to be another user. A certificate that the caller could have
+// signed itself does not hide the name that the kernel has given.
+func (c Caller) isOtherThan(user string) bool {
+	if c.IsProven() {
+		return !c.is(user)
+	}
+	return c.Account != "" && c.Account != account.AsWord(user)
+}
+
+// showsPublicID reports whether a request has all that the holder of a public id can show at another node.
+func (c Caller) showsPublicID(r OwnerRequest, h Hold) bool {
+	return h.PublicID && r.ID == h.ID && !c.isOtherThan(h.userName()) && c.owns(h.userName(), transport.FromUTF8(h.Owner))
+}
+
+// TrustsName reports whether the caller may dismiss the failures of a proven user whose name it has.
+func (a *Control) TrustsName(c Caller) bool { return c.IsProven() || !a.ChecksOwners(c) }
 
 // HasPublicID reports whether id is that of lockersh --for, which every user of the process's host can compute.
 func HasPublicID(id fsm.RequestID, p fsm.Process, locks []string) bool {

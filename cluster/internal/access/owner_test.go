@@ -26,7 +26,8 @@ func TestStatedNameHasNoRightOverAProvenUser(t *testing.T) {
 	process, locks := fsm.Process{Host: "w1", PID: 7, Start: 9, Boot: "b/1"}, []string{"x"}
 	secret, public := fsm.RequestID{1}, transport.RequestOfProcess(7, 9, "b", locks)
 	const all, owners, namesakes = "stated stated-root minted bob ann certified root proxied", "ann certified root", "stated minted ann certified root"
-	const unproven = owners + " stated stated-root minted proxied"
+	const unproven = owners + " stated stated-root proxied"
+	const nodeAway = "lockersh --for, while its node is away"
 	for _, c := range []struct {
 		name             string
 		config           Config
@@ -35,20 +36,24 @@ func TestStatedNameHasNoRightOverAProvenUser(t *testing.T) {
 		breaks, releases string
 	}{
 		{"proven", Config{}, true, secret, fsm.RequestID{}, owners, owners},
-		{"the holder's id", Config{}, true, secret, secret, owners, all},
+		{"the holder's id", Config{}, true, secret, secret, owners, unproven},
 		{"a host without a node", Config{}, false, secret, fsm.RequestID{}, namesakes, all},
 		{"no id", Config{}, true, fsm.RequestID{}, fsm.RequestID{}, owners, owners},
 		{"IPC::Locker", Config{Plaintext: "any"}, true, fsm.RequestID{}, fsm.RequestID{}, owners, unproven},
 		{"an id beside IPC::Locker", Config{Plaintext: "any"}, true, secret, fsm.RequestID{}, owners, owners},
-		{"lockersh --for", Config{}, true, public, public, owners, namesakes},
+		{"lockersh --for", Config{}, true, public, public, owners, owners},
+		{nodeAway, Config{}, true, public, public, owners, owners + " stated"},
 		{"lockersh --for, without its id", Config{}, true, public, fsm.RequestID{}, owners, owners},
 		{"--break any", Config{Break: "any"}, true, secret, fsm.RequestID{}, all, all},
 		{"--break admin", Config{Break: "admin"}, true, secret, fsm.RequestID{}, "root", owners},
 	} {
 		a, m := newControl(t, c.config, hclog.NewNullLogger())
 		m.apply(fsm.UseFormat{Format: fsm.LatestFormat})
-		request := fsm.Acquire{Owner: "w1_7_ann", Locks: locks, ID: c.id, Process: process, Proven: c.proven}
+		request := fsm.Acquire{Owner: "w1_7_ann", Locks: locks, ID: c.id, Process: process, Proven: c.proven, PublicID: HasPublicID(c.id, process, locks)}
 		fence := m.apply(request).Fence
+		if c.name == nodeAway {
+			m.apply(fsm.NoteHosts{Set: []fsm.Host{{Origin: process.Origin(), State: fsm.HostSilent, Heard: 1}}})
+		}
 		for name, who := range callers {
 			check := func(action, allowed string, err error) {
 				t.Helper()

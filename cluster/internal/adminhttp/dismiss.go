@@ -30,7 +30,7 @@ func (p *webPort) dismiss(w http.ResponseWriter, r *http.Request) {
 	}
 	c := fsm.Dismiss{
 		Selection: fsm.Selection{Lock: transport.FromUTF8(req.Lock), Prefix: req.Prefix, User: user, Job: transport.FromUTF8(req.Job)},
-		By:        orderedBy(who), For: fsm.Millis(max(req.For, 0)), Retired: req.Retired,
+		By:        orderedBy(who), For: fsm.Millis(max(req.For, 0)), Retired: req.Retired, Stated: !p.access.TrustsName(who),
 	}
 	if req.For < 0 {
 		err = errors.New("for_ms is negative")

@@ -79,8 +79,13 @@ func (s *session) checkOwner(q *transport.Request) *transport.Fault {
 		return nil
 	}
 	exists, err := s.cfg.Access.MayActAsOwner(s.ctx, s.caller(q), r)
+	if err != nil && onlyKeepsLock(q) {
+		q.Warning, q.Processes, q.WarningKind = 1, "", "" // the lowest turn replaces no warning
+		return nil
+	}
 	matchesOnlyItsID := q.Verb == transport.VerbUnlock && q.ID != [16]byte{}
-	if err == nil && !exists && r.Fence != 0 && !matchesOnlyItsID {
+	mayFollowHold := q.Verb == transport.VerbOutput // the history checks it: see fsm.Output
+	if err == nil && !exists && r.Fence != 0 && !matchesOnlyItsID && !mayFollowHold {
 		err = s.checkMissingHold(q)
 	}
 	if err != nil {
@@ -93,14 +98,30 @@ func (s *session) checkOwner(q *transport.Request) *transport.Fault {
 func (s *session) needsOwnerCheck(q *transport.Request) bool {
 	switch q.Verb {
 	case transport.VerbLock:
-		return s.cfg.Access.ChecksOwners(s.caller(q)) && (q.ID == [16]byte{} || access.HasPublicID(q.ID, processOf(q), q.Locks))
-	case transport.VerbUnlock, transport.VerbRenew, transport.VerbMove:
+		return s.cfg.Access.ChecksOwners(s.caller(q)) && (q.ID == [16]byte{} || hasPublicID(q))
+	case transport.VerbUnlock, transport.VerbRenew, transport.VerbMove, transport.VerbOutput:
 		return s.held[fsm.Fence(q.Fence)] == nil && s.cfg.Access.ChecksOwners(s.caller(q))
 	case transport.VerbKeptBy:
-		saysWorkHasEnded := q.Synced != nil || q.Outside != 0 && q.Processes == "" // either can end the hold of a killed job
-		return saysWorkHasEnded && s.cfg.Access.ChecksOwners(s.caller(q))
+		namesContainers := q.Outside != 0 && onlyKeepsLock(q)
+		return !namesContainers && s.cfg.Access.ChecksOwners(s.caller(q))
 	}
 	return false
+}
+
+// onlyKeepsLock reports whether a request says that a job has containers or writes. Such a note is never refused,
+// because the job goes on without it, and its lock could then move too early.
+func onlyKeepsLock(q *transport.Request) bool {
+	switch {
+	case q.Verb != transport.VerbKeptBy, q.Synced != nil:
+		return false
+	case q.Outside != 0:
+		return q.Processes != ""
+	}
+	return q.Stated().Writes.Kind != ""
+}
+
+func hasPublicID(q *transport.Request) bool {
+	return q.ID != [16]byte{} && access.HasPublicID(q.ID, processOf(q), q.Locks)
 }
 
 // checkMissingHold returns the error for a request whose fence no hold has, or nil if the request may go on.

@@ -24,6 +24,10 @@ func TestStatedNameCannotSayThatTheWorkOfAProvenUserHasEnded(t *testing.T) {
 		{"outside 2", "prove your name", "ann"},
 		{"synced 1 b/1", "prove your name", "ann"},
 		{"outside 2\nprocesses web", "locked 1", "ann"},
+		{"warning 2\nprocesses forged", "prove your name", "ann"},
+		{"processes forged", "prove your name", "ann"},
+		{"sign_off 1", "prove your name", "ann"},
+		{fmt.Sprintf("warning 2\nprocesses true\nrequest %x", id[:]), "locked 1", "ann"},
 		{fmt.Sprintf("outside 2\nrequest %x", id[:]), "locked 1", ""},
 	} {
 		n := nodetest.New(t)

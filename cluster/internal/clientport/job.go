@@ -20,7 +20,7 @@ func (s *session) withUser(a fsm.Acquire, q *transport.Request) fsm.Acquire {
 	if user != a.UserName() {
 		a.User = user
 	}
-	a.Proven = s.caller(q).IsProven()
+	a.Proven, a.PublicID = s.caller(q).IsProven(), hasPublicID(q)
 	return a
 }
 

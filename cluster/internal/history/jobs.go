@@ -272,7 +272,8 @@ func (src Source) Output(ctx context.Context, q Query, sees func(locks []string)
 	}
 	q.Runs, q.Outputs, q.Fence, q.Since = false, true, run.Fence, run.Began
 	_, err = src.Walk(ctx, q, func(r *Record) bool {
-		if r.Kind == Output && r.Fence == run.Fence && r.Owner == run.Owner && cmp.Or(r.User, run.UserName()) == run.UserName() && !o.Ended {
+		isTrusted := !run.Proven || r.Key == 0 || r.Key == run.Key
+		if r.Kind == Output && isTrusted && r.Fence == run.Fence && r.Owner == run.Owner && cmp.Or(r.User, run.UserName()) == run.UserName() && !o.Ended {
 			o.Path, o.Tail = transport.ToUTF8(r.Command), transport.ToUTF8(r.Reason)
 			o.Ended, o.Size = r.Waited >= 0, max(r.Waited, 0)
 		}
@@ -283,7 +284,7 @@ func (src Source) Output(ctx context.Context, q Query, sees func(locks []string)
 
 // outputRecord returns a record of the kind Output.
 func outputRecord(c fsm.Output, now int64) *Record {
-	r := &Record{Kind: Output, Locks: c.Locks, Began: now, Ended: now, Fence: c.Fence, Owner: c.Owner, User: c.User, Command: c.Path, Reason: c.Tail, Waited: -1}
+	r := &Record{Kind: Output, Locks: c.Locks, Began: now, Ended: now, Fence: c.Fence, Owner: c.Owner, User: c.User, Command: c.Path, Reason: c.Tail, Waited: -1, Key: c.Key}
 	if c.Ended {
 		r.Waited = int64(c.Size)
 	}

@@ -83,6 +83,8 @@ type Record struct {
 
 	StartedOver bool   // see fsm.Detail
 	Intruder    string // see fsm.Detail
+
+	Key uint64 // of an Output, and of the hold of a proven user if its id is secret: see fsm.Output
 }
 
 // UserName is like [fsm.Hold.UserName]. If the owner names an empty user, it returns the whole owner.
@@ -178,7 +180,7 @@ func appendRecord(b []byte, at Position, r *Record) []byte {
 			bits |= 1 << i
 		}
 	}
-	hasTexts := r.JobName != "" || r.Intruder != ""
+	hasTexts := r.JobName != "" || r.Intruder != "" || r.Key != 0
 	hasJob := bits != 0 || r.User != "" || r.Job.Digest != 0 || hasTexts
 	if len(r.Takes) > 0 || r.On != "" || hasJob {
 		b = binary.AppendUvarint(b, uint64(len(r.Takes)))
@@ -195,8 +197,11 @@ func appendRecord(b []byte, at Position, r *Record) []byte {
 	if hasTexts {
 		b = appendTexts(b, r.JobName)
 	}
-	if r.Intruder != "" {
+	if r.Intruder != "" || r.Key != 0 {
 		b = appendTexts(b, r.Intruder)
+	}
+	if r.Key != 0 {
+		b = binary.AppendUvarint(b, r.Key)
 	}
 	binary.LittleEndian.PutUint32(b[start:], uint32(len(b)-start))
 	return b
@@ -281,6 +286,9 @@ func (e encoded) decode() (r Record, at Position, err error) {
 	}
 	if len(d.rest) > 0 {
 		r.Intruder = text()
+	}
+	if len(d.rest) > 0 {
+		r.Key = d.number()
 	}
 	return r, at, d.err
 }
