@@ -7,6 +7,30 @@ import "slices"
 // formatProven is the first format with Acquire.Proven, Acquire.PublicID, Dismiss.Stated and Output.Key.
 const formatProven = 15
 
+// proof keeps Acquire.Proven and Acquire.PublicID in one byte, because a Detail has no room for two.
+type proof byte
+
+const provenUser, publicID = 1, 2
+
+func proofOf(proven, public bool) proof {
+	return proof(flagIf(proven, provenUser) | flagIf(public, publicID))
+}
+
+func (p *proof) tagged(t *tags) {
+	proven, public := *p&provenUser != 0, *p&publicID != 0
+	t.flag(61, &proven)
+	t.flag(62, &public)
+	if t.reads {
+		*p = proofOf(proven, public)
+	}
+}
+
+// Proven is as in the hold's first request. It is false below format 15.
+func (d Detail) Proven() bool { return d.proof&provenUser != 0 }
+
+// PublicID is as in the hold's first request. It is false below format 15.
+func (d Detail) PublicID() bool { return d.proof&publicID != 0 }
+
 // borrowsID reports whether a request has the id of a proven user's hold or waiter, but is no repeat of that request.
 // It comes from another proven user, or it has a public id with another process or other locks. Nodes check
 // neither, because they take the id for a random one. Nodes do check the requests with PublicID, or without an id.
@@ -21,7 +45,7 @@ func (m *Machine) borrowsID(a *Acquire) bool {
 	held, waits := m.claimsOf(claimant{a.Owner, a.ID}, a.Locks)
 	if held != nil {
 		d := held.hold.Details()
-		return isForeign(d.Proven, d.PublicID, held.hold.UserName())
+		return isForeign(d.Proven(), d.PublicID(), held.hold.UserName())
 	}
 	return slices.ContainsFunc(waits, func(c *claim) bool {
 		r := &c.wait.Request

@@ -200,7 +200,7 @@ func (m *Machine) resume(ask Ask, c Resume) Result {
 	resumed := m.grant(ask, Acquire{
 		Owner: c.Owner, User: user, Job: job, ID: c.ID, Mode: h.Mode, Slots: h.Slots, Limit: limit, Lease: c.Lease,
 		Process: m.intern(c.Process), Autounlock: c.Autounlock, Extras: Extras{Command: h.Command}, Call: h.Call,
-		ImpliedName: h.Details().ImpliedName, Anchors: h.Details().Anchors, Proven: h.Details().Proven, PublicID: h.Details().PublicID,
+		ImpliedName: h.Details().ImpliedName, Anchors: h.Details().Anchors, Proven: h.Details().Proven(), PublicID: h.Details().PublicID(),
 	}, h.Locks, nil, h)
 	resumed.Run = h.Run // the run goes on; no snapshot shares the new hold yet, so changing it is safe
 	if m.format >= formatMoves && c.Autounlock && c.Lease == 0 {

@@ -37,9 +37,8 @@ type Detail struct {
 	Reason   string
 	Pass     Pass // as in the request
 	Replace  bool
-	Reserved bool // the hold is a reservation or lingers, and no longer depends on its requester
-	Proven   bool `json:",omitempty"` // as in the first request; needs format 15
-	PublicID bool `json:",omitempty"` // likewise
+	Reserved bool  // the hold is a reservation or lingers, and no longer depends on its requester
+	proof    proof // see [Detail.Proven] and [Detail.PublicID]
 
 	// These fields need format 7.
 	Guests  bool     `json:",omitempty"` // as in the request
@@ -121,9 +120,10 @@ func (d *Detail) isZero() bool {
 
 // detailFlags has the fields of a Detail that ordinary jobs set. Job.Digest is 0.
 type detailFlags struct {
-	job                                         Job
-	tied, hadTies, impliedName, anchors, proven bool
-	exit                                        Exit
+	job                                 Job
+	tied, hadTies, impliedName, anchors bool
+	proof                               proof
+	exit                                Exit
 }
 
 // shareDetail gives all holds the same Detail if it has only the same flags, because a Detail is larger than
@@ -132,13 +132,13 @@ func (m *Machine) shareDetail(h *Hold) {
 	if h.Detail == nil || h.Detail.Job.Digest != 0 {
 		return
 	}
-	flags := detailFlags{h.Detail.Job, h.Detail.Tied, h.Detail.HadTies, h.Detail.ImpliedName, h.Detail.Anchors, h.Detail.Proven, h.Detail.Exit}
+	flags := detailFlags{h.Detail.Job, h.Detail.Tied, h.Detail.HadTies, h.Detail.ImpliedName, h.Detail.Anchors, h.Detail.proof, h.Detail.Exit}
 	known := m.flagDetails[flags]
 	if known == h.Detail {
 		return
 	}
 	rest := *h.Detail
-	rest.Exit, rest.Proven = ExitUnknown, false
+	rest.Exit, rest.proof = ExitUnknown, 0
 	rest.Job, rest.Tied, rest.HadTies, rest.ImpliedName, rest.Anchors = Job{}, false, false, false, false
 	switch {
 	case !rest.isZero():

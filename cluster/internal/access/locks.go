@@ -78,7 +78,7 @@ func (q HoldQuery) claimsOfOwner(m *fsm.Machine) (answer []Hold) {
 }
 
 func describeHold(h *fsm.Hold, hosts fsm.Hosts) Hold {
-	a := fsm.Acquire{Owner: h.Owner, Locks: h.Locks, User: h.UserName(), Proven: h.Details().Proven, PublicID: h.Details().PublicID, ID: h.ID, Process: h.Process}
+	a := fsm.Acquire{Owner: h.Owner, Locks: h.Locks, User: h.UserName(), Proven: h.Details().Proven(), PublicID: h.Details().PublicID(), ID: h.ID, Process: h.Process}
 	d := describeWait(&a, hosts)
 	d.Fence = h.Fence
 	return d

@@ -100,13 +100,13 @@ func holdRecord(h *fsm.Hold, sites fsm.Sites, now fsm.Moment) Record {
 	}
 	began = cmp.Or(began, int64(now.Unix)-int64(now.Table-h.Granted))
 	d, key := h.Details(), uint64(0)
-	if d.Proven && !d.PublicID && h.ID != (fsm.RequestID{}) {
+	if d.Proven() && !d.PublicID() && h.ID != (fsm.RequestID{}) {
 		key = transport.KeyOfRequest(h.ID)
 	}
 	return Record{
 		Locks: h.Locks, Began: min(began, int64(now.Unix)), Ended: int64(now.Unix), Waited: int64(h.Waited),
 		Fence: h.Fence, Mode: h.ShownMode(), Slots: d.Numbers, Takes: d.Takes, Reserved: d.Reserved && !h.Lingers(), Under: h.Under(), Run: h.IsRun(),
-		User: d.User, Proven: d.Proven, Job: d.Job, JobName: h.Call.Name, Continues: d.Continues, Repeats: d.Repeats, StartedOver: d.StartedOver, Intruder: d.Intruder,
+		User: d.User, Proven: d.Proven(), Job: d.Job, JobName: h.Call.Name, Continues: d.Continues, Repeats: d.Repeats, StartedOver: d.StartedOver, Intruder: d.Intruder,
 		Owner: h.Owner, Host: h.Process.Host, PID: h.Process.PID, Command: h.Command, Reason: d.Reason, On: sites.HostOf(h.Process.Origin()), Key: key,
 	}
 }
