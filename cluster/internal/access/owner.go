@@ -61,14 +61,12 @@ func (a *Control) actsFor(c Caller, r OwnerRequest, h Hold) bool {
 	switch {
 	case !h.Proven, c.IsProven() && c.is(h.userName()):
 		return true
-	case c.isOtherThan(h.userName()):
-		return false
 	case h.ID == fsm.RequestID{}: // a client of IPC::Locker has nothing to show at another node, and does not ask again
-		return a.cfg.Plaintext == "any"
+		return a.cfg.Plaintext == "any" && !c.isOtherThan(h.userName())
 	case h.PublicID:
 		return h.NodeAway && c.showsPublicID(r, h)
 	}
-	return r.ID == h.ID
+	return r.ID == h.ID // also for another user, because a daemon may give up its rights after it has locked
 }
 
 // isOtherThan reports whether the caller is proven to be another user. A certificate that the caller could have

@@ -36,7 +36,7 @@ func TestStatedNameHasNoRightOverAProvenUser(t *testing.T) {
 		breaks, releases string
 	}{
 		{"proven", Config{}, true, secret, fsm.RequestID{}, owners, owners},
-		{"the holder's id", Config{}, true, secret, secret, owners, unproven},
+		{"the holder's id", Config{}, true, secret, secret, owners, all},
 		{"a host without a node", Config{}, false, secret, fsm.RequestID{}, namesakes, all},
 		{"no id", Config{}, true, fsm.RequestID{}, fsm.RequestID{}, owners, owners},
 		{"IPC::Locker", Config{Plaintext: "any"}, true, fsm.RequestID{}, fsm.RequestID{}, owners, unproven},
