@@ -87,7 +87,7 @@ func TestBehindNginx(t *testing.T) {
 				testenv.NeedRoot(t, "only root can run nginx as another user")
 			}
 			t.Parallel()
-			n := consoletest.NewWith(t, access.Config{Plaintext: "loopback", Rules: []access.Rule{{Prefix: "secret", List: []string{"host:127.0.0.1"}}}})
+			n := consoletest.NewWith(t, access.Config{Plaintext: "loopback", Break: "any", Rules: []access.Rule{{Prefix: "secret", List: []string{"host:127.0.0.1"}}}})
 			s := site{n, t, n.Server()}
 			s.web.Start()
 			s.await("/", "", "data-live")
