@@ -144,7 +144,7 @@ func TestJobThatTheFirstReleaseHasSavedContinues(t *testing.T) {
 	}
 	for _, n := range j.farm.Nodes {
 		n.SetBinary(lockerd)
-		n.SetAccess("--insecure")
+		n.SetAccess("--insecure", "--plaintext", "any", "--break", "any", "--http-private=false")
 		must(t, n.Start())
 	}
 	ready(t, j.farm)

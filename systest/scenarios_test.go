@@ -92,7 +92,7 @@ var scenarios = []scenario{
 	{name: "timeout -s KILL", caller: `timeout -s KILL 1 "$@"`, job: sleeps, status: 137, out: "Killed\n"},
 	{name: "timeout --foreground", caller: `timeout --foreground 3 "$@"`, job: sleeps, status: 124, alive: "sleep", held: true, flock: "its command continues"},
 	{name: "the job's parent is killed", caller: `"$@"; echo not reached`, job: isUp + untilFinish + `echo went on`, act: thenFinish(signalProcess(syscall.SIGKILL)), status: 137, out: "went on\n"},
-	{name: "the job leaves a process behind", job: `sleep 77 >/dev/null 2>&1 & exit 0`, alive: "sleep", flock: "the lock lasts until the process that is left behind has ended"},
+	{name: "the job leaves a process behind", job: `sleep 77 >/dev/null 2>&1 & exit 0`, alive: "sleep", held: true},
 
 	{name: "Ctrl-C", terminal: true, job: `: >up; exec sleep 77`, act: press("\x03"), status: 130, out: "^C"},
 	{name: "Ctrl-C is caught once", terminal: true, job: `trap 'echo int' INT; : >up; ` + untilFinish + `sleep 0.1; exit 3`, act: thenFinish(press("\x03")), status: 3, out: "^Cint\r\n", flock: "the signal ends it"},

@@ -22,6 +22,8 @@ type Options struct {
 	// Hosts gives each node a network namespace. The calling program must then run in a new network
 	// namespace of its own, in which no interface is up but loopback.
 	Hosts bool
+	// DefaultAccess leaves out the options that let every host take, break and read locks without a certificate.
+	DefaultAccess bool
 	// Named gives each node a host name of its own, although all share a kernel. A process is
 	// then watched only by the node that has the same host name. Named needs root: see
 	// [CanName]. Hosts implies Named.
@@ -178,7 +180,7 @@ func (f *Farm) build(o Options, binary string) error {
 		case o.Hosts:
 			n.SetAccess("--insecure")
 		}
-		if !o.Init && o.Hosts {
+		if !o.Init && o.Hosts && !o.DefaultAccess {
 			n.args = append(n.args, "--plaintext", "any", "--break", "any", "--http-private=false") // o.Args can close them again
 		}
 		if !o.Init && o.Key != "" {
