@@ -180,6 +180,12 @@ func (j *fateJob) latestDate() time.Time {
 	return latest.Add(tick)
 }
 
+// earliestDate is the other bound. A clock that runs fast makes the call older while it waits.
+func (j *fateJob) earliestDate() time.Time {
+	waited := later(j.lastHold().granted, j.task.asked).Sub(j.task.asked)
+	return j.task.asked.Add(-time.Duration(float64(waited) * max(j.host.rate-1, 0)))
+}
+
 // isOlderCallThan is true only if the table cannot see two calls in the other order.
 func (j *fateJob) isOlderCallThan(r *fateJob) bool { return j.latestDate().Before(r.task.asked) }
 
@@ -203,7 +209,7 @@ func (j *fateJob) follows(failed *fateJob) (may, must bool) {
 	continues := j.moved && first == failed.firstAttempt()
 	if j.jobName() == "" && !continues { // it needs "a call that begins after the failure"
 		may = may && !j.latestDate().Before(failed.earliestFailure())
-		must = must && first.task.asked.After(later(failed.closedAt(), failed.reportArrived).Add(tick))
+		must = must && first.earliestDate().After(later(failed.closedAt(), failed.reportArrived).Add(tick))
 	}
 	return may, must && j.provesEnoughFor(failed)
 }
