@@ -53,6 +53,15 @@ func (m *Machine) FirstsAtCap(name string) (firsts []*Wait) {
 	return firsts
 }
 
+// WaitersUnderCap returns how many waiters of a user compete for the user's cap in a pool.
+func (m *Machine) WaitersUnderCap(name, user string) int {
+	l := m.locks.get(name)
+	if l == nil || l.userLines == nil || l.userLines.of[user] == nil {
+		return 0
+	}
+	return l.userLines.of[user].n
+}
+
 // Front yields the first waiters that stand in the way of later ones. It skips those that are passed over, at a cap or
 // short of stopped slots, however many they are. It ends at the waiter that no request can pass.
 func (m *Machine) Front(name string) iter.Seq[*Wait] {

@@ -101,6 +101,7 @@ type Room struct {
 	Owner string `json:"owner"`
 	Job   string `json:"job,omitempty"` // the waiter's job name, or else its program
 	Needs uint32 `json:"needs"`
+	Alone bool   `json:"alone,omitempty"` // the user has no other waiter, so the room holds back only new requests
 }
 
 // The values of Waiter.Hindrance.

@@ -68,7 +68,7 @@ func (l *Lock) noteHindrances(m *fsm.Machine) {
 		has := used[w.Request.UserName()]
 		keepsTheRest := has < l.perUser && has+w.Request.ShareOf(l.name).Take >= l.perUser
 		if keepsTheRest && l.idle() > 0 {
-			l.noteRoom(w, has)
+			l.noteRoom(m, w, has)
 		}
 	}
 }
@@ -82,7 +82,7 @@ func (l *Lock) noteHindrance(m *fsm.Machine, w *fsm.Wait, used map[string]uint32
 		}
 		return api.HindranceCap
 	case pool == l.name && l.idle() > 0: // in a full pool, the room makes no difference yet
-		l.noteRoom(keptFor, used[w.Request.UserName()])
+		l.noteRoom(m, keptFor, used[w.Request.UserName()])
 		return api.HindranceRoom
 	case pool != l.name && pool != "":
 		return api.HindranceOtherCap
@@ -92,11 +92,12 @@ func (l *Lock) noteHindrance(m *fsm.Machine, w *fsm.Wait, used map[string]uint32
 	return ""
 }
 
-func (l *Lock) noteRoom(first *fsm.Wait, has uint32) {
+func (l *Lock) noteRoom(m *fsm.Machine, first *fsm.Wait, has uint32) {
 	a := &first.Request
 	r := api.Room{
 		User: transport.ToUTF8(a.UserName()), Has: has, Needs: a.ShareOf(l.name).Take,
 		Owner: transport.ToUTF8(a.Owner), Job: transport.ToUTF8(cmp.Or(a.Call.Name, Program(a.Command))),
+		Alone: m.WaitersUnderCap(l.name, a.UserName()) == 1,
 	}
 	if !slices.Contains(l.rooms, r) {
 		l.rooms = append(l.rooms, r)

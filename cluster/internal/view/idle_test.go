@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 )
@@ -38,6 +39,33 @@ func TestWhySaysForWhomIdleSlotsAreKept(t *testing.T) {
 		if why.Kept[0].Also != nil {
 			t.Errorf("a hidden lock is named: %q", why.Kept[0].Also)
 		}
+	}
+}
+
+func TestRoomIsMentionedOnlyIfItHoldsAJobBack(t *testing.T) {
+	m := fsm.New()
+	apply := func(c fsm.Command) api.Why {
+		m.Apply(fsm.Entry{Proposals: []fsm.Proposal{{Command: c}}})
+		return LockOf(m, 0, "gpu", "").Why(time.Now(), NoCommands)
+	}
+	job := func(owner string, take uint32) fsm.Acquire {
+		return fsm.Acquire{Owner: owner, Locks: []string{"gpu"}, Block: true, Extras: fsm.Extras{Terms: &fsm.Terms{Take: take}}}
+	}
+	namesRoom := func(lines ...string) bool {
+		return strings.Contains(strings.Join(lines, "\n"), "keeps room for h_2_bob")
+	}
+	apply(fsm.UseFormat{Format: fsm.LatestFormat})
+	apply(fsm.SetSlots{Lock: "gpu", Count: 3, PerUser: 2})
+	apply(job("h_1_ann", 2))
+	why := apply(job("h_2_bob", 2))
+	if lines := append(explain.IdleLines(why), explain.IdleReason(why, "h_2_bob")); namesRoom(lines...) {
+		t.Errorf("bob has one job, but is told %q", lines)
+	}
+	if reason := explain.IdleReason(why, "h_3_bob"); !namesRoom(reason) {
+		t.Errorf("a second job that has given up is told %q", reason)
+	}
+	if lines := explain.IdleLines(apply(job("h_3_bob", 1))); !namesRoom(lines...) {
+		t.Errorf("bob has two jobs, but is told %q", lines)
 	}
 }
 

@@ -10,13 +10,16 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// IdleLines says why requests wait although a lock is free or has idle slots. All commands and the console use it, so that they agree.
+// IdleLines says which waiters a cap holds back, and why requests wait although a lock is free or has idle slots.
+// All commands and the console use it, so that they agree.
 func IdleLines(why api.Why) (lines []string) {
 	for _, user := range why.AtCap {
 		lines = append(lines, atCap(user, why))
 	}
 	for _, r := range why.Rooms {
-		lines = append(lines, room(r, why))
+		if !r.Alone {
+			lines = append(lines, room(r, why))
+		}
 	}
 	for _, w := range why.Waiters {
 		if line := atOtherCap(userOf(w)); w.Hindrance == api.HindranceOtherCap && !slices.Contains(lines, line) {
@@ -29,7 +32,8 @@ func IdleLines(why api.Why) (lines []string) {
 	return lines
 }
 
-// IdleReason returns the one of IdleLines that concerns an owner's request for slots, or "". The request may have left the queue.
+// IdleReason returns the line, in the words of IdleLines, that concerns an owner's request for slots, or "".
+// The request may have left the queue.
 func IdleReason(why api.Why, owner string) string {
 	own := api.Waiter{Owner: transport.ToUTF8(owner)}
 	i := slices.IndexFunc(why.Waiters, func(w api.Waiter) bool { return w.Owner == own.Owner })
