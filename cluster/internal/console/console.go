@@ -153,7 +153,8 @@ func (c *Console) serve(kind, param string, body func(context.Context, *page) an
 		}
 		s, err := c.states.get(r.Context())
 		if err != nil {
-			http.Error(w, "cannot get the status of this node: "+err.Error(), http.StatusServiceUnavailable)
+			w.Header().Set("Refresh", "3") // a reloaded page has lost the script that would retry
+			http.Error(w, "cannot get the status of this node: "+err.Error()+"\nThis page retries by itself.", http.StatusServiceUnavailable)
 			return
 		}
 		p := &page{

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/transport"
 )
 
 const (
@@ -19,7 +18,7 @@ const (
 	// Sizes in pixels. The HTML template repeats the size of a box.
 	boxWidth, boxHeight = 180, 42
 	columnStep, rowStep = 224, 62
-	labelBytes          = 21
+	labelLength         = 21
 )
 
 // graph shows who waits for whom. An arrow leads from a waiter to a lock, and from a lock to its
@@ -153,7 +152,7 @@ func prefer[T any](list []T, match func(T) bool) []T {
 	return append(keep(list, match), keep(list, func(v T) bool { return !match(v) })...)
 }
 
-func label(s string) string { return shorten(transport.Printable(s), labelBytes) }
+func label(s string) string { return elide(s, labelLength) }
 
 func (g *graph) add(name, title, under, link string) *box {
 	b := &box{Name: name, Label: label(title), Under: under, URL: link}

@@ -49,7 +49,7 @@ func TestOneFailureShowsAmongThousandsOfRuns(t *testing.T) {
 	}
 	s.await("/console/lock?name=a", "", `<rect class="failed"`)
 	s.await("/console/lock?name=a", "", "1999 holds")
-	s.await("/console/lock?name=a&show=failed", "", "exit 1</td>")
+	s.await("/console/lock?name=a&show=failed", "", "exit 1</a></td>")
 }
 
 func TestLocksAreSortedAndBrowsedByPrefix(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
@@ -36,8 +37,13 @@ type JobLister interface {
 type jobsPage struct {
 	Prefix  string
 	Filters []option
-	Jobs    some[jobRow]
-	Cut     bool // more jobs match than were read
+	Jobs    foundJobs // by the prefix of their locks
+	Named   foundJobs // by their own names
+}
+
+type foundJobs struct {
+	Rows []jobRow
+	Cut  bool // more jobs match
 }
 
 type jobRow struct {
@@ -106,15 +112,26 @@ func (c *Console) jobList(ctx context.Context, p *page) any {
 	b := jobsPage{Prefix: p.params.Get("prefix")}
 	var show string
 	show, b.Filters = p.choose("show", "all", "all", "failed")
-	q := history.JobQuery{Lock: []byte(b.Prefix), Prefix: true, Failed: true, Recent: true}
+	b.Jobs = c.findJobs(ctx, p, history.JobQuery{Lock: []byte(b.Prefix), Failed: show == "failed"})
+	if b.Prefix != "" {
+		b.Named = c.findJobs(ctx, p, history.JobQuery{Named: true, Part: []byte(b.Prefix), Failed: show == "failed"})
+		b.Named.Rows = keep(b.Named.Rows, func(r jobRow) bool { return !strings.HasPrefix(r.Name, b.Prefix) })
+	}
+	return b
+}
+
+// findJobs lists the jobs whose locks begin with q.Lock. It reads the failed ones first, so that the others cannot crowd them out.
+func (c *Console) findJobs(ctx context.Context, p *page, q history.JobQuery) foundJobs {
+	onlyFailed := q.Failed
+	q.Prefix, q.Failed, q.Recent = true, true, true
 	list, cut := c.jobs(ctx, p, q, jobPages)
-	if show == "all" {
+	if !onlyFailed {
 		q.Failed = false
 		others, more := c.jobs(ctx, p, q, 1)
 		list, cut = append(list, keep(others, func(j api.Job) bool { return j.LastFailure == nil && !j.NeedsAttention() })...), cut || more
 	}
-	b.Jobs, b.Cut = describe(list, 2*maxRows, p.job), cut
-	return b
+	rows := describe(list, 2*maxRows, p.job)
+	return foundJobs{Rows: rows.Rows, Cut: cut || rows.More > 0}
 }
 
 // openFailures returns the jobs for the first page.
@@ -148,7 +165,7 @@ func (c *Console) withJobs(v verdict, p *page) verdict {
 	case p.state.troubleErr != nil:
 		text = "the results of its jobs are not known"
 	case len(bad) == 1:
-		text = "the job " + explain.Name(bad[0].Lock) + " needs attention"
+		text = "the job " + shortName(transport.FromUTF8(bad[0].Lock)) + " needs attention"
 	case len(bad) > 1 && all.Next == "":
 		text = fmt.Sprint(len(bad), " jobs need attention")
 	case all.Next != "" || len(all.Forgotten) > 0:
@@ -232,7 +249,7 @@ func (p *page) run(lock string, r *api.Record) *runRow {
 	at := time.UnixMilli(cmp.Or(r.Ended, r.Began))
 	row := &runRow{
 		Record: *r, Outcome: explain.Outcome(*r), Class: "unknown", Time: at.In(p.zone).Format(time.DateTime + " MST"),
-		URL: fmt.Sprint("/console/job?name=", url.QueryEscape(lock), "&fence=", r.Fence), Ago: span(time.Since(at).Milliseconds()), Held: span(r.Took),
+		URL: outputURL(lock, r.Fence), Ago: span(time.Since(at).Milliseconds()), Held: span(r.Took),
 	}
 	if r.Kind == api.RecordWait { // it has no output
 		row.URL = "/console/job?name=" + url.QueryEscape(lock)

@@ -7,7 +7,6 @@ import (
 
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/settings/explain"
-	"github.com/lockerd/lockerd/transport"
 )
 
 // holdLabels says what distinguishes a hold from a plain exclusive one.
@@ -69,7 +68,7 @@ func perLock(locks []string, text func(i int) string) (labels []string) {
 		switch label := text(i); {
 		case label == "":
 		case len(locks) > 1:
-			labels = append(labels, label+" of "+transport.Excerpt(name))
+			labels = append(labels, label+" of "+shortName(name))
 		default:
 			labels = append(labels, label)
 		}
@@ -93,7 +92,7 @@ func (p *page) guestLabel(under fsm.Fence) string {
 		return "part of another hold"
 	}
 	outer := p.table.Holds[i]
-	user := transport.Excerpt(outer.UserName())
+	user := shortName(outer.UserName())
 	if outer.IsReservation() {
 		return "uses the reservation of " + user
 	}

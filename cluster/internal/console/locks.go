@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
+	"sync"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/view"
@@ -32,6 +34,7 @@ type party struct {
 	States   []explain.State // of a hold: those that need attention
 	Labels   []string        // printable
 	Program  string          // as the client has named it
+	Job      string          // empty if one of its locks has the same name
 	End      *holdEnd
 	Reason   string
 	Doubt    *fsm.Host // set if the hold may have outlived its job
@@ -46,7 +49,8 @@ func (p *page) holder(h *fsm.Hold) *party {
 	d := view.Of(alone).Hold(0)
 	r.Bad = d.NeedsPerson
 	r.States = keep(explain.States(d), func(s explain.State) bool { return s.Word != "" })
-	r.Reason, r.Labels, r.Program, r.End = h.Details().Reason, p.holdLabels(h), explain.WithJob(view.Program(h.Command), h.Call.Name, h.Locks...), p.endOf(h)
+	r.Reason, r.Labels, r.Program, r.End = h.Details().Reason, p.holdLabels(h), view.Program(h.Command), p.endOf(h)
+	r.Job = ownName(h.Call.Name, h.Locks)
 	r.Doubt = p.table.Hosts.Doubt(h)
 	label, path, effect := "Break", "/v1/break", "Its process may go on running."
 	switch {
@@ -56,7 +60,7 @@ func (p *page) holder(h *fsm.Hold) *party {
 		path, effect = fmt.Sprintf("/v1/break?wait_ms=%d", fsm.MaxNotice), "The lock is free when its job has ended."
 	}
 	r.Break = p.action(label,
-		fmt.Sprintf("Break the hold of %s on %s? %s", transport.Excerpt(h.Owner), transport.ExcerptList(h.Locks), effect),
+		fmt.Sprintf("Break the hold of %s on %s? %s", shortName(h.Owner), elide(strings.Join(h.Locks, " "), fsm.MaxName), effect),
 		path, api.BreakRequest{Locks: transport.ListToUTF8(h.Locks[:1]), By: transport.ToUTF8(p.Who.User) + "@console", Fence: uint64(h.Fence)})
 	return r
 }
@@ -74,8 +78,17 @@ func (p *page) waiter(w *fsm.Wait) *party {
 	case len(q.Locks) > 1 && q.Wants().Take < 2:
 		r.Note = "needs one of its locks"
 	}
-	r.Reason, r.Labels, r.Program = q.Wants().Reason, p.waitLabels(&q), explain.WithJob(view.Program(q.Command), q.Call.Name, q.Locks...)
+	r.Reason, r.Labels, r.Program = q.Wants().Reason, p.waitLabels(&q), view.Program(q.Command)
+	r.Job = ownName(q.Call.Name, q.Locks)
 	return r
+}
+
+// ownName returns the name of a job, unless it only repeats one of its locks.
+func ownName(job string, locks []string) string {
+	if slices.Contains(locks, job) {
+		return ""
+	}
+	return job
 }
 
 // allPools returns the pools by name. Hidden holds count too, because they take room.
@@ -153,28 +166,37 @@ func (c *Console) lock(ctx context.Context, p *page) any {
 	if b.Pool.Stopped != "" {
 		b.StoppedSlots = explain.NamedSlots(b.Pool.Stopped)
 	}
-	b.Waiters, b.Reasons = c.explainQueue(p, name, maxRows, c.whyOfPool(ctx, p, name))
+	b.Waiters, b.Reasons = c.explainQueue(p, name, maxRows, c.whyOfPools(ctx, p, []string{name})[0])
 	b.Holders, _ = p.sorted(keep(p.table.Holds, func(h *fsm.Hold) bool { return slices.Contains(h.Locks, name) }), nil)
 	c.commands.fill(ctx, c.node, slices.Concat(b.Holders.Rows, b.Waiters.Rows), p.Who.IsAdmin())
 	b.History = c.timeline(ctx, p)
 	return b
 }
 
-// whyOfPool asks the node about a lock whose waiters may be held back by a rule of pools. For other locks, and without an
-// answer, it returns the zero value.
-func (c *Console) whyOfPool(ctx context.Context, p *page, name string) (why api.Why) {
+// whyOfPools asks the node about each lock whose waiters may be held back by a rule of pools. For other locks, and without an
+// answer, it returns the zero value. It asks about all at once, because a holder's silent host can delay an answer.
+func (c *Console) whyOfPools(ctx context.Context, p *page, names []string) []api.Why {
+	whys := make([]api.Why, len(names))
 	node, explains := c.node.(interface {
 		Why(ctx context.Context, lock, asker string) (api.Why, error)
 	})
+	if !explains || p.state.status.LeaderID == "" {
+		return whys
+	}
 	hasStops := slices.ContainsFunc(p.table.Pauses, func(v fsm.Paused) bool { return v.Scope == fsm.ScopeSlot })
-	waitsForSlots := func(w *fsm.Wait) bool {
-		return slices.Contains(w.Request.Locks, name) && (hasStops || w.Request.ShownMode() == fsm.Slots)
+	var asking sync.WaitGroup
+	for i, name := range names {
+		waitsForSlots := func(w *fsm.Wait) bool {
+			return slices.Contains(w.Request.Locks, name) && (hasStops || w.Request.ShownMode() == fsm.Slots)
+		}
+		if p.allPools()[name].Waiters > 0 || slices.ContainsFunc(p.table.Waits, waitsForSlots) {
+			asking.Go(func() {
+				whys[i], _ = ask(ctx, func(ctx context.Context, _ bool) (api.Why, error) { return node.Why(ctx, name, "") }, false)
+			})
+		}
 	}
-	isConcerned := p.allPools()[name].Waiters > 0 || slices.ContainsFunc(p.table.Waits, waitsForSlots)
-	if explains && isConcerned && p.state.status.LeaderID != "" {
-		why, _ = ask(ctx, func(ctx context.Context, _ bool) (api.Why, error) { return node.Why(ctx, name, "") }, false)
-	}
-	return why
+	asking.Wait()
+	return whys
 }
 
 // explainQueue describes the first waiters of a lock, and gives each reason for their waits once. Like lockctl why, it

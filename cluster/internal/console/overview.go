@@ -120,7 +120,7 @@ func (p *page) order(o api.OrderInfo) orderRow {
 	if o.LeftMS != nil {
 		r.Left = span(*o.LeftMS).String()
 	}
-	r.Thaw = p.action("Thaw", fmt.Sprintf("End order %d (%s by %s)?", o.ID, transport.Excerpt(o.Action), transport.Excerpt(o.By)),
+	r.Thaw = p.action("Thaw", fmt.Sprintf("End order %d (%s by %s)?", o.ID, shortName(o.Action), shortName(o.By)),
 		"/v1/orders/thaw", api.ThawRequest{ID: o.ID})
 	return r
 }
@@ -133,7 +133,7 @@ type pauseRow struct {
 }
 
 func (p *page) pause(v api.Pause) pauseRow {
-	name := transport.Excerpt(transport.FromUTF8(v.Name))
+	name := shortName(transport.FromUTF8(v.Name))
 	r := pauseRow{By: transport.FromUTF8(v.By), Reason: transport.FromUTF8(v.Reason), For: span(v.Ago), Holds: v.Holds, Waiters: v.Waiters}
 	switch {
 	case v.Scope == api.ScopeHost:

@@ -69,19 +69,14 @@ func (c *Console) poolList(ctx context.Context, p *page) any {
 	window, b.Windows = p.choose("last", "7d", windowNames...)
 	usage := c.usage(ctx, p, slices.Sorted(slices.Values(shown)), windows[window]) // a new order needs no new sums
 
-	asking, cancel := context.WithTimeout(ctx, clusterWait) // for all pools together
-	defer cancel()
-	for _, name := range shown {
+	whys := c.whyOfPools(ctx, p, shown)
+	for i, name := range shown {
 		pool := pools[name]
 		unusable := pool.Used + view.IdleStopped(p.table.Pauses, name, pool.Count, p.state.table.Holds)
 		card := &poolCard{Pool: pool, Name: name, Blocked: p.blocked(name), Free: pool.Count - min(unusable, pool.Count), Usage: usage[name]}
 		card.stops = p.table.Pauses.OfSlots(name)
 		card.Tiles = describe(card.divide(p.state.table.Holds, tiles), tiles, func(s slotRun) tile { return c.tile(p, card, s) })
-		var why api.Why
-		if card.Free > 0 {
-			why = c.whyOfPool(asking, p, name)
-		}
-		card.Queue, card.Reasons = c.explainQueue(p, name, waiters, why)
+		card.Queue, card.Reasons = c.explainQueue(p, name, waiters, whys[i])
 		card.Users = first(view.PoolUsers(p.table, name), waiters)
 		b.Pools = append(b.Pools, card)
 	}

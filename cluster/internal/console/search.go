@@ -24,6 +24,7 @@ type searchPage struct {
 	Groups           some[group]
 	Holders, Waiters some[*party]
 	Past             some[string] // matching locks that have only history
+	Jobs             foundJobs
 	Nodes            some[nodeRow]
 }
 
@@ -40,8 +41,8 @@ func (c *Console) search(ctx context.Context, p *page) any {
 	pid, _ := strconv.ParseInt(text, 10, 32) // 0 unless the text is a number
 	has := func(s string) bool { return strings.Contains(strings.ToLower(s), text) }
 	listed := make(map[string]bool)
-	matches := func(locks []string, owner string, proc fsm.Process) (found bool) {
-		if !slices.ContainsFunc(locks, has) && !has(owner) && !has(proc.Host) && (pid == 0 || int64(proc.PID) != pid) {
+	matches := func(locks []string, owner, job string, proc fsm.Process) (found bool) {
+		if !slices.ContainsFunc(locks, has) && !has(owner) && !has(job) && !has(proc.Host) && (pid == 0 || int64(proc.PID) != pid) {
 			return false
 		}
 		for _, name := range locks {
@@ -53,8 +54,10 @@ func (c *Console) search(ctx context.Context, p *page) any {
 	}
 	b := searchPage{Path: p.path(prefix)}
 	b.Holders, b.Waiters = p.sorted(
-		keep(p.table.Holds, func(h *fsm.Hold) bool { return matches(h.Locks, h.Owner, h.Process) }),
-		keep(p.table.Waits, func(w *fsm.Wait) bool { return matches(w.Request.Locks, w.Request.Owner, w.Request.Process) }))
+		keep(p.table.Holds, func(h *fsm.Hold) bool { return matches(h.Locks, h.Owner, h.Call.Name, h.Process) }),
+		keep(p.table.Waits, func(w *fsm.Wait) bool {
+			return matches(w.Request.Locks, w.Request.Owner, w.Request.Call.Name, w.Request.Process)
+		}))
 
 	var free []string
 	past, _ := c.past(ctx, p, history.Query{Lock: []byte(prefix), Prefix: true, Distinct: true}, 7*day)
@@ -68,6 +71,7 @@ func (c *Console) search(ctx context.Context, p *page) any {
 	slices.Sort(free)
 	b.Past, b.Groups = first(free, maxRows), p.groups(prefix, listed)
 	if text != "" {
+		b.Jobs = c.findJobs(ctx, p, history.JobQuery{Lock: []byte(prefix), Named: true, Part: []byte(p.Query)})
 		b.Nodes = first(keep(nodesOf(p.state), func(n nodeRow) bool { return has(n.Name) || has(n.Host) }), maxRows)
 	}
 	return b

@@ -1,7 +1,5 @@
 package console
 
-import "github.com/lockerd/lockerd/transport"
-
 // tab is a link in the head of every page.
 type tab struct {
 	Label, URL string
@@ -36,9 +34,9 @@ func (p *page) Title() string {
 		case subject == "":
 			return t.Label
 		case p.Kind == "search":
-			return "Search for " + transport.Excerpt(subject)
+			return "Search for " + shortName(subject)
 		default:
-			return transport.Excerpt(subject) + " - " + t.Label
+			return shortName(subject) + " - " + t.Label
 		}
 	}
 	return "Overview"

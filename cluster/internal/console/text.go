@@ -6,20 +6,26 @@ import (
 	"fmt"
 	"html/template"
 	"net/url"
+	"strings"
 	"time"
 	"unicode/utf8"
 
 	"github.com/lockerd/lockerd/transport"
 )
 
+// A page shows at most so many characters of a name, and of other text from users, such as a command.
+const maxName, maxPhrase = 48, 120
+
 // helpers are the functions of the templates.
 var helpers = template.FuncMap{
-	"text":    transport.Excerpt,
-	"name":    func(s string) string { return transport.Excerpt(transport.FromUTF8(s)) },
+	"text":    shortName,
+	"name":    func(s string) string { return shortName(transport.FromUTF8(s)) },
+	"phrase":  func(s string) string { return elide(s, maxPhrase) },
+	"bytes":   transport.FromUTF8,
 	"path":    func(s string) string { return transport.Printable(transport.FromUTF8(s)) },
 	"one":     func(r *jobRow) []jobRow { return []jobRow{*r} },
 	"whole":   transport.Printable,
-	"user":    func(p *party) string { return transport.Excerpt(cmp.Or(p.User, p.Owner)) },
+	"user":    func(p *party) string { return shortName(cmp.Or(p.User, p.Owner)) },
 	"lockURL": lockURL,
 	"poolURL": func(name string) string { return "/console/pools?pool=" + url.QueryEscape(name) },
 	"span":    func(ms int64) span { return span(ms) },
@@ -28,6 +34,10 @@ var helpers = template.FuncMap{
 }
 
 func lockURL(name string) string { return "/console/lock?name=" + url.QueryEscape(name) }
+
+func outputURL(lock string, fence uint64) string {
+	return fmt.Sprint("/console/job?name=", url.QueryEscape(lock), "&fence=", fence)
+}
 
 // span is a duration in milliseconds. It prints its two largest units.
 type span int64
@@ -43,6 +53,18 @@ func (d span) String() string {
 	default:
 		return fmt.Sprintf("%d d %d h", s/86400, s%86400/3600)
 	}
+}
+
+func shortName(s string) string { return elide(s, maxName) }
+
+// elide makes a text printable. Of a text with more than n characters it leaves out the middle, because long names often
+// differ only at their ends.
+func elide(s string, n int) string {
+	if utf8.RuneCountInString(s) > n {
+		characters := strings.Split(s, "") // unlike []rune, this keeps the bytes that are not UTF-8
+		s = strings.Join(characters[:(n-1)/2], "") + "…" + strings.Join(characters[len(characters)-n/2:], "")
+	}
+	return transport.Printable(s)
 }
 
 // shorten cuts a text after at most n bytes, between two characters.

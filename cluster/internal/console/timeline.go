@@ -12,7 +12,6 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/settings/explain"
-	"github.com/lockerd/lockerd/transport"
 )
 
 const (
@@ -85,6 +84,7 @@ type pastRow struct {
 	api.Record
 	Start, End, Outcome, Numbers string
 	Wait, Held                   span
+	Output                       string // a link, if a command has run
 }
 
 func (c *Console) timeline(ctx context.Context, p *page) *timeline {
@@ -141,10 +141,14 @@ func (p *page) time(ms int64) time.Time { return time.UnixMilli(ms).In(p.zone) }
 func (p *page) pastRow(r history.Record) pastRow {
 	const layout = "Jan 2 15:04:05"
 	d := r.Describe(p.Who.IsAdmin())
-	return pastRow{
+	row := pastRow{
 		Record: d, Start: p.time(r.Began).Format(layout), End: p.time(r.Ended).Format(layout),
 		Outcome: explain.Outcome(d), Numbers: explain.SlotRanges(r.SlotsOf(p.Query)), Wait: span(d.Waited), Held: span(d.Took),
 	}
+	if r.IsRun() {
+		row.Output = outputURL(p.Query, d.Fence)
+	}
+	return row
 }
 
 func (t *timeline) x(ms int64) float64 {
@@ -257,9 +261,9 @@ func (p *page) title(b bar) string {
 	if b.holds > 1 {
 		return fmt.Sprintf("%d holds from %s on: %s", b.holds, r.Start, b.Class)
 	}
-	who := transport.Excerpt(b.first.UserName())
+	who := shortName(b.first.UserName())
 	if r.Host != "" {
-		who += " on " + transport.Excerpt(b.first.Host)
+		who += " on " + shortName(b.first.Host)
 	}
 	return fmt.Sprintf("%s, %s for %v: %s", who, r.Start, r.Held, shorten(r.Outcome, 100))
 }

@@ -26,6 +26,7 @@ type JobQuery struct {
 	User   []byte // only this user's runs and waiters count
 	Job    []byte // only those with this name
 	Named  bool   // only those with any name
+	Part   []byte // with Named: only those whose name contains this text, in any case
 	Failed bool   // only the jobs that are overdue, or have a warning or a recent failure
 	Recent bool   // set Job.Recent
 	Stale  bool   // as in Query
@@ -44,7 +45,11 @@ func (q *JobQuery) wantsName(name string) bool {
 func (q *JobQuery) wantsUser(user string) bool { return len(q.User) == 0 || user == string(q.User) }
 
 func (q *JobQuery) wantsJob(user, name string) bool {
-	return q.wantsUser(user) && (len(q.Job) == 0 || name == string(q.Job)) && (!q.Named || name != "")
+	return q.wantsUser(user) && (len(q.Job) == 0 || name == string(q.Job)) && (!q.Named || q.hasPart(name))
+}
+
+func (q *JobQuery) hasPart(name string) bool {
+	return name != "" && (len(q.Part) == 0 || strings.Contains(strings.ToLower(name), strings.ToLower(string(q.Part))))
 }
 
 func (q *JobQuery) pageSize() int {

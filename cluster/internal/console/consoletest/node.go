@@ -31,6 +31,7 @@ type Facts struct {
 	Members  []api.Member
 	Orders   []api.OrderInfo
 	Commands map[int32]string // by pid
+	Failure  error            // of Report
 	Asked    []fsm.Process    // all processes for which Commands was called
 }
 
@@ -188,12 +189,13 @@ func (n *Node) Submit(_ context.Context, c fsm.Command) (fsm.Result, error) { re
 
 func (n *Node) Report(context.Context, bool) (s api.Status, err error) {
 	n.With(func(f *Facts) {
-		if s = f.Status; s.Role != "agent" {
+		s, err = f.Status, f.Failure
+		if s.Role != "agent" {
 			c := n.m.Counts()
 			s.Counts = &api.TableCounts{Locks: c.Locks, Holds: c.Holds, Waits: c.Waits, Fence: uint64(c.Fence), Ticket: uint64(c.Ticket), Orders: len(f.Orders)}
 		}
 	})
-	return s, nil
+	return s, err
 }
 
 func (n *Node) Members(context.Context) (list []api.Member, err error) {

@@ -21,17 +21,34 @@ function setToken(text) {
 	$("session").textContent = text ? "Sign out" : "Sign in";
 }
 
+// purpose says what a link or an action's button does. It is empty for other nodes.
+const purpose = (node) => ["href", "data-path", "data-body"].map((name) => node.getAttribute?.(name) ?? "").join("");
+
 // morph updates the DOM node old to match fresh. It changes only what differs, so that focus,
-// selection and scrolling stay.
+// selection and scrolling stay. A link or button never gets another purpose, because the user may be about to press it.
 function morph(old, fresh) {
 	if (old.isEqualNode(fresh)) return;
-	if (old.nodeName !== fresh.nodeName || old.nodeType !== Node.ELEMENT_NODE) return old.replaceWith(fresh);
+	if (old.nodeName !== fresh.nodeName || old.nodeType !== Node.ELEMENT_NODE || purpose(old) !== purpose(fresh)) return old.replaceWith(fresh);
 	for (const name of old.getAttributeNames()) if (!fresh.hasAttribute(name)) old.removeAttribute(name);
 	for (const a of fresh.attributes) if (old.getAttribute(a.name) !== a.value) old.setAttribute(a.name, a.value);
 	const olds = [...old.childNodes], news = [...fresh.childNodes];
 	news.forEach((child, i) => (olds[i] ? morph(olds[i], child) : old.append(child)));
 	olds.slice(news.length).forEach((child) => child.remove());
 }
+
+// update shows a new version of the page. If the link or button with the focus has moved, the focus follows it.
+function update(page) {
+	const focused = document.activeElement, section = focused?.closest("section"), hadOutput = $("tail");
+	document.title = page.title;
+	for (const id of ["top", "main"]) morph($(id), page.getElementById(id));
+	if (focused && !focused.isConnected && purpose(focused)) {
+		const controls = (section?.isConnected ? section : $("main")).querySelectorAll("a, button");
+		[...controls].find((control) => purpose(control) === purpose(focused))?.focus({ preventScroll: true });
+	}
+	if (!hadOutput) showEndOfOutput();
+}
+
+const showEndOfOutput = () => $("tail")?.scrollIntoView({ block: "nearest" });
 
 async function load() {
 	const sent = token();
@@ -41,12 +58,11 @@ async function load() {
 	if (sent !== token()) return; // the user has signed in or out, and another load follows
 	if (answer.status === 401) {
 		setToken("");
-		say([...page.querySelectorAll("main > .note")].pop().textContent);
+		say([...page.querySelectorAll("#notes > .note")].pop().textContent);
 		return refresh();
 	}
 	if (!page.getElementById("sign-in")) throw new Error(answer.statusText);
-	document.title = page.title;
-	for (const id of ["top", "main"]) morph($(id), page.getElementById(id));
+	update(page);
 }
 
 // refresh reloads the page's content, one load at a time. A timer also calls it, because health and
@@ -130,6 +146,7 @@ $("lost").textContent = $("session").disabled
 	: "This node does not answer. The page below is old. Try the console of another node.";
 $("session").hidden = $("session").disabled;
 setToken(token());
+showEndOfOutput();
 if (token() || document.querySelector("#history, .until")) refresh(); // the first request had no token and no time zone
 else timer = setTimeout(refresh, 5000);
 listen();

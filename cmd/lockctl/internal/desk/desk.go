@@ -101,7 +101,8 @@ func keepPageOpen(answer *http.Response) error {
 
 func reportFailure(w http.ResponseWriter, r *http.Request, err error) {
 	if r.Method != http.MethodPost {
-		http.Error(w, "lockctl console: "+err.Error(), http.StatusBadGateway)
+		w.Header().Set("Refresh", "3") // a reloaded page has lost the script that would retry
+		http.Error(w, "lockctl console: "+err.Error()+"\nThis page retries by itself.", http.StatusBadGateway)
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
