@@ -42,6 +42,14 @@ func TestConsoleInChromium(t *testing.T) {
 		{"LostNodeTurnsRed", lostNodeTurnsRed},
 		{"WorksWithoutScript", worksWithoutScript},
 		{"FitsAPhone", fitsAPhone},
+		{"FullPoolAgreesWithLockctl", fullPoolAgreesWithLockctl},
+		{"LoneWaiterHearsOfNoRoom", loneWaiterHearsOfNoRoom},
+		{"SearchAndFilterFindJobNames", searchAndFilterFindJobNames},
+		{"FailedRowLeadsToTheEndOfItsOutput", failedRowLeadsToTheEndOfItsOutput},
+		{"FocusStaysWithItsHold", focusStaysWithItsHold},
+		{"ReloadedPageRecovers", reloadedPageRecovers},
+		{"NoticeOfALostNodeStaysInView", noticeOfALostNodeStaysInView},
+		{"LongNamesKeepTheLayout", longNamesKeepTheLayout},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			b := newTab(t, browser)
@@ -165,6 +173,19 @@ func (b *tab) await(text string) {
 	b.until("the page shows "+text, func() bool { return b.shows(text) })
 }
 
+// awaitAcrossLoads is await for a page that loads another one. It returns the page's text.
+func (b *tab) awaitAcrossLoads(text string) (page string) {
+	b.t.Helper()
+	b.until("the page shows "+text, func() bool {
+		ctx, cancel := context.WithTimeout(b.ctx, patience)
+		defer cancel()
+		// Ignore the error: the call fails if the page is replaced at this moment.
+		page, _ = chromedp.Run(ctx, chromedp.Evaluate[string](`document.readyState === "complete" ? document.body.innerText : ""`))
+		return strings.Contains(page, text)
+	})
+	return page
+}
+
 func (b *tab) awaitGone(text string) {
 	b.t.Helper()
 	b.until("the page no longer shows "+text, func() bool { return !b.shows(text) })
@@ -243,7 +264,7 @@ func markupStaysText(b *tab) {
 	b.Take(markup, markup, 1, markup)
 	b.Take(markup+"2", markup, 2, markup)
 	b.Apply(fsm.Pause{Scope: fsm.ScopeLock, Name: markup, By: markup, Reason: markup})
-	b.await("lock " + markup) // by a live update
+	b.await("lock " + markup[:18]) // by a live update
 	check()
 	for _, path := range []string{strings.TrimPrefix(eval[string](b, `document.querySelector("#waits a").href`), b.url), "/console/search?q=%22'%3E%3C/title", "/console/graph", "/console/pools"} {
 		b.open(path)
@@ -362,13 +383,10 @@ func worksWithoutScript(b *tab) {
 	defer disable(false)
 	b.Take("alice", "farm1", 1, "nightly")
 	b.open("/")
-	b.until("the page shows the hold", func() bool {
-		ctx, cancel := context.WithTimeout(b.ctx, patience)
-		defer cancel()
-		// Ignore the error: the call fails if the page reloads itself at this moment.
-		text, _ := chromedp.Run(ctx, chromedp.Evaluate[string]("document.body.innerText"))
-		return strings.Contains(text, "healthy") && strings.Contains(text, "nightly") && !strings.Contains(text, "Sign in")
-	})
+	text := b.awaitAcrossLoads("nightly")
+	if !strings.Contains(text, "healthy") || strings.Contains(text, "Sign in") {
+		b.t.Errorf("without script, the page shows:\n%s", text)
+	}
 }
 
 func fitsAPhone(b *tab) {

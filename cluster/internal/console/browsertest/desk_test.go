@@ -115,6 +115,15 @@ func TestUserAtADeskOpensPoolsAndJobs(t *testing.T) {
 	b.awaitGone("flashing")
 }
 
+// build is like testenv.Build, but works in the main module: this one lacks the programs' dependencies.
+func build(t *testing.T, dir string, programs ...string) {
+	const script = `chmod 755 "$0"; cd ../../../..; for name; do go run -exec cp ./cmd/$name "$0/$name"; done`
+	out, err := exec.Command("sh", append([]string{"-ec", script, dir}, programs...)...).CombinedOutput()
+	if err != nil {
+		t.Fatalf("cannot build the programs: %v: %s", err, out)
+	}
+}
+
 // runAtDesk runs the test again in new namespaces. When it ends, the kernel ends all their processes.
 func runAtDesk(t *testing.T) {
 	testenv.NeedRoot(t, "only root can make a second host, and act as other users")
@@ -124,15 +133,10 @@ func runAtDesk(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
-	// As in testenv.Build, but in the main module: this one lacks the programs' dependencies.
-	const build = `chmod 755 "$0"; cd ../../../..; for name in lockerd lockctl lockersh; do go run -exec cp ./cmd/$name "$0/$name"; done`
-	out, err := exec.Command("sh", "-ec", build, dir).CombinedOutput()
-	if err != nil {
-		t.Fatalf("cannot build the programs: %v: %s", err, out)
-	}
+	build(t, dir, "lockerd", "lockctl", "lockersh")
 	cmd := exec.Command("unshare", "--net", "--pid", "--mount-proc", "--kill-child", os.Args[0], "-test.v", "-test.timeout=8m", "-test.run=^"+t.Name()+"$")
 	cmd.Env = append(os.Environ(), deskVariable+"="+dir)
-	out, err = cmd.CombinedOutput()
+	out, err := cmd.CombinedOutput()
 	if err != nil {
 		log, _ := os.ReadFile(dir + "/log")
 		said, _ := os.ReadFile(dir + "/home/errors")
