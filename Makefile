@@ -64,9 +64,10 @@ build: programs
 programs:
 	go build -trimpath $(STAMP) -o $(BIN)/ $(PROGRAMS)
 
+# --local has no effect if servers are named, so the job runs without the host's settings.
 try: PROGRAMS := ./cmd/lockerd ./cmd/lockersh
 try: programs
-	$(BIN)/lockersh --local --lock hello -- echo it works
+	IPCLOCKER_HOST= LOCKERD_CLIENT_CONFIG=off $(BIN)/lockersh --local --lock hello -- echo it works
 
 check:
 	@bash -c '. .ci/env && go build -o bin/tools/ ./scripts/check'
@@ -87,8 +88,8 @@ lint:
 	@unformatted=$$(go run $(GOFUMPT) -l .) && if [ -n "$$unformatted" ]; then \
 		echo "not formatted; run: go run $(GOFUMPT) -w ."; echo "$$unformatted"; exit 1; fi
 	go run $(STATICCHECK) ./...
-	cd bench && go mod tidy -diff && go vet ./... && go run $(STATICCHECK) ./... && go test ./...
-	cd $(BROWSERTEST) && go mod tidy -diff && go vet ./... && go run $(STATICCHECK) ./...
+	cd ./bench && go mod tidy -diff && go vet ./... && go run $(STATICCHECK) ./... && go test ./...
+	cd ./$(BROWSERTEST) && go mod tidy -diff && go vet ./... && go run $(STATICCHECK) ./...
 
 python:
 	python3 client/python/bundle.py
@@ -97,7 +98,7 @@ apidiff:
 	@scripts/apidiff $(APIDIFF) $(RELEASE)
 
 ruff:
-	cd client/python && ruff check --no-cache && ruff format --no-cache --diff
+	cd ./client/python && ruff check --no-cache && ruff format --no-cache --diff
 
 mypy:
 	mypy --strict --cache-dir /dev/null client/python/src/lockerd client/python/bundle.py
@@ -106,7 +107,7 @@ declarations:
 	scripts/declarations client/node
 
 lint-node:
-	cd client/node && biome ci --error-on-warnings --colors=off
+	cd ./client/node && biome ci --error-on-warnings --colors=off
 	@new=$$(mktemp -d) && trap 'rm -r "$$new"' EXIT && scripts/declarations "$$new" && \
 		{ diff -u client/node/lockerd.d.mts "$$new" || { echo "not up to date; run: make declarations"; exit 1; }; }
 
@@ -153,12 +154,12 @@ simcover:
 # The simulation of fates with fresh seeds. Each search uses one processor, and prints its failures and its summary.
 soak:
 	$(REPEATABLE) go test -trimpath -vet=off -c -o bin/soak/simulation.test ./cluster/simulation
-	cd cluster/simulation && seq $(SEARCHES) | LOCKERD_SIM_TIME=$(TIME) xargs -P $(SEARCHES) -I {} sh -c \
+	cd ./cluster/simulation && seq $(SEARCHES) | LOCKERD_SIM_TIME=$(TIME) xargs -P $(SEARCHES) -I {} sh -c \
 		'../../bin/soak/simulation.test -test.v -test.run TestSimulatedFates >$$0 2>&1; status=$$?; grep -Ev "=== |--- PASS|: trace |WARN lockerd" $$0; grep -q -- "--- .*/seed=" $$0 || { echo "no seed has run"; exit 1; }; exit $$status' ../../bin/soak/{}.log
 
 # The console in a real Chromium. With -v, the test says so if it is skipped.
 browser:
-	cd $(BROWSERTEST) && $(TEST) -v .
+	cd ./$(BROWSERTEST) && $(TEST) -v .
 
 fuzz:
 	scripts/fuzz $(FUZZTIME)
@@ -176,7 +177,7 @@ bench:
 
 # For example: make versus ARGS='--etcd /opt/etcd --rounds 20'
 versus: build
-	cd bench && go build -trimpath -o ../bin/versus .
+	cd ./bench && go build -trimpath -o ../bin/versus .
 	bin/versus --out bin/versus.svg $(ARGS)
 
 vulncheck:

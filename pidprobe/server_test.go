@@ -82,7 +82,8 @@ func TestServerAnswers(t *testing.T) {
 	own, zombie := fmt.Sprint(os.Getpid()), fmt.Sprint(c.pid())
 	const free = "2147483647"
 	s := serve(t, "", ServerConfig{Workers: 1})
-	for _, host := range testenv.Loopbacks(t, "127.0.0.1", "127.0.0.7", "::1") {
+	hosts := testenv.Loopbacks(t, "127.0.0.1", "127.0.0.7", "::1")
+	for _, host := range hosts {
 		conn := dialServer(t, s, host)
 		// The only worker answers in order. So if the server wrongly answered a question that
 		// should get no answer, the test would receive that answer in place of the next one.
@@ -120,10 +121,11 @@ func TestServerAnswers(t *testing.T) {
 			}
 		}
 	}
-	testwait.Until(t, "the count of the last answer", func() bool { return s.Stats().Answered == 3*10 })
+	n := uint64(len(hosts))
+	testwait.Until(t, "the count of the last answer", func() bool { return s.Stats().Answered == n*10 })
 	st := s.Stats()
-	if st.Answered != 3*10 || st.Refused != 3*9 || st.Asked != 3*23 || st.Limited != 0 {
-		t.Errorf("the counts are %+v, want 69 asked, 30 answered, 27 refused, 0 limited", st)
+	if st.Answered != n*10 || st.Refused != n*9 || st.Asked != n*23 || st.Limited != 0 {
+		t.Errorf("the counts are %+v, want 23 asked, 10 answered, 9 refused and 0 limited for each of %d addresses", st, n)
 	}
 }
 

@@ -195,6 +195,7 @@ func TestTenThousandProcessesAreWatched(t *testing.T) {
 	if !testenv.Thorough() {
 		processes = 200
 	}
+	processes = min(processes, fdBudget()/names-10) // a host may allow only 1,024 open files
 	n := processes * names
 	w, dead := newWatcher(t)
 	c, some := startMany(t, processes)

@@ -3,10 +3,12 @@
 package testenv
 
 import (
+	"flag"
 	"os"
 	"regexp"
 	"strings"
 	"syscall"
+	"testing"
 )
 
 // NoConfig is the entry of an environment that makes clients ignore the host's configuration
@@ -14,9 +16,9 @@ import (
 const NoConfig = "LOCKERD_CLIENT_CONFIG=off"
 
 var (
-	// settings matches the variables that change what the programs do. LOCKER_* and LOCKERSH_* are
+	// settings matches the variables that change what the programs or the shell do. LOCKER_* and LOCKERSH_* are
 	// set if the tests themselves run under lockersh. The last two come from systemd.
-	settings = regexp.MustCompile(`^((IPCLOCKER|LOCKERD|LOCKER|LOCKERSH|FREEZEFS)_.*|KUBERNETES_SERVICE_HOST|NOTIFY_SOCKET|RUNTIME_DIRECTORY)$`)
+	settings = regexp.MustCompile(`^((IPCLOCKER|LOCKERD|LOCKER|LOCKERSH|FREEZEFS)_.*|CDPATH|KUBERNETES_SERVICE_HOST|NOTIFY_SOCKET|RUNTIME_DIRECTORY)$`)
 	// forTests matches those of them that a developer sets for the tests.
 	forTests = regexp.MustCompile(`^LOCKERD_(CRIU|(REQUIRE|SIM|TEST)_.*)$`)
 )
@@ -25,9 +27,12 @@ var (
 type Runner interface{ Run() int }
 
 // Isolated returns a Runner that first removes the host's settings from the environment. The tests also get
-// the umask 022, and a temporary directory that suits sockets, programs and checkpoints. Use it in
+// a temporary directory that suits sockets, programs and checkpoints. Use it in
 // the TestMain of each package whose tests make one of these, or create a client. Nothing changes
 // before Run, so a test binary that plays a program keeps the variables that the test gave it.
+//
+// The quick tier keeps the host's umask, so that the product meets it. The full tier gets the umask 022,
+// because its tests share files between users.
 func Isolated(m Runner) Runner { return isolated{m} }
 
 type isolated struct{ tests Runner }
@@ -41,7 +46,10 @@ func (i isolated) Run() int {
 	name, value, _ := strings.Cut(NoConfig, "=")
 	setenv(name, value)
 	setenv("LOCKERSH_LOCAL_HOME", os.DevNull) // --local fails, unless a test names a directory of its own
-	syscall.Umask(0o022)
+	flag.Parse()
+	if !testing.Short() {
+		syscall.Umask(0o022)
+	}
 	chooseTempDir()
 	return i.tests.Run()
 }

@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"testing"
 
 	"golang.org/x/sys/unix"
 )
@@ -14,6 +15,17 @@ const tempChosen = "TESTENV_TEMP_CHOSEN"
 // shortAndPlain matches a path that needs no quotes in a script, and leaves room for a socket. The path
 // of a socket has at most 107 bytes (unix(7)), and [testing.T.TempDir] adds up to 79.
 var shortAndPlain = regexp.MustCompile(`^/[\w/.-]{1,11}$`)
+
+// PrivateDir is [testing.T.TempDir] for files that no other user may replace, such as checkpoints. With the
+// umask 002, the group could write to a plain one.
+func PrivateDir(t testing.TB) string {
+	t.Helper()
+	dir := t.TempDir()
+	if err := os.Chmod(dir, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
 
 // chooseTempDir replaces a TMPDIR that does not suit the tests, if the system has a better directory.
 func chooseTempDir() {

@@ -16,7 +16,7 @@ func (f runFunc) Run() int { return f() }
 
 func TestHostSettingsAreHidden(t *testing.T) {
 	want := map[string]string{
-		"IPCLOCKER_HOST": "", "LOCKERD_DATA_DIR": "", "LOCKER_HOLDS": "", "NOTIFY_SOCKET": "",
+		"IPCLOCKER_HOST": "", "LOCKERD_DATA_DIR": "", "LOCKER_HOLDS": "", "NOTIFY_SOCKET": "", "CDPATH": "",
 		"LOCKERD_CLIENT_CONFIG": "off",
 		"LOCKERD_CRIU":          "host", "LOCKERD_REQUIRE_CRIU": "host", "LOCKERD_SIM_SEED": "host",
 	}
@@ -36,11 +36,21 @@ func TestHostSettingsAreHidden(t *testing.T) {
 	}
 }
 
-func TestUnusualTempDirAndUmaskAreHidden(t *testing.T) {
+func TestOnlyTheQuickTierKeepsTheUmask(t *testing.T) {
+	defer syscall.Umask(syscall.Umask(0o002))
+	want := 0o022
+	if testing.Short() {
+		want = 0o002
+	}
+	if got := Isolated(runFunc(func() int { return syscall.Umask(0) })).Run(); got != want {
+		t.Errorf("the tests have the umask %03o, want %03o", got, want)
+	}
+}
+
+func TestUnusualTempDirIsHidden(t *testing.T) {
 	if !protectsFiles("/tmp") || !allowsPrograms("/tmp") {
 		t.Skip("/tmp is read-only, unprotected, or mounted with noexec")
 	}
-	defer syscall.Umask(syscall.Umask(0o002))
 	long := filepath.Join(t.TempDir(), strings.Repeat("long ", 20))
 	err := os.Mkdir(long, 0o777)
 	if err != nil {
@@ -51,7 +61,7 @@ func TestUnusualTempDirAndUmaskAreHidden(t *testing.T) {
 	t.Setenv(tempChosen, "")
 	Isolated(runFunc(func() int { return 0 })).Run()
 	t.Run(strings.Repeat("name", 20), func(t *testing.T) {
-		dir := t.TempDir()
+		dir := PrivateDir(t)
 		if !protectsFiles(dir) {
 			t.Errorf("other users can replace the files in %s", dir)
 		}
