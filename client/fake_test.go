@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/conn/clienthost"
 	"github.com/lockerd/lockerd/internal/conn/streams"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/transport"
@@ -105,6 +106,65 @@ func newFake(t testing.TB, proto int, shared *table) *fake {
 	if err != nil {
 		t.Fatal(err)
 	}
+	return serveFake(t, ln, proto, shared)
+}
+
+// newVirtualFake is newFake for a bubble of testing/synctest, whose clock stands still while a real socket is in use.
+func newVirtualFake(t testing.TB, name string, shared *table) *fake {
+	ctx, stop := context.WithCancel(context.Background())
+	return serveFake(t, &pipeListener{name: name, conns: make(chan net.Conn), closed: ctx.Done(), stop: stop}, 2, shared)
+}
+
+// pipeListener accepts connections in memory.
+type pipeListener struct {
+	name   string
+	conns  chan net.Conn
+	closed <-chan struct{}
+	stop   func()
+}
+
+func (p *pipeListener) Addr() net.Addr { return &net.UnixAddr{Name: "/" + p.name} }
+func (p *pipeListener) Close() error   { p.stop(); return nil }
+
+func (p *pipeListener) Accept() (net.Conn, error) {
+	select {
+	case c := <-p.conns:
+		return c, nil
+	case <-p.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (p *pipeListener) dial() (net.Conn, error) {
+	near, far := net.Pipe()
+	select {
+	case p.conns <- far:
+		return near, nil
+	case <-p.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+// virtualHost returns a host that has the clock of the bubble, and reaches the given virtual fakes.
+func virtualHost(fakes ...*fake) *clienthost.Process {
+	boot := time.Now().Add(-time.Hour)
+	return &clienthost.Process{
+		Host: "here", Clock: func() time.Duration { return time.Since(boot) },
+		Dial: func(_ context.Context, server string) (net.Conn, error) {
+			i := slices.IndexFunc(fakes, func(f *fake) bool { return f.addr() == server })
+			return fakes[i].ln.(*pipeListener).dial()
+		},
+	}
+}
+
+// inBubble runs a test in virtual time.
+func inBubble(t *testing.T, test func(*testing.T)) {
+	t.Helper()
+	FQDN() // may use the network, which a bubble must not
+	testenv.Bubble(t, test)
+}
+
+func serveFake(t testing.TB, ln net.Listener, proto int, shared *table) *fake {
 	if shared == nil {
 		shared = newTable()
 	}

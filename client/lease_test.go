@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -16,36 +15,36 @@ import (
 // An answer can be slow, for example during an election. The lease counts from the request, so
 // the client must renew it soon after such an answer.
 func TestLeaseOutlastsASlowAnswer(t *testing.T) {
-	testenv.Slow(t)
 	const lease = 8 * time.Second
 	for name, slow := range map[string]transport.Verb{"the grant": transport.VerbLock, "after a reconnect": transport.VerbRenew} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			f := newFake(t, 2, nil)
-			var delayed atomic.Bool
-			f.setIntercept(func(q transport.Request, _ io.Writer) bool {
-				if q.Verb == slow && !delayed.Swap(true) {
-					// The client gives up at 3/4 of the lease. After this delay, a renewal that
-					// follows the usual pause would be too late.
-					time.Sleep(lease/2 + lease/80)
+			inBubble(t, func(t *testing.T) {
+				f := newVirtualFake(t, "a", nil)
+				var delayed atomic.Bool
+				f.setIntercept(func(q transport.Request, _ io.Writer) bool {
+					if q.Verb == slow && !delayed.Swap(true) {
+						// The client gives up at 3/4 of the lease. After this delay, a renewal that
+						// follows the usual pause would be too late.
+						time.Sleep(lease/2 + lease/80)
+					}
+					return false
+				})
+				l := newLocker(t, Options{Locks: []string{"x"}, Lease: lease, Simulated: virtualHost(f)}, f)
+				asked := l.opts.now()
+				if err := l.Lock(t.Context()); err != nil {
+					t.Fatal(err)
 				}
-				return false
+				if late := l.Grant().Since - asked; late > lease/2 {
+					t.Errorf("the hold limit counts from %v after the request, want from the request", late)
+				}
+				if slow == transport.VerbRenew {
+					f.cut()
+				}
+				testwait.Until(t, "three renewals, or the loss", func() bool { return len(f.requests(transport.VerbRenew)) >= 3 || !l.Locked() })
+				if !l.Locked() {
+					t.Errorf("got the loss %v, want none", <-l.Lost())
+				}
 			})
-			l := newLocker(t, Options{Locks: []string{"x"}, Lease: lease}, f)
-			asked := bootTime()
-			if err := l.Lock(t.Context()); err != nil {
-				t.Fatal(err)
-			}
-			if late := l.Grant().Since - asked; late > lease/2 {
-				t.Errorf("the hold limit counts from %v after the request, want from the request", late)
-			}
-			if slow == transport.VerbRenew {
-				f.cut()
-			}
-			testwait.Until(t, "three renewals, or the loss", func() bool { return len(f.requests(transport.VerbRenew)) >= 3 || !l.Locked() })
-			if !l.Locked() {
-				t.Errorf("got the loss %v, want none", <-l.Lost())
-			}
 		})
 	}
 }
