@@ -27,10 +27,11 @@ func TestManualExamplesRunInAnotherModule(t *testing.T) {
 	write := func(name, text string) {
 		wantError(t, name, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600), nil)
 	}
-	// In a workspace, the build needs no network, and finds our packages in Go's cache.
-	version := regexp.MustCompile(`(?m)^go .*\n`).FindString(read("go.mod"))
-	write("go.mod", "module example.com/user\n"+version)
-	write("go.work", fmt.Sprintf("%suse .\nuse %q\n", version, root))
+	// With all our requirements, the build needs only the modules that this test was built from.
+	const module = "github.com/lockerd/lockerd"
+	requirements := strings.Replace(read("go.mod"), "module "+module, "module example.com/user", 1)
+	write("go.mod", fmt.Sprintf("%s\nrequire %s v0.0.0\nreplace %[2]s => %q\n", requirements, module, root))
+	write("go.sum", read("go.sum"))
 	write("client.toml", fmt.Sprintf("servers = [%q]\n", lockertest.Start(t).Addr()))
 
 	examples := regexp.MustCompile("(?s)```go\n(package .*?)```").FindAllStringSubmatch(read("docs/guides/clients.md"), -1)
@@ -45,7 +46,7 @@ func TestManualExamplesRunInAnotherModule(t *testing.T) {
 		write(args[len(args)-1], example[1])
 		c := exec.CommandContext(t.Context(), "go", args...)
 		c.Dir = dir
-		c.Env = append(c.Environ(), "GOWORK="+filepath.Join(dir, "go.work"), "GOPROXY=off", "LOCKERD_CLIENT_CONFIG=client.toml")
+		c.Env = append(c.Environ(), "GOWORK=off", "GOPROXY=off", "LOCKERD_CLIENT_CONFIG=client.toml")
 		if out, err := c.CombinedOutput(); err != nil || !regexp.MustCompile(want).Match(out) {
 			t.Errorf("%s\nended with %v:\n%s", example[1], err, out)
 		}
