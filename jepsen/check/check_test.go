@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/jepsen/history"
 )
 
@@ -142,7 +143,8 @@ func TestHoldMayEndInAGapOfAllStreams(t *testing.T) {
 // Even in a workload whose holds may end without a release, an end needs a cause that the history
 // shows.
 func TestUnexplainedReleaseFails(t *testing.T) {
-	for _, cause := range []string{"broken", "owner"} {
+	for c := fsm.CauseNone; c <= fsm.CauseDrained+1; c++ { // the last one stands for a future cause
+		cause := c.String()
 		s := newScript()
 		s.end.Loses = true
 		s.get(0, "a", 1)

@@ -250,6 +250,8 @@ func unlawfulEnd(end End, p history.Pair, e history.Event, died map[string]time.
 		}
 	case "undelivered", "node":
 		return "but its client had been told of the grant"
+	default:
+		return "but no operation of this workload can have that effect"
 	}
 	return ""
 }
