@@ -3,23 +3,25 @@ package systest
 import (
 	"bufio"
 	"context"
-	"fmt"
 	"io"
 	"net"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
 // lastWordProxy passes on no report after the first withdrawal, as if the client had died at that moment. It also
-// swallows the verb lost.
-func lastWordProxy(t *testing.T, target, lost string) string {
-	var withdrawn atomic.Bool
-	return startProxy(t, target, func(front, back net.Conn, all *sync.WaitGroup) {
+// swallows the verb lost. interfered reports whether the client has sent that verb, or a withdrawal if lost is empty.
+func lastWordProxy(t *testing.T, target, lost string) (addr string, interfered func() bool) {
+	var withdrawn, swallowed atomic.Bool
+	interfered = withdrawn.Load
+	if lost != "" {
+		interfered = swallowed.Load
+	}
+	addr = startProxy(t, target, func(front, back net.Conn, all *sync.WaitGroup) {
 		hangUp := func() { _, _ = front.Close(), back.Close() }
 		defer context.AfterFunc(t.Context(), hangUp)()
 		all.Go(func() {
@@ -28,7 +30,8 @@ func lastWordProxy(t *testing.T, target, lost string) string {
 		})
 		for lines := bufio.NewScanner(front); lines.Scan(); {
 			switch line := lines.Text(); {
-			case line == lost:
+			case line == lost && lost != "":
+				swallowed.Store(true)
 				continue
 			case line == "FAIL" && withdrawn.Load():
 				return
@@ -38,6 +41,7 @@ func lastWordProxy(t *testing.T, target, lost string) string {
 			_, _ = io.WriteString(back, lines.Text()+"\n") // after an error, the other direction ends
 		}
 	})
+	return addr, interfered
 }
 
 func TestCallThatDiesAfterItsWithdrawalHasFailed(t *testing.T) {
@@ -48,7 +52,7 @@ func TestCallThatDiesAfterItsWithdrawalHasFailed(t *testing.T) {
 		waits   = " & until lockctl locks $L | grep -q waits; do sleep 0.05; done; "
 		granted = " & until lockctl locks $L | grep -q waits || ! kill -0 $!; do sleep 0.05; done; lockersh --lock $L --for $$ --release"
 		badFile = "--fence-fd 9 9>/dev/full "
-		results = "set +e; for i in $(seq 20); do lockctl jobs --check $L | grep -q FAILED && break; sleep 0.1; done; lockctl jobs --check $L; lockctl jobs --json $L; :"
+		results = "lockctl jobs --check $L; lockctl jobs --json $L"
 		away    = "has left the queue without a run"
 	)
 	python := "PYTHONPATH=" + must1(filepath.Abs("../client/python"))(t) + " python3 -B -c 'import lockerd, sys\nwith lockerd.Lock(sys.argv[1], 1): pass' $L"
@@ -60,7 +64,7 @@ func TestCallThatDiesAfterItsWithdrawalHasFailed(t *testing.T) {
 		"unused":       {"", call + badFile + "true", "", away},
 		"exec-unused":  {"", call + badFile + "--exec true", "", away},
 		"once-unused":  {"", call + badFile + "--once 1h true", "", away},
-		"late-grant":   {busy, call + "--lease 60 --timeout 2 true" + granted, "RENEW", "exit 75|gave up"},
+		"late-grant":   {busy, call + "--lease 60 --timeout 10 true" + granted, "RENEW", "exit 75|gave up"},
 		"python":       {busy, python, "CANCEL", "exit 75"},
 	} {
 		t.Run(lock, func(t *testing.T) {
@@ -69,22 +73,16 @@ func TestCallThatDiesAfterItsWithdrawalHasFailed(t *testing.T) {
 			}
 			d := *d
 			d.t = t
-			if c.lost == "" {
-				c.lost = "no verb"
-			}
-			tries := 0 // a call gives its last words only a moment, so under load it may need another try
-			testwait.Within(t, 2*time.Minute, "the failure is open", func() error {
-				tries++
-				name, proxy := fmt.Sprintf("L=%s-%d; ", lock, tries), lastWordProxy(t, n.Client(), c.lost)
-				d.expect(0, "", name+c.before+"set +e; IPCLOCKER_HOST="+proxy+" "+c.call+"; wait")
-				return matches(d.expect(0, "", name+results), "(?s)FAILED.*("+c.failure+")")
-			})
+			proxy, interfered := lastWordProxy(t, n.Client(), c.lost)
+			d.expect(0, "", "L="+lock+"; "+c.before+"set +e; IPCLOCKER_HOST="+proxy+" "+c.call+"; wait")
+			d.eventually("(?s)FAILED.*("+c.failure+")", "L="+lock+"; set +e; "+results)
+			testwait.Until(t, "the call has withdrawn through the proxy", interfered)
 		})
 	}
 
 	// A report takes the note back, and a call that gives nothing back writes none.
-	const unlessAway = "true || lockctl jobs --json $L >$L; grep -q '" + away + "' $L || cat $L"
-	d.eventually(`"open_failures": 1,`, "L=reported$$; "+call+badFile+unlessAway)
+	d.expect(0, "", "L=reported; "+call+badFile+"true || :")
+	d.eventually(`"open_failures": 1,`, "lockctl jobs --json reported >out; grep -q '"+away+"' out || cat out")
 	d.expect(0, "^0\n$", "L=held; "+call+"--for $$; "+call+badFile+"--for $$ 2>/dev/null || lockctl jobs --json $L | grep -c '"+away+"' || :")
 }
 
@@ -108,11 +106,12 @@ except OSError:
     if name != "caught": raise
 END`)
 	const call = "lockersh --lock $L --for $$; python3 -B waits.py $L 2>/dev/null & " +
-		"until lockctl locks $L | grep -q waits; do sleep 0.05; done; sleep 0.2; kill $!; wait $! || :; lockctl jobs --json $L >$L; "
+		"until lockctl locks $L | grep -q waits; do sleep 0.05; done; sleep 0.2; kill $!; wait $! || :; "
 	for _, name := range []string{"exit", "raise", "cancel"} {
-		d.eventually("has died during the wait", "L="+name+"; "+call+"cat $L")
+		d.expect(0, "", "L="+name+"; "+call)
+		d.eventually("has died during the wait", "lockctl jobs --json "+name)
 	}
 	for _, name := range []string{"clean", "ctrl-c", "caught"} {
-		d.expect(0, "^$", "L="+name+"; "+call+"grep 'has died' $L || :")
+		d.expect(0, "^$", "L="+name+"; "+call+"lockctl jobs --json $L >$L; grep 'has died' $L || :")
 	}
 }

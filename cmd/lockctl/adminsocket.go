@@ -120,19 +120,24 @@ func (p *program) socketLike(ctx context.Context, want api.Status, in scope) (_ 
 }
 
 // statusIfAlive asks the node at an admin socket for its status, unless that node shows no sign of life within limit.
-// The status itself gets all of --timeout, because it takes round trips to a leader that may be far away.
 func (p *program) statusIfAlive(ctx context.Context, socket string, limit time.Duration) (api.Status, error) {
 	c, err := p.clientAt(socket)
 	if err != nil {
 		return api.Status{}, err
 	}
+	return askIfAlive(ctx, c.Alive, c.Status, limit)
+}
+
+// askIfAlive limits only the sign of life. The status gets all of --timeout, because it takes round trips to a leader
+// that may be far away.
+func askIfAlive(ctx context.Context, alive func(context.Context) error, status func(context.Context) (api.Status, error), limit time.Duration) (api.Status, error) {
 	soon, cancel := context.WithTimeoutCause(ctx, limit, timedOut(limit))
 	defer cancel()
-	err = c.Alive(soon)
+	err := alive(soon)
 	if errors.Is(err, context.DeadlineExceeded) {
 		return api.Status{}, err
 	}
-	return c.Status(ctx)
+	return status(ctx)
 }
 
 func isForbidden(err error) bool {

@@ -1,15 +1,17 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"net"
 	"net/http"
 	"path/filepath"
 	"regexp"
 	"testing"
-	"time"
 
-	"github.com/lockerd/lockerd/internal/test/testwait"
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // runAs makes lockctl act as root or as an ordinary user, with this default admin socket.
@@ -83,18 +85,15 @@ func listenAsAgent(t *testing.T) net.Listener {
 }
 
 func TestRootWaitsForADistantLeader(t *testing.T) {
-	go http.Serve(listenAsAgent(t), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/v1/status" {
-			time.Sleep(hungTime + hungTime/2)
+	testenv.Bubble(t, func(t *testing.T) {
+		alive := func(ctx context.Context) error { return ctxtime.Sleep(ctx, hungTime/2) }
+		status := func(ctx context.Context) (api.Status, error) {
+			return api.Status{ID: "w1"}, ctxtime.Sleep(ctx, 10*hungTime)
 		}
-		fmt.Fprint(w, `{"id":"w1","cluster":"c","leader":"s2"}`)
-	}))
-	addr := serve(t, http.HandlerFunc(ruledNode))
-	testwait.Within(t, 30*time.Second, "a transfer over the admin socket", func() error { // a busy machine may miss hungTime
-		if code, _, errs := lockctl(t, addr, "transfer"); code != 0 {
-			return fmt.Errorf("status %d: %s", code, errs)
+		got, err := askIfAlive(t.Context(), alive, status, hungTime)
+		if err != nil || got.ID != "w1" {
+			t.Errorf("got the node %q and the error %v, want w1", got.ID, err)
 		}
-		return nil
 	})
 }
 
