@@ -79,7 +79,7 @@ check:
 test:
 	$(TEST) -timeout $(TESTLIMIT) -short -p 4 -skip 'SimulatedFates|RareFates' ./cluster ./client ./cmd/lockersh ./systest ./...
 
-test-all: lint test race system norace sim browser fuzz
+test-all: lint test race system norace sim browser
 
 # The folders bench and $(BROWSERTEST) are modules of their own, which ./... leaves out.
 lint:
@@ -161,6 +161,7 @@ soak:
 browser:
 	cd ./$(BROWSERTEST) && $(TEST) -v .
 
+# Random inputs, for the nightly workflow. Every go test runs the targets on their seeds and stored inputs.
 fuzz:
 	scripts/fuzz $(FUZZTIME)
 

@@ -21,7 +21,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [quick, jepsen, lint, api, race, system, norace, sim, browser, fuzz, packages, versus]
+        stage: [quick, jepsen, lint, api, race, system, norace, sim, browser, packages, versus]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     container:

@@ -41,3 +41,19 @@ jobs:
           key: soak-${{ steps.go.outputs.version }}-${{ hashFiles('**/go.mod', '.ci/env', 'Makefile') }}-${{ steps.go.outputs.week }}
           restore-keys: soak-${{ steps.go.outputs.version }}-
       - run: make soak TIME=1h
+
+  fuzz:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 80
+    container:
+      image: golang:1.26-bookworm
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Let root use the runner's checkout
+        run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: make fuzz FUZZTIME=30s
+      - name: Print the inputs that have failed
+        if: failure()
+        run: git ls-files -z --others '*/testdata/fuzz/*' | xargs -0 -r tail -v -n +1

@@ -250,6 +250,6 @@ func (p *planner) explain() {
 		"most rounds of the simulations and random tests (make sim)",
 		"the race detector for slow tests and for unchanged packages (make race)",
 		"unless a step names them: that the mutants and the mistakes still compile (go test ./jepsen/overlay ./jepsen/mistakes)",
-		"unless a step names them: faults, fuzzing, exported names, ports, packages and NFS (.ci/run)",
+		"unless a step names them: faults, exported names, ports, packages and NFS (.ci/run), and fuzzing (make fuzz)",
 	)
 }
