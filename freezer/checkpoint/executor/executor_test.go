@@ -15,6 +15,7 @@ import (
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/internal/holding/batch"
 	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // fakeLocks is a lock table. It records the calls of the executor.
@@ -71,7 +72,7 @@ func prepareOrder(t *testing.T, action string, spec any, holds ...Hold) error {
 
 // Prepare refuses these orders, and has changed nothing by then.
 func TestPrepareRefusesInvalidOrders(t *testing.T) {
-	dir := t.TempDir()
+	dir := testenv.PrivateDir(t)
 	file, there := filepath.Join(dir, "f"), filepath.Join(dir, "there")
 	open := filepath.Join(dir, "open")
 	if err := errors.Join(os.WriteFile(open, []byte("no context"), 0o600), os.Chmod(open, 0o666)); err != nil {
