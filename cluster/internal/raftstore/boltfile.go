@@ -106,11 +106,6 @@ func readBoltMeta(path string) (latest boltMeta, err error) {
 		return latest, err
 	}
 	defer func() { _ = f.Close() }()
-	info, err := f.Stat()
-	if err != nil {
-		return latest, err
-	}
-	latest.fileSize = info.Size()
 	meta := make([]byte, boltMetaSize)
 	for _, at := range []int{boltPageHeader, os.Getpagesize() + boltPageHeader} {
 		_, err := f.ReadAt(meta, int64(at))
@@ -130,5 +125,10 @@ func readBoltMeta(path string) (latest boltMeta, err error) {
 			latest.transaction, latest.size = txid, int64(pages)*int64(pageSize)
 		}
 	}
+	info, err := f.Stat() // last, because a running bbolt extends the file before it writes a meta record
+	if err != nil {
+		return latest, err
+	}
+	latest.fileSize = info.Size()
 	return latest, nil
 }

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"hash/crc32"
+	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -16,7 +18,7 @@ import (
 )
 
 // CheckFiles returns an error unless the next start would find what the stores have written. Without this check,
-// nobody would notice a deleted or replaced file, because reads and writes of an open file go on working.
+// nobody would notice a deleted, replaced or truncated file, because writes to an open file go on working.
 //
 // The stores must come from [Open]. Call CheckFiles often, from one goroutine.
 func CheckFiles(s *Stores) error { return s.files.check() }
@@ -57,7 +59,10 @@ func (c *fileCheck) checkTransaction() error {
 	if err != nil {
 		return err
 	}
-	if meta.transaction < c.transaction {
+	switch {
+	case meta.fileSize < meta.size:
+		c.overwritten = fmt.Errorf("%s was truncated", c.boltPath)
+	case meta.transaction < c.transaction:
 		c.overwritten = fmt.Errorf("%s was overwritten", c.boltPath)
 	}
 	c.transaction = meta.transaction
@@ -89,9 +94,15 @@ type ownFiles struct {
 	files map[string]*ownFile // by path
 }
 
+// After note, only check uses an ownFile.
 type ownFile struct {
-	was  fs.FileInfo // nil if the file was gone at once
+	was  fs.FileInfo // the latest state that was intact; nil if the file was gone at once
 	open bool
+
+	truncated bool // of an open file; stays, because later writes restore the size and not the content
+
+	sum    string      // of a finished file's content; "" if it was not readable
+	differ fs.FileInfo // the state of a finished file, while it has another sum
 }
 
 // noteOpen adds a file that the store keeps open, and never shortens.
@@ -101,13 +112,17 @@ func (o *ownFiles) noteOpen(path string) { o.note(path, true) }
 func (o *ownFiles) noteFinished(path string) { o.note(path, false) }
 
 func (o *ownFiles) note(path string, open bool) {
-	info, _ := os.Stat(path) // check reports the file
+	f := &ownFile{open: open}
+	f.was, _ = os.Stat(path) // check reports the file
+	if !open {
+		f.sum, _ = sumOfFile(path)
+	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.files == nil {
 		o.files = make(map[string]*ownFile)
 	}
-	o.files[path] = &ownFile{info, open}
+	o.files[path] = f
 }
 
 // forget must be called before the store itself deletes or replaces a file.
@@ -140,13 +155,57 @@ func (f *ownFile) check(path string) error {
 	switch {
 	case err != nil:
 		return err
-	case f.was == nil:
-	case f.open && os.SameFile(now, f.was) && now.Size() >= f.was.Size():
-		return nil
-	case !f.open && now.Size() == f.was.Size() && now.ModTime().Equal(f.was.ModTime()): // a new file may reuse its inode
-		return nil
+	case f.was == nil, f.open && !os.SameFile(now, f.was):
+		return replaced(path)
+	case !f.open:
+		return f.checkContent(path, now)
+	case f.truncated, now.Size() < f.was.Size():
+		f.truncated = true
+		return fmt.Errorf("%s was truncated", path)
 	}
-	return fmt.Errorf("%s was replaced", path)
+	f.was = now
+	return nil
+}
+
+// checkContent reads a finished file once after each change of its time or size. The inode says nothing,
+// because a new file may reuse it.
+func (f *ownFile) checkContent(path string, now fs.FileInfo) error {
+	isStill := func(then fs.FileInfo) bool {
+		return then != nil && now.Size() == then.Size() && now.ModTime().Equal(then.ModTime())
+	}
+	switch {
+	case f.differ == nil && isStill(f.was):
+		return nil
+	case isStill(f.differ):
+		return replaced(path)
+	}
+	sum, err := sumOfFile(path)
+	if err != nil {
+		return err
+	}
+	if sum != f.sum {
+		f.differ = now
+		return replaced(path)
+	}
+	f.was, f.differ = now, nil
+	return nil
+}
+
+func replaced(path string) error { return fmt.Errorf("%s was replaced", path) }
+
+// sumOfFile returns a text with the size and the checksum of a file.
+func sumOfFile(path string) (string, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = f.Close() }()
+	sum := crc32.New(castagnoli)
+	size, err := io.Copy(sum, f)
+	if err != nil {
+		return "", err
+	}
+	return fmt.Sprint(size, sum.Sum32()), nil
 }
 
 // notedSegments keeps the segments of raft-wal in an ownFiles. raft-wal keeps each one open until it deletes it.

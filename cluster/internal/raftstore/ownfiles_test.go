@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
@@ -18,19 +19,72 @@ func takeSnapshot(t *testing.T, s *Stores, index uint64) (id string) {
 	return sink.ID()
 }
 
+// fillStores returns the files that the next start needs.
+func fillStores(t *testing.T, s *Stores, dir string, bolt bool) []string {
+	t.Helper()
+	must(t, s.Log.StoreLogs(numbered(1, 4, segmentSize/4+100))) // they fill a segment
+	must(t, s.Log.StoreLogs(numbered(5, 6, 8)))
+	takeSnapshot(t, s, 2)
+	latest := filepath.Join(dir, snapshotDir, takeSnapshot(t, s, 3))
+	paths, _ := filepath.Glob(filepath.Join(dir, SegmentDir, "*"))
+	if !bolt && len(paths) != 4 {
+		t.Fatalf("got %q, want two segments, their list and their end", paths)
+	}
+	return append(paths, filepath.Join(dir, LogFile), filepath.Join(latest, metaFile), filepath.Join(latest, stateFile))
+}
+
+func TestTouchedFilesAreNoLoss(t *testing.T) {
+	for _, bolt := range []bool{false, true} {
+		dir := t.TempDir()
+		s, closeStores := mustOpen(t, dir, bolt)
+		paths := fillStores(t, s, dir, bolt)
+		for _, days := range []int{1, -1} { // the first change comes before any check
+			for _, path := range paths {
+				when := time.Now().AddDate(0, 0, days)
+				must(t, os.Chtimes(path, when, when))
+			}
+			must(t, CheckFiles(s))
+		}
+		closeStores()
+	}
+}
+
+// The file has grown since the last check, and the store's next writes would give it its size back.
+func TestTruncatedFileIsALoss(t *testing.T) {
+	for _, c := range []struct {
+		bolt    bool
+		pattern string
+	}{
+		{true, LogFile},
+		{false, SegmentDir + "/*.wal"},
+		{false, SegmentDir + "/" + segmentList},
+		{false, snapshotDir + "/*/" + metaFile},
+		{false, snapshotDir + "/*/" + stateFile},
+	} {
+		dir := t.TempDir()
+		s, closeStores := mustOpen(t, dir, c.bolt)
+		must(t, CheckFiles(s))
+		must(t, s.Log.StoreLogs(numbered(1, 4, 1<<18)))
+		takeSnapshot(t, s, 2)
+		paths, err := filepath.Glob(filepath.Join(dir, c.pattern))
+		must(t, err)
+		info, err := os.Stat(paths[0])
+		must(t, err)
+		for _, size := range []int64{info.Size() / 4, info.Size()} {
+			must(t, os.Truncate(paths[0], size))
+			if err := CheckFiles(s); err == nil || !strings.Contains(err.Error(), paths[0]) {
+				t.Errorf("%s has %d of %d bytes: got %v", c.pattern, size, info.Size(), err)
+			}
+		}
+		closeStores()
+	}
+}
+
 func TestDeletedAndReplacedFilesAreNoticed(t *testing.T) {
 	for _, bolt := range []bool{false, true} {
 		dir := t.TempDir()
 		s, closeStores := mustOpen(t, dir, bolt)
-		must(t, s.Log.StoreLogs(numbered(1, 4, segmentSize/4+100))) // they fill a segment
-		must(t, s.Log.StoreLogs(numbered(5, 6, 8)))
-		takeSnapshot(t, s, 2)
-		latest := filepath.Join(dir, snapshotDir, takeSnapshot(t, s, 3))
-		paths, _ := filepath.Glob(filepath.Join(dir, SegmentDir, "*"))
-		if !bolt && len(paths) != 4 {
-			t.Fatalf("got %q, want two segments, their list and their end", paths)
-		}
-		paths = append(paths, filepath.Join(dir, LogFile), filepath.Join(latest, metaFile), filepath.Join(latest, stateFile))
+		paths := fillStores(t, s, dir, bolt)
 		for range 2 { // with the files that the stores have made, and with those that they have found
 			for _, path := range paths {
 				want := func(state string) {
