@@ -25,6 +25,7 @@ import (
 	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/host/services"
 	"github.com/lockerd/lockerd/internal/settings/replacing"
+	"github.com/lockerd/lockerd/internal/settings/sitefailover"
 	"github.com/lockerd/lockerd/internal/settings/suggest"
 	"github.com/lockerd/lockerd/internal/settings/tomlfile"
 )
@@ -99,8 +100,12 @@ func configKeys(fs *pflag.FlagSet) []string {
 }
 
 // kindOf returns the type of an option's value, as a key of [wants]. Ports have a type of their own,
-// because a port may be a number or a name.
+// because a port may be a number or a name. A time that may be off is a text for pflag, and a duration here.
 func kindOf(f *pflag.Flag) string {
+	switch f.Value.(type) {
+	case *replacing.Silence, *sitefailover.Time, *graceOrOff:
+		return "duration"
+	}
 	if f.Name == "port" || f.Name == "pidstat-port" {
 		return "port"
 	}

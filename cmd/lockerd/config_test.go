@@ -267,6 +267,23 @@ func TestEmptyListsInTheConfigFile(t *testing.T) {
 	}
 }
 
+func TestEveryTimeMayBeBareSecondsOrDays(t *testing.T) {
+	flags(new(options)).VisitAll(func(f *pflag.Flag) {
+		name, _ := pflag.UnquoteUsage(f)
+		if name != "time" && name != "duration" || flagOnly[f.Name] {
+			return
+		}
+		for value, want := range map[string]string{`90`: "1m30s", `90.5`: "1m30.5s", `"90"`: "1m30s", `"1d"`: "24h0m0s"} {
+			o := &options{set: map[string]string{}}
+			fs := flags(o)
+			err := fromText(o, fs, "lockerd.toml", []byte(f.Name+" = "+value))
+			if got := fs.Lookup(f.Name).Value.String(); err != nil || got != want {
+				t.Errorf("%s = %s: got %s, %v; want %s", f.Name, value, got, err, want)
+			}
+		}
+	})
+}
+
 func TestConfigFileErrorsNameTheLine(t *testing.T) {
 	for _, c := range []struct{ text, want string }{
 		{"name = \"a\"\nprot = \"1\"\n", `line 2: unknown key "prot"`},

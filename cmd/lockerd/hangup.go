@@ -3,6 +3,8 @@ package main
 import (
 	"errors"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/settings/timespan"
 )
 
 // graceOrOff is the value of --hangup-grace, in the form of cluster.Config.HangupGrace.
@@ -13,7 +15,7 @@ func (g *graceOrOff) Set(text string) error {
 		*g = -1
 		return nil
 	}
-	d, err := time.ParseDuration(text)
+	d, err := timespan.Parse(text)
 	if err != nil || d < time.Second || d > 24*time.Hour {
 		return errors.New("wants a time from 1s to 24h, or off")
 	}
