@@ -69,8 +69,10 @@ func restart(o *options) int {
 	if o.kmsg == kmsgWarning {
 		o.printLog(restarted.Warnings)
 	}
-	if text := restarted.Advice(); text != "" {
-		o.say("cr_restart: warning: " + text)
+	for _, text := range []string{restarted.Advice(), restarted.LogWarning()} {
+		if text != "" {
+			o.say("cr_restart: warning: " + text)
+		}
 	}
 	if err := restarted.Mark(o.omit); err != nil {
 		o.say("cr_restart: warning: " + err.Error())

@@ -80,6 +80,7 @@ type Job struct {
 	mark     *os.File      // see [Job.Mark]
 	stage    *stage        // the first helper between us and the eldest process; nil if the eldest process is our child
 	jump     time.Duration // how far the job's monotonic clock has gone ahead, or back if negative
+	logs     createdLogs
 	wait     func() (syscall.WaitStatus, error)
 }
 
@@ -251,6 +252,16 @@ func (p *Plan) start(ctx context.Context, private *privateDir, j *Job) (err erro
 		return err
 	}
 	if err := editFiles(private.images(), relocations); err != nil {
+		return err
+	}
+	j.logs = createdLogs{}
+	defer func() {
+		if err != nil {
+			j.logs.remove()
+		}
+	}()
+	err = j.logs.create(private.images())
+	if err != nil {
 		return err
 	}
 	ghostDir, err := editGhosts(private.images())

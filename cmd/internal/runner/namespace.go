@@ -129,10 +129,14 @@ func (r *runner) restartHere(path string) (*checkpoint.Job, error) {
 		File: path, Trusted: r.Trust, KeepGroups: true, KeepSessions: true, LockTimeout: fileLockTimeout, CRIU: r.criu, Accept: accept,
 		Repeats: repeats, Commit: r.series.commitRestore, Streams: [3]*os.File{nil, os.Stdout, os.Stderr},
 	})
-	if err == nil {
-		r.continueWith(restored.Manifest, repeats)
+	if err != nil {
+		return nil, err
 	}
-	return restored, err
+	r.continueWith(restored.Manifest, repeats)
+	if text := restored.LogWarning(); text != "" {
+		r.say("%s", text)
+	}
+	return restored, nil
 }
 
 // restartApart has an inner runner restore the command. After an error, no process of either is left.

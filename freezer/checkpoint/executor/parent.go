@@ -32,10 +32,11 @@ const underLockersh = "under-lockersh"
 // restored is the parent's answer to each of the executor's two messages: first a [RestartSpec],
 // and then a verdict. The answer to the verdict uses only Failed.
 type restored struct {
-	Failed string
-	PID    int    // the job's eldest process, or its stage if it has one: see checkpoint.Job.PID
-	ID     string // Manifest.ID of the file that the job was restored from
-	Holder int    // the process that gets the lock: the shepherd if there is one, and otherwise PID
+	Failed  string
+	PID     int    // the job's eldest process, or its stage if it has one: see checkpoint.Job.PID
+	ID      string // Manifest.ID of the file that the job was restored from
+	Holder  int    // the process that gets the lock: the shepherd if there is one, and otherwise PID
+	Warning string // see checkpoint.Job.LogWarning
 }
 
 // verdict says whether a stopped job may run, and under which fence.
@@ -94,7 +95,7 @@ func parentMain(shepherded bool) int {
 		_ = out.Encode(restored{Failed: err.Error()})
 		return 1
 	}
-	made := restored{PID: job.PID(), ID: job.Manifest.ID, Holder: job.PID()}
+	made := restored{PID: job.PID(), ID: job.Manifest.ID, Holder: job.PID(), Warning: job.LogWarning()}
 	if shepherded {
 		made.Holder = os.Getppid()
 	}

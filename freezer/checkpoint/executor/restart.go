@@ -164,6 +164,9 @@ func (x *Executor) restart(ctx context.Context, order uint64, s RestartSpec, m *
 	if hold != nil {
 		text += fmt.Sprintf("; %s is held, with fence %d", strings.Join(hold.Locks, " "), v.Fence) + unkept
 	}
+	if made.Warning != "" {
+		text += "; " + made.Warning
+	}
 	return text + "; the job's exit status will be in " + s.File + statusSuffix, nil
 }
 

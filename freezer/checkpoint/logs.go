@@ -1,0 +1,119 @@
+package checkpoint
+
+import (
+	"cmp"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+
+	criucore "github.com/checkpoint-restore/go-criu/v8/crit/images/criu-core"
+	"github.com/checkpoint-restore/go-criu/v8/crit/images/fdinfo"
+	"golang.org/x/sys/unix"
+)
+
+// A log is a regular file that the job has open only for appending. The job relies on none of its contents, so
+// logrotate may remove it while the job is saved, or replace it with a file that has another mode.
+
+// createdLogs has the paths of the logs that a restart has created, each with the user who has created it.
+type createdLogs map[string]*User
+
+// create lets CRIU open the job's logs. The images have their relocated paths.
+func (created createdLogs) create(images string) error {
+	uses, errUses := readFileUses(images)
+	files, errFiles := namedFiles(images)
+	open, errOpen := openFiles(images)
+	err := cmp.Or(errUses, errFiles, errOpen)
+	if err != nil {
+		return err
+	}
+	modes := map[uint32]uint32{} // the present ones, by the ids of the open files
+	for id, f := range files {
+		path, use := f.GetName(), uses[f.GetName()]
+		at, isOpen := open[id]
+		isWritable := f.GetMode()&(unix.S_IFMT|unix.S_IWUSR) == unix.S_IFREG|unix.S_IWUSR // see widenedFiles for the others
+		if !isOpen || !isWritable || !use.appended || use.read || use.overwritten {
+			continue
+		}
+		user, err := userOfProcess(images, at.pid)
+		if err != nil {
+			return err
+		}
+		// Root must not create a file where the job could not. After a failure, CRIU names a missing file.
+		err = user.do(func() error { return createEmpty(path, fs.FileMode(f.GetMode()).Perm()) })
+		if err == nil {
+			created[path] = user
+		}
+		var now unix.Stat_t
+		err = unix.Lstat(path, &now)
+		if err == nil && now.Mode&unix.S_IFMT == unix.S_IFREG {
+			modes[id] = now.Mode
+		}
+	}
+	return editImage(filepath.Join(images, "files.img"), func(e *fdinfo.FileEntry) bool {
+		mode, isLog := modes[e.GetId()]
+		if isLog {
+			e.Reg.Mode = &mode // CRIU compares the modes
+		}
+		return isLog
+	})
+}
+
+func createEmpty(path string, mode fs.FileMode) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
+	if err != nil {
+		return err
+	}
+	_ = f.Chmod(mode) // undoes the umask; some file systems have no modes
+	return f.Close()
+}
+
+// userOfProcess returns the ids with which a saved process opens files.
+func userOfProcess(images string, pid int) (*User, error) {
+	if rootless() {
+		return &User{UID: os.Geteuid()}, nil
+	}
+	path := filepath.Join(images, fmt.Sprintf("core-%d.img", pid))
+	cores, err := readImage[*criucore.CoreEntry](path)
+	if err != nil {
+		return nil, err
+	}
+	if len(cores) == 0 || cores[0].GetThreadCore().GetCreds() == nil {
+		return nil, fmt.Errorf("%s: %w", path, errImage)
+	}
+	creds := cores[0].GetThreadCore().GetCreds()
+	u := &User{UID: int(creds.GetFsuid()), GID: int(creds.GetFsgid())}
+	for _, gid := range creds.GetGroups() {
+		u.Groups = append(u.Groups, int(gid))
+	}
+	return u, nil
+}
+
+// remove is for a failed restart. Otherwise the next one would find the files, and would not warn of them.
+func (created createdLogs) remove() {
+	for path, user := range created {
+		_ = user.do(func() error { // the restart's own error matters more
+			info, err := os.Lstat(path)
+			if err != nil || info.Size() > 0 {
+				return err
+			}
+			return os.Remove(path)
+		})
+	}
+}
+
+// LogWarning names the missing files that the restart has created, because the job only appends to them.
+// It is empty if there are none.
+func (j *Job) LogWarning() string {
+	var names []string
+	for _, path := range slices.Sorted(maps.Keys(j.logs)) {
+		names = append(names, strconv.Quote(path))
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	return "created the missing " + shortList(names) + ", to which the job appends; its earlier output is not there"
+}
