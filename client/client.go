@@ -130,7 +130,7 @@ func Ticket(ticket string) Option {
 }
 
 // Try returns [ErrBusy] instead of waiting for the lock. Without [Once], it also waits only 5 s
-// for a server.
+// for a server, or 7 s if the servers are silent or have no leader.
 func Try() Option {
 	return Option{func(o *Options) error { o.Try = true; return nil }}
 }

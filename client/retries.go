@@ -2,6 +2,8 @@ package client
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"math/rand/v2"
 	"time"
 
@@ -35,6 +37,34 @@ type retries struct {
 	giveUp, reportAt time.Time
 
 	lost time.Time // since when no server has worked; zero while one does
+
+	deadline *time.Timer // see limitTry; nil if there is none
+}
+
+// errTryOver ends the context of a try at its deadline.
+var errTryOver = errors.New("no answer in time")
+
+// limitTry gives a request with Options.Try one deadline for all its connections, answers and pauses, because
+// silent servers would otherwise add up their timeouts. spent is the time that the request has already used.
+func (r *retries) limitTry(ctx context.Context, o *Options, spent time.Duration) (_ context.Context, stop func()) {
+	if !o.Try || o.ConnectPatience == 0 || r.tries > 1 || r.delay > 0 {
+		return ctx, func() {}
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	r.deadline = time.AfterFunc(r.tryTime()-spent, func() { cancel(&againError{errTryOver}) })
+	return ctx, func() {
+		r.deadline.Stop()
+		cancel(nil)
+	}
+}
+
+func (r *retries) tryTime() time.Duration { return r.patience + electionTime }
+
+// postponeTry notes that the cluster works, and may need this time for its next reply.
+func (r *retries) postponeTry(within time.Duration) {
+	if r.deadline != nil {
+		r.deadline.Reset(within + r.tryTime())
+	}
 }
 
 // loseContact notes that no server has worked since a time, unless that time is zero.

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -42,11 +43,26 @@ type connector func(context.Context, endpoint, *Options) (*conn, error)
 
 // tryServers repeats tryEachOnce as long as r allows.
 func (l *Locker) tryServers(ctx context.Context, r *retries, open connector, f func(*conn) error) error {
-	for {
+	giveUp := func(err error) error {
+		err = fmt.Errorf("%w at %v: %w", ErrNoServer, l.servers, err)
+		if l.opts.Hooks.Down != nil {
+			l.opts.Hooks.Down(err)
+		}
+		return err
+	}
+	isOver := func() bool { return errors.Is(context.Cause(ctx), errTryOver) }
+	var last error // of the last complete round
+	for !isOver() {
 		began := time.Now()
 		err := l.tryEachOnce(ctx, open, f)
 		if !errors.Is(err, errAgain) {
 			return err
+		}
+		if isOver() && last != nil {
+			return giveUp(fmt.Errorf("%w; before that, %w", err, last))
+		}
+		if isOver() {
+			return giveUp(err)
 		}
 		r.loseContact(began)
 		if isNoLeader(err) && !r.hadNoLeader {
@@ -62,19 +78,17 @@ func (l *Locker) tryServers(ctx context.Context, r *retries, open connector, f f
 		pause, report, ok := r.next()
 		wouldRecur := keys.Refused(err) || errors.Is(err, errHTTPPort) && len(l.servers.Names()) == 1
 		if !ok || !r.urgent() && wouldRecur {
-			err = fmt.Errorf("%w at %v: %w", ErrNoServer, l.servers, err)
-			if l.opts.Hooks.Down != nil {
-				l.opts.Hooks.Down(err)
-			}
-			return err
+			return giveUp(err)
 		}
 		if report {
 			l.opts.Hooks.Retry(pause, err)
 		}
-		if err := ctxtime.Sleep(ctx, pause); err != nil {
+		last, err = err, ctxtime.Sleep(ctx, pause)
+		if err != nil && !isOver() {
 			return err
 		}
 	}
+	return giveUp(cmp.Or(last, context.Cause(ctx)))
 }
 
 func (l *Locker) whyNobodyListens() string {

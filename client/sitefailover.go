@@ -15,29 +15,32 @@ type prelude struct {
 	asker *Locker       // keeps the connection for the request
 	began time.Duration // see attempt.began
 	lost  time.Time     // see retries.lost
+	spent time.Duration // see retries.limitTry
 	used  atomic.Bool
 }
 
-// continuePrelude lets the first attempt after a prelude go on where the prelude has ended.
-func (a *attempt) continuePrelude() {
+// continuePrelude lets the first attempt after a prelude go on where the prelude has ended. It returns
+// the time that the prelude has taken.
+func (a *attempt) continuePrelude() time.Duration {
 	p := a.opts.prelude
 	if p == nil {
-		return
+		return 0
 	}
 	used := p.used.Swap(true)
 	if used {
-		return
+		return 0
 	}
 	a.began, a.retries.lost = p.began, p.lost
 	c := p.asker.takeIdle()
 	if c == nil {
-		return
+		return p.spent
 	}
 	c.idle = nil
 	if c.overdue.locker != nil {
 		c.overdue.locker = a.Locker
 	}
 	a.keepIdle(c)
+	return p.spent
 }
 
 // AskSiteFailover gets the servers' default for Failover, with the retries of a Lock. The result is 0 if the
@@ -48,6 +51,8 @@ func (o *Options) AskSiteFailover(ctx context.Context) (d time.Duration, err err
 		return 0, nil // the caller's own New reports that
 	}
 	began, retries := o.now(), l.retries()
+	ctx, stop := retries.limitTry(ctx, o, 0)
+	defer stop()
 	err = l.tryServers(ctx, retries, connect, func(c *conn) error {
 		features, err := c.askVersion(ctx, true)
 		if err != nil {
@@ -61,6 +66,6 @@ func (o *Options) AskSiteFailover(ctx context.Context) (d time.Duration, err err
 		}
 		return nil
 	})
-	o.prelude = &prelude{asker: l, began: began, lost: retries.lost}
+	o.prelude = &prelude{asker: l, began: began, lost: retries.lost, spent: o.now() - began}
 	return d, err
 }

@@ -110,7 +110,7 @@ func TestSimulatedOverloadOnlyDelaysNewRequests(t *testing.T) {
 			synctest.Wait()
 		}
 		for i, host := range hosts {
-			j := s.newOverloadJob(host.Name(), fmt.Sprint("last", i), client.Options{Failover: failover, Try: i%2 == 0})
+			j := s.newOverloadJob(host.Name(), fmt.Sprint("last", i), client.Options{Failover: failover, Try: i%2 == 0, ConnectPatience: 5 * time.Second})
 			jobs = append(jobs, j)
 			asking.Go(func() { lock(j) })
 		}

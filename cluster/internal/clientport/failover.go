@@ -104,6 +104,13 @@ func (s *session) waitWhileAbsent(h *sessionHold) bool {
 
 // awaitHeadStart repeats a LOCK without "block" after a pause: see fsm.ReasonHeadStart.
 func (s *session) awaitHeadStart(h *sessionHold) bool {
+	if s.proto >= 2 && h.request.Progress { // otherwise the try could reach its deadline
+		s.out = transport.AppendAlive(s.out, headStartPause+newsSlack)
+		err := s.flush()
+		if err != nil {
+			return false
+		}
+	}
 	s.waiting = true
 	defer func() { s.waiting = false }()
 	return s.waitWhileStopped(h, func() bool { return time.Since(h.arrived) < headStartPause })

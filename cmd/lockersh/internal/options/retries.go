@@ -20,8 +20,10 @@ func (s *Options) readRetries(r *raw, fs *pflag.FlagSet) {
 	hurried := r.list || r.try && r.once == 0
 	switch {
 	case !hurried || r.connectTries != 0:
-	case r.list || o.ConnectDelay > 0 || s.terminal:
+	case r.list || o.ConnectDelay > 0:
 		o.ConnectTries = 1
+	case s.terminal: // the patience limits the one try
+		o.ConnectTries, o.ConnectPatience = 1, ShortOutage
 	default:
 		o.ConnectPatience = ShortOutage
 	}
