@@ -7,8 +7,10 @@ import (
 	"net/http"
 	"path/filepath"
 	"regexp"
+	"sync/atomic"
 	"testing"
 
+	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/internal/test/testenv"
@@ -70,6 +72,35 @@ func TestFilteredViewIsNeverSilentForRoot(t *testing.T) {
 		code, out, errs := lockctl(t, addr, c.args)
 		if code != c.code || !regexp.MustCompile(c.out).MatchString(out) || !regexp.MustCompile(c.errs).MatchString(errs) {
 			t.Errorf("%s, as root %v: got %d, %q, %q; want %d, %q, %q", c.args, c.root, code, out, errs, c.code, c.out, c.errs)
+		}
+	}
+}
+
+func TestCommandGoesOnlyToAnAdminSocketOfItsCluster(t *testing.T) {
+	for _, c := range []struct {
+		named, local string // the clusters of the node at --addr, and of the socket
+		wantSocket   bool
+	}{
+		{"a", "a", true},
+		{"a", "b", false},
+		{"a", "", false},
+		{"", "", false},
+	} {
+		for _, args := range []string{"transfer", "break db"} {
+			var atPort, atSocket atomic.Bool
+			node := func(id, cluster string, changed *atomic.Bool) http.HandlerFunc {
+				return func(w http.ResponseWriter, r *http.Request) {
+					if r.Method != http.MethodGet {
+						changed.Store(true)
+					}
+					fmt.Fprintf(w, `{"id":%q,"cluster":%q,"host":%q}`, id, cluster, client.FQDN())
+				}
+			}
+			go http.Serve(listenAsAgent(t), node("w1", c.local, &atSocket))
+			_, _, errs := lockctl(t, serve(t, node("s1", c.named, &atPort)), args)
+			if atSocket.Load() != c.wantSocket || atPort.Load() == c.wantSocket {
+				t.Errorf("%s, %+v: sent to the socket: %v, to the port: %v; printed %q", args, c, atSocket.Load(), atPort.Load(), errs)
+			}
 		}
 	}
 }

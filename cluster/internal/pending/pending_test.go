@@ -581,3 +581,46 @@ func TestFailureThatWaitsForALeaderKeepsTheDateOfItsCall(t *testing.T) {
 		}
 	})
 }
+
+// The table has forgotten an old request, so a late note could count a waiter as lost that has succeeded elsewhere.
+func TestNoteOfALostWaiterExpiresWhereverItWaits(t *testing.T) {
+	for place, prepare := range map[string]func(*pendingTest){
+		"with a number":   func(*pendingTest) {},
+		"before the join": func(pt *pendingTest) { pt.pending.GivenUp(7) },
+		"in the backlog": func(pt *pendingTest) {
+			for pt.pending.State().Unnumbered == 0 {
+				pt.acquire()
+			}
+		},
+	} {
+		for outage, want := range map[time.Duration][]string{
+			lostNoteLife - time.Second: {"lost", "failed"},
+			lostNoteLife + time.Second: {"failed"},
+		} {
+			synctest.Test(t, func(t *testing.T) {
+				pt := newPendingTest(t)
+				pt.pending.SetRoute(nil)
+				prepare(pt)
+				pt.pending.AddIfRoom(fsm.GiveUp{Owner: "lost", FailedCall: fsm.FailedCall{Lost: true}})
+				pt.pending.AddIfRoom(fsm.GiveUp{Owner: "failed"})
+				time.Sleep(outage)
+				pt.pending.SetRoute(pt.route)
+				pt.join(8)
+				var got []string
+				for sent := pt.route.take(); len(sent) > 0; sent = pt.route.take() {
+					for _, p := range sent {
+						switch c := p.Command.(type) {
+						case fsm.GiveUp:
+							got = append(got, c.Owner)
+						case fsm.Acquire:
+							pt.pending.Answer(p.Ask, resQueued)
+						}
+					}
+				}
+				if !slices.Equal(got, want) {
+					t.Errorf("%s, after %v: sent the notes %q, want %q", place, outage, got, want)
+				}
+			})
+		}
+	}
+}

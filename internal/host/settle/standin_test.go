@@ -68,6 +68,33 @@ func TestLostMountDoesNotEndThePodsWaitForAnother(t *testing.T) {
 	})
 }
 
+// An outage of the second server begins and ends while the pod waits for the first one.
+func TestPodWaitsForAllItsMountsAfterOneSlowAnswer(t *testing.T) {
+	const from, to = LongCalm / 2, LongCalm
+	other := fact.NewMount("0:99", "other:/export")
+	for _, mounts := range [][]fact.Mount{{onFiler, other}, {other, onFiler}} {
+		testenv.Bubble(t, func(t *testing.T) {
+			s := &site{during: "drop hang", to: 2 * time.Second}
+			h := s.startInPod(t)
+			table, ask := append(h.kernel.mounts(), procfs.Mount{Dev: 99, Type: "nfs4", Source: other.Source}), h.asks.call
+			h.kernel.mounts = func() []procfs.Mount { return table }
+			h.asks.call = func(device string) error {
+				switch now := time.Since(s.killed); {
+				case device != other.Device:
+					return ask(device)
+				case from <= now && now < to:
+					return ctxtime.Sleep(t.Context(), to-now)
+				}
+				return nil
+			}
+			took := s.await(t, h, named(mounts...))
+			if took < to+LongCalm {
+				t.Errorf("%v: waited %v, want at least %v", mounts, took, to+LongCalm)
+			}
+		})
+	}
+}
+
 func TestContainerNeedsALongCalmOnTheJobsOwnMounts(t *testing.T) {
 	const outage, fails = 400 * time.Second, -1
 	for name, c := range map[string]struct {
