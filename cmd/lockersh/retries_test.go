@@ -35,3 +35,24 @@ func TestOutageIsReportedOnceAndOnlyIfItLasts(t *testing.T) {
 		}
 	}
 }
+
+// The client gives a deadline only to a try with a patience.
+func TestTryHasADeadlineUnlessTheUserChoosesTheRetries(t *testing.T) {
+	for args, want := range map[string]time.Duration{
+		"--try":                   options.ShortOutage,
+		"-n":                      options.ShortOutage,
+		"--try --once 1h":         0,
+		"--try --connect-tries 1": 0,
+		"--try --connect-delay 1": 0,
+	} {
+		for _, terminal := range []bool{false, true} {
+			opt, err := options.Parse(strings.Fields("--lock x "+args+" c"), terminal)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got := newRunState(opt).locker.ConnectPatience; got != want {
+				t.Errorf("%s, terminal %v: got the patience %v, want %v", args, terminal, got, want)
+			}
+		}
+	}
+}
