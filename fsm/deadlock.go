@@ -42,7 +42,7 @@ type stopCount struct {
 type stepKey struct {
 	kind   stepKind
 	claim  *claim // for stepClaim
-	seat   *seat  // for stepSeat and stepQueue; for stepHolders if the waiters ahead of it count like holders
+	seat   *seat  // for all other kinds; for stepHolders only if the waiters ahead of it count like holders
 	lock   *lock  // for stepHolders
 	demand demand // for stepHolders
 	capped bool   // for stepHolders: the demand's count is a cap, so only the holds of user count
@@ -52,10 +52,13 @@ type stepKey struct {
 type stepKind uint8
 
 const (
-	stepClaim   stepKind = iota // a hold cannot end, or a waiter cannot be granted
-	stepSeat                    // a waiter cannot get one of its locks
-	stepQueue                   // the waiter at this place in a queue (seat), or one ahead of it, cannot be granted
-	stepHolders                 // the holders of a lock never leave room for this demand
+	stepClaim    stepKind = iota // a hold cannot end, or a waiter cannot be granted
+	stepSeat                     // a waiter cannot get one of its locks
+	stepQueue                    // the waiter at this place in a queue (seat), or one ahead of it, cannot be granted
+	stepHolders                  // the holders of a lock never leave room for this demand
+	stepDeferred                 // a deferred waiter never joins the line, and its stepPlace is stuck
+	stepPlace                    // a deferred waiter cannot get one of its locks from its present place
+	stepRest                     // this holder or waiter of a fair pool (seat) is stuck, and so are all behind it
 )
 
 func (s *step) isStuck() bool {
@@ -229,6 +232,7 @@ func (m *Machine) explore(waiters []*claim, left int) (steps []*step, complete b
 		s.expanded = true
 	}
 	markFree(steps)
+	dropRestSteps(steps)
 	return steps, left > 0
 }
 
@@ -236,9 +240,6 @@ func (m *Machine) explore(waiters []*claim, left int) (steps []*step, complete b
 // for s to be stuck. If add returns false, the two lists that can be long are cut short: the holders
 // of a lock, and the waiters and guests that run inside a hold.
 func (m *Machine) dependencies(s stepKey, add func(stepKey) bool) (need int) {
-	if s.kind == stepSeat {
-		m.addCapStep(s.seat, add)
-	}
 	switch {
 	case s.kind == stepClaim && s.claim.hold != nil:
 		h := s.claim.hold
@@ -260,24 +261,46 @@ func (m *Machine) dependencies(s stepKey, add func(stepKey) bool) (need int) {
 	case s.kind == stepHolders:
 		m.blockingClaims(s.lock, s.demand, s.seat, add)
 		return int(s.demand.count - s.demand.take + 1)
-	case s.kind == stepSeat && m.mayBePassing(s.seat):
-		l := s.seat.lock
-		add(stepKey{kind: stepHolders, lock: l, seat: s.seat, demand: m.demand(&s.seat.claim.wait.Request, l.name)})
-	default: // stepSeat or stepQueue
-		c := s.seat.claim
-		if s.kind == stepSeat {
-			add(stepKey{kind: stepHolders, lock: s.seat.lock, demand: m.demand(&c.wait.Request, s.seat.lock.name)})
-		} else {
-			add(stepKey{claim: c})
+	case s.kind == stepSeat:
+		m.addCapStep(s.seat, add)
+		place := m.bestPlace(s.seat)
+		m.addPlaceSteps(s.seat, place, add)
+		if place != s.seat {
+			add(stepKey{kind: stepDeferred, seat: s.seat})
 		}
-		if s.seat.isAside() {
-			break
-		}
-		if ahead := s.seat.lock.queue.before(s.seat); ahead != nil {
-			add(stepKey{kind: stepQueue, seat: ahead})
-		}
+	case s.kind == stepPlace:
+		m.addPlaceSteps(s.seat, s.seat, add)
+	case s.kind == stepDeferred:
+		return m.addDeferredSteps(s.seat, add)
+	case s.kind == stepRest:
+		return addRestSteps(s.seat, add)
+	default: // stepQueue
+		add(stepKey{claim: s.seat.claim})
+		addQueueStep(s.seat, add)
 	}
 	return 1
+}
+
+// addPlaceSteps adds the steps that keep a waiter from the lock of its seat s, if it stands at a place of that queue.
+func (m *Machine) addPlaceSteps(s, place *seat, add func(stepKey) bool) {
+	holders := stepKey{kind: stepHolders, lock: s.lock, demand: m.demand(&s.claim.wait.Request, s.lock.name)}
+	if m.mayBePassing(s) {
+		holders.seat = place
+		add(holders)
+		return
+	}
+	add(holders)
+	addQueueStep(place, add)
+}
+
+// addQueueStep adds the step of the waiters ahead of a seat, if there are any.
+func addQueueStep(s *seat, add func(stepKey) bool) {
+	if s.isAside() {
+		return
+	}
+	if ahead := s.lock.queue.before(s); ahead != nil {
+		add(stepKey{kind: stepQueue, seat: ahead})
+	}
 }
 
 // blockingClaims adds the dependencies of a stepHolders. Guests count through their reservation. If passer
