@@ -44,3 +44,49 @@ func TestACycleTakesBackExtraTurns(t *testing.T) {
 		t.Run(name, func(t *testing.T) { playPool(t, turn+steps) })
 	}
 }
+
+// The first job of b never ends, so only a round can admit the second one. Its priority delays its arrival by a minute.
+func TestARoundWaitsForANegativePriority(t *testing.T) {
+	const round = "slots p 2 fair; b1; a30; b1 p take=1 priority=-1; -a1; -a2; -a3; -a4; -a5; -a6; -a7; -a8; -a9; -a10; -a11; = b1 a12; "
+	playPool(t, round+"tick now=70000; -a12; -a13; -a14; -a15; -a16; -a17; = b1 b2")
+}
+
+// Each story has another end in format 14, whose logs must replay.
+func TestNestedRequestsInPools(t *testing.T) {
+	const (
+		choice = "slots p 8 cap=4; slots q 4; b1 q,x amounts=2,0; a1 p,x amounts=4,0; a1 p,q take=3; b1 q take=1 inside=1; "
+		sweep  = "slots p 4 cap=2; a1 x; a2 p take=1 inside=1; a1 p take=2; a3 p take=1 inside=1; b1 p take=1 id=1 notice=50; "
+		part   = "p take=1 id=1 notice=50 outer=1 "
+		parts  = sweep + "b2 " + part + "fence=4 inside=4; "
+		deeper = sweep + "b1 " + part + "fence=4 inside=4; b2 " + part + "fence=5 inside=4,5; "
+		step   = "b1 p take=1 inside=1 nodeadlock; "
+	)
+	for name, c := range map[string]struct{ steps, before, after string }{
+		"a waiter with a choice":     {choice, "= b1", "= b1 a2 b2"},
+		"a waiting part":             {parts, "-a2; -a3; = a1 b1 b2 a5 a6", "-a2; -a3; = a1 b1 b2 a4"},
+		"a waiting part of a part":   {deeper, "-a2; -a3; = a1 b1 b2 b3 a5 a6", "-a2; -a3; = a1 b1 b2 b3 a4"},
+		"a deferred waiter can pass": {"slots p 2 fair; b1 x; b1 p take=1 inside=1; a2 p,x amounts=1,0; " + step, "? deadlock", "? queued; find; ! deadlock; -b2; = b1 b3"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			playPool(t, c.steps+c.after)
+			playPool(t, "new; format 14; "+c.steps+c.before)
+		})
+	}
+	t.Run("an upgrade", func(t *testing.T) {
+		playPool(t, "new; format 14; "+choice+"format 15; = b1 a2 b2")
+		playPool(t, "new; format 14; "+parts+"format 15; -a2; -a3; = a1 b1 b2 a4")
+	})
+}
+
+func TestDeadlocksOfDeferredWaiters(t *testing.T) {
+	// The nested request of b fits beside c1 and a1, but it is deferred behind a2. It joins the line only if b2 ends.
+	const queue, nested = "slots p 9 fair; b1 x; b1 p take=3; c1 p,x amounts=1,0; a2 p,x amounts=3,0; ", "b1 p take=1 inside=1 nodeadlock; "
+	for name, steps := range map[string]string{
+		"a hold can end":            queue + nested + "? queued; -b2; = b1 b3",
+		"no hold can end":           queue + "b1 x inside=2; " + nested + "? deadlock",
+		"the last hold gets stuck":  queue + nested + "! waits for; b1 x inside=2; ? waits for",
+		"behind its user's own job": "slots p 2 fair; b1 x; b2 p take=1 inside=1; b1 p,x amounts=1,0; b1 p take=2 inside=1 nodeadlock; ? deadlock",
+	} {
+		t.Run(name, func(t *testing.T) { playPool(t, steps) })
+	}
+}

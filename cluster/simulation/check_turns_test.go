@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/lockerd/lockerd/fsm"
 )
 
 // This file has the rule of fair pools, and the precedence of a job that continues from a checkpoint.
@@ -11,6 +13,18 @@ import (
 // takesTurns reports whether the job's pool has been fair at some moment of its wait.
 func (j *fateJob) takesTurns() bool {
 	return j.lender() == nil && j.host.pool(j.lock).fair.wasSo(j.task.asked, time.Now())
+}
+
+// noteLines is called after each entry.
+func (f *fates) noteLines(m *fsm.Machine) {
+	if !slices.ContainsFunc(m.Pools(), func(p *fsm.SetSlots) bool { return p.Fair }) {
+		return
+	}
+	for _, w := range m.SnapshotOfClaims().Waits() {
+		if p := f.processOf(w.Request.Process); p != nil && w.Admitted > p.job.admitted {
+			p.job.admitted, p.job.joinedLine = w.Admitted, time.Now()
+		}
+	}
 }
 
 // mayHaveBeenDeferred reports whether a fair pool may have admitted the job later than it has asked. That takes another job of its

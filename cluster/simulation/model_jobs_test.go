@@ -84,12 +84,14 @@ type fateJob struct {
 	releases       bool         // it has sent its release
 	saved, moved   bool         // by lockctl checkpoint, and by lockctl restart
 	vanished       time.Time
-	leftQueue      time.Time // the table's latest event about its wait
-	foundLost      time.Time // when the table has accepted a node's report that the waiter is lost
-	waitCause      fsm.Cause // of that event
-	reportArrived  time.Time // the table's latest record of its failure without a run
-	endsAtReports  []int     // how many holds had ended at each record of its failure without a run
-	gone           bool      // over is closed
+	leftQueue      time.Time  // the table's latest event about its wait
+	joinedLine     time.Time  // its latest entry into the line of a fair pool
+	admitted       fsm.Millis // the same, by the table's clock
+	foundLost      time.Time  // when the table has accepted a node's report that the waiter is lost
+	waitCause      fsm.Cause  // of that event
+	reportArrived  time.Time  // the table's latest record of its failure without a run
+	endsAtReports  []int      // how many holds had ended at each record of its failure without a run
+	gone           bool       // over is closed
 }
 
 func (j *fateJob) String() string { return j.id }

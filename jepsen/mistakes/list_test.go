@@ -274,6 +274,11 @@ var mistakes = []mistake{
 		"fsm/longwait.go", "w.Request.Standby && ", "false && ",
 		simulation("standby job agent snapshot time", 64, "FALSE ALARM"),
 	},
+	{
+		"fair-wait-never-long", "a wait in the line of a fair pool gives no alarm",
+		"fsm/longwait.go", "min(counted, max(m.steadyTime(now), w.Admitted)-w.Admitted)", "0",
+		simulation("slots fair time", 1, "FALSE OK"),
+	},
 
 	// The attempts of a job.
 	{
