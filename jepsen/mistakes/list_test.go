@@ -277,7 +277,7 @@ var mistakes = []mistake{
 	{
 		"fair-wait-never-long", "a wait in the line of a fair pool gives no alarm",
 		"fsm/longwait.go", "min(counted, max(m.steadyTime(now), w.Admitted)-w.Admitted)", "0",
-		simulation("slots fair time", 1, "FALSE OK"),
+		ownTest(simulationPackage, "TestRareFates/a-fair-pool-stands-still-and-gives-an-alarm"),
 	},
 
 	// The attempts of a job.
