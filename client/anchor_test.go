@@ -2,7 +2,9 @@ package client
 
 import (
 	"errors"
+	"fmt"
 	"io"
+	"sync/atomic"
 	"testing"
 
 	"github.com/lockerd/lockerd/internal/test/testwait"
@@ -41,5 +43,50 @@ func TestCheckAnchor(t *testing.T) {
 			}
 			testwait.Until(t, "the client has closed its connections", func() bool { return f.sockets() == 0 })
 		})
+	}
+}
+
+// A server only names the port of this host. It is asked again when that port fails.
+func TestLaterAnchorsComeStraightFromTheNodeOfTheHost(t *testing.T) {
+	server, node := newFake(t, 2, nil), newFake(t, 2, nil)
+	var instance atomic.Int32 // of the node
+	elsewhere := transport.Status{Fault: &transport.Fault{Word: transport.WordElsewhere}}
+	server.setIntercept(func(q transport.Request, w io.Writer) bool {
+		if q.Verb == transport.VerbAnchor {
+			named := transport.AppendWatcher(nil, transport.Watcher{Instance: fmt.Sprint(instance.Load()), Network: "tcp", Addr: node.addr()})
+			_, _ = w.Write(elsewhere.Append(named, 2))
+		}
+		return q.Verb == transport.VerbAnchor
+	})
+	node.setIntercept(func(q transport.Request, w io.Writer) bool {
+		switch {
+		case q.Verb == transport.VerbFeatures:
+			_, _ = w.Write(transport.AppendFeatures(nil))
+		case q.Verb != transport.VerbAnchor:
+			return false
+		case q.Instance == fmt.Sprint(instance.Load()):
+			_, _ = w.Write(transport.AppendAnchored(nil, q.Fence))
+		default:
+			_, _ = w.Write(elsewhere.Append(nil, 2))
+		}
+		return true
+	})
+	l := newLocker(t, Options{Locks: []string{"x"}}, server)
+	err := l.Lock(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for starts := 1; starts <= 2; starts++ {
+		instance.Add(1)
+		for range 3 {
+			anchor, err := l.Anchor(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			anchor.Close()
+		}
+		if got := len(server.requests(transport.VerbAnchor)); got != starts {
+			t.Errorf("after %d starts of the node, the server was asked %d times", starts, got)
+		}
 	}
 }

@@ -165,6 +165,7 @@ func NewClient(config Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
+	base.shareIdle()
 	c := &Client{base: base}
 	c.open, c.shut = context.WithCancel(context.Background())
 	return c, nil

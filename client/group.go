@@ -1,16 +1,10 @@
 package client
 
 import (
-	"sync/atomic"
-
 	"github.com/lockerd/lockerd/internal/conn/lockers"
 	"github.com/lockerd/lockerd/internal/conn/tie"
 	"github.com/lockerd/lockerd/transport"
 )
-
-// groupIdle is how many connections a group keeps for later requests. With only one, parallel callers would keep
-// opening new ones.
-const groupIdle = 16
 
 func init() { lockers.NewGroup = newGroup }
 
@@ -22,7 +16,7 @@ func newGroup(options any) (lockers.Group, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.idle = make([]atomic.Pointer[conn], groupIdle)
+	l.shareIdle()
 	return group{l}, nil
 }
 

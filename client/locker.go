@@ -53,12 +53,13 @@ type commons struct {
 	servers   servers
 	listing   listing
 	home      home
-	host      string                 // this host's name: see FQDN
-	boot      string                 // the scope in which Options.PID is valid: see pidprobe.Here
-	start     uint64                 // start time of the process Options.PID, to detect a reused pid; 0 if unknown
-	idle      []atomic.Pointer[conn] // the connections of the last Unlocks, for the next Locks
-	ties      *tie.Keeper            // nil if the holds get no ties
-	unsettled tasks                  // releases that go on in the background
+	host      string                            // this host's name: see FQDN
+	boot      string                            // the scope in which Options.PID is valid: see pidprobe.Here
+	start     uint64                            // start time of the process Options.PID, to detect a reused pid; 0 if unknown
+	idle      []atomic.Pointer[conn]            // the connections of the last Unlocks, for the next Locks
+	watcher   atomic.Pointer[transport.Watcher] // the port of this host that a server has named, and that has given the last anchor
+	ties      *tie.Keeper                       // nil if the holds get no ties
+	unsettled tasks                             // releases that go on in the background
 }
 
 // WaitedFor returns the owner that had the lock when the latest call of Lock began to wait. It
@@ -410,6 +411,13 @@ func (l *Locker) Close() error {
 // this time needs no new connection. A program that never calls Close does not keep the
 // connection for long.
 const idleTime = time.Second
+
+// sharedIdle is how many connections the Lockers of a Client or a group keep for later requests. With only one,
+// parallel callers would keep opening new ones.
+const sharedIdle = 16
+
+// shareIdle prepares a new Locker for siblings that work in parallel.
+func (c *commons) shareIdle() { c.idle = make([]atomic.Pointer[conn], sharedIdle) }
 
 // keepIdle keeps a connection for the next Lock, but only for idleTime.
 func (l *Locker) keepIdle(c *conn) {

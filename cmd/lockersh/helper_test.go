@@ -62,6 +62,17 @@ func TestHelperServesManyCalls(t *testing.T) {
 			"the hold of a killed helper", granted + `replace; say "1 adopt [\"$ids\",\"1\",\"$token\",\"$A\"]"; event 1 adopted; busy; say "1 release"; event 1 released; busy`,
 			"75 0",
 		},
+		{
+			// The node has seen the caller's end when it frees B. The status of A is still on its way.
+			"only a named job waits for the last status", `cat >caller <<-'E'
+				` + helperTools + `
+				await() { until "$@"; do sleep 0.02; done; }
+				start; lock 1 $A --once 1h --once-retry; lock 2 $B; event 1 granted; event 2 granted
+				echo $helper >helper; kill -STOP $helper; say "1 0" "1 release"
+			E
+			setsid -w sh caller >/dev/null; lockersh --lock $B --quiet true; busy; kill -CONT $(cat helper)
+			lockersh --lock $A --once 1h --once-retry --quiet echo again; echo $?`, "75 0",
+		},
 		{"a grant that the caller has missed", granted + `replace; busy; say "1 adopt [\"$ids\",\"1\",\"\",\"$A\"]"; event 1 settled; busy`, "75 0"},
 		{"a borrower leaves its lender's hold", granted + `replace; say "1 adopt [\"$ids\",\"2\",\"$token\",\"$A\"]" "1 release"; event 1 settled; busy`, "75"},
 	} {

@@ -50,15 +50,18 @@ func (d *anchorDesk) run(ctx context.Context, job func() error) error {
 
 func (d *anchorDesk) knowsNoNode() bool { return int64(client.Clock()) < d.noNodeUntil.Load() }
 
-// A helperAnchor is the anchor of a call in a helper.
+// A helperAnchor is the anchor of a call in a helper. No child of Java or Node has the helper's input, so the work
+// ends with the caller, which the node watches. The anchor only lets the last status reach the cluster before
+// the next grant. So only a job with a name needs one.
 type helperAnchor struct {
 	work.Anchor
-	desk *anchorDesk
+	desk  *anchorDesk
+	named bool
 }
 
 // Take implements keep.Anchor.
 func (a *helperAnchor) Take(ctx context.Context, l *client.Locker) error {
-	if a.desk.knowsNoNode() {
+	if !a.named || a.desk.knowsNoNode() {
 		return client.ErrElsewhere
 	}
 	return a.desk.run(ctx, func() error {

@@ -91,7 +91,7 @@ func (c *session) newAnchor() (a keep.Anchor, end func()) {
 	if !c.isShared() {
 		return new(work.Anchor), func() {}
 	}
-	a = &helperAnchor{desk: c.helper.anchors}
+	a = &helperAnchor{desk: c.helper.anchors, named: c.in.named}
 	return a, a.Close
 }
 
