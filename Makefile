@@ -179,7 +179,7 @@ bench:
 # For example: make versus ARGS='--etcd /opt/etcd --rounds 20'
 versus: build
 	cd ./bench && go build -trimpath -o ../bin/versus .
-	bin/versus --out bin/versus.svg $(ARGS)
+	TMPDIR=$${TMPDIR:-/var/tmp} bin/versus --out bin/versus.svg $(ARGS)
 
 vulncheck:
 	@scripts/vulncheck $(GOVULNCHECK)

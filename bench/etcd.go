@@ -55,8 +55,8 @@ func startEtcd(d *daemons, program string, addrs []farm.Address) (version string
 		return nil
 	})
 	return version, []*system{
-		{name: "etcd Mutex", connect: e.mutex, waiting: e.waiting},
-		{name: "etcd Txn", connect: e.txn},
+		{name: "etcd Mutex", queues: true, connect: withLockers(e.mutex)},
+		{name: "etcd Txn", connect: withLockers(e.txn)},
 	}, err
 }
 
@@ -67,16 +67,6 @@ func (e *etcd) mutex(_ context.Context, _ int, lock string) (locker, error) {
 		return nil, err
 	}
 	return concurrency.NewMutex(s, lock), nil
-}
-
-// waiting counts the clients that wait for sharedLock. etcd stores one key for each waiter, and
-// one for the holder.
-func (e *etcd) waiting(ctx context.Context) (int, error) {
-	r, err := e.Get(ctx, sharedLock+"/", clientv3.WithPrefix(), clientv3.WithCountOnly())
-	if err != nil {
-		return 0, err
-	}
-	return int(r.Count) - 1, nil
 }
 
 // txn is a client of the fastest lock in etcd: a key that exists while the lock is held. This

@@ -20,12 +20,6 @@ import (
 // driverVariable makes this program the driver of the Go library.
 const driverVariable = "VERSUS_DRIVER"
 
-// warmPairs is the number of pairs after which the JIT compiler of a language has done its work.
-var warmPairs = map[string]int{"Java": 50_000, "Node": 3_000}
-
-// longestWarmUp bounds the time for the pairs of warmPairs.
-const longestWarmUp = 90 * time.Second
-
 // A library is one contestant of --libraries.
 type library struct {
 	language string
@@ -47,17 +41,13 @@ func (o *options) compareLibraries(ctx context.Context, out io.Writer) (err erro
 		return err
 	}
 	defer func() { err = errors.Join(err, d.close()) }()
-	l, err := withKeys(o.lockerd, d.dir)
+	l := &lockerd{name: usualName, program: o.lockerd}
+	err = l.start(ctx, d.dir, o.servers)
 	if err != nil {
-		return fmt.Errorf("cannot make the keys: %w", err)
-	}
-	socket := filepath.Join(d.dir, "agent.sock")
-	l.Farm, err = farm.New(ctx, farm.Options{Binary: o.lockerd, Servers: o.servers, Agents: 1, Key: l.serverKey, AgentArgs: []string{"--socket", socket}})
-	if err != nil {
-		return fmt.Errorf("cannot start lockerd: %w", err)
+		return err
 	}
 	defer func() { err = errors.Join(err, l.Close()) }()
-	all, err := o.ourLibraries(d, l, socket)
+	all, err := o.ourLibraries(d, l)
 	if err != nil {
 		return err
 	}
@@ -78,7 +68,7 @@ func (o *options) compareLibraries(ctx context.Context, out io.Writer) (err erro
 }
 
 // ourLibraries returns each installed language twice: beside the agent, and with TLS to the servers.
-func (o *options) ourLibraries(d *daemons, l *lockerd, socket string) ([]*library, error) {
+func (o *options) ourLibraries(d *daemons, l *lockerd) ([]*library, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -99,11 +89,11 @@ func (o *options) ourLibraries(d *daemons, l *lockerd, socket string) ([]*librar
 		return nil, err
 	}
 	servers := ""
-	for _, n := range l.Nodes[:o.servers] {
-		servers += fmt.Sprintf("%q, ", n.Client())
+	for _, server := range l.servers {
+		servers += fmt.Sprintf("%q, ", server)
 	}
 	var all []*library
-	for _, way := range []struct{ name, servers string }{{"agent", fmt.Sprintf("%q, %s", socket, servers)}, {"TLS", servers}} {
+	for _, way := range []struct{ name, servers string }{{"agent", fmt.Sprintf("%q, %s", l.socket, servers)}, {"TLS", servers}} {
 		config := filepath.Join(d.dir, way.name+".toml")
 		err := os.WriteFile(config, fmt.Appendf(nil, "servers = [%s]\nkey-file = %q\n", way.servers, l.clientKey), 0o600)
 		if err != nil {
@@ -194,24 +184,11 @@ func (o *options) measureLibraries(ctx context.Context, all []*library) (err err
 	return nil
 }
 
-// warm runs a library until its code is compiled. Turns of less than a second give only rough
-// figures, so they get only a short warm-up.
 func (l *library) warm(threads int, length time.Duration) error {
-	if length < time.Second {
-		_, err := l.driver.pairs(threads, 2*length)
-		return err
-	}
-	fmt.Fprintln(os.Stderr, "warming up", l.name())
-	done := 0
-	for range longestWarmUp / firstWarmUp {
-		c, err := l.driver.pairs(threads, firstWarmUp)
-		done += c.pairs
-		if err != nil || done >= warmPairs[l.language] {
-			return err
-		}
-	}
-	fmt.Fprintf(os.Stderr, "versus: the warm-up of %s has ended after %d of %d locks, so its figures may be too low\n", l.name(), done, warmPairs[l.language])
-	return nil
+	return warm(l.name(), l.language, length, func(length time.Duration) (int, error) {
+		c, err := l.driver.pairs(threads, length)
+		return c.pairs, err
+	})
 }
 
 // measure begins with a warm-up, because a library may have closed its connections since its last turn.
@@ -241,7 +218,7 @@ func (l *library) ratiosToPeers(all []*library, work int) string {
 
 func printLibraries(out io.Writer, about string, threads []int, all []*library) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(w, "%s\n\nthreads\tlibrary\tper second\tp50 ms\tp99 ms\tCPU ms\tratios to the peers\n", about)
+	fmt.Fprintf(w, "%s\n%s\n\nthreads\tlibrary\tper second\tp50 ms\tp99 ms\tCPU ms\tratios to the peers\n", about, setUp)
 	for i, n := range threads {
 		for _, l := range all {
 			var turns []turn

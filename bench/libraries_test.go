@@ -109,7 +109,7 @@ func TestOptionsOfLibraries(t *testing.T) {
 	if err != nil || !slices.Equal(o.clients, []int{1, 16}) {
 		t.Errorf("got %+v and %v, want 1 and 16 threads", o, err)
 	}
-	for args, want := range map[string]string{"--source missing": "--source", "--source .. --keys": "excludes"} {
+	for args, want := range map[string]string{"--source missing": "--source", "--source .. --keyless": "excludes"} {
 		_, err := parse(strings.Fields("--libraries --alone " + args))
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got the error %v, want one with %q", args, err, want)

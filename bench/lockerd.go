@@ -14,54 +14,79 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// lockerd is a lockerd cluster under test. Its clients use autounlock, so a lock ends when its
-// client dies. In etcd, a lease has the same effect.
+// The names of the lockerd clusters.
+const (
+	usualName    = "lockerd"
+	baselineName = "baseline"
+	keylessName  = "lockerd keyless"
+)
+
+// lockerd is a lockerd cluster under test, with one agent. A lock ends when its client dies. In etcd, a lease has
+// the same effect.
 type lockerd struct {
 	*farm.Farm
-	name                 string
-	program              string // path of lockerd; empty for the one beside this program
-	serverKey, clientKey string // paths of key files; empty for a cluster without keys
+	name    string
+	program string // path of lockerd; empty for the one beside this program
+
+	servers   []string // their client ports
+	socket    string   // of the agent
+	clientKey string   // path of a key file; empty for keylessName
 }
 
-// baselineName is the name of the system that --baseline adds.
-const baselineName = "baseline"
-
-// withKeys writes new keys into dir, for a cluster that is not started yet.
-func withKeys(program, dir string) (*lockerd, error) {
-	l := &lockerd{name: "lockerd keys", program: program, serverKey: filepath.Join(dir, "server.key"), clientKey: filepath.Join(dir, "client.key")}
-	server := keys.New()
-	lower, err := server.For(keys.Client)
+// start starts the nodes, as lockctl init would set them up. They keep their socket and keys below dir.
+func (l *lockerd) start(ctx context.Context, dir string, servers int) error {
+	dir, err := os.MkdirTemp(dir, "")
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return l, errors.Join(os.WriteFile(l.serverKey, []byte(server.Line()), 0o600), os.WriteFile(l.clientKey, []byte(lower.Line()), 0o600))
-}
-
-// client makes a locker that uses the Go library, package client.
-func (l lockerd) client(_ context.Context, i int, lock string) (locker, error) {
-	var hosts []string
-	for j := range l.Nodes {
-		hosts = append(hosts, l.Nodes[(i+j)%len(l.Nodes)].Client())
+	l.socket = filepath.Join(dir, "agent.sock")
+	o := farm.Options{Binary: l.program, Servers: servers, Agents: 1, AgentArgs: []string{"--socket", l.socket}}
+	if l.name != keylessName {
+		o.DefaultAccess = true
+		o.Key, o.AgentKey, l.clientKey = filepath.Join(dir, "server.key"), filepath.Join(dir, "agent.key"), filepath.Join(dir, "client.key")
+		server := keys.New()
+		err = errors.Join(writeKey(o.Key, server, keys.Server), writeKey(o.AgentKey, server, keys.Agent), writeKey(l.clientKey, server, keys.Client))
 	}
-	return client.New(client.Options{Hosts: hosts, Locks: []string{lock}, User: fmt.Sprint("client-", i), Autounlock: true, KeyFile: l.clientKey})
-}
-
-// waiting counts the clients that wait for sharedLock. It uses the cluster's total number of
-// waiters, because no other lock has waiters.
-func (l lockerd) waiting(ctx context.Context) (int, error) {
-	s, err := l.Nodes[0].Status(ctx)
+	if err == nil {
+		l.Farm, err = farm.New(ctx, o)
+	}
 	if err != nil {
-		return 0, err
+		return fmt.Errorf("cannot start %s: %w", l.name, err)
 	}
-	return s.Counts.Waits, nil
+	for _, n := range l.Nodes[:servers] {
+		l.servers = append(l.servers, n.Client())
+	}
+	return nil
+}
+
+func writeKey(path string, server keys.Key, role keys.Role) error {
+	key, err := server.For(role)
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(path, []byte(key.Line()), 0o600)
+}
+
+// system returns the Go library beside the agent. All its clients share one Client, as the goroutines of a program do.
+func (l *lockerd) system() (*system, error) {
+	c, err := client.NewClient(client.Config{Hosts: append([]string{l.socket}, l.servers...), KeyFile: l.clientKey})
+	connect := func(_ context.Context, _ int, lock string) (pair, error) {
+		return func(ctx context.Context, work func()) error {
+			return c.Do(ctx, lock, func(context.Context, *client.Hold) error {
+				work()
+				return nil
+			})
+		}, nil
+	}
+	return &system{name: l.name, ours: l.name != baselineName, queues: true, connect: connect}, err
 }
 
 // line makes the client that lockbench uses, but with autounlock.
-func (l lockerd) line(ctx context.Context, i int, lock string) (locker, error) {
+func (l *lockerd) line(ctx context.Context, i int, lock string) (locker, error) {
 	o := loadgen.NewOwner(fmt.Sprint("line-", i), lock)
 	for _, q := range []*transport.Request{&o.Take, &o.Release} {
 		q.Autounlock, q.Host, q.PID = true, client.FQDN(), int32(os.Getpid())
 	}
-	c, err := loadgen.DialerFor(i, 1, loadgen.Port{Addr: l.Nodes[i%len(l.Nodes)].Client()}).Connect(ctx)
+	c, err := loadgen.DialerFor(i, 1, loadgen.Port{Addr: l.servers[i%len(l.servers)]}).Connect(ctx)
 	return loadgen.Line{Conn: c, Owner: o}, err
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/internal/test/loadgen"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -30,7 +31,7 @@ type options struct {
 	clients  []int
 	waiters  int
 	line     bool
-	keys     bool
+	keyless  bool
 	alone    bool // leave out the other products
 	out      string
 	lockerd  string            // path of the program
@@ -82,9 +83,9 @@ func parse(args []string) (*options, error) {
 	f.IntVar(&o.rounds, "rounds", 5, "measure every system `N` times; the systems take turns")
 	f.DurationVar(&o.length, "for", time.Second, "the `time` of one measurement")
 	f.IntSliceVar(&o.clients, "clients", []int{1, 16, 256}, "measure with each of these `numbers` of clients")
-	f.IntVar(&o.waiters, "waiters", 100, "hand one lock through a queue of `N` clients")
-	f.BoolVar(&o.line, "line", false, "also measure lockerd's plain line protocol")
-	f.BoolVar(&o.keys, "keys", false, "also measure a second lockerd cluster, with a key and TLS")
+	f.IntVar(&o.waiters, "waiters", 50, "let `N` clients queue for one lock again and again")
+	f.BoolVar(&o.keyless, "keyless", false, "also measure a second lockerd cluster, without a key and TLS")
+	f.BoolVar(&o.line, "line", false, "like --keyless, and also measure the plain line protocol at the servers of that cluster")
 	f.Func("baseline", "also measure the lockerd in this `directory`, such as an earlier release", func(dir string) error {
 		path, err := filepath.Abs(filepath.Join(dir, "lockerd"))
 		if err == nil {
@@ -95,7 +96,7 @@ func parse(args []string) (*options, error) {
 	f.BoolVar(&o.libraries, "libraries", false, "measure the libraries for Go, Python, Java and Node instead; --clients then counts threads (default 1,16)")
 	f.StringVar(&o.python, "python", "python3", "with --libraries: the `program` that runs Python")
 	f.StringVar(&o.source, "source", ".", "with --libraries: the `directory` of lockerd's source")
-	f.BoolVar(&o.alone, "alone", false, "with --keys, --baseline or --libraries: leave out the other products")
+	f.BoolVar(&o.alone, "alone", false, "with --keyless, --baseline or --libraries: leave out the other products")
 	f.StringVar(&o.out, "out", "versus.svg", "write the chart to this `file`")
 	f.StringVar(&o.lockerd, "lockerd", "", "`path` of lockerd (default: beside this program)")
 	for _, p := range peers {
@@ -114,6 +115,7 @@ func parse(args []string) (*options, error) {
 	if o.length <= 0 || slices.Min(append(o.clients, o.servers, o.rounds, o.waiters)) < 1 {
 		return nil, errors.New("--servers, --rounds, --for, --clients and --waiters must be greater than 0")
 	}
+	o.keyless = o.keyless || o.line
 	if o.libraries {
 		err := o.checkLibraries(f.Changed("clients"))
 		if err != nil {
@@ -124,8 +126,8 @@ func parse(args []string) (*options, error) {
 }
 
 func (o *options) checkLibraries(hasClients bool) error {
-	if o.keys || o.line || o.baseline != "" {
-		return errors.New("--libraries excludes --keys, --line and --baseline")
+	if o.keyless || o.baseline != "" {
+		return errors.New("--libraries excludes --keyless, --line and --baseline")
 	}
 	if !hasClients {
 		o.clients = []int{1, 16}
@@ -143,9 +145,9 @@ func (o *options) findPeers() error {
 	if o.servers > 1 && o.peers["redis"] != "" {
 		return errors.New("--redis needs --servers 1: servers of Redis do not agree on their locks")
 	}
-	withItself := o.keys || o.baseline != "" || o.libraries
+	withItself := o.keyless || o.baseline != "" || o.libraries
 	if o.alone && (!withItself || len(o.peers) > 0) {
-		return errors.New("--alone compares lockerd only with itself: give --keys, --baseline or --libraries, and no path of another product")
+		return errors.New("--alone compares lockerd only with itself: give --keyless, --baseline or --libraries, and no path of another product")
 	}
 	if o.alone || len(o.peers) > 0 {
 		return nil
@@ -180,20 +182,17 @@ func (o *options) run(ctx context.Context, out io.Writer) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, d.close()) }()
-	clusters := []*lockerd{{name: "lockerd", program: o.lockerd}}
+	clusters := []*lockerd{{name: usualName, program: o.lockerd}}
 	if o.baseline != "" {
 		clusters = append(clusters, &lockerd{name: baselineName, program: o.baseline})
 	}
-	if o.keys {
-		l, err := withKeys(o.lockerd, d.dir)
-		if err != nil {
-			return fmt.Errorf("cannot make the keys: %w", err)
-		}
-		clusters = append(clusters, l)
+	if o.keyless {
+		clusters = append(clusters, &lockerd{name: keylessName, program: o.lockerd})
 	}
 	for _, l := range clusters {
-		if l.Farm, err = farm.New(ctx, farm.Options{Binary: l.program, Servers: o.servers, Key: l.serverKey}); err != nil {
-			return fmt.Errorf("cannot start %s: %w", l.name, err)
+		err = l.start(ctx, d.dir, o.servers)
+		if err != nil {
+			return err
 		}
 		defer func() { err = errors.Join(err, l.Close()) }()
 	}
@@ -202,8 +201,8 @@ func (o *options) run(ctx context.Context, out io.Writer) (err error) {
 		return context.Cause(d.ctx) // a signal has arrived, or a peer's server has exited
 	}
 	for _, l := range clusters {
-		if err == nil && len(l.Running()) < o.servers {
-			err = fmt.Errorf("a server of %s has ended", l.name)
+		if err == nil && len(l.Running()) < len(l.Nodes) {
+			err = fmt.Errorf("a node of %s has ended", l.name)
 		}
 	}
 	if err != nil {
@@ -220,7 +219,6 @@ func (o *options) run(ctx context.Context, out io.Writer) (err error) {
 }
 
 // measure starts the peers, connects the clients of all systems, and lets the systems take turns.
-// clusters[0] must be the lockerd cluster without keys.
 func (o *options) measure(clusters []*lockerd, d *daemons) (*results, error) {
 	ctx := d.ctx
 	systems, versions, err := o.startSystems(clusters, d)
@@ -231,7 +229,8 @@ func (o *options) measure(clusters []*lockerd, d *daemons) (*results, error) {
 		if err := s.connectAll(ctx, slices.Max(o.clients), o.waiters); err != nil {
 			return nil, fmt.Errorf("connect the clients of %s: %w", s.name, err)
 		}
-		if _, err := s.pairs(ctx, slices.Max(o.clients), firstWarmUp); err != nil {
+		err := s.warm(ctx, o.length)
+		if err != nil {
 			return nil, fmt.Errorf("warm up %s: %w", s.name, err)
 		}
 	}
@@ -253,7 +252,11 @@ func (o *options) measure(clusters []*lockerd, d *daemons) (*results, error) {
 // products, with the versions of the peers.
 func (o *options) startSystems(clusters []*lockerd, d *daemons) (systems []*system, versions string, err error) {
 	for _, l := range clusters {
-		systems = append(systems, &system{name: l.name, ours: l.name != baselineName, keys: l.serverKey != "", connect: l.client, waiting: l.waiting})
+		s, err := l.system()
+		if err != nil {
+			return nil, "", err
+		}
+		systems = append(systems, s)
 	}
 	versions = "lockerd"
 	for _, p := range peers {
@@ -271,8 +274,8 @@ func (o *options) startSystems(clusters []*lockerd, d *daemons) (systems []*syst
 		systems = append(systems, more...)
 		versions += ", " + version
 	}
-	if l := clusters[0]; o.line {
-		systems = append(systems, &system{name: "lockerd line", ours: true, connect: l.line, waiting: l.waiting})
+	if keyless := clusters[len(clusters)-1]; o.line {
+		systems = append(systems, &system{name: "lockerd line", ours: true, queues: true, connect: withLockers(keyless.line)})
 	}
 	return systems, versions, nil
 }
@@ -284,14 +287,19 @@ func (o *options) measureRound(ctx context.Context, r *results, round int) error
 		for i := range r.systems {
 			i = (i + round) % len(r.systems)
 			s := r.systems[i]
-			var t turn
+			var times loadgen.Samples
 			var err error
-			if w < len(o.clients) {
-				t, err = s.pairs(ctx, o.clients[w], o.length)
-			} else if s.waiting != nil {
-				t, err = s.handoffs(ctx)
-			} else {
+			switch {
+			case w < len(o.clients):
+				times, err = pairs(ctx, s.own[:o.clients[w]], o.length)
+			case s.queues:
+				times, err = handoffs(ctx, s.shared, o.length)
+			default:
 				continue
+			}
+			var t turn
+			if err == nil {
+				t, err = newTurn(times, o.length)
 			}
 			if err != nil {
 				return fmt.Errorf("measure %s with %s: %w", s.name, work, err)

@@ -18,8 +18,8 @@ func TestPeersAreFoundOrNamed(t *testing.T) {
 	if _, err := parse(nil); err == nil || !strings.Contains(err.Error(), "install Debian's etcd-server") {
 		t.Errorf("without any peer: got error %v, want it to say what to install", err)
 	}
-	if _, err := parse([]string{"--keys"}); err != nil {
-		t.Errorf("--keys without any peer: %v", err)
+	if _, err := parse([]string{"--keyless"}); err != nil {
+		t.Errorf("--keyless without any peer: %v", err)
 	}
 	for _, name := range []string{"etcd", "redis-server", "other", "lockerd"} {
 		if err := os.WriteFile(filepath.Join(dir, name), nil, 0o755); err != nil {
@@ -34,13 +34,13 @@ func TestPeersAreFoundOrNamed(t *testing.T) {
 		{"--servers 1", "etcd redis"},
 		{"--zookeeper other", "zookeeper"},
 		{"--redis redis-server", "--redis needs --servers 1"},
-		{"--keys", "etcd"},
-		{"--keys --alone", ""},
+		{"--keyless", "etcd"},
+		{"--keyless --alone", ""},
 		{"--baseline " + dir, "etcd"},
 		{"--alone --baseline " + dir, ""},
 		{"--baseline missing", "missing/lockerd"},
-		{"--alone", "give --keys"},
-		{"--keys --alone --etcd etcd", "no path of another product"},
+		{"--alone", "give --keyless"},
+		{"--keyless --alone --etcd etcd", "no path of another product"},
 		{"--etcd missing", "not found"},
 		{"--servers 0", "greater than 0"},
 	} {

@@ -34,7 +34,7 @@ type delays struct {
 
 // compareRecovery lets lockerd and the baseline take turns at each recovery, and prints the times.
 func (o *options) compareRecovery(ctx context.Context, out io.Writer) error {
-	builds := [...]*lockerd{{name: "lockerd", program: o.lockerd}, {name: baselineName, program: o.baseline}}
+	builds := [...]*lockerd{{name: usualName, program: o.lockerd}, {name: baselineName, program: o.baseline}}
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "\nTime from kill -9 to the next grant.\n\nkilled\t\tp50 ms\tworst ms")
 	for _, r := range recoveries {

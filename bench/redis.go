@@ -42,7 +42,7 @@ func runRedis(d *daemons, program string, a farm.Address, args ...string) (versi
 	connect := func(_ context.Context, i int, lock string) (locker, error) {
 		return &redisLock{c, lock, fmt.Sprint("client-", i)}, nil
 	}
-	return version, []*system{{name: "Redis", connect: connect}}, err
+	return version, []*system{{name: "Redis", connect: withLockers(connect)}}, err
 }
 
 // redisLock is a key that exists while the lock is held. Its value is the owner's name. This lock has

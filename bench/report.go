@@ -7,11 +7,14 @@ import (
 	"text/tabwriter"
 )
 
+// setUp tells the reader of a table what differs between the systems.
+const setUp = "lockerd has a key and TLS. The other products have no TLS."
+
 // results holds all measurements: one for each kind of work, system and round.
 type results struct {
 	about   string
-	work    []string // the handoffs are last
-	systems []*system
+	work    []string   // the handoffs are last
+	systems []*system  // lockerd's usual set-up is first
 	turns   [][][]turn // indexed by work, system and round; a system without a queue has no rounds of handoffs
 }
 
@@ -52,14 +55,14 @@ func ratio(ours, other []turn) float64 {
 // print writes the ratios, and then the medians of all systems.
 func (r *results) print(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(w, "%s\n\nLocks per second, as ratios. Above 1, the first of the two systems is faster.\n\n", r.about)
+	fmt.Fprintf(w, "%s\n%s\n\nLocks per second, as ratios. Above 1, the first of the two systems is faster.\n\n", r.about, setUp)
 	for _, work := range r.work {
 		fmt.Fprint(w, "\t", work)
 	}
 	fmt.Fprintln(w)
 	for i, ours := range r.systems {
 		for j, other := range r.systems {
-			if compared := ours.ours && !other.ours || ours.keys && j == 0; !compared {
+			if compared := ours.ours && !other.ours || i == 0 && j > 0; !compared {
 				continue
 			}
 			fmt.Fprintf(w, "%s / %s", ours.name, other.name)

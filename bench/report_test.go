@@ -2,12 +2,17 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"encoding/xml"
 	"errors"
 	"io"
+	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/lockerd/lockerd/internal/test/loadgen"
 )
 
 func TestMedian(t *testing.T) {
@@ -97,17 +102,38 @@ func TestTableHasRatios(t *testing.T) {
 	}
 }
 
-func TestKeysAreComparedWithNoKeys(t *testing.T) {
-	r := &results{systems: []*system{{name: "plain", ours: true}, {name: "keys", ours: true, keys: true}, {name: "line", ours: true}}}
+func TestUsualSetUpIsComparedWithOurOthers(t *testing.T) {
+	r := &results{systems: []*system{{name: "usual", ours: true}, {name: "keyless", ours: true}, {name: "line", ours: true}}}
 	r.add("clients: 1")
-	r.turns[0] = [][]turn{{{200}}, {{180}}, {{300}}}
+	r.turns[0] = [][]turn{{{180}}, {{200}}, {{300}}}
 	var b bytes.Buffer
-	if err := r.print(&b); err != nil {
-		t.Fatal(err)
+	err := r.print(&b)
+	if want := "usual / keyless  0.90\nusual / line     0.60"; err != nil || !strings.Contains(b.String(), want) || strings.Count(b.String(), " / ") != 2 {
+		t.Errorf("got %v, want %q as the only ratios in\n%s", err, want, &b)
 	}
-	if want := "keys / plain  0.90"; !strings.Contains(b.String(), want) || strings.Count(b.String(), " / ") != 1 {
-		t.Errorf("want %q as the only ratio in\n%s", want, &b)
-	}
+}
+
+// Each client has the lock for 2 ms. A queue that ran empty would give only five handoffs.
+func TestQueueStaysFullAndOnlyTheWindowCounts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		lock := make(chan struct{}, 1)
+		clients := slices.Repeat([]pair{func(_ context.Context, work func()) error {
+			lock <- struct{}{}
+			work()
+			time.Sleep(2 * time.Millisecond)
+			<-lock
+			return nil
+		}}, 5)
+		for name, measure := range map[string]func() (loadgen.Samples, error){
+			"handoffs": func() (loadgen.Samples, error) { return handoffs(t.Context(), clients, time.Second) },
+			"pairs":    func() (loadgen.Samples, error) { return pairs(t.Context(), clients[:1], time.Second) },
+		} {
+			times, err := measure()
+			if got := times.Spread(); err != nil || got.Count != 500 || got.Worst.Float() != 2 {
+				t.Errorf("%s: got %+v, %v; want 500 of 2 ms", name, got, err)
+			}
+		}
+	})
 }
 
 func TestMissingTimesOfLockbenchAreAnError(t *testing.T) {

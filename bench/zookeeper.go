@@ -53,7 +53,7 @@ func startZooKeeper(d *daemons, program string, addrs []farm.Address) (version s
 		}
 		return nil
 	})
-	return version, []*system{{name: "ZooKeeper", connect: z.lock, waiting: z.waiting}}, err
+	return version, []*system{{name: "ZooKeeper", queues: true, language: "Java", connect: withLockers(z.lock)}}, err
 }
 
 // serves returns the version of a server, or an error if the server is not ready for clients yet.
@@ -119,16 +119,4 @@ func (l zkLock) Lock(ctx context.Context) error {
 func (l zkLock) Unlock(ctx context.Context) error {
 	defer context.AfterFunc(ctx, l.conn.Close)()
 	return l.lock.Unlock()
-}
-
-// waiting counts the clients that wait for sharedLock. The lock has a child znode for each
-// waiter, and one for the holder.
-func (z zooKeeper) waiting(ctx context.Context) (int, error) {
-	c, err := z.connect(ctx)
-	if err != nil {
-		return 0, err
-	}
-	defer c.Close()
-	nodes, _, err := c.Children("/" + sharedLock)
-	return len(nodes) - 1, err
 }

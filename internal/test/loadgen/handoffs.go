@@ -9,12 +9,8 @@ import (
 
 // Queue is one lock with the clients that pass it on.
 type Queue struct {
-	Holder  Locker // has the lock already
-	Waiters []Locker
-
-	// Full returns when all waiters are queued. It is nil if they were queued beforehand, so that their
-	// Lock only waits for the grant.
-	Full func(context.Context) error
+	Holder  Locker   // has the lock already
+	Waiters []Locker // are queued already, so their Lock only waits for the grant
 }
 
 // Handoffs is the result of [Queue.Pass].
@@ -38,11 +34,6 @@ func (q Queue) Pass(ctx context.Context, limit time.Duration) (Handoffs, error) 
 	)
 	release := func(ctx context.Context) error {
 		defer interruptWith(ctx, q.Holder)()
-		if q.Full != nil {
-			if err := q.Full(ctx); err != nil {
-				return err
-			}
-		}
 		mu.Lock()
 		began = time.Now()
 		released = began

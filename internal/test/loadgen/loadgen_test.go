@@ -34,14 +34,11 @@ func TestPairsLeaveOutTheWarmUp(t *testing.T) {
 	})
 }
 
-func TestHandoffsCountFromAFullQueueUntilTheLimit(t *testing.T) {
+func TestHandoffsCountUntilTheLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := make(slowLock, 1)
 		l <- struct{}{}
-		q := Queue{Holder: l, Waiters: slices.Repeat([]Locker{l}, 10), Full: func(context.Context) error {
-			time.Sleep(time.Minute)
-			return nil
-		}}
+		q := Queue{Holder: l, Waiters: slices.Repeat([]Locker{l}, 10)}
 		const limit = 7 * time.Millisecond
 		h, err := q.Pass(t.Context(), limit)
 		if err != nil || !slices.Equal(h.Times, ms(2, 2, 2)) || len(h.Order) != 3 || h.Length != limit {
