@@ -79,7 +79,7 @@ func (o *options) ourLibraries(d *daemons, l *lockerd) ([]*library, error) {
 	}
 	certificate, err := exec.CommandContext(d.ctx, filepath.Join(bin, "lockctl"), "keygen", "--cert", l.clientKey, "--any-user").Output()
 	if err == nil {
-		err = os.WriteFile(filepath.Join(d.dir, "client.pem"), certificate, 0o600)
+		err = os.WriteFile(filepath.Join(filepath.Dir(l.clientKey), "client.pem"), certificate, 0o600)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot make a certificate with lockctl: %w", err)

@@ -289,17 +289,18 @@ func (o *options) measureRound(ctx context.Context, r *results, round int) error
 			s := r.systems[i]
 			var times loadgen.Samples
 			var err error
+			length := o.length
 			switch {
 			case w < len(o.clients):
-				times, err = pairs(ctx, s.own[:o.clients[w]], o.length)
+				times, err = pairs(ctx, s.own[:o.clients[w]], length)
 			case s.queues:
-				times, err = handoffs(ctx, s.shared, o.length)
+				times, length, err = handoffs(ctx, s.shared, length)
 			default:
 				continue
 			}
 			var t turn
 			if err == nil {
-				t, err = newTurn(times, o.length)
+				t, err = newTurn(times, length)
 			}
 			if err != nil {
 				return fmt.Errorf("measure %s with %s: %w", s.name, work, err)

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -104,7 +103,7 @@ func (s *system) warm(ctx context.Context, length time.Duration) error {
 	return warm(s.name, s.language, length, func(length time.Duration) (int, error) {
 		times, err := pairs(ctx, s.own, length)
 		if err == nil && s.queues {
-			_, err = handoffs(ctx, s.shared, length/4)
+			_, _, err = handoffs(ctx, s.shared, length/4)
 		}
 		return len(times), err
 	})
@@ -127,56 +126,56 @@ func newTurn(times loadgen.Samples, length time.Duration) (turn, error) {
 	return turn{float64(s.Count) / length.Seconds(), s.P50.Float(), s.P99.Float()}, nil
 }
 
-// A window is the time of a measurement, which begins after warmUp.
-type window struct{ begin, end time.Time }
-
-func newWindow(length time.Duration) window {
-	begin := time.Now().Add(warmUp)
-	return window{begin, begin.Add(length)}
-}
-
-func (w window) has(t time.Time) bool { return !t.Before(w.begin) && t.Before(w.end) }
-
-// repeat lets each of n clients call step again and again, until the window ends.
-func (w window) repeat(ctx context.Context, n int, step func(ctx context.Context, i int) error) error {
-	ctx, cancel := context.WithDeadline(ctx, w.end.Add(timeout))
+// repeat lets each of n clients call step again and again, until it reports that the measurement is over.
+func repeat(ctx context.Context, n int, length time.Duration, step func(ctx context.Context, i int) (over bool, err error)) error {
+	ctx, cancel := context.WithTimeout(ctx, length+timeout)
 	defer cancel()
-	return loadgen.Each(ctx, n, n, func(ctx context.Context, i int) (err error) {
-		for err == nil && time.Now().Before(w.end) {
-			err = errors.Join(step(ctx, i), ctx.Err())
+	return loadgen.Each(ctx, n, n, func(ctx context.Context, i int) error {
+		for ctx.Err() == nil {
+			over, err := step(ctx, i)
+			if over || err != nil {
+				return err
+			}
 		}
-		return err
+		return context.Cause(ctx)
 	})
 }
 
-// pairs lets each client take and release its own lock in a loop. It returns the time of each pair.
+// pairs lets each client take and release its own lock in a loop. It returns the time of each pair after the warm-up.
 func pairs(ctx context.Context, clients []pair, length time.Duration) (loadgen.Samples, error) {
-	w, parts := newWindow(length), make([]loadgen.Samples, len(clients))
-	err := w.repeat(ctx, len(clients), func(ctx context.Context, i int) error {
-		began := time.Now()
+	begin, parts := time.Now().Add(warmUp), make([]loadgen.Samples, len(clients))
+	err := repeat(ctx, len(clients), length, func(ctx context.Context, i int) (bool, error) {
+		asked := time.Now()
 		err := clients[i](ctx, func() {})
-		if now := time.Now(); w.has(now) {
-			parts[i] = append(parts[i], now.Sub(began))
+		at := time.Since(begin)
+		if at >= 0 && at < length {
+			parts[i] = append(parts[i], time.Since(asked))
 		}
-		return err
+		return at >= length, err
 	})
 	return slices.Concat(parts...), err
 }
 
 // handoffs lets the clients of one lock queue again after each release, so the queue stays full. It returns the
-// time from each grant to the next one.
-func handoffs(ctx context.Context, clients []pair, length time.Duration) (times loadgen.Samples, _ error) {
-	var mu sync.Mutex
-	w, last := newWindow(length), time.Now()
-	work := func() {
-		mu.Lock()
-		defer mu.Unlock()
-		now := time.Now()
-		if w.has(now) {
-			times = append(times, now.Sub(last))
-		}
-		last = now
-	}
-	err := w.repeat(ctx, len(clients), func(ctx context.Context, i int) error { return clients[i](ctx, work) })
-	return times, err
+// time from each grant to the next one, and their sum. The warm-up has a grant for each client.
+func handoffs(ctx context.Context, clients []pair, length time.Duration) (times loadgen.Samples, sum time.Duration, _ error) {
+	var (
+		mu     sync.Mutex
+		grants int
+		last   time.Time
+	)
+	begin := time.Now().Add(warmUp)
+	err := repeat(ctx, len(clients), length, func(ctx context.Context, i int) (over bool, _ error) {
+		err := clients[i](ctx, func() {
+			mu.Lock()
+			defer mu.Unlock()
+			now := time.Now()
+			if grants >= len(clients) && last.After(begin) && sum < length {
+				times, sum = append(times, now.Sub(last)), sum+now.Sub(last)
+			}
+			grants, last, over = grants+1, now, sum >= length
+		})
+		return over, err
+	})
+	return times, sum, err
 }

@@ -11,8 +11,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/lockerd/lockerd/internal/test/loadgen"
 )
 
 func TestMedian(t *testing.T) {
@@ -124,14 +122,13 @@ func TestQueueStaysFullAndOnlyTheWindowCounts(t *testing.T) {
 			<-lock
 			return nil
 		}}, 5)
-		for name, measure := range map[string]func() (loadgen.Samples, error){
-			"handoffs": func() (loadgen.Samples, error) { return handoffs(t.Context(), clients, time.Second) },
-			"pairs":    func() (loadgen.Samples, error) { return pairs(t.Context(), clients[:1], time.Second) },
-		} {
-			times, err := measure()
-			if got := times.Spread(); err != nil || got.Count != 500 || got.Worst.Float() != 2 {
-				t.Errorf("%s: got %+v, %v; want 500 of 2 ms", name, got, err)
-			}
+		times, sum, err := handoffs(t.Context(), clients, time.Second)
+		if got := times.Spread(); err != nil || got.Count != 500 || got.Worst.Float() != 2 || sum != time.Second {
+			t.Errorf("got the handoffs %+v in %v, %v; want 500 of 2 ms", got, sum, err)
+		}
+		times, err = pairs(t.Context(), clients[:1], time.Second)
+		if got := times.Spread(); err != nil || got.Count != 500 || got.Worst.Float() != 2 {
+			t.Errorf("got the pairs %+v, %v; want 500 of 2 ms", got, err)
 		}
 	})
 }
