@@ -52,7 +52,8 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 			r, err := lead.readIndex(ctx)
 			return binary.AppendUvarint(binary.AppendUvarint(nil, r.index), uint64(r.now)), err
 		},
-		peerwire.AskTable: srv.answerTable,
+		peerwire.AskTable:    srv.answerTable,
+		peerwire.AskQuestion: srv.answerQuestion,
 		peerwire.AskStatus: func(ctx context.Context, payload []byte) ([]byte, error) {
 			q, err := decoded[peerwire.StatusQuery](payload, nil)
 			if err != nil {

@@ -120,6 +120,7 @@
 //	raftnode.go, read*.go              Raft, and linearizable reads
 //	internal/replica                   this server's copy of the table
 //	callleader.go, answers.go          questions between nodes
+//	inquire.go, internal/question      answers from a part of the table, for servers and agents
 //	bootstrap.go, gossip.go, roster.go forming a new cluster, and finding live nodes
 //	departures.go                      agents that have stopped, or are silent
 //	members.go, remove.go, transfer.go adding and removing servers, changing the leader

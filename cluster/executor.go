@@ -1,8 +1,10 @@
 package cluster
 
 import (
+	"context"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/orders"
+	"github.com/lockerd/lockerd/cluster/internal/question"
 )
 
 // Types for the executor, which carries out orders on this host.
@@ -29,3 +31,8 @@ type tableForTasks struct{ *Node }
 func (t tableForTasks) Host() string          { return t.cfg.Host }
 func (t tableForTasks) Place() liveness.Place { return t.liveness.Place() }
 func (t tableForTasks) Closed() bool          { return t.life.ctx.Err() != nil }
+
+func (t tableForTasks) TaskHolds(ctx context.Context, q orders.HoldQuery) ([]orders.TaskHold, error) {
+	a, err := t.Inquire(ctx, question.Question{Topic: question.TaskHolds, Task: q})
+	return a.TaskHolds, err
+}

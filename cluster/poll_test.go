@@ -110,13 +110,13 @@ func TestPidstatdReportsDeathsWithoutANode(t *testing.T) {
 // dead.
 type fakeRemote struct {
 	mu      sync.Mutex
-	asks    []question
+	asks    []pidQuestion
 	dead    map[int32]bool
-	answers chan question
+	answers chan pidQuestion
 	closed  bool
 }
 
-type question struct {
+type pidQuestion struct {
 	at  netip.Addr
 	pid int32
 	t   time.Time
@@ -137,7 +137,7 @@ func (e *fakeRemote) Ask(_ context.Context, at netip.Addr, pid int32) error {
 	if e.closed {
 		return net.ErrClosed
 	}
-	q := question{at, pid, time.Now()}
+	q := pidQuestion{at, pid, time.Now()}
 	e.asks = append(e.asks, q)
 	if e.dead[pid] {
 		e.answers <- q
@@ -168,7 +168,7 @@ func (e *fakeRemote) kill(pid int32) {
 }
 
 // since returns the questions that were asked later than the given time.
-func (e *fakeRemote) since(from time.Time) (list []question) {
+func (e *fakeRemote) since(from time.Time) (list []pidQuestion) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, q := range e.asks {
@@ -195,7 +195,7 @@ func TestSimulatedPollRateIsBounded(t *testing.T) {
 			c.Remote = func() (Remote, error) {
 				mu.Lock()
 				defer mu.Unlock()
-				e := &fakeRemote{dead: make(map[int32]bool), answers: make(chan question, 1000)}
+				e := &fakeRemote{dead: make(map[int32]bool), answers: make(chan pidQuestion, 1000)}
 				remotes[c.Name] = append(remotes[c.Name], e)
 				return e, nil
 			}

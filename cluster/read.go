@@ -33,7 +33,7 @@ func (srv *server) status(ctx context.Context, owner string, locks []string) (fs
 }
 
 // Table returns all holds and waiters. Normally the read is linearizable. With stale, a server
-// returns its own copy of the table, which may be older.
+// returns its own copy of the table, which may be older. For less than all, use [Node.Inquire].
 func (n *Node) Table(ctx context.Context, stale bool) (fsm.Table, error) {
 	now, snap, err := n.role.capture(ctx, stale)
 	if err != nil {
@@ -45,16 +45,21 @@ func (n *Node) Table(ctx context.Context, stale bool) (fsm.Table, error) {
 }
 
 func (srv *server) capture(ctx context.Context, stale bool) (fsm.Millis, *fsm.Snapshot, error) {
-	var leaderTime fsm.Millis
-	if !stale {
-		r, err := srv.catchUp(ctx)
-		if err != nil {
-			return 0, nil, err
-		}
-		leaderTime = r.now
+	leaderTime, err := srv.timeOfRead(ctx, stale)
+	if err != nil {
+		return 0, nil, err
 	}
 	now, snap := srv.replica.Capture()
 	return max(now, leaderTime), snap, nil
+}
+
+// timeOfRead catches up, and returns the leader's time. For a stale read, it only returns 0.
+func (srv *server) timeOfRead(ctx context.Context, stale bool) (fsm.Millis, error) {
+	if stale {
+		return 0, nil
+	}
+	r, err := srv.catchUp(ctx)
+	return r.now, err
 }
 
 // LocksOn returns the holds and waiters of one host. The read is linearizable. Unlike [Node.Table], it is

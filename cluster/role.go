@@ -8,6 +8,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
+	"github.com/lockerd/lockerd/cluster/internal/question"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
@@ -56,6 +57,7 @@ type tableReader interface {
 	holdersOf(ctx context.Context, lock string) (api.Why, error)
 	obstacles(ctx context.Context, concerns []view.Concern) ([][]view.Obstacle, error)
 	locksOn(ctx context.Context, host string) (api.Locks, error)
+	inquire(ctx context.Context, q question.Question) (question.Answer, error)
 	listOrders(ctx context.Context, all bool) ([]api.OrderInfo, error)
 
 	// capture returns the replicated time and a snapshot of the table.

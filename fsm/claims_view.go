@@ -16,3 +16,6 @@ func (c *Claims) UnsortedHolds() []*Hold { return c.part.holds.values() }
 
 // Waits is like [Snapshot.Waits].
 func (c *Claims) Waits() []*Wait { return c.part.Waits() }
+
+// UnsortedWaits is like [Claims.UnsortedHolds].
+func (c *Claims) UnsortedWaits() []*Wait { return c.part.waits.values() }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"iter"
+	"maps"
 	"slices"
 
 	"github.com/lockerd/lockerd/internal/rules/ident"
@@ -88,9 +89,23 @@ func (c *claim) origin() (o Origin, ok bool) {
 	return o, o.Host != ""
 }
 
+func (c *claim) isPlaceless() bool {
+	return c.hold != nil && (c.hold.Suspended != nil || c.hold.reserved())
+}
+
+// HoldsWithoutOrigin returns the suspended holds and the reservations, sorted by fence. Their Process
+// may name a host, but [Machine.From] leaves them out.
+func (m *Machine) HoldsWithoutOrigin() []*Hold {
+	holds, _ := m.split(slices.SortedFunc(maps.Values(m.placeless), byAge))
+	return holds
+}
+
 func (m *Machine) addOrigin(c *claim) {
 	o, ok := c.origin()
 	if !ok {
+		if c.isPlaceless() {
+			m.placeless[c.hold.Fence] = c
+		}
 		return
 	}
 	list := m.origins[o]
@@ -105,6 +120,9 @@ func (m *Machine) addOrigin(c *claim) {
 func (m *Machine) removeOrigin(c *claim) {
 	o, ok := c.origin()
 	if !ok {
+		if c.isPlaceless() {
+			delete(m.placeless, c.hold.Fence)
+		}
 		return
 	}
 	list := m.origins[o]
@@ -218,7 +236,7 @@ func (m *Machine) claimsFrom(origins []Origin) (all []*claim) {
 }
 
 func (m *Machine) checkOrigins() error {
-	linked, wrong := 0, false
+	linked, wrong := len(m.placeless), false
 	for o, list := range m.origins {
 		found := Tally{Origin: o}
 		for c, prev := list.head, (*claim)(nil); c != nil && !wrong; c, prev = c.originNext, c {
@@ -233,6 +251,9 @@ func (m *Machine) checkOrigins() error {
 		for _, c := range claims {
 			if _, ok := c.origin(); ok {
 				linked--
+			} else if c.isPlaceless() {
+				linked--
+				wrong = wrong || m.placeless[c.hold.Fence] != c
 			}
 		}
 	}

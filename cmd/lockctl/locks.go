@@ -63,6 +63,7 @@ func (p *program) locksCommand() *cobra.Command {
 
 // showLocksOf shows the holds and waiters of a host, a user, or both.
 func (p *program) showLocksOf(ctx context.Context, q admin.LockQuery, host, user string) error {
+	q.Host, q.User = transport.ToUTF8(strings.TrimSpace(host)), transport.ToUTF8(user) // a node of format 14 still sends all
 	t, err := ask(ctx, p, with((*admin.Client).Locks, q))
 	if err != nil {
 		return err

@@ -115,7 +115,7 @@ func TestWhoMayBreak(t *testing.T) {
 		{Config{Plaintext: "any", Break: "any", Rules: teams}, "none ann 192.0.2.7", "b/x", false},
 	} {
 		a, _ := newControl(t, c.config, hclog.NewNullLogger())
-		err := a.MayCancel(caller(c.who), []*fsm.Wait{{Request: fsm.Acquire{Owner: "host_7_ann", Locks: strings.Fields(c.locks)}}})
+		err := a.MayCancel(caller(c.who), []Hold{DescribeWait(&fsm.Acquire{Owner: "host_7_ann", Locks: strings.Fields(c.locks)}, nil)})
 		if IsDenied(err) == c.want {
 			t.Errorf("%+v, %s cancels a waiter for %q: got %v; want success: %v", c.config, c.who, c.locks, err, c.want)
 		}

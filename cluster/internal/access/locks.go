@@ -72,19 +72,20 @@ func (q HoldQuery) claimsOfOwner(m *fsm.Machine) (answer []Hold) {
 		answer = append(answer, describeHold(h, m.Hosts()))
 	}
 	for _, w := range waits {
-		answer = append(answer, describeWait(&w.Request, m.Hosts()))
+		answer = append(answer, DescribeWait(&w.Request, m.Hosts()))
 	}
 	return answer
 }
 
 func describeHold(h *fsm.Hold, hosts fsm.Hosts) Hold {
 	a := fsm.Acquire{Owner: h.Owner, Locks: h.Locks, User: h.UserName(), Proven: h.Details().Proven(), PublicID: h.Details().PublicID(), ID: h.ID, Process: h.Process}
-	d := describeWait(&a, hosts)
+	d := DescribeWait(&a, hosts)
 	d.Fence = h.Fence
 	return d
 }
 
-func describeWait(a *fsm.Acquire, hosts fsm.Hosts) Hold {
+// DescribeWait describes a waiter. Hold.NodeAway needs the records of the hosts.
+func DescribeWait(a *fsm.Acquire, hosts fsm.Hosts) Hold {
 	d := Hold{Owner: transport.ToUTF8(a.Owner), Locks: transport.ListToUTF8(a.Locks), User: transport.ToUTF8(a.UserName())}
 	if a.Proven {
 		d.Proven, d.ID, d.PublicID = true, a.ID, a.PublicID
@@ -95,7 +96,7 @@ func describeWait(a *fsm.Acquire, hosts fsm.Hosts) Hold {
 }
 
 // HasRules reports whether there are lock rules. Without them, MayTake, MayAsk, MayUse,
-// MayRelease, Sees and Visible allow everything, so the code that serves a request need not identify the caller.
+// MayRelease, Sees and Sight allow everything, so the code that serves a request need not identify the caller.
 func (a *Control) HasRules() bool { return a.rules.Load().any() }
 
 // HidesLocks reports whether Sees can return false.
@@ -182,19 +183,7 @@ func (a *Control) Sees(c Caller, locks []string) bool {
 	return !slices.ContainsFunc(locks, func(lock string) bool { return !r.allow(c, list, lock) })
 }
 
-// Visible returns the table without the holds, waiters, counts and pauses that the caller may not list.
-func (a *Control) Visible(c Caller, t fsm.Table) fsm.Table {
-	if a.HidesLocks() {
-		t.Holds = slices.DeleteFunc(slices.Clone(t.Holds), func(h *fsm.Hold) bool { return !a.Sees(c, h.Locks) })
-		t.Deadlocks = slices.DeleteFunc(slices.Clone(t.Deadlocks), func(d *fsm.Cycle) bool { return !a.Sees(c, d.Locks) })
-		t.Waits = slices.DeleteFunc(slices.Clone(t.Waits), func(w *fsm.Wait) bool { return !a.Sees(c, w.Request.Locks) })
-		t.Pools = slices.DeleteFunc(slices.Clone(t.Pools), func(p *fsm.SetSlots) bool { return !a.Sees(c, []string{p.Lock}) })
-		t.Pauses = slices.DeleteFunc(slices.Clone(t.Pauses), func(p fsm.Paused) bool { return p.Scope != fsm.ScopeHost && !a.Sees(c, []string{p.Name}) })
-	}
-	return t
-}
-
-// VisibleLocks is like [Control.Visible], for a list without pauses.
+// VisibleLocks is like [Sight.Visible], for a list without pauses.
 func (a *Control) VisibleLocks(c Caller, l api.Locks) api.Locks {
 	if a.HidesLocks() {
 		l.Holds = slices.DeleteFunc(l.Holds, func(h api.Hold) bool { return !a.Sees(c, transport.ListFromUTF8(h.Locks)) })
@@ -267,15 +256,15 @@ func (a *Control) checkBreak(ctx context.Context, c Caller, b fsm.Break) (holds 
 const askOperator = "ask an operator"
 
 // MayCancel returns an error unless the caller could break each of the waiters if it were a hold.
-func (a *Control) MayCancel(c Caller, waits []*fsm.Wait) error {
+func (a *Control) MayCancel(c Caller, waits []Hold) error {
 	const what = "cancel waiters"
 	err := a.mayBreakAny(c, what)
 	advice := askOperator
-	if slices.ContainsFunc(waits, func(w *fsm.Wait) bool { return c.owns(w.Request.UserName(), w.Request.Owner) }) {
+	if slices.ContainsFunc(waits, func(w Hold) bool { return c.owns(w.userName(), transport.FromUTF8(w.Owner)) }) {
 		advice = fmt.Sprintf("add --user %s to cancel only your own requests", transport.Excerpt(account.AsWord(c.User)))
 	}
 	for i := 0; i < len(waits) && err == nil && a.limitsBreaks(c); i++ {
-		err = a.mayEnd(c, what, advice, describeWait(&waits[i].Request, nil))
+		err = a.mayEnd(c, what, advice, waits[i])
 	}
 	return err
 }

@@ -63,7 +63,7 @@ func TestStatedNameHasNoRightOverAProvenUser(t *testing.T) {
 				}
 			}
 			check("a break", c.breaks, a.MayBreak(t.Context(), who, fsm.Break{Locks: locks}))
-			check("a cancel", c.breaks, a.MayCancel(who, []*fsm.Wait{{Request: request}}))
+			check("a cancel", c.breaks, a.MayCancel(who, []Hold{DescribeWait(&request, nil)}))
 			for _, fence := range []fsm.Fence{0, fence} {
 				var err error
 				if a.ChecksOwners(who) {

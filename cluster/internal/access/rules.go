@@ -59,7 +59,8 @@ type match struct {
 	hosts      hostMatch
 }
 
-const maxRules = 1000
+// MaxRules is the largest number of lock rules.
+const MaxRules = 1000
 
 var roles = []string{
 	keys.None.String(), keys.Client.String(), keys.Agent.String(), keys.Server.String(), keys.Reader, keys.Operator, keys.Admin,
@@ -90,8 +91,8 @@ func (a *Control) SetRules(ctx context.Context, given []Rule) error {
 }
 
 func compile(given []Rule, lookup func(string) *hostName) (*rules, error) {
-	if len(given) > maxRules {
-		return nil, fmt.Errorf("%d lock rules are too many: use at most %d", len(given), maxRules)
+	if len(given) > MaxRules {
+		return nil, fmt.Errorf("%d lock rules are too many: use at most %d", len(given), MaxRules)
 	}
 	var r rules
 	seen := make(map[string]bool)
@@ -176,7 +177,11 @@ func (r *rules) decides(act action, lock string) *allowed {
 // allow reports whether the caller may do an action with a lock.
 func (r *rules) allow(c Caller, act action, lock string) bool {
 	rule := r.decides(act, lock)
-	return rule == nil || c.IsAdmin() || slices.ContainsFunc(rule.who, func(m match) bool { return m.has(c) })
+	return rule == nil || rule.admits(c)
+}
+
+func (rule *allowed) admits(c Caller) bool {
+	return c.IsAdmin() || slices.ContainsFunc(rule.who, func(m match) bool { return m.has(c) })
 }
 
 func (r *rules) any() bool { return len(r[take])+len(r[breakLock])+len(r[list]) > 0 }

@@ -17,6 +17,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/pace"
+	"github.com/lockerd/lockerd/cluster/internal/question"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
@@ -93,23 +94,23 @@ func (p *webPort) members(w http.ResponseWriter, r *http.Request) {
 	answer(w, http.StatusOK, list)
 }
 
-// visibleTable returns the part of the table that the caller may list. If ok is false, it has sent an error.
-func (p *webPort) visibleTable(w http.ResponseWriter, r *http.Request) (t fsm.Table, ok bool) {
+// inquire answers a question from the part of the table that the caller may list. If ok is false, it has sent an error.
+func (p *webPort) inquire(w http.ResponseWriter, r *http.Request, q question.Question) (a question.Answer, ok bool) {
 	who, ok := p.viewer(w, r)
 	if !ok {
-		return t, false
+		return a, false
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
 	defer cancel()
-	t, err := p.node.Table(ctx, false)
+	q.Sight = p.access.Sight(who)
+	a, err := p.node.Inquire(ctx, q)
 	if err != nil {
 		failNode(w, err)
-		return t, false
 	}
-	return p.access.Visible(who, t), true
+	return a, err == nil
 }
 
-// locks answers GET /v1/locks[?lock=NAME or ?prefix=PREFIX][&stale=1], and GET /v1/locks?host=HOST.
+// locks answers GET /v1/locks[?lock=NAME or ?prefix=PREFIX][&on=HOST][&user=USER][&stale=1], and GET /v1/locks?host=HOST.
 func (p *webPort) locks(w http.ResponseWriter, r *http.Request) {
 	who, ok := p.viewer(w, r)
 	if !ok {
@@ -122,20 +123,23 @@ func (p *webPort) locks(w http.ResponseWriter, r *http.Request) {
 	}
 	q := r.URL.Query()
 	lock, prefix, host := q.Get("lock"), q.Get("prefix"), transport.FromUTF8(q.Get("host"))
-	if host != "" && (stale || lock+prefix != "" || len(host) > fsm.MaxHost) {
-		fail(w, http.StatusBadRequest, fmt.Errorf("host must have at most %d bytes, and excludes lock, prefix and stale", fsm.MaxHost))
+	on, user := transport.FromUTF8(q.Get("on")), transport.FromUTF8(q.Get("user"))
+	if host != "" && (stale || lock+prefix+on+user != "" || len(host) > fsm.MaxHost) {
+		fail(w, http.StatusBadRequest, fmt.Errorf("host must have at most %d bytes, and excludes the other parameters", fsm.MaxHost))
 		return
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
 	defer cancel()
 	var list api.Locks
 	if host != "" {
-		list, err = p.locksOn(ctx, host)
+		list, err = p.node.LocksOn(ctx, host)
 		list = p.access.VisibleLocks(who, list)
 	} else {
-		var t fsm.Table
-		t, err = p.node.Table(ctx, stale)
-		list = view.Select(p.access.Visible(who, t), lock, prefix)
+		var a question.Answer
+		a, err = p.node.Inquire(ctx, question.Question{
+			Topic: question.Locks, Sight: p.access.Sight(who), Stale: stale, Lock: lock, Prefix: prefix, Host: on, User: user,
+		})
+		list = a.Locks
 	}
 	if err != nil {
 		failNode(w, err)
@@ -161,17 +165,6 @@ func (p *webPort) locks(w http.ResponseWriter, r *http.Request) {
 	}
 	io.WriteString(b, "}\n")
 	_ = b.Flush() // an error means that the client has gone, so there is no one to report it to
-}
-
-// locksOn reads the whole table only if the node lacks the optional method LocksOn.
-func (p *webPort) locksOn(ctx context.Context, host string) (api.Locks, error) {
-	if node, ok := p.node.(interface {
-		LocksOn(ctx context.Context, host string) (api.Locks, error)
-	}); ok {
-		return node.LocksOn(ctx, host)
-	}
-	t, err := p.node.Table(ctx, false)
-	return view.OnHost(t, host), err
 }
 
 // why answers GET /v1/why?lock=NAME[&user=USER].

@@ -7,10 +7,9 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/cluster/internal/view"
+	"github.com/lockerd/lockerd/cluster/internal/question"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -26,19 +25,13 @@ func (p *webPort) cancelWaiters(w http.ResponseWriter, r *http.Request) {
 		fail(w, code, err)
 		return
 	}
-	t, ok := p.visibleTable(w, r)
+	a, ok := p.inquire(w, r, question.Question{Topic: question.Waiters, Names: req.Locks, Prefix: req.Prefix, User: req.User, Host: req.Host})
 	if !ok {
 		return
 	}
-	var waits []*fsm.Wait
-	chosen, v := []api.Waiter{}, view.Of(t)
-	for i, wait := range t.Waits {
-		if selects(req, &wait.Request, t.Sites) {
-			waits, chosen = append(waits, wait), append(chosen, v.Waiter(i))
-		}
-	}
+	chosen := append([]api.Waiter{}, a.Locks.Waiters...)
 	who = claiming(who, r, req.By)
-	err = p.access.MayCancel(who, waits)
+	err = p.access.MayCancel(who, a.Claims)
 	if err != nil {
 		failNode(w, err)
 		return
@@ -79,15 +72,6 @@ func readCancel(r *http.Request) (req api.CancelRequest, code int, err error) {
 		*text = transport.FromUTF8(*text)
 	}
 	return req, http.StatusBadRequest, cmp.Or(fsm.Validate(fsm.Break{Locks: req.Locks}), fsm.Validate(fsm.Cancel{By: req.By}))
-}
-
-func selects(req api.CancelRequest, a *fsm.Acquire, sites fsm.Sites) bool {
-	named := func(lock string) bool {
-		return slices.Contains(req.Locks, lock) || req.Prefix != "" && strings.HasPrefix(lock, req.Prefix)
-	}
-	return slices.ContainsFunc(a.Locks, named) &&
-		(req.User == "" || req.User == a.Owner || req.User == a.UserName()) &&
-		(req.Host == "" || sites.Means(req.Host, a.Process.Origin()))
 }
 
 // drop cancels waiters, and returns those that still waited. It begins at the end of the queues, so that one

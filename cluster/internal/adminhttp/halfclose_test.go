@@ -19,7 +19,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/cluster/internal/pace"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/cluster/internal/question"
 )
 
 // slowNode answers so late that the HTTP server has noticed the client's FIN. Like a real node, it gives up
@@ -34,9 +34,9 @@ func dawdle(ctx context.Context) error {
 	return ctx.Err()
 }
 
-func (n slowNode) Table(ctx context.Context, stale bool) (fsm.Table, error) {
+func (n slowNode) Inquire(ctx context.Context, q question.Question) (question.Answer, error) {
 	_ = dawdle(ctx) // a leader reads its table without waiting
-	return n.adminFake.Table(ctx, stale)
+	return n.adminFake.Inquire(ctx, q)
 }
 
 func (n slowNode) Members(ctx context.Context) ([]api.Member, error) {

@@ -14,6 +14,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/console"
 	"github.com/lockerd/lockerd/cluster/internal/history"
+	"github.com/lockerd/lockerd/cluster/internal/question"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -136,11 +137,11 @@ func (p *webPort) usages(ctx context.Context, h historyRead) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	table, err := p.node.Table(ctx, status.LeaderID == "")
+	a, err := p.node.Inquire(ctx, question.Question{Topic: question.Queues, Prefix: string(h.query.Lock), Stale: status.LeaderID == ""})
 	if err != nil {
 		return nil, err
 	}
-	return h.source.Usages(ctx, history.Query{Lock: h.query.Lock, Since: h.query.Since, Until: h.query.Until}, table, h.sees)
+	return h.source.Usages(ctx, history.Query{Lock: h.query.Lock, Since: h.query.Since, Until: h.query.Until}, a.Queues, h.sees)
 }
 
 func historyQuery(r *http.Request) (q history.Query, err error) {

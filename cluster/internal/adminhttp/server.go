@@ -17,6 +17,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/console"
 	"github.com/lockerd/lockerd/cluster/internal/ledger"
+	"github.com/lockerd/lockerd/cluster/internal/question"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -38,7 +39,10 @@ type Node interface {
 	// as much as a snapshot.
 	Report(ctx context.Context, digest bool) (api.Status, error)
 	Members(ctx context.Context) ([]api.Member, error)
+	// Table is for the console.
 	Table(ctx context.Context, stale bool) (fsm.Table, error)
+	Inquire(ctx context.Context, q question.Question) (question.Answer, error)
+	LocksOn(ctx context.Context, host string) (api.Locks, error)
 	// Submit's error means that the outcome is unknown.
 	Submit(ctx context.Context, c fsm.Command) (fsm.Result, error)
 	// Subscribe's channel is closed when the subscriber falls behind or cancels, when a

@@ -7,31 +7,31 @@ import (
 	"net/http"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/cluster/internal/view"
+	"github.com/lockerd/lockerd/cluster/internal/question"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
 )
 
 // pools answers GET /v1/slots.
 func (p *webPort) pools(w http.ResponseWriter, r *http.Request) {
-	if t, ok := p.visibleTable(w, r); ok {
-		answer(w, http.StatusOK, view.Pools(t))
+	if a, ok := p.inquire(w, r, question.Question{Topic: question.Pools}); ok {
+		answer(w, http.StatusOK, a.Pools)
 	}
 }
 
 // poolUsers answers GET /v1/slots/users?lock=NAME.
 func (p *webPort) poolUsers(w http.ResponseWriter, r *http.Request) {
-	t, ok := p.visibleTable(w, r)
+	lock := transport.FromUTF8(r.URL.Query().Get("lock"))
+	a, ok := p.inquire(w, r, question.Question{Topic: question.PoolUsers, Lock: lock})
 	if !ok {
 		return
 	}
-	lock := transport.FromUTF8(r.URL.Query().Get("lock"))
 	err := fsm.Validate(fsm.SetSlots{Lock: lock})
 	if err != nil {
 		fail(w, http.StatusBadRequest, err)
 		return
 	}
-	answer(w, http.StatusOK, view.PoolUsers(t, lock))
+	answer(w, http.StatusOK, a.PoolUsers)
 }
 
 // setSlots answers POST /v1/slots.
@@ -78,11 +78,11 @@ func changedPool(c fsm.SetSlots, req api.SlotsRequest, by string) fsm.SetSlots {
 
 func (p *webPort) storeCount(ctx context.Context, c fsm.SetSlots, req api.SlotsRequest) (a api.SlotsAnswer, err error) {
 	if !req.Clear {
-		t, err := p.node.Table(ctx, false)
+		old, err := p.pool(ctx, c.Lock)
 		if err != nil {
 			return a, err
 		}
-		c = changedPool(t.Pools.Of(c.Lock), req, c.By)
+		c = changedPool(fsm.SetSlots{PerUser: old.PerUser, Fair: old.Fair, MaxHold: fsm.Millis(old.MaxHold)}, req, c.By)
 	}
 	res, err := p.node.Submit(ctx, c)
 	switch {
@@ -91,15 +91,16 @@ func (p *webPort) storeCount(ctx context.Context, c fsm.SetSlots, req api.SlotsR
 	case res.Code == fsm.Refused:
 		return a, Refusal(res.Reason)
 	}
-	t, err := p.node.Table(ctx, false)
+	a.Pool, err = p.pool(ctx, c.Lock)
 	if err != nil {
 		return a, fmt.Errorf("the count has changed, but the pool cannot be read now: %w", err)
 	}
 	a.Lock, a.Refused = transport.ToUTF8(c.Lock), transport.ListToUTF8(res.Broken)
-	for _, pool := range view.Pools(t) {
-		if pool.Lock == a.Lock {
-			a.Pool = pool
-		}
-	}
 	return a, nil
+}
+
+// pool returns the zero value for a lock that is no pool.
+func (p *webPort) pool(ctx context.Context, lock string) (api.Pool, error) {
+	a, err := p.node.Inquire(ctx, question.Question{Topic: question.Pools, Lock: lock})
+	return append(a.Pools, api.Pool{})[0], err
 }

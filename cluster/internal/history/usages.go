@@ -18,10 +18,8 @@ const maxUsages = 10_000
 // ErrTooManyLocks is the error of [Source.Usages] for a prefix that selects too much.
 var ErrTooManyLocks = fmt.Errorf("more than %d locks have this prefix: give a longer prefix, or a shorter period", maxUsages)
 
-// Usages is like [Source.Usage] for each lock whose name begins with q.Lock, and reads the history only
-// once. The table adds the counts, the waiters, and the unused pools. The result is sorted by name.
-func (src Source) Usages(ctx context.Context, q Query, table fsm.Table, sees func(locks []string) bool) ([]api.Usage, error) {
-	q.Prefix = true
+// PresentIn returns the counts and the waiters of the locks that have any.
+func PresentIn(table fsm.Table) map[string]Present {
 	present := queuesOf(table.Waits, table.Now)
 	for _, pool := range view.Pools(table) {
 		name := transport.FromUTF8(pool.Lock)
@@ -29,6 +27,13 @@ func (src Source) Usages(ctx context.Context, q Query, table fsm.Table, sees fun
 		p.Slots = pool.Count
 		present[name] = p
 	}
+	return present
+}
+
+// Usages is like [Source.Usage] for each lock whose name begins with q.Lock, and reads the history only
+// once. present, from [PresentIn], adds the counts, the waiters, and the unused pools. The result is sorted by name.
+func (src Source) Usages(ctx context.Context, q Query, present map[string]Present, sees func(locks []string) bool) ([]api.Usage, error) {
+	q.Prefix = true
 	var unused tally // gets only the gaps; the tally of each lock begins as its copy
 	tallies := make(map[string]*tally)
 	tallyOf := func(name string) *tally {

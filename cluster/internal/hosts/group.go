@@ -132,8 +132,8 @@ func (g *Group) Describe(records fsm.Hosts) api.Host {
 	return d
 }
 
-// List describes all hosts.
-func List(t fsm.Table) []api.Host { return list(t.Hosts, t.Origins(), LeftIn(t)) }
+// List describes all hosts, with the given tallies. Of the claims, t needs only the holds of silent hosts.
+func List(t fsm.Table, tallies []fsm.Tally) []api.Host { return list(t.Hosts, tallies, LeftIn(t)) }
 
 func list(records fsm.Hosts, tallies []fsm.Tally, left Left) []api.Host {
 	all := []api.Host{}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/feed"
+	"github.com/lockerd/lockerd/cluster/internal/question"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/test/testwait"
@@ -195,6 +196,14 @@ func (n *Node) Table(context.Context, bool) (fsm.Table, error) {
 	defer n.Mu.Unlock()
 	s := n.m.Snapshot()
 	return s.Table(n.m.Now()), nil
+}
+
+// Inquire answers a question about the table.
+func (n *Node) Inquire(_ context.Context, q question.Question) (question.Answer, error) {
+	n.Mu.Lock()
+	r := question.Read(n.m, 0, q)
+	n.Mu.Unlock()
+	return r.Answer(), n.Failure()
 }
 
 // LocksOn lists the holds and waiters of a host.

@@ -22,7 +22,7 @@ type TaskLocks struct {
 
 // Table is the lock table as executors use it.
 type Table interface {
-	Table(ctx context.Context, stale bool) (fsm.Table, error)
+	TaskHolds(ctx context.Context, q HoldQuery) ([]TaskHold, error)
 	Submit(ctx context.Context, c fsm.Command) (fsm.Result, error)
 	Host() string // this host's name, as its clients send it
 	Place() liveness.Place
@@ -53,29 +53,55 @@ type TaskHold struct {
 	WritesTo         string // the path, if writes to a network file system do that
 }
 
+// HoldQuery selects the holds of Lock, or else those with Owner and ID, or else those of the processes at Place.
+type HoldQuery struct {
+	Place       liveness.Place // of the executor
+	Lock, Owner string
+	ID          fsm.RequestID
+}
+
+// Selects reports whether the query asks for the hold.
+func (q HoldQuery) Selects(h *fsm.Hold) bool {
+	switch {
+	case q.Lock != "":
+		return slices.Contains(h.Locks, q.Lock)
+	case q.Owner != "":
+		return h.Owner == q.Owner && h.ID == q.ID
+	}
+	return q.isHere(h)
+}
+
+func (q HoldQuery) isHere(h *fsm.Hold) bool {
+	return q.Place.Counts(h.Process) || q.Place.Outlived(h.Process)
+}
+
+// Describe describes a hold to the executor that asks.
+func (q HoldQuery) Describe(h *fsm.Hold) TaskHold {
+	i := TaskHold{
+		Fence: uint64(h.Fence), Locks: h.Locks, Owner: h.Owner, Mode: h.Mode.String(),
+		Host: h.Process.Host, PID: int(h.Process.PID), Start: h.Process.Start, Here: q.isHere(h),
+		Over: q.Place.Outlived(h.Process), Resumed: h.Resumed != nil, PinnedBy: h.PinnedBy(), WritesTo: h.Facts().PinPath(),
+	}
+	failover, notice := h.Failover, h.Notice
+	if s := h.Suspended; s != nil {
+		failover, notice = h.Details().SavedFailover, h.Details().SavedNotice
+		i.Suspended, i.By, i.Context, i.ContextID, i.Job, i.Ended = true, s.By, s.Context, s.ContextID, uint64(s.Job), s.Ended
+	}
+	i.Failover, i.Notice = time.Duration(failover)*time.Millisecond, time.Duration(notice)*time.Millisecond
+	return i
+}
+
 // Holds returns the holds of a lock. If lock is "", it returns the holds of this host's
 // processes.
 func (l *TaskLocks) Holds(ctx context.Context, lock string) ([]TaskHold, error) {
-	t, err := l.Table.Table(ctx, false)
+	return l.find(ctx, HoldQuery{Lock: lock})
+}
+
+func (l *TaskLocks) find(ctx context.Context, q HoldQuery) ([]TaskHold, error) {
+	q.Place = l.Table.Place()
+	list, err := l.Table.TaskHolds(ctx, q)
 	if err != nil {
 		return nil, fmt.Errorf("read the lock table: %w", err)
-	}
-	var list []TaskHold
-	for _, h := range t.Holds {
-		i := TaskHold{
-			Fence: uint64(h.Fence), Locks: h.Locks, Owner: h.Owner, Mode: h.Mode.String(),
-			Host: h.Process.Host, PID: int(h.Process.PID), Start: h.Process.Start, Here: l.Table.Place().Counts(h.Process) || l.Table.Place().Outlived(h.Process),
-			Over: l.Table.Place().Outlived(h.Process), Resumed: h.Resumed != nil, PinnedBy: h.PinnedBy(), WritesTo: h.Facts().PinPath(),
-		}
-		failover, notice := h.Failover, h.Notice
-		if s := h.Suspended; s != nil {
-			failover, notice = h.Details().SavedFailover, h.Details().SavedNotice
-			i.Suspended, i.By, i.Context, i.ContextID, i.Job, i.Ended = true, s.By, s.Context, s.ContextID, uint64(s.Job), s.Ended
-		}
-		i.Failover, i.Notice = time.Duration(failover)*time.Millisecond, time.Duration(notice)*time.Millisecond
-		if lock == "" && i.Here || slices.Contains(h.Locks, lock) {
-			list = append(list, i)
-		}
 	}
 	return list, nil
 }
@@ -151,14 +177,12 @@ func (l *TaskLocks) Resume(ctx context.Context, fence uint64, id string, pid int
 	}
 	// NotHeld may be the answer to a retry: the first attempt succeeded, but its answer was lost.
 	// In that case, the process already has the hold.
-	t, err := l.Table.Table(ctx, false)
-	if err != nil {
-		return 0, fmt.Errorf("read the lock table: %w", err)
-	}
-	for _, h := range t.Holds {
-		if h.Owner == c.Owner && h.ID == c.ID {
-			return uint64(h.Fence), nil
-		}
+	own, err := l.find(ctx, HoldQuery{Owner: c.Owner, ID: c.ID})
+	switch {
+	case err != nil:
+		return 0, err
+	case len(own) > 0:
+		return own[0].Fence, nil
 	}
 	return 0, api.Refusal(fmt.Sprintf("the hold with fence %d is over", fence))
 }

@@ -7,8 +7,14 @@ import (
 
 // OfHost is like [OnHost], but reads the machine's indexes instead of the claims of other hosts.
 func OfHost(m *fsm.Machine, now fsm.Millis, host string) api.Locks {
-	t := fsm.Table{Now: max(now, m.Now()), Away: map[fsm.Ticket]bool{}, Hosts: m.Hosts(), Sites: m.Sites(), Clock: m.Clock(), Deadlocks: m.Deadlocks()}
-	t.Holds, t.Waits = m.From(m.FindOrigins(func(o fsm.Origin) bool { return t.Sites.Means(host, o) }))
+	holds, waits := m.From(m.FindOrigins(func(o fsm.Origin) bool { return m.Sites().Means(host, o) }))
+	return OfClaims(m, now, holds, waits)
+}
+
+// OfClaims describes some claims of a machine, and sorts the two lists. It takes the counts and places from indexes.
+func OfClaims(m *fsm.Machine, now fsm.Millis, holds []*fsm.Hold, waits []*fsm.Wait) api.Locks {
+	t := Backdrop(m, now)
+	t.Holds, t.Waits, t.Away, t.Deadlocks = holds, waits, map[fsm.Ticket]bool{}, m.Deadlocks()
 	t.Sort()
 	v := &View{table: t, cycles: cyclesOf(t), pools: map[string]api.Pool{}, waiters: countWaiters(t.Holds, m)}
 	var l api.Locks

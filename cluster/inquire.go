@@ -1,0 +1,105 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/cluster/internal/question"
+	"github.com/lockerd/lockerd/fsm"
+)
+
+// Inquire answers a question about the table. The read is linearizable, unless q.Stale is set.
+func (n *Node) Inquire(ctx context.Context, q question.Question) (question.Answer, error) {
+	return n.role.inquire(ctx, q)
+}
+
+func (srv *server) inquire(ctx context.Context, q question.Question) (question.Answer, error) {
+	now, err := srv.timeOfRead(ctx, q.Stale)
+	if err != nil {
+		return question.Answer{}, err
+	}
+	var r *question.Reading
+	err = srv.bulk.hosts.Do(ctx, func() { r = srv.read(now, q) })
+	if err != nil {
+		return question.Answer{}, err
+	}
+	return srv.bulk.answer(ctx, r)
+}
+
+// answerQuestion answers peerwire.AskQuestion. The nodes that wait with the same large question get the same answer.
+func (srv *server) answerQuestion(ctx context.Context, payload []byte) ([]byte, error) {
+	q, err := question.Decode(payload)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", peerwire.ErrGarbage, err)
+	}
+	now, err := srv.timeOfRead(ctx, q.Stale)
+	if err != nil {
+		return nil, err
+	}
+	if lead := srv.router.leading.Load(); lead != nil && q.Stale {
+		now = lead.now()
+	}
+	var r *question.Reading
+	err = srv.bulk.hosts.Do(ctx, func() { r = srv.read(now, q) })
+	switch {
+	case err != nil:
+		return nil, err
+	case !r.IsBulk():
+		return r.Answer().Encode(), nil
+	}
+	return srv.bulk.listings.Share(ctx, string(payload), func() ([]byte, error) {
+		return srv.read(now, q).Answer().Encode(), nil // r may be older than the question of another node
+	})
+}
+
+func (srv *server) read(now fsm.Millis, q question.Question) (r *question.Reading) {
+	srv.replica.Exclusive(func(m *fsm.Machine) { r = question.Read(m, now, q) })
+	return r
+}
+
+func (b bulk) answer(ctx context.Context, r *question.Reading) (a question.Answer, err error) {
+	if !r.IsBulk() {
+		return r.Answer(), nil
+	}
+	err = b.listings.Do(ctx, func() { a = r.Answer() })
+	return a, err
+}
+
+// errOldLeader says that the leader's release knows only the questions of format 14.
+var errOldLeader = errors.New("the leader runs an earlier release")
+
+// askNewLeader is askServer for the questions that came with format 15.
+func (rt *router) askNewLeader(ctx context.Context, method byte, payload []byte) (answer []byte, err error) {
+	err = rt.callLeader(ctx, func(_ *leaderTerm, leader *link) (err error) {
+		answer, err = leader.ask(ctx, method, payload)
+		if errors.As(err, new(remoteError)) && !leader.answersQuestions() {
+			return finalError{errOldLeader}
+		}
+		return finalIfAnswered(err)
+	})
+	return answer, err
+}
+
+// inquire fetches the table only from a leader of format 14, or if the answer lists a large part of it.
+func (a *agent) inquire(ctx context.Context, q question.Question) (question.Answer, error) {
+	b, err := a.router.askNewLeader(ctx, peerwire.AskQuestion, q.Encode())
+	if err != nil && !errors.Is(err, errOldLeader) {
+		return question.Answer{}, err
+	}
+	if err == nil {
+		got, err := question.DecodeAnswer(b)
+		if err != nil {
+			return question.Answer{}, fmt.Errorf("%w: %w", peerwire.ErrGarbage, err)
+		}
+		if !got.AskForTable {
+			return got, nil
+		}
+	}
+	now, m, err := a.fetchTable(ctx, q.Stale)
+	if err != nil {
+		return question.Answer{}, err
+	}
+	return a.bulk.answer(ctx, question.Read(m, now, q))
+}

@@ -1,0 +1,52 @@
+package access
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/lockerd/lockerd/fsm"
+)
+
+// Sight is what the lock rules let one caller list, with the longest prefix first. It lets a server apply the
+// rules of an agent. It is nil if they hide nothing from the caller.
+type Sight []SightRule
+
+// SightRule is the effect of one lock rule.
+type SightRule struct {
+	Prefix string
+	Hides  bool `json:",omitempty"`
+}
+
+// Sight returns what the caller may list.
+func (a *Control) Sight(c Caller) (s Sight) {
+	for _, rule := range a.rules.Load()[list] {
+		s = append(s, SightRule{Prefix: rule.prefix, Hides: !rule.admits(c)})
+	}
+	if !slices.ContainsFunc(s, func(r SightRule) bool { return r.Hides }) {
+		return nil
+	}
+	return s
+}
+
+// Visible is [Sight.Visible] for the caller.
+func (a *Control) Visible(c Caller, t fsm.Table) fsm.Table { return a.Sight(c).Visible(t) }
+
+// Sees is like [Control.Sees].
+func (s Sight) Sees(locks []string) bool { return len(s) == 0 || !slices.ContainsFunc(locks, s.hides) }
+
+func (s Sight) hides(lock string) bool {
+	i := slices.IndexFunc(s, func(r SightRule) bool { return strings.HasPrefix(lock, r.Prefix) })
+	return i >= 0 && s[i].Hides
+}
+
+// Visible returns the table without the holds, waiters, counts and pauses that the caller may not list.
+func (s Sight) Visible(t fsm.Table) fsm.Table {
+	if s != nil {
+		t.Holds = slices.DeleteFunc(slices.Clone(t.Holds), func(h *fsm.Hold) bool { return !s.Sees(h.Locks) })
+		t.Deadlocks = slices.DeleteFunc(slices.Clone(t.Deadlocks), func(d *fsm.Cycle) bool { return !s.Sees(d.Locks) })
+		t.Waits = slices.DeleteFunc(slices.Clone(t.Waits), func(w *fsm.Wait) bool { return !s.Sees(w.Request.Locks) })
+		t.Pools = slices.DeleteFunc(slices.Clone(t.Pools), func(p *fsm.SetSlots) bool { return s.hides(p.Lock) })
+		t.Pauses = slices.DeleteFunc(slices.Clone(t.Pauses), func(p fsm.Paused) bool { return p.Scope != fsm.ScopeHost && s.hides(p.Name) })
+	}
+	return t
+}
