@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/orders"
 	"github.com/lockerd/lockerd/cluster/internal/question"

@@ -1,0 +1,170 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/internal/access"
+	"github.com/lockerd/lockerd/cluster/internal/orders"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/cluster/internal/question"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// inquiry is a leader and an agent with a table, and pauses of all scopes.
+type inquiry struct {
+	t             *testing.T
+	leader, agent *Node
+	fetched       atomic.Int64 // bytes of the leader's answers
+}
+
+const (
+	inquiredLock = "caf\xe9exclusive-3"
+	inquiredPool = "caf\xe9slots-3"
+)
+
+// newInquiry makes a leader that lacks the given methods.
+func newInquiry(t *testing.T, s *sim, unknown ...byte) *inquiry {
+	q := &inquiry{t: t, leader: s.leader()}
+	answers := q.leader.server.answers
+	for _, method := range unknown {
+		delete(answers, method)
+	}
+	for method, answer := range answers {
+		answers[method] = func(ctx context.Context, payload []byte) ([]byte, error) {
+			b, err := answer(ctx, payload)
+			q.fetched.Add(int64(len(b)))
+			return b, err
+		}
+	}
+	s.configure = simAgent
+	q.agent = s.start("agent")
+	time.Sleep(10 * time.Second) // until the cluster uses the latest format
+	fillTable(t, q.leader)
+	q.submit(fsm.Pause{Scope: fsm.ScopePrefix, Name: "caf\xe9exclusive-"}, fsm.Pause{Scope: fsm.ScopeLock, Name: inquiredLock},
+		fsm.Pause{Scope: fsm.ScopeHost, Name: "h1"}, fsm.SetSlots{Lock: inquiredPool, Count: 3},
+		fsm.PauseSlots{PoolSlots: fsm.PoolSlots{Lock: inquiredPool, Slots: []uint32{1}}})
+	return q
+}
+
+func (q *inquiry) submit(commands ...fsm.Command) {
+	for _, c := range commands {
+		if res, err := q.leader.Submit(q.t.Context(), c); err != nil || res.Code == fsm.Refused {
+			q.t.Fatalf("%+v: got %+v, %v", c, res, err)
+		}
+	}
+}
+
+func (q *inquiry) addHolds(prefix string, n int) {
+	for i := range n {
+		q.submit(fsm.Acquire{Owner: "far_1_eve", Locks: []string{fmt.Sprint(prefix, i)}, Process: fsm.Process{Host: "far", PID: 1}})
+	}
+}
+
+func (q *inquiry) request(n *Node, path, body string) string {
+	method := http.MethodGet
+	if body != "" {
+		method = http.MethodPost
+	}
+	r, w := httptest.NewRequestWithContext(q.t.Context(), method, "http://localhost"+path, strings.NewReader(body)), httptest.NewRecorder()
+	r.Header.Set("Content-Type", "application/json")
+	NewHTTPServer(n, n.log).Handler.ServeHTTP(w, r)
+	if w.Code != http.StatusOK {
+		q.t.Errorf("%s answers %s with %d %s", n.Name(), path, w.Code, w.Body)
+	}
+	return w.Body.String()
+}
+
+// askAll returns the answers of a node to small questions of every kind.
+func (q *inquiry) askAll(n *Node) map[string]string {
+	got := make(map[string]string)
+	for _, path := range []string{
+		"/v1/locks?lock=caf%E9exclusive-3", "/v1/locks?prefix=caf", "/v1/locks?on=h1", "/v1/locks?user=user7", "/v1/locks?host=h1",
+		"/v1/slots", "/v1/slots/users?lock=caf%E9slots-3", "/v1/pauses", "/v1/hosts",
+	} {
+		got[path] = q.request(n, path, "")
+	}
+	drain := fsm.Paused{Pause: fsm.Pause{Scope: fsm.ScopeHost, Name: "h1"}}
+	for _, ask := range []question.Question{
+		{Topic: question.Waiters, Prefix: "caf\xe9ex"},
+		{Topic: question.Drained, Pause: drain},
+		{Topic: question.Effect, Pause: drain},
+		{Topic: question.Stops, Stale: true},
+		{Topic: question.Queues, Prefix: "caf\xe9"},
+		{Topic: question.TaskHolds, Task: orders.HoldQuery{Lock: inquiredPool}},
+	} {
+		a, err := n.Inquire(q.t.Context(), ask)
+		must(q.t, err)
+		got[string(ask.Topic)] = string(a.Encode())
+	}
+	return got
+}
+
+// compare returns the bytes that the agent has fetched for its answers.
+func (q *inquiry) compare() int64 {
+	q.t.Helper()
+	before := q.fetched.Load()
+	got, want := q.askAll(q.agent), q.askAll(q.leader)
+	for name := range want {
+		if got[name] != want[name] || len(want[name]) < 30 {
+			q.t.Errorf("%s: the agent answers\n%s\nand the server\n%s", name, got[name], want[name])
+		}
+	}
+	return q.fetched.Load() - before
+}
+
+func TestSimulatedAgentFetchesOnlyTheAnswers(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		s := newSim(t, 1)
+		defer s.close()
+		q := newInquiry(t, s)
+		q.addHolds("first/", 10)
+		small := q.compare()
+		q.addHolds("second/", 1200)
+		if large := q.compare(); large > small+small/100 { // counts and ages get more digits
+			t.Errorf("the agent fetches %d bytes beside 10 other holds, and %d beside 1210", small, large)
+		}
+		if got, want := q.request(q.agent, "/v1/locks", ""), q.request(q.leader, "/v1/locks", ""); got != want {
+			t.Errorf("the agent lists the whole table in %d bytes, and the server in %d", len(got), len(want))
+		}
+	})
+}
+
+func TestSimulatedAgentAnswersBesideALeaderOfFormat14(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		s := newSim(t, 1)
+		defer s.close()
+		newInquiry(t, s, peerwire.AskQuestion).compare()
+	})
+}
+
+// The lock rules of the node that the caller asks apply, and those of the leader do not.
+func TestSimulatedAgentAppliesItsOwnLockRules(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		s := newSim(t, 1)
+		defer s.close()
+		q := newInquiry(t, s)
+		hide := func(n *Node, prefix string) {
+			must(t, n.access.SetRules(t.Context(), []access.Rule{{Prefix: prefix, List: []string{"user:nobody"}}}))
+		}
+		const hidden, shown = "caf\xe9slots-1", "caf\xe9slots-2"
+		hide(q.agent, hidden)
+		hide(q.leader, shown)
+		for _, path := range []string{"/v1/locks?prefix=caf", "/v1/slots"} {
+			got := q.request(q.agent, path, "")
+			has := func(lock string) bool { return strings.Contains(got, string(mustJSON(transport.ToUTF8(lock)))) }
+			if has(hidden) || !has(shown) {
+				t.Errorf("%s: got %s, want %q without %q", path, got, shown, hidden)
+			}
+		}
+		hide(q.leader, hidden)
+		q.compare()
+	})
+}

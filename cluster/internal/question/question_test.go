@@ -1,0 +1,273 @@
+package question
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/access"
+	"github.com/lockerd/lockerd/cluster/internal/history"
+	"github.com/lockerd/lockerd/cluster/internal/hosts"
+	"github.com/lockerd/lockerd/cluster/internal/liveness"
+	"github.com/lockerd/lockerd/cluster/internal/orders"
+	"github.com/lockerd/lockerd/cluster/internal/view"
+	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/transport"
+)
+
+const now = 5000
+
+type table struct {
+	*fsm.Machine
+	tb  testing.TB
+	seq uint64
+}
+
+func (m *table) do(node fsm.Incarnation, c fsm.Command) fsm.Result {
+	m.seq++
+	res := m.Apply(fsm.Entry{Now: 1000, Proposals: []fsm.Proposal{{Ask: fsm.Ask{Node: node, Seq: m.seq}, Command: c}}}).Results[0]
+	if res.Code == fsm.Refused {
+		m.tb.Fatalf("%+v is refused: %s", c, res.Reason)
+	}
+	return res
+}
+
+func process(host, pid int) fsm.Process {
+	return fsm.Process{Host: fmt.Sprintf("h%d.example", host), PID: int32(pid), Boot: fmt.Sprintf("b%d/1", host)}
+}
+
+var pauses = []fsm.Pause{
+	{Scope: fsm.ScopePrefix, Name: "b/", By: "r\xf6\xf6t"},
+	{Scope: fsm.ScopeLock, Name: "a/caf\xe9-1", Reason: "\xff"},
+	{Scope: fsm.ScopeHost, Name: "h1"},
+}
+
+// newTable has claims of all modes, a reservation, a suspended hold, a silent host, a disconnected node, and pauses of all scopes.
+func newTable(tb testing.TB, seed uint64) *table {
+	m, r := &table{Machine: fsm.New(), tb: tb}, rand.New(rand.NewPCG(seed, 1))
+	for i := range byte(2) {
+		m.Apply(fsm.Entry{Proposals: []fsm.Proposal{{Command: fsm.NodeJoin{Name: fmt.Sprint("n", i), Nonce: [16]byte{1, i}}}}})
+	}
+	m.do(1, fsm.UseFormat{Format: fsm.LatestFormat})
+	m.do(1, fsm.SetSlots{Lock: "a/pool-0", Count: 3, PerUser: 2})
+	m.do(1, fsm.SetSlots{Lock: "b/idle", Count: 2})
+	pass := fsm.Pass{Seal: fsm.Seal{1}}
+	pass.Fence = m.do(1, fsm.Acquire{Owner: "h1_1_ann", Locks: []string{"a/reserved"}, Process: process(1, 1), Limit: 99_000, Extras: fsm.Extras{Terms: &fsm.Terms{Pass: pass}}}).Fence
+	m.do(1, fsm.Reserve{Pass: pass})
+	saved := m.do(1, fsm.Acquire{Owner: "h1_2_ann", Locks: []string{"a/saved\xff"}, Process: process(1, 2), Autounlock: true}).Fence
+	m.do(1, fsm.Suspend{Fence: saved, By: "r\xf6\xf6t", Context: "/f\xff", ContextID: "1"})
+	for i := range 150 {
+		a := fsm.Acquire{Owner: fmt.Sprintf("h_%d_%s", i, []string{"ann", "b\xf6b"}[r.IntN(2)]), Block: true, Process: process(i%5, i+3), Lease: 60_000}
+		a.Mode, a.Choice, a.Priority = []fsm.Mode{fsm.Exclusive, fsm.Shared, fsm.Slots}[r.IntN(3)], []fsm.Choice{fsm.Any, fsm.All}[r.IntN(2)], r.Int32N(3)
+		kind := "caf\xe9"
+		if a.Mode == fsm.Slots {
+			a.Slots, kind = 3, "pool"
+		}
+		for _, n := range r.Perm(12)[:1+r.IntN(2)] {
+			a.Locks = append(a.Locks, fmt.Sprintf("%s/%s-%d", []string{"a", "b", "b/open"}[n%3], kind, n/3))
+		}
+		m.do(fsm.Incarnation(1+i%2), a)
+	}
+	for _, p := range pauses {
+		m.do(1, p)
+	}
+	m.do(1, fsm.PauseSlots{PoolSlots: fsm.PoolSlots{Lock: "a/pool-0", Slots: []uint32{0, 2}}})
+	m.do(1, fsm.NoteHosts{Set: []fsm.Host{{Origin: process(2, 1).Origin(), State: fsm.HostSilent}}})
+	m.do(1, fsm.NodesAway{Nodes: []fsm.Incarnation{2}})
+	return m
+}
+
+func questions() []Question {
+	place := liveness.Place{Hosts: []string{"h1.example"}, Boot: "b1/1"}
+	list := []Question{
+		{Topic: Pauses},
+		{Topic: Stops},
+		{Topic: Hosts},
+		{Topic: Drained, Pause: fsm.Paused{Pause: pauses[2]}},
+		{Topic: Effect, Pause: fsm.Paused{Pause: fsm.Pause{Scope: fsm.ScopeSlot, Name: "a/pool-0"}}, Slots: []uint32{0, 1}},
+		{Topic: TaskHolds, Task: orders.HoldQuery{Place: place, Owner: "h1_2_ann"}},
+	}
+	for _, p := range pauses {
+		list = append(list, Question{Topic: Effect, Pause: fsm.Paused{Pause: p, Since: 1000}})
+	}
+	for _, lock := range []string{"", "a/caf\xe9-1", transport.ToUTF8("b/caf\xe9-2"), "a/pool-0", "b/pool-1", "b/idle", "a/saved\xff", "none"} {
+		list = append(list, Question{Topic: Pools, Lock: lock}, Question{Topic: PoolUsers, Lock: lock},
+			Question{Topic: TaskHolds, Task: orders.HoldQuery{Place: place, Lock: lock}})
+		for _, host := range []string{"", "H1"} {
+			for _, user := range []string{"", "b\xf6b"} {
+				list = append(list, Question{Topic: Locks, Lock: lock, Host: host, User: user},
+					Question{Topic: Waiters, Names: []string{lock, "a/caf\xe9-1"}, Host: host, User: user})
+			}
+		}
+	}
+	for _, prefix := range []string{"a/", "b/open/", "a/caf\xe9", transport.ToUTF8("a/caf\xe9")} {
+		list = append(list, Question{Topic: Queues, Prefix: prefix})
+		for _, host := range []string{"", "h2.example"} {
+			list = append(list, Question{Topic: Locks, Prefix: prefix, Host: host}, Question{Topic: Waiters, Prefix: prefix, Host: host})
+		}
+	}
+	return list
+}
+
+// fromWholeTable answers a question in the simplest way.
+func fromWholeTable(t fsm.Table, q Question) (a Answer) {
+	t = q.Sight.Visible(t)
+	isOther := func(host, owner string) bool {
+		return q.Host != "" && !fsm.MeansHost(q.Host, host) || q.User != "" && !strings.HasSuffix(transport.FromUTF8(owner), q.User)
+	}
+	v := view.Of(t)
+	switch q.Topic {
+	case Locks:
+		a.Locks = view.Select(t, q.Lock, q.Prefix)
+		a.Locks.Holds = append([]api.Hold(nil), slices.DeleteFunc(a.Locks.Holds, func(h api.Hold) bool { return isOther(h.Host, h.Owner) || q.Host != "" && h.Suspended != nil })...)
+		a.Locks.Waiters = append([]api.Waiter(nil), slices.DeleteFunc(a.Locks.Waiters, func(w api.Waiter) bool { return isOther(w.Host, w.Owner) })...)
+	case Waiters:
+		named := func(lock string) bool {
+			return slices.Contains(q.Names, lock) || q.Prefix != "" && strings.HasPrefix(lock, q.Prefix)
+		}
+		for i, w := range t.Waits {
+			if d := v.Waiter(i); slices.ContainsFunc(w.Request.Locks, named) && !isOther(d.Host, d.Owner) {
+				a.Locks.Waiters, a.Claims = append(a.Locks.Waiters, d), append(a.Claims, access.DescribeWait(&w.Request, nil))
+			}
+		}
+	case Drained:
+		for i, h := range t.Holds {
+			if t.Sites.Covering(fsm.Pauses{q.Pause}, nil, h.Process.Origin()) != nil {
+				a.Locks.Holds = append(a.Locks.Holds, v.Hold(i))
+			}
+		}
+	case Pauses:
+		a.Pauses = view.Pauses(t)
+	case Stops:
+		a.Stops = t.Pauses
+	case Effect:
+		t.Pauses = fsm.Pauses{q.Pause}
+		a.Pauses = view.Pauses(t)
+		if q.Slots != nil {
+			a.Pauses.Pauses[0] = view.SlotStop(t, q.Pause, q.Slots)
+		}
+	case Pools:
+		a.Pools = slices.DeleteFunc(view.Pools(t), func(p api.Pool) bool { return q.Lock != "" && transport.FromUTF8(p.Lock) != q.Lock })
+	case PoolUsers:
+		a.PoolUsers = view.PoolUsers(t, q.Lock)
+	case Queues:
+		a.Queues = history.PresentIn(t)
+		maps.DeleteFunc(a.Queues, func(name string, _ history.Present) bool { return !strings.HasPrefix(name, q.Prefix) })
+	case Hosts:
+		a.Hosts = hosts.List(t, t.Origins())
+	case TaskHolds:
+		for _, h := range t.Holds {
+			if q.Task.Selects(h) {
+				a.TaskHolds = append(a.TaskHolds, q.Task.Describe(h))
+			}
+		}
+	}
+	return a
+}
+
+// remotely answers a question as a server does for an agent.
+func remotely(t *testing.T, m *table, q Question) Answer {
+	q, err := Decode(q.Encode())
+	if err != nil {
+		t.Fatal(err)
+	}
+	a, err := DecodeAnswer(Read(m.Machine, now, q).Answer().Encode())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return a
+}
+
+// asJSON spells the replacement character in one way. The API has it for the invalid bytes of a path.
+func asJSON(a Answer) string { return strings.ReplaceAll(string(a.Encode()), `\ufffd`, "\ufffd") }
+
+var sights = []access.Sight{nil, {{Prefix: "b/open/"}, {Prefix: "a/caf\xe9-2", Hides: true}, {Prefix: "b/", Hides: true}}}
+
+func TestAnswersEqualThoseOfTheWholeTable(t *testing.T) {
+	answered := make(map[Topic]bool)
+	for seed := range uint64(4) {
+		m := newTable(t, seed)
+		whole := m.Snapshot().Table(now)
+		for _, q := range questions() {
+			for _, q.Sight = range sights {
+				want := fromWholeTable(whole, q)
+				answered[q.Topic] = answered[q.Topic] || len(want.Encode()) > 40
+				for way, got := range map[string]Answer{"own": Read(m.Machine, now, q).Answer(), "remote": remotely(t, m, q)} {
+					for name, p := range got.Queues { // the longest wait depends on the wall clock
+						p.LongestWait = want.Queues[name].LongestWait
+						got.Queues[name] = p
+					}
+					if asJSON(got) != asJSON(want) || !reflect.DeepEqual(got.TaskHolds, want.TaskHolds) || !slices.Equal(got.Stops, want.Stops) {
+						t.Fatalf("seed %d, %s: the %s answer is\n%s\nwant\n%s", seed, q.Encode(), way, got.Encode(), want.Encode())
+					}
+				}
+			}
+		}
+	}
+	for topic := range topics {
+		if !answered[topic] {
+			t.Errorf("no question of the topic %s has found anything", topic)
+		}
+	}
+}
+
+func (m *table) addStrangers(n int) {
+	for i := range n {
+		m.do(1, fsm.Acquire{Owner: "x_1_eve", Locks: []string{fmt.Sprint("c/", i)}, Process: process(9, 1)})
+	}
+}
+
+// A pause of a prefix needs a scan for its count, but only if the answer shows that pause.
+func TestQuestionsOfALockOrAHostReadNoOtherClaims(t *testing.T) {
+	m := newTable(t, 1)
+	m.addStrangers(2 * few)
+	check := func(list ...Question) {
+		t.Helper()
+		for _, q := range list {
+			if Read(m.Machine, now, q).IsBulk() {
+				t.Errorf("%s goes through the claims of others", q.Encode())
+			}
+		}
+	}
+	check(Question{Topic: Locks, Lock: "a/caf\xe9-1"}, Question{Topic: Locks, Lock: "a/pool-0", Sight: sights[1]}, Question{Topic: Hosts},
+		Question{Topic: Stops}, Question{Topic: Pools, Lock: "a/pool-0"}, Question{Topic: PoolUsers, Lock: "a/pool-0"},
+		Question{Topic: Waiters, Names: []string{"a/pool-0"}}, Question{Topic: Drained, Pause: fsm.Paused{Pause: pauses[2]}})
+	m.do(1, fsm.Unpause{Scope: fsm.ScopePrefix, Name: "b/"})
+	check(Question{Topic: Pauses}, Question{Topic: Locks, Host: "h1"}, Question{Topic: Locks, Host: "h1", Sight: sights[1]})
+}
+
+func TestOnlyAListOfMuchOfTheTableIsLeftToTheAgent(t *testing.T) {
+	m := newTable(t, 1)
+	m.addStrangers(2 * few)
+	most := Question{Topic: Locks, Prefix: "c/"}
+	if got := remotely(t, m, most); !got.AskForTable {
+		t.Errorf("an agent gets %d holds, want it to fetch the shorter snapshot", len(got.Locks.Holds))
+	}
+	if got := Read(m.Machine, now, most).Answer(); len(got.Locks.Holds) != 2*few {
+		t.Errorf("the server's own caller gets %d holds, want %d", len(got.Locks.Holds), 2*few)
+	}
+	if got := remotely(t, m, Question{Topic: Locks, Prefix: "c/2"}); len(got.Locks.Holds) != 111 {
+		t.Errorf("an agent gets %d holds, want 111", len(got.Locks.Holds))
+	}
+}
+
+func FuzzDecode(f *testing.F) {
+	m := newTable(f, 1)
+	for _, q := range questions()[:12] {
+		f.Add(q.Encode())
+		f.Add(Read(m.Machine, now, q).Answer().Encode())
+	}
+	f.Add([]byte(`{"Topic":"effect","Pause":{"Scope":200}}`))
+	f.Add([]byte(`{"Topic":"effect","Pause":{"Scope":3,"Name":"a/pool-0"},"Slots":[9,1,1]}`))
+	f.Fuzz(func(_ *testing.T, b []byte) {
+		_, _ = DecodeAnswer(b)
+		if q, err := Decode(b); err == nil {
+			Read(m.Machine, now, q).Answer().Encode()
+		}
+	})
+}
