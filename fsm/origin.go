@@ -96,7 +96,7 @@ func (c *claim) isPlaceless() bool {
 // HoldsWithoutOrigin returns the suspended holds and the reservations, sorted by fence. Their Process
 // may name a host, but [Machine.From] leaves them out.
 func (m *Machine) HoldsWithoutOrigin() []*Hold {
-	holds, _ := m.split(slices.SortedFunc(maps.Values(m.placeless), byAge))
+	holds, _ := m.split(slices.Collect(maps.Values(m.placeless)))
 	return holds
 }
 
