@@ -141,7 +141,7 @@ sim:
 	$(REPEATABLE) $(TEST) -timeout 80m -run 'Simulated|RareFates' ./cluster/simulation
 	$(TEST) -timeout 80m -run 'Simulated|Costs|AllOrders|DoesNotGrowWithQueues|MistakesAreNoticed' \
 		./cluster ./jepsen/mistakes ./cluster/internal/evidence ./cluster/internal/view
-	$(TEST) -timeout 80m ./fsm
+	$(TEST) -timeout 80m ./fsm/...
 
 # The simulation of fates alone, as the variables LOCKERD_SIM_* say. A failure prints this command.
 simulate:

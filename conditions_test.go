@@ -5,25 +5,30 @@ import (
 	"go/parser"
 	"go/token"
 	"go/types"
+	"slices"
 	"strings"
 	"testing"
 )
 
 // deciding lists the packages that decide the fate of a lock or a job, and the checker of the simulation. A reader must be able
-// to check their rules.
+// to check their rules, and those of the lock table.
 var deciding = []string{
-	"fsm", "internal/holding/holder", "internal/holding/keep", "internal/holding/herd",
+	"internal/holding/holder", "internal/holding/keep", "internal/holding/herd",
 	"cluster/internal/evidence", "job", "cmd/lockersh-docker", "cluster/simulation",
 }
 
 func TestLongMixedConditionsHaveNamedParts(t *testing.T) {
 	all := packages(t)
-	for _, dir := range deciding {
+	checkers := 0
+	for _, dir := range slices.Concat(deciding, tablePackages(t)) {
 		if len(all[dir]) == 0 {
 			t.Errorf("%s has no Go files: correct the list", dir)
 		}
 		for _, name := range all[dir] {
 			isChecker := strings.HasPrefix(name, "cluster/simulation/check_")
+			if isChecker {
+				checkers++
+			}
 			if strings.HasSuffix(name, "_test.go") && !isChecker {
 				continue
 			}
@@ -31,6 +36,9 @@ func TestLongMixedConditionsHaveNamedParts(t *testing.T) {
 				t.Errorf("%s: a condition mixes && and || over four or more operands; name its parts: %s", name, condition)
 			}
 		}
+	}
+	if checkers == 0 {
+		t.Error("found no checker of the simulation")
 	}
 }
 

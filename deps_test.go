@@ -25,7 +25,7 @@ type ban struct {
 type patterns string
 
 const (
-	server patterns = "./cluster/... -./cluster/api ./fsm github.com/hashicorp/..."
+	server patterns = "./cluster/... -./cluster/api ./fsm/... github.com/hashicorp/..."
 	criu   patterns = "./freezer/checkpoint github.com/checkpoint-restore/... google.golang.org/protobuf/... github.com/klauspost/..."
 )
 
@@ -47,11 +47,11 @@ var bans = []ban{
 		"a program can use the types of the HTTP API without linking anything else",
 	},
 	{
-		"./transport/...", "./client/... ./cluster/... ./fsm",
+		"./transport/...", "./client/... ./cluster/... ./fsm/...",
 		"clients and servers share the protocol, so it depends on neither",
 	},
 	{
-		"./freezer/... ./getopt ./job/... ./pidprobe", "./client/... ./cluster/... ./fsm ./transport/...",
+		"./freezer/... ./getopt ./job/... ./pidprobe", "./client/... ./cluster/... ./fsm/... ./transport/...",
 		"these packages know nothing about locks, and work without a cluster",
 	},
 	{
@@ -166,7 +166,7 @@ func TestNoPackageLinksWhatIsBanned(t *testing.T) {
 	for _, b := range bans {
 		// A ban must not lose its effect when a package moves.
 		for pattern := range strings.FieldsSeq(string(b.from + " " + b.to)) {
-			if !strings.HasPrefix(pattern, "-") && !slices.ContainsFunc(all, patterns(pattern).match) {
+			if !slices.ContainsFunc(all, patterns(strings.TrimPrefix(pattern, "-")).match) {
 				t.Errorf("the pattern %s matches no package", pattern)
 			}
 		}

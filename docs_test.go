@@ -169,8 +169,8 @@ func TestTestsNamedInDocsExist(t *testing.T) {
 		}
 	}
 	pages, err := filepath.Glob("docs/*/[^.]*.md")
-	if err != nil {
-		t.Fatal(err)
+	if err != nil || len(pages) == 0 {
+		t.Fatalf("found no pages: %v", err)
 	}
 	for _, page := range append(pages, "README.md", "CONTRIBUTING.md", "jepsen/README.md", "bench/figures.md", "Makefile") {
 		for _, m := range regexp.MustCompile(`go test[^\n|]* -run '?([^' \n\x60]+)`).FindAllStringSubmatch(readText(t, page), -1) {

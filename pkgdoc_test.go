@@ -14,8 +14,8 @@ import (
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
-// documented lists the packages in which every exported name must have a comment.
-var documented = []string{"fsm", "transport", "transport/pipenet", "cluster", "client", "freezer", "freezer/checkpoint", "getopt", "job", "pidprobe"}
+// documented lists the packages in which every exported name must have a comment, beside those of the lock table.
+var documented = []string{"transport", "transport/pipenet", "cluster", "client", "freezer", "freezer/checkpoint", "getopt", "job", "pidprobe"}
 
 // interfaceMethods need no comment: they implement well-known interfaces.
 var interfaceMethods = []string{
@@ -58,7 +58,10 @@ func TestEveryPackageHasOneDocComment(t *testing.T) {
 func TestExportedNamesHaveDocs(t *testing.T) {
 	testenv.Sequential(t)
 	all := packages(t)
-	for _, dir := range documented {
+	for _, dir := range slices.Concat(documented, tablePackages(t)) {
+		if len(all[dir]) == 0 {
+			t.Errorf("%s has no Go files: correct the list", dir)
+		}
 		for _, name := range all[dir] {
 			if strings.HasSuffix(name, "_test.go") {
 				continue
@@ -167,6 +170,18 @@ func packages(t *testing.T) map[string][]string {
 	}
 	return all
 }
+
+// tablePackages returns fsm and all packages below it, so that a new part of the lock table is checked at once.
+func tablePackages(t *testing.T) []string {
+	t.Helper()
+	dirs := slices.DeleteFunc(slices.Sorted(maps.Keys(packages(t))), func(dir string) bool { return !isOfTable(dir) })
+	if len(dirs) == 0 {
+		t.Fatal("found no package of the lock table")
+	}
+	return dirs
+}
+
+func isOfTable(dir string) bool { return strings.HasPrefix(dir+"/", "fsm/") }
 
 // isHidden reports whether the name begins with a dot. Emacs marks an edited file with a dangling link of such a name.
 func isHidden(d fs.DirEntry) bool { return strings.HasPrefix(d.Name(), ".") }

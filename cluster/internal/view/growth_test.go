@@ -215,7 +215,7 @@ func TestWorkDoesNotGrowWithQueues(t *testing.T) {
 	testenv.Slow(t)
 	testenv.Sequential(t)
 	program, profile := filepath.Join(t.TempDir(), "counting"), filepath.Join(t.TempDir(), "profile")
-	mustRun(t, "go", "test", "-c", "-vet=off", "-covermode=count", "-coverpkg=.,../../../fsm", "-o", program)
+	mustRun(t, "go", "test", "-c", "-vet=off", "-covermode=count", "-coverpkg=.,../../../fsm/...", "-o", program)
 	known := map[[3]string]int{}
 	steps := func(table string, n int, name string) int {
 		key := [3]string{table, fmt.Sprint(n), name}
