@@ -3,7 +3,7 @@ package main
 import "strings"
 
 // The tests of these packages are quick and read the whole tree, so they run for every change.
-var readEverything = []string{".", "scripts/check"}
+var readEverything = []string{"internal/test/module", "scripts/check"}
 
 // portedPrograms repeats the list in scripts/vet-ports.
 var portedPrograms = []string{"cmd/lockersh", "cmd/pidwatch", "cmd/pidstat", "cmd/uriexec"}

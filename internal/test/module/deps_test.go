@@ -1,5 +1,4 @@
-// Package lockerd_test checks rules for the whole module.
-package lockerd_test
+package module_test
 
 import (
 	"maps"

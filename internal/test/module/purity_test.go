@@ -1,4 +1,4 @@
-package lockerd_test
+package module_test
 
 import (
 	"go/ast"

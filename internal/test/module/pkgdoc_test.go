@@ -1,4 +1,4 @@
-package lockerd_test
+package module_test
 
 import (
 	"go/ast"
@@ -156,7 +156,7 @@ func packages(t *testing.T) map[string][]string {
 			return err
 		case d.IsDir() && (d.Name() == "testdata" || path != "." && isHidden(d)):
 			return fs.SkipDir
-		case !d.IsDir() && !isHidden(d) && strings.HasSuffix(path, ".go") && filepath.Dir(path) != ".":
+		case !d.IsDir() && !isHidden(d) && strings.HasSuffix(path, ".go"):
 			dir := filepath.ToSlash(filepath.Dir(path))
 			all[dir] = append(all[dir], path)
 		}
@@ -166,7 +166,7 @@ func packages(t *testing.T) map[string][]string {
 		t.Fatal(err)
 	}
 	if len(all) < 3 {
-		t.Fatalf("found only the packages %v: run this test in the module's root", slices.Sorted(maps.Keys(all)))
+		t.Fatalf("found only the packages %v", slices.Sorted(maps.Keys(all)))
 	}
 	return all
 }
