@@ -18,8 +18,8 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/test/pipenet"
 	"github.com/lockerd/lockerd/internal/test/testenv"
-	"github.com/lockerd/lockerd/transport/pipenet"
 )
 
 // chaosSeeds returns the seeds to run. LOCKERD_SIM_SEED=n means only seed n.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/transport/pipenet"
+	"github.com/lockerd/lockerd/internal/test/pipenet"
 )
 
 // stallingLog is a log whose writers can be made to wait.

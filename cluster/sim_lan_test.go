@@ -17,8 +17,8 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
+	"github.com/lockerd/lockerd/internal/test/pipenet"
 	"github.com/lockerd/lockerd/internal/test/testwait"
-	"github.com/lockerd/lockerd/transport/pipenet"
 )
 
 // lan is a simulation with real gossip. Its hosts have IP addresses and names, all in memory.

@@ -13,7 +13,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/transport/pipenet"
+	"github.com/lockerd/lockerd/internal/test/pipenet"
 )
 
 const (

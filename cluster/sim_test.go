@@ -12,7 +12,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/transport/pipenet"
+	"github.com/lockerd/lockerd/internal/test/pipenet"
 )
 
 // sim is a cluster of real nodes over an in-memory network. It runs in a testing/synctest

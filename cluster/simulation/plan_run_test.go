@@ -17,8 +17,8 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/conn/tie"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
+	"github.com/lockerd/lockerd/internal/test/pipenet"
 	"github.com/lockerd/lockerd/transport"
-	"github.com/lockerd/lockerd/transport/pipenet"
 )
 
 // fates is one run of the simulation.

@@ -14,7 +14,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/conn/streams"
-	"github.com/lockerd/lockerd/transport/pipenet"
+	"github.com/lockerd/lockerd/internal/test/pipenet"
 )
 
 // lateAnswers is a node whose answer to the first attempt of the user "first" waits for a channel. Like a

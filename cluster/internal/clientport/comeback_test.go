@@ -13,7 +13,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/transport/pipenet"
+	"github.com/lockerd/lockerd/internal/test/pipenet"
 )
 
 // queue is a server at which X holds the lock a. In it, first and second wait, and the server has closed the

@@ -15,9 +15,9 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/test/pipenet"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/transport"
-	"github.com/lockerd/lockerd/transport/pipenet"
 )
 
 // remoteListener makes its clients look like those of another host.

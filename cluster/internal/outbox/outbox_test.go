@@ -12,8 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/test/pipenet"
 	"github.com/lockerd/lockerd/transport"
-	"github.com/lockerd/lockerd/transport/pipenet"
 )
 
 // outboxPair returns an outbox, the far end of its connection, and their network.

@@ -114,11 +114,11 @@ var bans = []ban{
 		"it measures the programs from outside; it links a node only for the agents of its simulated hosts",
 	},
 	{
-		"./cmd/... -./cmd/internal/... -./cmd/lockbench/...", "./internal/test/... ./internal/conn/keys/keystest ./transport/pipenet",
+		"./cmd/... -./cmd/internal/... -./cmd/lockbench/...", "./internal/test/... ./internal/conn/keys/keystest",
 		"a program must not link the helpers of tests",
 	},
 	{
-		"./cmd/lockbench/...", "./internal/conn/keys/keystest ./internal/test/testenv ./internal/test/testns ./transport/pipenet",
+		"./cmd/lockbench/...", "./internal/conn/keys/keystest ./internal/test/testenv ./internal/test/testns ./internal/test/pipenet",
 		"it shares its load and its hosts with the tests, but is no test",
 	},
 }
