@@ -9,9 +9,9 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/conn/seek"
 	"github.com/lockerd/lockerd/internal/settings/clientconfig"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 )
 
 // DefaultAddr is the usual HTTP port of the node on this host.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/lockerd/lockerd/cmd/internal/freezing"
 	"github.com/lockerd/lockerd/freezer"
-	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 )
 
 const usage = `freezethaw - run a command while other processes are frozen

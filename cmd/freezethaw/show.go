@@ -9,7 +9,7 @@ import (
 
 	"github.com/lockerd/lockerd/cmd/internal/freezing"
 	"github.com/lockerd/lockerd/freezer"
-	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 )
 
 // printReport prints to stderr which processes did not stop. With verbose, it also prints what

@@ -19,9 +19,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/product"
 	"github.com/lockerd/lockerd/internal/settings/flaghelp"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 	"github.com/lockerd/lockerd/internal/test/loadgen"
 	"github.com/lockerd/lockerd/systest/farm"
 )

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 	"github.com/lockerd/lockerd/internal/test/loadgen"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/systest/farm"

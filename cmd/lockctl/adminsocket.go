@@ -15,7 +15,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 )
 
 // isRoot is a variable for the tests.

@@ -13,9 +13,9 @@ import (
 
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/conn/keys"
 	"github.com/lockerd/lockerd/internal/host/account"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 )
 
 // maxSilence is [admin.Options].Silence. Only tests set it.

@@ -12,8 +12,8 @@ import (
 
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/settings/explain"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 	"github.com/lockerd/lockerd/job"
 )
 

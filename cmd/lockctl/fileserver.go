@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/host/netfs"
 	"github.com/lockerd/lockerd/internal/settings/clientconfig"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 )
 
 // superviseConfig applies --timeout and signals to the reading of client.toml, whose file server may hang.

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 )
 
 func TestEveryFormatOfTheHistoryHasGapsAndKeepsTextAsText(t *testing.T) {

@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lockerd/lockerd/cmd/internal/sitefiles"
-	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/conn/keys"
 	"github.com/lockerd/lockerd/internal/host/account"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 	"github.com/lockerd/lockerd/internal/settings/replacing"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/settings/explain"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 )
 
 // reasonThawed is the reason of an order that a user has ended: see [api.OrderReasons].

@@ -15,8 +15,8 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cmd/internal/amounts"
 	"github.com/lockerd/lockerd/cmd/internal/ticket"
-	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/settings/explain"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 	"github.com/lockerd/lockerd/internal/settings/local"
 	"github.com/lockerd/lockerd/transport"
 )

@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lockerd/lockerd/cluster/backup"
-	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 )
 
 // newCluster contains the options of restore and recover, which both prepare a data directory for a

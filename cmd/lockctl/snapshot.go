@@ -14,7 +14,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/backup"
 	"github.com/lockerd/lockerd/cmd/internal/columns"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 )
 
 func (p *program) snapshotCommand() *cobra.Command {

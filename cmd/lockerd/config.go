@@ -22,8 +22,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lockerd/lockerd/cluster"
-	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/host/services"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 	"github.com/lockerd/lockerd/internal/settings/replacing"
 	"github.com/lockerd/lockerd/internal/settings/sitefailover"
 	"github.com/lockerd/lockerd/internal/settings/suggest"

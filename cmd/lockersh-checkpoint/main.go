@@ -9,11 +9,11 @@ import (
 
 	"github.com/lockerd/lockerd/cmd/internal/runner"
 	"github.com/lockerd/lockerd/freezer/checkpoint"
-	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/holding/batch"
 	"github.com/lockerd/lockerd/internal/host/criugrant"
 	"github.com/lockerd/lockerd/internal/host/threads"
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 )
 
 const usage = `lockersh-checkpoint is a part of lockersh. Install it in the same directory as lockersh. Only

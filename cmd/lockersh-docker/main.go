@@ -29,10 +29,10 @@ import (
 	"syscall"
 
 	"github.com/lockerd/lockerd/cmd/internal/docker"
-	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/host/threads"
 	"github.com/lockerd/lockerd/internal/product"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 )
 
 const usage = `lockersh-docker is a part of lockersh. Install it in the same directory as lockersh. Only

@@ -10,8 +10,8 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/complete"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
-	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/settings/clientconfig"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 )
 
 // completeWord is the first argument with which the completion scripts call lockersh. The words of the

@@ -14,8 +14,8 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 

@@ -18,9 +18,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/product"
 	"github.com/lockerd/lockerd/internal/settings/flaghelp"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 	"github.com/lockerd/lockerd/internal/settings/suggest"
 	"github.com/lockerd/lockerd/pidprobe"
 )

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 

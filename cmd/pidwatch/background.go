@@ -12,9 +12,9 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/host/reexec"
 	"github.com/lockerd/lockerd/internal/settings/clientconfig"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 

@@ -13,8 +13,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/settings/clientconfig"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/pidprobe"
 )

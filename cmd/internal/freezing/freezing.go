@@ -11,7 +11,7 @@ import (
 	"syscall"
 
 	"github.com/lockerd/lockerd/freezer"
-	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 )
 
 // Exit statuses of the programs, besides those of package getopt. If sysexits(3) has a status

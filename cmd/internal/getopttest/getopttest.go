@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 )
 
 // abbreviations lists the short forms that Perl's Getopt::Long accepts for the options in the

@@ -50,7 +50,7 @@ var bans = []ban{
 		"clients and servers share the protocol, so it depends on neither",
 	},
 	{
-		"./freezer/... ./getopt ./job/... ./pidprobe", "./client/... ./cluster/... ./fsm/... ./transport/...",
+		"./freezer/... ./internal/settings/getopt ./job/... ./pidprobe", "./client/... ./cluster/... ./fsm/... ./transport/...",
 		"these packages know nothing about locks, and work without a cluster",
 	},
 	{

@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/getopt"
 	"github.com/lockerd/lockerd/internal/settings/clientconfig"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 	"github.com/lockerd/lockerd/internal/settings/local"
 	"github.com/lockerd/lockerd/internal/settings/suggest"
 )

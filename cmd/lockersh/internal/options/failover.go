@@ -3,7 +3,7 @@ package options
 import (
 	"strings"
 
-	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 )
 
 // failoverTime is the value of --failover: a time, or "off". A false in client.toml also means off.

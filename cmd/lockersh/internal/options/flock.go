@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 )
 
 // flockBusy is the exit status of flock(1) for a busy lock.

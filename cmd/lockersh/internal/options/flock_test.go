@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/settings/getopt"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
