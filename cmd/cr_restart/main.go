@@ -12,9 +12,9 @@ import (
 	"syscall"
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
+	"github.com/lockerd/lockerd/internal/job"
 	"github.com/lockerd/lockerd/internal/product"
 	"github.com/lockerd/lockerd/internal/settings/flaghelp"
-	"github.com/lockerd/lockerd/job"
 )
 
 func main() {

@@ -15,10 +15,10 @@ import (
 	"github.com/lockerd/lockerd/cmd/internal/freezing"
 	"github.com/lockerd/lockerd/cmd/internal/whilefrozen"
 	"github.com/lockerd/lockerd/freezer"
+	"github.com/lockerd/lockerd/internal/job"
 	"github.com/lockerd/lockerd/internal/product"
 	"github.com/lockerd/lockerd/internal/settings/getopt"
 	"github.com/lockerd/lockerd/internal/settings/timespan"
-	"github.com/lockerd/lockerd/job"
 )
 
 var program = getopt.Program{

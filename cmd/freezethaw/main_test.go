@@ -14,7 +14,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/lockerd/lockerd/freezer"
-	"github.com/lockerd/lockerd/job"
+	"github.com/lockerd/lockerd/internal/job"
 )
 
 func TestMain(m *testing.M) {

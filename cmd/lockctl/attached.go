@@ -11,7 +11,7 @@ import (
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/freezer"
-	"github.com/lockerd/lockerd/job"
+	"github.com/lockerd/lockerd/internal/job"
 )
 
 const (

@@ -12,9 +12,9 @@ import (
 
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/job"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/internal/settings/getopt"
-	"github.com/lockerd/lockerd/job"
 )
 
 // errOrderMayExist warns of an order that lockctl cannot end, because it lacks the order's number.

@@ -18,13 +18,13 @@ import (
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/internal/host/account"
+	"github.com/lockerd/lockerd/internal/job"
 	"github.com/lockerd/lockerd/internal/product"
 	"github.com/lockerd/lockerd/internal/settings/clientconfig"
 	"github.com/lockerd/lockerd/internal/settings/flaghelp"
 	"github.com/lockerd/lockerd/internal/settings/getopt"
 	"github.com/lockerd/lockerd/internal/settings/local"
 	"github.com/lockerd/lockerd/internal/settings/timespan"
-	"github.com/lockerd/lockerd/job"
 )
 
 // Exit codes besides those of package getopt. 69 is from sysexits(3).

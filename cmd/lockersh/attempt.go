@@ -18,8 +18,8 @@ import (
 	"github.com/lockerd/lockerd/internal/holding/batch"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/job"
 	"github.com/lockerd/lockerd/internal/rules/fact"
-	"github.com/lockerd/lockerd/job"
 )
 
 // An attempt is one request for the lock, and the run of the command under its hold. It implements

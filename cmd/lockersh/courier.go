@@ -8,7 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
 	"github.com/lockerd/lockerd/internal/holding/holder"
-	"github.com/lockerd/lockerd/job"
+	"github.com/lockerd/lockerd/internal/job"
 )
 
 // courierName is the process name of the courier, which brings the exit status of a job to the cluster after an outage.

@@ -8,9 +8,9 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/host/pidfd"
+	"github.com/lockerd/lockerd/internal/job"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/internal/rules/fact"
-	"github.com/lockerd/lockerd/job"
 )
 
 // cutShortPause comes before each try of noteCutShort. Most jobs end right after their process, and need no note.

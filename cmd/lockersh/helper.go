@@ -17,7 +17,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/conn/lockers"
 	"github.com/lockerd/lockerd/internal/host/reexec"
-	"github.com/lockerd/lockerd/job"
+	"github.com/lockerd/lockerd/internal/job"
 )
 
 // This file runs many calls of --stdio in one process, the helper of a program in Java or Node. helperlines.go has its protocol.

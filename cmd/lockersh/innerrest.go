@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/lockerd/lockerd/internal/host/procfs"
-	"github.com/lockerd/lockerd/job"
+	"github.com/lockerd/lockerd/internal/job"
 )
 
 // endsRest reports whether the other processes of the job must end when its command is cut short, and that command

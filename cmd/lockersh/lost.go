@@ -7,7 +7,7 @@ import (
 	"strconv"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/job"
+	"github.com/lockerd/lockerd/internal/job"
 )
 
 // lostHook runs the command of --on-lost-run.

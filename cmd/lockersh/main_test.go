@@ -27,9 +27,9 @@ import (
 	"github.com/lockerd/lockerd/freezer/checkpoint/self"
 	"github.com/lockerd/lockerd/internal/holding/batch"
 	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/job"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testsig"
-	"github.com/lockerd/lockerd/job"
 )
 
 // testTimeout is how long a script waits for one event before it fails.

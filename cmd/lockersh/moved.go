@@ -20,9 +20,9 @@ import (
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
 	"github.com/lockerd/lockerd/internal/host/atomicfile"
+	"github.com/lockerd/lockerd/internal/job"
 	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/internal/rules/jsonname"
-	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/transport"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/host/badstart"
-	"github.com/lockerd/lockerd/job"
+	"github.com/lockerd/lockerd/internal/job"
 )
 
 // releaseUnstarted releases a lock whose command has not started. If the command itself is the cause, the

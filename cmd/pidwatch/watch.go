@@ -13,9 +13,9 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/job"
 	"github.com/lockerd/lockerd/internal/settings/clientconfig"
 	"github.com/lockerd/lockerd/internal/settings/getopt"
-	"github.com/lockerd/lockerd/job"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 

@@ -434,7 +434,7 @@ func drift() Ticket {
 		Name: "early-resume", About: "a paused job goes on at the cluster's first answer, although no renewal has succeeded",
 		Check: "one job at a time",
 		Patches: []Patch{{
-			"job/driver.go", "func (d *driver) handle(e herd.Event) {\n",
+			"internal/job/driver.go", "func (d *driver) handle(e herd.Event) {\n",
 			"func (d *driver) handle(e herd.Event) {\n	if o, _ := e.(herd.Order); o.Lose && d.Held {\n		d.perform(herd.Action{Verb: herd.Release})\n		time.Sleep(200 * time.Millisecond)\n	}\n",
 		}},
 		Lockersh: true, Workload: "failover", Nemesis: []string{"hostcut"}, Nodes: 3, Time: 20 * time.Second,

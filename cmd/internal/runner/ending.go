@@ -16,7 +16,7 @@ import (
 	"github.com/lockerd/lockerd/internal/holding/batch"
 	"github.com/lockerd/lockerd/internal/host/atomicfile"
 	"github.com/lockerd/lockerd/internal/host/netfs"
-	"github.com/lockerd/lockerd/job"
+	"github.com/lockerd/lockerd/internal/job"
 )
 
 // ending is the content of NAME.done, and a line of NAME.earlier: how a job has ended by itself.

@@ -4,7 +4,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/job"
+	"github.com/lockerd/lockerd/internal/job"
 )
 
 // hint is a SIGHUP or SIGQUIT that the command has got. These end some programs, while others only open

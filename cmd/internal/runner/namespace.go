@@ -19,8 +19,8 @@ import (
 	"github.com/lockerd/lockerd/internal/host/apart"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/host/threads"
+	"github.com/lockerd/lockerd/internal/job"
 	"github.com/lockerd/lockerd/internal/rules/jsonname"
-	"github.com/lockerd/lockerd/job"
 )
 
 // A command can continue in namespaces of its own (see package apart). CRIU saves only processes of its

@@ -15,8 +15,8 @@ import (
 
 	"github.com/lockerd/lockerd/cmd/internal/freezing"
 	"github.com/lockerd/lockerd/freezer"
+	"github.com/lockerd/lockerd/internal/job"
 	"github.com/lockerd/lockerd/internal/settings/getopt"
-	"github.com/lockerd/lockerd/job"
 )
 
 // grace is the time between SIGTERM and SIGKILL for a command that must end because the freeze has

@@ -13,8 +13,8 @@ import (
 
 	"github.com/lockerd/lockerd/internal/holding/batch"
 	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/job"
 	"github.com/lockerd/lockerd/internal/test/testenv"
-	"github.com/lockerd/lockerd/job"
 )
 
 // If this variable is set, the test program runs its arguments as lockersh does, with a sentinel.

@@ -14,7 +14,7 @@ import (
 // to check their rules, and those of the lock table.
 var deciding = []string{
 	"internal/holding/holder", "internal/holding/keep", "internal/holding/herd",
-	"cluster/internal/evidence", "job", "cmd/lockersh-docker", "cluster/simulation",
+	"cluster/internal/evidence", "internal/job", "cmd/lockersh-docker", "cluster/simulation",
 }
 
 func TestLongMixedConditionsHaveNamedParts(t *testing.T) {

@@ -19,7 +19,7 @@ type ban struct {
 	why      string
 }
 
-// patterns select packages as the go command does: "./job" is a package of this module, and "/..."
+// patterns select packages as the go command does: "./internal/job" is a package of this module, and "/..."
 // adds all packages below. A pattern that begins with "-" takes packages out again.
 type patterns string
 
@@ -50,11 +50,11 @@ var bans = []ban{
 		"clients and servers share the protocol, so it depends on neither",
 	},
 	{
-		"./freezer/... ./internal/settings/getopt ./job/... ./pidprobe", "./client/... ./cluster/... ./fsm/... ./transport/...",
+		"./freezer/... ./internal/settings/getopt ./internal/job/... ./pidprobe", "./client/... ./cluster/... ./fsm/... ./transport/...",
 		"these packages know nothing about locks, and work without a cluster",
 	},
 	{
-		"./cluster/...", "./client/... ./freezer/... ./job/...",
+		"./cluster/...", "./client/... ./freezer/... ./internal/job/...",
 		"a node acts on its host only through the interface of an executor",
 	},
 	{
@@ -86,11 +86,15 @@ var bans = []ban{
 		"every program reads the same settings, and explains a hold in the same words",
 	},
 	{
-		"./internal/holding/...", "./internal/test/...",
+		"./internal/holding/... ./internal/job", "./internal/test/...",
 		"lockersh runs these packages, and needs no helper of the tests",
 	},
 	{
-		"./internal/...", server + " ./freezer ./freezer/checkpoint ./job",
+		"./internal/holding/...", "./internal/job",
+		"the holder's rules reach the processes of a job only through events and actions",
+	},
+	{
+		"./internal/...", server + " ./freezer ./freezer/checkpoint",
 		"code that joins the main packages belongs in cmd/internal",
 	},
 	{
@@ -98,7 +102,7 @@ var bans = []ban{
 		"only the holder's driver talks to the cluster through the client",
 	},
 	{
-		"./internal/holding/keep", server + " ./cmd/... ./freezer/... ./job/...",
+		"./internal/holding/keep", server + " ./cmd/... ./freezer/... ./internal/job/...",
 		"the simulation runs this driver, so it reaches its host only through interfaces",
 	},
 	{
@@ -106,11 +110,11 @@ var bans = []ban{
 		"a checker must not share code with the program that it checks",
 	},
 	{
-		"./jepsen/... ./systest/...", server + " ./freezer/... ./job/...",
+		"./jepsen/... ./systest/...", server + " ./freezer/... ./internal/job/...",
 		"they test the programs from outside, as users run them",
 	},
 	{
-		"./cmd/lockbench", "./freezer/... ./job/...",
+		"./cmd/lockbench", "./freezer/... ./internal/job/...",
 		"it measures the programs from outside; it links a node only for the agents of its simulated hosts",
 	},
 	{

@@ -15,7 +15,7 @@ import (
 )
 
 // documented lists the packages in which every exported name must have a comment, beside those of the lock table.
-var documented = []string{"transport", "internal/test/pipenet", "cluster", "client", "freezer", "freezer/checkpoint", "internal/settings/getopt", "job", "pidprobe"}
+var documented = []string{"transport", "internal/test/pipenet", "cluster", "client", "freezer", "freezer/checkpoint", "internal/settings/getopt", "internal/job", "pidprobe"}
 
 // interfaceMethods need no comment: they implement well-known interfaces.
 var interfaceMethods = []string{

@@ -16,8 +16,8 @@ import (
 	"github.com/lockerd/lockerd/internal/conn/tie"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/job"
 	"github.com/lockerd/lockerd/internal/product"
-	"github.com/lockerd/lockerd/job"
 )
 
 // Containers is the holder's side of the relay of --docker: see the program lockersh-docker. Without

@@ -12,8 +12,8 @@ import (
 	"github.com/lockerd/lockerd/internal/holding/keep"
 	"github.com/lockerd/lockerd/internal/host/netfs"
 	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/job"
 	"github.com/lockerd/lockerd/internal/rules/fact"
-	"github.com/lockerd/lockerd/job"
 )
 
 // pauseCheck is the time between two questions while the engine pauses the containers.

@@ -10,8 +10,8 @@ import (
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
 	"github.com/lockerd/lockerd/internal/host/netfs"
+	"github.com/lockerd/lockerd/internal/job"
 	"github.com/lockerd/lockerd/internal/rules/fact"
-	"github.com/lockerd/lockerd/job"
 )
 
 // A Will describes a hold to the process that keeps it after lockersh: the shepherd, or the keeper of
