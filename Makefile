@@ -166,7 +166,7 @@ fuzz:
 	scripts/fuzz $(FUZZTIME)
 
 jepsen:
-	$(TEST) -tags jepsen -p 1 -timeout 40m ./jepsen/overlay ./jepsen/run ./jepsen/versus
+	$(TEST) -tags jepsen -p 1 -timeout 40m ./jepsen/overlay ./jepsen/internal/run ./jepsen/internal/versus
 	go build -trimpath -o bin/jx ./jepsen/cmd/jx
 	bin/jx ci
 

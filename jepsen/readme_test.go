@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lockerd/lockerd/jepsen/check"
-	"github.com/lockerd/lockerd/jepsen/nemesis"
+	"github.com/lockerd/lockerd/jepsen/internal/check"
+	"github.com/lockerd/lockerd/jepsen/internal/nemesis"
 	"github.com/lockerd/lockerd/jepsen/overlay"
 )
 

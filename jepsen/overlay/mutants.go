@@ -3,7 +3,7 @@ package overlay
 import (
 	"time"
 
-	"github.com/lockerd/lockerd/jepsen/gen"
+	"github.com/lockerd/lockerd/jepsen/internal/gen"
 )
 
 // Mutant describes a program with one deliberate fault, and the settings of a run that exposes the

@@ -28,7 +28,7 @@ var hiddenInputs = map[string]string{
 	"jepsen/overlay/overlay.go":                         "",
 	"jepsen/overlay/overlay_test.go":                    "",
 	"jepsen/overlay/repeatable_test.go":                 "",
-	"jepsen/run/patch_test.go":                          "",
+	"jepsen/internal/run/patch_test.go":                 "",
 	"systest/election_test.go":                          "client",
 	"systest/planted_test.go":                           "",
 	"systest/upgrade_test.go":                           "",

@@ -106,7 +106,7 @@ var bans = []ban{
 		"the simulation runs this driver, so it reaches its host only through interfaces",
 	},
 	{
-		"./jepsen/check ./jepsen/history ./jepsen/model", "./... -./jepsen/...",
+		"./jepsen/internal/check ./jepsen/internal/history ./jepsen/internal/model", "./... -./jepsen/...",
 		"a checker must not share code with the program that it checks",
 	},
 	{

@@ -15,8 +15,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lockerd/lockerd/internal/settings/flaghelp"
-	"github.com/lockerd/lockerd/jepsen/versus"
-	"github.com/lockerd/lockerd/jepsen/workload"
+	"github.com/lockerd/lockerd/jepsen/internal/versus"
+	"github.com/lockerd/lockerd/jepsen/internal/workload"
 )
 
 // Exit statuses. An undecided run has its own status, because it has not passed.

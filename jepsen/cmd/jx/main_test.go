@@ -12,7 +12,7 @@ import (
 
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testwait"
-	"github.com/lockerd/lockerd/jepsen/run"
+	"github.com/lockerd/lockerd/jepsen/internal/run"
 )
 
 // If the environment variable crashVar is set, this program exits with 2, as after a panic.

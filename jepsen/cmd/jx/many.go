@@ -15,10 +15,10 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/lockerd/lockerd/jepsen/gen"
-	"github.com/lockerd/lockerd/jepsen/nemesis"
-	"github.com/lockerd/lockerd/jepsen/run"
-	"github.com/lockerd/lockerd/jepsen/workload"
+	"github.com/lockerd/lockerd/jepsen/internal/gen"
+	"github.com/lockerd/lockerd/jepsen/internal/nemesis"
+	"github.com/lockerd/lockerd/jepsen/internal/run"
+	"github.com/lockerd/lockerd/jepsen/internal/workload"
 )
 
 // job is one planned run: a workload under a set of faults.

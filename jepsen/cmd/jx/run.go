@@ -15,12 +15,12 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/lockerd/lockerd/jepsen/check"
-	"github.com/lockerd/lockerd/jepsen/nemesis"
+	"github.com/lockerd/lockerd/jepsen/internal/check"
+	"github.com/lockerd/lockerd/jepsen/internal/nemesis"
+	"github.com/lockerd/lockerd/jepsen/internal/report"
+	"github.com/lockerd/lockerd/jepsen/internal/run"
+	"github.com/lockerd/lockerd/jepsen/internal/workload"
 	"github.com/lockerd/lockerd/jepsen/overlay"
-	"github.com/lockerd/lockerd/jepsen/report"
-	"github.com/lockerd/lockerd/jepsen/run"
-	"github.com/lockerd/lockerd/jepsen/workload"
 )
 
 // options are the options of all commands that run clusters.

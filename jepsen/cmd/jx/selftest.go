@@ -11,11 +11,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lockerd/lockerd/jepsen/check"
-	"github.com/lockerd/lockerd/jepsen/gen"
-	"github.com/lockerd/lockerd/jepsen/nemesis"
+	"github.com/lockerd/lockerd/jepsen/internal/check"
+	"github.com/lockerd/lockerd/jepsen/internal/gen"
+	"github.com/lockerd/lockerd/jepsen/internal/nemesis"
+	"github.com/lockerd/lockerd/jepsen/internal/run"
 	"github.com/lockerd/lockerd/jepsen/overlay"
-	"github.com/lockerd/lockerd/jepsen/run"
 )
 
 // catchTime is the total workload time in which a mutant must be caught. A mutant is a program with

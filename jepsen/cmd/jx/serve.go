@@ -12,9 +12,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/jepsen/check"
-	"github.com/lockerd/lockerd/jepsen/report"
-	"github.com/lockerd/lockerd/jepsen/run"
+	"github.com/lockerd/lockerd/jepsen/internal/check"
+	"github.com/lockerd/lockerd/jepsen/internal/report"
+	"github.com/lockerd/lockerd/jepsen/internal/run"
 )
 
 // shutdownTime is how long the server waits for open requests when it ends. Tests lengthen it.

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lockerd/lockerd/jepsen/run"
+	"github.com/lockerd/lockerd/jepsen/internal/run"
 )
 
 func TestServeFinishesDownloadsBeforeItEnds(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/jepsen/check"
-	"github.com/lockerd/lockerd/jepsen/run"
+	"github.com/lockerd/lockerd/jepsen/internal/check"
+	"github.com/lockerd/lockerd/jepsen/internal/run"
 )
 
 // longestBuild is the age at which jx sweep takes the temporary directory of a build or of jx versus

@@ -16,7 +16,7 @@ import (
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/jepsen/disk"
-	"github.com/lockerd/lockerd/jepsen/run"
+	"github.com/lockerd/lockerd/jepsen/internal/run"
 )
 
 // TestSweepThawsAbandonedFileSystem: a run and its parent were killed while a disk was frozen.

@@ -11,8 +11,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/lockerd/lockerd/jepsen/check"
-	"github.com/lockerd/lockerd/jepsen/run"
+	"github.com/lockerd/lockerd/jepsen/internal/check"
+	"github.com/lockerd/lockerd/jepsen/internal/run"
 )
 
 // cmdTable prints stored runs as a Markdown table of workloads and faults. Each cell has the

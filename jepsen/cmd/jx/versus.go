@@ -13,8 +13,8 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/lockerd/lockerd/jepsen/run"
-	"github.com/lockerd/lockerd/jepsen/versus"
+	"github.com/lockerd/lockerd/jepsen/internal/run"
+	"github.com/lockerd/lockerd/jepsen/internal/versus"
 )
 
 const versusUsage = `Usage: jx versus counter|death [OPTION]...
