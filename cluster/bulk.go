@@ -19,11 +19,8 @@ func newBulk() bulk {
 	return bulk{hosts: pace.New(20 * time.Millisecond), listings: pace.New(time.Second)}
 }
 
-// Listings is the gate for the listings of the client port.
-func (n nodeForSessions) Listings() *pace.Gate { return n.bulk.listings }
-
-// Listings is the gate for the listings of the HTTP port.
-func (n webNode) Listings() *pace.Gate { return n.bulk.listings }
+// Listings is the gate for the listings of the client port and the HTTP port.
+func (n *Node) Listings() *pace.Gate { return n.bulk.listings }
 
 // comparison paces an answerer that reads the replica, and makes its read linearizable. A question
 // that is repeated while it waits is worked on once.

@@ -8,12 +8,9 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 )
 
-// webNode is a node as its HTTP port sees it.
-type webNode struct{ *Node }
-
 // FollowEvents is Subscribe for an agent: see [agentfeed.Follow]. The events come from the server that leads
 // now, also after a change of the leader.
-func (n webNode) FollowEvents(ctx context.Context, user string, admin bool) (events <-chan api.Event, stop func(), err error) {
+func (n *Node) FollowEvents(ctx context.Context, user string, admin bool) (events <-chan api.Event, stop func(), err error) {
 	err = n.router.callLeader(ctx, func(_ *leaderTerm, leader *link) (err error) {
 		events, stop, err = agentfeed.Follow(ctx, func(ctx context.Context, q agentfeed.Query) (agentfeed.Batch, error) {
 			q.User, q.Admin = user, admin

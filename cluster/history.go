@@ -48,7 +48,7 @@ func newHistory(cfg *Config) *history.Store {
 }
 
 // History is a [history.Source].
-func (n webNode) History(ctx context.Context, q history.Query) (history.Page, error) {
+func (n *Node) History(ctx context.Context, q history.Query) (history.Page, error) {
 	if n.server != nil {
 		return n.server.readHistory(ctx, q)
 	}
@@ -56,7 +56,7 @@ func (n webNode) History(ctx context.Context, q history.Query) (history.Page, er
 }
 
 // askHistorian asks a server. Without a leader, any server will do.
-func (n webNode) askHistorian(ctx context.Context, method byte, question []byte) ([]byte, error) {
+func (n *Node) askHistorian(ctx context.Context, method byte, question []byte) ([]byte, error) {
 	if n.router.leaderLink() == nil {
 		for _, l := range n.router.allLinks() {
 			if l.up() {
@@ -108,7 +108,7 @@ func (srv *server) fetchHistory() {
 }
 
 // Note adds an administrator's action to the history.
-func (n webNode) Note(note fsm.Note) {
+func (n *Node) Note(note fsm.Note) {
 	ctx, cancel := context.WithTimeoutCause(n.life.ctx, noteWait, fmt.Errorf("no answer within %v", noteWait))
 	defer cancel()
 	if _, err := n.Submit(ctx, note.Shortened()); err != nil {
@@ -117,7 +117,7 @@ func (n webNode) Note(note fsm.Note) {
 }
 
 // Runs returns the input for the metrics of jobs, or nil on an agent.
-func (n webNode) Runs() *history.Runs {
+func (n *Node) Runs() *history.Runs {
 	if n.server == nil {
 		return nil
 	}

@@ -22,7 +22,7 @@ func TestServerWithoutRecordsAsksTheOthers(t *testing.T) {
 	awaitRecord := func(n *Node) {
 		nodetest.Must(t, nodetest.WaitUntil("the history has just the hold", func() bool {
 			var list []history.Record
-			_, err := history.Source(webNode{n}.History).Walk(t.Context(), history.Query{Lock: []byte("caf\xe9"), Stale: true},
+			_, err := history.Source(n.History).Walk(t.Context(), history.Query{Lock: []byte("caf\xe9"), Stale: true},
 				func(r *history.Record) bool { list = append(list, *r); return true }, nil)
 			return err == nil && len(list) == 1 && list[0].Kind == history.Hold && list[0].Owner == "amy"
 		}))

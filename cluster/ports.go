@@ -8,7 +8,6 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 )
@@ -24,9 +23,6 @@ func ListenClient(ctx context.Context, network, address string) (net.Listener, e
 // ListenAdmin replaces the socket file of a dead node, but not that of a running node.
 func ListenAdmin(path string) (net.Listener, error) { return adminhttp.Listen(path) }
 
-// AdminNode has the methods of a node that the HTTP port calls.
-type AdminNode = adminhttp.Node
-
 // NewHTTPServer makes the server of the HTTP port: a console, /healthz, /readyz, /metrics
 // and the JSON API under /v1/. Closing it ends event streams too.
 //
@@ -37,15 +33,8 @@ type AdminNode = adminhttp.Node
 // To prevent DNS rebinding, the HTTP server checks the Host header before it serves lock data over TCP.
 // It accepts an IP address, a name without a public domain (such as n1 or n1.lan), this host's name, and
 // the given names. Programs that use another name must send [transport.ProgramHeader].
-func NewHTTPServer(node AdminNode, log hclog.Logger, names ...string) *http.Server {
-	var control *access.Control
-	if n, ok := node.(interface{ accessControl() *access.Control }); ok {
-		control = n.accessControl()
-	}
-	if n, ok := node.(*Node); ok {
-		node = webNode{n}
-	}
-	return adminhttp.New(node, control, log, names...)
+func NewHTTPServer(node *Node, log hclog.Logger, names ...string) *http.Server {
+	return adminhttp.New(node, node.access, log, names...)
 }
 
 // Refusal is the answer to an operator's command that is refused. It says why, and what to do.

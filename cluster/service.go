@@ -10,7 +10,7 @@ import (
 )
 
 // Service says whether a named job runs now. The read is linearizable.
-func (n webNode) Service(ctx context.Context, q view.ServiceQuery) (api.Service, error) {
+func (n *Node) Service(ctx context.Context, q view.ServiceQuery) (api.Service, error) {
 	if n.server != nil {
 		return n.server.readService(ctx, q)
 	}

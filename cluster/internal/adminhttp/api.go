@@ -48,33 +48,21 @@ func (p *webPort) status(w http.ResponseWriter, r *http.Request) {
 	answer(w, http.StatusOK, p.forViewer(r, s))
 }
 
-// confirmer is a Node that can test whether the voters get the log.
-type confirmer interface {
-	ConfirmedReport(context.Context) (api.Status, error)
-}
-
 // report writes no entry for a digest, because digests can only be compared at the same index.
 func (p *webPort) report(ctx context.Context, digest, confirm bool) (api.Status, error) {
-	if node, ok := p.node.(confirmer); ok && confirm && !digest {
-		return node.ConfirmedReport(ctx)
+	if confirm && !digest {
+		return p.node.ConfirmedReport(ctx)
 	}
 	return p.node.Report(ctx, digest)
 }
 
 // statusOf answers with the status of another node.
 func (p *webPort) statusOf(ctx context.Context, w http.ResponseWriter, r *http.Request, name string) {
-	node, ok := p.node.(interface {
-		ReportOf(ctx context.Context, name string) (api.Status, error)
-	})
-	switch {
-	case !ok:
-		fail(w, http.StatusBadRequest, errors.New("this node cannot report the status of other nodes"))
-		return
-	case len(name) > maxServerName:
+	if len(name) > maxServerName {
 		fail(w, http.StatusBadRequest, fmt.Errorf("a node's name has at most %d bytes", maxServerName))
 		return
 	}
-	s, err := node.ReportOf(ctx, name)
+	s, err := p.node.ReportOf(ctx, name)
 	if err != nil {
 		failNode(w, err)
 		return
@@ -148,10 +136,7 @@ func (p *webPort) locks(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	// A table may be too long for one buffer, so each element is written by itself, on its own
 	// line.
-	var gate *pace.Gate
-	if node, ok := p.node.(interface{ Listings() *pace.Gate }); ok {
-		gate = node.Listings()
-	}
+	gate := p.node.Listings()
 	b := bufio.NewWriterSize(w, 64<<10)
 	e := json.NewEncoder(b)
 	io.WriteString(b, `{"holds":[`)
@@ -173,13 +158,6 @@ func (p *webPort) why(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	node, ok := p.node.(interface {
-		Why(ctx context.Context, lock, asker string) (api.Why, error)
-	})
-	if !ok {
-		fail(w, http.StatusNotImplemented, errors.New("this node cannot explain locks"))
-		return
-	}
 	lock, user := transport.FromUTF8(r.URL.Query().Get("lock")), transport.FromUTF8(r.URL.Query().Get("user"))
 	if err := fsm.Validate(fsm.Acquire{Locks: []string{lock}, Owner: user}); err != nil {
 		fail(w, http.StatusBadRequest, err)
@@ -190,7 +168,7 @@ func (p *webPort) why(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
 	defer cancel()
-	why, err := node.Why(ctx, lock, user)
+	why, err := p.node.Why(ctx, lock, user)
 	if err != nil {
 		failNode(w, err)
 		return

@@ -2,18 +2,10 @@ package adminhttp
 
 import (
 	"context"
-	"errors"
 	"net/http"
 
 	"github.com/lockerd/lockerd/cluster/backup"
-	"github.com/lockerd/lockerd/fsm"
 )
-
-// backupNode is a node that can copy its table. Backup is not part of the interface Node: other
-// programs implement Node (as cluster.AdminNode), and a new method would break them.
-type backupNode interface {
-	Backup(ctx context.Context, stale bool) (backup.Header, *fsm.Snapshot, error)
-}
 
 // snapshot answers GET /v1/snapshot[?stale=1] with a backup.
 func (p *webPort) snapshot(w http.ResponseWriter, r *http.Request) {
@@ -26,14 +18,9 @@ func (p *webPort) snapshot(w http.ResponseWriter, r *http.Request) {
 		fail(w, http.StatusBadRequest, err)
 		return
 	}
-	node, ok := p.node.(backupNode)
-	if !ok {
-		fail(w, http.StatusNotImplemented, errors.New("this node makes no backups"))
-		return
-	}
 	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
 	defer cancel()
-	h, table, err := node.Backup(ctx, stale)
+	h, table, err := p.node.Backup(ctx, stale)
 	if err != nil {
 		failNode(w, err)
 		return

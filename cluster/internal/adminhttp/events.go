@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"io"
 	"net/http"
 	"time"
@@ -35,7 +34,7 @@ func (p *webPort) events(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	agent, err := p.asAgent(r.Context())
+	isAgent, err := p.isAgent(r.Context())
 	if err != nil {
 		fail(w, http.StatusNotImplemented, err)
 		return
@@ -58,12 +57,12 @@ func (p *webPort) events(w http.ResponseWriter, r *http.Request) {
 		w: w, out: http.NewResponseController(w), enc: json.NewEncoder(w),
 	}
 	var stop func()
-	if agent == nil {
+	if !isAgent {
 		s.events, stop = p.node.Subscribe(watchAhead)
 	} else {
 		ctx, cancel := context.WithTimeout(r.Context(), httpWait)
 		defer cancel()
-		if s.fromServer, stop, err = agent.FollowEvents(ctx, user, admin); err != nil {
+		if s.fromServer, stop, err = p.node.FollowEvents(ctx, user, admin); err != nil {
 			failNode(w, err)
 			return
 		}
@@ -172,18 +171,8 @@ func extendDeadline(out *http.ResponseController) error {
 	return out.SetWriteDeadline(time.Now().Add(watchWrite))
 }
 
-// agentNode is an agent that can get the events of a server.
-type agentNode interface {
-	FollowEvents(ctx context.Context, user string, admin bool) (events <-chan api.Event, stop func(), err error)
-}
-
-// asAgent returns nil if the node has a lock table, and so has events of its own.
-func (p *webPort) asAgent(ctx context.Context) (agentNode, error) {
-	if s, err := p.node.Report(ctx, false); err != nil || s.Role != "agent" {
-		return nil, err
-	}
-	if agent, ok := p.node.(agentNode); ok {
-		return agent, nil
-	}
-	return nil, errors.New("this agent cannot pass on events: ask a server")
+// isAgent reports whether the node lacks a lock table, and so has no events of its own.
+func (p *webPort) isAgent(ctx context.Context) (bool, error) {
+	s, err := p.node.Report(ctx, false)
+	return err == nil && s.Role == "agent", err
 }

@@ -12,7 +12,6 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/access"
-	"github.com/lockerd/lockerd/cluster/internal/console"
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/cluster/internal/question"
 	"github.com/lockerd/lockerd/fsm"
@@ -56,13 +55,8 @@ func (p *webPort) readHistory(wait time.Duration, f func(context.Context, histor
 		recent, badFlag := flag(r, "recent")
 		named, badNamed := flag(r, "named")
 		err = cmp.Or(err, badFlag, badNamed)
-		node, ok := p.node.(console.Historian)
-		switch {
-		case err != nil:
+		if err != nil {
 			fail(w, http.StatusBadRequest, err)
-			return
-		case !ok:
-			fail(w, http.StatusNotImplemented, errors.New("this node has no history"))
 			return
 		}
 		may := p.access.Sees
@@ -82,7 +76,7 @@ func (p *webPort) readHistory(wait time.Duration, f func(context.Context, histor
 			failNode(w, context.Cause(ctx))
 			return
 		}
-		v, err := f(ctx, historyRead{request: r, who: who, recent: recent, named: named, source: node.History, sequels: p.sequels(), query: q, admin: who.IsAdmin(), sees: sees})
+		v, err := f(ctx, historyRead{request: r, who: who, recent: recent, named: named, source: p.node.History, sequels: p.sequels(), query: q, admin: who.IsAdmin(), sees: sees})
 		if errors.Is(err, history.ErrNoRun) {
 			fail(w, http.StatusNotFound, err)
 			return
@@ -203,8 +197,6 @@ func moment(name, text string) (int64, error) {
 
 // note adds an administrator's action to the history, after it has succeeded.
 func (p *webPort) note(who access.Caller, n fsm.Note) {
-	if node, ok := p.node.(interface{ Note(fsm.Note) }); ok {
-		n.By = orderedBy(who)
-		node.Note(n)
-	}
+	n.By = orderedBy(who)
+	p.node.Note(n)
 }

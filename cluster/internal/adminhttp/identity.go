@@ -120,8 +120,7 @@ func (p *webPort) admin(w http.ResponseWriter, r *http.Request) (c access.Caller
 	if !r.ProtoAtLeast(1, 1) {
 		ways = append(ways, "use HTTP/1.1 on the admin socket (HTTP/1.0 counts as a proxy)")
 	}
-	agent, _ := p.node.(interface{ IsLimitedAgent() bool })
-	isLimited := agent != nil && agent.IsLimitedAgent()
+	isLimited := p.node.IsLimitedAgent()
 	switch socket := p.socketPath(); {
 	case isLimited:
 		ways = append(ways, fmt.Sprintf("run lockctl as root on a server (root on the agent %s may not act on other hosts)", hostname()))

@@ -5,22 +5,17 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/lockerd/lockerd/cluster/internal/console"
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/transport"
 )
 
 // jobs answers GET /v1/jobs.
 func (p *webPort) jobs(ctx context.Context, h historyRead) (any, error) {
-	node, ok := p.node.(console.JobLister)
-	if !ok {
-		return nil, errors.New("this node has no list of jobs")
-	}
 	q := history.JobQuery{
 		Lock: h.query.Lock, Prefix: h.query.Prefix, User: h.query.User, Failed: h.query.Failed,
 		After: []byte(transport.FromUTF8(h.request.URL.Query().Get("after"))), Recent: h.recent, Job: h.job(), Named: h.named,
 	}
-	page, err := history.JobSource(node.Jobs).Visible(ctx, q, h.sees, h.admin)
+	page, err := history.JobSource(p.node.Jobs).Visible(ctx, q, h.sees, h.admin)
 	page.Filtered = q.Prefix && p.access.MayHide(h.who, string(q.Lock)) // readHistory refuses the name of a hidden lock
 	return page, err
 }
@@ -32,11 +27,7 @@ func (h historyRead) job() []byte {
 
 // sequels returns the sequels for one answer.
 func (p *webPort) sequels() *history.Sequels {
-	node, ok := p.node.(console.JobLister)
-	if !ok {
-		return new(history.Sequels)
-	}
-	return &history.Sequels{Source: node.Jobs}
+	return &history.Sequels{Source: p.node.Jobs}
 }
 
 // output answers GET /v1/output.

@@ -52,10 +52,7 @@ var (
 // runMetrics returns the collector of the jobs' metrics for one request. The metrics are open to
 // everybody, so they name only the locks that the sender could also list.
 func (p *webPort) runMetrics(r *http.Request) prometheus.Collector {
-	var c runCollector
-	if node, ok := p.node.(interface{ Runs() *history.Runs }); ok {
-		c.Runs = node.Runs()
-	}
+	c := runCollector{Runs: p.node.Runs()}
 	if c.Runs == nil || len(c.Schedules)+len(c.Pools)+len(c.Trouble.Jobs)+len(c.Services) == 0 {
 		return c
 	}

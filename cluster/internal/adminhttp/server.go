@@ -14,10 +14,14 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/backup"
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/console"
+	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/cluster/internal/ledger"
+	"github.com/lockerd/lockerd/cluster/internal/pace"
 	"github.com/lockerd/lockerd/cluster/internal/question"
+	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -35,19 +39,26 @@ const (
 // Node is what the HTTP port needs of a node. Every call may be made from
 // many goroutines at once, and ends with its context.
 type Node interface {
-	// Report works without a leader. If digest is true, it also hashes the whole table, which costs
-	// as much as a snapshot.
-	Report(ctx context.Context, digest bool) (api.Status, error)
-	Members(ctx context.Context) ([]api.Member, error)
-	// Table is for the console.
-	Table(ctx context.Context, stale bool) (fsm.Table, error)
+	console.Node
+
+	// ConfirmedReport is like Report, but first tests whether the voters get the log.
+	ConfirmedReport(ctx context.Context) (api.Status, error)
+	// ReportOf returns the status of another node.
+	ReportOf(ctx context.Context, name string) (api.Status, error)
+	Service(ctx context.Context, q view.ServiceQuery) (api.Service, error)
+	// Runs returns the input for the metrics of jobs, or nil on an agent.
+	Runs() *history.Runs
+	Backup(ctx context.Context, stale bool) (backup.Header, *fsm.Snapshot, error)
 	Inquire(ctx context.Context, q question.Question) (question.Answer, error)
 	LocksOn(ctx context.Context, host string) (api.Locks, error)
 	// Submit's error means that the outcome is unknown.
 	Submit(ctx context.Context, c fsm.Command) (fsm.Result, error)
-	// Subscribe's channel is closed when the subscriber falls behind or cancels, when a
-	// snapshot replaces the table, and when the node stops.
-	Subscribe(buffer int) (<-chan fsm.Event, func())
+	// Note adds an administrator's action to the history.
+	Note(note fsm.Note)
+	// Forget ends the holds of hosts that are down.
+	Forget(ctx context.Context, req api.ForgetRequest, by string) (api.Locks, error)
+	// FollowEvents is Subscribe for an agent, which gets its events from a server.
+	FollowEvents(ctx context.Context, user string, admin bool) (events <-chan api.Event, stop func(), err error)
 	// Transfer hands leadership to a server, or with "" to the best one, and returns the name
 	// of the new leader. If the node refuses, the error is a [Refusal] with the reason.
 	Transfer(ctx context.Context, to string) (leader string, err error)
@@ -62,7 +73,6 @@ type Node interface {
 	FollowOrder(ctx context.Context, id uint64, after string) (api.OrderInfo, error)
 	// AbandonOrder makes sure that an order ends after its requester has gone.
 	AbandonOrder(id uint64)
-	Orders(ctx context.Context, all bool) ([]api.OrderInfo, error)
 	// Thaw ends orders and waits for them to be closed, but not longer than ctx. If req gives an
 	// id, and that order does not exist or its action differs from req.Action, the error is a
 	// [Refusal].
@@ -70,6 +80,12 @@ type Node interface {
 	// Ready returns nil if the node can serve, and otherwise the reason why not.
 	Ready(ctx context.Context) error
 	Name() string
+	// IsLimitedAgent reports whether this node is an agent whose root may not act on other hosts.
+	IsLimitedAgent() bool
+	// Listings is the gate that paces long answers. With nil, they are not paced.
+	Listings() *pace.Gate
+	// EventStreams counts the open event streams.
+	EventStreams() *ledger.Ledger
 }
 
 // webPort implements the handlers of the HTTP port.
@@ -106,7 +122,7 @@ func New(node Node, control *access.Control, log hclog.Logger, names ...string) 
 		node: node, access: control, log: log,
 		hosts:   newHostNames(names),
 		origin:  http.NewCrossOriginProtection(),
-		streams: streamsOf(node),
+		streams: node.EventStreams(),
 
 		orderStreams: make(chan struct{}, maxOrderStreams),
 		historyReads: make(chan struct{}, maxHistoryReads),

@@ -18,9 +18,14 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/backup"
 	"github.com/lockerd/lockerd/cluster/internal/feed"
+	"github.com/lockerd/lockerd/cluster/internal/history"
+	"github.com/lockerd/lockerd/cluster/internal/ledger"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
+	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/internal/rules/share"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -489,4 +494,49 @@ func TestListenAdmin(t *testing.T) {
 	if _, err := os.Stat(path); err != nil {
 		t.Errorf("the regular file is gone: %v", err)
 	}
+}
+
+func (n *adminFake) ConfirmedReport(ctx context.Context) (api.Status, error) {
+	return n.Report(ctx, false)
+}
+
+func (*adminFake) ReportOf(context.Context, string) (api.Status, error) {
+	return api.Status{}, nodetest.ErrFake
+}
+
+func (*adminFake) Service(context.Context, view.ServiceQuery) (api.Service, error) {
+	return api.Service{}, nodetest.ErrFake
+}
+
+func (*adminFake) Backup(context.Context, bool) (backup.Header, *fsm.Snapshot, error) {
+	return backup.Header{}, nil, nodetest.ErrFake
+}
+
+func (*adminFake) Forget(context.Context, api.ForgetRequest, string) (api.Locks, error) {
+	return api.Locks{}, nodetest.ErrFake
+}
+
+func (*adminFake) FollowEvents(context.Context, string, bool) (<-chan api.Event, func(), error) {
+	return nil, nil, nodetest.ErrFake
+}
+
+func (*adminFake) History(context.Context, history.Query) (history.Page, error) {
+	return history.Page{}, nil
+}
+
+func (*adminFake) Jobs(context.Context, history.JobQuery) (api.Jobs, error) { return api.Jobs{}, nil }
+
+func (*adminFake) Commands(context.Context, []fsm.Process) []string { return nil }
+func (*adminFake) Note(fsm.Note)                                    {}
+func (*adminFake) IsLimitedAgent() bool                             { return false }
+
+func (*adminFake) EventStreams() *ledger.Ledger {
+	return ledger.New(share.Streams, share.Bound(share.Streams, fsm.MaxMemory))
+}
+
+// Done returns a closed channel, so that the console's recorder takes no part in these tests.
+func (*adminFake) Done() <-chan struct{} {
+	done := make(chan struct{})
+	close(done)
+	return done
 }

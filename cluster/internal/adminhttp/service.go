@@ -3,12 +3,10 @@ package adminhttp
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"strconv"
 
-	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/transport"
@@ -30,16 +28,9 @@ func (p *webPort) service(w http.ResponseWriter, r *http.Request) {
 		failNode(w, err)
 		return
 	}
-	node, ok := p.node.(interface {
-		Service(context.Context, view.ServiceQuery) (api.Service, error)
-	})
-	if !ok {
-		fail(w, http.StatusNotImplemented, errors.New("this node cannot describe services"))
-		return
-	}
 	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
 	defer cancel()
-	s, err := node.Service(ctx, q)
+	s, err := p.node.Service(ctx, q)
 	if err != nil {
 		failNode(w, err)
 		return

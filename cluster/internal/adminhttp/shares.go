@@ -10,19 +10,9 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/health"
-	"github.com/lockerd/lockerd/cluster/internal/ledger"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/internal/rules/share"
 	"github.com/lockerd/lockerd/transport"
 )
-
-// streamsOf returns the ledger of a node's event streams.
-func streamsOf(node Node) *ledger.Ledger {
-	if n, ok := node.(interface{ EventStreams() *ledger.Ledger }); ok {
-		return n.EventStreams()
-	}
-	return ledger.New(share.Streams, share.Bound(share.Streams, fsm.MaxMemory))
-}
 
 // hasOwnRoom reports whether a request has come through the admin socket. Such a request counts for no
 // limit of the HTTP port, so that an administrator can act while others have used them up.

@@ -1,7 +1,6 @@
 package clientport
 
 import (
-	"context"
 	"net"
 	"regexp"
 
@@ -27,16 +26,11 @@ func (s *session) addHost(q *transport.Request) {
 	s.addBoot(q)
 }
 
-// bootFinder is an optional part of [Node].
-type bootFinder interface {
-	BootAt(ctx context.Context, host string, ip net.IP) string
-}
-
 // addBoot adds the boot to the LOCK of an IPC::Locker client. Otherwise the node of another host with
 // the same name would look for the process, and report it dead.
 func (s *session) addBoot(q *transport.Request) {
-	if node, ok := s.node.(bootFinder); ok && s.proto < 2 && q.Verb == transport.VerbLock && q.Autounlock && q.Boot == "" {
-		if boot := node.BootAt(s.ctx, q.Host, s.clientIP()); boot != "" {
+	if s.proto < 2 && q.Verb == transport.VerbLock && q.Autounlock && q.Boot == "" {
+		if boot := s.node.BootAt(s.ctx, q.Host, s.clientIP()); boot != "" {
 			q.Boot = ident.ParseBoot(boot).Named().String()
 		}
 	}

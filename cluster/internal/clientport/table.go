@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/cluster/internal/pace"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -68,11 +67,7 @@ func (s *session) sendHolds(holds int, hold func(int) api.Hold, waiters int, wai
 
 // sendPaced sends the n elements that add appends to s.out, and reports whether the session goes on.
 func (s *session) sendPaced(n int, add func(i int)) bool {
-	var gate *pace.Gate
-	if node, ok := s.node.(interface{ Listings() *pace.Gate }); ok {
-		gate = node.Listings()
-	}
-	return gate.Each(s.ctx, n, func(i int) bool { add(i); return len(s.out) >= maxReply }, s.flush) == nil
+	return s.node.Listings().Each(s.ctx, n, func(i int) bool { add(i); return len(s.out) >= maxReply }, s.flush) == nil
 }
 
 // why answers WHY.

@@ -32,15 +32,11 @@ type commands struct {
 
 // fill sets the Command of the rows. Only an administrator gets the arguments.
 func (c *commands) fill(ctx context.Context, node Node, rows []*party, admin bool) {
-	commander, ok := node.(Commander)
-	if !ok {
-		return
-	}
 	lines, missing := c.known(rows)
 	if len(missing) > 0 {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), commandWait)
 		defer cancel()
-		got := commander.Commands(ctx, missing)
+		got := node.Commands(ctx, missing)
 		c.mu.Lock()
 		for i, p := range missing {
 			if i < len(got) {

@@ -32,6 +32,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/access"
+	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -46,27 +47,26 @@ const (
 		"form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 )
 
-// Node is what the console needs of a node. The methods are documented at adminhttp.Node. A node
-// may also be a [Commander], a [Historian], a [JobLister] and a [Stopper].
+// Node is what the console needs of a node. Every call may be made from many goroutines at once, and
+// ends with its context.
 type Node interface {
+	// Report works without a leader. If digest is true, it also hashes the whole table, which costs
+	// as much as a snapshot.
 	Report(ctx context.Context, digest bool) (api.Status, error)
 	Members(ctx context.Context) ([]api.Member, error)
 	Table(ctx context.Context, stale bool) (fsm.Table, error)
+	Why(ctx context.Context, lock, asker string) (api.Why, error)
 	Orders(ctx context.Context, all bool) ([]api.OrderInfo, error)
-	Subscribe(buffer int) (<-chan fsm.Event, func())
-}
-
-// Commander is a node that can find out the command lines of processes.
-type Commander interface {
+	History(ctx context.Context, q history.Query) (history.Page, error)
+	Jobs(ctx context.Context, q history.JobQuery) (api.Jobs, error)
 	// Commands returns the command line of each process, with blanks between the arguments,
-	// or "" if it is not known. It returns when ctx ends.
+	// or "" if it is not known.
 	Commands(ctx context.Context, list []fsm.Process) []string
-}
-
-// Stopper is a node that says when it has stopped. The recorder (see [Console.Attach]) needs
-// this to know when to exit. It cannot rely on the closing of its event channel, which also closes
-// when events are lost. Without the recorder, there are no charts and live updates.
-type Stopper interface {
+	// Subscribe's channel is closed when the subscriber falls behind or cancels, when a
+	// snapshot replaces the table, and when the node stops.
+	Subscribe(buffer int) (<-chan fsm.Event, func())
+	// Done's channel is closed when the node has stopped. The recorder (see [Console.Attach]) then
+	// exits. It cannot rely on its event channel, which also closes when events are lost.
 	Done() <-chan struct{}
 }
 

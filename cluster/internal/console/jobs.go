@@ -28,11 +28,6 @@ const (
 
 var errOthersRun = errors.New("the run belongs to another user")
 
-// JobLister is a node that can list jobs.
-type JobLister interface {
-	Jobs(context.Context, history.JobQuery) (api.Jobs, error)
-}
-
 // jobsPage is the body of the list of jobs.
 type jobsPage struct {
 	Prefix  string
@@ -77,15 +72,11 @@ type jobPage struct {
 
 // jobs returns the jobs that the viewer may see, the failures first. cut says that there are more.
 func (c *Console) jobs(ctx context.Context, p *page, q history.JobQuery, pages int) (list []api.Job, cut bool) {
-	node, ok := c.node.(JobLister)
-	if !ok {
-		return nil, false
-	}
 	ctx, cancel := context.WithTimeoutCause(ctx, clusterWait, fmt.Errorf("no answer within %v", clusterWait))
 	defer cancel()
 	q.Stale = p.Status.LeaderID == ""
 	for range pages {
-		got, err := history.JobSource(node.Jobs).Visible(ctx, q, func(locks []string) bool { return c.access.Sees(p.Who, locks) }, p.Who.IsAdmin())
+		got, err := history.JobSource(c.node.Jobs).Visible(ctx, q, func(locks []string) bool { return c.access.Sees(p.Who, locks) }, p.Who.IsAdmin())
 		if err != nil {
 			p.noteOnce("Cannot list the jobs: " + err.Error() + ".")
 			break
@@ -142,12 +133,11 @@ func (c *Console) openFailures(ctx context.Context, p *page) some[jobRow] {
 
 // readTrouble reads the jobs that need attention, for the banner.
 func (s *states) readTrouble(ctx context.Context, st *state) {
-	node, ok := s.node.(JobLister)
-	if !ok || st.status.LeaderID == "" { // the banner is red without a leader
+	if st.status.LeaderID == "" { // the banner is red without a leader
 		return
 	}
 	st.trouble, st.troubleErr = ask(ctx, func(ctx context.Context, _ bool) (api.Jobs, error) {
-		return node.Jobs(ctx, history.JobQuery{Prefix: true, Failed: true, Trouble: true})
+		return s.node.Jobs(ctx, history.JobQuery{Prefix: true, Failed: true, Trouble: true})
 	}, false)
 }
 
@@ -183,15 +173,14 @@ func (c *Console) job(ctx context.Context, p *page) any {
 	if len(list) > 0 {
 		b.Job = new(p.job(list[0]))
 	}
-	node, ok := c.node.(Historian)
 	fence, err := strconv.ParseUint(cmp.Or(p.params.Get("fence"), "0"), 10, 64)
-	if !ok || err != nil {
+	if err != nil {
 		b.Refusal = "The fence must be a number."
 		return b
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, 4*clusterWait, fmt.Errorf("no answer within %v", 4*clusterWait))
 	defer cancel()
-	b.Output, err = history.Source(node.History).Output(ctx,
+	b.Output, err = history.Source(c.node.History).Output(ctx,
 		history.Query{Lock: []byte(p.Query), Fence: fsm.Fence(fence), Stale: p.Status.LeaderID == ""},
 		func(locks []string) bool { return c.access.Sees(p.Who, locks) },
 		func(r *history.Record) error {

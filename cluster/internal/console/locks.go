@@ -177,10 +177,7 @@ func (c *Console) lock(ctx context.Context, p *page) any {
 // answer, it returns the zero value. It asks about all at once, because a holder's silent host can delay an answer.
 func (c *Console) whyOfPools(ctx context.Context, p *page, names []string) []api.Why {
 	whys := make([]api.Why, len(names))
-	node, explains := c.node.(interface {
-		Why(ctx context.Context, lock, asker string) (api.Why, error)
-	})
-	if !explains || p.state.status.LeaderID == "" {
+	if p.state.status.LeaderID == "" {
 		return whys
 	}
 	hasStops := slices.ContainsFunc(p.table.Pauses, func(v fsm.Paused) bool { return v.Scope == fsm.ScopeSlot })
@@ -191,7 +188,7 @@ func (c *Console) whyOfPools(ctx context.Context, p *page, names []string) []api
 		}
 		if p.allPools()[name].Waiters > 0 || slices.ContainsFunc(p.table.Waits, waitsForSlots) {
 			asking.Go(func() {
-				whys[i], _ = ask(ctx, func(ctx context.Context, _ bool) (api.Why, error) { return node.Why(ctx, name, "") }, false)
+				whys[i], _ = ask(ctx, func(ctx context.Context, _ bool) (api.Why, error) { return c.node.Why(ctx, name, "") }, false)
 			})
 		}
 	}

@@ -18,11 +18,6 @@ const (
 	maxCached = 4
 )
 
-// Historian is a node that can read the cluster's history.
-type Historian interface {
-	History(context.Context, history.Query) (history.Page, error)
-}
-
 // extract is the result of a query. Its records are not filtered by lock rules.
 type extract struct {
 	history.Page
@@ -38,12 +33,8 @@ type extracts struct {
 
 // past returns the latest records that the viewer may see. They reach back for at most the given time.
 func (c *Console) past(ctx context.Context, p *page, q history.Query, back time.Duration) (x extract, ok bool) {
-	node, ok := c.node.(Historian)
-	if !ok {
-		return x, false
-	}
 	q.Limit, q.Stale = maxRecords, p.Status.LeaderID == ""
-	x, err := c.extracts.get(ctx, node.History, q, back)
+	x, err := c.extracts.get(ctx, c.node.History, q, back)
 	if err != nil {
 		p.Notes = append([]string{"Cannot read the history: " + err.Error() + "."}, p.Notes...)
 	}

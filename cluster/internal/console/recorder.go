@@ -30,13 +30,9 @@ const (
 // also ends when the node stops. Call Attach when the server's fields are final, for example in its
 // BaseContext. Further calls do nothing.
 func (c *Console) Attach(s *http.Server) {
-	node, ok := c.node.(Stopper)
-	if !ok {
-		return
-	}
 	c.attached.Do(func() {
 		ctx, cancel := context.WithCancel(context.Background())
-		t := task{run: func() { c.record(ctx, node.Done()) }, stop: cancel}
+		t := task{run: func() { c.record(ctx, c.node.Done()) }, stop: cancel}
 		go func() { _ = s.Serve(t) }() // the error only says that the task has ended
 	})
 }

@@ -56,8 +56,7 @@ func percent(share float64) string { return fmt.Sprintf("%.1f\u00a0%%", 100*shar
 
 // usage returns the figures of the locks, as far as they are ready.
 func (c *Console) usage(ctx context.Context, p *page, locks []string, back time.Duration) map[string]sum {
-	node, ok := c.node.(Historian)
-	if !ok || len(locks) == 0 {
+	if len(locks) == 0 {
 		return nil
 	}
 	who, stale := p.Who, p.Status.LeaderID == ""
@@ -71,7 +70,7 @@ func (c *Console) usage(ctx context.Context, p *page, locks []string, back time.
 		all := make(map[string]sum)
 		for _, name := range locks {
 			q := history.Query{Lock: []byte(name), Since: time.Now().Add(-back).UnixMilli(), Stale: stale}
-			u, err := sinceItsStart(node.History).Usage(ctx, q, func(locks []string) bool { return c.access.Sees(who, locks) })
+			u, err := sinceItsStart(c.node.History).Usage(ctx, q, func(locks []string) bool { return c.access.Sees(who, locks) })
 			all[name] = sum{&u, err}
 		}
 		return all

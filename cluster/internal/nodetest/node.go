@@ -13,6 +13,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/feed"
+	"github.com/lockerd/lockerd/cluster/internal/pace"
 	"github.com/lockerd/lockerd/cluster/internal/question"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
@@ -287,8 +288,12 @@ func (n *Node) HostAt(ip net.IP) string {
 	}
 	return ip.String()
 }
-func (n *Node) Version() string    { return "2.0" }
-func (n *Node) Started() time.Time { return time.Unix(1700000000, 0) }
+
+func (n *Node) BootAt(context.Context, string, net.IP) string { return "" }
+
+func (n *Node) Listings() *pace.Gate { return nil }
+func (n *Node) Version() string      { return "2.0" }
+func (n *Node) Started() time.Time   { return time.Unix(1700000000, 0) }
 
 // Failure reads Fail while it holds Mu.
 func (n *Node) Failure() error {

@@ -17,10 +17,13 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
 	"github.com/lockerd/lockerd/cluster/internal/feed"
 	"github.com/lockerd/lockerd/cluster/internal/history"
+	"github.com/lockerd/lockerd/cluster/internal/ledger"
+	"github.com/lockerd/lockerd/cluster/internal/pace"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/conn/keys"
 	"github.com/lockerd/lockerd/internal/conn/keys/keystest"
+	"github.com/lockerd/lockerd/internal/rules/share"
 )
 
 var errNoLeader = errors.New("no leader")
@@ -231,4 +234,14 @@ func (n *Node) Commands(_ context.Context, list []fsm.Process) (lines []string) 
 		}
 	})
 	return lines
+}
+
+func (n *Node) ConfirmedReport(ctx context.Context) (api.Status, error) { return n.Report(ctx, false) }
+
+func (n *Node) Note(fsm.Note)        {}
+func (n *Node) IsLimitedAgent() bool { return false }
+func (n *Node) Listings() *pace.Gate { return nil }
+
+func (n *Node) EventStreams() *ledger.Ledger {
+	return ledger.New(share.Streams, share.Bound(share.Streams, fsm.MaxMemory))
 }
