@@ -96,7 +96,7 @@ func (k *keyedNode) as(role keys.Role, key keys.Key) access.DialFunc {
 // raftAs returns a Raft transport that uses a dialer.
 func (k *keyedNode) raftAs(dial access.DialFunc) *raftnet.Transport {
 	tr := raftnet.New(raftnet.Config{
-		Context: k.t.Context(), Log: hclog.NewNullLogger(), Listener: listenLocal(k.t), Dial: dial, First: HeaderRaft, ID: "stranger",
+		Context: k.t.Context(), Log: hclog.NewNullLogger(), Listener: listenLocal(k.t), Dial: dial, First: headerRaft, ID: "stranger",
 		Place: func(_ raft.ServerID, addr raft.ServerAddress) raft.ServerAddress { return addr },
 	})
 	k.t.Cleanup(func() { _ = tr.Close() })
@@ -120,7 +120,7 @@ func (k *keyedNode) greetAs(dial access.DialFunc, agent bool, method byte) error
 		return err
 	}
 	defer conn.Close()
-	out := transport.AppendFrame([]byte{HeaderPeer}, peerwire.FrameHello, mustJSON(peerwire.Hello{Protocol: peerwire.Version, ID: "stranger", Agent: agent, Format: 99}))
+	out := transport.AppendFrame([]byte{headerPeer}, peerwire.FrameHello, mustJSON(peerwire.Hello{Protocol: peerwire.Version, ID: "stranger", Agent: agent, Format: 99}))
 	out = transport.AppendFrame(out, peerwire.FrameAsk, append([]byte{1, method}, mustJSON(peerwire.Invitation{Cluster: k.self.clusterID(), Expect: 1})...))
 	if _, err := conn.Write(out); err != nil {
 		return err
@@ -193,7 +193,7 @@ func TestNodeDoesNotFallBackToPlaintext(t *testing.T) {
 		}
 	}()
 	k.wantRefusal("a server without TLS", access.Handshake, "refuses TLS", func() error {
-		conn, err := k.cfg.dialPeer(t.Context(), ln.Addr().String(), HeaderPeer)
+		conn, err := k.cfg.dialPeer(t.Context(), ln.Addr().String(), headerPeer)
 		if err == nil {
 			_ = conn.Close()
 		}

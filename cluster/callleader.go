@@ -17,11 +17,11 @@ import (
 //
 // A finalError or peerwire.ErrGarbage (an undecodable answer) is returned immediately. After any other
 // error, callLeader retries as soon as the route to the leader changes, or after pending.ResendPause on the same route.
-// If there has been no leader for longer than Config.NoLeaderGrace, it gives up with [ErrNoLeader].
+// If there has been no leader for longer than Config.NoLeaderGrace, it gives up with errNoLeader.
 func (rt *router) callLeader(ctx context.Context, call func(own *leaderTerm, other *link) error) error {
 	for {
 		changed := rt.leaderChanged()
-		var err error = ErrNoLeader
+		var err error = errNoLeader
 		if own, other := rt.leading.Load(), rt.leaderLink(); own != nil || other != nil {
 			err = call(own, other)
 		}

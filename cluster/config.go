@@ -132,7 +132,7 @@ type Config struct {
 	NodeGrace time.Duration
 
 	// NoLeaderGrace is how long a request waits for a leader before it fails with
-	// [ErrNoLeader]. It must be longer than an election. Default 10 s.
+	// errNoLeader. It must be longer than an election. Default 10 s.
 	NoLeaderGrace time.Duration
 
 	// SnapshotBytes is the amount of log after which a snapshot is taken. Default 64 MiB. A

@@ -117,7 +117,7 @@ func TestServersReturnWithTheirDisks(t *testing.T) {
 				for i, n := range nodes {
 					serves := (i < tt.from || i >= tt.to) && 2*(tt.to-tt.from) < tt.servers
 					code, err := ask(n, "bob")
-					if serves && code != fsm.Busy || !serves && !errors.Is(err, ErrNoLeader) {
+					if serves && code != fsm.Busy || !serves && !errors.Is(err, errNoLeader) {
 						t.Errorf("server %d during the hang: got %v, %v; want it to serve: %v", i, code, err, serves)
 					}
 					status, _ := n.Report(t.Context(), false)

@@ -17,7 +17,7 @@ func (rt *router) askOrders(ctx context.Context, list []orders.Word) error {
 	}
 	l := rt.leaderLink()
 	if l == nil {
-		return ErrNoLeader
+		return errNoLeader
 	}
 	got, err := decoded[[]orders.Word](l.ask(ctx, peerwire.AskOrders, mustJSON(list)))
 	if err != nil {

@@ -68,8 +68,8 @@ func (srv *server) openRaft(mux *transport.Mux) error {
 	}
 	srv.trans = raftnet.New(raftnet.Config{
 		Context: srv.life.ctx, Log: raftnet.Logger{Logger: srv.log.Named("raft-net")},
-		Listener: srv.access.OnlyServers(mux.Listen(HeaderRaft), "take part in Raft"),
-		Dial:     srv.dialRaft, First: HeaderRaft,
+		Listener: srv.access.OnlyServers(mux.Listen(headerRaft), "take part in Raft"),
+		Dial:     srv.dialRaft, First: headerRaft,
 		ID: raft.ServerID(srv.self.id), Advertise: srv.self.addr, Place: place, DiskWorks: srv.disk.Working,
 	})
 	notify := make(chan bool, 16)

@@ -131,7 +131,7 @@ func (rt *router) leaderLink() *link {
 	return nil
 }
 
-// noLeader returns ErrNoLeader, with the number of voters that can be reached. Only a server of a cluster
+// noLeader returns errNoLeader, with the number of voters that can be reached. Only a server of a cluster
 // knows the voters, so any other node compares with no total once it reaches some server.
 func (rt *router) noLeader() error {
 	up, all := rt.reachable()
@@ -141,11 +141,11 @@ func (rt *router) noLeader() error {
 	}
 	switch {
 	case all == 0:
-		return fmt.Errorf("%w: no servers reachable", ErrNoLeader)
+		return fmt.Errorf("%w: no servers reachable", errNoLeader)
 	case len(voters) == 0 && up > 0:
-		return fmt.Errorf("%w: servers are reachable, but no majority of voters follows one", ErrNoLeader)
+		return fmt.Errorf("%w: servers are reachable, but no majority of voters follows one", errNoLeader)
 	case len(voters) == 0:
-		return fmt.Errorf("%w: 0 of %d servers reachable", ErrNoLeader, all)
+		return fmt.Errorf("%w: 0 of %d servers reachable", errNoLeader, all)
 	}
 	up = 0
 	for id := range voters {
@@ -153,7 +153,7 @@ func (rt *router) noLeader() error {
 			up++
 		}
 	}
-	return fmt.Errorf("%w: %d of %d servers with a vote reachable", ErrNoLeader, up, len(voters))
+	return fmt.Errorf("%w: %d of %d servers with a vote reachable", errNoLeader, up, len(voters))
 }
 
 // reachable counts the servers that this node is connected to. If this node is a server, it

@@ -119,7 +119,7 @@ func TestCloseInEveryState(t *testing.T) {
 				st.make(s)
 				var calls, closing sync.WaitGroup
 				returned := func(what string, err error) {
-					if err == nil || errors.Is(err, clientport.ErrClosed) || errors.Is(err, ErrNoLeader) {
+					if err == nil || errors.Is(err, clientport.ErrClosed) || errors.Is(err, errNoLeader) {
 						return
 					}
 					t.Errorf("%s: %v", what, err)
@@ -411,7 +411,7 @@ func TestReturningNodeLeavesMovedClientsAlone(t *testing.T) {
 					}
 					s.net.Heal()
 					// Send a request, so that the node notices sooner that it was given up.
-					for err := ErrNoLeader; err != nil; time.Sleep(time.Millisecond) {
+					for err := errNoLeader; err != nil; time.Sleep(time.Millisecond) {
 						_, err = first.Submit(ctx, fsm.Release{Owner: "x", Locks: []string{"x"}})
 					}
 					time.Sleep(30 * time.Second)

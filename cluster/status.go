@@ -53,7 +53,7 @@ func (n *Node) Report(ctx context.Context, digest bool) (api.Status, error) {
 		f.Around = n.server.lookAround(ctx)
 		describeSurroundings(&s, f.Around)
 		if f.Around.Exists {
-			f.NoLeader = fmt.Errorf("%w: the cluster has not added this server", ErrNoLeader)
+			f.NoLeader = fmt.Errorf("%w: the cluster has not added this server", errNoLeader)
 		}
 	}
 	n.addHealth(&s, f)

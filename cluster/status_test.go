@@ -83,8 +83,8 @@ func TestStatusReportWithoutAQuorum(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		err := lead.Ready(ctx)
-		if !errors.Is(err, ErrNoLeader) || !strings.Contains(err.Error(), "1 of 3 servers") {
-			t.Errorf("Ready: got %v, want %v with 1 of 3 servers", err, ErrNoLeader)
+		if !errors.Is(err, errNoLeader) || !strings.Contains(err.Error(), "1 of 3 servers") {
+			t.Errorf("Ready: got %v, want %v with 1 of 3 servers", err, errNoLeader)
 		}
 		r, rerr := lead.Report(ctx, false)
 		if rerr != nil || r.Ready || !strings.Contains(r.Reason, "1 of 3 servers") || r.Role == "leader" {

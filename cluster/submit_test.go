@@ -49,8 +49,8 @@ func TestSentCommandFailsAfterAWholeGracePeriod(t *testing.T) {
 		time.AfterFunc(4*grace, func() { n.pending.SetRoute(nil) })
 		began := time.Now()
 		_, err := n.Submit(t.Context(), fsm.Release{Owner: "amy", Fence: 1})
-		if took := time.Since(began); !errors.Is(err, ErrNoLeader) || took != 5*grace {
-			t.Errorf("got %v after %v, want %v after %v", err, took, ErrNoLeader, 5*grace)
+		if took := time.Since(began); !errors.Is(err, errNoLeader) || took != 5*grace {
+			t.Errorf("got %v after %v, want %v after %v", err, took, errNoLeader, 5*grace)
 		}
 	})
 }
@@ -67,8 +67,8 @@ func TestFailureOutlastsALongTimeWithoutALeader(t *testing.T) {
 		failure := fsm.GiveUp{Owner: "amy", Locks: []string{"a"}}
 		for _, c := range []fsm.Command{failure, fsm.Release{Owner: "amy", Fence: 1}} {
 			_, err := n.Submit(t.Context(), c)
-			if !errors.Is(err, ErrNoLeader) {
-				t.Errorf("%T: got %v, want %v", c, err, ErrNoLeader)
+			if !errors.Is(err, errNoLeader) {
+				t.Errorf("%T: got %v, want %v", c, err, errNoLeader)
 			}
 		}
 		var next silentLeader

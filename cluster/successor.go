@@ -70,7 +70,7 @@ func (srv *server) watchPredecessor() {
 func (srv *server) hasLeader(addr string) bool {
 	ctx, cancel := context.WithTimeout(srv.life.ctx, dialTimeout)
 	defer cancel()
-	conn, err := srv.cfg.dialPeer(ctx, addr, HeaderPeer)
+	conn, err := srv.cfg.dialPeer(ctx, addr, headerPeer)
 	if err != nil {
 		return false
 	}

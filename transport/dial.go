@@ -12,10 +12,10 @@ import (
 // Timeouts for a host that has stopped answering. Clients and servers both use them. They are
 // defined together because they depend on each other.
 const (
-	// UserTimeout is how long the other node may be silent before the kernel ends a connection
+	// userTimeout is how long the other node may be silent before the kernel ends a connection
 	// between nodes. Without it, a node would retransmit for about 15 minutes before it
 	// noticed that the other node has lost its power.
-	UserTimeout = 10 * time.Second
+	userTimeout = 10 * time.Second
 
 	// ServerSilence is how long a waiting client tolerates silence from its server's host before it
 	// retries at another server.
@@ -119,7 +119,7 @@ func (d *Dialer) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	nd := net.Dialer{KeepAliveConfig: keepAlive(nodeProbe, UserTimeout), Control: controlNode}
+	nd := net.Dialer{KeepAliveConfig: keepAlive(nodeProbe, userTimeout), Control: controlNode}
 	c, err := nd.DialContext(ctx, "tcp", addr)
 	if err != nil || d.TLS == nil {
 		return c, err
@@ -143,7 +143,7 @@ func (d *Dialer) Dial(ctx context.Context, addr string) (net.Conn, error) {
 // Listen opens a TCP listener. Its connections notice a dead peer as fast as those of a
 // [Dialer]. If cfg is not nil, they are encrypted.
 func Listen(ctx context.Context, addr string, cfg *tls.Config) (net.Listener, error) {
-	lc := net.ListenConfig{KeepAliveConfig: keepAlive(nodeProbe, UserTimeout), Control: controlNode}
+	lc := net.ListenConfig{KeepAliveConfig: keepAlive(nodeProbe, userTimeout), Control: controlNode}
 	ln, err := lc.Listen(ctx, "tcp", addr)
 	if err != nil || cfg == nil {
 		return ln, err
@@ -153,4 +153,4 @@ func Listen(ctx context.Context, addr string, cfg *tls.Config) (net.Listener, er
 
 // controlNode sets the user timeout of a new socket. The sockets that a listener accepts
 // inherit it.
-func controlNode(_, _ string, rc syscall.RawConn) error { return setUserTimeout(rc, UserTimeout) }
+func controlNode(_, _ string, rc syscall.RawConn) error { return setUserTimeout(rc, userTimeout) }

@@ -17,9 +17,9 @@ const FrameHeader = 5
 // buffer grows only as data arrives, so a header that announces a long frame costs little memory.
 const frameStep = 64 << 10
 
-// ErrFrameTooLarge is returned by [ReadFrame] for a payload that exceeds the limit. The stream
+// errFrameTooLarge is returned by [ReadFrame] for a payload that exceeds the limit. The stream
 // cannot be used after that.
-var ErrFrameTooLarge = errors.New("frame too large")
+var errFrameTooLarge = errors.New("frame too large")
 
 // AppendFrame appends one frame to dst. A payload must be shorter than 4 GiB. It must also be
 // within the limit that the receiver passes to [ReadFrame].
@@ -55,7 +55,7 @@ func ReadFrame(r *bufio.Reader, buf []byte, limit int) (kind byte, payload []byt
 	}
 	size, kind := binary.BigEndian.Uint32(h), h[4]
 	if uint64(size) > uint64(max(limit, 0)) {
-		return 0, buf[:0], fmt.Errorf("%w: it has %d bytes, and at most %d are allowed", ErrFrameTooLarge, size, limit)
+		return 0, buf[:0], fmt.Errorf("%w: it has %d bytes, and at most %d are allowed", errFrameTooLarge, size, limit)
 	}
 	if _, err := r.Discard(FrameHeader); err != nil {
 		return 0, buf[:0], err

@@ -39,8 +39,8 @@ func TestInvalidFrameIsAnError(t *testing.T) {
 			t.Errorf("frame cut off after %d bytes: got error %v, want io.ErrUnexpectedEOF", n, err)
 		}
 	}
-	if _, _, err := ReadFrame(bufio.NewReader(bytes.NewReader(whole)), nil, 6); !errors.Is(err, ErrFrameTooLarge) {
-		t.Errorf("one byte over the limit: got error %v, want ErrFrameTooLarge", err)
+	if _, _, err := ReadFrame(bufio.NewReader(bytes.NewReader(whole)), nil, 6); !errors.Is(err, errFrameTooLarge) {
+		t.Errorf("one byte over the limit: got error %v, want errFrameTooLarge", err)
 	}
 }
 

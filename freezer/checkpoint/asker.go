@@ -23,8 +23,8 @@ type Asker struct {
 // checkpoint. Restored says that the asker was restarted from the file; %s is a random word that
 // differs for each restart.
 const (
-	Running  = "running\n"
-	Restored = "restored %s\n"
+	Running      = "running\n"
+	restoredLine = "restored %s\n"
 )
 
 // Tell writes a line into the pipe. If the descriptor is not a pipe, the error is
@@ -65,7 +65,7 @@ func (o *restoreOrder) tellRestored() error {
 	if o.Asker == nil || !slices.Contains(o.PIDs, o.Asker.PID) {
 		return nil
 	}
-	err := o.Asker.Tell(fmt.Sprintf(Restored, rand.Text()))
+	err := o.Asker.Tell(fmt.Sprintf(restoredLine, rand.Text()))
 	// The asker may have stopped waiting, or ended.
 	if err != nil && !errors.Is(err, syscall.EPIPE) && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("tell the job that it was restarted: %w", err)

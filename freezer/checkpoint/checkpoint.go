@@ -47,7 +47,7 @@ type Order struct {
 	// returns an error.
 	Incremental bool
 	// Timeout is how long it may take to stop all processes, in one attempt. With 0, Checkpoint
-	// makes up to six attempts of DefaultTimeout each.
+	// makes up to six attempts of defaultTimeout each.
 	Timeout time.Duration
 	// Copied, if not nil, is called when CRIU has written the images. The file is not on the
 	// disk yet. If Signal is 0 or SIGCONT, the processes are running again.
@@ -97,8 +97,8 @@ type Report struct {
 	Warnings []string      // from CRIU's log
 }
 
-// DefaultTimeout is how long one attempt to stop all processes may take.
-const DefaultTimeout = 10 * time.Second
+// defaultTimeout is how long one attempt to stop all processes may take.
+const defaultTimeout = 10 * time.Second
 
 func (o *Order) check() error {
 	switch {
@@ -207,7 +207,7 @@ func (o *Order) explainFull(err error, parent string) error {
 
 // refuseIncremental returns the reason why incremental checkpoints are impossible.
 func (o *Order) refuseIncremental(ctx context.Context) error {
-	if !o.CRIU.Supports(ctx, "mem_dirty_track") {
+	if !o.CRIU.supports(ctx, "mem_dirty_track") {
 		return fail(Env, syscall.EOPNOTSUPP, "incremental checkpoints need a kernel that tracks changed memory pages (CONFIG_MEM_SOFT_DIRTY), and this one does not")
 	}
 	return fail(Args, syscall.EOPNOTSUPP, "incremental checkpoints are not implemented")
@@ -406,7 +406,7 @@ const ghostLimit = "2G"
 func (o *Order) arguments(private *privateDir, root int) ([]string, error) {
 	args := []string{
 		"dump", "--tree", strconv.Itoa(root), "--images-dir", private.images(), "--work-dir", private.images(), "--log-file", private.path(dumpLog), "-v2",
-		"--timeout", strconv.Itoa(int(math.Ceil(cmp.Or(o.Timeout, DefaultTimeout).Seconds()))),
+		"--timeout", strconv.Itoa(int(math.Ceil(cmp.Or(o.Timeout, defaultTimeout).Seconds()))),
 		"--shell-job",  // the session leader may be outside the tree
 		"--file-locks", // a process may have inherited a file lock from flock(1)
 		"--ghost-limit", ghostLimit,

@@ -102,9 +102,9 @@ func checkVersion(ctx context.Context, path string) (*CRIU, error) {
 	return &CRIU{Path: path, Version: version}, nil
 }
 
-// Supports reports whether the kernel has a feature that CRIU can check for, such as
+// supports reports whether the kernel has a feature that CRIU can check for, such as
 // mem_dirty_track.
-func (c *CRIU) Supports(ctx context.Context, feature string) bool {
+func (c *CRIU) supports(ctx context.Context, feature string) bool {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	return exec.CommandContext(ctx, c.Path, append([]string{"check", "--feature", feature}, privilegeArguments()...)...).Run() == nil

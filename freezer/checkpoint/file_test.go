@@ -32,7 +32,7 @@ func exampleContext(tb testing.TB, compress bool) []byte {
 			tb.Fatal(err)
 		}
 	}
-	m := &Manifest{Format: Format, Root: 7, Processes: []Process{{PID: 7, Group: 7, Session: 7}}}
+	m := &Manifest{Format: imageFormat, Root: 7, Processes: []Process{{PID: 7, Group: 7, Session: 7}}}
 	if err := m.sumParts(dir); err != nil {
 		tb.Fatal(err)
 	}
@@ -181,14 +181,14 @@ func FuzzInspect(f *testing.F) {
 
 // FuzzManifest tests manifests with a correct checksum.
 func FuzzManifest(f *testing.F) {
-	m := &Manifest{Format: Format, Root: 7, Processes: []Process{{PID: 7, Group: 5, Session: 3, Threads: []int{8}}}, Parts: []Part{{Name: "core-7.img"}}}
+	m := &Manifest{Format: imageFormat, Root: 7, Processes: []Process{{PID: 7, Group: 5, Session: 3, Threads: []int{8}}}, Parts: []Part{{Name: "core-7.img"}}}
 	text, err := m.encode()
 	if err != nil {
 		f.Fatal(err)
 	}
 	f.Add(text[bytes.IndexByte(text, '\n')+1:])
 	f.Fuzz(func(t *testing.T, body []byte) {
-		m, err := decodeManifest(append(fmt.Appendf(nil, manifestLine, Format, crc32.Checksum(body, castagnoli)), body...))
+		m, err := decodeManifest(append(fmt.Appendf(nil, manifestLine, imageFormat, crc32.Checksum(body, castagnoli)), body...))
 		if err != nil {
 			if !isDamage(err) {
 				t.Errorf("got error %v, want a damaged file", err)

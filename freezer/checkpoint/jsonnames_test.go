@@ -9,7 +9,7 @@ import (
 )
 
 func TestManifestKeepsLockNamesOfAnyBytes(t *testing.T) {
-	m := &Manifest{Format: Format, Root: 7, Processes: []Process{{PID: 7}}, Locks: []Lock{
+	m := &Manifest{Format: imageFormat, Root: 7, Processes: []Process{{PID: 7}}, Locks: []Lock{
 		{Name: "caf\xe9", Owner: "ren\xe9@h1", Mode: "exclusive", Fence: 3}, {Name: "café"}, {Name: "\uef80\xff"},
 	}}
 	text, err := m.encode()

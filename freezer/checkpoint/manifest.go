@@ -12,12 +12,13 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/host/procfs"
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
-// Format is the version of the context files that this release writes. It also reads older versions.
-const Format = 1
+// imageFormat is the version of the context files that this release writes. It also reads older versions.
+const imageFormat = 1
 
 // Manifest describes a context file.
 type Manifest struct {
@@ -139,7 +140,7 @@ func (m *Manifest) encode() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return append(fmt.Appendf(nil, manifestLine, Format, crc32.Checksum(body, castagnoli)), body...), nil
+	return append(fmt.Appendf(nil, manifestLine, imageFormat, crc32.Checksum(body, castagnoli)), body...), nil
 }
 
 func decodeManifest(text []byte) (*Manifest, error) {
@@ -149,8 +150,8 @@ func decodeManifest(text []byte) (*Manifest, error) {
 	if n, _ := fmt.Sscanf(string(line)+"\n", manifestLine, &format, &sum); n != 2 {
 		return nil, damaged(manifestName, "its first line is not a manifest header")
 	}
-	if format > Format {
-		return nil, fail(Perm, syscall.EINVAL, "the context file has format %d, but this release only knows formats up to %d: use a newer release", format, Format)
+	if format > imageFormat {
+		return nil, fail(Perm, syscall.EINVAL, "the context file has format %d, but this release only knows formats up to %d: use a newer release", format, imageFormat)
 	}
 	if crc32.Checksum(body, castagnoli) != sum || string(line)+"\n" != fmt.Sprintf(manifestLine, format, sum) {
 		return nil, damaged(manifestName, "its checksum does not match")

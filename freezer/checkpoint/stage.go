@@ -165,7 +165,7 @@ func stageMain() int {
 		return 1
 	}
 	if o.Namespace {
-		err = EnterNamespace()
+		err = enterNamespace()
 		o.Namespace = false
 	}
 	if err == nil && len(o.Leaders) > 0 {
@@ -266,9 +266,9 @@ func reap(pid int, ended func(syscall.WaitStatus)) int {
 	}
 }
 
-// EnterNamespace prepares new pid and mount namespaces, so that jobs can be restarted there.
-// The first process in these namespaces has to call EnterNamespace.
-func EnterNamespace() error {
+// enterNamespace prepares new pid and mount namespaces, so that jobs can be restarted there.
+// The first process in these namespaces has to call enterNamespace.
+func enterNamespace() error {
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SLAVE, ""); err != nil {
 		return fmt.Errorf("separate our mounts from the host's: %w", err)
 	}

@@ -31,8 +31,8 @@ type Stream struct {
 	Pipe uint32 `json:"pipe"` // its id in the images: the low 32 bits of the inode number
 }
 
-// ErrStreams says that a job needs a new standard stream, because the old one was a pipe.
-var ErrStreams = errors.New("was a pipe from or to another process")
+// errStreams says that a job needs a new standard stream, because the old one was a pipe.
+var errStreams = errors.New("was a pipe from or to another process")
 
 // name is the name of the file that replaces the pipe in the images.
 func (s Stream) name() string { return fmt.Sprintf("/lockerd-stream-%d", s.FD) }
@@ -56,7 +56,7 @@ func (p *Plan) reconnect(private *privateDir, m *Manifest) (all []inherited, err
 			return all, damaged(manifestName, fmt.Sprintf("it has an invalid stream %d", s.FD))
 		}
 		if p.Streams[s.FD] == nil {
-			return all, fail(Env, syscall.EPIPE, "%s of the job %w: restart it with cr_restart FILE, which replaces the pipe by its own stream", streamNames[s.FD], ErrStreams)
+			return all, fail(Env, syscall.EPIPE, "%s of the job %w: restart it with cr_restart FILE, which replaces the pipe by its own stream", streamNames[s.FD], errStreams)
 		}
 		if err := replacePipe(private.images(), s.Pipe, s.name(), 0); err != nil {
 			return all, err

@@ -22,8 +22,8 @@ type User struct {
 	Groups   []int // supplementary groups
 }
 
-// ErrNotTheirs says that a user may not read the memory of a process.
-var ErrNotTheirs = errors.New("it does not belong to this user alone")
+// errNotTheirs says that a user may not read the memory of a process.
+var errNotTheirs = errors.New("it does not belong to this user alone")
 
 // checkMayRead returns an error unless the user may read the memory in the images, by the rules of
 // ptrace(2). All user and group ids of each process must be the user's. No process may have
@@ -38,7 +38,7 @@ func (u *User) checkMayRead(dir string, m *Manifest) error {
 			return err
 		}
 		if why != "" {
-			return fail(Env, syscall.EPERM, "%w: process %d (%s) %s", ErrNotTheirs, p.PID, p.Command, why)
+			return fail(Env, syscall.EPERM, "%w: process %d (%s) %s", errNotTheirs, p.PID, p.Command, why)
 		}
 	}
 	return nil

@@ -115,7 +115,7 @@ func waitAtGate(sock, parent int, path string, argv []string) int {
 		return 0
 	}
 	code := reportError(sock, execute(path, argv, changes, inherited))
-	// Stay alive for [Job.OpenOrUndo]. After the shutdown, the parent reads the end of the message.
+	// Stay alive for Job.openOrUndo. After the shutdown, the parent reads the end of the message.
 	err = unix.Shutdown(sock, unix.SHUT_WR)
 	if err == nil {
 		_, _, _ = receive(sock, ready[:])

@@ -189,7 +189,7 @@ func TestNothingStartsAfterTheDeadline(t *testing.T) {
 	}
 	j.Extend(bootTime(t))
 	undone := false
-	if err := j.OpenOrUndo(nil, nil, func() { undone = running(j.PID()) }); !strings.Contains(fmt.Sprint(err), ErrExpired.Error()) || !undone {
+	if err := j.openOrUndo(nil, nil, func() { undone = running(j.PID()) }); !strings.Contains(fmt.Sprint(err), ErrExpired.Error()) || !undone {
 		t.Errorf("got %v, undone while the shepherd lived: %v; want %v and true", err, undone, ErrExpired)
 	}
 }

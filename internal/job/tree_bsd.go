@@ -187,12 +187,12 @@ func children() (pids []int) {
 
 func (process) name() string { return "process" }
 
-// Remaining counts the descendants of this process that are in its session. On macOS, all
+// remaining counts the descendants of this process that are in its session. On macOS, all
 // orphans of the session that are younger than this process count too.
 //
 // On Linux, the second result leaves out the processes that have the inherited file open. On macOS
 // and FreeBSD, open files are not searched, so the two results are the same.
-func Remaining(inherited *os.File) (all, without int) {
+func remaining(inherited *os.File) (all, without int) {
 	session := sessionOf(0)
 	for _, p := range descendants() {
 		if p.unsure || sessionOf(p.pid) == session {

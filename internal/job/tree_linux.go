@@ -7,10 +7,11 @@ import (
 	"slices"
 	"syscall"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/lockerd/lockerd/internal/host/outsiders"
 	"github.com/lockerd/lockerd/internal/host/pidfd"
 	"github.com/lockerd/lockerd/internal/host/procfs"
-	"golang.org/x/sys/unix"
 )
 
 // process is an entry of the process table.
@@ -98,10 +99,10 @@ func descendantsOf(roots ...int) (all []process) {
 	return all
 }
 
-// Remaining counts the descendants of this process that are in its session. It returns the
+// remaining counts the descendants of this process that are in its session. It returns the
 // number of all of them, and the number of those that do not have the inherited file open. If
 // inherited is nil, both counts are the same.
-func Remaining(inherited *os.File) (all, without int) {
+func remaining(inherited *os.File) (all, without int) {
 	for _, p := range descendants() {
 		if sessionOf(p.pid) == sessionOf(0) {
 			all++

@@ -188,12 +188,12 @@ func (w *writer) goTool(args ...string) (string, error) {
 	return strings.TrimSpace(string(b)), nil
 }
 
-// ErrMoved means that the source has changed since a patch was written.
-var ErrMoved = errors.New("the text to be replaced must occur exactly once")
+// errMoved means that the source has changed since a patch was written.
+var errMoved = errors.New("the text to be replaced must occur exactly once")
 
 func apply(text string, p Patch) (string, error) {
 	if n := strings.Count(text, p.Old); n != 1 {
-		return "", fmt.Errorf("patch %s: %w, but occurs %d times: %q", p.File, ErrMoved, n, p.Old)
+		return "", fmt.Errorf("patch %s: %w, but occurs %d times: %q", p.File, errMoved, n, p.Old)
 	}
 	return strings.Replace(text, p.Old, p.New, 1), nil
 }

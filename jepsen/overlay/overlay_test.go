@@ -17,8 +17,8 @@ func TestApply(t *testing.T) {
 		t.Errorf("got %q, %v; want \"one three\"", got, err)
 	}
 	for _, text := range []string{"one", "two two"} {
-		if _, err := apply(text, Patch{Old: "two"}); !errors.Is(err, ErrMoved) {
-			t.Errorf("%q: got %v, want ErrMoved", text, err)
+		if _, err := apply(text, Patch{Old: "two"}); !errors.Is(err, errMoved) {
+			t.Errorf("%q: got %v, want errMoved", text, err)
 		}
 	}
 }

@@ -23,7 +23,7 @@ func TestRuntimeThatDoesNotFitIsLeftOutOrRefused(t *testing.T) {
 	}
 	t.Setenv(requireRepeatable, "1")
 	_, err = Repeatable(t.Context(), root, filepath.Join(t.TempDir(), "o"), nil, "go", "test")
-	if !errors.Is(err, ErrMoved) {
-		t.Errorf("with %s: got %v, want ErrMoved", requireRepeatable, err)
+	if !errors.Is(err, errMoved) {
+		t.Errorf("with %s: got %v, want errMoved", requireRepeatable, err)
 	}
 }

@@ -140,7 +140,7 @@ func TestCheckedBreakSparesTheNextHolder(t *testing.T) {
 	if res, err := a.Break(t.Context(), ann, fsm.Break{Locks: []string{"x"}, By: "ann"}); err != nil || len(res.Broken) > 0 || m.Hold(2) == nil {
 		t.Errorf("got %+v, %v; want bob's hold to stay", res, err)
 	}
-	if a.MayReportDeath(ann) == nil {
+	if a.mayReportDeath(ann) == nil {
 		t.Error("ann may free bob's lock by a report of his death")
 	}
 }

@@ -41,11 +41,11 @@ func (a *Control) NoteActor(ctx context.Context, c Caller, action, by string, lo
 // noteWait bounds NoteActor.
 const noteWait = 5 * time.Second
 
-// MayReportDeathOf is like [Control.MayReportDeath]. But where only "owner" limits breaks, a caller may report
+// MayReportDeathOf is like Control.mayReportDeath. But where only "owner" limits breaks, a caller may report
 // a process whose holds and waiters are all its own. onHost lists those of the process's host.
 func (a *Control) MayReportDeathOf(ctx context.Context, c Caller, pid int32, onHost func() (api.Locks, error)) error {
 	if a.cfg.Break != "owner" || a.HasRules() || !a.limitsBreaks(c) {
-		return a.MayReportDeath(c)
+		return a.mayReportDeath(c)
 	}
 	l, err := onHost()
 	if err != nil {
@@ -67,7 +67,7 @@ func (a *Control) MayReportDeathOf(ctx context.Context, c Caller, pid int32, onH
 		}
 	}
 	if len(owned) == 0 || slices.Contains(owned, false) {
-		return a.MayReportDeath(c)
+		return a.mayReportDeath(c)
 	}
 	return nil
 }

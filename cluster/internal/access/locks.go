@@ -202,9 +202,9 @@ func (a *Control) limitsBreaks(c Caller) bool {
 	return (len(r[breakLock]) > 0 || !c.isOperator() && (a.cfg.Break != "any" || len(r[take]) > 0))
 }
 
-// MayReportDeath returns an error if the caller may not report that a process has ended. The
+// mayReportDeath returns an error if the caller may not report that a process has ended. The
 // cluster cannot always check such a report, so a false report could break any lock.
-func (a *Control) MayReportDeath(c Caller) error {
+func (a *Control) mayReportDeath(c Caller) error {
 	if a.limitsBreaks(c) {
 		return a.Refuse(c, Permission, "report the end of a process", "this could free any lock, and --break or a lock rule limits that")
 	}

@@ -27,7 +27,7 @@ func (r *Record) Describe(admin bool) api.Record {
 		d.Waited, d.Took, d.NotRun = r.Waited, r.Ended-r.Began, r.Exit == fsm.ExitNotRun
 	}
 	if r.Kind == Hold || r.GaveUp {
-		d.Verdict, d.Failed, d.Saved = r.Verdict().String(), r.Failed(), r.Exit == fsm.ExitSaved && r.Saved()
+		d.Verdict, d.Failed, d.Saved = r.Verdict().String(), r.Failed(), r.Exit == fsm.ExitSaved && r.wasSaved()
 	}
 	if r.Kind == Running {
 		d.Ended = 0

@@ -112,8 +112,8 @@ func (r *Record) Verdict() fsm.Verdict {
 // Failed reports whether the verdict is fsm.VerdictFailed.
 func (r *Record) Failed() bool { return r.Verdict() == fsm.VerdictFailed }
 
-// Saved is [fsm.Job.Saved] for an ended hold.
-func (r *Record) Saved() bool { return r.Kind == Hold && r.Job.Saved(r.Cause, r.Exit) }
+// wasSaved is [fsm.Job.Saved] for an ended hold.
+func (r *Record) wasSaved() bool { return r.Kind == Hold && r.Job.Saved(r.Cause, r.Exit) }
 
 // hasResult reports whether the record counts among the runs of a job.
 func (r *Record) hasResult() bool { return r.IsRun() || r.GaveUp }

@@ -81,7 +81,7 @@ func (c *Channel) Handle(b []byte) error {
 	switch {
 	case err != nil:
 		return fmt.Errorf("%w: %w", peerwire.ErrGarbage, err)
-	case len(c.served) >= MaxWatches:
+	case len(c.served) >= maxWatches:
 		tell(full)
 	default:
 		c.served[m.ID] = c.source.Watch(*m.Start, tell)

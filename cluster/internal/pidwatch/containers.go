@@ -76,7 +76,7 @@ func (d *Directory) atNode(b *boot, name string, pid int32) Source {
 	case len(found) == 1 && own.OnHost():
 		return identified{b.source, birth.Birth{Start: found[0].Start, Tag: tag, Container: found[0].Boot.Namespace()}, true}
 	case shared && !own.OnHost():
-		return Unknown("the node of %s runs in a container, and processes outside it have that name too: run a node on the host itself", name)
+		return unknownReport("the node of %s runs in a container, and processes outside it have that name too: run a node on the host itself", name)
 	}
 	return b.source
 }
@@ -110,5 +110,5 @@ func (d *Directory) hostOf(container ident.Boot) *boot {
 }
 
 func several(name string, pid int32) Report {
-	return Unknown("several containers or hosts called %s have a process %d: give each container a host name of its own", name, pid)
+	return unknownReport("several containers or hosts called %s have a process %d: give each container a host name of its own", name, pid)
 }

@@ -19,7 +19,7 @@ type echo struct{}
 
 func (echo) Watch(p transport.Watched, tell func(Report)) func() {
 	born := birth.Parse(p.Birth)
-	return Unknown("asked for %d in %q.", born.Start, born.Container).Watch(p, tell)
+	return unknownReport("asked for %d in %q.", born.Start, born.Container).Watch(p, tell)
 }
 
 func TestAPidOfAContainerIsNotTakenForTheHosts(t *testing.T) {
@@ -86,7 +86,7 @@ func TestALaterProcessIsNotTheOneThatWasAskedAbout(t *testing.T) {
 		dispatcherScene(t, want, func(s scripted) {
 			asked := time.Now()
 			s.watch(7)
-			s.use(Unknown("disconnected"), "7 unknown")
+			s.use(unknownReport("disconnected"), "7 unknown")
 			s.use(node(asked.Add(offset)), want)
 		})
 	}

@@ -78,7 +78,7 @@ func (d *Directory) Route(p Place) Source {
 	case p.tag == "":
 		return d.routeByName(p.host, p.pid)
 	case b == nil:
-		return Unknown("the cluster has no record of this boot of %s: start lockerd there, or begin the wait again", p.host)
+		return unknownReport("the cluster has no record of this boot of %s: start lockerd there, or begin the wait again", p.host)
 	default:
 		return d.routeTo(b)
 	}
@@ -104,7 +104,7 @@ func (d *Directory) routeByName(name string, pid int32) Source {
 	best := slices.MaxFunc(named, func(a, b *boot) int { return cmp.Or(a.rank()-b.rank(), a.Since.Compare(b.Since)) })
 	switch {
 	case slices.ContainsFunc(named, best.isRival):
-		return Unknown("several hosts are called %s: give the full name or the address; lockctl hosts lists them", name)
+		return unknownReport("several hosts are called %s: give the full name or the address; lockctl hosts lists them", name)
 	case best.source != nil:
 		return d.atNode(best, name, pid)
 	case best.StillDown() && d.claimed[keyOf(best.Host)] == nil:
@@ -124,9 +124,9 @@ func (d *Directory) withoutNode(name string) Source {
 func (d *Directory) disconnected(b *boot) Report {
 	name := transport.Excerpt(b.Host)
 	if slices.ContainsFunc(d.byName[keyOf(b.Host)], func(other *boot) bool { return other.source != nil }) {
-		return Unknown("the node of %s is disconnected, and another boot has that name: if the first is over, an administrator can run lockctl forget %[1]s --boot %s", name, b.ShortBoot())
+		return unknownReport("the node of %s is disconnected, and another boot has that name: if the first is over, an administrator can run lockctl forget %[1]s --boot %s", name, b.ShortBoot())
 	}
-	return Unknown("the node of %s is disconnected: start lockerd there or, if the host is down, an administrator can run lockctl forget %[1]s", name)
+	return unknownReport("the node of %s is disconnected: start lockerd there or, if the host is down, an administrator can run lockctl forget %[1]s", name)
 }
 
 func (b *boot) isCalled(name string) bool {

@@ -15,7 +15,7 @@ import (
 // reviewEvery is how often a Dispatcher checks that each watch is at the right Source.
 const reviewEvery = time.Second
 
-var full = Unknown("a node has %d watches, which is its limit: wait until some end", MaxWatches).retried()
+var full = unknownReport("a node has %d watches, which is its limit: wait until some end", maxWatches).retried()
 
 // A Place says where a process runs: in the boot with this tag or, without a tag, wherever this host name and pid lead.
 type Place struct {
@@ -62,12 +62,12 @@ func NewDispatcher(route func(Place) Source) *Dispatcher {
 func (d *Dispatcher) Watch(p transport.Watched, tell func(Report)) (stop func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if max(len(d.watches), len(d.changed)) >= MaxWatches {
+	if max(len(d.watches), len(d.changed)) >= maxWatches {
 		return full.Watch(p, tell)
 	}
 	err := d.Shares.Take(p.User)
 	if err != nil {
-		return Unknown("%v", err).retried().Watch(p, tell)
+		return unknownReport("%v", err).retried().Watch(p, tell)
 	}
 	place := Place{host: p.Host, pid: p.PID}
 	if born := birth.Parse(p.Birth); born.Tag == "" || born.Container == unsettled {

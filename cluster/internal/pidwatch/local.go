@@ -51,7 +51,7 @@ func inContainer(boot string) bool { return !ident.ParseBoot(boot).OnHost() }
 func fileShare() int {
 	limit := syscall.Rlimit{Cur: 1024}
 	_ = syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) // after a failure, the usual limit applies
-	return int(min(limit.Cur/5, MaxWatches))
+	return int(min(limit.Cur/5, maxWatches))
 }
 
 // Watch implements Source.
@@ -71,7 +71,7 @@ func (l *Local) add(p transport.Watched, w *localWatch) (key pidprobe.Process, _
 	case born.Tag != "" && born.Tag != l.tag:
 		return key, l.failure(errors.New("it belongs to another boot"))
 	case born.Tag == "" && l.meansHost(p.Host):
-		return key, Unknown("node %s runs in a container with the name of its host, and cannot see the host's processes: run a node on the host itself", l.node)
+		return key, unknownReport("node %s runs in a container with the name of its host, and cannot see the host's processes: run a node on the host itself", l.node)
 	}
 	err := l.start()
 	if err != nil {
@@ -91,7 +91,7 @@ func (l *Local) add(p transport.Watched, w *localWatch) (key pidprobe.Process, _
 	case key.Start == 0: // /proc hides the process, so an older watch of this pid may be for another one
 		key.Host = fmt.Sprintf("%p", w)
 	}
-	if l.count >= MaxWatches || l.watched[key] == nil && len(l.watched) >= l.maxFiles {
+	if l.count >= maxWatches || l.watched[key] == nil && len(l.watched) >= l.maxFiles {
 		return key, l.failure(errors.New("it has too many watches: wait until some end, or raise its limit of open files"))
 	}
 	if l.watched[key] == nil {
@@ -163,7 +163,7 @@ func (l *Local) start() error {
 }
 
 func (l *Local) failure(err error) Report {
-	return Unknown("node %s cannot watch the process: %v", l.node, err).retried()
+	return unknownReport("node %s cannot watch the process: %v", l.node, err).retried()
 }
 
 func (l *Local) remove(key pidprobe.Process, w *localWatch) {

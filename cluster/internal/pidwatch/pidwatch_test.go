@@ -99,7 +99,7 @@ func TestQuestionsGoToTheRightBoot(t *testing.T) {
 		var source Source
 		switch f[2] {
 		case "connected":
-			source = Unknown("asked %s.", f[1])
+			source = unknownReport("asked %s.", f[1])
 		case "over":
 			u.Since = time.Now()
 		}
@@ -166,9 +166,9 @@ func TestWatchFollowsItsProcess(t *testing.T) {
 		s.watch(7)
 		s.use(starts{7: 100}.local(onHost), "7 alive")
 		s.use(nil, "")
-		s.use(Unknown("disconnected"), "7 unknown")
+		s.use(unknownReport("disconnected"), "7 unknown")
 		s.use(starts{7: 200}.local(onHost), "7 ended")
-		s.use(Unknown("disconnected"), "")
+		s.use(unknownReport("disconnected"), "")
 	})
 	dispatcherScene(t, "a full node gets room", func(s scripted) {
 		l := starts{7: 100, 8: 100}.local(onHost)
@@ -193,7 +193,7 @@ func TestWatchFollowsItsProcess(t *testing.T) {
 
 func TestFullDispatcherRefuses(t *testing.T) {
 	r := NewDispatcher(nil)
-	for range MaxWatches {
+	for range maxWatches {
 		r.Watch(transport.Watched{}, nil)
 	}
 	got := firstReport(r, transport.Watched{})

@@ -15,7 +15,7 @@ const (
 	// transferEnds bounds the wait for the end of a transfer. The last step of a transfer is a
 	// TimeoutNow request. One attempt to send it can take Timeout to connect and Timeout for the
 	// answer.
-	transferEnds = 3 * Timeout
+	transferEnds = 3 * ioTimeout
 )
 
 // ErrTransferStuck means that Raft refuses all entries until the server is started again.

@@ -21,7 +21,7 @@ func TestBeginTermAfterATransfer(t *testing.T) {
 		then, want     error
 	}{
 		{"no transfer", 0, time.Hour, nil, nil},
-		{"a slow transfer", 2 * Timeout, time.Hour, nil, nil},
+		{"a slow transfer", 2 * ioTimeout, time.Hour, nil, nil},
 		{"leadership is lost", time.Second, time.Hour, raft.ErrNotLeader, raft.ErrNotLeader},
 		{"the term ends first", time.Hour, time.Second, nil, context.DeadlineExceeded},
 		{"a stuck transfer", time.Hour, time.Minute, nil, ErrTransferStuck},

@@ -53,8 +53,8 @@ type Transport struct {
 const (
 	pool = 3 // idle connections to each server
 
-	// Timeout bounds the wait for each of Raft's answers.
-	Timeout = 10 * time.Second
+	// ioTimeout bounds the wait for each of Raft's answers.
+	ioTimeout = 10 * time.Second
 
 	// targetTimeout bounds the wait until a new connection has said which server it is for.
 	targetTimeout = 2 * time.Second
@@ -87,7 +87,7 @@ func New(c Config) *Transport {
 		NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 			Stream:  l,
 			MaxPool: pool,
-			Timeout: Timeout,
+			Timeout: ioTimeout,
 			Logger:  c.Log,
 		}),
 		layer: l, ctx: c.Context, currentAddr: c.Place, Confirmations: newConfirmations(),

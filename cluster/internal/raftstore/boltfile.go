@@ -33,11 +33,11 @@ const (
 // boltWait is how long to wait for a file that another process has open.
 const boltWait = time.Second
 
-// Spans reads a whole bbolt file, and returns which log entries it contains. Call it before opening the
+// readSpans reads a whole bbolt file, and returns which log entries it contains. Call it before opening the
 // file for writing. When bbolt opens a file for writing, it also reads all of it, but on its own
 // goroutine, where a panic from damaged data would crash lockerd. Spans meets the damage first, on the
 // caller's goroutine, where the panic can be recovered.
-func Spans(path string) (logSpans, error) {
+func readSpans(path string) (logSpans, error) {
 	if err := checkBoltSize(path); err != nil {
 		return nil, err
 	}

@@ -76,7 +76,7 @@ func Open(o Options) (s *Stores, closeStores func() error, err error) {
 			err = errors.Join(err, closing.close())
 		}
 	}()
-	spans, err := Spans(path)
+	spans, err := readSpans(path)
 	if err != nil {
 		return nil, nil, openError(path, err)
 	}

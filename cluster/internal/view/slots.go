@@ -95,8 +95,8 @@ func heldPools(t fsm.Table) map[string]api.Pool {
 	return pools
 }
 
-// Takes returns api.Waiter.Takes for the amounts of a request.
-func Takes(amounts []fsm.Amount) (takes []uint32) {
+// takesOf returns api.Waiter.Takes for the amounts of a request.
+func takesOf(amounts []fsm.Amount) (takes []uint32) {
 	for _, a := range amounts {
 		takes = append(takes, a.Take)
 	}

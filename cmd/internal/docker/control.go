@@ -58,7 +58,7 @@ type Setup struct {
 
 // NewSetup returns a Setup for the engine that the docker command would use.
 func NewSetup() (s Setup, err error) {
-	s.Engine, err = FindEngine()
+	s.Engine, err = findEngine()
 	s.Buildx = buildxDir()
 	switch {
 	case s.ByContext:

@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// DirVariable names the place for the job's socket, for a sandbox that hides the usual ones.
-	DirVariable = "LOCKERSH_SOCKET_DIR"
+	// dirVariable names the place for the job's socket, for a sandbox that hides the usual ones.
+	dirVariable = "LOCKERSH_SOCKET_DIR"
 	// maxPlace leaves room for our names in the 107 bytes of a socket's path (unix(7)).
 	maxPlace = 60
 )
@@ -22,10 +22,10 @@ var places = []string{"/run", "/run/lock", "/dev/shm", "/tmp"}
 // MakeDir makes a new directory for Setup.Dir. Its name begins with a dot, so that "rm -rf *" misses it.
 func MakeDir() (dir string, err error) {
 	tried := places
-	if place := os.Getenv(DirVariable); place != "" {
+	if place := os.Getenv(dirVariable); place != "" {
 		unfit := func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune("%?#:", r) } // for a URL
 		if len(place) > maxPlace || !filepath.IsAbs(place) || strings.ContainsFunc(place, unfit) {
-			return "", fmt.Errorf("%s must be an absolute path of at most %d plain characters", DirVariable, maxPlace)
+			return "", fmt.Errorf("%s must be an absolute path of at most %d plain characters", dirVariable, maxPlace)
 		}
 		tried = []string{filepath.Clean(place)}
 	}
@@ -35,5 +35,5 @@ func MakeDir() (dir string, err error) {
 			return dir, nil
 		}
 	}
-	return "", fmt.Errorf("cannot make the job's socket: %w; set %s to a directory that you can write", err, DirVariable)
+	return "", fmt.Errorf("cannot make the job's socket: %w; set %s to a directory that you can write", err, dirVariable)
 }

@@ -28,9 +28,9 @@ type Engine struct {
 	ByContext bool   // DOCKER_HOST is not set, so a script can choose another context
 }
 
-// FindEngine refuses an engine on another host, because a host that is cut off could not pause its
+// findEngine refuses an engine on another host, because a host that is cut off could not pause its
 // containers there.
-func FindEngine() (e Engine, err error) {
+func findEngine() (e Engine, err error) {
 	host, context := strings.TrimSpace(os.Getenv("DOCKER_HOST")), defaultContext
 	e.ByContext = host == ""
 	if e.ByContext {

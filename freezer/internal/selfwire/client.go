@@ -68,7 +68,7 @@ func (r Request) send(ctx context.Context, socket string) error {
 	if err != nil {
 		return errors.Join(fmt.Errorf("read the server's answer: %w", err), writeErr)
 	}
-	_, err = ParseAnswer(line)
+	_, err = parseAnswer(line)
 	return err
 }
 
@@ -84,7 +84,7 @@ func await(ctx context.Context, read, write *os.File) (Outcome, error) {
 		var a answer
 		line, err := ReadLine(LineReader(read))
 		if a.err = err; err == nil {
-			a.o, a.err = ParseAnswer(line)
+			a.o, a.err = parseAnswer(line)
 		}
 		_, _ = read.Close(), write.Close()
 		got <- a

@@ -98,8 +98,8 @@ type Outcome struct {
 
 var errAnswer = errors.New("the server's answer does not follow the protocol")
 
-// ParseAnswer parses a line from the server, given without its newline.
-func ParseAnswer(line string) (o Outcome, err error) {
+// parseAnswer parses a line from the server, given without its newline.
+func parseAnswer(line string) (o Outcome, err error) {
 	word, rest, _ := strings.Cut(line, " ")
 	switch word {
 	case "ok", "running":

@@ -27,7 +27,7 @@ func FuzzAnswer(f *testing.F) {
 	f.Add("restored X")
 	f.Add("failed 5 no disk")
 	f.Fuzz(func(t *testing.T, line string) {
-		o, err := ParseAnswer(line)
+		o, err := parseAnswer(line)
 		if o.Restored && (err != nil || o.Restart == "") {
 			t.Errorf("%q: got %+v, error %v; want a word for a restarted program", line, o, err)
 		}

@@ -11,9 +11,9 @@ import (
 	"strings"
 )
 
-// ErrUntrusted is wrapped by the error of a handshake that failed because one side does not
+// errUntrusted is wrapped by the error of a handshake that failed because one side does not
 // trust the other. Another attempt with the same files fails too.
-var ErrUntrusted = errors.New("not trusted")
+var errUntrusted = errors.New("not trusted")
 
 // keyProtocol is the prefix of the ALPN protocol names with which a client lists its keys. For each
 // key, the client offers this prefix followed by the key's id. The server can then choose a key
@@ -92,7 +92,7 @@ func (c *Credentials) Connect(ctx context.Context, raw net.Conn, least Role) (*C
 	conn.Conn = tls.Client(raw, cfg)
 	err := conn.handshake(ctx, l)
 	if isAlert(err) || isHTTP(err) {
-		err = fmt.Errorf("%w: the other side refuses TLS; does it have a key? (%w)", ErrUntrusted, err)
+		err = fmt.Errorf("%w: the other side refuses TLS; does it have a key? (%w)", errUntrusted, err)
 	}
 	if err != nil {
 		return nil, err
@@ -129,7 +129,7 @@ func (c *Credentials) Accept(ctx context.Context, raw net.Conn, least Role) (*Co
 	conn.Conn = tls.Server(raw, cfg)
 	err := conn.handshake(ctx, l)
 	if isAlert(err) {
-		err = fmt.Errorf("%w: it does not accept this node's certificate%s (%w)", ErrUntrusted, keysOffered(offered), err)
+		err = fmt.Errorf("%w: it does not accept this node's certificate%s (%w)", errUntrusted, keysOffered(offered), err)
 	}
 	if err != nil {
 		return nil, err
@@ -157,13 +157,13 @@ func (c *Conn) check(l *loaded, chain []*x509.Certificate, usage x509.ExtKeyUsag
 	c.chain = chain
 	switch c.peer, err = l.check(chain, usage); {
 	case err != nil:
-		return fmt.Errorf("%w: %w", ErrUntrusted, err)
+		return fmt.Errorf("%w: %w", errUntrusted, err)
 	case c.peer.Role >= least:
 		return nil
 	case c.peer.Role == None:
-		return fmt.Errorf("%w: it has shown no certificate", ErrUntrusted)
+		return fmt.Errorf("%w: it has shown no certificate", errUntrusted)
 	}
-	return fmt.Errorf("%w: %q has the role %v, and needs the role %v", ErrUntrusted, c.peer.Name, c.peer.Role, least)
+	return fmt.Errorf("%w: %q has the role %v, and needs the role %v", errUntrusted, c.peer.Name, c.peer.Role, least)
 }
 
 // handshake runs the TLS handshake, and registers the connection for CloseUntrusted. The parameter
@@ -178,7 +178,7 @@ func (c *Conn) handshake(ctx context.Context, used *loaded) error {
 		// If the credentials were reloaded during the handshake, CloseUntrusted has missed this
 		// connection.
 		if current := c.creds.current.Load(); current != used && !current.trusts(c) {
-			err = fmt.Errorf("%w: its key or its authority has just been removed", ErrUntrusted)
+			err = fmt.Errorf("%w: its key or its authority has just been removed", errUntrusted)
 		}
 	}
 	if err != nil {
@@ -202,4 +202,4 @@ func isHTTP(err error) bool {
 
 // Refused reports whether an error of a handshake or of a Read says that one side does not trust
 // the other.
-func Refused(err error) bool { return errors.Is(err, ErrUntrusted) || isAlert(err) }
+func Refused(err error) bool { return errors.Is(err, errUntrusted) || isAlert(err) }

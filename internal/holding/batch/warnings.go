@@ -12,10 +12,10 @@ import (
 const (
 	// WarningsVariable has the name of that socket in proc_pid_fd(5), because its number is not known in advance.
 	WarningsVariable = "LOCKERSH_WARNINGS"
-	// MaxWarning is the largest size of a warning with its newline, in bytes.
-	MaxWarning = 1024
+	// maxWarning is the largest size of a warning with its newline, in bytes.
+	maxWarning = 1024
 	// MaxReport is the largest size of a datagram, in bytes.
-	MaxReport = 2 * MaxWarning
+	MaxReport = 2 * maxWarning
 )
 
 // Report is the state of a job with checkpoints.
@@ -41,7 +41,7 @@ type Facts struct {
 // Encode returns the datagram: the warning, a newline, and any facts in JSON.
 func (r Report) Encode() []byte {
 	text := strings.ReplaceAll(r.Warning, "\n", "; ")
-	line := []byte(strings.ToValidUTF8(text[:min(len(text), MaxWarning-1)], "?") + "\n")
+	line := []byte(strings.ToValidUTF8(text[:min(len(text), maxWarning-1)], "?") + "\n")
 	if r.Facts == (Facts{}) {
 		return line
 	}

@@ -15,7 +15,7 @@ func TestReportWithoutFactsIsOneLine(t *testing.T) {
 
 func FuzzReport(f *testing.F) {
 	f.Add("full\n{\"no_run\":true}", int64(1))
-	f.Add(strings.Repeat("é\xff", MaxWarning), int64(-1<<63))
+	f.Add(strings.Repeat("é\xff", maxWarning), int64(-1<<63))
 	f.Fuzz(func(t *testing.T, text string, saved int64) {
 		DecodeReport([]byte(text))
 		facts := Facts{Continues: true, Saved: saved}

@@ -23,8 +23,8 @@ type Stat struct {
 // Name returns the name of the process, as in proc_pid_comm(5).
 func (s *Stat) Name() string { return string(bytes.TrimRight(s.name[:], "\x00")) }
 
-// ErrStat is returned for a text that does not have the format of proc_pid_stat(5).
-var ErrStat = errors.New("the text does not have the format of /proc/PID/stat")
+// errStat is returned for a text that does not have the format of proc_pid_stat(5).
+var errStat = errors.New("the text does not have the format of /proc/PID/stat")
 
 // Ended reports whether the whole process has ended. A process whose main thread has exited shows
 // as a zombie even while other threads run, so Ended also checks their number.
@@ -38,7 +38,7 @@ func Parse(text []byte) (s Stat, err error) {
 	end := bytes.LastIndexByte(text, ')')
 	pid, ok := Number(text, 31)
 	if end < 0 || !ok {
-		return Stat{}, ErrStat
+		return Stat{}, errStat
 	}
 	s.PID = int32(pid)
 	copy(s.name[:], text[min(bytes.IndexByte(text, '(')+1, end):end])
@@ -51,7 +51,7 @@ func Parse(text []byte) (s Stat, err error) {
 		}
 		rest = rest[len(word):]
 		if len(word) == 0 {
-			return Stat{}, ErrStat
+			return Stat{}, errStat
 		}
 		if field == 3 {
 			s.State = word[0]
@@ -83,7 +83,7 @@ func Parse(text []byte) (s Stat, err error) {
 		if field == 7 { // the kernel prints it as signed
 			n, err := strconv.ParseInt(string(bytes.TrimSpace(word)), 10, 32)
 			if err != nil {
-				return Stat{}, ErrStat
+				return Stat{}, errStat
 			}
 			s.Terminal = int32(n)
 			continue
@@ -91,7 +91,7 @@ func Parse(text []byte) (s Stat, err error) {
 		n, ok := Number(word, bits)
 		switch {
 		case !ok:
-			return Stat{}, ErrStat
+			return Stat{}, errStat
 		case to != nil:
 			*to = int32(n)
 		case field == 9:

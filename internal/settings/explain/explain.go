@@ -119,7 +119,7 @@ func ending(h api.Hold) string {
 	case e.Awaits == api.AwaitsCommand && e.Cause == "replaced":
 		return fmt.Sprintf("the hold is ending (%s): it does not fail over, so it lasts until its job has ended and released it", reason)
 	case e.Awaits == api.AwaitsCommand:
-		return fmt.Sprintf("the hold is ending (%s): it lasts until its command has ended; if its job was killed or its host is dead, use %s", reason, BreakNowCommand(h))
+		return fmt.Sprintf("the hold is ending (%s): it lasts until its command has ended; if its job was killed or its host is dead, use %s", reason, breakNowCommand(h))
 	}
 	return fmt.Sprintf("the hold is ending (%s): its job has at most %s left", reason, Duration(e.Left))
 }

@@ -17,7 +17,7 @@ func ifSilent(h api.Hold) (fate, option string) {
 	switch {
 	case h.Pinned:
 		reason, option := pinCause(Facts(h).Pin, h.PinnedBy)
-		return "the hold is " + Pin(h.PinnedBy) + ": " + reason + ", so the lock does not fail over", option
+		return "the hold is " + pinText(h.PinnedBy) + ": " + reason + ", so the lock does not fail over", option
 	case h.Failover > 0:
 		return "the lock fails over if its host is silent for " + Duration(h.Failover), "--failover sets that time"
 	case h.Lease > 0:
@@ -73,7 +73,7 @@ func killedAdvice(h api.Hold) string {
 	if Facts(h).Writes.KeepLock() {
 		return "if only the job or its container was killed, " + SyncAdvice(h)
 	}
-	return "if only the job was killed, make sure that its work has ended, and then run " + BreakNowCommand(h)
+	return "if only the job was killed, make sure that its work has ended, and then run " + breakNowCommand(h)
 }
 
 // SyncStep is what a person does before the lock of a killed job with pending writes may move. A sync alone is not
@@ -82,7 +82,7 @@ func killedAdvice(h api.Hold) string {
 const SyncStep = "make sure that the file server has been answering the job's machine for two minutes, and run sync on that machine"
 
 // SyncAdvice says how a person ends the hold of such a job.
-func SyncAdvice(h api.Hold) string { return SyncStep + "; then run " + BreakNowCommand(h) }
+func SyncAdvice(h api.Hold) string { return SyncStep + "; then run " + breakNowCommand(h) }
 
 // An Outlook is a hold as its own lockersh knows it.
 type Outlook struct {
@@ -106,7 +106,7 @@ func (o Outlook) String() string {
 	fate, option := ifSilent(o.Hold)
 	if o.PartPinnedBy != "" && !o.Hold.Pinned {
 		reason, option := pinCause(o.PartPinKind, o.PartPinnedBy)
-		return "the hold of an inner call is " + Pin(o.PartPinnedBy) + ": " + reason + ", so the lock does not fail over; in that call, " + option
+		return "the hold of an inner call is " + pinText(o.PartPinnedBy) + ": " + reason + ", so the lock does not fail over; in that call, " + option
 	}
 	if o.Inner && !o.Hold.Pinned {
 		fate, option = "if its host falls silent, this part moves or stays with the outer hold", "the options of the outer lockersh decide that"

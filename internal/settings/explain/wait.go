@@ -34,16 +34,16 @@ func silentHold(h api.Hold) string {
 		return text + moves + within(h.Ending.Left)
 	case Stuck(h) && Facts(h).Writes.KeepLock() && !h.RebootFrees: // a dead pod looks like a host that is down, but its kernel lives
 		if h.Pinned {
-			text += ", and the hold is " + Pin(h.PinnedBy)
+			text += ", and the hold is " + pinText(h.PinnedBy)
 		}
 		return text + "; " + killedAdvice(h) + "; if that whole machine is down, " + forgetAdvice(h.Host)
 	case Stuck(h) && h.Under != 0: // a living host without a node falls silent too, when its last job is killed
 		if h.Pinned {
-			text += ", and the hold is " + Pin(h.PinnedBy)
+			text += ", and the hold is " + pinText(h.PinnedBy)
 		}
 		return text + "; if it is down, " + forgetAdvice(h.Host) + "; " + killedAdvice(h)
 	case Stuck(h) && h.Pinned:
-		return text + ", and the hold is " + Pin(h.PinnedBy) + "; if it is down, " + forgetAdvice(h.Host)
+		return text + ", and the hold is " + pinText(h.PinnedBy) + "; if it is down, " + forgetAdvice(h.Host)
 	case Stuck(h) && keptFor(h) == api.KeptForChild: // the host may be up, and forget would free all its locks
 		return text + "; if it is down, " + forgetAdvice(h.Host) + "; if only the program and its children have ended, run " + BreakCommand(h.Fence, h.Lock)
 	case Stuck(h):

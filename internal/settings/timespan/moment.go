@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// ErrMoment is the error for a text that is not a point in time.
-var ErrMoment = errors.New("wants a time such as 12h, 7d, 22:00, 9am, yesterday, monday, 2026-03-01 or '2026-03-01 22:00'")
+// errMoment is the error for a text that is not a point in time.
+var errMoment = errors.New("wants a time such as 12h, 7d, 22:00, 9am, yesterday, monday, 2026-03-01 or '2026-03-01 22:00'")
 
 // Moment is a point in time as a user has named it. Its meaning can depend on its place in a period: see
 // [Moment.Start] and [Moment.End].
@@ -53,7 +53,7 @@ func ParseMoment(text string, now time.Time) (Moment, error) {
 			return Moment{at: t, wall: wall, wholeDay: wholeDay}, nil
 		}
 		if wholeDay {
-			return Moment{}, ErrMoment
+			return Moment{}, errMoment
 		}
 	}
 	for try := range 4 {
@@ -63,7 +63,7 @@ func ParseMoment(text string, now time.Time) (Moment, error) {
 			return Moment{at: t, wall: wall, every: every, wholeDay: wholeDay}, nil
 		}
 	}
-	return Moment{}, ErrMoment
+	return Moment{}, errMoment
 }
 
 // cutDay takes the name of a day out of a text in upper case. It returns the latest day that the text

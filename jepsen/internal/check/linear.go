@@ -12,7 +12,7 @@ import (
 // answers that clients got. Locks that a request names together are checked together; see the
 // function parts.
 func linearizable(in Input, pairs []history.Pair, a *audit) Result {
-	return judge(parts(Operations(pairs, a, in.End.Loses)), a.missing)
+	return judge(parts(operationsOf(pairs, a, in.End.Loses)), a.missing)
 }
 
 // judge checks each part by itself. missing is the number of fences that no server's event stream reported.
@@ -40,7 +40,7 @@ func judge(all []part, missing int) Result {
 // that the caller can draw a picture. ok is false if there is no such lock.
 func Explain(in Input) (m porcupine.Model, info porcupine.LinearizationInfo, ok bool) {
 	s := newRunData(in)
-	for _, p := range parts(Operations(s.pairs, s.audit, in.End.Loses)) {
+	for _, p := range parts(operationsOf(s.pairs, s.audit, in.End.Loses)) {
 		if p.check() != porcupine.Illegal {
 			continue
 		}

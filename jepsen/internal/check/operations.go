@@ -10,7 +10,7 @@ import (
 	"github.com/lockerd/lockerd/jepsen/internal/model"
 )
 
-// Operations converts a history to the input of the model. It never changes what clients were
+// operationsOf converts a history to the input of the model. It never changes what clients were
 // told.
 //
 // If a server's event shows what became of an operation with an unknown outcome, Operations uses
@@ -19,7 +19,7 @@ import (
 // If loses is true, a hold may end without a release. If it ends during a gap in the event streams of
 // all servers, no event shows the end. For each hold that may have ended unseen, Operations adds an
 // Expire with an unknown outcome.
-func Operations(pairs []history.Pair, a *audit, loses bool) []porcupine.Operation {
+func operationsOf(pairs []history.Pair, a *audit, loses bool) []porcupine.Operation {
 	c := newConverter(pairs, a)
 	for _, p := range pairs {
 		switch f := p.Call.F; {

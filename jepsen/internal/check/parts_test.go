@@ -166,7 +166,7 @@ func TestPrefixesOfALegalHistoryAreLegal(t *testing.T) {
 		s.add(first)
 
 		d := newRunData(Input{Ops: s.ops, Events: s.events, End: s.end})
-		for _, p := range parts(Operations(d.pairs, d.audit, false)) {
+		for _, p := range parts(operationsOf(d.pairs, d.audit, false)) {
 			for at := time.Duration(0); at <= s.now; at += time.Millisecond {
 				if !porcupine.CheckOperations(p.model, knownAt(p.ops, at)) {
 					t.Errorf("%s: the prefix until %v is illegal, want every prefix legal", name, at)

@@ -65,8 +65,8 @@ var Checks = []Check{
 	{Name: Linearizable, applies: hasFixedRoom, judge: func(s *runData) Result { return linearizable(s.Input, s.pairs, s.audit) }},
 }
 
-// Known says whether there is a check of that name.
-func Known(name string) bool {
+// isKnown says whether there is a check of that name.
+func isKnown(name string) bool {
 	return slices.ContainsFunc(Checks, func(c Check) bool { return c.Name == name })
 }
 

@@ -154,13 +154,13 @@ var harnessChecks = []string{"faults were injected", "the workload did what it i
 func TestEachCheckFindsItsFault(t *testing.T) {
 	mutants := map[string]bool{}
 	for _, m := range overlay.Mutants {
-		if !Known(m.Check) {
+		if !isKnown(m.Check) {
 			t.Errorf("mutant %s names a check that does not exist: %q", m.Name, m.Check)
 		}
 		mutants[m.Check] = true
 	}
 	for name := range maps.Keys(badHistories) {
-		if !Known(name) {
+		if !isKnown(name) {
 			t.Errorf("a history is for a check that does not exist: %q", name)
 		}
 	}

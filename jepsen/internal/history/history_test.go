@@ -59,7 +59,7 @@ func TestLinesAreReadBack(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(got, ops) {
 		t.Errorf("got %+v, %v, want %+v", got, err, ops)
 	}
-	if _, err := ReadLines[Op](strings.NewReader("{}\nno\n")); err == nil || !strings.Contains(err.Error(), "line 2") {
+	if _, err := readLines[Op](strings.NewReader("{}\nno\n")); err == nil || !strings.Contains(err.Error(), "line 2") {
 		t.Errorf("a line that is not JSON: got error %v, want one that names line 2", err)
 	}
 }

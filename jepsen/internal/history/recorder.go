@@ -71,8 +71,8 @@ func WriteLines[T any](path string, values []T) error {
 	return f.Close()
 }
 
-// ReadLines reads values in the format of WriteLines.
-func ReadLines[T any](r io.Reader) ([]T, error) {
+// readLines reads values in the format of WriteLines.
+func readLines[T any](r io.Reader) ([]T, error) {
 	var all []T
 	sc := bufio.NewScanner(r)
 	sc.Buffer(nil, maxLine)
@@ -96,7 +96,7 @@ func ReadFile[T any](path string) ([]T, error) {
 		return nil, err
 	}
 	defer f.Close()
-	all, err := ReadLines[T](f)
+	all, err := readLines[T](f)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}

@@ -25,14 +25,14 @@ type Joint struct {
 	Last  uint64 // greatest token granted so far for any of them
 }
 
-// StepJoint is the specification of a group of locks; see Joint. Each operation is one step,
+// stepJoint is the specification of a group of locks; see Joint. Each operation is one step,
 // however many locks it names.
 //
 // A request for any of several locks takes one of them. It may be told "busy" only if other
 // clients hold all of them at the same moment. A request for all takes all at the same moment.
 // It may be told "busy" only if another client holds at least one. If Input.Queue is set,
 // "busy" is always allowed, because earlier requests may be waiting for the locks.
-func StepJoint(s Joint, in Input, out Output) (bool, Joint) {
+func stepJoint(s Joint, in Input, out Output) (bool, Joint) {
 	switch in.Kind {
 	case Acquire:
 		return s.acquire(in, out)
@@ -136,7 +136,7 @@ func (s Joint) free(at []int) Joint {
 var JointLocks = porcupine.Model{
 	Init: func() any { return Joint{} },
 	Step: func(st, in, out any) (bool, any) {
-		ok, s := StepJoint(st.(Joint), in.(Input), out.(Output))
+		ok, s := stepJoint(st.(Joint), in.(Input), out.(Output))
 		return ok, s
 	},
 	Equal: func(a, b any) bool { return a.(Joint) == b.(Joint) },

@@ -47,12 +47,12 @@ type Input struct {
 	// If First is set, an Acquire that wants any one of Locks must get the first of them that is
 	// free. First is set only for an Acquire that does not wait.
 	First bool
-	// If Queue is set, earlier requests may be waiting for the lock. StepJoint then allows the
-	// answer "busy" even for a free lock. StepPermits allows that answer even for a held lock
+	// If Queue is set, earlier requests may be waiting for the lock. stepJoint then allows the
+	// answer "busy" even for a free lock. stepPermits allows that answer even for a held lock
 	// that has room for another holder. Step ignores Queue.
 	Queue bool
 	// Prev is, for an Acquire, the token of the previous grant of the same lock or group of locks.
-	// StepJoint and StepPermits allow this grant only after the previous one, which saves porcupine
+	// stepJoint and stepPermits allow this grant only after the previous one, which saves porcupine
 	// from trying other sequences. Step ignores Prev.
 	Prev uint64
 
@@ -84,9 +84,9 @@ type State struct {
 	Last  uint64 // greatest token granted so far
 }
 
-// Step is the complete specification of a mutex with owners and fencing tokens. It reports whether
+// stepLock is the complete specification of a mutex with owners and fencing tokens. It reports whether
 // out is a legal answer to the request in state s, and returns the next state.
-func Step(s State, in Input, out Output) (bool, State) {
+func stepLock(s State, in Input, out Output) (bool, State) {
 	free := State{Last: s.Last}
 	switch in.Kind {
 	case Acquire:
@@ -167,7 +167,7 @@ var Lock = porcupine.Model{
 	},
 	Init: func() any { return State{} },
 	Step: func(st, in, out any) (bool, any) {
-		ok, s := Step(st.(State), in.(Input), out.(Output))
+		ok, s := stepLock(st.(State), in.(Input), out.(Output))
 		return ok, s
 	},
 	Equal: func(a, b any) bool { return a.(State) == b.(State) },

@@ -181,7 +181,7 @@ func TestImpossibleLockAnswersAreRejected(t *testing.T) {
 		{"broken, but reported as free", held, Input{Kind: Break}, Output{Owner: ""}, false, free},
 		{"held, but read as free", held, Input{Kind: Read}, Output{}, false, held},
 	} {
-		ok, next := Step(c.s, c.in, c.out)
+		ok, next := stepLock(c.s, c.in, c.out)
 		if ok != c.ok || ok && next != c.next {
 			t.Errorf("%s: got %v, %+v; want %v, %+v", c.name, ok, next, c.ok, c.next)
 		}
@@ -203,7 +203,7 @@ func TestRegisterRejectsOldTokens(t *testing.T) {
 		{"a good token, refused", Write{Value: 2, Token: 6}, WriteResult{}, false},
 		{"a stale read", Write{Read: true}, WriteResult{Value: 0}, false},
 	} {
-		if ok, _ := StepRegister(s, c.in, c.out); ok != c.ok {
+		if ok, _ := stepRegister(s, c.in, c.out); ok != c.ok {
 			t.Errorf("%s: got %v, want %v", c.name, ok, c.ok)
 		}
 	}

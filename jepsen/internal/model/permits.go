@@ -56,8 +56,8 @@ func (p Permits) without(i int) Permits {
 	return Permits{slices.Delete(slices.Clone(p.Holders), i, i+1), p.Last}
 }
 
-// StepPermits is the specification of a lock with shared holds and slots.
-func StepPermits(s Permits, in Input, out Output) (bool, Permits) {
+// stepPermits is the specification of a lock with shared holds and slots.
+func stepPermits(s Permits, in Input, out Output) (bool, Permits) {
 	mine := slices.IndexFunc(s.Holders, func(h Holder) bool {
 		return h.Client == in.Client && (in.Token == 0 || h.Token == 0 || h.Token == in.Token)
 	})
@@ -134,7 +134,7 @@ func (p Permits) acquire(in Input, out Output) (bool, Permits) {
 var PermitLock = porcupine.Model{
 	Init: func() any { return Permits{} },
 	Step: func(st, in, out any) (bool, any) {
-		ok, s := StepPermits(st.(Permits), in.(Input), out.(Output))
+		ok, s := stepPermits(st.(Permits), in.(Input), out.(Output))
 		return ok, s
 	},
 	Equal: func(a, b any) bool {

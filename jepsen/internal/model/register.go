@@ -25,9 +25,9 @@ type Cell struct {
 	MaxToken uint64
 }
 
-// StepRegister is the specification of the register. The register accepts a write unless it has
+// stepRegister is the specification of the register. The register accepts a write unless it has
 // accepted one with a greater token before.
-func StepRegister(s Cell, in Write, out WriteResult) (bool, Cell) {
+func stepRegister(s Cell, in Write, out WriteResult) (bool, Cell) {
 	switch {
 	case in.Read:
 		return s.Value == out.Value, s
@@ -42,7 +42,7 @@ func StepRegister(s Cell, in Write, out WriteResult) (bool, Cell) {
 var Register = porcupine.Model{
 	Init: func() any { return Cell{} },
 	Step: func(st, in, out any) (bool, any) {
-		ok, s := StepRegister(st.(Cell), in.(Write), out.(WriteResult))
+		ok, s := stepRegister(st.(Cell), in.(Write), out.(WriteResult))
 		return ok, s
 	},
 	Equal:             func(a, b any) bool { return a.(Cell) == b.(Cell) },

@@ -90,8 +90,8 @@ func NeedsClock(kind string) bool {
 // NeedsSnapshots says whether a fault needs nodes that take snapshots often.
 func NeedsSnapshots(kind string) bool { return kind == "snapflip" || kind == "snapcut" }
 
-// Damages says whether a fault changes files of a node while the node is down.
-func Damages(kind string) bool {
+// damages says whether a fault changes files of a node while the node is down.
+func damages(kind string) bool {
 	return kind == "bitflip" || kind == "truncate" || NeedsSnapshots(kind)
 }
 
@@ -111,7 +111,7 @@ func Hastens(kind string) bool { return kind == "clockrate" || kind == "slowlead
 // the faults that need a host without a node.
 func Usual(far bool) []string {
 	return slices.DeleteFunc(Kinds(), func(k string) bool {
-		return Damages(k) || NeedsFar(k) && !far
+		return damages(k) || NeedsFar(k) && !far
 	})
 }
 

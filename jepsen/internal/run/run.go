@@ -78,7 +78,7 @@ func Run(ctx context.Context, c Config) (in check.Input, err error) {
 	if s.Clocks {
 		err = errors.Join(err, history.WriteLines(filepath.Join(c.Store, clockFile), s.clocks))
 	}
-	return in, errors.Join(err, Save(c.Store, in))
+	return in, errors.Join(err, save(c.Store, in))
 }
 
 // clusterOptions describes the cluster of this run.

@@ -23,8 +23,8 @@ const (
 	sumFile    = "summary.json"
 )
 
-// Save stores the history of a run.
-func Save(dir string, in check.Input) error {
+// save stores the history of a run.
+func save(dir string, in check.Input) error {
 	var edn bytes.Buffer
 	return errors.Join(
 		history.WriteEDN(&edn, in.Ops),

@@ -80,12 +80,12 @@ func (s *Site) IssueFor(t testing.TB, dir, name, unit string, left time.Duration
 	f := keys.Files{Cert: filepath.Join(dir, "cert.pem"), CertKey: filepath.Join(dir, "key.pem"), CA: filepath.Join(dir, "ca.pem")}
 	replace(t, f.Cert, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw}))
 	replace(t, f.CertKey, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))
-	replace(t, f.CA, s.PEM())
+	replace(t, f.CA, s.authorityPEM())
 	return f
 }
 
-// PEM returns the authority's certificate.
-func (s *Site) PEM() []byte {
+// authorityPEM returns the authority's certificate.
+func (s *Site) authorityPEM() []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.cert.Raw})
 }
 
