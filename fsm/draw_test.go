@@ -27,13 +27,11 @@ type drawer struct {
 // unsent matches the fields that a command leaves out on purpose. A Reopen has runs from before these fields existed.
 var unsent = regexp.MustCompile(`^Reopen\.Failures\.Run\.(Call|Program|Reason)`)
 
-func (s *specFor[T]) commandType() reflect.Type { return reflect.TypeFor[T]() }
-
 // commandTypes returns the type of each kind.
 func commandTypes() (types []reflect.Type) {
-	for _, s := range commands {
-		if s != nil {
-			types = append(types, s.(interface{ commandType() reflect.Type }).commandType())
+	for _, c := range Kinds() {
+		if c != nil {
+			types = append(types, reflect.TypeOf(c))
 		}
 	}
 	return types

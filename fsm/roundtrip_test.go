@@ -38,7 +38,7 @@ type coverage map[string]bool
 
 func newCoverage() coverage {
 	seen := coverage{}
-	for kind, s := range commands {
+	for kind, s := range Kinds() {
 		if s != nil {
 			seen[fmt.Sprint("kind ", kind)] = false
 		}
@@ -47,7 +47,7 @@ func newCoverage() coverage {
 }
 
 func (seen coverage) note(c Command) {
-	seen[fmt.Sprint("kind ", c.kind())] = true
+	seen[fmt.Sprint("kind ", kindOf(c))] = true
 	v := editable(c)
 	eachField(v, v.Type().Name(), func(path string, f reflect.Value) { seen[path] = seen[path] || !f.IsZero() })
 }
