@@ -6,7 +6,7 @@ package fsm
 // formatSent is the first format with Renew.Sent.
 const formatSent = 13
 
-func (c Renew) isLateFor(h *Hold) bool { return c.Sent != 0 && c.Sent < h.troubles().attachSent }
+func (c Renew) isLateFor(h *Hold) bool { return c.Sent != 0 && c.Sent < h.attachSent() }
 
 func (h *Hold) setAttachSent(sent uint64) {
 	t := h.troubles()
@@ -20,5 +20,5 @@ func (m *Machine) AttachSent(f Fence) uint64 {
 	if c == nil || m.format < formatSent {
 		return 0
 	}
-	return max(c.hold.troubles().attachSent, 1)
+	return max(c.hold.attachSent(), 1)
 }

@@ -50,31 +50,44 @@ func (c Clock) missedBy(at Millis) Millis {
 	return c.missed
 }
 
-// syncClock notes a gap if the Unix time of the present entry has run ahead of the table's time.
-func (m *Machine) syncClock() {
-	if m.format < FormatQueues || m.unix == 0 || max(m.now, m.unix) > maxTime {
-		return
-	}
-	c := &m.clock
-	switch expected := c.synced.Unix + m.now - c.synced.Table; {
-	case c.synced.Unix == 0 || m.unix+setBack <= expected:
-	case m.unix >= expected+minGap:
-		c.gaps = slices.Concat(c.gaps[max(0, len(c.gaps)-maxGaps+1):], []gap{{end: m.now, before: c.missed}})
-		c.missed = min(c.missed+m.unix-expected, maxTime)
+// Missed returns the sum of all gaps.
+func (c Clock) Missed() Millis { return c.missed }
+
+// Synced returns the moment from which the table's time and the Unix time should advance together.
+func (c Clock) Synced() Moment { return c.synced }
+
+// sync notes a gap if the Unix time of an entry has run ahead of the table's time.
+func (c *Clock) sync(now Moment) {
+	switch expected := c.synced.Unix + now.Table - c.synced.Table; {
+	case c.synced.Unix == 0 || now.Unix+setBack <= expected:
+	case now.Unix >= expected+minGap:
+		c.gaps = slices.Concat(c.gaps[max(0, len(c.gaps)-maxGaps+1):], []gap{{end: now.Table, before: c.missed}})
+		c.missed = min(c.missed+now.Unix-expected, maxTime)
 	default:
 		return
 	}
-	c.synced = m.ago(0)
+	c.synced = now
 }
 
-func (m *Machine) checkClock() error {
-	c := m.clock
-	valid := c.synced.Table <= m.now && max(c.synced.Unix, c.missed) <= maxTime
+// isValid reports whether the gaps are in order, and none is later than now.
+func (c Clock) isValid(now Millis) bool {
+	valid := c.synced.Table <= now && max(c.synced.Unix, c.missed) <= maxTime
 	next := gap{end: c.synced.Table, before: c.missed}
 	for _, g := range slices.Backward(c.gaps) {
 		valid, next = valid && g.end <= next.end && g.before <= next.before, g
 	}
-	if !valid || slices.ContainsFunc(m.waits.claims, func(w *claim) bool { return w.wait.Missed > c.missed }) {
+	return valid
+}
+
+func (m *Machine) syncClock() {
+	if m.format < FormatQueues || m.unix == 0 || max(m.now, m.unix) > maxTime {
+		return
+	}
+	m.clock.sync(m.ago(0))
+}
+
+func (m *Machine) checkClock() error {
+	if !m.clock.isValid(m.now) || slices.ContainsFunc(m.waits.claims, func(w *claim) bool { return w.wait.Missed > m.clock.Missed() }) {
 		return errors.New("I7: the gaps of the clock are out of order, or in the future")
 	}
 	return nil

@@ -7,7 +7,7 @@ const restTime Millis = 30_000
 
 // noteCutShort starts restTime. Only the first note counts, because a job with changing processes sends many.
 func (h *Hold) noteCutShort(now Millis) {
-	if h.troubles().restDue == 0 && h.stated().Kept == fact.KeptCutShort {
+	if h.restDue() == 0 && h.stated().Kept == fact.KeptCutShort {
 		h.setRestDue(now + restTime)
 	}
 }
@@ -29,7 +29,7 @@ func (h *Hold) setRestDue(at Millis) {
 // restIsOverdue reports whether processes have kept the hold for restTime after its command was cut short. That stays
 // true if a node names them later, although the node does not know how the command has ended.
 func (h *Hold) restIsOverdue(now Millis) bool {
-	if due := h.troubles().restDue; due == 0 || now < due {
+	if due := h.restDue(); due == 0 || now < due {
 		return false
 	}
 	kept := h.Facts().Kept

@@ -6,12 +6,11 @@ import (
 	"slices"
 )
 
-const (
-	// maxSurvey is like maxSearch, for the search of the whole table.
-	maxSurvey = 8 * maxSearch
+// maxSurvey is like maxSearch, for the search of the whole table.
+const maxSurvey = 8 * maxSearch
 
-	maxLinks = 256
-)
+// maxLinks limits Cycle.Links.
+const maxLinks = 256
 
 // Cycle describes a deadlock. It is never changed.
 type Cycle struct {

@@ -5,7 +5,6 @@ import (
 	"math"
 	"math/rand"
 	"reflect"
-	"regexp"
 	"slices"
 	"sort"
 	"strings"
@@ -23,9 +22,6 @@ type drawer struct {
 
 	subjects []reflect.Value // the present command prefers the values of their fields
 }
-
-// unsent matches the fields that a command leaves out on purpose. A Reopen has runs from before these fields existed.
-var unsent = regexp.MustCompile(`^Reopen\.Failures\.Run\.(Call|Program|Reason)`)
 
 // commandTypes returns the type of each kind.
 func commandTypes() (types []reflect.Type) {
@@ -84,12 +80,6 @@ func (d *drawer) command(types []reflect.Type) Command {
 		writes.Incomplete = true
 		note.Writes = &writes
 		c = note
-	}
-	if reopen, ok := c.(Reopen); ok {
-		for i := range reopen.Failures {
-			run := &reopen.Failures[i].Run
-			run.Call, run.Program, run.Reason = Call{}, "", "" // see unsent
-		}
 	}
 	d.earlier = append(d.earlier, c)
 	return c

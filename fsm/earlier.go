@@ -11,13 +11,34 @@ import (
 // MaxReopened is the largest number of failures in a [Reopen].
 const MaxReopened = 16
 
+const leastEarlierFailure = 16 // the smallest size of an encoded EarlierFailure, in bytes
+
 // anyProgram is the Digest, beside an empty Program, of a failure from before FormatResults, whose job is not known.
 const anyProgram = 1
 
 // EarlierFailure is a user's last open failure under a lock, from before FormatResults.
 type EarlierFailure struct {
 	Lock, User string
-	Run        JobRun
+	Run        EarlierRun
+}
+
+// EarlierRun has the fields that [FormatResults] stored for a run of a job.
+type EarlierRun struct {
+	Fence           Fence
+	Owner, Host, By string
+	Ended           Millis // Unix time
+	Waited, Took    Millis
+	Cause           Cause
+	Exit            Exit
+	Job             Job
+	Pooled          bool
+}
+
+func (r EarlierRun) jobRun() JobRun {
+	return JobRun{
+		Fence: r.Fence, Owner: r.Owner, Host: r.Host, By: r.By, Ended: r.Ended, Waited: r.Waited, Took: r.Took,
+		Cause: r.Cause, Exit: r.Exit, Job: r.Job, Pooled: r.Pooled,
+	}
 }
 
 // Reopen hands over failures from the history. It does nothing once [Machine.HandoverTime] is 0, so a new leader may
@@ -66,8 +87,8 @@ func (m *Machine) beginResults() {
 			continue
 		}
 		r := h.runs[len(h.runs)-1]
-		run := JobRun{Fence: r.Fence, Owner: r.Owner, Host: r.Host, By: r.By, Ended: r.At.Unix + r.Took, Took: r.Took, Cause: r.Cause, Exit: r.Exit}
-		if run.opens() {
+		run := EarlierRun{Fence: r.Fence, Owner: r.Owner, Host: r.Host, By: r.By, Ended: r.At.Unix + r.Took, Took: r.Took, Cause: r.Cause, Exit: r.Exit}
+		if new(run.jobRun()).opens() {
 			m.results.openEarlier(EarlierFailure{h.name, r.UserName(), run})
 		}
 	}
@@ -91,6 +112,21 @@ func (m *Machine) reopen(c Reopen) Result {
 func (rs *results) openEarlier(v EarlierFailure) {
 	id := JobID{Lock: v.Lock, User: v.User, Digest: anyProgram}
 	if rs.get(id).Failure == nil {
-		rs.put(JobResult{JobID: id, Last: &v.Run, Failure: &v.Run, Failures: 1, Since: v.Run.Ended})
+		run := v.Run.jobRun()
+		rs.put(JobResult{JobID: id, Last: &run, Failure: &run, Failures: 1, Since: v.Run.Ended})
 	}
+}
+
+func (r *EarlierRun) fields(f *fields) {
+	numberField(f, &r.Fence)
+	f.text(&r.Owner, MaxOwner, "owner")
+	f.text(&r.Host, MaxHost, "host name")
+	f.text(&r.By, MaxOwner, "user name")
+	numberField(f, &r.Ended)
+	numberField(f, &r.Waited)
+	numberField(f, &r.Took)
+	boundedField(f, &r.Cause, lastCause, "cause")
+	f.exit(&r.Exit)
+	r.Job.fields(f)
+	f.flag(&r.Pooled)
 }

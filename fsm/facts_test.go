@@ -52,10 +52,10 @@ func TestSnapshotsKeepFacts(t *testing.T) {
 		{KeptBy{Fence: 1, Text: "cc1 (7)", Kind: fact.KeptCutShort}, KeptBy{Fence: 1}},
 	} {
 		want := writerTable(t, formatFacts, list...).Hold(1)
-		got, r := new(Hold), reader{b: appendHold(nil, want), runs: true}
-		r.hold(got)
+		got, r := new(Hold), reader{b: appendHold(nil, want)}
+		r.hold(got, formatFacts, false)
 		if r.end() != nil || !reflect.DeepEqual(got, want) {
-			t.Errorf("after %+v: got %+v, %v", list, got.troubles(), r.end())
+			t.Errorf("after %+v: got %+v, %v", list, got.stated(), r.end())
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -47,8 +48,10 @@ func TestRecordsOfHostsSurviveASnapshot(t *testing.T) {
 
 func TestLargestCommandsAboutHostsCanBeDecoded(t *testing.T) {
 	h := fullHost()
-	for _, s := range h.texts() {
-		*s = strings.Repeat("x", MaxHost)
+	for _, f := range reflect.VisibleFields(reflect.TypeFor[Host]()) {
+		if f.Type.Kind() == reflect.String {
+			reflect.ValueOf(&h).Elem().FieldByIndex(f.Index).SetString(strings.Repeat("x", MaxHost))
+		}
 	}
 	for _, c := range []Command{
 		NoteHosts{Drop: slices.Repeat([]Origin{h.Origin}, MaxNoted), Set: slices.Repeat([]Host{h}, MaxNoted)},

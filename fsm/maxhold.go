@@ -20,7 +20,7 @@ func (m *Machine) limitedAt(c SetSlots) Millis {
 	if outlasts(before.MaxHold, c.MaxHold) {
 		return m.steadyTime(m.now)
 	}
-	return before.limitedAt
+	return before.LimitedAt()
 }
 
 // strictestPool returns the pool with the shortest MaxHold among the locks, if the limit outlasts that. Otherwise it returns nil.
@@ -29,7 +29,7 @@ func (m *Machine) limitedAt(c SetSlots) Millis {
 func (m *Machine) strictestPool(locks []string, limit, age Millis) (strictest *SetSlots) {
 	for i := 0; i < len(locks) && len(m.pools) > 0; i++ {
 		at, found := m.pools.search(locks[i])
-		if found && outlasts(limit, m.pools[at].MaxHold) && age <= m.steadyTime(m.now)-m.pools[at].limitedAt {
+		if found && outlasts(limit, m.pools[at].MaxHold) && age <= m.steadyTime(m.now)-m.pools[at].LimitedAt() {
 			strictest, limit = m.pools[at], m.pools[at].MaxHold
 		}
 	}

@@ -53,23 +53,23 @@ func (h *Hold) NeedsWatcher() bool { return h.Autounlock && !h.EndsBySilence() &
 
 func (h *Hold) bound() bool { return h.NeedsWatcher() && !h.Tied() }
 
-// count adds n claims like c.
-func (u *Tally) count(c *claim, n int) {
-	if c.hold == nil {
+// count adds n holds like h, or n waiters if h is nil.
+func (u *Tally) count(h *Hold, n int) {
+	if h == nil {
 		u.Waits += n
 		return
 	}
 	u.Holds += n
-	if c.hold.bound() {
+	if h.bound() {
 		u.Bound += n
 	}
-	if c.hold.EndsBySilence() {
+	if h.EndsBySilence() {
 		u.SelfFreeing += n
 	}
-	if c.hold.Contact >= ContactUnwanted {
+	if h.Contact >= ContactUnwanted {
 		u.Overdue += n
 	}
-	if c.hold.Attended() {
+	if h.Attended() {
 		u.Attended += n
 	}
 }
@@ -80,11 +80,14 @@ type originClaims struct {
 	head *claim
 }
 
-func (c *claim) origin() (o Origin, ok bool) {
-	if c.hold == nil {
-		o = c.wait.Request.Process.Origin()
-	} else if c.hold.Suspended == nil && !c.hold.reserved() {
-		o = c.hold.Process.Origin()
+func (c *claim) origin() (o Origin, ok bool) { return originOf(c.hold, c.wait) }
+
+// originOf returns the origin of a hold, or of w if h is nil.
+func originOf(h *Hold, w *Wait) (o Origin, ok bool) {
+	if h == nil {
+		o = w.Request.Process.Origin()
+	} else if h.Suspended == nil && !h.reserved() {
+		o = h.Process.Origin()
 	}
 	return o, o.Host != ""
 }
@@ -113,7 +116,7 @@ func (m *Machine) addOrigin(c *claim) {
 		list.head.originPrev = c
 	}
 	list.Origin, list.head = o, c
-	list.count(c, 1)
+	list.count(c.hold, 1)
 	m.origins[o] = list
 }
 
@@ -135,7 +138,7 @@ func (m *Machine) removeOrigin(c *claim) {
 		c.originNext.originPrev = c.originPrev
 	}
 	c.originPrev, c.originNext = nil, nil
-	list.count(c, -1)
+	list.count(c.hold, -1)
 	if list.head == nil {
 		delete(m.origins, o)
 	} else {
@@ -185,8 +188,8 @@ func byOrigin(a, b Tally) int { return a.Compare(b.Origin) }
 // Origins is like [Machine.Origins], for the claims in t.
 func (t Table) Origins() (all []Tally) {
 	places := make(map[Origin]int)
-	count := func(c *claim) {
-		o, ok := c.origin()
+	count := func(h *Hold, w *Wait) {
+		o, ok := originOf(h, w)
 		if !ok {
 			return
 		}
@@ -194,13 +197,13 @@ func (t Table) Origins() (all []Tally) {
 			places[o] = len(all)
 			all = append(all, Tally{Origin: o})
 		}
-		all[places[o]].count(c, 1)
+		all[places[o]].count(h, 1)
 	}
 	for _, h := range t.Holds {
-		count(&claim{hold: h})
+		count(h, nil)
 	}
 	for _, w := range t.Waits {
-		count(&claim{wait: w})
+		count(nil, w)
 	}
 	slices.SortFunc(all, byOrigin)
 	return all
@@ -242,7 +245,7 @@ func (m *Machine) checkOrigins() error {
 		for c, prev := list.head, (*claim)(nil); c != nil && !wrong; c, prev = c.originNext, c {
 			own, _ := c.origin()
 			wrong = own != o || c.originPrev != prev
-			found.count(c, 1)
+			found.count(c.hold, 1)
 			linked++
 		}
 		wrong = wrong || list.head == nil || found != list.Tally

@@ -168,7 +168,7 @@ func (m *Machine) acquirePart(ask Ask, a Acquire, returned bool) Result {
 	if reason := m.unfitPart(&a); reason != "" {
 		return refused(reason)
 	}
-	w := &Wait{Ticket: m.ticket + 1, Ask: ask, Since: m.now, Missed: m.clock.missed, Request: a, Asked: m.ago(0)}
+	w := &Wait{Ticket: m.ticket + 1, Ask: ask, Since: m.now, Missed: m.clock.Missed(), Request: a, Asked: m.ago(0)}
 	if m.format >= formatParts {
 		w.Returned = m.lastReturn(ask, returned || a.Block && a.Turn > 1)
 	}

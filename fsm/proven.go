@@ -31,6 +31,9 @@ func (d Detail) Proven() bool { return d.proof&provenUser != 0 }
 // PublicID is as in the hold's first request. It is false below format 15.
 func (d Detail) PublicID() bool { return d.proof&publicID != 0 }
 
+// setProof sets the results of [Detail.Proven] and [Detail.PublicID].
+func (d *Detail) setProof(proven, public bool) { d.proof = proofOf(proven, public) }
+
 // borrowsID reports whether a request has the id of a proven user's hold or waiter, but is no repeat of that request.
 // It comes from another proven user, or it has a public id with another process or other locks. Nodes check
 // neither, because they take the id for a random one. Nodes do check the requests with PublicID, or without an id.

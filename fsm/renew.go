@@ -47,7 +47,7 @@ func (m *Machine) renewHold(cl *claim, ask Ask, c Renew) *Hold {
 
 // isPlainRenewal compares all other fields that renew sets. An ending hold needs replaceHold for its parts.
 func isPlainRenewal(old, h *Hold) bool {
-	return h.Contact == old.Contact && h.Pin.Pinned == old.Pin.Pinned && h.trouble == old.trouble && h.Detail == old.Detail &&
+	return h.Contact == old.Contact && h.Pin.Pinned == old.Pin.Pinned && h.sharesTrouble(old) && h.Detail == old.Detail &&
 		h.Resumed == old.Resumed && h.Run == old.Run && h.Ending == nil
 }
 

@@ -10,7 +10,7 @@ const (
 	leastResult = 20
 	leastMute   = 5
 
-	leastEarlierFailure = 16
+	leastOpenFailure = 16
 )
 
 func (r *JobRun) fields(f *fields) {
@@ -116,7 +116,7 @@ func (j *JobResult) ledgerFields(f *fields) {
 		}
 	}
 	l := j.entries()
-	listField(f, &l.open, maxOpenFailures, leastEarlierFailure, "open failures", func(v *openFailure) { v.fields(f) })
+	listField(f, &l.open, maxOpenFailures, leastOpenFailure, "open failures", func(v *openFailure) { v.fields(f) })
 	listField(f, &l.closed, maxClosedRequests, 1, "closed failures", func(v *uint64) { numberField(f, v) })
 	if f.reads {
 		j.setEntries(l)
@@ -233,7 +233,7 @@ func (r *reader) results(m *Machine) {
 		if r.keeps() {
 			m.results.put(j)
 		} else {
-			r.back.dropped.addResult(&j)
+			r.readback().dropped.addResult(&j)
 		}
 	}
 }

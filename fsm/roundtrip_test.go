@@ -53,7 +53,7 @@ func (seen coverage) note(c Command) {
 }
 
 func (seen coverage) missing() []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(seen)), func(what string) bool { return seen[what] || unsent.MatchString(what) })
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(seen)), func(what string) bool { return seen[what] })
 }
 
 // roundTrips tries one log. It prefers a few kinds, so that their commands meet each other.

@@ -180,7 +180,7 @@ func (r *reader) histories(m *Machine) {
 		if r.keeps() {
 			m.histories.put(h)
 		} else {
-			r.back.dropped.addHistory(&h)
+			r.readback().dropped.addHistory(&h)
 		}
 	}
 }

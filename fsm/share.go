@@ -127,7 +127,7 @@ func (m *Machine) mayWait(a *Acquire) bool {
 	if a.parent() != 0 {
 		return a.divides()
 	}
-	next := Wait{Ticket: m.ticket + 1, Since: m.now, Missed: m.clock.missed, Request: *a}
+	next := Wait{Ticket: m.ticket + 1, Since: m.now, Missed: m.clock.Missed(), Request: *a}
 	m.admitOrDefer(&next)
 	return m.grantable(&next, ContactForfeit) == nil
 }

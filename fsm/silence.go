@@ -21,7 +21,7 @@ func (h *Hold) SilenceLeft(now Millis) Millis {
 
 // NowAt estimates the table's time at a Unix time after its last entry.
 func (m *Machine) NowAt(unix Millis) Millis {
-	s := m.clock.synced
+	s := m.clock.Synced()
 	if s.Unix == 0 || unix < s.Unix {
 		return m.now
 	}

@@ -29,15 +29,18 @@ func (h *Host) siteNames() []string {
 	return slices.DeleteFunc([]string{h.Alias, h.Host}, func(name string) bool { return name == "" })
 }
 
-func (m *Machine) findSites() (s Sites) {
-	if m.format < formatSites {
+func (m *Machine) findSites() Sites { return sitesOf(m.records, m.format) }
+
+// sitesOf returns the sites that the records describe in a format.
+func sitesOf(records Hosts, format uint64) (s Sites) {
+	if format < formatSites {
 		return s
 	}
-	s.needsHost = m.format >= formatNameless
-	for _, h := range m.records {
+	s.needsHost = format >= formatNameless
+	for _, h := range records {
 		for _, name := range h.siteNames() {
 			if s.names == nil {
-				s.names = make(map[string][]string, len(m.records))
+				s.names = make(map[string][]string, len(records))
 			}
 			s.names[h.BootID()] = append(s.names[h.BootID()], name)
 		}
@@ -116,3 +119,6 @@ func (m *Machine) updateSites() {
 		m.grantWaiters()
 	}
 }
+
+// hasBoot reports whether a record of a host has this boot id.
+func (s Sites) hasBoot(id string) bool { return s.names[id] != nil }

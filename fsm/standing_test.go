@@ -197,7 +197,7 @@ func TestStandingsOfHolds(t *testing.T) {
 			t.Errorf("decide in Hold.Standing whether a hold with %s is fine, and add a sample", name)
 		}
 	}
-	for s := range Standing(standings) {
+	for s := range Standing(len(constantsOf(t, "Standing"))) {
 		if !reached[s] || s.String() == "unknown" {
 			t.Errorf("standing %d has no sample, or no word", s)
 		}

@@ -122,7 +122,7 @@ func (d *Detail) isZero() bool {
 type detailFlags struct {
 	job                                 Job
 	tied, hadTies, impliedName, anchors bool
-	proof                               proof
+	proven, publicID                    bool
 	exit                                Exit
 }
 
@@ -132,13 +132,14 @@ func (m *Machine) shareDetail(h *Hold) {
 	if h.Detail == nil || h.Detail.Job.Digest != 0 {
 		return
 	}
-	flags := detailFlags{h.Detail.Job, h.Detail.Tied, h.Detail.HadTies, h.Detail.ImpliedName, h.Detail.Anchors, h.Detail.proof, h.Detail.Exit}
+	flags := detailFlags{h.Detail.Job, h.Detail.Tied, h.Detail.HadTies, h.Detail.ImpliedName, h.Detail.Anchors, h.Detail.Proven(), h.Detail.PublicID(), h.Detail.Exit}
 	known := m.flagDetails[flags]
 	if known == h.Detail {
 		return
 	}
 	rest := *h.Detail
-	rest.Exit, rest.proof = ExitUnknown, 0
+	rest.Exit = ExitUnknown
+	rest.setProof(false, false)
 	rest.Job, rest.Tied, rest.HadTies, rest.ImpliedName, rest.Anchors = Job{}, false, false, false, false
 	switch {
 	case !rest.isZero():

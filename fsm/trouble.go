@@ -69,6 +69,15 @@ func (h *Hold) forgetDeath() {
 	h.setChild(false)
 }
 
+// sharesTrouble reports whether no setter has changed Orphaned, KeptBy, Due and their like since h was copied from old.
+func (h *Hold) sharesTrouble(old *Hold) bool { return h.trouble == old.trouble }
+
+// attachSent returns Renew.Sent of the latest attachment, or 0.
+func (h *Hold) attachSent() uint64 { return h.troubles().attachSent }
+
+// restDue returns when [StandingCutShort] begins, or 0 unless the command was cut short.
+func (h *Hold) restDue() Millis { return h.troubles().restDue }
+
 func (h *Hold) troubles() trouble {
 	if h.trouble == nil {
 		return trouble{}

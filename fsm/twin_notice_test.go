@@ -136,7 +136,7 @@ func (t *twin) keptBy(c KeptBy) Result {
 		c.Kind = "cut_short"
 	}
 	h.setKept(c.Kind, c.Text)
-	if c.Kind == "cut_short" && c.Text != "" && h.troubles().restDue == 0 {
+	if c.Kind == "cut_short" && c.Text != "" && h.restDue() == 0 {
 		h.setRestDue(t.now + 30_000)
 	}
 	return Result{Fence: h.Fence, Locks: h.Locks}

@@ -15,7 +15,7 @@ func (m *Machine) seesAlive(h *Hold) bool {
 	o := h.Process.Origin()
 	_, watches := m.records.sightOf(h)
 	// An unwatched origin gets a record only if one of its holds needs a watcher.
-	sightIsKnown := m.records.Find(o) != nil || h.NeedsWatcher() || m.sites.names[o.BootID()] != nil
+	sightIsKnown := m.records.Find(o) != nil || h.NeedsWatcher() || m.sites.hasBoot(o.BootID())
 	return watches && sightIsKnown
 }
 

@@ -92,12 +92,17 @@ type reader struct {
 	b   []byte
 	err error
 
-	suspensions bool // the snapshot's holds may have suspensions
-	runs        bool // the snapshot's holds may be runs, and its waits have Extras
+	lenient bool   // a checksum covers the data: see object
+	flaw    error  // the first objection of a lenient reader
+	back    source // if set, b has only a part of the data: see need
+}
 
-	lenient bool      // a checksum covers the data: see object
-	flaw    error     // the first objection of a lenient reader
-	back    *readback // if set, b has only a part of the data: see need
+// A source feeds a reader with data that is still being written.
+type source interface {
+	// fill returns the last unread bytes of its previous result, and further ones until there are n.
+	fill(unread, n int) []byte
+	// stringOf returns string(text), maybe without a copy.
+	stringOf(text []byte) string
 }
 
 // leeway is how far a count or a length may exceed its bound before even a lenient reader stops.

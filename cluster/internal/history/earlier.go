@@ -105,7 +105,7 @@ func (r Reader) Handover(ctx context.Context) (commands []fsm.Reopen, err error)
 	x.all.Ascend(func(j *job) bool {
 		for _, v := range j.earlierFailures(cmp.Or(table.byLock[j.name], new(present)), until) {
 			a := v.actors.Value()
-			failures = append(failures, fsm.EarlierFailure{Lock: j.name, User: a.user, Run: fsm.JobRun{
+			failures = append(failures, fsm.EarlierFailure{Lock: j.name, User: a.user, Run: fsm.EarlierRun{
 				Fence: v.fence, Host: a.host, By: a.by, Ended: fsm.Millis(v.ended), Took: fsm.Millis(max(v.ended-v.began, 0)), Cause: v.cause, Exit: v.exit,
 			}})
 		}
